@@ -8,7 +8,7 @@
 //! | [`kafka`] | [`Kafka`]: a cluster, and the entry point to everything else |
 //! | [`admin`] | [`Admin`]: topics, groups, settings, users and permissions |
 //! | [`config`] | every setting and its default |
-//! | [`consumer`] | [`GroupConsumer`] and [`Consumer`]: reading as a member of a group, or by partition |
+//! | [`consumer`] | [`GroupConsumer`], [`ShareConsumer`] and [`Consumer`]: reading as a member of a group, from a queue, or by partition |
 //! | [`producer`] | [`Producer`] and [`TransactionalProducer`]: sending records, and [choosing their partition](producer::partitioner) |
 //! | [`blocking`] | the producer and the consumers for synchronous code |
 //! | [`error`] | [`Error`]: what went wrong, and whether the record may have been written |
@@ -38,7 +38,7 @@
 //!
 //! # Not supported
 //!
-//! Kerberos, share groups, and two-phase commit.
+//! Kerberos and two-phase commit.
 //!
 //! # Features
 //!
@@ -76,7 +76,7 @@ mod runtime;
 
 pub use admin::Admin;
 pub use blocking::block_on;
-pub use consumer::{Consumer, GroupConsumer};
+pub use consumer::{Consumer, GroupConsumer, ShareConsumer};
 pub use kafka::{Kafka, KafkaBuilder};
 pub use metrics::Metrics;
 #[doc(hidden)]

@@ -17,5 +17,6 @@ mod old_programs;
 mod outages;
 mod producer;
 mod security;
+mod share;
 mod support;
 mod transactions;

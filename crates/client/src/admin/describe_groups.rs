@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The most groups in one request. The description of a group with many members is large.
-const GROUPS_MAX: usize = 50;
+pub(super) const GROUPS_MAX: usize = 50;
 /// The protocol type of consumers, and the group type of KIP-848.
 const CONSUMER: &str = "consumer";
 
@@ -34,7 +34,7 @@ const CONSUMER: &str = "consumer";
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct GroupDescription {
-    /// `classic`, or `consumer` for KIP-848.
+    /// `classic`, `consumer` for KIP-848, or `share`.
     pub group_type: String,
     /// The kind of members, such as `consumer` or `connect`. Empty if the group only stores offsets.
     pub protocol_type: String,
@@ -62,12 +62,12 @@ pub struct MemberDescription {
     pub client_host: String,
     /// Its partitions, sorted. Empty if the assignment does not have the format that consumers use.
     pub assignment: Vec<(Arc<str>, i32)>,
-    /// The partitions that it will have after the rebalance, sorted. `None` in a classic group.
+    /// The partitions that it will have after the rebalance, sorted. `None` in a classic group and in a share group.
     pub target_assignment: Option<Vec<(Arc<str>, i32)>>,
 }
 
 impl Admin {
-    /// Describes groups of both protocols, in the given order.
+    /// Describes classic groups, those of KIP-848, and share groups, in the given order.
     ///
     /// # Errors
     /// No broker responds in time. Each group has its own result: `Broker` with GROUP_ID_NOT_FOUND if it does
@@ -91,7 +91,19 @@ impl Admin {
             }
             (id, result)
         });
-        Ok(described.collect())
+        let mut described: Vec<_> = described.collect();
+        let is_missing = |error: &Error| error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND);
+        let missing =
+            Vec::from_iter(described.iter_mut().filter(|(_, it)| it.as_ref().is_err_and(is_missing)));
+        let shared =
+            self.describe_share_groups(Vec::from_iter(missing.iter().map(|(id, _)| id.clone()))).await?;
+        for ((_, result), (_, shared)) in missing.into_iter().zip(shared) {
+            if !shared.as_ref().is_err_and(|it| is_missing(it) || it.kind() == ErrorKind::UnsupportedVersion)
+            {
+                *result = shared;
+            }
+        }
+        Ok(described)
     }
 }
 
@@ -230,7 +242,7 @@ fn kip848_member(told: Member) -> MemberDescription {
     }
 }
 
-fn sorted(topics: impl Iterator<Item = (Str, Vec<i32>)>) -> Vec<Partition> {
+pub(super) fn sorted(topics: impl Iterator<Item = (Str, Vec<i32>)>) -> Vec<Partition> {
     let mut partitions: Vec<_> = flatten(topics).collect();
     partitions.sort();
     partitions

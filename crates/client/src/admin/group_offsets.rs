@@ -55,14 +55,7 @@ impl Admin {
         group: &str,
         offsets: impl IntoIterator<Item = (N, i32, i64)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<(), Error>)>, Error> {
-        let asked: Vec<(Partition, i64)> = offsets
-            .into_iter()
-            .map(|(topic, partition, offset)| ((topic.into(), partition), offset))
-            .collect();
-        if let Some((key, offset)) = asked.iter().find(|(_, offset)| *offset < 0) {
-            let what = format!("the offset {offset} for {} is negative", partition_name(key));
-            return Err(Error::new(ErrorKind::Config, what));
-        }
+        let asked = non_negative(offsets)?;
         if asked.is_empty() {
             return Ok(Vec::new());
         }
@@ -102,6 +95,18 @@ impl Admin {
         let codes = told.map(|(topic, it)| ((topic, it.partition_index), it.error_code)).collect();
         Ok(spread(asked.into_iter().map(|key| outcome(&codes, key, "deleting", group))))
     }
+}
+
+pub(super) fn non_negative<N: Into<Arc<str>>>(
+    offsets: impl IntoIterator<Item = (N, i32, i64)>,
+) -> Result<Vec<(Partition, i64)>, Error> {
+    let asked: Vec<(Partition, i64)> =
+        offsets.into_iter().map(|(topic, partition, offset)| ((topic.into(), partition), offset)).collect();
+    if let Some((key, offset)) = asked.iter().find(|(_, offset)| *offset < 0) {
+        let what = format!("the offset {offset} for {} is negative", partition_name(key));
+        return Err(Error::new(ErrorKind::Config, what));
+    }
+    Ok(asked)
 }
 
 pub(super) fn outcome(

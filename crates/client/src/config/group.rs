@@ -7,6 +7,7 @@ use super::{
     field::{Field, Word},
     table::{self, I32_MAX, Section, Setting},
 };
+use crate::error::{Error, ErrorKind};
 
 /// The protocol with which the members of a group share partitions.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -79,6 +80,12 @@ impl Default for GroupConfig {
 }
 
 impl GroupConfig {
+    /// The id, for a call that needs a group.
+    pub(crate) fn required_id(&self) -> Result<&str, Error> {
+        let id = self.id.as_deref().filter(|id| !id.is_empty());
+        id.ok_or_else(|| Error::new(ErrorKind::Config, "the consumer has no group: set group_id (group.id)"))
+    }
+
     /// The assignors, by preference.
     pub(crate) fn assignors(&self) -> impl Iterator<Item = Assignor> {
         self.assignors.iter().filter_map(|name| Assignor::named(name))

@@ -106,7 +106,12 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
     Unsupported { names: &["sasl.oauthbearer.method"], handling: Only(&["default"], NO_TOKENS) },
     Unsupported { names: &["enable.sasl.oauthbearer.unsecure.jwt"], handling: Only(&["false"], NO_TOKENS) },
     Unsupported { names: &["sasl.oauthbearer.*", "https.*"], handling: Refused(NO_TOKENS) },
-    Unsupported { names: &["share.*"], handling: Refused("this version does not support share groups") },
+    Unsupported {
+        names: &["share.*"],
+        handling: Refused(
+            "a share consumer always acknowledges explicitly, and acquires at most max_acquired_records; the other names are settings of the group",
+        ),
+    },
     Unsupported {
         names: &["group.protocol.type"],
         handling: Only(&["consumer"], "all members are consumers"),

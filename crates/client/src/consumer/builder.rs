@@ -9,17 +9,19 @@ use crate::{
     kafka::Kafka,
 };
 
-/// Settings of a [`Consumer`] or a [`GroupConsumer`](super::GroupConsumer). All have defaults. Create it with [`Kafka::consumer`].
+/// Settings of a [`Consumer`], a [`GroupConsumer`](super::GroupConsumer) or a [`ShareConsumer`](super::ShareConsumer). All have
+/// defaults. Create it with [`Kafka::consumer`].
 #[derive(Clone, Debug)]
 #[must_use = "it does nothing until it is built"]
 pub struct ConsumerBuilder {
-    kafka: Kafka,
+    pub(super) kafka: Kafka,
     pub(super) config: ConsumerConfig,
+    pub(super) max_acquired_records: usize,
 }
 
 impl ConsumerBuilder {
     pub(crate) fn new(kafka: Kafka, config: ConsumerConfig) -> Self {
-        Self { kafka, config }
+        Self { kafka, config, max_acquired_records: 500 }
     }
 
     /// Which records of transactions to read (`isolation.level`). Default: all, including those of open and

@@ -79,14 +79,14 @@ impl Lags for SharedConsumer {
 }
 
 /// Counts a fetch in the metrics while it is in flight.
-struct UnderWay {
+pub(super) struct UnderWay {
     counters: Arc<Counters>,
     /// The size of the response, or `None` while there is none.
-    brought: Option<u64>,
+    pub(super) brought: Option<u64>,
 }
 
 impl UnderWay {
-    fn begin(counters: &Arc<Counters>) -> Self {
+    pub(super) fn begin(counters: &Arc<Counters>) -> Self {
         counters.fetch_sent();
         Self { counters: counters.clone(), brought: None }
     }

@@ -1,5 +1,6 @@
 //! Reading records. A [`GroupConsumer`] shares partitions with the other members of its group: see [the
-//! guide](crate::guide::groups). A [`Consumer`] reads the partitions that you assign.
+//! guide](crate::guide::groups). A [`ShareConsumer`] takes single records from [a queue](crate::guide::queues). A
+//! [`Consumer`] reads the partitions that you assign.
 //!
 //! ```no_run
 //! use ottla_client::{Kafka, consumer::StartAt};
@@ -39,6 +40,7 @@
 //! | `reader` | [`Consumer`], which returns the fetched records |
 //! | `event` | everything that a consumer reports |
 //! | `group` | membership in a group, and committed offsets |
+//! | `share` | membership in a share group |
 //! | `progress` | acknowledgements, and the offset to commit |
 //! | `record` | records, which refer to the memory of the response |
 //! | `forward` | turning them into records to send |
@@ -67,6 +69,7 @@ mod progress;
 mod reader;
 mod record;
 mod session;
+mod share;
 mod state;
 mod stored;
 #[cfg(test)]
@@ -79,5 +82,6 @@ pub use partition::{StartAt, Watermarks};
 pub use progress::Ack;
 pub use reader::Consumer;
 pub use record::{Header, Headers, Iter, Record, RecordRef, Records};
+pub use share::{ShareConsumer, ShareRecord};
 #[doc(hidden)]
 pub use stored::StoredBatches;

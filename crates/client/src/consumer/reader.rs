@@ -85,8 +85,7 @@ pub struct Consumer {
 
 impl Consumer {
     pub(super) fn new(kafka: Kafka, config: Arc<ConsumerConfig>) -> Result<Self, Error> {
-        static CONSUMERS: AtomicU64 = AtomicU64::new(0);
-        let number = CONSUMERS.fetch_add(1, Ordering::Relaxed);
+        let number = next_number();
         let consuming = Arc::new(kafka.budget().consuming());
         let opener = Opener::new(consuming.clone(), kafka.counters().clone(), config.check_crcs);
         let shared =
@@ -564,4 +563,10 @@ impl fmt::Debug for Consumer {
         let topics: BTreeSet<Arc<str>> = self.assignment().into_iter().map(|(topic, _)| topic).collect();
         f.debug_struct("Consumer").field("topics", &topics).finish_non_exhaustive()
     }
+}
+
+/// A number that keeps the connections of a consumer apart from those of all others.
+pub(super) fn next_number() -> u64 {
+    static NUMBERS: AtomicU64 = AtomicU64::new(0);
+    NUMBERS.fetch_add(1, Ordering::Relaxed)
 }

@@ -5,6 +5,7 @@
 //! | [`producing`] | sending records, one at a time or many, and handling failures |
 //! | [`consuming`] | reading partitions, positions, and memory |
 //! | [`groups`] | sharing topics among members, acknowledgements, rebalances, concurrent handlers |
+//! | [`queues`] | share groups: accepting, releasing and rejecting single records |
 //! | [`transactions`] | atomic writes, and processing each record exactly once |
 //! | [`security`] | TLS, passwords and tokens |
 //! | [`admin`] | administering groups, permissions and the cluster |
@@ -21,6 +22,9 @@ pub mod consuming {}
 
 #[doc = include_str!("groups.md")]
 pub mod groups {}
+
+#[doc = include_str!("queues.md")]
+pub mod queues {}
 
 #[doc = concat!(include_str!("transactions.md"), "\n```no_run\n", include_str!("../../examples/exactly_once.rs"), "```")]
 pub mod transactions {}

@@ -6,7 +6,7 @@ use crate::{
     config::OffsetReset,
     consumer::{Consumer, StartAt},
     coordinator::{ByPartition, Coordinator, Identity},
-    error::{Error, ErrorKind},
+    error::Error,
 };
 
 /// # Offsets in Kafka
@@ -59,8 +59,7 @@ impl Consumer {
     }
 
     pub(super) fn group_id(&self) -> Result<&str, Error> {
-        let id = self.config.group.id.as_deref().filter(|id| !id.is_empty());
-        id.ok_or_else(|| Error::new(ErrorKind::Config, "the consumer has no group: set group_id (group.id)"))
+        self.config.group.required_id()
     }
 
     /// Where a partition with this committed offset starts.

@@ -33,3 +33,4 @@ mod watchdog;
 pub use metadata::GroupMetadata;
 pub use reader::GroupConsumer;
 pub use run::{OnError, Run, RunError};
+pub(super) use subscription::topic_names;

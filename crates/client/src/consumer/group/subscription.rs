@@ -18,16 +18,7 @@ pub(super) enum Subscription {
 
 impl Subscription {
     pub(super) fn topics<N: AsRef<str>>(names: impl IntoIterator<Item = N>) -> Result<Self, Error> {
-        let names: BTreeSet<Arc<str>> = names.into_iter().map(|name| name.as_ref().into()).collect();
-        let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
-        let fault = match names.iter().find(|name| name.is_empty() || !name.chars().all(is_legal)) {
-            Some(name) => {
-                format!("{name:?} cannot be the name of a topic; for a pattern, use subscribe_pattern")
-            }
-            None if names.is_empty() => "a subscription needs at least one topic".into(),
-            None => return Ok(Self::Topics(names.into_iter().collect())),
-        };
-        Err(Error::new(ErrorKind::Config, fault))
+        topic_names(names).map(Self::Topics)
     }
 
     pub(super) fn pattern(pattern: &str) -> Result<Self, Error> {
@@ -51,4 +42,20 @@ impl Subscription {
             }
         }
     }
+}
+
+/// Checks the topics of a subscription. Returns them sorted, and each once.
+pub(in crate::consumer) fn topic_names<N: AsRef<str>>(
+    names: impl IntoIterator<Item = N>,
+) -> Result<Vec<Arc<str>>, Error> {
+    let names: BTreeSet<Arc<str>> = names.into_iter().map(|name| name.as_ref().into()).collect();
+    let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
+    let fault = match names.iter().find(|name| name.is_empty() || !name.chars().all(is_legal)) {
+        Some(name) => {
+            format!("{name:?} cannot be the name of a topic; for a pattern, use subscribe_pattern")
+        }
+        None if names.is_empty() => "a subscription needs at least one topic".into(),
+        None => return Ok(names.into_iter().collect()),
+    };
+    Err(Error::new(ErrorKind::Config, fault))
 }

@@ -1,0 +1,458 @@
+//! The session with one leader: ShareFetch and ShareAcknowledge, one request at a time.
+//!
+//! A session has its own connection. After any failure of a whole request it drops that connection, which makes the broker
+//! take back all of the session's records.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_protocol::{
+    ErrorCode, Records, Request, Str, Uuid,
+    messages::{
+        share_acknowledge::{self, AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest},
+        share_fetch::{self, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest},
+    },
+};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{
+    acquired::Acquired,
+    ledger::{Leader, Origin, PartitionId, Span},
+    member::Member,
+};
+use crate::{
+    budget::Reservation,
+    consumer::{driver::UnderWay, partition::Key, reader::next_number},
+    error::{Error, ErrorKind},
+    kafka::ANSWER_MAX,
+    logging::FailureLog,
+    net::{
+        connection::Connection,
+        pool::{Peer, Purpose},
+        wire::{TooLong, read_answer},
+    },
+};
+
+/// The first version with renewals (KIP-1222) and an exact limit of records (KIP-1206).
+const VERSION_MIN: i16 = 2;
+const RECORD_LIMIT: i8 = 1;
+/// The epochs that open and close a session.
+const OPENS: i32 = 0;
+const CLOSES: i32 = -1;
+/// How long an acknowledgement waits for others, or for a fetch that carries it.
+const LINGER: Duration = Duration::from_millis(5);
+/// The longest wait of a fetch while the program has records, because their acknowledgements queue behind it.
+const BUSY_WAIT_MAX: Duration = Duration::from_millis(100);
+/// A broker that is silent for this much longer than its wait may have lost its partitions.
+const SILENCE: Duration = Duration::from_secs(2);
+/// The least memory for a fetch, unless the consumer's part of the budget is smaller.
+const ROOM_MIN: usize = 1 << 20;
+/// How long fetches reserve the memory of a response that was too large.
+const LARGE_FOR: Duration = Duration::from_secs(60);
+/// The maximum size of a response without its records: a fixed part, and one for each partition and acquired record.
+const FRAMING: usize = 64 << 10;
+const FRAMING_OF_PARTITION: usize = 512;
+const FRAMING_OF_RECORD: usize = 20;
+
+type Spans = BTreeMap<PartitionId, Vec<Span>>;
+
+pub(super) struct Session<'a> {
+    member: &'a Member,
+    broker: i32,
+    purpose: Purpose,
+    connection: Option<Connection>,
+    /// The epoch of the next request.
+    epoch: i32,
+    /// The partitions that the broker fetches from in this session.
+    named: BTreeSet<PartitionId>,
+    failures: u32,
+    /// No fetch starts before this time.
+    rests_until: Instant,
+    /// The size and the time of the last response that exceeded its memory.
+    large: Option<(usize, Instant)>,
+    log: FailureLog,
+}
+
+enum Step {
+    Fetch(Reservation),
+    Acknowledge,
+    Close,
+    /// The broker has left the cluster.
+    Vanish,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(member: &'a Member, broker: i32) -> Self {
+        Self {
+            member,
+            broker,
+            purpose: Purpose::Fetch(next_number()),
+            connection: None,
+            epoch: OPENS,
+            named: BTreeSet::new(),
+            failures: 0,
+            rests_until: Instant::now(),
+            large: None,
+            log: FailureLog::default(),
+        }
+    }
+
+    /// Runs until the consumer closes, or the broker leaves the cluster.
+    pub(super) async fn run(mut self) {
+        loop {
+            let done = match self.next_step().await {
+                Step::Fetch(room) => self.fetch(room).await,
+                Step::Acknowledge => self.acknowledge(false).await,
+                Step::Close if self.epoch != OPENS => {
+                    return self.acknowledge(true).await.unwrap_or_else(|error| self.fail(error));
+                }
+                Step::Close | Step::Vanish => return,
+            };
+            done.unwrap_or_else(|error| self.fail(error));
+        }
+    }
+
+    async fn next_step(&self) -> Step {
+        let (shared, consuming) = (&self.member.shared, &self.member.consuming);
+        let mut changes = shared.to_driver.subscribe();
+        loop {
+            let (may_fetch, acks_due, leaders) = {
+                let mut ledger = shared.ledger.lock();
+                let Some(leader) = ledger.leaders.get(&self.broker).filter(|it| !it.is_gone) else {
+                    let what = format!("broker {} has left the cluster", self.broker);
+                    ledger.end_session(self.broker, &Error::new(ErrorKind::Retriable, what));
+                    ledger.leaders.remove(&self.broker);
+                    shared.to_reader.send_replace(());
+                    return Step::Vanish;
+                };
+                if ledger.is_closing {
+                    return Step::Close;
+                }
+                let linger = if ledger.is_committing { Duration::ZERO } else { LINGER };
+                let may_fetch = ledger.wants_records && !leader.partitions.is_empty();
+                (may_fetch, leader.waiting.first.map(|(_, at)| at + linger), ledger.leaders.len())
+            };
+            // Half of the consumer's memory remains for decompression.
+            let most = (consuming.share() / (2 * leaders)).min(self.member.config.fetch_max_bytes).max(1);
+            let large = self.large.filter(|(_, at)| at.elapsed() < LARGE_FOR).map_or(0, |(bytes, _)| bytes);
+            let room = async {
+                until(self.rests_until).await;
+                consuming.reserve_for_fetch(most.min(ROOM_MIN).max(large), most.max(large)).await
+            };
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                room = room, if may_fetch => return Step::Fetch(room),
+                () = until(acks_due.unwrap_or(self.rests_until)), if acks_due.is_some() => return Step::Acknowledge,
+            }
+        }
+    }
+
+    async fn fetch(&mut self, mut room: Reservation) -> Result<(), Error> {
+        let (member, config) = (self.member, &self.member.config);
+        let (mut outcomes, renewals) = self.take_acks();
+        if !renewals.is_empty() {
+            self.send_acks(mem::take(&mut outcomes), renewals, false).await?;
+        }
+        let (assigned, session) = self.leader(|it| (it.partitions.clone(), it.session.clone()));
+        // The ledger and this function have one each.
+        let is_busy = Arc::strong_count(&session) > 2;
+        let wait = if is_busy { config.fetch_max_wait.min(BUSY_WAIT_MAX) } else { config.fetch_max_wait };
+        let request = self.fetch_request(&assigned, &outcomes, wait, room.bytes());
+        let framing = FRAMING
+            + (assigned.len() + outcomes.len()) * FRAMING_OF_PARTITION
+            + (member.records_max as usize).saturating_mul(FRAMING_OF_RECORD).min(ROOM_MIN);
+        let mut under_way = UnderWay::begin(member.kafka.counters());
+        let metrics = member.kafka.counters().brokers.row(&self.broker);
+        metrics.lock().fetch_requests += 1;
+        let answered = self.call(&request, room.bytes() + framing, wait).await;
+        let (answer, bytes) = answered.inspect_err(|_| metrics.lock().requests_failed += 1)?;
+        under_way.brought = Some(bytes as u64);
+        metrics.lock().bytes_fetched += bytes as u64;
+        self.check::<ShareFetchRequest>(answer.error_code, answer.error_message)?;
+        room.shrink_to(bytes);
+
+        let lock = Duration::from_millis(answer.acquisition_lock_timeout_ms.max(0).unsigned_abs().into());
+        let (room, expires_at) = (Arc::new(room), Instant::now() + lock);
+        let (mut arrived, mut refusals, mut trouble) = (Vec::new(), Vec::new(), None);
+        for topic in answer.responses {
+            for data in topic.partitions {
+                let id = (topic.topic_id.into(), data.partition_index);
+                refusals.push((id, data.acknowledge_error_code, data.acknowledge_error_message));
+                let Some(key) = assigned.get(&id).cloned() else { continue };
+                if !data.error_code.is_none() {
+                    let doing = format!("fetching {key} for group {}", member.coordinator.group());
+                    let error = Error::refused(data.error_code, &doing, data.error_message.as_deref());
+                    trouble = Some(error.about(&key.topic, Some(key.partition)));
+                } else if let Records::Bytes(batches) = data.records {
+                    // A renewal may wait behind a fetch.
+                    let (session, renewal) = (session.clone(), lock + config.fetch_max_wait);
+                    let origin = Origin { broker: self.broker, session, id, key, renewal };
+                    arrived.extend(Acquired::new(
+                        origin,
+                        batches,
+                        data.acquired_records,
+                        expires_at,
+                        room.clone(),
+                    ));
+                }
+            }
+        }
+        self.note_results(&outcomes, refusals);
+        match trouble {
+            Some(error) => {
+                // The other partitions need not wait while they have records.
+                self.back_off(arrived.is_empty());
+                member.report(error, &mut self.log);
+            }
+            None => {
+                self.failures = 0;
+                self.log.is_over(|| tracing::info!(broker = self.broker, "a share consumer fetches again"));
+            }
+        }
+        member.shared.change(|ledger| {
+            ledger.leaders.entry(self.broker).or_default().sent = Default::default();
+            if !arrived.is_empty() && !ledger.is_closing {
+                ledger.stop_fetching();
+                ledger.arrived.extend(arrived);
+            }
+        });
+        Ok(())
+    }
+
+    fn fetch_request(
+        &mut self,
+        assigned: &BTreeMap<PartitionId, Key>,
+        outcomes: &Spans,
+        wait: Duration,
+        bytes: usize,
+    ) -> ShareFetchRequest {
+        let batch = |span: &Span| share_fetch::AcknowledgementBatch {
+            first_offset: span.first,
+            last_offset: span.last,
+            acknowledge_types: vec![span.outcome as i8],
+            ..Default::default()
+        };
+        let partition = |id: &PartitionId| FetchPartition {
+            partition_index: id.1,
+            acknowledgement_batches: outcomes.get(id).into_iter().flatten().map(batch).collect(),
+            ..Default::default()
+        };
+        let topic = |(topic_id, partitions)| FetchTopic { topic_id, partitions, ..Default::default() };
+        let forget = |(topic_id, partitions)| ForgottenTopic { topic_id, partitions, ..Default::default() };
+        // An acknowledgement adds its partition to the session, even if that is no longer assigned.
+        let mut forgotten = mem::replace(&mut self.named, assigned.keys().copied().collect());
+        forgotten.extend(outcomes.keys());
+        forgotten.retain(|id| !assigned.contains_key(id));
+        let named: BTreeSet<_> = assigned.keys().chain(outcomes.keys()).collect();
+        let (member, config) = (self.member, &self.member.config);
+        let max_bytes = bytes.min(config.fetch_max_bytes);
+        ShareFetchRequest {
+            group_id: Some(member.coordinator.group()),
+            member_id: Some(member.id.clone()),
+            share_session_epoch: self.next_epoch(),
+            max_wait_ms: wait.as_millis().try_into().unwrap_or(i32::MAX),
+            min_bytes: config.fetch_min_bytes.min(max_bytes).try_into().unwrap_or(i32::MAX),
+            max_bytes: max_bytes.try_into().unwrap_or(i32::MAX),
+            max_records: member.records_max,
+            batch_size: member.records_max,
+            share_acquire_mode: RECORD_LIMIT,
+            topics: by_topic(named.into_iter().map(|id| (id, partition(id)))).map(topic).collect(),
+            forgotten_topics_data: by_topic(forgotten.iter().map(|id| (id, id.1))).map(forget).collect(),
+            ..Default::default()
+        }
+    }
+
+    async fn acknowledge(&mut self, closes: bool) -> Result<(), Error> {
+        let (outcomes, renewals) = self.take_acks();
+        self.send_acks(outcomes, if closes { Spans::new() } else { renewals }, closes).await
+    }
+
+    /// Renewals have their own request. A group may forbid them, and the broker would refuse the outcomes with them.
+    async fn send_acks(&mut self, outcomes: Spans, renewals: Spans, closes: bool) -> Result<(), Error> {
+        let batch = |span: &Span| share_acknowledge::AcknowledgementBatch {
+            first_offset: span.first,
+            last_offset: span.last,
+            acknowledge_types: vec![span.outcome as i8],
+            ..Default::default()
+        };
+        for (spans, is_renew_ack, closes) in [(renewals, true, false), (outcomes, false, closes)] {
+            if spans.is_empty() && !closes {
+                continue;
+            }
+            let partitions = spans.iter().map(|(id, spans)| {
+                let acknowledgement_batches = spans.iter().map(batch).collect();
+                (
+                    id,
+                    AcknowledgePartition {
+                        partition_index: id.1,
+                        acknowledgement_batches,
+                        ..Default::default()
+                    },
+                )
+            });
+            let topic =
+                |(topic_id, partitions)| AcknowledgeTopic { topic_id, partitions, ..Default::default() };
+            let request = ShareAcknowledgeRequest {
+                group_id: Some(self.member.coordinator.group()),
+                member_id: Some(self.member.id.clone()),
+                share_session_epoch: if closes { CLOSES } else { self.next_epoch() },
+                is_renew_ack,
+                topics: by_topic(partitions).map(topic).collect(),
+                ..Default::default()
+            };
+            let (answer, _) = self.call(&request, ANSWER_MAX, Duration::ZERO).await?;
+            self.check::<ShareAcknowledgeRequest>(answer.error_code, answer.error_message)?;
+            let results = answer.responses.into_iter().flat_map(|topic| {
+                let id = topic.topic_id.into();
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(move |it| ((id, it.partition_index), it.error_code, it.error_message))
+            });
+            self.note_results(&spans, results.collect());
+        }
+        self.member.shared.change(|it| it.leaders.entry(self.broker).or_default().sent = Default::default());
+        Ok(())
+    }
+
+    /// Marks the waiting acknowledgements as sent. Returns the outcomes and the renewals.
+    fn take_acks(&self) -> (Spans, Spans) {
+        self.leader(|leader| {
+            leader.sent = mem::take(&mut leader.waiting);
+            (leader.sent.outcomes(), leader.sent.renewals())
+        })
+    }
+
+    fn note_results(&self, sent: &Spans, told: Vec<(PartitionId, ErrorCode, Option<Str>)>) {
+        let told: BTreeMap<_, _> = told.into_iter().map(|(id, code, reason)| (id, (code, reason))).collect();
+        for id in sent.keys() {
+            let Some(key) = self.leader(|it| Some(it.sent.partitions.get(id)?.key.clone())) else { continue };
+            let doing = || format!("acknowledging records of {key}");
+            let result = match told.get(id) {
+                Some((ErrorCode::NONE, _)) => Ok(()),
+                Some((code @ ErrorCode::INVALID_RECORD_STATE, reason)) => {
+                    Err(Error::refused(*code, &doing(), reason.as_deref()).with_kind(ErrorKind::Fenced))
+                }
+                Some((code, reason)) => Err(Error::refused(*code, &doing(), reason.as_deref())),
+                None => Err(Error::new(ErrorKind::Retriable, format!("{} got no answer", doing()))),
+            };
+            self.member.shared.ledger.lock().finish(&key, result);
+        }
+    }
+
+    /// Returns the response and its size.
+    async fn call<R: Request>(
+        &mut self,
+        request: &R,
+        answer_max: usize,
+        wait: Duration,
+    ) -> Result<(R::Response, usize), Error> {
+        let kafka = &self.member.kafka;
+        let connection = match &mut self.connection {
+            Some(connection) => connection,
+            none => {
+                let pool = &kafka.running()?.pool;
+                none.insert(pool.connection(&Peer::Broker(self.broker), self.purpose, Instant::now())?)
+            }
+        };
+        let mut calling = pin!(async {
+            let version = connection.versions().await?.from::<R>(VERSION_MIN)?;
+            // This deadline is only a fallback: the connection closes itself after `request_timeout`.
+            let deadline = Instant::now() + 2 * kafka.config().request_timeout;
+            let answered = connection.send(version, request, &[], Some(answer_max), deadline)?.await;
+            let closed = |_| Error::new(ErrorKind::Closed, "the client was closed");
+            let frame = answered.map_err(closed)?.map_err(|failure| failure.error)?;
+            Ok((read_answer::<R>(&frame, version)?, frame.len()))
+        });
+        loop {
+            tokio::select! {
+                answer = &mut calling => return answer,
+                () = sleep(wait + SILENCE) => self.member.reroute.notify_one(),
+            }
+        }
+    }
+
+    fn check<R: Request>(&self, code: ErrorCode, reason: Option<Str>) -> Result<(), Error> {
+        if code.is_none() {
+            Ok(())
+        } else {
+            Err(self.member.coordinator.refusal::<R>(code, reason.as_deref()))
+        }
+    }
+
+    /// Ends the session. The next fetch opens a new one.
+    fn fail(&mut self, error: Error) {
+        let (member, too_long) = (self.member, TooLong::find(&error));
+        self.disconnect();
+        (self.epoch, self.named) = (OPENS, BTreeSet::new());
+        self.back_off(true);
+        let Some(bytes) = too_long.and_then(|it| usize::try_from(it.length).ok()) else {
+            member.shared.change(|ledger| ledger.end_session(self.broker, &error));
+            return member.report(error, &mut self.log);
+        };
+        // A broker returns the first batch of a fetch whatever its size.
+        self.large = Some((bytes, Instant::now()));
+        let what = format!("a batch of broker {} needs a response of {bytes} bytes", self.broker);
+        member.shared.change(|ledger| {
+            ledger.end_session(self.broker, &Error::new(ErrorKind::Retriable, what.as_str()));
+            if bytes > member.consuming.most() {
+                let what =
+                    format!("{what}, which is more than memory_budget (buffer.memory) allows for consumers");
+                (ledger.error, ledger.is_closing) = (Some(Error::new(ErrorKind::Config, what)), true);
+            }
+        });
+    }
+
+    /// Asks for new metadata after a failure.
+    fn back_off(&mut self, rests: bool) {
+        self.failures = self.failures.saturating_add(1);
+        self.member.reroute.notify_one();
+        if rests {
+            self.rests_until = Instant::now() + self.member.coordinator.backoff(self.failures);
+        }
+    }
+
+    fn next_epoch(&mut self) -> i32 {
+        let next = self.epoch.checked_add(1).unwrap_or(1);
+        mem::replace(&mut self.epoch, next)
+    }
+
+    /// Only this session removes its leader from the ledger.
+    fn leader<T>(&self, with: impl FnOnce(&mut Leader) -> T) -> T {
+        with(self.member.shared.ledger.lock().leaders.entry(self.broker).or_default())
+    }
+
+    fn disconnect(&mut self) {
+        self.connection = None;
+        if let Ok(running) = self.member.kafka.running() {
+            running.pool.forget(self.purpose);
+        }
+    }
+}
+
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.disconnect();
+    }
+}
+
+/// Unlike a timer, this is ready at once if the time has come.
+async fn until(time: Instant) {
+    if Instant::now() < time {
+        sleep_until(time).await;
+    }
+}
+
+fn by_topic<'a, T>(all: impl Iterator<Item = (&'a PartitionId, T)>) -> impl Iterator<Item = (Uuid, Vec<T>)> {
+    let mut topics = BTreeMap::<_, Vec<T>>::new();
+    for ((topic, _), value) in all {
+        topics.entry(*topic).or_default().push(value);
+    }
+    topics.into_iter().map(|(topic, values)| (topic.into(), values))
+}
