@@ -1,5 +1,5 @@
 //! `ottla consume`: `source` reads the chosen records, `matching` filters them, `decode` and `template` shape them, and
-//! `output` writes them. [`get`] and [`analyze`] read in the same way.
+//! `output` writes them. [`get`] and [`analyze`] read in the same way, and `share` reads from a queue.
 
 pub mod analyze;
 mod decode;
@@ -7,6 +7,7 @@ pub mod get;
 mod matching;
 mod output;
 mod range;
+mod share;
 mod source;
 mod template;
 
@@ -67,6 +68,10 @@ pub struct Flags {
     /// Join this group, and commit the printed records
     #[arg(long, short, conflicts_with = "partition")]
     group: Option<String>,
+    /// Join this share group, and accept the printed records. Its members read the same partitions
+    #[arg(long, value_name = "GROUP")]
+    #[arg(conflicts_with_all = ["group", "include", "partition", "from", "until", "read_committed", "grep", "text", "filter"])]
+    share: Option<String>,
     /// Read only these partitions. Can be repeated
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,
@@ -129,6 +134,9 @@ async fn read_all(flags: &Flags, sink: &mut dyn Sink, interrupt: &Interrupt, con
 pub async fn run(mut flags: Flags, context: &Context) -> Result {
     if flags.ordered {
         flags.topics = vec![view(&flags.topics, context).await?];
+    }
+    if let Some(group) = &flags.share {
+        return share::run(group, &flags, context).await;
     }
     let mut output = Output::new(&flags, context)?;
     let mut source = Source::open(&flags, context).await?;
@@ -233,19 +241,7 @@ async fn wait(
         return Ok(Some(event));
     }
     let check = source.cluster_check();
-    let mut outage = pin!(async {
-        let failure = loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            if let Err(failure) = check().await {
-                break failure;
-            }
-        };
-        if flags.until.is_some() || context.has_own_timeout() {
-            return failure;
-        }
-        terminal::note(&format!("Still trying: {}", failure.message));
-        std::future::pending().await
-    });
+    let mut outage = pin!(outage(&check, flags.until.is_some() || context.has_own_timeout()));
     loop {
         let is_overdue = since.elapsed() > context.timeout();
         // Joining takes seconds, but a member may also never get a partition.
@@ -275,4 +271,19 @@ async fn wait(
             () = tokio::time::sleep(TICK) => {}
         }
     }
+}
+
+/// Repeats a check until it fails. Unless `gives_up`, it then only says so, and never returns.
+async fn outage(check: &impl AsyncFn() -> Result, gives_up: bool) -> Failure {
+    let failure = loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        if let Err(failure) = check().await {
+            break failure;
+        }
+    };
+    if gives_up {
+        return failure;
+    }
+    terminal::note(&format!("Still trying: {}", failure.message));
+    std::future::pending().await
 }

@@ -67,7 +67,7 @@ impl<'a> Output<'a> {
         let file = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(Failure::output)?);
         // A larger pipe needs fewer context switches. But a group commits what is in the pipe, even if nobody reads it.
         #[cfg(target_os = "linux")]
-        if flags.group.is_none() {
+        if flags.group.is_none() && flags.share.is_none() {
             let _ = rustix::pipe::fcntl_setpipe_size(&file, 4 * FLUSH_BYTES);
         }
         let is_terminal = file.is_terminal();

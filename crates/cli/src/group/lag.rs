@@ -2,26 +2,31 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::Admin;
+use ottla_client::{
+    Admin, Error,
+    admin::{GroupOffsets, ShareOffset},
+};
 
 use crate::{failure::Result, lookup::Partition, position};
 
 /// Where a group stands in one partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
-    /// The committed offset. `None` if the partition is only assigned.
+    /// The committed offset, or the start offset of a share group. `None` if the partition is only assigned.
     pub committed: Option<i64>,
     /// The first offset and the end of the log, if known.
     pub bounds: Option<(i64, i64)>,
+    /// The lag of a share group, as the broker reports it. It leaves out the finished records after the start offset.
+    pub backlog: Option<i64>,
 }
 
 /// Where a group stands in each of its partitions.
 pub type GroupProgress = BTreeMap<Partition, Progress>;
 
 impl Progress {
-    /// The distance from the committed offset to the end.
+    /// The backlog, or else the distance from the committed offset to the end.
     pub fn lag(&self) -> Option<i64> {
-        Some(self.bounds?.1.saturating_sub(self.committed?).max(0))
+        self.backlog.or_else(|| Some(self.bounds?.1.saturating_sub(self.committed?).max(0)))
     }
 }
 
@@ -31,18 +36,42 @@ pub fn total(progress: &GroupProgress) -> Option<i64> {
     lags.reduce(|sum, lag| Some(sum?.saturating_add(lag?)))?
 }
 
-/// The progress of each group, in the same order. It covers the committed partitions, and those given with the group.
+/// The offsets of groups in the same order, without the bounds. Each id comes with whether it names a share group.
+pub async fn offsets(admin: &Admin, groups: &[(&str, bool)]) -> Result<Vec<Result<GroupProgress, Error>>> {
+    let ids = |wanted| groups.iter().filter(move |(_, is_share)| *is_share == wanted).map(|(id, _)| id);
+    let (committed, starts) =
+        tokio::join!(admin.list_group_offsets(ids(false)), admin.list_share_group_offsets(ids(true)));
+    let of_commit =
+        |(partition, offset)| (partition, Progress { committed: Some(offset), ..Progress::default() });
+    let of_start = |(partition, it): (_, ShareOffset)| {
+        (partition, Progress { committed: it.start, bounds: None, backlog: it.start.and(it.lag) })
+    };
+    let mut committed = committed?.into_iter().map(|(_, it)| Ok(it?.into_iter().map(of_commit).collect()));
+    let mut starts = starts?.into_iter().map(|(_, it)| Ok(it?.into_iter().map(of_start).collect()));
+    Ok(groups
+        .iter()
+        .filter_map(|(_, is_share)| if *is_share { starts.next() } else { committed.next() })
+        .collect())
+}
+
+/// The offsets of one group.
+pub async fn committed(admin: &Admin, id: &str, is_share: bool) -> Result<GroupOffsets> {
+    let progress = offsets(admin, &[(id, is_share)]).await?.remove(0)?;
+    Ok(progress.into_iter().filter_map(|(partition, it)| Some((partition, it.committed?))).collect())
+}
+
+/// Like [`offsets`], with the bounds. It also covers the partitions that are given with each group.
 pub async fn of_groups(
     admin: &Admin,
-    groups: &[(&str, Vec<Partition>)],
-) -> Result<Vec<Result<GroupProgress, ottla_client::Error>>> {
-    let committed = admin.list_group_offsets(groups.iter().map(|(id, _)| id)).await?;
-    let mut all: Vec<Result<GroupProgress, _>> = Vec::new();
-    for ((_, offsets), (_, assigned)) in committed.into_iter().zip(groups) {
-        all.push(offsets.map(|offsets| {
-            let progress = |it: &Partition| Progress { committed: offsets.get(it).copied(), bounds: None };
-            offsets.keys().chain(assigned).map(|partition| (partition.clone(), progress(partition))).collect()
-        }));
+    groups: &[(&str, bool, Vec<Partition>)],
+) -> Result<Vec<Result<GroupProgress, Error>>> {
+    let mut all =
+        offsets(admin, &Vec::from_iter(groups.iter().map(|(id, is_share, _)| (*id, *is_share)))).await?;
+    for (progress, (.., assigned)) in all.iter_mut().zip(groups) {
+        let Ok(progress) = progress else { continue };
+        for partition in assigned {
+            progress.entry(partition.clone()).or_default();
+        }
     }
     let partitions: Vec<_> = all.iter().flatten().flat_map(BTreeMap::keys).cloned().collect();
     let bounds = position::bounds(admin, &partitions).await?;

@@ -122,24 +122,65 @@ async fn delete_offsets(
     consent: Consent,
     context: &Context,
 ) -> Result {
-    find(admin, id).await?;
+    if find(admin, id).await?.is_share_group() {
+        return delete_share_offsets(admin, id, topics, consent, context).await;
+    }
     let committed = admin.list_group_offsets([id]).await?.remove(0).1?;
     let mut partitions = selected(admin, topics).await?;
     partitions.retain(|it| committed.contains_key(it));
     if partitions.is_empty() {
-        return Err(Failure::new(Exit::NotFound, format!("group {id} has no offsets in these partitions"))
-            .hint("`ottla group describe` lists its offsets."));
+        return Err(no_offsets(id));
     }
     consent.ask(&format!("Delete {} of the offsets of group {id}?", partitions.len()))?;
     let deleted = admin.delete_group_offsets(id, partitions).await?.into_iter();
-    let rows = deleted.filter_map(|(topic, number, it)| context.check(it).map(|()| row![topic, number]));
-    let table = Table::of(&["topic", "partition"], rows);
+    print_deleted(
+        deleted.filter_map(|(topic, number, it)| context.check(it).map(|()| (topic, number))),
+        context,
+    )
+}
+
+async fn delete_share_offsets(
+    admin: &Admin,
+    id: &str,
+    topics: &[Selection],
+    consent: Consent,
+    context: &Context,
+) -> Result {
+    if let Some(Selection { topic, .. }) = topics.iter().find(|it| !it.partitions.is_empty()) {
+        let failure = Failure::usage("a share group can delete only the offsets of whole topics");
+        return Err(failure.hint(format!("Write --topic {topic}.")));
+    }
+    let known = lag::offsets(admin, &[(id, true)]).await?.remove(0)?;
+    let mut partitions = selected(admin, topics).await?;
+    partitions.retain(|it| known.contains_key(it));
+    if partitions.is_empty() {
+        return Err(no_offsets(id));
+    }
+    consent.ask(&format!("Delete {} of the offsets of group {id}?", partitions.len()))?;
+    let topics = Vec::from_iter(partitions.chunk_by(|one, other| one.0 == other.0));
+    let deleted = admin.delete_share_group_offsets(id, topics.iter().map(|it| &it[0].0)).await?;
+    let deleted =
+        topics.into_iter().zip(deleted).filter_map(|(all, (_, it))| context.check(it).map(|()| all));
+    print_deleted(deleted.flatten().cloned(), context)
+}
+
+fn no_offsets(id: &str) -> Failure {
+    Failure::new(Exit::NotFound, format!("group {id} has no offsets in these partitions"))
+        .hint("`ottla group describe` lists its offsets.")
+}
+
+fn print_deleted(partitions: impl Iterator<Item = lookup::Partition>, context: &Context) -> Result {
+    let table = Table::of(&["topic", "partition"], partitions.map(|(topic, number)| row![topic, number]));
     context.print_changes(&table, |row| format!("Deleted the offset of {}:{}.", row[0], row[1]))
 }
 
 /// Removes the named members, or all if none is named.
 async fn remove_members(admin: &Admin, id: &str, names: &[String], context: &Context) -> Result {
     let group = find(admin, id).await?;
+    if group.is_share_group() {
+        let failure = Failure::usage(format!("the members of share group {id} cannot be removed"));
+        return Err(failure.hint("A member that has died leaves after share.session.timeout.ms."));
+    }
     let named = |name: &str| {
         let member =
             group.members.iter().find(|it| it.member_id == name || it.instance_id.as_deref() == Some(name));

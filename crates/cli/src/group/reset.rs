@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use ottla_client::{Admin, admin::GroupOffsets};
 
-use super::{Selection, find, offsets_file, selected};
+use super::{Selection, find, lag, offsets_file, selected};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -24,6 +24,9 @@ pub struct Flags {
     topic: Vec<Selection>,
     #[command(flatten)]
     target: Target,
+    /// If the group does not exist yet, create a share group
+    #[arg(long)]
+    share: bool,
     /// Only show the result
     #[arg(long, conflicts_with = "yes")]
     dry_run: bool,
@@ -50,22 +53,28 @@ pub async fn run(admin: &Admin, flags: Flags, context: &Context) -> Result {
     /// As a time, this is in 2001.
     const LOOKS_LIKE_A_TIME: i64 = 1_000_000_000_000;
     let id = &flags.group;
-    match find(admin, id).await {
-        Ok(group) if group.members.is_empty() || flags.dry_run => {}
-        Ok(_) => {
-            return Err(Failure::other(format!(
-                "group {id} has members, which would overwrite the new offsets"
-            ))
-            .hint("Stop them first. `ottla group remove-members` removes those that have died."));
+    let is_share = match find(admin, id).await {
+        Ok(group) if flags.share && !group.is_share_group() => {
+            return Err(Failure::usage(format!("group {id} is a consumer group, and no share group")));
+        }
+        Ok(group) if group.members.is_empty() || flags.dry_run => group.is_share_group(),
+        Ok(group) => {
+            let hint = match group.is_share_group() {
+                true => "Stop them first. A member that has died leaves after share.session.timeout.ms.",
+                false => "Stop them first. `ottla group remove-members` removes those that have died.",
+            };
+            let what = format!("group {id} has members, which would overwrite the new offsets");
+            return Err(Failure::other(what).hint(hint));
         }
         Err(it)
             if it.exit == Exit::NotFound && (!flags.topic.is_empty() || flags.target.from_file.is_some()) =>
         {
             terminal::note(&format!("Group {id} does not exist yet."));
+            flags.share
         }
         Err(failure) => return Err(failure),
-    }
-    let committed = admin.list_group_offsets([id]).await?.remove(0).1?;
+    };
+    let committed = lag::committed(admin, id, is_share).await?;
     let (partitions, wanted): (Vec<_>, Vec<_>) = wanted(admin, &flags, &committed).await?.into_iter().unzip();
     if partitions.is_empty() {
         return Err(
@@ -103,7 +112,10 @@ pub async fn run(admin: &Admin, flags: Flags, context: &Context) -> Result {
         return Ok(());
     }
     flags.consent.ask("Commit the new offsets?")?;
-    let results = admin.alter_group_offsets(id, plan).await?;
+    let results = match is_share {
+        true => admin.alter_share_group_offsets(id, plan).await?,
+        false => admin.alter_group_offsets(id, plan).await?,
+    };
     let count = results.into_iter().filter_map(|(.., result)| context.check(result)).count();
     terminal::note(&format!("Offsets committed: {count}."));
     Ok(())

@@ -23,7 +23,8 @@ const NONE: &str = "There are no groups.";
 /// Prints one line for each group.
 pub async fn list(admin: &Admin, context: &Context) -> Result {
     let listed = all(admin, context).await?;
-    let ids: Vec<_> = listed.iter().map(|it| (&*it.id, Vec::new())).collect();
+    let ids: Vec<_> =
+        listed.iter().map(|it| (&*it.id, it.group_type.as_deref() == Some("share"), Vec::new())).collect();
     let (described, progress) =
         tokio::join!(admin.describe_groups(listed.iter().map(|it| &it.id)), lag::of_groups(admin, &ids));
     let mut table = Table::new(&["group", "type", "state", "members", "lag"]);
@@ -33,7 +34,7 @@ pub async fn list(admin: &Admin, context: &Context) -> Result {
                 row![&listing.id, it.group_type, it.state, it.members.len(), lag::total(&progress)]
             }
             Err(error) => {
-                // Share groups have no such details, and a user may list more groups than it may describe.
+                // Streams groups have no such details, and a user may list more groups than it may describe.
                 if !is_missing(&error) && error.kind() != ErrorKind::Auth {
                     context.fail(error.into());
                 }
@@ -60,7 +61,8 @@ pub async fn describe(admin: &Admin, named: &[String], context: &Context) -> Res
     }
     let assigned =
         |group: &GroupDescription| group.members.iter().flat_map(|it| it.assignment.clone()).collect();
-    let assigned: Vec<_> = groups.iter().map(|(id, group)| (&**id, assigned(group))).collect();
+    let assigned: Vec<_> =
+        groups.iter().map(|(id, group)| (&**id, group.is_share_group(), assigned(group))).collect();
     let progress = lag::of_groups(admin, &assigned).await?;
     let rows = groups.into_iter().zip(progress).map(|((id, mut group), progress)| {
         let progress = context.check(progress).unwrap_or_default();
@@ -90,11 +92,11 @@ fn members(group: &GroupDescription) -> Table {
 }
 
 fn offsets(group: &GroupDescription, progress: &GroupProgress) -> Table {
-    let owners: HashMap<_, _> = group
-        .members
-        .iter()
-        .flat_map(|member| member.assignment.iter().map(|it| (it, &member.member_id)))
-        .collect();
+    // In a share group, a partition can have several members.
+    let mut owners = HashMap::<_, Vec<&str>>::new();
+    for member in &group.members {
+        member.assignment.iter().for_each(|it| owners.entry(it).or_default().push(&member.member_id));
+    }
     let rows = progress.iter().map(|(partition @ (topic, number), it)| {
         row![
             &**topic,
@@ -102,7 +104,7 @@ fn offsets(group: &GroupDescription, progress: &GroupProgress) -> Table {
             it.committed,
             it.bounds.map(|(_, end)| end),
             it.lag(),
-            owners.get(partition).copied()
+            owners.get(partition).map(|it| it.join(","))
         ]
     });
     Table::of(&["topic", "partition", "committed", "end", "lag", "member"], rows)

@@ -24,7 +24,7 @@ macro_rules! transcripts {
     )*};
 }
 
-transcripts! { topic config cluster group access doctor produce consume search transaction }
+transcripts! { topic config cluster group access doctor produce consume search transaction queue }
 
 fn replay(name: &str) {
     let path = format!("{ROOT}/tests/cli/transcripts/{name}.txt");

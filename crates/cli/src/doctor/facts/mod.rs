@@ -3,6 +3,7 @@
 pub mod certificates;
 pub mod network;
 pub mod probe;
+pub mod queues;
 pub mod watch;
 
 use std::time::Duration;
@@ -26,6 +27,7 @@ use crate::{
 use certificates::Certificates;
 use network::Network;
 use probe::Probe;
+use queues::{Route, SCHEDULE_TARGET};
 use watch::Watch;
 
 const TIMEOUT: &str = "default.api.timeout.ms";
@@ -63,6 +65,9 @@ pub struct Cluster {
     pub in_sync_min: Partial<(String, usize)>,
     /// All consumer groups.
     pub groups: Partial<Group>,
+    pub share_groups: Partial<Group>,
+    /// The topics for dead letters and for scheduled records.
+    pub routes: Partial<Route>,
     /// The open transactions of each partition.
     pub transactions: Partial<OpenTransaction>,
     /// The time after they were found, in milliseconds since 1970.
@@ -73,7 +78,7 @@ pub struct Cluster {
     pub watch: Option<Watch>,
 }
 
-/// A consumer group.
+/// A consumer group or a share group.
 pub struct Group {
     pub id: String,
     /// The number of its members.
@@ -112,13 +117,16 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
     let ids = || description.brokers.iter().map(|it| it.id);
     // The quorum has its own client: an unanswered request blocks all later ones on its connection.
     let of_quorum = context.client(&[("socket.connection.setup.timeout.ms", &connect)], &overrides)?.admin();
-    let (versions, quorum, settings, disks, (mut topics, in_sync_min), mut groups) = tokio::join!(
+    let (versions, quorum, settings, disks, (mut topics, in_sync_min, schedules), (mut groups, share_groups)) = tokio::join!(
         admin.describe_api_versions(ids()),
         timeout(patience, of_quorum.describe_quorum()),
         admin.describe_configs(ids().map(ConfigResource::Broker)),
         admin.describe_log_dirs(ids()),
         topics(&admin),
-        groups(&admin),
+        async {
+            let (ids, share_ids) = group_ids(&admin).await;
+            tokio::join!(groups(&admin, ids), groups(&admin, Partial { known: share_ids, gaps: Vec::new() }))
+        },
     );
     // Brokers hide forbidden objects without an error, so a restricted user's empty list proves nothing.
     if matches!(&quorum, Ok(Err(error)) if error.kind() == ErrorKind::Auth) {
@@ -134,9 +142,11 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         disks: Partial::of(disks),
         transactions: transactions(&admin, &topics, &Vec::from_iter(reached.iter().map(|it| it.id))).await,
         now_ms: jiff::Timestamp::now().as_millisecond(),
+        routes: queues::routes(&admin, &share_groups.known, schedules).await,
         topics,
         in_sync_min,
         groups,
+        share_groups,
         probe: None,
         watch: None,
     };
@@ -154,6 +164,18 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
 /// A numeric setting.
 pub fn number(settings: &ConfigDescription, name: &str) -> Option<usize> {
     settings.get(name)?.value.as_ref()?.parse().ok()
+}
+
+/// A setting that is not empty.
+pub fn text<'a>(settings: &'a ConfigDescription, name: &str) -> Option<&'a str> {
+    settings.get(name)?.value.as_deref().filter(|it| !it.is_empty())
+}
+
+impl Group {
+    /// The lag in all partitions in which it is known.
+    pub fn lag(&self) -> i64 {
+        self.progress.values().filter_map(|it| it.lag()).fold(0, i64::saturating_add)
+    }
 }
 
 impl<T> Partial<T> {
@@ -184,7 +206,10 @@ impl<K, V> Partial<(K, V)> {
     }
 }
 
-async fn topics(admin: &Admin) -> (Partial<TopicDescription>, Partial<(String, usize)>) {
+/// Returns the topics, their `min.insync.replicas`, and the targets of those that schedule records.
+async fn topics(
+    admin: &Admin,
+) -> (Partial<TopicDescription>, Partial<(String, usize)>, Vec<(String, String)>) {
     let listed = admin.list_topics().await;
     let mut topics = Partial::unknown(Vec::from_iter(listed.as_ref().err().map(Error::to_string)));
     let listed = listed.unwrap_or_default();
@@ -196,11 +221,15 @@ async fn topics(admin: &Admin) -> (Partial<TopicDescription>, Partial<(String, u
         topics.gaps.extend(part.gaps);
     }
     let Partial { known, gaps } = Partial::of(settings);
+    let schedules = Vec::from_iter(known.iter().filter_map(|(resource, settings)| match resource {
+        ConfigResource::Topic(name) => Some((name.clone(), text(settings, SCHEDULE_TARGET)?.to_owned())),
+        _ => None,
+    }));
     let minimum = |(resource, settings)| match resource {
         ConfigResource::Topic(name) => Some((name, number(&settings, "min.insync.replicas")?)),
         _ => None,
     };
-    (topics, Partial { known: known.into_iter().filter_map(minimum).collect(), gaps })
+    (topics, Partial { known: known.into_iter().filter_map(minimum).collect(), gaps }, schedules)
 }
 
 /// Asks only the leaders that were reached.
@@ -226,31 +255,35 @@ async fn transactions(
     }
 }
 
-/// The groups that use the classic protocol or that of KIP-848.
-async fn group_ids(admin: &Admin) -> Partial<String> {
+/// The groups that use the classic protocol or that of KIP-848, and the share groups.
+async fn group_ids(admin: &Admin) -> (Partial<String>, Vec<String>) {
     let list = match admin.list_groups().await {
         Ok(list) => list,
-        Err(error) => return Partial::unknown(vec![error.to_string()]),
+        Err(error) => return (Partial::unknown(vec![error.to_string()]), Vec::new()),
     };
     let gaps = list.failures.iter().map(|(id, error)| format!("the groups of broker {id}: {error}"));
-    let mut ids = Partial::unknown(gaps.collect());
+    let (mut ids, mut share_ids) = (Partial::unknown(gaps.collect()), Vec::new());
     for group in list.groups {
         match group.group_type.map(|it| it.to_lowercase()).as_deref() {
             None | Some("classic" | "consumer") => ids.known.push(group.id),
+            Some("share") => share_ids.push(group.id),
             Some(other) => ids.gaps.push(format!("group {} has the unsupported type {other}", group.id)),
         }
     }
-    ids
+    (ids, share_ids)
 }
 
-async fn groups(admin: &Admin) -> Partial<Group> {
-    let ids = group_ids(admin).await;
+async fn groups(admin: &Admin, ids: Partial<String>) -> Partial<Group> {
+    if ids.known.is_empty() {
+        return Partial::unknown(ids.gaps);
+    }
     let described: Partial<(String, GroupDescription)> = Partial::of(admin.describe_groups(&ids.known).await);
     let mut groups = Partial::unknown([ids.gaps, described.gaps].concat());
     if described.known.is_empty() {
         return groups;
     }
-    let asked: Vec<_> = described.known.iter().map(|(id, _)| (id.as_str(), Vec::new())).collect();
+    let asked: Vec<_> =
+        described.known.iter().map(|(id, it)| (id.as_str(), it.is_share_group(), Vec::new())).collect();
     let all = lag::of_groups(admin, &asked).await.map_err(|failure| groups.gaps.push(failure.message));
     for ((id, group), progress) in described.known.into_iter().zip(all.unwrap_or_default()) {
         match progress {

@@ -49,13 +49,14 @@ impl Watch {
     pub async fn run(admin: &Admin, duration: Duration) -> Result<Self> {
         let interrupt = Interrupt::listen()?;
         terminal::take_over_progress();
-        let ids = RefCell::new(group_ids(admin).await);
+        // Share groups go on reading while their assignments change.
+        let ids = RefCell::new(group_ids(admin).await.0);
         let (mut watch, start) = (Self::default(), Instant::now());
         // Listing waits for dead brokers, and must not delay the samples.
         let listing = async {
             loop {
                 sleep(LIST_PAUSE).await;
-                ids.replace(group_ids(admin).await);
+                ids.replace(group_ids(admin).await.0);
             }
         };
         let sampling = async {

@@ -63,9 +63,7 @@ const REBALANCE_STUCK: Fault = Fault {
 
 /// Checks the committed offsets of all groups. The worst lag comes first.
 pub fn lag(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Check {
-    let total =
-        |group: &Group| group.progress.values().filter_map(|it| it.lag()).fold(0, i64::saturating_add);
-    let mut groups: Vec<_> = cluster.groups.known.iter().map(|it| (total(it), it)).collect();
+    let mut groups: Vec<_> = cluster.groups.known.iter().map(|it| (it.lag(), it)).collect();
     groups.sort_by_key(|(lag, _)| Reverse(*lag));
     let largest = groups.first().map(|(lag, _)| format!(", the largest lag is {lag}")).unwrap_or_default();
     let mut check = Check::new("groups", format!("checked {}{largest}", counted(groups.len(), "group")));

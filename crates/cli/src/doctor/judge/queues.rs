@@ -1,0 +1,115 @@
+//! Faults of queues: backlogs of share groups, and dead letters or scheduled records that cannot reach their topic.
+
+use std::cmp::Reverse;
+
+use super::Commands;
+use crate::{
+    doctor::{
+        facts::{
+            Cluster, Group,
+            queues::{DEAD_LETTERS_TOPIC, Route, SCHEDULE_TARGET},
+            text,
+        },
+        report::{Check, Fault, Status, counted},
+    },
+    lookup::ORDER_TOPIC,
+    terminal::quoted,
+};
+
+const ENABLE: &str = "errors.deadletterqueue.group.enable";
+const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+
+const BACKLOG: Fault = Fault {
+    code: "backlog",
+    severity: Status::Warning,
+    what: "Share groups have a large backlog.",
+    why: "They handle records late, and retention may delete records before they are read.",
+    fix: "Add members; a share group can have more members than partitions. This shows the backlog:",
+};
+const BACKLOG_WITHOUT_MEMBERS: Fault = Fault {
+    code: "backlog-without-members",
+    severity: Status::Warning,
+    what: "Share groups have a backlog and no members.",
+    why: "Nobody does their work, and retention may delete records before they are read.",
+    fix: "Start the application. If it is gone for good, delete its group:",
+};
+const DEAD_LETTERS_BLOCKED: Fault = Fault {
+    code: "dead-letters-blocked",
+    severity: Status::Problem,
+    what: "Dead letters cannot reach their topic.",
+    why: "Apache Kafka drops them. Ottla keeps them until the topic takes them, in space that all queues share.",
+    fix: "Give the group a topic that takes dead letters:",
+};
+const SCHEDULE_BLOCKED: Fault = Fault {
+    code: "schedule-blocked",
+    severity: Status::Problem,
+    what: "Scheduled records cannot reach their target.",
+    why: "Nobody gets them when they are due. They wait in space that all queues share.",
+    fix: "Give the topic a target that takes records:",
+};
+
+/// Checks the share groups and the schedules. `None` if the cluster has neither.
+pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check> {
+    let (groups, routes) = (&cluster.share_groups, &cluster.routes);
+    let schedules = routes.known.iter().filter(|it| !it.has_dead_letters).count();
+    let gaps = [&groups.gaps[..], &routes.gaps[..]].concat();
+    if groups.known.is_empty() && schedules == 0 && gaps.is_empty() {
+        return None;
+    }
+    let checked = [counted(groups.known.len(), "share group"), counted(schedules, "schedule")];
+    let mut check = Check::new("queues", format!("checked {}", checked.join(" and ")));
+    check.skip(&gaps);
+    let mut groups: Vec<_> = groups.known.iter().map(|it| (it.lag(), it)).collect();
+    groups.sort_by_key(|(lag, _)| Reverse(*lag));
+    for (lag, Group { id, members, progress }) in groups {
+        let unknown = progress.values().filter(|it| it.committed.is_some() && it.lag().is_none()).count();
+        if unknown > 0 {
+            check.skip(&[format!("the lag is unknown for {} of group {id}", counted(unknown, "partition"))]);
+        }
+        let (fault, command) = match members {
+            0 if lag > 0 => (&BACKLOG_WITHOUT_MEMBERS, "group delete"),
+            _ if lag > lag_max => (&BACKLOG, "group describe"),
+            _ => continue,
+        };
+        let detail = format!("{} behind, with {}", counted(lag, "record"), counted(members, "member"));
+        check.find(fault, id, detail, ottla.about(command, id, ""));
+    }
+    for route in &routes.known {
+        if let Some((why, command)) = obstacle(route, cluster, ottla) {
+            let fault = if route.has_dead_letters { &DEAD_LETTERS_BLOCKED } else { &SCHEDULE_BLOCKED };
+            check.find(fault, &route.source, format!("topic {} {why}", route.target), command);
+        }
+    }
+    Some(check)
+}
+
+/// Why the target takes no records, and the command that mends it.
+fn obstacle(route: &Route, cluster: &Cluster, ottla: Commands<'_>) -> Option<(String, String)> {
+    let &Route { ref source, has_dead_letters, ref target, ref settings } = route;
+    let of_brokers = |name| cluster.settings.known.iter().find_map(|(_, it)| text(it, name));
+    let choose_another = match has_dead_letters {
+        true => ottla.run(&format!("config set --group={} {DEAD_LETTERS_TOPIC}=TOPIC", quoted(source))),
+        false => ottla.set(source, &format!("{SCHEDULE_TARGET}=TOPIC")),
+    };
+    if let Some(prefix) = of_brokers(PREFIX).filter(|it| has_dead_letters && !target.starts_with(it)) {
+        return Some((format!("does not begin with {prefix} ({PREFIX})"), choose_another));
+    }
+    let Some(settings) = settings else {
+        let flags = if has_dead_letters { format!(" --set {ENABLE}=true") } else { String::new() };
+        let is_created = has_dead_letters && of_brokers(AUTO_CREATE) == Some("true");
+        return (!is_created).then(|| ("does not exist".into(), ottla.about("topic create", target, &flags)));
+    };
+    let topics = &cluster.topics.known;
+    if topics.iter().any(|it| it.name == *target && it.is_internal) {
+        Some(("is internal".into(), choose_another))
+    } else if text(settings, ORDER_TOPIC).is_some() {
+        Some(("is a view, which is read-only".into(), choose_another))
+    } else if text(settings, SCHEDULE_TARGET).is_some() {
+        Some((format!("has a {SCHEDULE_TARGET} itself"), choose_another))
+    } else if has_dead_letters && text(settings, ENABLE) != Some("true") {
+        Some((format!("lacks {ENABLE}=true"), ottla.set(target, &format!("{ENABLE}=true"))))
+    } else {
+        None
+    }
+}
