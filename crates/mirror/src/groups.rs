@@ -51,6 +51,14 @@ pub async fn find(
         mirror.notes.problem(&in_source(error).message);
     }
     let selected = listed.groups.into_iter().filter(|it| mirror.selection.has_group(&it.id));
+    let (shares, selected): (Vec<_>, Vec<_>) =
+        selected.partition(|it| it.group_type.as_deref() == Some("share"));
+    if let Some(first) = shares.first() {
+        mirror.notes.warn(format!(
+            "share groups, such as {}, are not copied; set their offsets in the target before their members start there",
+            quoted(&first.id)
+        ));
+    }
     let mut results = stream::iter(selected)
         .map(|group| async move { (offsets_of(mirror, &group.id, progresses, occasion).await, group.id) })
         .buffer_unordered(GROUPS_AT_ONCE);

@@ -29,8 +29,9 @@ const ESSENTIAL: [&str; 9] = [
     "retention.ms",
 ];
 /// Settings with these prefixes depend on the brokers of a cluster. An ordered topic and its view become plain topics.
-const OF_CLUSTER: [&str; 7] = [
+const OF_CLUSTER: [&str; 8] = [
     "order.",
+    SCHEDULE_TARGET,
     "min.insync.replicas",
     "leader.replication.",
     "follower.replication.",
@@ -38,6 +39,8 @@ const OF_CLUSTER: [&str; 7] = [
     "local.retention.",
     "message.format.version",
 ];
+/// With it, the target would deliver the records again that it also gets as copies.
+const SCHEDULE_TARGET: &str = "schedule.target";
 /// Kafka would refuse or replace old timestamps. So until the switch, it gets these values.
 const WHILE_COPYING: [(&str, &str); 4] = [
     ("message.timestamp.after.max.ms", UNLIMITED),
@@ -79,6 +82,16 @@ impl Reader {
     pub async fn read(&mut self, mirror: &Mirror, topics: &[&str]) -> Result<Vec<Result<Rc<Settings>>>> {
         let resources = Vec::from_iter(topics.iter().copied().map(ConfigResource::topic));
         let described = mirror.source.admin().describe_configs(resources).await.map_err(in_source)?;
+        for (topic, (_, settings)) in topics.iter().zip(&described) {
+            let mut entries = settings.iter().flat_map(|it| &it.entries);
+            if entries
+                .any(|it| it.name == SCHEDULE_TARGET && it.value.as_deref().is_some_and(|it| !it.is_empty()))
+            {
+                mirror.notes.warn(format!(
+                    "{topic}: {SCHEDULE_TARGET} is not copied, so only the source delivers the scheduled records"
+                ));
+            }
+        }
         Ok(described.into_iter().map(|(_, it)| Ok(self.select(it.map_err(in_source)?))).collect())
     }
 

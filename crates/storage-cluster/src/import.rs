@@ -119,7 +119,7 @@ impl Import {
         Ok(Self { database, meta, bucket, next_object, now, epoch, pending: VecDeque::new() })
     }
 
-    /// The stores of topics, groups, transactions, settings and users.
+    /// The stores of topics, groups, queues, transactions, settings and users.
     pub fn stores(&self) -> &Postgres {
         &self.database
     }

@@ -27,6 +27,11 @@ impl Copied {
         self.topics.insert(id, logs);
     }
 
+    /// The logs of a topic. There are none if it was not copied.
+    pub(crate) fn logs(&self, topic: TopicId) -> &[WrittenLog] {
+        self.topics.get(&topic).map_or(&[], Vec::as_slice)
+    }
+
     /// Keeps the offsets of the copied partitions, and makes sure that consumers can continue from them.
     pub(crate) fn fit_offsets(&mut self, job: &Job<'_>, offsets: &mut GroupOffsets) {
         offsets.retain(|group, rows| {

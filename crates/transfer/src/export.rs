@@ -24,7 +24,7 @@ use crate::{
         metadata::NewMetadata,
         metadata_log, offsets,
     },
-    settings,
+    queues, settings,
 };
 
 /// Writes Kafka's files into `target`, which must be missing or empty, for the node with this id.
@@ -69,6 +69,8 @@ impl Export<'_> {
         let wanted = source.topics.iter().filter(|topic| job.wants(&topic.name));
         let settings = wanted.map(|topic| self.write_topic(topic)).collect::<Result<Vec<_>>>()?;
         self.write_offsets()?;
+        queues::write_starts(job, source, &self.copied, dir)?;
+        queues::note_waiting(job, source)?;
         self.add_security()?;
         self.write_metadata()?;
         write_file(&dir.join(log_dir::LOG_STARTS), &checkpoint_text(&self.starts))?;
@@ -217,7 +219,7 @@ fn write_partition_files(dir: &Path, id: TopicId, log: &WrittenLog) -> Result<()
     Ok(sync_dir(dir)?)
 }
 
-fn write_file(path: &Path, text: &str) -> Result<()> {
+pub(crate) fn write_file(path: &Path, text: &str) -> Result<()> {
     let mut file = File::create_new(path).map_err(failed(path))?;
     Ok(file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed(path))?)
 }

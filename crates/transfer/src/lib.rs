@@ -8,6 +8,7 @@ mod copied;
 mod export;
 mod import;
 mod kafka;
+mod queues;
 mod settings;
 
 use std::{

@@ -1,6 +1,6 @@
 //! Which settings a topic takes along.
 
-use ottla_engine::settings::{TOPIC, TopicSettings, topic_default};
+use ottla_engine::settings::{DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, TOPIC, TopicSettings, topic_default};
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
 
 use crate::Job;
@@ -52,8 +52,11 @@ pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> S
 pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -> StoredSettings {
     given.retain(|name, value| {
         let why = match name.as_str() {
-            "internal.segment.bytes" | "message.downconversion.enable" => "not every version of Kafka has",
+            "internal.segment.bytes" | "message.downconversion.enable" | DEAD_LETTERS_ENABLE => {
+                "not every version of Kafka has"
+            }
             ORDER_TOPIC | ORDER_VIEW => "Kafka does not have; the topic becomes a plain one",
+            SCHEDULE_TARGET => "Kafka does not have; it passes no record of this topic on",
             "min.insync.replicas" if value != "1" => "needs several brokers",
             _ => return true,
         };

@@ -7,6 +7,7 @@ use std::{
     collections::{HashMap, HashSet},
     error::Error,
     io::{self, Write},
+    mem,
     path::Path,
     process::ExitCode,
     sync::Arc,
@@ -16,9 +17,9 @@ use std::{
 use ottla_network::runtime::RuntimeThread;
 use ottla_records::{LogId, Marker, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
-    Clock, GroupChange, GroupStore, NewTopic, ORDER_TOPIC, ORDER_VIEW, OffsetStore, SecurityChange,
-    SecurityRows, SecurityStore, SettingStore, SettingsOwner, SystemClock, SystemRandom, TopicRow,
-    TopicStore, TransactionChange, TransactionRow, TransactionStore,
+    Clock, GroupChange, GroupStore, NewTopic, ORDER_TOPIC, ORDER_VIEW, OffsetStore, QueueChange, QueueStore,
+    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, SystemClock, SystemRandom,
+    TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
 };
 use ottla_storage_cluster::{Identity, Import, ImportedLog};
 use ottla_storage_tools::offline::StoredData;
@@ -32,6 +33,8 @@ const UNUSABLE: u8 = 4;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How many rows one change of the database has.
 const ROWS_AT_ONCE: usize = 1000;
+/// A change with waiting records ends with the one that exceeds this many bytes.
+const BYTES_AT_ONCE: usize = 1 << 20;
 
 type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
 
@@ -107,6 +110,8 @@ impl Copier<'_> {
             ));
         }
         let groups = self.copy_groups()?;
+        self.copy_shares()?;
+        self.copy_lanes()?;
         let next_producer_id = self.copy_transactions()?;
         self.copy_settings_and_security()?;
         let (cluster_id, decoy_secret) = (source.cluster_id.clone(), source.decoy_secret()?);
@@ -213,6 +218,48 @@ impl Copier<'_> {
             Ok(())
         })?;
         Ok(count)
+    }
+
+    /// Copies the state of share groups in their partitions, and the positions of schedules.
+    fn copy_shares(&mut self) -> Result {
+        let source = self.source;
+        let topics: HashSet<_> = source.topics.iter().map(|topic| topic.id).collect();
+        source.shares(|_, mut rows| -> Result {
+            rows.retain(|row| topics.contains(&row.key.partition.topic));
+            rows.chunks(ROWS_AT_ONCE).try_for_each(|rows| {
+                let bytes = size_of_val(rows) + rows.iter().map(|row| row.state.len()).sum::<usize>();
+                self.change_queues(bytes, rows.iter().cloned().map(QueueChange::Reset).collect())
+            })
+        })
+    }
+
+    /// Copies the scheduled records and dead letters that wait. The store keeps the order of the changes.
+    fn copy_lanes(&mut self) -> Result {
+        let (source, mut count) = (self.source, 0);
+        for lane in source.lanes()?.into_iter().map(|it| it.lane) {
+            let (mut forwards, mut bytes) = (Vec::new(), 0);
+            source.forwards(&lane, |forward| -> Result {
+                (count, bytes) = (count + 1, bytes + forward.batch.len());
+                forwards.push(forward);
+                if forwards.len() < ROWS_AT_ONCE && bytes <= BYTES_AT_ONCE {
+                    return Ok(());
+                }
+                let add = QueueChange::Add(lane.clone(), mem::take(&mut forwards));
+                self.change_queues(mem::take(&mut bytes), vec![add])
+            })?;
+            if !forwards.is_empty() {
+                self.change_queues(bytes, vec![QueueChange::Add(lane, forwards)])?;
+            }
+        }
+        if count > 0 {
+            say(&format!("scheduled records and dead letters that wait: {count}"));
+        }
+        Ok(())
+    }
+
+    fn change_queues(&mut self, bytes: usize, changes: Vec<QueueChange>) -> Result {
+        let stored = self.import.stores().change_queues(changes);
+        Ok(self.runtime.block_on(self.import.queue(bytes, stored))?)
     }
 
     /// Returns the first unused producer id.

@@ -1,6 +1,7 @@
 //! `ottla mirror`. The cluster of `ottla-testing` stands for a Kafka that is not Ottla.
 
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
+use ottla_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
 use ottla_testing_internal::{Setup, TestBroker};
@@ -405,4 +406,19 @@ fn mistakes_are_explained() {
     ] {
         pair.check(&format!("{script} 2>&1 | sed -n 1p"), &format!("{message}\n[exit {code}]"));
     }
+}
+
+#[test]
+fn share_groups_and_schedules_stay_in_the_source() {
+    let (from, to) = (source(&[]), TestBroker::start(&[]));
+    let (group_id, member_id, subscribed_topic_names) = ("q".into(), "m".into(), Some(vec!["t".into()]));
+    from.client().call(
+        1,
+        &ShareGroupHeartbeatRequest { group_id, member_id, subscribed_topic_names, ..Default::default() },
+    );
+    Pair::new(from.address(), to.address()).check(
+        "from topic create t --set schedule.target=out >out 2>&1; once; grep -o 'warning: [^;]* not copied' log | sort
+        to config get --topic t | grep -c 'schedule.target.*out' || true",
+        "warning: share groups, such as q, are not copied\nwarning: t: schedule.target is not copied\n0\n",
+    );
 }

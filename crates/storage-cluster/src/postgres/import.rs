@@ -44,6 +44,7 @@ impl Postgres {
                      content = CASE
                          WHEN EXISTS (SELECT FROM topic WHERE deleted_at IS NULL) THEN 'topics'
                          WHEN EXISTS (SELECT FROM consumer_group) OR EXISTS (SELECT FROM group_offset) THEN 'groups'
+                         WHEN EXISTS (SELECT FROM forward) THEN 'scheduled records or dead letters'
                          WHEN EXISTS (SELECT FROM txn) THEN 'transactional ids'
                          WHEN EXISTS (SELECT FROM account) THEN 'users'
                          WHEN EXISTS (SELECT FROM acl) THEN 'ACLs'
@@ -57,6 +58,7 @@ impl Postgres {
                  END IF;
                  DELETE FROM segment USING log WHERE segment.log = log.id;
                  DELETE FROM log; DELETE FROM topic; DELETE FROM consumer_group; DELETE FROM group_offset; DELETE FROM txn;
+                 DELETE FROM share; DELETE FROM lane; DELETE FROM forward;
                  DELETE FROM account; DELETE FROM acl; DELETE FROM quota; DELETE FROM setting; DELETE FROM broker;
                  UPDATE life SET ended_at = now() WHERE ended_at IS NULL;
                  INSERT INTO life (life) VALUES ({me});

@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, path::PathBuf};
 
 use ottla_records::{LogId, ProducerInstance, TopicId};
 use ottla_storage::{
-    NewTopic, OffsetRow, SecurityChange, TopicRow, TopicState, TransactionChange, TransactionRow,
+    NewTopic, OffsetRow, QueueChange, SecurityChange, TopicRow, TopicState, TransactionChange, TransactionRow,
 };
 use rusqlite::{Connection, OpenFlags};
 
 use super::{
     error::{RequestError, StateError},
-    offsets, schema, security, settings, topics, transactions,
+    offsets, queues, schema, security, settings, topics, transactions,
 };
 
 /// The id of the deleted topic that has the new logs until they are complete.
@@ -145,6 +145,7 @@ fn free_id(db: &Connection, id: TopicId, deleted: &[TopicRow]) -> Result<(), Req
     while let Some(group) = after {
         after = offsets::delete_of_topic(db, id, group)?;
     }
+    queues::change(db, &[QueueChange::Forget { group: None, topic: Some(id) }])?;
     topics::drop_deleted(db, id)?;
     if let Some(old) = deleted.iter().find(|it| it.id == id)
         && let Some(log) = old.logs.first()

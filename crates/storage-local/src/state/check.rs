@@ -5,11 +5,11 @@ use std::{
     fmt,
 };
 
-use ottla_records::TopicId;
+use ottla_records::{RecordBatch, TopicId};
 use ottla_storage::{OffsetTopic, TopicRow, TopicState};
 use rusqlite::Connection;
 
-use super::{error::RequestError, offsets::topic_numbered, topics};
+use super::{error::RequestError, offsets::topic_numbered, schema, topics};
 
 /// A problem in the state database.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -39,6 +39,7 @@ pub(super) fn problems(db: &Connection, version: usize) -> Vec<StateProblem> {
         _ => checks
             .extend([transactions as Check, |db| leftovers(db, "SELECT group_number FROM pending_offsets")]),
     }
+    checks.push(queues);
     let mut found = Vec::new();
     for check in checks {
         let problems = check(db).unwrap_or_else(|failure| vec![harmful(failure.to_string())]);
@@ -200,6 +201,35 @@ fn transactions(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
         let count: i64 = db.query_row(&select, [], |row| row.get(0))?;
         problems.extend((count > 0).then(|| harmful(format!("table {table} has {count} rows {what}"))));
     }
+    Ok(problems)
+}
+
+/// Finds waiting records that are damaged or that their lanes do not count, and rows of share groups that do not exist.
+fn queues(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
+    if !schema::has_queues(db)? {
+        return Ok(Vec::new());
+    }
+    const MISCOUNTED: &str = "(records, bytes) <>
+        (SELECT count(*), coalesce(sum(length(batch)), 0) FROM forwards WHERE lane = lanes.number)";
+    const NO_GROUP: &str = "group_id <> '' AND group_id NOT IN
+        (SELECT id FROM groups WHERE kind = 'consumer' AND protocol_type = 'share')";
+    let rules = [
+        ("forwards", "lane NOT IN (SELECT number FROM lanes)", "of a missing lane", false),
+        ("lanes", MISCOUNTED, "whose totals differ from table forwards", false),
+        ("shares", NO_GROUP, "of a missing share group", true),
+    ];
+    let mut problems = Vec::new();
+    for (table, condition, what, is_unused) in rules {
+        let select = format!("SELECT count(*) FROM {table} WHERE {condition}");
+        let count: i64 = db.query_row(&select, [], |row| row.get(0))?;
+        let what = format!("table {table} has {count} rows {what}");
+        problems.extend((count > 0).then_some(StateProblem { what, is_unused }));
+    }
+    let (mut select, mut damaged) = (db.prepare("SELECT batch FROM forwards")?, 0);
+    for batch in select.query_map([], |row| row.get::<_, Vec<u8>>(0))? {
+        damaged += u64::from(!RecordBatch::parse(batch?.into()).is_ok_and(|it| it.check_crc().is_ok()));
+    }
+    problems.extend((damaged > 0).then(|| harmful(format!("table forwards has {damaged} damaged batches"))));
     Ok(problems)
 }
 

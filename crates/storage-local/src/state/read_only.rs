@@ -16,10 +16,10 @@ use std::{
     },
 };
 
-use ottla_records::{Offset, PartitionIndex, TopicId};
+use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
-    GroupRow, MemberRow, OffsetKey, OffsetRow, SecurityRows, SettingsOwner, StoredSettings, TopicRow,
-    TransactionRow,
+    Forward, GroupRow, Lane, LaneSummary, MemberRow, OffsetKey, OffsetRow, SecurityRows, SettingsOwner,
+    ShareRow, StoredSettings, TopicRow, TransactionRow,
 };
 use rusqlite::{
     Connection, OpenFlags, OptionalExtension,
@@ -29,7 +29,7 @@ use rusqlite::{
 use super::{
     check::{self, StateProblem},
     error::{RequestError, StateError},
-    groups, offsets,
+    groups, offsets, queues,
     schema::{self, beside},
     security, settings, topics, transactions,
 };
@@ -230,6 +230,55 @@ impl ReadOnlyStateDb {
         }
     }
 
+    /// Calls `show` with the rows of each share group, until it fails. Those of the empty group are the positions of schedules.
+    pub fn shares<E: From<StateError>>(
+        &self,
+        mut show: impl FnMut(&str, Vec<ShareRow>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        if !self.has_queues()? {
+            return Ok(());
+        }
+        let failed = |error: rusqlite::Error| self.failed(error.into());
+        let mut select =
+            self.db.prepare("SELECT DISTINCT group_id FROM shares ORDER BY 1").map_err(failed)?;
+        for group in select.query_map([], |row| row.get::<_, String>(0)).map_err(failed)? {
+            let group = group.map_err(failed)?;
+            show(&group, queues::shares(&self.db, &group, None).map_err(|failure| self.failed(failure))?)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the lanes in which scheduled records or dead letters wait.
+    pub fn lanes(&self) -> Result<Vec<LaneSummary>, StateError> {
+        if !self.has_queues()? {
+            return Ok(Vec::new());
+        }
+        queues::lanes(&self.db).map_err(|failure| self.failed(failure))
+    }
+
+    /// Calls `show` with the records of one of the [`lanes`](Self::lanes) in the order of their delivery, until it fails.
+    pub fn forwards<E: From<StateError>>(
+        &self,
+        lane: &Lane,
+        mut show: impl FnMut(Forward) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let failed = |error: rusqlite::Error| self.failed(error.into());
+        let select = "SELECT due, batch FROM forwards WHERE lane =
+            (SELECT number FROM lanes WHERE topic = ?1 AND partition_index = ?2 AND has_dead_letters = ?3) ORDER BY due, number";
+        let mut select = self.db.prepare_cached(select).map_err(failed)?;
+        let forwards = select.query_map((&*lane.topic, lane.partition, lane.has_dead_letters), |row| {
+            Ok(Forward { due: TimestampMs(row.get(0)?), batch: row.get::<_, Vec<u8>>(1)?.into() })
+        });
+        for forward in forwards.map_err(failed)? {
+            show(forward.map_err(failed)?)?;
+        }
+        Ok(())
+    }
+
+    fn has_queues(&self) -> Result<bool, StateError> {
+        schema::has_queues(&self.db).map_err(|error| self.failed(error.into()))
+    }
+
     /// Counts the groups. This reads all of them.
     pub fn count_groups(&self) -> Result<u64, StateError> {
         let mut count = 0;
@@ -271,9 +320,12 @@ impl ReadOnlyStateDb {
     /// Finds the problems of the database.
     pub fn problems(&self) -> Vec<StateProblem> {
         let mut problems = check::problems(&self.db, self.version);
-        // Reading all groups and transactions finds rows with invalid values.
-        if let Err(StateError::Damaged { what, .. }) =
-            self.count_groups().and_then(|_| self.transactions(|_| Ok(())))
+        // Reading all groups, transactions and queues finds rows with invalid values.
+        if let Err(StateError::Damaged { what, .. }) = self
+            .count_groups()
+            .and_then(|_| self.transactions(|_| Ok(())))
+            .and_then(|()| self.shares(|_, _| Ok(())))
+            .and_then(|()| self.lanes())
             && problems.iter().all(|problem| problem.is_unused)
         {
             problems.push(StateProblem { what, is_unused: false });

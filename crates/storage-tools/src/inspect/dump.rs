@@ -404,6 +404,10 @@ impl Dump<'_> {
             GroupPart::Member(member) => self.line(format_args!("    {}", show::Member(member))),
             GroupPart::Offset(offset) => self.line(format_args!("    {}", show::CommittedOffset(offset))),
         })?;
+        db.shares(|_, rows| {
+            rows.iter().try_for_each(|row| self.line(format_args!("  {}", show::Share(row))))
+        })?;
+        db.lanes()?.iter().try_for_each(|lane| self.line(format_args!("  {}", show::Lane(lane))))?;
         db.transactions(|part| self.line(format_args!("  {}", show::Transaction(part))))
     }
 }

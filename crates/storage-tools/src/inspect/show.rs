@@ -4,7 +4,8 @@ use std::fmt::{self, Display};
 
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome, TimestampMs, TimestampType};
 use ottla_storage::{
-    Aborted, GroupRow, MemberRow, OffsetKey, OffsetRow, ProducerEntry, TopicRow, TopicState,
+    Aborted, GroupRow, LaneSummary, MemberRow, OffsetKey, OffsetRow, ProducerEntry, ShareRow, TopicRow,
+    TopicState,
 };
 use ottla_storage_local::formats::{
     checkpoint::LogCheckpoint,
@@ -185,6 +186,33 @@ impl Display for CommittedOffset<'_> {
         write!(f, " committed_at={} expires_at=", row.committed_at)?;
         or_none(f, row.expires_at)?;
         write!(f, " metadata={:?}", row.metadata)
+    }
+}
+
+/// The state of a share group in a partition, or the position of a schedule.
+pub(super) struct Share<'a>(pub(super) &'a ShareRow);
+
+impl Display for Share<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ShareRow { key, start, finished, state, .. } = self.0;
+        let OffsetKey { topic, partition } = key.partition;
+        if key.group.is_empty() {
+            return write!(f, "schedule topic_id={topic} partition={partition} position={start}");
+        }
+        write!(f, "share group={:?} topic_id={topic} partition={partition}", key.group)?;
+        write!(f, " start={start} finished={finished} state_size={}", state.len())
+    }
+}
+
+/// The records that wait for a partition.
+pub(super) struct Lane<'a>(pub(super) &'a LaneSummary);
+
+impl Display for Lane<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let LaneSummary { lane, records, bytes, first_due } = self.0;
+        let kind = if lane.has_dead_letters { "dead_letters" } else { "scheduled" };
+        write!(f, "lane topic={:?} partition={} kind={kind}", lane.topic, lane.partition)?;
+        write!(f, " records={records} bytes={bytes} first_due={first_due}")
     }
 }
 

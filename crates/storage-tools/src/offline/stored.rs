@@ -9,8 +9,8 @@ use std::{
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
-    Access, Disk, FileKind, OffsetRow, ProducerEntry, Producers, SecurityRows, SettingsOwner, StoredGroup,
-    StoredSettings, TopicRow, TopicState, TransactionRow,
+    Access, Disk, FileKind, Forward, GroupKind, Lane, LaneSummary, OffsetRow, ProducerEntry, Producers,
+    SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings, TopicRow, TopicState, TransactionRow,
 };
 use ottla_storage_local::{
     LocalStorageError, Options, StateError,
@@ -121,12 +121,18 @@ impl StoredData {
         })
     }
 
+    /// The committed offsets of consumer groups.
     pub fn offsets(&self) -> Result<GroupOffsets, OfflineError> {
-        let (mut offsets, mut group) = (GroupOffsets::new(), String::new());
+        let (mut offsets, mut group) = (GroupOffsets::new(), None);
         self.db.groups::<StateError>(|part| {
             match part {
-                GroupPart::Group(id, _) => group = id.into(),
-                GroupPart::Offset(row) => offsets.entry(group.clone()).or_default().push(row.clone()),
+                // An import may have added offsets under the id of a share group, which ignores them.
+                GroupPart::Group(id, row) => {
+                    group = row.is_none_or(|row| row.kind != GroupKind::Share).then(|| id.to_owned());
+                }
+                GroupPart::Offset(row) => {
+                    group.iter().for_each(|id| offsets.entry(id.clone()).or_default().push(row.clone()));
+                }
                 GroupPart::Member(_) => {}
             }
             Ok(())
@@ -162,6 +168,28 @@ impl StoredData {
         mut each: impl FnMut(&TransactionRow) -> Result<(), E>,
     ) -> Result<(), E> {
         self.db.transactions(|part| if let TransactionPart::Id(row) = part { each(row) } else { Ok(()) })
+    }
+
+    /// Calls `each` with the rows of every share group. Those of the empty group are the positions of schedules.
+    pub fn shares<E: From<StateError>>(
+        &self,
+        each: impl FnMut(&str, Vec<ShareRow>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.db.shares(each)
+    }
+
+    /// The lanes in which scheduled records or dead letters wait.
+    pub fn lanes(&self) -> Result<Vec<LaneSummary>, OfflineError> {
+        Ok(self.db.lanes()?)
+    }
+
+    /// Calls `each` with the records of a lane, in the order of their delivery.
+    pub fn forwards<E: From<StateError>>(
+        &self,
+        lane: &Lane,
+        each: impl FnMut(Forward) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.db.forwards(lane, each)
     }
 
     /// See [`SecurityStore::decoy_secret`](ottla_storage::SecurityStore::decoy_secret).

@@ -31,8 +31,8 @@ use std::{
 
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
 use ottla_storage::{
-    Clock, Disk, LogSettings, ProducerEntry, Producers, Random, SystemClock, SystemRandom, TopicRow,
-    TransactionRow,
+    Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SystemClock, SystemRandom,
+    TopicRow, TransactionRow,
 };
 use ottla_storage_local::{
     KnownLogs, Options, RealDisk, STATE_FILE, StateError,
@@ -195,7 +195,7 @@ fn find_work(dir: &Path, state_path: &Path) -> Result<Work, RepairError> {
 struct Topics {
     known: KnownLogs,
     logs: BTreeMap<LogId, Partition>,
-    /// The committed offsets of each log.
+    /// The offsets that groups and schedules have reached in each log.
     committed: HashMap<LogId, Vec<Offset>>,
     transactions: Vec<TransactionRow>,
 }
@@ -220,13 +220,24 @@ fn committed_offsets(
 ) -> Result<HashMap<LogId, Vec<Offset>>, StateError> {
     let topics: HashMap<TopicId, &TopicRow> = topics.iter().map(|topic| (topic.id, topic)).collect();
     let mut committed: HashMap<LogId, Vec<Offset>> = HashMap::new();
-    state.groups(|part| -> Result<(), StateError> {
-        if let GroupPart::Offset(row) = part
-            && let Some(topic) = topics.get(&row.key.topic)
-            && let Ok(index) = usize::try_from(row.key.partition.0)
+    let mut add = |key: OffsetKey, offset| {
+        if let Some(topic) = topics.get(&key.topic)
+            && let Ok(index) = usize::try_from(key.partition.0)
             && let Some(log) = topic.logs.get(index)
         {
-            committed.entry(*log).or_default().push(row.offset);
+            committed.entry(*log).or_default().push(offset);
+        }
+    };
+    state.groups(|part| -> Result<(), StateError> {
+        if let GroupPart::Offset(row) = part {
+            add(row.key, row.offset);
+        }
+        Ok(())
+    })?;
+    state.shares(|_, rows| -> Result<(), StateError> {
+        // A share group may have finished any record before the end that its row has noted.
+        for row in rows {
+            [row.start, row.log.1].into_iter().for_each(|offset| add(row.key.partition, offset));
         }
         Ok(())
     })?;

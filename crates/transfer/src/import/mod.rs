@@ -56,6 +56,9 @@ pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<
         };
         topics.push((row, cluster.logs(name)?));
     }
+    if cluster.ids.contains_key(crate::kafka::SHARE_STATE_TOPIC) {
+        job.note("share groups stay behind, and would skip their backlog: set their offsets before their members start");
+    }
     let coordinators = Coordinators::new(cluster);
     let state = AdoptedState {
         offsets: coordinators.offsets()?,

@@ -23,13 +23,16 @@ const NUMBER_MAX: i64 = 1 << 62;
 /// The same for leader epochs.
 const EPOCH_MAX: i32 = 1 << 30;
 
+/// The topic with the state of share groups.
+pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
 /// Whether a broker keeps its own state in this topic.
 pub(crate) fn is_internal(topic: &str) -> bool {
     [
         offsets::TOPIC,
         transactions::TOPIC,
         "__cluster_metadata",
-        "__share_group_state",
+        SHARE_STATE_TOPIC,
         "__remote_log_metadata",
         ottla_engine::MQTT_STATE_TOPIC,
     ]

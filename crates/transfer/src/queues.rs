@@ -1,0 +1,103 @@
+//! What an export does with queues. It writes none of Kafka's records for share groups, because Kafka 3.9 must be able to start.
+//! Each share group gets a file with its start offsets instead, for Kafka's own tool.
+
+use std::{collections::BTreeMap, path::Path};
+
+use ottla_storage::ShareRow;
+use ottla_storage_tools::offline::{OfflineError, StoredData};
+
+use crate::{Job, Result, copied::Copied, counted, export::write_file};
+
+const ADDRESS: &str = "--bootstrap-server 127.0.0.1:9092";
+
+/// Writes the start offsets of each share group into `dir`, and prints the commands that set them.
+pub(crate) fn write_starts(job: &Job<'_>, source: &StoredData, copied: &Copied, dir: &Path) -> Result<()> {
+    let (mut files, mut count) = (Vec::new(), 0);
+    source.shares::<OfflineError>(|group, rows| {
+        // The empty group has the positions of schedules.
+        files.extend((!group.is_empty()).then(|| (group.to_owned(), starts(source, copied, &rows))));
+        Ok(())
+    })?;
+    for (group, (lines, finished)) in files.iter().filter(|(_, (lines, _))| !lines.is_empty()) {
+        if count == 0 {
+            job.note(
+                "share groups stay behind, and would skip their backlog in Kafka. Before their members start, run this with Kafka 4.4 or later:",
+            );
+            (job.print)(&format!("  kafka-features.sh {ADDRESS} upgrade --release-version 4.4"));
+        }
+        count += 1;
+        let path = dir.join(format!("share-group-{count}.csv"));
+        write_file(&path, lines)?;
+        let (group, path) = (quoted(group), quoted(&path.to_string_lossy()));
+        let again = match finished {
+            0 => String::new(),
+            _ => format!(" # delivers {} again", counted(*finished, "finished record")),
+        };
+        (job.print)(&format!(
+            "  kafka-share-groups.sh {ADDRESS} --group={group} --reset-offsets --from-file {path} --execute{again}"
+        ));
+    }
+    Ok(())
+}
+
+/// Warns about the records that wait for the exported topics, and for topics that do not exist.
+pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<()> {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for summary in source.lanes()?.into_iter().filter(|it| job.wants(&it.lane.topic)) {
+        *counts.entry((summary.lane.topic, summary.lane.has_dead_letters)).or_default() += summary.records;
+    }
+    for ((topic, are_dead_letters), count) in counts {
+        let (noun, advice) = match are_dead_letters {
+            true => ("dead letter", "start Ottla, see `ottla doctor`, and export again"),
+            false => ("scheduled record", "let Ottla run until the last one is due, and export again"),
+        };
+        (job.print)(&format!(
+            "warning: {}: Kafka will never get {} that Ottla has not delivered yet. To avoid that, {advice}",
+            topic.escape_debug(),
+            counted(count, noun)
+        ));
+    }
+    Ok(())
+}
+
+/// A line for each partition of the exported topics that a group reads, and the number of finished records after those offsets.
+fn starts(source: &StoredData, copied: &Copied, rows: &[ShareRow]) -> (String, u64) {
+    let (mut lines, mut finished) = (String::new(), 0);
+    for rows in rows.chunk_by(|one, other| one.key.partition.topic == other.key.partition.topic) {
+        let Some(topic) = source.topics.iter().find(|it| it.id == rows[0].key.partition.topic) else {
+            continue;
+        };
+        for (index, log) in (0..).zip(copied.logs(topic.id)) {
+            let row =
+                rows.binary_search_by_key(&index, |it| it.key.partition.partition.0).ok().map(|at| &rows[at]);
+            // The group has not begun a partition without a row.
+            let start = row.map_or(log.start, |it| it.start.max(log.start).min(log.end));
+            lines += &format!("{},{index},{start}\n", topic.name);
+            finished += row.map_or(0, |it| it.finished.unsigned_abs());
+        }
+    }
+    (lines, finished)
+}
+
+/// One word for bash. Clients choose the ids of groups, so control characters must not reach the terminal.
+fn quoted(word: &str) -> String {
+    if word.chars().all(|it| it.is_ascii_alphanumeric() || "._-/".contains(it)) {
+        return word.into();
+    }
+    let escape = |it: char| match it {
+        '\\' | '\'' => format!("\\{it}"),
+        _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),
+        _ => it.to_string(),
+    };
+    format!("$'{}'", String::from_iter(word.chars().map(escape)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::quoted;
+
+    #[test]
+    fn an_id_stays_one_word() {
+        assert_eq!(["a.b", "it's $a\\\n"].map(quoted), ["a.b", r"$'it\'s $a\\\u000a'"]);
+    }
+}
