@@ -124,7 +124,35 @@ type GroupOffset = {
   end: number | null;
   lag: number | null;
   lag_ms: number | null;
+  /** Only for a share group. */
+  in_flight?: number | null;
 };
+type WaitingRecords = {
+  topic: string;
+  kind: "scheduled" | "dead_letters";
+  records: number;
+  bytes: number;
+  first_due: number;
+  obstacle: string | null;
+};
+type DeadLetter = {
+  partition: number;
+  offset: number;
+  time: number;
+  source: { topic: string; partition: number; offset: number };
+  deliveries: number | null;
+  reason: string | null;
+  has_copy: boolean;
+  preview: string | null;
+};
+type DeadLetterList = {
+  topic: string | null;
+  waiting: WaitingRecords | null;
+  items: DeadLetter[];
+  more: boolean;
+  other_partitions: number;
+};
+type Resent = { sent: number; skipped: number; more: boolean };
 type OffsetChange = { topic: string; partition: number; old: number | null; new: number };
 
 type MemoryUse = { name: string; doc: string; bytes: number; limit: number | null; in_budget: boolean };

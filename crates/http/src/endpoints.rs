@@ -7,8 +7,8 @@ use percent_encoding::percent_decode_str;
 
 use crate::{
     api::{
-        empty, groups, offsets, open_transactions, operator, permissions, produce, quotas, records, settings,
-        topics, transactions, users,
+        dead_letters, empty, groups, offsets, open_transactions, operator, permissions, produce, quotas,
+        records, settings, topics, transactions, users, waiting,
     },
     observe,
     reply::{Answer, Error},
@@ -60,6 +60,9 @@ impl Endpoint {
         DELETE "/api/v1/groups/{group}" => groups::delete, "deletes a group without members";
         GET "/api/v1/groups/{group}/offsets" => offsets::list, "lists committed offsets with their lag";
         POST "/api/v1/groups/{group}/offsets" => offsets::reset, "resets offsets";
+        GET "/api/v1/groups/{group}/dead-letters" => dead_letters::list, "lists the [dead letters](#queues) of a share group that were not sent again";
+        POST "/api/v1/groups/{group}/dead-letters/resend" => dead_letters::resend, "sends them again to their source";
+        GET "/api/v1/waiting-records" => waiting::list, "counts the scheduled records and dead letters that have not reached their topics";
         GET "/api/v1/transactions" => transactions::list, "lists [transactional ids](../use/http-admin.md#transactions)";
         GET "/api/v1/transactions/{id}" => transactions::get, "the last transaction of an id, with its partitions";
         POST "/api/v1/transactions/{id}/abort" => transactions::abort, "aborts an open transaction, and fences its producer";
@@ -97,8 +100,16 @@ impl Endpoint {
 
     /// Whether it only reports on the broker itself. An operator needs these reports most during an outage.
     pub(crate) fn is_report(&self) -> bool {
-        let shared =
-            ["topics", "groups", "transactions", "open-transactions", "users", "permissions", "quotas"];
+        let shared = [
+            "topics",
+            "groups",
+            "transactions",
+            "open-transactions",
+            "users",
+            "permissions",
+            "quotas",
+            "waiting-records",
+        ];
         self.method == "GET" && !self.path.split('/').nth(3).is_some_and(|it| shared.contains(&it))
     }
 

@@ -3,6 +3,8 @@
 //! A snapshot reads every committed offset from the store. Its lifetime grows with its cost: a small broker shows a commit at
 //! once, and a large one spends little of its time here.
 //!
+//! The lag of a share group is its backlog: the records that are not finished.
+//!
 //! Stored groups have no limit, so a snapshot ends at the group that would take it beyond its share of memory.
 //!
 //! In a cluster, a broker reads the offsets of all groups, but knows only the ends of its own partitions. So the lag that the
@@ -18,15 +20,16 @@ use std::{
 };
 
 use ottla_engine::{
-    Broker, Topics,
+    Broker, Topic, Topics,
     groups::{GroupDescription, GroupError, GroupOverview, Groups},
+    queues::Progress,
 };
-use ottla_records::Offset;
-use ottla_storage::{GroupKind, GroupListing, OffsetRow};
+use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
+use ottla_storage::{GroupKind, GroupListing, OffsetRow, ReadRequest};
 use tokio::{
     sync::Mutex,
     task::spawn_local,
-    time::{Instant, timeout},
+    time::{Instant, timeout, timeout_at},
 };
 
 use crate::services::Services;
@@ -90,17 +93,26 @@ pub(crate) struct TopicLag {
     /// The sum of the offsets in those partitions, and their number.
     pub(crate) committed: u64,
     pub(crate) own_partitions: u32,
-    /// Whether the group has offsets in partitions of other brokers.
-    has_others: bool,
+    /// The sum over all partitions, unless only other brokers know a part of it.
+    whole: Option<i64>,
 }
 
-/// A committed offset, and the end of its partition.
+/// A committed offset or the start of a share group, and the end of its partition.
 pub(crate) struct Position {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: usize,
     pub(crate) offset: Offset,
     /// `None` if another broker leads the partition.
     pub(crate) end: Option<Offset>,
+    /// Only for a share group.
+    pub(crate) backlog: Option<Backlog>,
+}
+
+/// The unfinished records of a share group in a partition. See [`Progress`].
+#[derive(Clone, Copy)]
+pub(crate) struct Backlog {
+    records: Option<i64>,
+    pub(crate) in_flight: Option<i64>,
 }
 
 type Measuring = Pin<Box<dyn Future<Output = Result<LagSnapshot, GroupError>>>>;
@@ -161,13 +173,41 @@ impl LagSnapshot {
 impl TopicLag {
     /// The lag, unless other brokers know a part of it.
     pub(crate) fn whole(&self) -> Option<i64> {
-        (!self.has_others).then_some(self.led)
+        self.whole
     }
 }
 
 impl Position {
     pub(crate) fn lag(&self) -> Option<i64> {
-        self.end.map(|end| (end.0 - self.offset.0).max(0))
+        self.backlog.map_or_else(|| self.end.map(|end| (end.0 - self.offset.0).max(0)), |it| it.records)
+    }
+
+    /// The time of the next batch, from its header. A marker at the end is nothing that the group could read.
+    pub(crate) async fn first_unread_time(&self, topic: &Topic) -> Option<TimestampMs> {
+        let log = topic.partitions.get(self.partition).filter(|_| self.end.is_some())?;
+        let mut offset = self.offset.max(log.bounds().log_start);
+        // Consumers of transactions usually commit the offset of a marker.
+        for _ in 0..2 {
+            let read = log.read_now_or_later(ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
+            let header = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?).ok()?;
+            if !header.is_control() && header.max_timestamp.0 >= 0 {
+                return Some(header.max_timestamp);
+            }
+            offset = header.next_offset();
+        }
+        None
+    }
+
+    /// How many offsets the group has dealt with. A share group also finishes records after its start.
+    fn done(&self) -> i64 {
+        let finished = self.backlog.and_then(|it| Some(self.end?.0 - it.records?));
+        finished.unwrap_or(self.offset.0)
+    }
+
+    fn of_queue(Progress { topic, partition, start, lag, in_flight }: Progress) -> Self {
+        let end = topic.partition(partition).map(|log| log.bounds().high_watermark).filter(|end| end.0 >= 0);
+        let backlog = Some(Backlog { records: lag, in_flight });
+        Self { topic: topic.name.clone(), partition: partition as usize, offset: start, end, backlog }
     }
 
     /// A negative offset stands for none.
@@ -179,12 +219,20 @@ impl Position {
             partition: row.key.partition.0 as usize,
             offset: row.offset,
             end: (end.0 >= 0).then_some(end),
+            backlog: None,
         })
     }
 }
 
 /// The current offsets of a group. Those of a topic follow each other.
-pub(crate) async fn positions(broker: &Broker, group: &str) -> Result<Vec<Position>, GroupError> {
+pub(crate) async fn positions(
+    broker: &Broker,
+    group: &str,
+    is_share_group: bool,
+) -> Result<Vec<Position>, GroupError> {
+    if is_share_group {
+        return Ok(broker.queue_progress(group).await?.into_iter().map(Position::of_queue).collect());
+    }
     let (mut positions, mut from) = (Vec::new(), None);
     loop {
         let page = broker.storage().groups().read_offset_page(group, from, PAGE).await?;
@@ -197,6 +245,22 @@ pub(crate) async fn positions(broker: &Broker, group: &str) -> Result<Vec<Positi
     }
 }
 
+/// The age of the oldest unread record in milliseconds, or 0. `None` if it is unknown, or was not found by the deadline.
+pub(crate) async fn oldest_ms<'a>(
+    broker: &Broker,
+    positions: impl Iterator<Item = &'a Position>,
+    deadline: Instant,
+) -> Option<i64> {
+    let (topics, now, mut oldest) = (broker.topics(), broker.clock().wall(), 0);
+    for position in positions.filter(|it| it.lag() != Some(0)) {
+        let topic =
+            topics.named(&position.topic).filter(|_| position.end.is_some() && Instant::now() < deadline)?;
+        let time = timeout_at(deadline, position.first_unread_time(topic)).await.ok()?;
+        oldest = oldest.max(time.map_or(0, |time| now.0.saturating_sub(time.0)));
+    }
+    Some(oldest)
+}
+
 /// Adds up the lag of each topic.
 pub(crate) fn by_topic(positions: &[Position]) -> Vec<TopicLag> {
     let topics = positions.chunk_by(|one, other| one.topic == other.topic);
@@ -206,9 +270,9 @@ pub(crate) fn by_topic(positions: &[Position]) -> Vec<TopicLag> {
             name: positions[0].topic.clone(),
             led: own().filter_map(Position::lag).sum(),
             // A client can commit any number.
-            committed: own().fold(0, |sum: u64, it| sum.saturating_add_signed(it.offset.0)),
+            committed: own().fold(0, |sum: u64, it| sum.saturating_add_signed(it.done())),
             own_partitions: own().count() as u32,
-            has_others: positions.iter().any(|it| it.end.is_none()),
+            whole: positions.iter().map(Position::lag).sum(),
         }
     };
     topics.map(lag).collect()
@@ -234,7 +298,7 @@ async fn measure(broker: Arc<Broker>, groups: Groups) -> Result<LagSnapshot, Gro
     }
     let mut snapshot = LagSnapshot { is_incomplete, taken, ..LagSnapshot::default() };
     for (overview, is_own) in overviews.into_values() {
-        let positions = positions(&broker, &overview.id).await?;
+        let positions = positions(&broker, &overview.id, overview.kind == GroupKind::Share).await?;
         let topics = by_topic(&positions);
         let Some(rest) =
             room.checked_sub(group_bytes(&overview.id, &overview.protocol_type) + size_of_val(&*topics))

@@ -4,7 +4,10 @@ use std::{rc::Rc, sync::Arc};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_network::Passwords;
-use tokio::{sync::Semaphore, task::spawn_local};
+use tokio::{
+    sync::{Mutex, Semaphore},
+    task::spawn_local,
+};
 
 use crate::{
     api::records::Searches,
@@ -24,6 +27,8 @@ pub(crate) struct Services {
     pub(crate) sessions: Sessions,
     /// Each request other than GET holds a permit until its work is done.
     pub(crate) changes: Arc<Semaphore>,
+    /// Held while dead letters are sent again, so that two requests do not send the same ones.
+    pub(crate) resending: Mutex<()>,
     pub(crate) lag: Lag,
     pub(crate) rates: Rates,
     pub(crate) observed: Observed,
@@ -42,6 +47,7 @@ impl Services {
             passwords,
             sessions: Sessions::default(),
             changes: Arc::new(Semaphore::new(CHANGES_MAX)),
+            resending: Mutex::default(),
             lag: Lag::default(),
             searches,
             rates: Rates::default(),

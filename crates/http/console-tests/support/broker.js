@@ -53,6 +53,10 @@ export class TestBroker {
     assert.fail(`the broker did not start: ${log}`);
   }
 
+  get kafkaPort() {
+    return Number(this.#kafka.split(":").at(-1));
+  }
+
   /**
    * Starts a command of `ottla` against this broker.
    * @param {string[]} args

@@ -1,4 +1,4 @@
-// One consumer group: its offsets, lag, history and members.
+// One group: its offsets, lag, history and members, and the dead letters of a share group.
 
 import { call, path } from "../lib/api.js";
 import { count, duration, short } from "../lib/format.js";
@@ -9,10 +9,11 @@ import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { figures, Heading, loaded } from "../widgets/page.js";
 import { Plots } from "../widgets/plot.js";
 import { PagedTable, Table } from "../widgets/table.js";
+import { DeadLetters } from "./dead-letters.js";
 import { ResetOffsets } from "./reset.js";
 import { topicLink } from "./topics.js";
 
-/** @typedef {Group & {member_list: Member[]}} GroupDetail */
+/** @typedef {Group & {member_list: Member[], in_flight?: number | null, oldest_ms?: number | null}} GroupDetail */
 
 /** @type {import("../widgets/table.js").Layout<GroupOffset>} */
 const OFFSETS = {
@@ -25,6 +26,17 @@ const OFFSETS = {
     { title: "End offset", kind: "number", cell: (it) => it.end ?? `at broker ${it.leader ?? "–"}` },
     { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.lag) },
     { title: "Lag in time", kind: "number", cell: (it) => duration(it.lag ? it.lag_ms : null) },
+  ],
+};
+
+/** @type {import("../widgets/table.js").Layout<GroupOffset>} */
+const SHARE_OFFSETS = {
+  ...OFFSETS,
+  columns: [
+    ...OFFSETS.columns.slice(0, -2),
+    { title: "Backlog", sort: "lag", kind: "number", cell: (it) => count(it.lag) },
+    { title: "In flight", kind: "number", cell: (it) => count(it.in_flight) },
+    { title: "Oldest", kind: "number", cell: (it) => duration(it.lag ? it.lag_ms : null) },
   ],
 };
 
@@ -57,21 +69,23 @@ export function GroupPage({ id }) {
   const polled = usePoll(url);
   const dialog = useDialog();
   const locked = polled.data?.members !== 0;
+  const isShared = polled.data?.type === "share";
   const reset = () => dialog.open("Reset offsets", h(ResetOffsets, { group: id }));
   const confirmation = html`
     <${DialogForm} submit="Delete" danger action=${() => call("DELETE", url).then(() => go("#/groups"))}>
       <p>The broker forgets how far this group has read. The messages stay.</p>
     <//>`;
   /** @param {GroupDetail} group */
-  const view = ({ lag, state, members, type, member_list }) => html`
-    ${figures({ Lag: count(lag), State: state, Members: count(members), Type: type })}
+  const view = (group) => html`
+    ${figures({ ...progress(group), State: group.state, Members: count(group.members), Type: group.type })}
     ${locked && html`<p class="notice">To reset or delete this group, stop its consumers first.</p>`}
     ${h(Plots, { plots: PLOTS, subject: { group: id } })}
     <h2>Offsets</h2>
-    <${PagedTable} url="${url}/offsets" layout=${OFFSETS} searchLabel="Search topics">
-      <p class="card empty">The group has not committed an offset yet.</p>
+    <${PagedTable} url="${url}/offsets" layout=${isShared ? SHARE_OFFSETS : OFFSETS} searchLabel="Search topics">
+      <p class="card empty">The group has not ${isShared ? "read a topic" : "committed an offset"} yet.</p>
     <//>
-    ${locked && html`<h2>Members</h2><${Table} layout=${MEMBERS} rows=${member_list} />`}`;
+    ${isShared && h(DeadLetters, { group: id })}
+    ${locked && html`<h2>Members</h2><${Table} layout=${MEMBERS} rows=${group.member_list} />`}`;
   return html`
     <${Heading} title=${id}>
       <button class="primary" disabled=${locked} onClick=${reset}>Reset offsets</button>
@@ -79,6 +93,15 @@ export function GroupPage({ id }) {
     <//>
     ${loaded(polled, view)}
     ${dialog.view}`;
+}
+
+/**
+ * @param {GroupDetail} group
+ * @returns {Record<string, string>}
+ */
+function progress({ type, lag, in_flight, oldest_ms }) {
+  if (type !== "share") return { Lag: count(lag) };
+  return { Backlog: count(lag), "In flight": count(in_flight), Oldest: duration(lag ? oldest_ms : null) };
 }
 
 /** @param {GroupOffset} it */

@@ -9,6 +9,7 @@ import { select, useFields } from "../widgets/form.js";
 import { Empty, Heading, switcher } from "../widgets/page.js";
 import { PagedTable } from "../widgets/table.js";
 import { ENDS, TopicField } from "./reset.js";
+import { Waiting } from "./waiting.js";
 
 /** @type {import("../widgets/table.js").Layout<Group>} */
 export const GROUPS = {
@@ -58,6 +59,7 @@ export function GroupsPage({ broker }) {
         <button class="primary" onClick=${create}>Create group</button>
       <//>
     <//>
+    ${h(Waiting, {})}
     ${dialog.view}`;
 }
 

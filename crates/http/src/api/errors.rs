@@ -8,7 +8,7 @@ use ottla_engine::{
     operator::OperatorError,
     transactions::TransactionError,
 };
-use ottla_storage::{AppendError, ReadError};
+use ottla_storage::{AppendError, ReadError, StateStoreError};
 use tokio::task::JoinError;
 
 use crate::reply::Error;
@@ -76,6 +76,12 @@ statuses! {
     AppendError {
         AppendError::DiskFull | AppendError::Failed(_) | AppendError::Moved | AppendError::Unavailable => SERVICE_UNAVAILABLE,
         _ => BAD_REQUEST,
+    }
+}
+
+impl From<StateStoreError> for Error {
+    fn from(error: StateStoreError) -> Self {
+        Self::unavailable(error)
     }
 }
 

@@ -10,10 +10,11 @@ use ottla_engine::{
 };
 use ottla_storage::GroupKind;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
-use super::{Sees, complete, done, peers::Peers, ranked_list};
+use super::{Sees, complete, done, offsets::TIMES_PATIENCE, peers::Peers, ranked_list};
 use crate::{
-    lag::{GroupLag, LagSnapshot, Position, TopicLag, by_topic, positions},
+    lag::{GroupLag, LagSnapshot, Position, TopicLag, by_topic, oldest_ms, positions},
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Query, Request},
 };
@@ -26,7 +27,14 @@ pub(crate) async fn list(request: Request) -> Answer {
 pub(crate) async fn get(request: Request) -> Answer {
     let (group, positions) = find(&request).await?;
     let (group, protocol) = (group.ok_or(GroupError::NotFound)?, request.services.groups.embedded_protocol());
-    Ok(describe(&request.names[0], &group, &positions, protocol, &|kind, name| request.sees(kind, name)))
+    let mut item =
+        describe(&request.names[0], &group, &positions, protocol, &|kind, name| request.sees(kind, name));
+    if matches!(group, GroupDescription::Share(_)) {
+        let deadline = Instant::now() + TIMES_PATIENCE;
+        item["in_flight"] = positions.iter().map(|it| it.backlog?.in_flight).sum::<Option<i64>>().into();
+        item["oldest_ms"] = oldest_ms(request.broker(), positions.iter(), deadline).await.into();
+    }
+    Ok(Reply::json(&item))
 }
 
 pub(crate) async fn delete(request: Request) -> Answer {
@@ -47,9 +55,11 @@ pub(super) async fn find(request: &Request) -> Result<(Option<GroupDescription>,
     let (groups, id) = (&request.services.groups, &request.names[0]);
     request.check(Operation::Describe, ResourceKind::Group, id)?;
     check_coordinates(request, id)?;
-    let mut positions = positions(request.broker(), id).await?;
+    let group = groups.describe(id).await?;
+    let mut positions =
+        positions(request.broker(), id, matches!(group, Some(GroupDescription::Share(_)))).await?;
     positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
-    Ok((groups.describe(id).await?, positions))
+    Ok((group, positions))
 }
 
 fn check_coordinates(request: &Request, id: &str) -> Result<(), Error> {
@@ -96,7 +106,7 @@ fn describe(
     positions: &[Position],
     protocol: EmbeddedProtocol,
     sees: Sees<'_>,
-) -> Reply {
+) -> Value {
     let member = |id: &MemberId,
                   instance: &Option<InstanceId>,
                   client: &str,
@@ -142,7 +152,7 @@ fn describe(
     };
     let mut item = item(id, kind, state, &Counts::of(members.len(), &by_topic(positions), sees));
     item["member_list"] = members.into();
-    Reply::json(&item)
+    item
 }
 
 struct Counts {

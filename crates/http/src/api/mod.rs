@@ -1,6 +1,7 @@
 //! The JSON API of topics, records, groups, transactions, users and settings. Each handler asks for the same permissions, and
 //! writes the same audit lines, as the matching Kafka request.
 
+pub(crate) mod dead_letters;
 pub(crate) mod empty;
 mod errors;
 pub(crate) mod groups;
@@ -17,6 +18,7 @@ pub(crate) mod settings;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
+pub(crate) mod waiting;
 
 use std::{pin::Pin, time::Duration};
 

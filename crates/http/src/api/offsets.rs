@@ -1,4 +1,4 @@
-//! The committed offsets of a group: their lag, and their reset.
+//! The committed offsets of a group, or the start offsets of a share group: their lag, and their reset.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -9,8 +9,8 @@ use ottla_engine::{
     groups::{CommitClaim, GroupDescription, GroupError},
     rules::{Operation, ResourceKind},
 };
-use ottla_records::{BatchHeader, LeaderEpoch, Offset, PartitionIndex, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{LogBounds, OffsetKey, OffsetRow, ReadRequest, Shard, TimeQuery};
+use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
+use ottla_storage::{LogBounds, OffsetKey, OffsetRow, Shard, TimeQuery};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// After this time, a page stops reading the times of unread records, and leaves `lag_ms` empty.
-const TIMES_PATIENCE: Duration = Duration::from_millis(150);
+pub(super) const TIMES_PATIENCE: Duration = Duration::from_millis(150);
 /// The longest id that every version of Kafka's protocol can list.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
@@ -54,10 +54,21 @@ pub(crate) async fn reset(request: Request) -> Answer {
             .await?;
         let held = try_reserve(request.broker().memory(), reply.len().saturating_sub(UNCOUNTED_BYTES))?;
         if !reset.dry_run {
-            // The group refuses this claim if a member has joined in the meantime.
-            let claim =
-                CommitClaim { member_id: "".into(), instance_id: None, epoch: -1, via: CommitVia::Commit };
-            services.groups.commit(id, claim, rows).await?;
+            // The group refuses either call if a member has joined in the meantime.
+            if matches!(group, Some(GroupDescription::Share(_))) {
+                services
+                    .groups
+                    .reset_share_offsets(id, rows.iter().map(|it| (it.key, it.offset)).collect())
+                    .await?;
+            } else {
+                let claim = CommitClaim {
+                    member_id: "".into(),
+                    instance_id: None,
+                    epoch: -1,
+                    via: CommitVia::Commit,
+                };
+                services.groups.commit(id, claim, rows).await?;
+            }
             request.audit("reset the offsets of a group", id);
             services.lag.renew(services).await;
         }
@@ -81,9 +92,9 @@ fn page<'a>(
         ranks.sort_unstable();
         let (mut items, deadline) = (Vec::new(), Instant::now() + TIMES_PATIENCE);
         for position in query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]) {
-            let time = match position.lag() {
-                Some(0) => Some(now),
-                Some(_) if Instant::now() < deadline => first_unread_time(position, find).await,
+            let time = match (position.lag(), find(&position.topic)) {
+                (Some(0), _) => Some(now),
+                (Some(_), Ok(topic)) if Instant::now() < deadline => position.first_unread_time(&topic).await,
                 _ => None,
             };
             let mut item = json!({
@@ -94,6 +105,9 @@ fn page<'a>(
                 "lag": position.lag(),
                 "lag_ms": time.map(|time| now.0.saturating_sub(time.0).max(0)),
             });
+            if let Some(backlog) = position.backlog {
+                item["in_flight"] = backlog.in_flight.into();
+            }
             if peers.shows_leaders {
                 let topic = find(&position.topic).ok().filter(|it| position.partition < it.partitions.len());
                 item["leader"] = topic
@@ -104,25 +118,6 @@ fn page<'a>(
         }
         Ok(Reply::json(&json!({ "total": ranks.len(), "items": items })))
     })
-}
-
-/// The time of the next batch, from its header. A marker at the end is nothing that the group could read.
-async fn first_unread_time(position: &Position, find: FindTopic<'_>) -> Option<TimestampMs> {
-    let topic = find(&position.topic).ok().filter(|it| position.partition < it.partitions.len())?;
-    let mut offset = position.offset.max(topic.partitions[position.partition].bounds().log_start);
-    // Consumers of transactions usually commit the offset of a marker.
-    for _ in 0..2 {
-        let read = topic.partitions[position.partition]
-            .read_now_or_later(ReadRequest::new(offset, HEADER_SIZE))
-            .await
-            .ok()?;
-        let header = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?).ok()?;
-        if !header.is_control() && header.max_timestamp.0 >= 0 {
-            return Some(header.max_timestamp);
-        }
-        offset = header.next_offset();
-    }
-    None
 }
 
 #[derive(Deserialize)]
@@ -154,7 +149,7 @@ impl Reset {
         let members = match group {
             Some(GroupDescription::Classic(group)) => group.members.len(),
             Some(GroupDescription::Consumer(group)) => group.members.len(),
-            Some(GroupDescription::Share(_)) => return Err(GroupError::OtherKind.into()),
+            Some(GroupDescription::Share(group)) => group.members.len(),
             None if self.topic.is_none() => return Err(GroupError::NotFound.into()),
             None if (1..=ID_BYTES_MAX).contains(&id.len()) => 0,
             None => return Err(Error::invalid(format!("the id of a group has 1 to {ID_BYTES_MAX} bytes"))),

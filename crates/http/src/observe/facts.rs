@@ -17,7 +17,7 @@ use crate::{lag::LagSnapshot, services::Services};
 /// About how much memory the name of a topic and its entries in the broker's tables take.
 const LISTED_BYTES: usize = 464;
 /// How long a report waits for the lag, which needs the disk.
-const LAG_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const LAG_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The facts that take no look at each partition.
 pub(super) struct Gauges<'a> {
@@ -50,6 +50,7 @@ pub(super) struct Facts<'a> {
     pub(super) disk: Option<DataDir>,
     pub(super) transactions: TransactionMetrics,
     pub(super) group_bytes: usize,
+    pub(super) queue_bytes: usize,
     pub(super) history_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
     pub(super) share: Share,
@@ -92,6 +93,7 @@ impl<'a> Facts<'a> {
             disk: broker.storage().data_dir().ok(),
             transactions: broker.transaction_metrics(),
             group_bytes: services.groups.memory_bytes(),
+            queue_bytes: broker.queue_memory().used(),
             history_bytes: services.observed.history.borrow().bytes()
                 + services.observed.trends.borrow().bytes(),
             gauges: Gauges::of(services),

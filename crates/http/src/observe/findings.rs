@@ -2,13 +2,22 @@
 
 use std::collections::{BTreeSet, BinaryHeap};
 
-use ottla_engine::{rules::ResourceKind, settings::Durability};
+use ottla_engine::{
+    queues::Obstacle,
+    rules::ResourceKind,
+    settings::{DEAD_LETTERS_ENABLE, Durability, SCHEDULE_TARGET},
+};
 use ottla_outbound::Expiry;
 use ottla_storage::BucketMetrics;
 use serde_json::{Map, Value, json};
 
 use super::{Visible, disk, facts::Facts, history::History, memory, process};
-use crate::{bootstrap::quoted, lag::LagSnapshot, reply::Reply};
+use crate::{
+    api::{dead_letters::MARK_PREFIX, waiting::Waiting},
+    bootstrap::quoted,
+    lag::LagSnapshot,
+    reply::Reply,
+};
 
 const LAG_MAX: i64 = 10_000;
 const TRANSACTION_SECONDS_MAX: f64 = 300.0;
@@ -20,6 +29,7 @@ pub(super) fn report(
     facts: &Facts<'_>,
     history: &History,
     lag: Option<&LagSnapshot>,
+    waiting: &[Waiting],
     visible: Visible<'_>,
     command_flags: &str,
 ) -> Reply {
@@ -42,6 +52,8 @@ pub(super) fn report(
     findings.compaction(facts);
     findings.limits(facts, history);
     findings.transactions(facts);
+    findings.held_records(waiting);
+    findings.waiting_limit(facts, waiting);
     if let Some(lag) = lag {
         findings.group_limit(lag);
         findings.lagging(lag, false, scope);
@@ -195,6 +207,15 @@ impl Findings<'_> {
                 more_memory(),
             );
         }
+        if facts.queue_bytes > facts.settings.memory_shares().stored / 10 * 9 {
+            self.add(
+                "queue_memory",
+                "warning",
+                "Queues have almost used up their memory",
+                "At the limit, members of share groups get no new records. Restart the broker with a larger budget.",
+                more_memory(),
+            );
+        }
         if let count @ 1.. = history.recent("forgotten_producers") {
             let detail = format!(
                 "The broker forgot {count} in the last ten minutes, so their retries can be written twice. Reuse producers, or restart the broker with a larger budget."
@@ -260,6 +281,56 @@ impl Findings<'_> {
         }
     }
 
+    fn held_records(&mut self, waiting: &[Waiting]) {
+        let visible = waiting.iter().filter(|it| (self.visible)(ResourceKind::Topic, &it.topic));
+        let held = Vec::from_iter(visible.filter_map(|it| Some((it, it.obstacle.as_ref()?))));
+        self.fold("held_records", held.len(), "topics cannot take the records that wait for them");
+        for (Waiting { topic, has_dead_letters, records, .. }, obstacle) in
+            held.into_iter().take(KIND_ITEMS_MAX)
+        {
+            let (what, enable) = match has_dead_letters {
+                true => ("Dead letters", format!(" --set {DEAD_LETTERS_ENABLE}=true")),
+                false => ("Scheduled records", String::new()),
+            };
+            let command = match obstacle {
+                Obstacle::Missing => about(&self.here(&format!("topic create{enable}")), topic),
+                Obstacle::NotEnabled => {
+                    Some(self.here(&format!("ottla config set --topic={topic} {DEAD_LETTERS_ENABLE}=true")))
+                }
+                Obstacle::Scheduled => {
+                    Some(self.here(&format!("ottla config unset --topic={topic} {SCHEDULE_TARGET}")))
+                }
+                Obstacle::WrongPrefix(_) | Obstacle::ReadOnly(_) => None,
+            };
+            let detail = format!(
+                "The reason: {obstacle}. The broker keeps them until that changes. Records that wait: {records}."
+            );
+            self.add(
+                "held_records",
+                "warning",
+                &format!("{what} cannot reach the topic {topic:?}"),
+                &detail,
+                command,
+            );
+        }
+    }
+
+    fn waiting_limit(&mut self, facts: &Facts<'_>, waiting: &[Waiting]) {
+        let (bytes, most) =
+            (waiting.iter().map(|it| it.bytes).sum::<u64>(), facts.settings.queues.waiting_bytes_max);
+        if bytes > most / 10 * 9 {
+            let detail = format!(
+                "They take {} of {} MiB. At the limit, topics with a schedule refuse records, and share groups store no dead letters.",
+                bytes >> 20,
+                most >> 20
+            );
+            let command =
+                format!("ottla config set --broker {} queue.waiting.bytes=SIZE", facts.settings.node_id);
+            let title = "Scheduled records and dead letters have almost used up their space";
+            self.add("waiting_limit", "warning", title, &detail, Some(self.here(&command)));
+        }
+    }
+
     fn group_limit(&mut self, lag: &LagSnapshot) {
         if lag.is_incomplete {
             let detail = format!(
@@ -293,7 +364,9 @@ impl Findings<'_> {
             ),
         };
         let visible = self.visible;
-        let sums = lag.groups.iter().filter(|it| has_members == (it.overview.members > 0)).map(|group| {
+        // Deleting the mark of dead letters would let them be sent twice.
+        let groups = lag.groups.iter().filter(|it| !it.overview.id.starts_with(MARK_PREFIX));
+        let sums = groups.filter(|it| has_members == (it.overview.members > 0)).map(|group| {
             let topics = group.topics.iter().filter(|it| visible(ResourceKind::Topic, &it.name));
             (topics.fold(0, |sum: i64, it| sum.saturating_add(it.led)), &*group.overview.id)
         });

@@ -78,6 +78,14 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
             limit: Some(shares.stored),
             ..outside("transactions", transactions.memory_bytes, "transactional ids and their partitions")
         },
+        Use {
+            limit: Some(shares.stored),
+            ..outside(
+                "queues",
+                facts.queue_bytes,
+                "the sessions of share groups, and their unfinished offsets",
+            )
+        },
         outside("fetch_sessions", adapter.fetch_sessions, "the partitions that consumers follow (estimated)"),
         outside("topics", topics, "topics, partitions and lists of segments (estimated)"),
         outside("connections", connections, "connections without their buffers (estimated)"),

@@ -10,6 +10,7 @@ use super::{
     exposition::Exposition,
     facts::Facts,
     memory, process,
+    queues::QueueFacts,
     rates::{OTHER, Rates},
 };
 use crate::lag::LagSnapshot;
@@ -25,17 +26,19 @@ pub(super) fn write(
     rates: &Rates,
     observed: &Observed,
     lag: Option<&LagSnapshot>,
+    queues: &QueueFacts,
 ) -> String {
     let mut out = Exposition::default();
     clients(&mut out, facts);
     topics(&mut out, facts, rates);
     out.gauge(
         "ottla_group_lag_records",
-        "The offsets between the commits of a group and the end of a topic.",
+        "The offsets between the commits of a group and the end of a topic. For a share group, the unfinished records.",
     );
     if let Some(lag) = lag {
         observed.lag_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.pairs()));
     }
+    queues.write(&mut out, &|group, topic| observed.lag_series.borrow().has(group, topic));
     match &facts.gauges.storage.bucket {
         Some(metrics) => {
             cluster(&mut out, facts);
@@ -271,6 +274,10 @@ fn resources(out: &mut Exposition, facts: &Facts<'_>) {
 pub(super) struct LagSeries(HashSet<u64>);
 
 impl LagSeries {
+    fn has(&self, group: &str, topic: &str) -> bool {
+        self.0.contains(&self.0.hasher().hash_one((group, topic)))
+    }
+
     fn write(&mut self, out: &mut Exposition, pairs: &[(&str, &str, i64)]) {
         let hashes =
             Vec::from_iter(pairs.iter().map(|(group, topic, _)| self.0.hasher().hash_one((group, topic))));

@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `facts`, `process` | read the state of the broker and of its process |
+//! | `queues` | reads the state of share groups and of waiting records, and writes their metrics |
 //! | `sampler` | reads the counters each second, and sleeps while the broker is idle |
 //! | `rates`, `history` | what the sampler keeps |
 //! | `trends`, `tracks` | the history of each topic and group, and the table that limits its memory |
@@ -18,6 +19,7 @@ mod history;
 mod memory;
 mod metrics;
 mod process;
+mod queues;
 mod rates;
 mod sampler;
 mod tracks;
@@ -31,6 +33,7 @@ use self::{
     facts::Facts,
     history::History,
     metrics::LagSeries,
+    queues::QueueFacts,
     tracks::Span,
     trends::{Subject, Trends},
 };
@@ -52,9 +55,11 @@ pub(crate) struct Observed {
 
 pub(crate) async fn metrics(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
-    let lag = facts::lag(services).await;
+    let (lag, waiting) = tokio::join!(facts::lag(services), queues::waiting(services.broker()));
+    let queues = QueueFacts::of(services.broker(), lag.as_deref(), waiting).await;
     sampler::count_topics(services);
-    let text = metrics::write(&Facts::of(services), &services.rates, &services.observed, lag.as_deref());
+    let text =
+        metrics::write(&Facts::of(services), &services.rates, &services.observed, lag.as_deref(), &queues);
     Ok(Reply::text("text/plain; version=0.0.4; charset=utf-8", text))
 }
 
@@ -82,12 +87,13 @@ pub(crate) async fn history(request: Request) -> Answer {
 
 pub(crate) async fn findings(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
-    let lag = facts::lag(services).await;
+    let (lag, waiting) = tokio::join!(facts::lag(services), queues::waiting(services.broker()));
     let visible = |kind, name: &str| request.allows(Operation::Describe, kind, name);
     Ok(findings::report(
         &Facts::of(services),
         &services.observed.history.borrow(),
         lag.as_deref(),
+        &waiting.unwrap_or_default(),
         &visible,
         &request.command_flags,
     ))

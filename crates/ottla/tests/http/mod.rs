@@ -6,6 +6,7 @@ mod api;
 mod certificates;
 mod memory;
 mod metrics;
+pub(crate) mod queues;
 mod sessions;
 mod traffic;
 pub(crate) mod web;

@@ -16,7 +16,7 @@ mod decoder;
 mod judge;
 mod line;
 mod options;
-mod reader;
+pub(super) mod reader;
 mod scan;
 mod search;
 mod sender;

@@ -19,7 +19,7 @@ const READ_BYTES: (u64, u64) = (16 << 10, 1 << 20);
 const CODEC_BYTES: usize = 1 << 20;
 
 /// Reads from the partitions of a topic.
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     topic: &'a Topic,
     isolation: Isolation,
     memory: &'a Budget,
@@ -28,15 +28,15 @@ pub(super) struct Reader<'a> {
 }
 
 /// The offsets and bytes that a read has covered.
-pub(super) struct Covered {
+pub(crate) struct Covered {
     /// It starts with the first batch, which may be before the wanted offsets. It ends within them, and after their start.
-    pub(super) offsets: Range<i64>,
+    pub(crate) offsets: Range<i64>,
     /// The stored size of the batches.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(topic: &'a Topic, isolation: Isolation, memory: &'a Budget) -> Result<Self, Error> {
+    pub(crate) fn new(topic: &'a Topic, isolation: Isolation, memory: &'a Budget) -> Result<Self, Error> {
         Ok(Self {
             topic,
             isolation,
@@ -47,7 +47,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads some batches from the start of `wanted`, and calls `each` with all their records and batches.
-    pub(super) fn read(
+    pub(crate) fn read(
         &mut self,
         partition: usize,
         wanted: Range<i64>,

@@ -1,0 +1,44 @@
+// The page of a share group, and the list of waiting messages.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { setUp } from "./support/user.js";
+import { worker } from "./support/worker.js";
+
+const { broker, scenario } = setUp("durability=os");
+
+/** @param {string} line */
+const run = async (line) => assert.deepEqual(await once(broker.client(...line.split(" ")), "exit"), [0, null]);
+
+scenario("a share group shows its backlog, sends its dead letters again, and is reset", async (user) => {
+  await broker.topic("jobs", [{ value: "<b>resize</b>" }, { value: "mail" }, { value: "bill" }]);
+  const letters = "errors.deadletterqueue";
+  const settings = `${letters}.topic.name=dlq.jobs ${letters}.copy.record.enable=true`;
+  await run(`config set --group workers share.auto.offset.reset=earliest ${settings}`);
+  const member = await worker(broker, "workers", "jobs");
+  await member.reject(0);
+
+  await user.opens("groups");
+  await user.sees("workers Stable share 1 1 2");
+  await user.sees("dlq.jobs Dead letters 1");
+  await user.inspects("waiting");
+  await user.clicks("workers");
+  await user.sees("Backlog 2 In flight 2 Oldest");
+  await user.sees("1 letter cannot reach dlq.jobs: the topic does not exist.");
+  await run(`topic create dlq.jobs --set ${letters}.group.enable=true`);
+  await user.sees("jobs-0, offset 0 1 Offset rejected by client. <b>resize</b>");
+  await user.inspects("share-group");
+  await user.clicks("Send again");
+  await user.sees("All other groups that read those topics get the messages again too.");
+  await user.clicks("Send");
+  await user.sees("The broker has sent 1 message again.");
+  await user.sees("No dead letters are left.");
+  assert.deepEqual(
+    (await broker.messages("jobs")).map((it) => it.value?.text),
+    ["<b>resize</b>", "mail", "bill", "<b>resize</b>"],
+  );
+
+  await member.leave();
+  await user.clicks("Reset offsets", "Preview", "Reset", "Close");
+  await user.sees("Backlog 4 In flight 0");
+});

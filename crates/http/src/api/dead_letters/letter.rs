@@ -1,0 +1,125 @@
+//! Finds the letters of a group in a dead-letter topic. Several groups can share the topic, and clients can write anything to it.
+
+use std::{ops::Range, str::FromStr, sync::Arc};
+
+use ottla_engine::{Broker, Topic, read::Isolation};
+use ottla_records::{Record, TimestampMs};
+use ottla_storage::Reservation;
+use serde_json::{Value, json};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use crate::{
+    api::{UNCOUNTED_BYTES, records::reader::Reader, reserve},
+    reply::Error,
+};
+
+/// One search ends with the letter that exceeds this many bytes. The same holds for the records that are sent at a time.
+pub(super) const STEP_BYTES: usize = 512 << 10;
+/// How many bytes of a text a list shows. No name of a topic is longer.
+const SHOWN_BYTES: usize = 256;
+
+pub(super) struct Letter {
+    pub(super) offset: i64,
+    time: TimestampMs,
+    pub(super) source: Source,
+    deliveries: Option<u16>,
+    reason: Option<String>,
+    pub(super) key: Option<Vec<u8>>,
+    pub(super) value: Option<Vec<u8>>,
+}
+
+/// The place of the record that has died.
+pub(super) struct Source {
+    pub(super) topic: String,
+    pub(super) partition: usize,
+    pub(super) offset: i64,
+}
+
+pub(super) struct Found {
+    pub(super) letters: Vec<Letter>,
+    /// The offset at which to go on.
+    pub(super) next: i64,
+    _memory: Reservation,
+}
+
+/// Reads once from the start of `offsets`, on another thread. Returns at most `max` letters.
+pub(super) fn find(
+    broker: &Broker,
+    group: &str,
+    topic: &Arc<Topic>,
+    partition: usize,
+    offsets: Range<i64>,
+    max: usize,
+) -> JoinHandle<Result<Found, Error>> {
+    let (memory, group, topic) = (broker.memory().clone(), group.to_owned(), topic.clone());
+    spawn_blocking(move || {
+        let (mut letters, mut bytes, mut left_out) = (Vec::new(), 0, None);
+        let mut reader = Reader::new(&topic, Isolation::Committed, &memory)?;
+        let covered = reader.read(partition, offsets.clone(), &mut |record, _| {
+            if left_out.is_some() || !offsets.contains(&record.offset.0) {
+                return;
+            }
+            let Some(letter) = Letter::of(record, &group) else { return };
+            if letters.len() == max || bytes > STEP_BYTES {
+                left_out = Some(letter.offset);
+            } else {
+                bytes += [record.key, record.value].into_iter().flatten().map(<[u8]>::len).sum::<usize>();
+                letters.push(letter);
+            }
+        })?;
+        let _memory = reserve(&memory, bytes.saturating_sub(UNCOUNTED_BYTES))?;
+        Ok(Found { letters, next: left_out.unwrap_or(covered.offsets.end), _memory })
+    })
+}
+
+impl Letter {
+    /// Whether it has the key and the value of its record.
+    pub(super) fn has_copy(&self) -> bool {
+        self.key.is_some() || self.value.is_some()
+    }
+
+    pub(super) fn to_json(&self, partition: usize) -> Value {
+        let Source { topic, partition: source_partition, offset } = &self.source;
+        json!({
+            "partition": partition,
+            "offset": self.offset,
+            "time": self.time.0,
+            "source": { "topic": topic, "partition": source_partition, "offset": offset },
+            "deliveries": self.deliveries,
+            "reason": self.reason,
+            "has_copy": self.has_copy(),
+            "preview": self.value.as_deref().map(shown),
+        })
+    }
+
+    /// `None` if the record is no letter of this group.
+    fn of(record: &Record<'_>, group: &str) -> Option<Self> {
+        header(record, "group").filter(|it| *it == group.as_bytes())?;
+        let source = Source {
+            topic: shown(header(record, "topic")?),
+            partition: number(record, "partition")?,
+            offset: number(record, "offset")?,
+        };
+        Some(Self {
+            offset: record.offset.0,
+            time: record.timestamp,
+            source,
+            deliveries: number(record, "delivery.count"),
+            reason: header(record, "message").map(shown),
+            key: record.key.map(<[u8]>::to_vec),
+            value: record.value.map(<[u8]>::to_vec),
+        })
+    }
+}
+
+fn header<'a>(record: &Record<'a>, name: &str) -> Option<&'a [u8]> {
+    record.headers.clone().find(|it| it.key.strip_prefix(b"__dlq.errors.") == Some(name.as_bytes()))?.value
+}
+
+fn number<T: FromStr>(record: &Record<'_>, name: &str) -> Option<T> {
+    str::from_utf8(header(record, name)?).ok()?.parse().ok()
+}
+
+fn shown(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES)]).into()
+}

@@ -1,0 +1,58 @@
+//! A cluster continues the queues of a single broker, and sends dead letters to the partitions of other brokers.
+
+use ottla_testing_internal::{Signal, eventually};
+use serde_json::json;
+
+use super::site::{Site, metric};
+use crate::http::{
+    queues::{LETTERS, RESEND, check_continues, client, fill, post, records},
+    web::Web,
+};
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn an_import_carries_share_groups_schedules_and_waiting_records() {
+    let (site, web) = (Site::new(), Web::start(&[]));
+    let _member = fill(&web, "errors.deadletterqueue.copy.record.enable=false");
+    web.broker.stop(Signal::TERM);
+    let output = site.run(&["cluster", "import", web.dir.path().join("ottla-data").to_str().unwrap()], 0);
+    assert!(output.contains("scheduled records and dead letters that wait: 4"), "{output}");
+    let [first] = site.start();
+    check_continues(&first);
+    assert_eq!(post(&first, RESEND, json!({}))["sent"], 1);
+    assert_eq!(records(&first, "t")[5..], ["b B"]);
+
+    let brokers = [first, site.start_one(&["--node-id", "2"])];
+    assert!(eventually(|| brokers.iter().all(|web| metric(web, "ottla_cluster_shards") == Some(512))));
+    let sum = |series| brokers.iter().filter_map(|web| metric(web, series)).sum::<i64>();
+    assert!(eventually(|| sum(r#"ottla_group_lag_records{group="q",topic="t"}"#) == 3));
+    assert_eq!(sum(r#"ottla_queue_waiting_records{kind="scheduled"}"#), 1);
+
+    // The broker that does not lead the source gets a letter with a copy, and one without.
+    let leads = |web: &Web, topic: &str| {
+        let partitions = web.get(&format!("/api/v1/topics/{topic}/partitions"))["items"].take();
+        partitions.as_array().unwrap().iter().position(|it| !it["end"].is_null())
+    };
+    let [leader, other] =
+        if leads(&brokers[0], "t").is_some() { [0, 1] } else { [1, 0] }.map(|at| &brokers[at]);
+    client(other, "topic create dlq.wide -p 32 --set errors.deadletterqueue.group.enable=true");
+    client(other, "config set --group q errors.deadletterqueue.topic.name=dlq.wide");
+    assert!(eventually(
+        || other.get(LETTERS)["topic"] == "dlq.wide" && other.status("/api/v1/topics/dlq.wide") == 200
+    ));
+    let headers = [("group", "q"), ("topic", "t"), ("partition", "0"), ("offset", "0")];
+    let headers =
+        headers.map(|(name, value)| json!({"name": format!("__dlq.errors.{name}"), "value": value}));
+    let letters = [Some("copy"), None]
+        .map(|it| json!({"partition": leads(other, "dlq.wide"), "value": it, "headers": headers}));
+    post(other, "/api/v1/topics/dlq.wide/records", json!({"records": letters}));
+    for has_sent in [true, false] {
+        let (status, answer) = other.call("POST", RESEND, &json!({}));
+        assert_eq!(
+            (status, answer["error"].as_str().unwrap().ends_with("before that: 1")),
+            (421, has_sent),
+            "{answer}"
+        );
+    }
+    assert!(eventually(|| records(leader, "t")[6..] == ["copy"]));
+}

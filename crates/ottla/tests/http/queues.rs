@@ -1,0 +1,267 @@
+//! Queues in the API, the metrics and the findings.
+
+use std::{path::Path, process::Command};
+
+use ottla_protocol::{
+    ErrorCode, Uuid,
+    messages::{
+        share_fetch::{AcknowledgementBatch, FetchPartition, FetchTopic, ShareFetchRequest},
+        share_group_heartbeat::ShareGroupHeartbeatRequest,
+    },
+};
+use ottla_testing_internal::{TestClient, eventually};
+use serde_json::{Value, json};
+
+use super::{traffic::scrape, web::Web};
+use crate::serve::process::dir;
+
+pub const ACCEPT: i8 = 1;
+pub const REJECT: i8 = 3;
+/// A time in the year 2100.
+const LATER: i64 = 4_102_444_800_000;
+const GROUP: &str = "/api/v1/groups/q";
+pub const LETTERS: &str = "/api/v1/groups/q/dead-letters";
+pub const RESEND: &str = "/api/v1/groups/q/dead-letters/resend";
+
+/// A member of the share group `q`, in partition 0 of the topic `t`.
+pub struct Member {
+    client: TestClient,
+    topic: Uuid,
+    epoch: i32,
+}
+
+impl Member {
+    pub fn join(web: &Web) -> Self {
+        let mut client = web.broker.client();
+        let topic = client.call(1, &heartbeat(0)).assignment.unwrap().topic_partitions[0].topic_id;
+        Self { client, topic, epoch: 0 }
+    }
+
+    /// Waits for records, and returns their offsets.
+    pub fn take(&mut self) -> Vec<i64> {
+        self.fetch(&[], 500, 60_000)
+    }
+
+    pub fn answer(&mut self, answers: &[(i64, i8)]) {
+        self.fetch(answers, 0, 0);
+    }
+
+    fn leave(mut self) {
+        assert_eq!(self.client.call(1, &heartbeat(-1)).error_code, ErrorCode::NONE);
+    }
+
+    fn fetch(&mut self, answers: &[(i64, i8)], max_records: i32, max_wait_ms: i32) -> Vec<i64> {
+        let batches = answers.iter().map(|&(offset, kind)| AcknowledgementBatch {
+            first_offset: offset,
+            last_offset: offset,
+            acknowledge_types: vec![kind],
+            ..Default::default()
+        });
+        let partitions =
+            vec![FetchPartition { acknowledgement_batches: batches.collect(), ..Default::default() }];
+        let request = ShareFetchRequest {
+            group_id: Some("q".into()),
+            member_id: Some("m".into()),
+            share_session_epoch: self.epoch,
+            max_records,
+            max_wait_ms,
+            topics: vec![FetchTopic { topic_id: self.topic, partitions, ..Default::default() }],
+            ..Default::default()
+        };
+        self.epoch += 1;
+        let response = self.client.call(2, &request);
+        let partitions = Vec::from_iter(response.responses.iter().flat_map(|it| &it.partitions));
+        let codes = partitions.iter().flat_map(|it| [it.error_code, it.acknowledge_error_code]);
+        assert!(codes.chain([response.error_code]).all(|it| it == ErrorCode::NONE), "{response:?}");
+        partitions
+            .iter()
+            .flat_map(|it| &it.acquired_records)
+            .flat_map(|it| it.first_offset..=it.last_offset)
+            .collect()
+    }
+}
+
+fn heartbeat(member_epoch: i32) -> ShareGroupHeartbeatRequest {
+    let (group_id, member_id, subscribed_topic_names) = ("q".into(), "m".into(), Some(vec!["t".into()]));
+    ShareGroupHeartbeatRequest {
+        group_id,
+        member_id,
+        member_epoch,
+        subscribed_topic_names,
+        ..Default::default()
+    }
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn run(dir: &Path, line: &str) -> String {
+    let output =
+        Command::new(env!("CARGO_BIN_EXE_ottla")).current_dir(dir).args(line.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+/// The same for a command that connects to the broker.
+pub fn client(web: &Web, line: &str) -> String {
+    run(web.dir.path(), &format!("{line} -b {}", web.broker.addresses[0]))
+}
+
+pub fn post(web: &Web, path: &str, body: Value) -> Value {
+    let (status, answer) = web.call("POST", path, &body);
+    assert_eq!(status, 200, "{path}: {answer}");
+    answer
+}
+
+/// The records of a topic's partition 0, each as its value and the values of its headers.
+pub fn records(web: &Web, topic: &str) -> Vec<String> {
+    let path = format!("/api/v1/topics/{topic}/records?order=oldest&partition=0");
+    let text = web.request("GET", &path, &[], &[]).body_mut().read_to_string().unwrap();
+    let lines = text.lines().map(|line| line.parse::<Value>().unwrap()).filter(|it| it["type"] == "record");
+    let words = |record: Value| {
+        let parts = [&record].into_iter().chain(record["headers"].as_array().unwrap());
+        Vec::from_iter(parts.filter_map(|it| it["value"]["text"].as_str())).join(" ")
+    };
+    lines.map(words).collect()
+}
+
+/// The number of records that wait for each topic.
+pub fn waiting(web: &Web) -> Value {
+    let items = web.get("/api/v1/waiting-records")["items"].take();
+    items.as_array().unwrap().iter().map(|it| json!([it["topic"], it["kind"], it["records"]])).collect()
+}
+
+/// Of five records, the member has accepted 0 and 3, and rejected 1. The letter waits for the missing topic `dlq.q`, and three
+/// scheduled records wait for the missing topic `out`.
+pub fn fill(web: &Web, group_settings: &str) -> Member {
+    client(web, "topic create t -p 1");
+    client(web, "topic create later -p 1 --set schedule.target=out");
+    let settings = "share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.q";
+    client(web, &format!("config set --group q {settings} {group_settings}"));
+    let record = |value: &str, name: &str, header: String| json!({"value": value, "headers": [{"name": name, "value": header}]});
+    let records = ["a", "b", "c", "d", "e"].map(|it| record(it, "h", it.to_uppercase()));
+    post(web, "/api/v1/topics/t/records", json!({"records": records}));
+    let records =
+        [("x", 0), ("y", LATER), ("z", 0)].map(|(it, due)| record(it, "deliver-at", due.to_string()));
+    post(web, "/api/v1/topics/later/records", json!({"records": records}));
+    let mut member = Member::join(web);
+    assert_eq!(member.take(), [0, 1, 2, 3, 4]);
+    member.answer(&[(0, ACCEPT), (1, REJECT), (3, ACCEPT)]);
+    assert!(eventually(|| waiting(web) == json!([["dlq.q", "dead_letters", 1], ["out", "scheduled", 3]])));
+    member
+}
+
+/// Checks that a broker continues where [`fill`] has ended.
+pub fn check_continues(web: &Web) {
+    assert_eq!(waiting(web), json!([["dlq.q", "dead_letters", 1], ["out", "scheduled", 3]]));
+    assert_eq!(web.get(GROUP)["type"], "share");
+    assert_eq!(Member::join(web).take(), [2, 4]);
+    client(web, "topic create out dlq.q -p 1 --set errors.deadletterqueue.group.enable=true");
+    assert!(eventually(|| waiting(web) == json!([["out", "scheduled", 1]])));
+    assert_eq!(records(web, "out"), ["x 0", "z 0"]);
+    assert_eq!(records(web, "dlq.q"), ["t 0 1 q 1 Offset rejected by client."]);
+}
+
+#[test]
+fn the_backlog_is_the_lag_and_can_be_reset() {
+    let web = Web::start(&[]);
+    let member = fill(&web, "share.retry.backoff.ms=0");
+    let (group, offset) = (web.get(GROUP), web.get(&format!("{GROUP}/offsets"))["items"][0].take());
+    assert_eq!(json!([group["type"], group["lag"], group["in_flight"]]), json!(["share", 2, 2]));
+    assert!((1..600_000).contains(&group["oldest_ms"].as_i64().unwrap()));
+    assert_eq!(
+        json!([offset["offset"], offset["end"], offset["lag"], offset["in_flight"]]),
+        json!([2, 5, 2, 2])
+    );
+    assert!(eventually(|| web.get("/api/v1/topics/t")["groups"] == json!([{"id": "q", "lag": 2}])));
+    let samples = scrape(&web);
+    for (name, value) in [
+        (r#"group_lag_records{group="q",topic="t"}"#, 2.0),
+        (r#"queue_in_flight_records{group="q",topic="t"}"#, 2.0),
+        (r#"queue_waiting_records{kind="scheduled"}"#, 3.0),
+        (r#"queue_held_records{kind="dead_letters"}"#, 1.0),
+    ] {
+        assert_eq!(samples[&format!("ottla_{name}")], value, "{name}");
+    }
+    assert!(samples[r#"ottla_queue_oldest_seconds{group="q",topic="t"}"#] > 0.0);
+    assert!(samples[r#"ottla_memory_bytes{use="queues"}"#] > 0.0);
+
+    let (path, reset) = (format!("{GROUP}/offsets"), json!({"to": {"shift": -1}}));
+    assert_eq!(web.call("POST", &path, &reset).0, 409);
+    member.leave();
+    assert_eq!(
+        post(&web, &path, reset)["changes"],
+        json!([{"topic": "t", "partition": 0, "old": 2, "new": 1}])
+    );
+    assert_eq!(web.get("/api/v1/groups")["items"][0]["lag"], 4);
+    assert_eq!(Member::join(&web).take(), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_finding_frees_the_letters_and_each_is_sent_again_once() {
+    let web = Web::start(&[]);
+    let mut member = fill(&web, "errors.deadletterqueue.copy.record.enable=false");
+    assert_eq!(web.get(LETTERS)["waiting"]["obstacle"], "the topic does not exist");
+    let findings = web.get("/api/v1/findings")["items"].take();
+    let title = r#"Dead letters cannot reach the topic "dlq.q""#;
+    let finding = findings.as_array().unwrap().iter().find(|it| it["title"] == title).unwrap();
+    run(web.dir.path(), finding["command"].as_str().unwrap().strip_prefix("ottla ").unwrap());
+    member.answer(&[(2, REJECT)]);
+    assert!(eventually(|| records(&web, "dlq.q").len() == 2));
+    let letter = |group: &str, topic: &str, offset: &str, value: Value| {
+        let headers = [("group", group), ("topic", topic), ("partition", "0"), ("offset", offset)];
+        let headers =
+            headers.map(|(name, value)| json!({"name": format!("__dlq.errors.{name}"), "value": value}));
+        json!({"value": value, "headers": headers})
+    };
+    let more = [
+        letter("other", "t", "0", json!("of another group")),
+        letter("q", "later", "0", json!("of a topic that the group does not read")),
+        letter("q", "t", "99", Value::Null),
+        letter("q", "t", "0", json!("copy")),
+        json!({"value": "no letter"}),
+    ];
+    post(&web, "/api/v1/topics/dlq.q/records", json!({"records": more}));
+    let items = web.get(LETTERS)["items"].take();
+    assert_eq!(
+        Value::from_iter(items.as_array().unwrap().iter().map(|it| it["offset"].clone())),
+        json!([0, 1, 3, 4, 5])
+    );
+    assert_eq!(items[0]["source"], json!({"topic": "t", "partition": 0, "offset": 1}));
+
+    assert_eq!(web.call("POST", RESEND, &json!({"dry_run": true})).0, 400);
+    let send = || post(&web, RESEND, json!({}));
+    let mut answers =
+        std::thread::scope(|scope| [scope.spawn(send), scope.spawn(send)].map(|it| it.join().unwrap()));
+    answers.sort_by_key(|it| it["sent"].as_u64());
+    let answer =
+        |sent, skipped| json!({"sent": sent, "skipped": skipped, "more": false, "other_partitions": 0});
+    assert_eq!(answers, [answer(0, 0), answer(3, 2)]);
+    assert_eq!(records(&web, "t")[5..], ["b B", "c C", "copy"]);
+    assert_eq!(web.get(LETTERS)["items"], json!([]));
+}
+
+#[test]
+fn sending_again_needs_read_on_the_letters_and_write_on_the_source() {
+    let args = "--listen PLAINTEXT://127.0.0.1:0 --listen SASL_PLAINTEXT://127.0.0.1:0 --set admin.password=secret \
+                --set super.users=User:ANONYMOUS;User:admin";
+    let mut web = Web::start_in(dir(), &Vec::from_iter(args.split(' ')));
+    web.log_in("admin", "secret");
+    fill(&web, "errors.deadletterqueue.copy.record.enable=true");
+    client(&web, "topic create dlq.q --set errors.deadletterqueue.group.enable=true");
+    assert!(eventually(|| web.get(LETTERS)["items"][0]["preview"] == "b"));
+    assert_eq!(web.call("POST", "/api/v1/users", &json!({"name": "u", "password": "secret"})).0, 201);
+    web.log_in("u", "secret");
+    assert_eq!(waiting(&web), json!([]));
+    for (missing, rule) in [
+        ("DESCRIBE on GROUP", "describe --group q"),
+        ("READ on TOPIC", "read --topic dlq.q"),
+        ("WRITE on TOPIC", "write --topic t"),
+    ] {
+        let (status, answer) = web.call("POST", RESEND, &json!({}));
+        assert!(status == 403 && answer["error"].as_str().unwrap().contains(missing), "{answer}");
+        assert_eq!(web.status(LETTERS), if missing.starts_with("WRITE") { 200 } else { 403 });
+        client(&web, &format!("acl add --user u --operation {rule}"));
+    }
+    assert_eq!(post(&web, RESEND, json!({}))["sent"], 1);
+    web.log_in("admin", "secret");
+    assert_eq!(records(&web, "t")[5..], ["b B"]);
+}
