@@ -1,6 +1,6 @@
-//! Queues in the API, the metrics and the findings.
+//! Queues in the API, the metrics and the findings, and in the commands for a broker's files.
 
-use std::{path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
 use ottla_protocol::{
     ErrorCode, Uuid,
@@ -9,7 +9,7 @@ use ottla_protocol::{
         share_group_heartbeat::ShareGroupHeartbeatRequest,
     },
 };
-use ottla_testing_internal::{TestClient, eventually};
+use ottla_testing_internal::{Signal, TestClient, eventually};
 use serde_json::{Value, json};
 
 use super::{traffic::scrape, web::Web};
@@ -264,4 +264,58 @@ fn sending_again_needs_read_on_the_letters_and_write_on_the_source() {
     assert_eq!(post(&web, RESEND, json!({}))["sent"], 1);
     web.log_in("admin", "secret");
     assert_eq!(records(&web, "t")[5..], ["b B"]);
+}
+
+#[test]
+fn a_backup_keeps_queues_and_an_export_names_what_stays_behind() {
+    let (web, copy) = (Web::start(&[]), dir());
+    let _member = fill(&web, "share.retry.backoff.ms=7");
+    let Web { broker, dir: home, .. } = web;
+    run(home.path(), "storage backup backup");
+    broker.stop(Signal::TERM);
+    run(copy.path(), &format!("storage restore {}/backup", home.path().display()));
+    check_continues(&Web::start_in(copy, &["--listen", "127.0.0.1:0"]));
+
+    run(home.path(), "storage check ottla-data");
+    let dump = run(home.path(), "storage dump ottla-data/state.db");
+    for part in [
+        r#"id="q" kind=share"#,
+        "partition=0 start=2 finished=1",
+        "partition=0 position=3",
+        "kind=scheduled records=3",
+    ] {
+        assert!(dump.contains(part), "{part} is not in {dump}");
+    }
+    let output = run(home.path(), "storage export kafka");
+    for part in [
+        "later: dropped schedule.target=out",
+        "--group=q --reset-offsets --from-file",
+        "share-group-1.csv --execute # delivers 1 finished record again",
+        "warning: dlq.q: Kafka will never get 1 dead letter",
+        "warning: out: Kafka will never get 3 scheduled records",
+        "the offsets of 0 groups",
+    ] {
+        assert!(output.contains(part), "{part} is not in {output}");
+    }
+    let read = |name: &str| fs::read(home.path().join("kafka").join(name)).unwrap();
+    assert_eq!(read("share-group-1.csv"), b"t,0,2\n");
+    let metadata = read("__cluster_metadata-0/00000000000000000000.log");
+    assert!(!["schedule.", "share."].iter().any(|it| String::from_utf8_lossy(&metadata).contains(it)));
+
+    // Changes the header of a waiting record, which SQLite does not notice.
+    let path = home.path().join("ottla-data/state.db");
+    let mut bytes = fs::read(&path).unwrap();
+    for at in Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"__dlq.errors.group"))) {
+        bytes[at] = b'-';
+    }
+    fs::write(path, bytes).unwrap();
+    let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+        .current_dir(&home)
+        .args(["storage", "check", "ottla-data"])
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("table forwards has 1 damaged batches"),
+        "{output:?}"
+    );
 }
