@@ -63,7 +63,7 @@ async fn progress(kafka: &Kafka) -> Vec<(i64, i64)> {
 }
 
 #[tokio::test]
-async fn each_outcome_has_its_effect_and_closing_counts_no_delivery() {
+async fn each_outcome_has_its_effect_and_closing_releases_the_rest() {
     let broker = TestBroker::start(&[]);
     let kafka = prepare(client(&broker), 1, &[]).await;
     produce(&kafka, 0, 0..4).await;
@@ -81,8 +81,8 @@ async fn each_outcome_has_its_effect_and_closing_counts_no_delivery() {
     consumer.close().await.unwrap();
     held.accept();
     let mut consumer = member(&kafka, 4);
-    expect(&mut consumer, 1, 2).await.accept();
-    expect(&mut consumer, 3, 2).await.accept();
+    expect(&mut consumer, 1, 3).await.accept();
+    expect(&mut consumer, 3, 3).await.accept();
     consumer.close().await.unwrap();
     assert_eq!(progress(&kafka).await, [(4, 0)]);
     assert_eq!(kafka.metrics().consumer.bytes_held, 0);
@@ -157,8 +157,12 @@ async fn after_a_restart_only_records_without_a_confirmed_accept_return() {
     assert!(attempts < 20, "{attempts}");
 
     let _broker = start();
-    expect(&mut consumer, 0, 1).await.accept();
-    expect(&mut consumer, 2, 1).await.accept();
+    // Whether the first delivery counts depends on how far the broker got when its connections closed.
+    for number in [0, 2] {
+        let record = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap();
+        assert_eq!(value(record.as_record()), number);
+        record.accept();
+    }
     consumer.close().await.unwrap();
     assert_eq!(progress(&kafka).await, [(3, 0)]);
 }

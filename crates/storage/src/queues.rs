@@ -52,6 +52,13 @@ pub struct LaneSummary {
     pub first_due: TimestampMs,
 }
 
+impl LaneSummary {
+    /// About what the records take on the disk, with their rows.
+    pub fn disk_bytes(&self) -> u64 {
+        self.bytes + 64 * self.records
+    }
+}
+
 /// A record that waits in a lane.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Forward {

@@ -92,14 +92,14 @@ fn one_bad_record_is_given_up_alone() {
 }
 
 #[test]
-fn locks_expire_unless_they_are_renewed_and_a_closed_session_does_not_count() {
+fn locks_expire_unless_they_are_renewed_and_a_closed_session_counts_as_a_failure() {
     let mut window = window();
     take(&mut window, ONE, 10, false);
     answer(&mut window, ONE, &[(0..4, Outcome::Renew)]).unwrap();
     assert!(!window.tick(&RULES, seconds(29)) && window.tick(&RULES, seconds(30)));
     assert_eq!(window.next_deadline(), Some(seconds(40)));
-    assert!(window.give_back(ONE));
-    assert_eq!(take(&mut window, OTHER, 10, false), [(0..4, 1), (4..10, 2)]);
+    assert!(window.give_back(ONE, &RULES, seconds(30)));
+    assert_eq!(take(&mut window, OTHER, 10, false), [(0..10, 2)]);
 }
 
 #[test]
@@ -128,7 +128,7 @@ proptest! {
                     prop_assert!(held.insert(offset, holder).is_none() && !finished.contains(&offset));
                 }
             } else if step == 2 {
-                window.give_back(holder);
+                window.give_back(holder, &RULES, seconds(0));
                 held.retain(|_, it| *it != holder);
             } else {
                 let outcome = if step == 3 { Outcome::Release } else { Outcome::Accept };

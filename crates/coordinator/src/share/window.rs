@@ -237,11 +237,11 @@ impl Window {
         Ok(())
     }
 
-    /// Makes the records of a closed session available. It may never have got them, so that delivery does not count.
-    pub fn give_back(&mut self, holder: Holder) -> bool {
+    /// Releases the records of a closed session. The delivery counts, because a record may be what ends its members.
+    pub fn give_back(&mut self, holder: Holder, rules: &Rules, now: Duration) -> bool {
         self.change(|run| {
             let is_own = matches!(run.state, State::Held(owner, _) if owner == holder);
-            is_own.then(|| (State::Available, run.deliveries.saturating_sub(1)))
+            is_own.then(|| (rules.after_failure(run.deliveries, now), run.deliveries))
         })
     }
 

@@ -15,8 +15,6 @@ use tokio::time::sleep;
 use super::{copies, rows};
 use crate::{Broker, BrokerHandle, Topic, TopicRequest, settings::DEAD_LETTERS_ENABLE};
 
-/// What a record in a lane takes on the disk besides its batch, about.
-const ROW_BYTES: u64 = 64;
 /// How many lanes are served at a time.
 const LANES_AT_ONCE: usize = 4;
 /// How often a broker of a cluster looks for the records of others: if topics have queue settings, and otherwise.
@@ -106,7 +104,7 @@ impl BrokerHandle {
     async fn forward_due(&self) -> Result<Option<Duration>, String> {
         let broker = &self.broker;
         let lanes = broker.storage().groups().lanes().await.map_err(|error| error.to_string())?;
-        let bytes: u64 = lanes.iter().map(|it| it.bytes + ROW_BYTES * it.records).sum();
+        let bytes: u64 = lanes.iter().map(|it| it.disk_bytes()).sum();
         broker
             .queues
             .are_lanes_full

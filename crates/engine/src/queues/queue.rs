@@ -138,9 +138,10 @@ impl Queue {
         })?
     }
 
-    /// Makes the records of a session available again.
+    /// Releases the records of a session.
     pub fn give_back(&self, broker: &Broker, holder: Holder) {
-        let _ = self.with(broker, |it| it.is_dirty |= it.window.give_back(holder));
+        let now = broker.clock().monotonic();
+        let _ = self.with(broker, |it| it.is_dirty |= it.window.give_back(holder, &it.settings.rules, now));
     }
 
     pub fn is_held_by(&self, holder: Holder) -> bool {

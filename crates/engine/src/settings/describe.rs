@@ -4,6 +4,7 @@
 //! is given, Kafka reports the resulting `segment.ms` as a default, and Ottla reports the setting it comes from.
 
 use super::{
+    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET,
     broker::BrokerSettings,
     client_metrics::ClientMetricsSettings,
     group::{self, OwnGroupSettings},
@@ -70,7 +71,9 @@ pub fn describe_topic<'a>(
         // Only ordered topics and views show these, so that other topics look like Kafka's. Tools that copy settings to
         // another cluster, such as MirrorMaker 2, leave out read-only ones.
         let (given, read_only) = (topic.given(setting.name), topic::ORDER_SETTINGS.contains(&setting.name));
-        (given.is_some() || !read_only).then(|| Described {
+        // Kafka 4.3 does not have these either.
+        let is_for_queues = [DEAD_LETTERS_ENABLE, SCHEDULE_TARGET].contains(&setting.name);
+        (given.is_some() || !(read_only || is_for_queues)).then(|| Described {
             read_only,
             ..describe(setting, Source::DynamicTopicConfig, given, &values, broker)
         })
@@ -259,8 +262,7 @@ mod tests {
     fn a_topic_is_described_as_in_apache_kafka() {
         let topic = topic(&[("segment.ms", "1000"), ("cleanup.policy", "compact")]);
         let broker = broker(&[("log.segment.bytes", "2097152"), ("log.retention.bytes", "5000000")]);
-        let of_other_versions = ["message.downconversion.enable", "errors.deadletterqueue.group.enable"];
-        let in_4_3 = |it: &Described| !of_other_versions.contains(&it.name);
+        let in_4_3 = |it: &Described| it.name != "message.downconversion.enable";
         let ours: Vec<String> = describe_topic(&topic, &broker).filter(in_4_3).map(|it| line(&it)).collect();
         assert_eq!(ours, KAFKA.lines().collect::<Vec<_>>());
     }

@@ -18,12 +18,20 @@ pub(super) fn add(request: &Request, group: &GroupDescription, positions: &mut V
             let assignments = group.members.iter().flat_map(|it| &it.assignment);
             assignments.map(|it| (it.name.clone(), it.partitions.clone())).collect()
         }
+        // A share group has a position from its first fetch on.
+        GroupDescription::Share(_) => return,
     };
     for (name, numbers) in assigned.iter().filter(|(name, _)| request.sees(ResourceKind::Topic, name)) {
         let Some(topic) = topics.named(name) else { continue };
         for partition in numbers.iter().map(|it| it.0 as usize).filter(|it| *it < topic.partitions.len()) {
             let end = partitions::led_bounds(topic, partition).map(|it| it.high_watermark);
-            positions.push(Position { topic: topic.name.clone(), partition, offset: Offset(-1), end });
+            positions.push(Position {
+                topic: topic.name.clone(),
+                partition,
+                offset: Offset(-1),
+                end,
+                backlog: None,
+            });
         }
     }
     // The sort is stable, so a committed offset stays.

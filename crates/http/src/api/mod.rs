@@ -2,6 +2,7 @@
 //! writes the same audit lines, as the matching Kafka request.
 
 mod assigned;
+pub(crate) mod dead_letters;
 pub(crate) mod empty;
 mod errors;
 pub(crate) mod groups;
@@ -18,6 +19,7 @@ pub(crate) mod settings;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;
+pub(crate) mod waiting;
 
 use std::{pin::Pin, time::Duration};
 

@@ -211,7 +211,8 @@ fn members_share_a_partition_and_get_what_others_give_up() {
     assert_eq!(acquired(&other.client.receive(waiting).responses[0].partitions[0]), [(1, 1, 2)]);
     assert_eq!(progress(&mut client), [(1, 2)]);
     drop(one);
-    assert_eq!(other.take(500), [(2, 2, 1)]);
+    assert_eq!(other.take(500), [(2, 2, 2)]);
+    assert_eq!(other.send(&[(1..=2, ACCEPT)], 500, 0).records, Records::Bytes(Default::default()));
     other.epoch += 1;
     let skipping = other.request(&[], 1, 0);
     assert_eq!(other.client.call(2, &skipping).error_code, ErrorCode::INVALID_SHARE_SESSION_EPOCH);
@@ -225,13 +226,14 @@ fn a_restart_keeps_members_outcomes_and_counts() {
     let mut member = Member::join(&broker, "m", &topic);
     let epoch = member.client.call(1, &heartbeat("m", &topic, 0)).member_epoch;
     assert_eq!(member.take(500), [(0, 5, 1)]);
-    assert_eq!(member.answer(&[(1..=1, RELEASE), (2..=3, ACCEPT), (4..=4, REJECT)]), ErrorCode::NONE);
+    let answers = [(0..=1, RELEASE), (2..=3, ACCEPT), (4..=4, REJECT), (5..=5, RELEASE)];
+    assert_eq!(member.answer(&answers), ErrorCode::NONE);
     drop((client, member, broker));
 
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let mut member = Member { client: broker.client(), id: "m", topic: topic.clone(), epoch: 0 };
     assert_eq!(member.client.call(1, &heartbeat("m", &topic, epoch)).error_code, ErrorCode::NONE);
-    assert_eq!(member.take(500), [(0, 0, 1), (1, 1, 2), (5, 5, 1)]);
+    assert_eq!(member.take(500), [(0, 1, 2), (5, 5, 2)]);
 }
 
 #[test]

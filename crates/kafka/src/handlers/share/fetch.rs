@@ -216,6 +216,8 @@ impl Results {
         self.partitions.entry(key).or_insert(PartitionData {
             partition_index: key.partition.0,
             current_leader,
+            // Java's client stops fetching after a null.
+            records: Records::Bytes(bytes::Bytes::new()),
             ..Default::default()
         })
     }

@@ -50,8 +50,9 @@ fn power_cuts() {
             for _ in 0..CRASHES {
                 world.await_progress(dice);
                 world.set_brokers(&[]);
-                // The history has nothing that is later than this step.
+                // The history has nothing that is later than this step. The mark makes the disk record the commits so far.
                 let old = machine.take().unwrap();
+                old.disk().mark(0);
                 let first_step = old.disk().record().ops().len();
                 thread::park_timeout(Duration::from_millis(dice.pick(&[0, 2])));
                 let recording = old.stop();
