@@ -40,7 +40,7 @@ impl Waiting {
         let mut sums = BTreeMap::new();
         for LaneStatus { summary, obstacle } in broker.lanes().await? {
             let (topic, has_dead_letters, first_due) =
-                (summary.lane.topic, summary.lane.has_dead_letters, summary.first_due);
+                (summary.lane.topic.clone(), summary.lane.has_dead_letters, summary.first_due);
             let key = (topic.clone(), has_dead_letters);
             let sum = sums.entry(key).or_insert(Self {
                 topic,
