@@ -154,8 +154,9 @@ fn the_state_database() {
     open(&new);
     let current = dir.path().join("v4.db");
     fs::copy(golden("../v4/state.db"), &current).unwrap();
-    assert_eq!(schema(&current), schema(&new));
-    for path in [&first, &second] {
+    // The tables of queues belong to no version.
+    assert!(schema(&current).iter().all(|it| schema(&new).contains(it)));
+    for path in [&first, &second, &current] {
         assert_ne!(schema(path), schema(&new));
         open(path);
         assert_eq!(schema(path), schema(&new));

@@ -58,7 +58,10 @@ fn every_version_returns_values_sources_and_synonyms() {
         let names: Vec<_> = result.configs.iter().map(|config| &*config.name).collect();
         let all: Vec<_> = SETTINGS
             .iter()
-            .filter(|it| !it.internal && !it.name.starts_with("order."))
+            .filter(|it| {
+                !it.internal
+                    && !["order.", "errors.", "schedule."].iter().any(|start| it.name.starts_with(start))
+            })
             .map(|it| it.name)
             .collect();
         assert_eq!(names, all);

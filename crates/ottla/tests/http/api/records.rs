@@ -170,7 +170,7 @@ fn gaps_of_compaction_are_crossed() {
     }
     assert!(eventually(|| {
         send(&web, "t", json!([{"key": "same", "value": "new".repeat(30_000)}]));
-        read(&web, "t", "value=old&limit=3").0[2].is_null()
+        paged(&web, "value=old&order=oldest&limit=1000", "offset").len() < 3
     }));
     check(&web, "value=old", "offset", [7, 1507]);
 }
