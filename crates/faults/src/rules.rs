@@ -51,7 +51,7 @@ pub struct KafkaBroker {
     pub topic_id: Arc<TopicIdOf>,
 }
 
-/// What a rule does to a request that it fits.
+/// The effect of a rule on a matching request.
 struct Hit {
     action: Action,
     selection: Selection,

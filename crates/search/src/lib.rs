@@ -51,7 +51,7 @@ pub trait Headers<'a>: Iterator<Item = (Cow<'a, str>, Option<&'a [u8]>)> + Clone
 
 impl<'a, H: Iterator<Item = (Cow<'a, str>, Option<&'a [u8]>)> + Clone> Headers<'a> for H {}
 
-/// What a search needs from the program that runs it.
+/// The services that a search needs from the program that runs it.
 pub trait Host {
     /// The key or the value as the user sees it, unless that is the bytes themselves.
     fn decode(&mut self, place: Place, bytes: &[u8]) -> Option<String>;

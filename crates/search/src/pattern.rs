@@ -37,7 +37,7 @@ pub enum Case {
     Insensitive,
 }
 
-/// What a search looks for.
+/// The text or regular expression that a search looks for.
 #[derive(Debug)]
 pub struct Pattern {
     exact: Matcher,

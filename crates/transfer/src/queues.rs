@@ -1,4 +1,4 @@
-//! What an export does with queues. It writes none of Kafka's records for share groups, because Kafka 3.9 must be able to start.
+//! Queues in an export. The export writes none of Kafka's records for share groups, because Kafka 3.9 must be able to start.
 //! Each share group gets a file with its start offsets instead, for Kafka's own tool.
 
 use std::{collections::BTreeMap, path::Path};

@@ -15,7 +15,6 @@ use super::{
 use crate::{
     error::{Error, ErrorKind},
     kafka::Whom,
-    metadata::cluster::Cluster,
 };
 
 /// The first version of the three requests that has prefixes (KIP-290, Kafka 2.0).
@@ -129,10 +128,6 @@ impl SplitRequest for CreateAcls {
         format!("the ACL of {} for {}", key.principal, key.name)
     }
 
-    fn broker(cluster: &Cluster, _: &Acl, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
-    }
-
     fn request(part: &[(&Acl, &())]) -> CreateAclsRequest {
         let creations = part.iter().map(|(acl, ())| AclCreation {
             resource_type: acl.resource_type as i8,
@@ -168,10 +163,6 @@ impl SplitRequest for DeleteAcls {
 
     fn name(key: &AclFilter) -> String {
         format!("{key:?}")
-    }
-
-    fn broker(cluster: &Cluster, _: &AclFilter, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
     }
 
     fn request(part: &[(&AclFilter, &DeleteAclsFilter)]) -> DeleteAclsRequest {

@@ -21,8 +21,6 @@ use super::{
 use crate::{
     coordinator::KeyType,
     error::{Error, ErrorKind},
-    kafka::Whom,
-    metadata::cluster::Cluster,
 };
 
 /// The most groups in one request. The description of a group with many members is large.
@@ -126,10 +124,6 @@ impl SplitRequest for DescribeGroups {
         Some((KeyType::Group, key))
     }
 
-    fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
-    }
-
     fn request(part: &[(&String, &())]) -> DescribeGroupsRequest {
         DescribeGroupsRequest {
             groups: part.iter().map(|(id, ())| id.as_str().into()).collect(),
@@ -177,10 +171,6 @@ impl SplitRequest for ConsumerGroupDescribe {
 
     fn coordinator(key: &String) -> Option<(KeyType, &str)> {
         Some((KeyType::Group, key))
-    }
-
-    fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
     }
 
     fn request(part: &[(&String, &())]) -> ConsumerGroupDescribeRequest {

@@ -16,7 +16,6 @@ use super::{
 use crate::{
     coordinator::{Coordinator, KeyType},
     error::Error,
-    kafka::Whom,
     metadata::cluster::Cluster,
 };
 
@@ -188,10 +187,6 @@ impl SplitRequest for DeleteGroups {
 
     fn coordinator(key: &String) -> Option<(KeyType, &str)> {
         Some((KeyType::Group, key))
-    }
-
-    fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
     }
 
     fn request(part: &[(&String, &())]) -> DeleteGroupsRequest {

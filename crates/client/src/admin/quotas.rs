@@ -16,7 +16,7 @@ use super::{
     Admin, check,
     split_request::{Answers, SplitRequest, ask_all},
 };
-use crate::{error::Error, kafka::Whom, metadata::cluster::Cluster};
+use crate::{error::Error, kafka::Whom};
 
 /// The protocol's number for a filter that matches a name.
 const MATCH_NAME: i8 = 0;
@@ -197,10 +197,6 @@ impl SplitRequest for AlterClientQuotas {
 
     fn name(key: &QuotaEntity) -> String {
         key.to_string()
-    }
-
-    fn broker(cluster: &Cluster, _: &QuotaEntity, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
     }
 
     fn request(part: &[(&QuotaEntity, &NewValues)]) -> AlterClientQuotasRequest {

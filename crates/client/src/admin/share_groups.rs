@@ -26,8 +26,6 @@ use super::{
 use crate::{
     coordinator::{ByPartition, Coordinator, KeyType, by_topic},
     error::Error,
-    kafka::Whom,
-    metadata::cluster::Cluster,
 };
 
 /// The group type and the protocol type of share groups.
@@ -180,10 +178,6 @@ impl SplitRequest for ShareGroupDescribe {
         Some((KeyType::Group, key))
     }
 
-    fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
-    }
-
     fn request(part: &[(&String, &())]) -> ShareGroupDescribeRequest {
         let group_ids = part.iter().map(|(id, ())| id.as_str().into()).collect();
         ShareGroupDescribeRequest { group_ids, ..Default::default() }
@@ -226,10 +220,6 @@ impl SplitRequest for DescribeOffsets {
 
     fn coordinator(key: &String) -> Option<(KeyType, &str)> {
         Some((KeyType::Group, key))
-    }
-
-    fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
     }
 
     fn request(part: &[(&String, &())]) -> DescribeShareGroupOffsetsRequest {

@@ -18,7 +18,7 @@ use super::{coordinators, unanswered};
 use crate::{
     coordinator::KeyType,
     error::{Error, ErrorKind},
-    kafka::Kafka,
+    kafka::{Kafka, Whom},
     metadata::cluster::Cluster,
 };
 
@@ -55,8 +55,10 @@ pub(super) trait SplitRequest {
         None
     }
 
-    /// The broker to ask. `failures` is the number of failed attempts so far.
-    fn broker(cluster: &Cluster, key: &Self::Key, failures: u32) -> Result<i32, Error>;
+    /// The broker to ask, by default any. `failures` is the number of failed attempts so far.
+    fn broker(cluster: &Cluster, _: &Self::Key, failures: u32) -> Result<i32, Error> {
+        Whom::Any.find(cluster, failures)
+    }
 
     /// Builds the request for one broker's part.
     fn request(part: &[(&Self::Key, &Self::Question)]) -> Self::Request;

@@ -11,7 +11,7 @@ use super::{
     Admin, check, known,
     split_request::{Answers, SplitRequest, ask_all, flatten},
 };
-use crate::{coordinator::KeyType, error::Error, kafka::Whom, metadata::cluster::Cluster};
+use crate::{coordinator::KeyType, error::Error, metadata::cluster::Cluster};
 
 /// The transactional ids of a cluster.
 #[derive(Clone, Debug)]
@@ -129,10 +129,6 @@ impl SplitRequest for DescribeTransactions {
 
     fn coordinator(key: &String) -> Option<(KeyType, &str)> {
         Some((KeyType::Transaction, key))
-    }
-
-    fn broker(cluster: &Cluster, _: &String, failures: u32) -> Result<i32, Error> {
-        Whom::Any.find(cluster, failures)
     }
 
     fn request(part: &[(&String, &())]) -> DescribeTransactionsRequest {

@@ -28,7 +28,7 @@ pub struct MemberSettings {
     pub epoch_min: i32,
 }
 
-/// What is stored about a member.
+/// The stored facts about a member.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct MemberProfile {
     pub rack: Option<Arc<str>>,
@@ -61,7 +61,7 @@ pub enum Refusal {
     FencedEpoch(MemberEpoch),
 }
 
-/// What a step has changed. The group's epoch must be stored if anything has.
+/// The changes of one step. After any change, the caller must store the group's epoch.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub struct Changed {
     pub epoch: bool,

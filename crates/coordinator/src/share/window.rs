@@ -77,7 +77,7 @@ pub struct Acquired {
     pub deliveries: u16,
 }
 
-/// What one fetch takes from one partition.
+/// The records that one fetch has acquired in one partition, and how many it still wants.
 #[derive(Debug)]
 pub struct Taking {
     pub holder: Holder,

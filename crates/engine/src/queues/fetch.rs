@@ -19,9 +19,9 @@ const EMPTY_READS_MAX: usize = 8;
 /// The most batches that one fetch looks at.
 const BATCHES_MAX: usize = 4096;
 
-/// What a session wants from one queue.
+/// A session's request for records of one queue.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish {
+pub struct QueueRequest {
     pub holder: Holder,
     /// Without `is_exact`, it also takes the rest of the last batch.
     pub records: i64,
@@ -41,7 +41,7 @@ pub struct Taken {
 
 impl Queue {
     /// Does not wait for new records.
-    pub async fn fetch(&self, broker: &Broker, wish: Wish) -> Result<Option<Taken>, QueueError> {
+    pub async fn fetch(&self, broker: &Broker, asked: QueueRequest) -> Result<Option<Taken>, QueueError> {
         if let Ok(None) = self.wanted_offsets(broker) {
             return Ok(None);
         }
@@ -49,9 +49,9 @@ impl Queue {
         self.load(broker).await?;
         for _ in 0..EMPTY_READS_MAX {
             let Some((offsets, isolation)) = self.wanted_offsets(broker)? else { return Ok(None) };
-            let max_bytes = self.expected_bytes(wish.records).min(wish.bytes);
+            let max_bytes = self.expected_bytes(asked.records).min(asked.bytes);
             let request = ReadRequest {
-                at_least_one: wish.at_least_one,
+                at_least_one: asked.at_least_one,
                 ..ReadRequest::new(Offset(offsets.start), max_bytes)
             };
             let (read, aborted) = match read_stored(&self.log, request, isolation).await {
@@ -60,7 +60,7 @@ impl Queue {
                 read => read?,
             };
             let headers = headers(&read)?;
-            if headers.is_empty() && !wish.at_least_one {
+            if headers.is_empty() && !asked.at_least_one {
                 return Ok(None);
             }
             let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
@@ -70,7 +70,7 @@ impl Queue {
                     // Compaction has removed them all.
                     it.is_dirty |= it.window.skip(offsets.start..offsets.end.min(aborted.end.0));
                 }
-                acquire(it, offsets.start, &headers, aborted, wish, now)
+                acquire(it, offsets.start, &headers, aborted, asked, now)
             })?;
             if !acquired.is_empty() {
                 return Ok(Some(Taken { read, bytes, acquired }));
@@ -112,11 +112,15 @@ fn acquire(
     mut next: i64,
     headers: &[BatchHeader],
     mut aborted: AbortedList,
-    wish: Wish,
+    asked: QueueRequest,
     now: std::time::Duration,
 ) -> (usize, Vec<Acquired>) {
-    let mut taking =
-        Taking { holder: wish.holder, wanted: wish.records, is_exact: wish.is_exact, acquired: Vec::new() };
+    let mut taking = Taking {
+        holder: asked.holder,
+        wanted: asked.records,
+        is_exact: asked.is_exact,
+        acquired: Vec::new(),
+    };
     let (mut passed, mut bytes) = (0, 0);
     for header in headers {
         let (offsets, wanted) = (header.base_offset.0..header.next_offset().0, taking.wanted);

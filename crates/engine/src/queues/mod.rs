@@ -37,7 +37,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 
 pub use self::{
-    fetch::{Taken, Wish},
+    fetch::{QueueRequest, Taken},
     lanes::{LaneStatus, Obstacle},
     progress::Progress,
     queue::Queue,
@@ -70,7 +70,7 @@ pub enum QueueError {
 /// The state that all queues of a broker share.
 #[derive(Debug)]
 pub(crate) struct Queues {
-    /// Those that sessions use, or that have work left.
+    /// The queues that sessions use, or that have work left.
     table: Mutex<BTreeMap<ShareKey, Arc<Queue>>>,
     memory: Budget,
     last_holder: AtomicU64,

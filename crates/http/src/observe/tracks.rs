@@ -25,7 +25,7 @@ pub(super) enum Need {
     Watched,
 }
 
-/// What a value of a track means.
+/// The meaning of the values in a track.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Measure {
     /// The growth of a counter per second. A long step has the average.

@@ -25,7 +25,7 @@ const WATCH_TIME: Duration = Duration::from_secs(120);
 /// Watched tracks may take this fraction of the number of pairs, so that requests cannot push out all others.
 const WATCHED_SHARE: usize = 4;
 
-/// What a request asks about. With both, it is the group in that topic.
+/// The topic or the group of a request. With both, the subject is the group in that topic.
 pub(super) struct Subject<'a> {
     pub(super) topic: Option<&'a Topic>,
     pub(super) group: Option<&'a str>,

@@ -22,7 +22,7 @@ pub struct ShareRecord {
     pub(super) shared: Arc<SharedLedger>,
     /// The broker's lock has certainly expired at this time.
     pub(super) expires_at: Instant,
-    /// What `drop` sends.
+    /// The outcome that `drop` sends.
     pub(super) outcome: Outcome,
 }
 

@@ -28,7 +28,6 @@ pub(super) struct Options {
     pub(super) warning: Option<String>,
 }
 
-/// What a request is for.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Purpose {
     Search,

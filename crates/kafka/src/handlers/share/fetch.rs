@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_engine::queues::{Queue, QueueError, Taken, Wish};
+use ottla_engine::queues::{Queue, QueueError, QueueRequest, Taken};
 use ottla_protocol::{
     EncodeError, ErrorCode, Records,
     messages::share_fetch::{
@@ -184,7 +184,7 @@ async fn take(
         .min(broker.settings().fetch_max_bytes as usize)
         .min(quota);
     let is_exact = request.share_acquire_mode == RECORD_LIMIT;
-    let mut wish = Wish {
+    let mut asked = QueueRequest {
         holder: session.holder,
         records: request.max_records.into(),
         is_exact,
@@ -192,15 +192,15 @@ async fn take(
         at_least_one: quota > 0,
     };
     for (key, queue) in queues.iter() {
-        if wish.records <= 0 || wish.bytes == 0 && !wish.at_least_one {
+        if asked.records <= 0 || asked.bytes == 0 && !asked.at_least_one {
             break;
         }
-        match queue.fetch(broker, wish).await {
+        match queue.fetch(broker, asked).await {
             Ok(None) | Err(QueueError::Outdated) => {}
             Ok(Some(taken)) => {
-                wish.records -=
+                asked.records -=
                     taken.acquired.iter().map(|it| it.offsets.end - it.offsets.start).sum::<i64>();
-                (wish.bytes, wish.at_least_one) = (wish.bytes.saturating_sub(taken.bytes), false);
+                (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(taken.bytes), false);
                 session.served(*key);
                 results.add(context, *key, queue, taken);
             }

@@ -1,4 +1,4 @@
-//! What the clients of a queue saw, and the rules for it.
+//! The events that the clients of a queue record, and the rules that these must follow.
 
 use std::collections::{BTreeMap, BTreeSet};
 

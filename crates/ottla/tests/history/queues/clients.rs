@@ -53,7 +53,7 @@ pub struct World {
 #[derive(Default)]
 struct State {
     brokers: Vec<SocketAddr>,
-    /// Grows when the brokers are replaced. What a client learns on an older connection does not count.
+    /// Grows when the brokers are replaced. The history ignores answers on older connections.
     era: usize,
     events: Vec<Event>,
     confirmed: usize,

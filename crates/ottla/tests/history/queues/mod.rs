@@ -19,7 +19,10 @@ use crate::{cluster::deployment::Deployment, kill::process::Broker};
 const CRASHES: usize = 4;
 
 fn each_seed(test: impl Fn(&Dice)) {
-    seeds(1).inspect(|seed| println!("seed {seed}")).for_each(|seed| test(&Dice::new(seed)));
+    for seed in seeds(1) {
+        println!("seed {seed}");
+        test(&Dice::new(seed));
+    }
 }
 
 #[test]
