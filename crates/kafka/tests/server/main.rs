@@ -53,6 +53,7 @@ mod quotas;
 mod recompression;
 mod replicas;
 mod share_groups;
+mod share_offsets;
 mod support;
 mod sync_group;
 mod tls;

@@ -29,7 +29,12 @@ use crate::{
 };
 
 pub(super) fn refused_by_group(context: &Context, error: &GroupError) -> Refusal {
-    refusal(code(context.broker(), "a request to a share group", error), error)
+    let code = code(context.broker(), "a request to a share group", error);
+    match error {
+        // A consumer group of this name may exist, with nothing but committed offsets.
+        GroupError::NotFound => refusal(code, "there is no such share group"),
+        _ => refusal(code, error),
+    }
 }
 
 pub(crate) async fn heartbeat(

@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets (90), AlterShareGroupOffsets (91) and DeleteShareGroupOffsets (92): the start offsets of share groups.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     sync::Arc,
 };
 
@@ -55,15 +55,8 @@ pub(crate) async fn describe(
 async fn describe_topics(context: &Context, asked: &AskedGroup) -> Result<Vec<DescribedTopic>, Refusal> {
     context.check_for_share(Operation::Describe, ResourceKind::Group, &asked.group_id)?;
     let broker = context.broker();
-    if !broker.coordinates(&asked.group_id) {
-        return Err(refused_by_group(context, &GroupError::Moved));
-    }
     let mut known = BTreeMap::<Arc<str>, BTreeMap<i32, Progress>>::new();
-    for progress in broker
-        .queue_progress(&asked.group_id)
-        .await
-        .map_err(|error| refused_by_group(context, &error.into()))?
-    {
+    for progress in progress(context, &asked.group_id).await? {
         known.entry(progress.topic.name.clone()).or_default().insert(progress.partition, progress);
     }
     let wanted = match &asked.topics {
@@ -105,6 +98,14 @@ async fn describe_topics(context: &Context, asked: &AskedGroup) -> Result<Vec<De
         DescribedTopic { topic_name, topic_id: id.unwrap_or_default(), partitions, ..Default::default() }
     };
     Ok(wanted.into_iter().map(describe).collect())
+}
+
+/// The partitions in which a group has offsets. Only its coordinator answers.
+async fn progress(context: &Context, group: &str) -> Result<Vec<Progress>, Refusal> {
+    if !context.broker().coordinates(group) {
+        return Err(refused_by_group(context, &GroupError::Moved));
+    }
+    context.broker().queue_progress(group).await.map_err(|error| refused_by_group(context, &error.into()))
 }
 
 /// A topic that the client may read.
@@ -196,9 +197,18 @@ pub(crate) async fn delete(
     let deleted = async {
         check_group(&context, Operation::Delete, &request.group_id)?;
         context.look_for_topics(request.topics.iter().map(|it| &it.topic_name)).await;
-        let mut ids = Vec::new();
+        let known = HashSet::<_>::from_iter(
+            progress(&context, &request.group_id).await?.iter().map(|it| it.topic.id),
+        );
+        let mut ids = BTreeSet::new();
         let responses = Vec::from_iter(request.topics.iter().map(|asked| {
-            let id = find(&context, &asked.topic_name).map(|it| it.id).inspect(|id| ids.push(*id));
+            let id = find(&context, &asked.topic_name).and_then(|topic| {
+                let unread = || {
+                    refusal(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "the group has no offsets in this topic")
+                };
+                known.get(&topic.id).copied().ok_or_else(unread)
+            });
+            ids.extend(id.iter().copied());
             let (topic_name, topic_id) =
                 (asked.topic_name.clone(), id.as_ref().map(|it| it.0.into()).unwrap_or_default());
             let (error_code, error_message) = id.err().unwrap_or_default();
@@ -212,7 +222,7 @@ pub(crate) async fn delete(
         }));
         context
             .groups
-            .delete_share_offsets(&request.group_id, ids)
+            .delete_share_offsets(&request.group_id, Vec::from_iter(ids))
             .await
             .map_err(|error| refused_by_group(&context, &error))?;
         context.audit_change("deleted offsets of a share group", &request.group_id);

@@ -1,0 +1,104 @@
+//! Altering, describing and deleting the offsets of share groups. The error codes are those of Apache Kafka 4.4.0.
+
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        alter_share_group_offsets::{
+            AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+            AlterShareGroupOffsetsRequestTopic,
+        },
+        delete_share_group_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic},
+        describe_share_group_offsets::{
+            DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+        },
+        share_group_heartbeat::ShareGroupHeartbeatRequest,
+    },
+};
+use ottla_testing_internal::{TestBroker, TestClient};
+
+use crate::{
+    members::{commit_one, committed},
+    support::create,
+};
+
+const UNKNOWN: ErrorCode = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+
+/// Lets a group start at offset 0. Returns the error of the group, or else that of the partition.
+fn alter(client: &mut TestClient, group: &str, topic: &str, partition_index: i32) -> ErrorCode {
+    let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index, ..Default::default() }];
+    let topics = vec![AlterShareGroupOffsetsRequestTopic {
+        topic_name: topic.into(),
+        partitions,
+        ..Default::default()
+    }];
+    let answer = client
+        .call(0, &AlterShareGroupOffsetsRequest { group_id: group.into(), topics, ..Default::default() });
+    answer.responses.first().map_or(answer.error_code, |it| it.partitions[0].error_code)
+}
+
+/// Returns the code of each topic, or the error of the group.
+fn delete(client: &mut TestClient, group: &str, topics: &[&str]) -> Result<Vec<ErrorCode>, ErrorCode> {
+    let topic = |name: &&str| DeleteShareGroupOffsetsRequestTopic {
+        topic_name: (*name).into(),
+        ..Default::default()
+    };
+    let topics = topics.iter().map(topic).collect();
+    let answer = client
+        .call(0, &DeleteShareGroupOffsetsRequest { group_id: group.into(), topics, ..Default::default() });
+    match answer.error_code {
+        ErrorCode::NONE => Ok(answer.responses.iter().map(|it| it.error_code).collect()),
+        code => Err(code),
+    }
+}
+
+fn topics_with_offsets(client: &mut TestClient, group: &str) -> Vec<String> {
+    let groups = vec![DescribeShareGroupOffsetsRequestGroup {
+        group_id: group.into(),
+        topics: None,
+        ..Default::default()
+    }];
+    let answer = client.call(1, &DescribeShareGroupOffsetsRequest { groups, ..Default::default() });
+    answer.groups[0].topics.iter().map(|it| it.topic_name.as_str().to_owned()).collect()
+}
+
+#[test]
+fn only_a_topic_with_offsets_can_lose_them() {
+    let broker = TestBroker::start(&[]);
+    let client = &mut broker.client();
+    for (group, topic) in [("q", "read"), ("q", "kept"), ("other", "unread")] {
+        create(client, topic, 1);
+        assert_eq!(alter(client, group, topic, 0), ErrorCode::NONE);
+    }
+    assert_eq!([alter(client, "q", "unread", 1), alter(client, "q", "missing", 0)], [UNKNOWN; 2]);
+    assert_eq!(
+        delete(client, "q", &["unread", "read", "missing"]),
+        Ok(vec![UNKNOWN, ErrorCode::NONE, UNKNOWN])
+    );
+    assert_eq!(delete(client, "q", &["read"]), Ok(vec![UNKNOWN]));
+    assert_eq!(topics_with_offsets(client, "q"), ["kept"]);
+    assert_eq!(topics_with_offsets(client, "other"), ["unread"]);
+}
+
+#[test]
+fn only_an_empty_share_group_can_lose_offsets() {
+    let broker = TestBroker::start(&[]);
+    let client = &mut broker.client();
+    let topic = create(client, "t", 1);
+    assert_eq!(delete(client, "missing", &["t"]), Err(ErrorCode::GROUP_ID_NOT_FOUND));
+
+    commit_one(client, "classic", &topic, 0, 7);
+    assert_eq!(delete(client, "classic", &["t"]), Err(ErrorCode::GROUP_ID_NOT_FOUND));
+    assert_eq!(alter(client, "classic", "t", 0), ErrorCode::GROUP_ID_NOT_FOUND);
+    assert_eq!(committed(client, "classic", &topic, 0), 7);
+
+    assert_eq!(alter(client, "q", "t", 0), ErrorCode::NONE);
+    let joining = ShareGroupHeartbeatRequest {
+        group_id: "q".into(),
+        member_id: "m".into(),
+        subscribed_topic_names: Some(vec!["t".into()]),
+        ..Default::default()
+    };
+    assert_eq!(client.call(1, &joining).error_code, ErrorCode::NONE);
+    assert_eq!(delete(client, "q", &["t"]), Err(ErrorCode::NON_EMPTY_GROUP));
+    assert_eq!(topics_with_offsets(client, "q"), ["t"]);
+}
