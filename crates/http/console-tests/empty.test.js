@@ -1,6 +1,7 @@
 // The dialog that empties a topic.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { orders } from "./support/shop.js";
 import { setUp } from "./support/user.js";
 
@@ -21,11 +22,13 @@ scenario("a topic is emptied only after its name is typed", async (user) => {
   assert.deepEqual({ records, partitions }, { records: 0, partitions: 3 });
 });
 
-scenario("a compacted topic keeps its messages, and the dialog says why", async (user) => {
-  await broker.api("topics", { name: "customers", settings: { "cleanup.policy": "compact" } });
+scenario("a compacted topic cannot be emptied, and a dialog that is open already says why", async (user) => {
+  await broker.api("topics", { name: "customers", settings: { "cleanup.policy": "compact,delete" } });
   await broker.api("topics/customers/records", { records: orders(3) });
   await user.opens("topics/customers");
   await user.clicks("Empty topic");
+  await once(broker.client("config", "set", "--topic=customers", "cleanup.policy=compact"), "exit");
+  await user.sees("Empty topic", false);
   await user.fills({ "Type the topic's name": "customers" });
   await user.clicks("Empty");
   await user.page.waitForSelector("dialog [role=alert]");

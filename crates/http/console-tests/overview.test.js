@@ -23,7 +23,8 @@ scenario("the overview starts with live lag, and folds the stopped groups", asyn
   await broker.topic("payments");
   for (let i = 0; i < 17; i++) await broker.api(`groups/report-${i}/offsets`, { topic: "orders", to: "earliest" });
   await broker.api("groups/shipping/offsets", { topic: "orders", to: "earliest" });
-  const stuck = broker.client("consume", "orders", "--group", "shipping");
+  // It must stay a member until the last test.
+  const stuck = broker.client("consume", "orders", "--group", "shipping", "-X", "session.timeout.ms=280000");
   for (const group of ["audit", "billing", "fraud", "ledger", "mail", "tax"]) {
     broker.client("consume", "payments", "--group", group);
   }

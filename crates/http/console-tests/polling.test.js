@@ -52,7 +52,8 @@ scenario("a broker that is gone is reported, and the draft outlasts it", async (
   await user.inspects("outage");
   await broker.start();
   await user.sees("out of date", false);
-  await user.clicks("Send");
+  // A click could miss the button, which moves when the last notice goes.
+  await user.tabsTo("Send");
   await user.sees("Sent to partition 0");
   assert.equal((await broker.messages("outage"))[0]?.value?.text, "still here");
   // A poll gets 503 while the broker starts.

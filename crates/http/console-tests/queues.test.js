@@ -15,6 +15,7 @@ scenario("a share group shows its backlog, sends its dead letters again, and is 
   const letters = "errors.deadletterqueue";
   const settings = `${letters}.topic.name=dlq.jobs ${letters}.copy.record.enable=true`;
   await run(`config set --group workers share.auto.offset.reset=earliest ${settings}`);
+  await run("config set --group workers share.record.lock.duration.ms=60000");
   const member = await worker(broker, "workers", "jobs");
   await member.reject(0);
 
@@ -27,6 +28,7 @@ scenario("a share group shows its backlog, sends its dead letters again, and is 
   await user.sees("1 letter cannot reach dlq.jobs: the topic does not exist.");
   await run(`topic create dlq.jobs --set ${letters}.group.enable=true`);
   await user.sees("jobs-0, offset 0 1 Offset rejected by client. <b>resize</b>");
+  await user.page.setViewport({ width: 1280, height: 1200 });
   await user.inspects("share-group");
   await user.clicks("Send again");
   await user.sees("All other groups that read those topics get the messages again too.");

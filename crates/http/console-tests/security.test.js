@@ -119,6 +119,23 @@ scenario("a user with few permissions learns which one is missing, until the ses
   user.expectedErrors(/401|403/);
 });
 
+scenario("a reader of one topic can open every page, and sees no other topic", async (user) => {
+  await broker.topic("menu", [{ value: "green tea" }]);
+  await broker.topic("secrets", [{ value: "recipe" }]);
+  await broker.user("guest", "READ TOPIC menu");
+  await user.signsIn("guest", "topics/menu");
+  await user.sees("green tea");
+  const tabs = ["produce", "partitions", "analysis", "history", "settings"].map((it) => `topics/menu/${it}`);
+  for (const route of [...tabs, "topics", "groups", "connections", "memory", "settings", ""]) {
+    await user.opens(route);
+    await user.page.waitForSelector(`[aria-current=page][href="#/${route}"]`);
+    await user.sees("Loading…", false);
+    await user.sees("secrets", false);
+  }
+  await user.inspects("overview-reader");
+  user.expectedErrors(/403/);
+});
+
 scenario("the forms mend or refuse names that would never match", async (user) => {
   await user.signsIn("admin", "security/permissions");
   await user.clicks("Add permission");
