@@ -19,6 +19,8 @@ use crate::reply::Error;
 const WINDOW_BYTES: usize = 2 << 20;
 /// A window that turns out larger is given up for a smaller one.
 const WINDOW_BYTES_MAX: usize = 8 * WINDOW_BYTES;
+/// How often a scan goes on with newer records. Without a limit, it would never end on a busy topic.
+const RENEWALS_MAX: u8 = 3;
 
 /// A record that matches.
 #[derive(Clone, Copy)]
@@ -63,6 +65,9 @@ pub(super) struct Scan {
     time: Option<i64>,
     /// The number of offsets in the next window.
     span: i64,
+    /// The offset from which it goes back, and how often [`renew`](Self::renew) has moved that.
+    end: i64,
+    renewals: u8,
 }
 
 /// The result of reading a window.
@@ -81,7 +86,17 @@ struct Window {
 
 impl Scan {
     pub(super) fn new(partition: usize, rest: Range<i64>) -> Self {
-        Self { partition, rest, span: 1, ..Self::default() }
+        Self { partition, end: rest.end, rest, span: 1, ..Self::default() }
+    }
+
+    /// Gives a finished scan, newest first, the offsets that were appended since it began. Returns their number.
+    pub(super) fn renew(&mut self, end: i64) -> i64 {
+        if end <= self.end || self.renewals == RENEWALS_MAX {
+            return 0;
+        }
+        self.rest = self.end..end;
+        (self.end, self.time, self.span, self.renewals) = (end, None, 1, self.renewals + 1);
+        end - self.rest.start
     }
 
     /// The offsets that another search must cover to continue this one.

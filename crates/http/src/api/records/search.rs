@@ -127,10 +127,15 @@ impl Search {
         self.skipped = self.skipped.take().or(reader.skipped.take());
         // A line tells by itself why it is not decoded, and that hides no match.
         let failure = self.judge.decoder.failure.take();
+        let wanted = selected.len();
         let lines = self.lines(topic, &mut reader, selected);
         self.judge.decoder.failure = failure;
         self.judge.decoder.release();
-        Ok((lines?, status))
+        // A match that was removed meanwhile leaves its place to the next one.
+        let lines = lines?;
+        let removed = wanted - lines.len();
+        self.sent -= removed;
+        Ok((lines, status.map(|it| if removed > 0 { Status::Searching } else { it })))
     }
 
     /// The line that tells how far the search has come.
@@ -240,6 +245,18 @@ impl Search {
         }
     }
 
+    /// Lets a lookup go on with newer records where it has found nothing. Since it began, a producer may have written the key
+    /// again, and compaction may have removed the older record. Returns whether there is more to read.
+    fn renew_lookup(&mut self, topic: &Topic) -> bool {
+        let before = self.offsets;
+        if self.judge.query.key.is_some() && self.sent == 0 && topic.settings.compaction.is_some() {
+            for scan in self.scans.iter_mut().filter(|it| it.unsent(true).is_empty()) {
+                self.offsets += scan.renew(readable(topic, scan.partition, &self.options).end);
+            }
+        }
+        self.offsets > before
+    }
+
     fn hits_max(&self) -> usize {
         (HITS_MAX / self.scans.len() + HITS_PER_PARTITION).min(self.options.limit - self.sent)
     }
@@ -256,6 +273,9 @@ impl Search {
         let mut queue = BinaryHeap::from_iter(self.scans.iter().enumerate().filter_map(entry));
         let mut is_late = false;
         while let Some((_, at)) = queue.pop() {
+            if self.renew_lookup(topic) {
+                return Ok(Status::Searching);
+            }
             if let Some(rival) = self.rival(topic, at)? {
                 self.scans[rival].advance(reader, &self.options, &mut self.judge, hits_max)?;
                 return Ok(Status::Searching);
@@ -275,7 +295,7 @@ impl Search {
             queue.extend(entry((at, scan)));
         }
         if !self.options.follows {
-            return Ok(Status::Complete);
+            return Ok(if self.renew_lookup(topic) { Status::Searching } else { Status::Complete });
         }
         self.judge.decoder.renew_patience();
         Ok(Status::Waiting)

@@ -1,5 +1,7 @@
 //! Reading, searching and following.
 
+use std::net::TcpListener;
+
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{
@@ -12,6 +14,7 @@ use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence
 use ottla_testing_internal::eventually;
 
 use super::*;
+use crate::http::queues::client;
 
 /// Appends a batch to the topic `t`. The value of each record is its time.
 pub(super) fn append(
@@ -170,9 +173,45 @@ fn gaps_of_compaction_are_crossed() {
     }
     assert!(eventually(|| {
         send(&web, "t", json!([{"key": "same", "value": "new".repeat(30_000)}]));
-        paged(&web, "value=old&order=oldest&limit=1000", "offset").len() < 3
+        read(&web, "t", "value=old&limit=3").0[2].is_null()
     }));
     check(&web, "value=old", "offset", [7, 1507]);
+}
+
+#[test]
+fn matches_that_are_removed_during_a_search_do_not_count_towards_its_limit() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({"retention.ms": -1}));
+    // The search finds all records of this batch at once, but the socket has room for only some of them.
+    let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; 200_000]);
+    for _ in 0..100 {
+        batch
+            .push(&NewRecord { timestamp: TimestampMs(1), value: Some(&value), ..Default::default() })
+            .unwrap();
+    }
+    let mut zstd = ottla_records::Compressor::new(ottla_records::Compression::Zstd).unwrap();
+    store(&web, 0, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
+    append(&web, 0, BatchBuilder::new(), None, &[2; 100]);
+    let mut found = lines(&web, "t", "order=oldest&full=true&limit=100").filter(|it| it["type"] == "record");
+    assert_eq!(found.next().unwrap()["offset"], 0);
+    client(&web, "topic delete-records t --before 100 -p 0 --yes");
+    assert_eq!(found.count(), 99);
+}
+
+#[test]
+fn a_key_that_is_replaced_during_its_lookup_is_found() {
+    let registry = TcpListener::bind("127.0.0.1:0").unwrap();
+    let web =
+        Web::start(&["--set", &format!("schema.registry.url=http://{}", registry.local_addr().unwrap())]);
+    create(&web, "t", 1, json!({"cleanup.policy": "compact,delete"}));
+    send(&web, "t", json!([{"key": "k", "value": "\0\0\0\0\x01\x54"}]));
+    // This search waits a second for the silent registry, and the lookup waits for its turn.
+    let (_search, _request) = (lines(&web, "t", ""), registry.accept().unwrap());
+    let mut lookup = web.request("GET", &format!("{TOPICS}/t/last?key=k"), &[], &[]);
+    send(&web, "t", json!([{"key": "k", "value": "new"}]));
+    client(&web, "topic delete-records t --before 1 -p 0 --yes");
+    let answer = lookup.body_mut().read_to_string().unwrap();
+    assert_eq!(answer.matches(r#""type":"record""#).count(), 1, "{answer}");
 }
 
 #[test]
