@@ -11,6 +11,7 @@ import { topicLink } from "./topics.js";
 
 /** Each request reads the dead-letter topic. */
 const POLL_MS = 5000;
+const PREFIX = "errors.deadletterqueue";
 
 /** @param {{group: string}} props */
 export function DeadLetters({ group }) {
@@ -52,7 +53,7 @@ export function DeadLetters({ group }) {
 const noTopic = html`
   <div class="card empty">
     <p>The group drops the messages that it rejects or cannot finish. To keep them, give it a dead-letter topic.</p>
-    ${command("ottla config set --group GROUP errors.deadletterqueue.topic.name=dlq.NAME")}
+    ${command(`ottla config set --group GROUP ${PREFIX}.topic.name=dlq.NAME ${PREFIX}.copy.record.enable=true`)}
   </div>`;
 
 /** @param {boolean} more */

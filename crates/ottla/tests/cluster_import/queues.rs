@@ -1,5 +1,7 @@
 //! A cluster continues the queues of a single broker, and sends dead letters to the partitions of other brokers.
 
+use std::process::Command;
+
 use ottla_testing_internal::{Signal, eventually};
 use serde_json::json;
 
@@ -50,9 +52,17 @@ fn an_import_carries_share_groups_schedules_and_waiting_records() {
         let (status, answer) = other.call("POST", RESEND, &json!({}));
         assert_eq!(
             (status, answer["error"].as_str().unwrap().ends_with("before that: 1")),
-            (421, has_sent),
+            (409, has_sent),
             "{answer}"
         );
     }
     assert!(eventually(|| records(leader, "t")[6..] == ["copy"]));
+
+    let error = other.call("POST", RESEND, &json!({})).1["error"].take();
+    for command in error.as_str().unwrap().split('`').skip(1).step_by(2) {
+        let line = command.replace("ottla ", concat!("'", env!("CARGO_BIN_EXE_ottla"), "' "));
+        assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success(), "{line}");
+    }
+    assert_eq!(records(leader, "t")[6..], ["copy", "a A"]);
+    assert_eq!(post(other, RESEND, json!({}))["sent"], 0);
 }

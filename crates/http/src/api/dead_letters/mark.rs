@@ -52,6 +52,6 @@ pub(super) async fn set(
     Ok(broker.storage().groups().commit_offsets(&id(group), vec![row]).await?)
 }
 
-fn id(group: &str) -> String {
+pub(super) fn id(group: &str) -> String {
     format!("{MARK_PREFIX}{group}")
 }

@@ -18,13 +18,14 @@ use tokio::{
 };
 
 use super::{
-    letter::{self, Found, Letter, STEP_BYTES},
+    letter::{self, Found, Letter, STEP_BYTES, Source},
     mark,
     original::{self, Destination},
     other_partitions,
 };
 use crate::{
     api::{UNCOUNTED_BYTES, complete, partitions, peers::Peers, reserve, topics},
+    bootstrap::quoted,
     reply::{Answer, Error, Reply},
     request::{Request, parse_json},
 };
@@ -108,6 +109,25 @@ async fn sources(request: &Request) -> Result<BTreeMap<Arc<str>, Arc<Topic>>, Er
     Ok(progress.into_iter().map(|it| (it.topic.name.clone(), it.topic)).collect())
 }
 
+/// No broker can send a letter without a copy if the letter and its record have different leaders. The command line reaches both.
+/// `pass` is the start of the command that moves the mark.
+fn advise(error: Error, letter: &Letter, pass: &str, flags: &str) -> Error {
+    if error.status != StatusCode::MISDIRECTED_REQUEST {
+        return error;
+    }
+    let Source { topic, partition, offset } = &letter.source;
+    let (place, end) = (format!("{topic} -p {partition} {flags}"), offset.saturating_add(1));
+    let send =
+        format!("ottla consume {place} --from {offset} --until {end} -o json | ottla produce {place} --json");
+    let message = format!(
+        "{}. Send the record with `{send}`, pass the letter with `{pass} --to {} {flags}`, and try again. \
+         To give later letters a copy, set errors.deadletterqueue.copy.record.enable=true for the group",
+        error.message,
+        letter.offset + 1
+    );
+    Error::new(StatusCode::CONFLICT, message)
+}
+
 impl Resend<'_> {
     /// Sends the letters that exist now. Returns whether some are left for another request.
     async fn run(&mut self) -> Result<bool, Error> {
@@ -139,6 +159,8 @@ impl Resend<'_> {
         let destinations =
             found.letters.iter().map(|it| self.destination(it)).collect::<Result<Vec<_>, _>>()?;
         let (peers, memory, now) = (Peers::of(broker), broker.memory().clone(), broker.clock().wall());
+        let (flags, mark) = (self.request.command_flags.clone(), quoted(&mark::id(group)));
+        let pass = format!("ottla group reset-offsets {mark} --topic={}:{partition} --yes", self.topic.name);
         let build = move || {
             let found = found;
             let (mut batches, mut skipped, mut bytes) = (Vec::new(), 0, 0);
@@ -159,7 +181,7 @@ impl Resend<'_> {
                     }
                     Ok(None) => skipped += 1,
                     Err(failure) => {
-                        (next, error) = (letter.offset, Some(failure));
+                        (next, error) = (letter.offset, Some(advise(failure, letter, &pass, &flags)));
                         break;
                     }
                 }
