@@ -5,6 +5,7 @@
 //! | `query` | whether a record matches |
 //! | `pattern`, `unescaped` | a text or a regular expression, which also finds what JSON has escaped |
 //! | `required` | a text without which a regular expression cannot match |
+//! | `folded` | a quick test of short records for a text in any case |
 //! | `filter` | a condition in JMESPath |
 //! | `encoding`, `transcode` | numbers, hex, MessagePack and CBOR as text |
 //! | `key` | the partitions in which a key can be |
@@ -15,6 +16,7 @@ mod analysis;
 mod encoding;
 pub mod export;
 mod filter;
+mod folded;
 mod key;
 mod pattern;
 mod query;

@@ -14,7 +14,7 @@ use regex_syntax::{
     hir::{Hir, HirKind},
 };
 
-use crate::{Host, choose, looks_like_json, required, unescaped};
+use crate::{Host, choose, folded::FoldedPart, looks_like_json, required, unescaped};
 
 /// The most characters that a pattern may have, with its counted repetitions written out. This bounds the work for each byte.
 const LETTERS_MAX: usize = 2000;
@@ -54,6 +54,8 @@ pub(crate) enum Matcher {
     Regex(Regex, Box<Cache>),
     /// The second runs only where the first finds the [`required`] text.
     Guarded(Box<[Matcher; 2]>),
+    /// The matcher runs only where the part may be.
+    Folded(Box<(FoldedPart, Matcher)>),
 }
 
 impl Pattern {
@@ -62,9 +64,10 @@ impl Pattern {
         let has_case = text.to_lowercase() != text.to_uppercase();
         let ignores_case = has_case && case.is_ignored(text.chars().any(char::is_uppercase));
         let escaped = regex_syntax::escape(text);
-        let exact = match ignores_case {
-            true => Matcher::regex(&escaped, true)?,
-            false => Matcher::Bytes(Box::new(Finder::new(text).into_owned())),
+        let exact = match ignores_case.then(|| FoldedPart::of(text)) {
+            Some(Some(part)) => Matcher::Folded(Box::new((part, Matcher::regex(&escaped, true)?))),
+            Some(None) => Matcher::regex(&escaped, true)?,
+            None => Matcher::Bytes(Box::new(Finder::new(text).into_owned())),
         };
         let loose = Some(loosened(text)).filter(|it| *it != escaped);
         Ok(Self {
@@ -102,7 +105,8 @@ impl Pattern {
     pub(crate) fn is_in(&mut self, bytes: &[u8], host: &mut impl Host) -> bool {
         let is_json = looks_like_json(bytes);
         self.matcher(is_json).is_in(bytes)
-            || self.unescaped(bytes, is_json, host).iter().any(|text| self.matcher(is_json).is_in(text))
+            || ((self.is_spaced || memchr::memchr(b'\\', bytes).is_some())
+                && self.unescaped(bytes, is_json, host).iter().any(|text| self.matcher(is_json).is_in(text)))
     }
 
     /// The first matches, in order.
@@ -184,12 +188,14 @@ impl Matcher {
             Self::Bytes(finder) => finder.needle().len(),
             Self::Regex(regex, _) => 3 * regex.memory_usage() + 2 * CACHE_BYTES,
             Self::Guarded(both) => both.iter().map(Self::memory).sum(),
+            Self::Folded(both) => LETTERS_MAX + both.1.memory(),
         }
     }
 
     pub(crate) fn is_in(&mut self, bytes: &[u8]) -> bool {
         match self {
             Self::Guarded(both) => both.iter_mut().all(|it| it.is_in(bytes)),
+            Self::Folded(both) => both.0.may_be_in(bytes) && both.1.is_in(bytes),
             Self::Bytes(finder) => finder.find(bytes).is_some(),
             Self::Regex(regex, cache) => {
                 regex.search_half_with(cache, &Input::new(bytes).earliest(true)).is_some()
@@ -199,6 +205,7 @@ impl Matcher {
 
     fn matches(&mut self, bytes: &[u8]) -> Vec<Range<usize>> {
         let mut found = match self {
+            Self::Folded(both) => both.1.matches(bytes),
             Self::Guarded(both) => {
                 if both[0].is_in(bytes) {
                     both[1].matches(bytes)

@@ -61,6 +61,17 @@ fn a_text_matches_what_people_see() {
 }
 
 #[test]
+fn case_is_ignored_alike_in_short_and_long_records() {
+    let pattern = || Pattern::text("disk_timeout", Case::Smart);
+    for padding in [0, 244, 245, 1000].map(|len| " ".repeat(len)) {
+        for text in ["DISK_TimeOut", "di\u{17f}\u{212a}_timeout"] {
+            assert_eq!(found(pattern(), &format!("{padding}{text}")), [text]);
+        }
+        assert_eq!(found(pattern(), &format!("{padding}disk\x7ftimeout")), [""; 0]);
+    }
+}
+
+#[test]
 fn a_regular_expression_has_smart_case_and_limits() {
     let regex = |source| Pattern::regex(source, Case::Smart);
     assert_eq!(found(regex(r"error\W\p{Nd}+"), "ERROR 42"), ["ERROR 42"]);
