@@ -76,6 +76,8 @@ pub struct Topic {
     pub batch_bytes_max: Option<usize>,
     /// `order.view`, which only Ottla has.
     pub view: Option<&'static str>,
+    /// `schedule.target`, which only Ottla has.
+    pub schedule_target: Option<&'static str>,
     /// `flush.messages`. `None` keeps the broker's setting.
     pub flush_messages: Option<i64>,
 }
@@ -90,6 +92,7 @@ impl Topic {
             segment_bytes: 64 << 20,
             batch_bytes_max: None,
             view: None,
+            schedule_target: None,
             flush_messages: None,
         }
     }
@@ -108,6 +111,7 @@ impl Topic {
         ];
         settings.extend(self.batch_bytes_max.map(|bytes| ("max.message.bytes", bytes.to_string())));
         settings.extend(self.view.map(|view| ("order.view", view.to_owned())));
+        settings.extend(self.schedule_target.map(|target| ("schedule.target", target.to_owned())));
         settings.extend(self.flush_messages.map(|count| ("flush.messages", count.to_string())));
         frames::create_topics(&[&self.name], self.partitions, &settings)
     }

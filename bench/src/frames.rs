@@ -5,12 +5,15 @@
 //! that, only its correlation id, partition and fetch offset change.
 //!
 //! This module does not use the project's codec, because a fault in the codec could then hide on both sides.
-//! `frames/groups.rs` has the frames of consumer groups, `frames/transactions.rs` those of transactions, and
-//! `frames/messages.rs` those of clients from before Kafka 0.11.
+//! `frames/groups.rs` has the frames of consumer groups, `frames/transactions.rs` those of transactions,
+//! `frames/share.rs` those of share groups, and `frames/messages.rs` those of clients from before Kafka 0.11.
 
 pub mod compaction;
 pub mod groups;
 pub mod messages;
+pub mod schedule;
+pub mod settings;
+pub mod share;
 pub mod transactions;
 
 use std::sync::Arc;
@@ -56,6 +59,11 @@ pub struct Template {
 }
 
 impl Template {
+    /// A copy of the whole frame, for partition 0.
+    pub fn frame(&self) -> Vec<u8> {
+        [&self.head[..], &self.tail].concat()
+    }
+
     /// Sets the correlation id and the partition in a copy of `head`.
     pub fn patch(&self, head: &mut [u8], correlation_id: i32, partition: i32) {
         set_correlation_id(head, correlation_id);
@@ -480,6 +488,9 @@ pub fn error_name(code: i16) -> &'static str {
         90 => "PRODUCER_FENCED",
         110 => "FENCED_MEMBER_EPOCH",
         113 => "STALE_MEMBER_EPOCH",
+        121 => "INVALID_RECORD_STATE",
+        122 => "SHARE_SESSION_NOT_FOUND",
+        123 => "INVALID_SHARE_SESSION_EPOCH",
         _ => "another error",
     }
 }
@@ -503,6 +514,14 @@ fn first_topic_error(
         r.skip_tags()?;
     }
     Ok(NONE)
+}
+
+/// The complete batches in `records`.
+fn batches(mut records: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let length = u32::from_be_bytes(field(records.get(..BATCH_HEADER)?, BATCH_LENGTH_AT)) as usize;
+        records.split_off(..BATCH_LENGTH_AT + 4 + length).filter(|batch| batch.len() >= BATCH_HEADER)
+    })
 }
 
 fn field<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
@@ -690,6 +709,11 @@ impl<'a> Reader<'a> {
         let end = self.at.checked_add(count).filter(|&end| end <= self.bytes.len()).ok_or(Malformed)?;
         self.at = end;
         Ok(())
+    }
+
+    fn slice(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
+        self.skip(count)?;
+        Ok(&self.bytes[self.at - count..self.at])
     }
 
     fn i16(&mut self) -> Result<i16, Malformed> {

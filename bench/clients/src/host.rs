@@ -37,7 +37,7 @@ impl Kind {
         match self {
             Kind::Sink => "a broker that only acknowledges",
             Kind::Ottla => "Ottla",
-            Kind::Kafka => "Apache Kafka 4.3.1 (reported only)",
+            Kind::Kafka => "Apache Kafka 4.4.0 (reported only)",
         }
     }
 

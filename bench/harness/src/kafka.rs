@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The default version to measure.
-pub const VERSION: &str = "4.3.1";
+pub const VERSION: &str = "4.4.0";
 const CLUSTER_ID: &str = "b3R0bGEtYmVuY2gtcnVuMQ";
 const JVM: [&str; 8] = [
     "-Xms1G",
@@ -125,6 +125,8 @@ impl Kafka {
              offsets.topic.replication.factor=1\n\
              transaction.state.log.replication.factor=1\n\
              transaction.state.log.min.isr=1\n\
+             share.coordinator.state.topic.replication.factor=1\n\
+             share.coordinator.state.topic.min.isr=1\n\
              add.partitions.to.txn.retry.backoff.ms=1\n\
              group.initial.rebalance.delay.ms=0\n\
              log.initial.task.delay.ms=1000\n\

@@ -1,8 +1,7 @@
-//! Records with keys, and the request that turns compaction on: IncrementalAlterConfigs 1.
+//! Records with keys, for compaction.
 
-use super::{BATCH_HEADER, Batch, Malformed, Noise, Reader, Writer, body_len, put_varint, seal};
+use super::{BATCH_HEADER, Batch, Noise, body_len, put_varint, seal};
 
-const INCREMENTAL_ALTER_CONFIGS: (i16, i16) = (44, 1);
 const KEY_LEN: usize = 16;
 
 /// Generates batches of equal length with random keys, which are the same in every run.
@@ -41,29 +40,4 @@ impl Keyed {
         }
         Batch { bytes: seal(&out, self.records, self.now_ms), records: self.records }
     }
-}
-
-/// A request that sets `cleanup.policy=compact` for a topic.
-pub fn compact(topic: &str) -> Vec<u8> {
-    let mut w = Writer::request(INCREMENTAL_ALTER_CONFIGS);
-    w.array(1);
-    w.i8(2); // resource type: topic
-    w.string(topic);
-    w.array(1);
-    w.string("cleanup.policy");
-    w.i8(0); // operation: set
-    w.string("compact");
-    w.tags();
-    w.tags();
-    w.i8(0); // validate only
-    w.tags();
-    w.finish()
-}
-
-/// Decodes the response to [`compact`]: its error code.
-pub fn read_altered(response: &[u8]) -> Result<i16, Malformed> {
-    let mut r = Reader::response(response)?;
-    r.skip(4)?; // throttle time
-    r.expect_array(1)?;
-    r.i16()
 }

@@ -135,6 +135,8 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
                 ("records read back from the view", "view_records", ""),
             ]);
         }
+        "queue" => queue(&mut t),
+        "schedule" => schedule(&mut t),
         "scale" => scale(&mut t),
         "growth" => growth(&mut t),
         _ => return Vec::new(),
@@ -335,6 +337,33 @@ fn ordered_costs(t: &mut Lines) {
         t.case(what, "view.").line(("with a view", figure, unit));
         t.case(what, "ratio.").line(("with / without", figure, "")).required = required;
     }
+}
+
+fn queue(t: &mut Lines) {
+    for (what, prefix) in [
+        ("1 partition", "1."),
+        ("16 partitions", "16."),
+        ("1 partition, small fetches", "1.small."),
+        ("16 partitions, small fetches", "16.small."),
+    ] {
+        t.case(what, prefix);
+        t.require(("records accepted", "records_per_s", "/s"), AtLeast(2.0)).aim = Some(AtLeast(4.0));
+        t.require(("broker CPU per record", "broker_cpu_ns_per_record", "ns"), AtMost(0.4)).aim =
+            Some(AtMost(0.2));
+        t.show(&[("records per fetch", "records_per_fetch", ""), GENERATOR]);
+    }
+    t.case("to a waiting member", "waiting.").show(&[P50, P99]);
+    t.require(P50, AtMost(1.0)).aim = Some(AtMost(0.7));
+    t.case("", "").show(&[DURABLE_WRITE]);
+}
+
+fn schedule(t: &mut Lines) {
+    for (what, prefix) in [("few wait", "few."), ("a million wait", "million.")] {
+        t.case(what, prefix).show(&[("late by, p50", "p50_ms", "ms")]);
+        t.require(("late by, p99", "p99_ms", "ms"), Limit(100.0)).aim = Some(Limit(20.0));
+        t.show(&[("resident memory", "resident_mib", "MiB"), ("anonymous memory", "anonymous_mib", "MiB")]);
+    }
+    t.case("", "million.").show(&[("scheduling the million", "records_per_s", "/s")]);
 }
 
 fn scale(t: &mut Lines) {

@@ -25,7 +25,7 @@ const ALWAYS: [(&str, &str, &str); 11] = [
     ("idle", "idle_resident_mib", "memory when idle"),
 ];
 /// The main figures of the other rows that measure Kafka. The summary has those in which Ottla loses.
-const IF_LOST: [(&str, &str, &str); 26] = [
+const IF_LOST: [(&str, &str, &str); 29] = [
     ("burst", "mb_per_s", "batches of 16 KiB, in a burst"),
     ("burst-large", "mb_per_s", "batches of 1 MB, in a burst"),
     ("one-in-flight", "100b.p50_ms", "one request of 100 B at a time, p50"),
@@ -52,6 +52,9 @@ const IF_LOST: [(&str, &str, &str); 26] = [
     ("old-clients", "produce.gzip.mb_per_s", "old producers with gzip"),
     ("old-clients", "fetch.plain.mb_per_s", "old consumers"),
     ("ordered-group", "records_per_s", "a group on a topic with one order"),
+    ("queue", "1.records_per_s", "a share group on 1 partition"),
+    ("queue", "16.records_per_s", "a share group on 16 partitions"),
+    ("queue", "waiting.p50_ms", "from producer to a share group, p50"),
 ];
 
 /// A figure of the summary.

@@ -5,7 +5,7 @@ use ottla_bench_harness::{broker::Kind, failure::Result};
 use self::Trait::{Disk, Flush, Java, KafkaOnce, OldKafka, OnlyOttla, Shared, Starts};
 use crate::rows::{
     Context, Figures, commit, compaction, encrypted, fetch, groups, growth, java, latency, old_clients,
-    ordered, partitions, produce, rebalance, start, transactions, wake,
+    ordered, partitions, produce, queue, rebalance, schedule, start, transactions, wake,
 };
 
 /// One load, and its figures.
@@ -45,7 +45,7 @@ pub enum Trait {
 
 /// All rows, in the order of the results.
 #[rustfmt::skip]
-pub static ALL: [Row; 32] = [
+pub static ALL: [Row; 34] = [
     row("sustained", None, produce::sustained, &[Shared, Flush, Disk],
         "Batches of 16 KiB to 16 partitions, 16 x 5, until they are on the disk"),
     row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk],
@@ -106,6 +106,10 @@ pub static ALL: [Row; 32] = [
         "An ordered topic with a view, beside a topic without one"),
     row("ordered-group", Some('y'), ordered::group, &[Starts, KafkaOnce],
         "A topic with one order, and 12 consumers that need 1 ms for a record"),
+    row("queue", None, queue::run, &[],
+        "A share group of 16 members on 1 and on 16 partitions, and one record to a waiting member"),
+    row("schedule", None, schedule::run, &[Starts, OnlyOttla],
+        "1,000 scheduled records a second, also while a million others wait"),
     row("scale", Some('r'), partitions::run, &[Starts, OnlyOttla],
         "10,000 and 100,000 partitions"),
     row("growth", Some('s'), growth::run, &[Starts, OnlyOttla],

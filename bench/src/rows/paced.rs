@@ -109,7 +109,7 @@ fn produce(
     done: &AtomicBool,
 ) -> Result<Samples> {
     let mut client = Client::connect(addr, Duration::from_secs(60)).doing("connect")?;
-    let mut frame = [&template.head[..], &template.tail[..]].concat();
+    let mut frame = template.frame();
     template.patch(&mut frame, 0, partition);
     let mut samples = Samples::new();
     while !done.load(Ordering::Relaxed) {

@@ -18,8 +18,9 @@ use crate::{
     client::{Client, Topic, create_topic},
     frames::{
         self, Template,
-        compaction::{self, Keyed},
+        compaction::Keyed,
         groups::expect_none,
+        settings::{self, Resource},
     },
     generator::{Until, Work},
     rows::{
@@ -137,8 +138,9 @@ fn clean_all(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<lo
 /// Turns compaction on, and waits for the end of the first round.
 fn clean(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<logged::Round> {
     let mut client = Client::connect(broker.addr(), TIMEOUT).doing("connect")?;
-    let response = client.call(&compaction::compact(&topic.name)).doing("set cleanup.policy")?;
-    expect_none(&topic.name, compaction::read_altered(&response).doing("set cleanup.policy")?)?;
+    let request = settings::alter(Resource::Topic, &topic.name, &[("cleanup.policy", "compact")]);
+    let response = client.call(&request).doing("set cleanup.policy")?;
+    expect_none(&topic.name, settings::read_altered(&response).doing("set cleanup.policy")?)?;
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         let log = fs::read_to_string(broker.dir().join("log")).doing("read the broker's log")?;
