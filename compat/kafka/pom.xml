@@ -32,11 +32,6 @@
       <version>${kafka.version}</version>
     </dependency>
     <dependency>
-      <groupId>org.apache.kafka</groupId>
-      <artifactId>connect-file</artifactId>
-      <version>${kafka.version}</version>
-    </dependency>
-    <dependency>
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-slf4j-impl</artifactId>
       <version>${log4j.version}</version>
@@ -52,4 +47,17 @@
       <version>${log4j.version}</version>
     </dependency>
   </dependencies>
+  <profiles>
+    <profile> <!-- Only the default version runs Connect's file connectors. -->
+      <id>file-connectors</id>
+      <activation><property><name>!kafka.version</name></property></activation>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.kafka</groupId>
+          <artifactId>connect-file</artifactId>
+          <version>${kafka.version}</version>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
 </project>

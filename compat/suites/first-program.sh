@@ -6,9 +6,7 @@
 root=$here/../..
 own_directory
 
-block() {  # KIND: prints the page's blocks of this kind
-  sed -n "/^\`\`\`$1\$/,/^\`\`\`\$/{/^\`\`\`/!p}" "$root/docs/start/first-program.md"
-}
+block() { page_blocks start/first-program.md "$1"; }                        # KIND
 
 # Each of these prepares a program, and leaves its command in $program.
 with_go() {

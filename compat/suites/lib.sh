@@ -77,6 +77,10 @@ tool() {  # CLASS ARGUMENT…: one of Kafka's programs, with errors and output a
 # A directory of the suite's own that is gone afterwards, in $dir, and the working directory.
 own_directory() { dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir" || exit 1; }
 
+page_blocks() {  # PAGE KIND [NUMBER]: prints the code blocks of this kind in a page under docs/, or one of them
+  awk -v kind="$2" -v number="${3:-0}" '/^```/ { inside = $0 == "```" kind && (++seen == number || !number); next } inside' "$here/../../docs/$1"
+}
+
 # Takes kcat from apt if it is missing.
 install_kcat() {  # NAME of the suite
   local why
@@ -124,11 +128,12 @@ confluent_tests() {  # NAME of the suite
 }
 
 # Runs the transcripts SUITE/*.txt in the working directory.
-transcripts() {  # SUITE ADDRESS
+transcripts() {  # SUITE ADDRESS [JARS]
   needs "$1" javac
-  kafka_libs "$1"; quiet_log4j log4j2.properties
+  [ $# -gt 2 ] || kafka_libs "$1"
+  quiet_log4j log4j2.properties
   printf '%s\n' logger.clients.name=org.apache.kafka.clients logger.clients.level=OFF >> log4j2.properties  # their messages contain random numbers
-  python3 "$here/admin/transcripts.py" "$2" "$libs" "$here/$1"/*.txt
+  python3 "$here/admin/transcripts.py" "$2" "${3:-$libs}" "$here/$1"/*.txt
 }
 
 # Makes a copy of a published crate's source the working directory.

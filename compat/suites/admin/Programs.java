@@ -8,7 +8,6 @@ import org.apache.kafka.clients.consumer.*;
 import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.*;
-import org.apache.kafka.common.utils.Exit;
 
 /**
  * Runs Kafka's command-line programs in one process, because starting Java takes longer than most of them.
@@ -33,8 +32,7 @@ public class Programs {
         var answers = new DataOutputStream(new BufferedOutputStream(System.out));
         System.setOut(printer);
         System.setErr(printer);
-        Exit.setExitProcedure((status, message) -> { end(status); throw new Ended(); });
-        Exit.setHaltProcedure((status, message) -> { end(status); throw new Ended(); });
+        catchExits();
         var lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line; (line = lines.readLine()) != null; ) {
             printed.reset();
@@ -46,6 +44,17 @@ public class Programs {
             answers.flush();
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    /** Lets an exit end only the program. It uses reflection, because Kafka 4.4 has moved the class Exit. */
+    private static void catchExits() throws ReflectiveOperationException {
+        Class<?> exit;
+        try { exit = Class.forName("org.apache.kafka.common.utils.internals.Exit"); }
+        catch (ClassNotFoundException older) { exit = Class.forName("org.apache.kafka.common.utils.Exit"); }
+        Class<?> procedure = Class.forName(exit.getName() + "$Procedure");
+        Object ending = Proxy.newProxyInstance(exit.getClassLoader(), new Class<?>[] {procedure},
+            (proxy, method, arguments) -> { end((int) arguments[0]); throw new Ended(); });
+        for (String setter : List.of("setExitProcedure", "setHaltProcedure")) exit.getMethod(setter, procedure).invoke(null, ending);
     }
 
     private static void end(int status) {
@@ -90,8 +99,9 @@ public class Programs {
         try (var admin = Admin.create(Map.of("bootstrap.servers", broker))) {
             var topics = admin.listTopics().names().get().stream().filter(Programs::isOurs).toList();
             var groups = admin.listGroups().all().get().stream().map(GroupListing::groupId).filter(Programs::isOurs).toList();
-            admin.deleteTopics(topics).all().get();
+            // Apache Kafka may fail to delete a share group just after its topic.
             admin.deleteConsumerGroups(groups).all().get();
+            admin.deleteTopics(topics).all().get();
         }
     }
 

@@ -17,6 +17,7 @@ COMMAND_CONFIG names a file for the option `--command-config` of all commands th
 
 With RECORD=1, output that does not match replaces the output in the transcript. Use this with an Apache Kafka broker only.
 """
+import glob
 import os
 import re
 import shlex
@@ -31,7 +32,8 @@ PROGRAMS = {
     "kafka-broker-api-versions": TOOLS + "BrokerApiVersionsCommand",
     "kafka-client-metrics": TOOLS + "ClientMetricsCommand",
     "kafka-cluster": TOOLS + "ClusterTool",
-    "kafka-configs": "kafka.admin.ConfigCommand",
+    "kafka-configs": TOOLS + "ConfigCommand",
+    "kafka-console-share-consumer": TOOLS + "consumer.ConsoleShareConsumer",
     "kafka-consumer-groups": TOOLS + "consumer.group.ConsumerGroupCommand",
     "kafka-delete-records": TOOLS + "DeleteRecordsCommand",
     "kafka-features": TOOLS + "FeatureCommand",
@@ -41,8 +43,12 @@ PROGRAMS = {
     "kafka-log-dirs": TOOLS + "LogDirsCommand",
     "kafka-metadata-quorum": TOOLS + "MetadataQuorumCommand",
     "kafka-reassign-partitions": TOOLS + "reassign.ReassignPartitionsCommand",
+    "kafka-share-consumer-perf-test": TOOLS + "ShareConsumerPerformance",
+    "kafka-share-groups": TOOLS + "consumer.group.ShareGroupCommand",
     "kafka-topics": TOOLS + "TopicCommand",
     "kafka-transactions": TOOLS + "TransactionsCommand",
+    "kafka-verifiable-share-consumer": TOOLS + "VerifiableShareConsumer",
+    "share": "queues.Share",  # queues.sh compiles it into the working directory
 }
 # Text that differs from run to run, and its replacement.
 VARIABLE = [
@@ -51,6 +57,7 @@ VARIABLE = [
     (re.compile(r"member-[\w-]{36}"), "member-ID"),
     (re.compile(r"( i\d)-[\w-]{36}"), r"\1-ID"),
     (re.compile(r" [\w-]{22}(?=( i\d)? /127\.0\.0\.1)"), " member-ID"),
+    (re.compile(r'"timestamp":\d+'), '"timestamp":TIME'),
     (re.compile(r'"size":[1-9]\d*'), '"size":SIZE'),
     (re.compile(r'"logDir":"[^"]+"'), '"logDir":"DIRECTORY"'),
     (re.compile(r'"log_dirs":\["/[^"]+"\]'), '"log_dirs":["DIRECTORY"]'),
@@ -72,6 +79,8 @@ IS_CLUSTER = os.environ.get("BROKER_COUNT", "1") != "1"
 ADDRESS, JARS, TRANSCRIPTS = sys.argv[1], sys.argv[2], sys.argv[3:]
 ONLY = re.compile(os.environ.get("ONLY") or "")
 HERE = os.path.dirname(os.path.abspath(__file__))
+if glob.glob(JARS + "/kafka-tools-4.[0-3].*"):
+    PROGRAMS["kafka-configs"] = "kafka.admin.ConfigCommand"
 
 
 class Java:
@@ -79,7 +88,7 @@ class Java:
 
     def __init__(self):
         options = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dlog4j2.configurationFile=log4j2.properties"]
-        command = ["java", *options, "-cp", JARS + "/*", HERE + "/Programs.java", ADDRESS]
+        command = ["java", *options, "-cp", JARS + "/*:.", HERE + "/Programs.java", ADDRESS]
         self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
 
     def run(self, words):
@@ -191,12 +200,14 @@ def main():
                     print(f"SKIP 0 {name(part)}: {above.removeprefix(NOT_IN_A_CLUSTER)}", flush=True)
                 continue
             start, wanted = time.time(), part[1]
+            # In a cluster, a share group's lag is unknown for about six seconds after a reset.
+            patience = 10 if IS_CLUSTER and part[0].startswith("kafka-share-groups") else 2
             while True:
                 lines = run(java, part[0])
                 seconds = time.time() - start
                 same = len(lines) == len(wanted) and all(map(matches, wanted, lines))
                 # Apache Kafka applies changes asynchronously.
-                if same or seconds > 2 or not re.search("--(list|describe)|^kafka-transactions (list|describe)|^read-committed", part[0]):
+                if same or seconds > patience or not re.search("--(list|describe)|^kafka-transactions (list|describe)|^read-committed", part[0]):
                     break
                 time.sleep(0.2)
             if not same and os.environ.get("RECORD"):
