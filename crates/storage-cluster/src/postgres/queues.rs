@@ -17,7 +17,10 @@ use super::{
 #[async_trait]
 impl QueueStore for Postgres {
     fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
-        Box::pin(self.change(changes.into_iter().flat_map(statements).collect()))
+        // All brokers change the totals of the same lanes, in any order. Each deadlock would stall their other changes for a second.
+        let has_lanes = changes.iter().any(|it| matches!(it, QueueChange::Add(..) | QueueChange::Remove(..)));
+        let turn = has_lanes.then(|| sql!("SELECT pg_advisory_xact_lock(0, 2)"));
+        Box::pin(self.change(turn.into_iter().chain(changes.into_iter().flat_map(statements)).collect()))
     }
 
     fn claim_share(

@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{meta::Lost, objects::IncarnationId};
 
-/// The versions of the tables that this code knows. Version 2 differs only in that it may have ordered topics.
+/// The versions of the tables that this code knows. Version 2 differs only in that it may have ordered topics and newer kinds of group.
 const FORMATS: RangeInclusive<i64> = 1..=2;
 /// The oldest Postgres that has everything that the statements need, as `server_version_num`.
 const POSTGRES_MIN: i32 = 140_000;

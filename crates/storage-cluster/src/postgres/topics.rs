@@ -21,13 +21,14 @@ use super::{
 };
 use crate::membership::log_shards;
 
-/// A query for the node ids of the brokers that know no ordered topics. An import has the id -1.
+/// A query for the node ids of the brokers that know only version 1 of the tables. An import has the id -1.
 macro_rules! older_brokers {
     () => {
         "SELECT node FROM broker
          WHERE node >= 0 AND NOT EXISTS (SELECT FROM counter WHERE name = 'format 2:' || node AND value = life)"
     };
 }
+pub(super) use older_brokers;
 
 impl Postgres {
     /// The shards for new logs. Each belongs to the next broker.

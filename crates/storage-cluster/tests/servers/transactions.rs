@@ -5,8 +5,8 @@ use ottla_records::{
     TopicId,
 };
 use ottla_storage::{
-    Admission, CreateTopicError, OffsetKey, OffsetRow, OffsetStore, PendingOffsets, Shard, TopicStore,
-    TransactionChange, TransactionRow, TransactionStore,
+    Admission, CreateTopicError, GroupChange, GroupKind, GroupRow, GroupStore, OffsetKey, OffsetRow,
+    OffsetStore, PendingOffsets, Shard, TopicStore, TransactionChange, TransactionRow, TransactionStore,
 };
 use ottla_storage_memory::conformance::{create_ordered, topic};
 
@@ -175,4 +175,27 @@ async fn an_ordered_topic_has_one_shard_and_waits_for_the_upgrade_of_all_brokers
     member.stores.change_transaction(change("t", Some(Outcome::Commit), &[])).await.unwrap();
     let markers = member.meta.markers(all()).await.unwrap();
     assert_eq!(Vec::from_iter(markers.iter().map(|row| row.order_view)), [Some(view.logs[0]); 2]);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_share_group_waits_for_the_upgrade_of_all_brokers() {
+    let site = Site::new();
+    let (member, _other, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let format = async || observer.sql("SELECT value FROM counter WHERE name = 'format'").await;
+    let put = async |kind: GroupKind| {
+        let (id, protocol_type) = (kind.name().into(), kind.name().into());
+        let row =
+            GroupRow { id, kind, epoch: 1, protocol_type, state: Default::default(), empty_since: None };
+        member.stores.change_groups(vec![GroupChange::PutGroup(row)]).await
+    };
+    observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'format 2:2'").await;
+    put(GroupKind::Consumer).await.unwrap();
+    let refused = put(GroupKind::Share).await.unwrap_err().to_string();
+    assert!(refused.contains("needs an upgrade of broker 2"), "{refused}");
+    assert_eq!(format().await, "1");
+
+    observer.sql("UPDATE counter SET value = value - 1 WHERE name = 'format 2:2'").await;
+    put(GroupKind::Share).await.unwrap();
+    assert_eq!(format().await, "2");
 }
