@@ -117,6 +117,8 @@ public class Share {
             int left = count;
             while (left > 0) {
                 var letters = nonEmpty(consumer.poll(PATIENCE));
+                // Only Ottla copies the record's own headers.
+                letters.forEach(letter -> letter.headers().remove("own"));
                 letters.forEach(letter -> System.out.println(content(letter)));
                 left -= letters.count();
             }

@@ -40,7 +40,7 @@ pub enum ProduceError {
     TooLargeForTwin { bytes: usize, limit: usize },
     #[error("the topic has no partition {0}")]
     UnknownPartition(i32),
-    #[error("the scheduled records and dead letters that wait have reached queue.waiting.bytes")]
+    #[error("{}", crate::queues::QueueError::LanesFull)]
     SchedulesFull,
     /// The batch belongs to no open transaction.
     #[error(transparent)]

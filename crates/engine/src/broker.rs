@@ -132,7 +132,7 @@ impl Broker {
                 "the expiry of offsets and transactional ids",
             )),
             kept_settings,
-            queues: Queues::new(settings.memory_shares().stored),
+            queues: Queues::new(settings.memory_shares().queues),
             view_of_one: Arc::new(view_of_one(&settings, storage.leader_epoch())),
             storage,
             client_settings,

@@ -5,7 +5,10 @@
 use std::{
     collections::{BTreeMap, HashMap},
     net::SocketAddr,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use ottla_engine::{
@@ -16,7 +19,9 @@ use ottla_engine::{
 use ottla_protocol::ErrorCode;
 use ottla_storage::{OffsetKey, Reservation};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+
+use crate::context::Context;
 
 /// About the memory of a session without its names, and of each of its partitions.
 const SESSION_BYTES: usize = 1024;
@@ -34,7 +39,7 @@ type Names = (Arc<str>, Arc<str>);
 struct Entry {
     session: Arc<ShareSession>,
     next_epoch: i32,
-    /// The connection that has opened it last.
+    /// The connection that has opened it.
     peer: SocketAddr,
 }
 
@@ -46,6 +51,8 @@ pub(crate) struct ShareSession {
     /// Notified when one of its queues has records again.
     pub(crate) waiter: Arc<Notify>,
     partitions: Mutex<Partitions>,
+    has_reader: AtomicBool,
+    stopping: watch::Receiver<bool>,
     _memory: Reservation,
 }
 
@@ -68,42 +75,32 @@ impl ShareSessions {
     /// Finds or opens the session of a request, and counts its epoch. A closed session lives until the caller drops it.
     pub(crate) fn begin(
         &self,
-        broker: &Arc<Broker>,
+        context: &Context,
         names: Names,
         epoch: i32,
-        peer: SocketAddr,
     ) -> Result<Arc<ShareSession>, ErrorCode> {
         let mut sessions = self.0.lock();
-        if epoch == CLOSES {
-            return sessions.remove(&names).map(|it| it.session).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND);
-        }
-        if epoch == OPENS && !sessions.contains_key(&names) {
-            let memory = broker.reserve_for_queues(SESSION_BYTES + names.0.len() + names.1.len()).ok();
-            let _memory = memory
-                .filter(|_| sessions.len() < broker.settings().queues.sessions_max)
-                .ok_or_else(|| {
-                    broker.notices().failed(
-                        "opening a share session",
-                        &"group.share.max.share.sessions or memory.budget is too low",
-                    );
-                    ErrorCode::SHARE_SESSION_LIMIT_REACHED
-                })?;
-            let (group, holder, waiter, partitions) =
-                (names.0.clone(), broker.new_holder(), Arc::default(), Mutex::default());
-            let session =
-                Arc::new(ShareSession { broker: broker.clone(), group, holder, waiter, partitions, _memory });
-            sessions.insert(names.clone(), Entry { session, next_epoch: OPENS, peer });
+        if epoch == CLOSES || epoch == OPENS {
+            // A client that opens its session again has dropped the records that it had.
+            let old = sessions.remove(&names).map(|it| it.session).inspect(|it| it.end_fetches());
+            if epoch == CLOSES {
+                return old.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND);
+            }
+            drop(old);
+            let session = Arc::new(ShareSession::open(context, &names, sessions.len())?);
+            sessions.insert(names.clone(), Entry { session, next_epoch: OPENS, peer: context.peer });
         }
         let entry = sessions.get_mut(&names).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
-        if epoch == OPENS {
-            // A client that opens its session again has dropped the records that it had.
-            entry.session.clear();
-            entry.peer = peer;
-        } else if epoch != entry.next_epoch {
+        if epoch != entry.next_epoch {
             return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         }
         entry.next_epoch = epoch.checked_add(1).unwrap_or(1);
         Ok(entry.session.clone())
+    }
+
+    /// Ends the fetches of a connection that sends no more requests. Its pending acknowledgements still take effect.
+    pub(crate) fn end_fetches_of(&self, peer: SocketAddr) {
+        self.0.lock().values().filter(|it| it.peer == peer).for_each(|it| it.session.end_fetches());
     }
 
     /// Ends the sessions of a connection.
@@ -114,6 +111,38 @@ impl ShareSessions {
 }
 
 impl ShareSession {
+    fn open(context: &Context, (group, member): &Names, open_sessions: usize) -> Result<Self, ErrorCode> {
+        let broker = context.broker().clone();
+        let memory = broker.reserve_for_queues(SESSION_BYTES + group.len() + member.len()).ok();
+        let Some(_memory) = memory.filter(|_| open_sessions < broker.settings().queues.sessions_max) else {
+            broker.notices().failed(
+                "opening a share session",
+                &"group.share.max.share.sessions or memory.budget is too low",
+            );
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        };
+        Ok(Self {
+            group: group.clone(),
+            holder: broker.new_holder(),
+            waiter: Arc::default(),
+            partitions: Mutex::default(),
+            has_reader: AtomicBool::new(true),
+            stopping: context.stopping.clone(),
+            broker,
+            _memory,
+        })
+    }
+
+    /// Whether the member would still read a response. Otherwise a fetch would waste a delivery of each record that it takes.
+    pub(crate) fn has_reader(&self) -> bool {
+        self.has_reader.load(Ordering::Relaxed)
+    }
+
+    fn end_fetches(&self) {
+        self.has_reader.store(false, Ordering::Relaxed);
+        self.waiter.notify_one();
+    }
+
     /// Adds partitions to fetch from, or forgets them.
     pub(crate) fn want(&self, key: OffsetKey, is_wanted: bool) -> Result<(), QueueError> {
         let all = &mut self.partitions.lock().all;
@@ -150,24 +179,25 @@ impl ShareSession {
         if let Some(queue) = self.partitions.lock().all.get(&key).and_then(|it| it.queue.clone()) {
             return Ok(queue);
         }
-        let queue = self.broker.open_queue(&self.group, topic, key.partition.0, &self.waiter)?;
+        let opened = self.broker.open_queue(&self.group, topic, key.partition.0, &self.waiter);
+        if let Err(QueueError::NoMemory) = opened {
+            self.broker.keep_start(&self.group, topic, key.partition.0).await;
+        }
+        let queue = opened?;
         queue.refresh(&self.broker).await?;
         if let Some(partition) = self.partitions.lock().all.get_mut(&key) {
             partition.queue = Some(queue.clone());
         }
         Ok(queue)
     }
-
-    fn clear(&self) {
-        let all = std::mem::take(&mut self.partitions.lock().all);
-        all.into_values()
-            .filter_map(|it| it.queue)
-            .for_each(|queue| queue.give_back(&self.broker, self.holder));
-    }
 }
 
 impl Drop for ShareSession {
     fn drop(&mut self) {
-        self.clear();
+        // A stop of the broker is no failure of the member. Locks are not stored, so the next start frees the records without counting.
+        if !*self.stopping.borrow() {
+            let queues = self.partitions.get_mut().all.values().filter_map(|it| it.queue.as_ref());
+            queues.for_each(|queue| queue.give_back(&self.broker, self.holder));
+        }
     }
 }

@@ -58,6 +58,7 @@ pub(crate) struct Running {
     http: Option<HttpServer>,
     cluster_thread: Option<RuntimeThread>,
     storage: Option<Arc<dyn Storage>>,
+    broker: Option<Arc<Broker>>,
     group_owner: Option<JoinHandle<()>>,
     network: Option<ottla_network::Server>,
 }
@@ -141,6 +142,7 @@ impl Running {
         ottla_kafka::serve(&mut network, &groups, kafka_listeners, &kafka_config).map_err(Error::System)?;
         parts.before_serving.into_iter().for_each(|call| call());
         let passwords = network.passwords().clone();
+        self.broker = Some(broker.clone());
         self.network = Some(network.start().map_err(Error::System)?);
         self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords));
         Ok((broker, groups, Description { config, kafka, mqtt, http, kept }))
@@ -149,9 +151,12 @@ impl Running {
     /// Answers pending requests, closes the storage, and ends all threads. It waits until every handle to the groups is dropped.
     /// `fault` is the reason if the storage has asked for the stop.
     pub(crate) async fn stop(self, fault: Option<String>) -> Result<(), Error> {
-        let Self { http, cluster_thread, storage, group_owner, network } = self;
+        let Self { http, cluster_thread, storage, broker, group_owner, network } = self;
         let cluster = storage.as_ref().and_then(|storage| storage.cluster());
         http.iter().for_each(HttpServer::stopping);
+        if let Some(broker) = broker {
+            broker.stop_forwarding().await;
+        }
         // Clients learn the new leaders from this broker, while it still answers.
         if let Some(cluster) = cluster {
             cluster.leave().await;

@@ -50,6 +50,8 @@ pub struct LogSettings {
     pub retention_bytes: Option<u64>,
     /// `retention.ms`: segments whose newest record is older than this are deleted. `None` means no limit.
     pub retention_age: Option<Duration>,
+    /// Retention keeps the records from this offset on, because the broker has yet to pass them on. [`Log::release_before`] moves it.
+    pub kept_from: Option<Offset>,
     /// Whether old records may be deleted to keep the disk from filling up: `cleanup.policy` has `delete`.
     pub is_expendable: bool,
     /// Set if `cleanup.policy` has `compact`.
@@ -67,6 +69,7 @@ impl Default for LogSettings {
             index_interval_bytes: 4096,
             retention_bytes: None,
             retention_age: None,
+            kept_from: None,
             is_expendable: false,
             compaction: None,
         }
@@ -473,6 +476,9 @@ pub trait Log: Any + fmt::Debug + Send + Sync {
 
     /// Replaces the settings, beginning with the next append.
     fn set_settings(&self, settings: LogSettings);
+
+    /// Moves [`LogSettings::kept_from`], if that is set. A log without retention ignores this.
+    fn release_before(&self, _offset: Offset) {}
 }
 
 impl dyn Log {

@@ -36,7 +36,7 @@ pub struct ShareRow {
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Lane {
     pub topic: Arc<str>,
-    /// It counts modulo the topic's number of partitions.
+    /// It counts modulo the topic's number of partitions. It is -1 for scheduled records whose topic did not exist yet.
     pub partition: i32,
     /// Otherwise they are scheduled records.
     pub has_dead_letters: bool,

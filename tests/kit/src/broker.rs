@@ -145,7 +145,13 @@ impl TestBroker {
             random: fresh_random(),
             faults: Arc::new(|fault: &str| eprintln!("storage failed: {fault}")),
         };
-        let options = Options { arena_bytes: 16 << 20, wal_max: Some(64 << 20), ..Options::default() };
+        let retention_interval = setup.config().settings.retention_check_interval;
+        let options = Options {
+            arena_bytes: 16 << 20,
+            wal_max: Some(64 << 20),
+            retention_interval,
+            ..Options::default()
+        };
         let storage = LocalStorage::open(environment, dir, &options)
             .unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
         Self::over(storage, setup)

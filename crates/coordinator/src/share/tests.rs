@@ -30,9 +30,10 @@ fn window() -> Window {
 
 /// Fetches from a log of batches with ten records each.
 fn take(window: &mut Window, holder: Holder, wanted: i64, is_exact: bool) -> Vec<(Range<i64>, u16)> {
-    let mut taking = Taking { holder, wanted, is_exact, acquired: Vec::new() };
-    (0..100)
-        .for_each(|batch| window.acquire(batch * 10..batch * 10 + 10, &mut taking, &RULES, Duration::ZERO));
+    let mut taking = Taking { holder, wanted, is_exact, has_records: false, acquired: Vec::new() };
+    (0..100).for_each(|batch| {
+        _ = window.acquire(batch * 10..batch * 10 + 10, &mut taking, &RULES, Duration::ZERO)
+    });
     taking.acquired.into_iter().map(|it| (it.offsets, it.deliveries)).collect()
 }
 
@@ -97,7 +98,7 @@ fn locks_expire_unless_they_are_renewed_and_a_closed_session_counts_as_a_failure
     take(&mut window, ONE, 10, false);
     answer(&mut window, ONE, &[(0..4, Outcome::Renew)]).unwrap();
     assert!(!window.tick(&RULES, seconds(29)) && window.tick(&RULES, seconds(30)));
-    assert_eq!(window.next_deadline(), Some(seconds(40)));
+    assert_eq!(window.runs().next().unwrap().1.state, State::Held(ONE, seconds(40)));
     assert!(window.give_back(ONE, &RULES, seconds(30)));
     assert_eq!(take(&mut window, OTHER, 10, false), [(0..10, 2)]);
 }
@@ -110,10 +111,10 @@ fn the_back_off_doubles_up_to_its_limit() {
         let release = [Acknowledgement { offsets: 0..1, outcome: Outcome::Release }];
         window.acknowledge(ONE, &release, &rules, Duration::ZERO).unwrap();
         assert_eq!(window.next_available(&rules), Some(1));
-        waits.extend(window.next_deadline());
+        waits.extend(window.runs().map(|(_, run)| run.state));
         window.tick(&rules, seconds(5));
     }
-    assert_eq!(waits, [1, 2, 3].map(seconds));
+    assert_eq!(waits, [1, 2, 3].map(seconds).map(State::Waiting));
 }
 
 proptest! {

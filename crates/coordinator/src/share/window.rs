@@ -84,6 +84,8 @@ pub struct Taking {
     /// How many more records it wants. Without `is_exact`, it also takes the rest of a batch.
     pub wanted: i64,
     pub is_exact: bool,
+    /// Whether the fetch has records of any partition.
+    pub has_records: bool,
     pub acquired: Vec<Acquired>,
 }
 
@@ -145,8 +147,9 @@ impl Window {
     }
 
     /// Acquires available records of one batch. Batches must follow each other, with [`skip`](Self::skip) for what lies between.
-    pub fn acquire(&mut self, batch: Range<i64>, taking: &mut Taking, rules: &Rules, now: Duration) {
-        let mut at = batch.start.max(self.start);
+    /// Returns whether there were any.
+    pub fn acquire(&mut self, batch: Range<i64>, taking: &mut Taking, rules: &Rules, now: Duration) -> bool {
+        let (mut at, mut has_taken) = (batch.start.max(self.start), false);
         let mut wants_more = taking.wanted > 0;
         while at < batch.end && wants_more {
             let index = self.runs.partition_point(|run| run.end <= at);
@@ -162,7 +165,7 @@ impl Window {
             let (mut end, known_end) = (end.min(batch.end), self.end());
             if state == State::Available {
                 let is_suspect = deliveries >= rules.deliveries_max.div_ceil(2).max(2);
-                if is_suspect && !taking.acquired.is_empty() {
+                if is_suspect && taking.has_records {
                     taking.wanted = 0;
                     break;
                 } else if is_suspect {
@@ -177,23 +180,27 @@ impl Window {
                 self.set(at..end, |_| (State::Held(taking.holder, now + rules.lock), deliveries));
                 self.unfinished += (end - known_end).max(0);
                 taking.add(at..end, deliveries);
+                has_taken = true;
                 taking.wanted *= i64::from(!is_suspect);
                 wants_more = taking.wanted > 0 || !(taking.is_exact || is_suspect);
             }
             at = end;
         }
-        self.tidy();
+        if has_taken {
+            self.tidy();
+        }
+        has_taken
     }
 
-    /// Finishes offsets whatever their state is, because their records are deleted or have a stored dead letter. Returns whether that
-    /// has changed anything.
+    /// Finishes offsets whose dead letters are stored. Returns whether that has changed anything.
     pub fn finish(&mut self, offsets: Range<i64>) -> bool {
         self.finish_if(offsets, |_| true)
     }
 
-    /// The same for the available offsets among some that have no record for the group. They must not begin behind the end.
+    /// The same for offsets that have no record for the group, unless a member holds them or they await a dead letter. They must
+    /// not begin behind the end.
     pub fn skip(&mut self, offsets: Range<i64>) -> bool {
-        self.finish_if(offsets, |state| state == State::Available)
+        self.finish_if(offsets, |state| matches!(state, State::Available | State::Waiting(_)))
     }
 
     fn finish_if(&mut self, offsets: Range<i64>, is_meant: fn(State) -> bool) -> bool {
@@ -256,13 +263,6 @@ impl Window {
         })
     }
 
-    /// When [`tick`](Self::tick) has something to do.
-    pub fn next_deadline(&self) -> Option<Duration> {
-        let deadline =
-            |run: &Run| if let State::Held(_, at) | State::Waiting(at) = run.state { Some(at) } else { None };
-        self.runs.iter().filter_map(deadline).min()
-    }
-
     fn change(&mut self, next: impl Fn(&Run) -> Option<(State, u16)>) -> bool {
         let mut is_changed = false;
         for run in &mut self.runs {
@@ -318,6 +318,7 @@ impl Window {
 
 impl Taking {
     fn add(&mut self, offsets: Range<i64>, deliveries: u16) {
+        self.has_records = true;
         self.wanted -= offsets.end - offsets.start;
         match self.acquired.last_mut() {
             Some(last) if last.offsets.end == offsets.start && last.deliveries == deliveries => {

@@ -107,7 +107,7 @@ impl Groups {
                 None if !may_create => return Err(GroupError::NotFound),
                 None => {
                     let mut shares =
-                        ShareGroup::new(GroupEpoch(0), [], step.context.settings.share(&step.id), step.now);
+                        ShareGroup::new(GroupEpoch(1), [], step.context.settings.share(&step.id), step.now);
                     let (answer, changes) = work(&mut shares, step)?;
                     step.outcome.successor = Some(Box::new(shares));
                     // A leader may have stored a row just when an earlier group of this name was deleted.

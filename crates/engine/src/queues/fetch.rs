@@ -19,13 +19,15 @@ const EMPTY_READS_MAX: usize = 8;
 /// The most batches that one fetch looks at.
 const BATCHES_MAX: usize = 4096;
 
-/// A session's request for records of one queue.
+/// A session's request for records. Each queue deducts what it gives.
 #[derive(Clone, Copy, Debug)]
 pub struct QueueRequest {
     pub holder: Holder,
     /// Without `is_exact`, it also takes the rest of the last batch.
     pub records: i64,
     pub is_exact: bool,
+    /// Whether another queue has given records.
+    pub has_records: bool,
     pub bytes: usize,
     /// Whether it takes a first batch that is larger than `bytes`.
     pub at_least_one: bool,
@@ -41,7 +43,11 @@ pub struct Taken {
 
 impl Queue {
     /// Does not wait for new records.
-    pub async fn fetch(&self, broker: &Broker, asked: QueueRequest) -> Result<Option<Taken>, QueueError> {
+    pub async fn fetch(
+        &self,
+        broker: &Broker,
+        asked: &mut QueueRequest,
+    ) -> Result<Option<Taken>, QueueError> {
         if let Ok(None) = self.wanted_offsets(broker) {
             return Ok(None);
         }
@@ -73,7 +79,11 @@ impl Queue {
                 acquire(it, offsets.start, &headers, aborted, asked, now)
             })?;
             if !acquired.is_empty() {
+                (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(bytes), false);
                 return Ok(Some(Taken { read, bytes, acquired }));
+            } else if asked.records <= 0 {
+                // The next record must be delivered alone.
+                return Ok(None);
             }
         }
         self.wake();
@@ -84,7 +94,7 @@ impl Queue {
     fn wanted_offsets(&self, broker: &Broker) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
         let bounds = self.log.bounds();
         self.with(broker, |it| {
-            it.is_dirty |= it.window.finish(it.window.start()..bounds.log_start.0);
+            it.is_dirty |= it.window.skip(it.window.start()..bounds.log_start.0);
             let isolation = it.settings.isolation;
             let offsets =
                 it.window.next_available(&it.settings.rules).map(|next| next..isolation.end(bounds).0);
@@ -112,31 +122,30 @@ fn acquire(
     mut next: i64,
     headers: &[BatchHeader],
     mut aborted: AbortedList,
-    asked: QueueRequest,
+    asked: &mut QueueRequest,
     now: std::time::Duration,
 ) -> (usize, Vec<Acquired>) {
     let mut taking = Taking {
         holder: asked.holder,
         wanted: asked.records,
         is_exact: asked.is_exact,
+        has_records: asked.has_records,
         acquired: Vec::new(),
     };
     let (mut passed, mut bytes) = (0, 0);
     for header in headers {
-        let (offsets, wanted) = (header.base_offset.0..header.next_offset().0, taking.wanted);
+        let offsets = header.base_offset.0..header.next_offset().0;
         passed += header.length;
         let is_visible = aborted.is_visible(header);
         it.is_dirty |= it.window.skip(next..if is_visible { offsets.start } else { offsets.end });
         next = offsets.end;
-        if is_visible {
-            let last = taking.acquired.last().cloned();
-            it.window.acquire(offsets, &mut taking, &it.settings.rules, now);
-            if wanted <= 0 || taking.acquired.last() == last.as_ref() {
-                break;
-            }
+        if is_visible && it.window.acquire(offsets, &mut taking, &it.settings.rules, now) {
             bytes = passed;
+        } else if is_visible && (taking.wanted <= 0 || next > it.window.end()) {
+            break;
         }
     }
+    (asked.records, asked.has_records) = (taking.wanted, taking.has_records);
     (bytes, taking.acquired)
 }
 

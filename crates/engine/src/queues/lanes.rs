@@ -2,26 +2,29 @@
 //! repeat a record, but loses none.
 
 use std::{
+    error::Error,
+    fmt::Display,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use futures_util::{StreamExt, stream};
 use ottla_records::{BatchBuilder, ProduceLimits, RecordBatch};
-use ottla_storage::{Forward, Lane, LaneSummary, QueueChange, StateStoreError};
+use ottla_storage::{Forward, Lane, LaneSummary, QueueChange, StateStoreError, Ticket};
 use thiserror::Error;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::{copies, rows};
+use super::{copies, rows, targets::UNDECIDED};
 use crate::{Broker, BrokerHandle, Topic, TopicRequest, settings::DEAD_LETTERS_ENABLE};
 
-/// How many lanes are served at a time.
-const LANES_AT_ONCE: usize = 4;
+/// About the most bytes of all lanes that are appended together, and then deleted in one commit.
+const ROUND_BYTES: usize = 2 * copies::STEP_BYTES;
 /// How often a broker of a cluster looks for the records of others: if topics have queue settings, and otherwise.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest sleep while records wait, because the clock may be set. It is also the wait after a failure.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
+const STOP_PATIENCE: Duration = Duration::from_secs(2);
+const FORWARDING: &str = "forwarding dead letters or scheduled records";
 
 /// Why the records of a lane stay there.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
@@ -45,6 +48,19 @@ pub struct LaneStatus {
     pub obstacle: Option<Obstacle>,
 }
 
+enum NextStep {
+    Wait(Duration),
+    Append(Arc<Topic>, i32),
+}
+
+/// Due records of a lane whose appends have begun.
+struct Appending<'a> {
+    lane: &'a Lane,
+    numbers: Vec<i64>,
+    bytes: usize,
+    tickets: Vec<Ticket>,
+}
+
 impl Broker {
     /// The dead letters and scheduled records of the whole cluster that have not reached their topics yet.
     pub async fn lanes(&self) -> Result<Vec<LaneStatus>, StateStoreError> {
@@ -53,7 +69,13 @@ impl Broker {
         Ok(self.storage().groups().lanes().await?.into_iter().map(status).collect())
     }
 
-    fn target_of(&self, lane: &Lane) -> Result<(Arc<Topic>, i32), Obstacle> {
+    /// Waits until no appended record is still in its lane, and appends no more. So a clean stop repeats no record.
+    pub async fn stop_forwarding(&self) {
+        let _turn = timeout(STOP_PATIENCE, self.queues.forwarding.acquire()).await;
+        self.queues.forwarding.close();
+    }
+
+    pub(super) fn target_of(&self, lane: &Lane) -> Result<(Arc<Topic>, i32), Obstacle> {
         let prefix = &self.settings().queues.dead_letter_prefix;
         if lane.has_dead_letters && !lane.topic.starts_with(&**prefix) {
             return Err(Obstacle::WrongPrefix(prefix.clone()));
@@ -63,7 +85,7 @@ impl Broker {
         match topic.settings.schedule_target {
             Some(_) => Err(Obstacle::Scheduled),
             None if lane.has_dead_letters && !topic.settings.takes_dead_letters => Err(Obstacle::NotEnabled),
-            None => Ok((topic.clone(), lane.partition % topic.partitions.len() as i32)),
+            None => Ok((topic.clone(), lane.partition.max(0) % topic.partitions.len() as i32)),
         }
     }
 }
@@ -76,7 +98,7 @@ impl BrokerHandle {
             topics.mark_unchanged();
             let wait = self.forward_due().await.unwrap_or_else(|error| {
                 if broker.is_in_touch() {
-                    broker.notices().failed("forwarding dead letters or scheduled records", &error);
+                    broker.notices().failed(FORWARDING, &error);
                 }
                 Some(SLEEP_MAX)
             });
@@ -101,80 +123,112 @@ impl BrokerHandle {
     }
 
     /// Serves each lane once. Returns how long it can wait then, or `None` if no record waits.
-    async fn forward_due(&self) -> Result<Option<Duration>, String> {
+    async fn forward_due(&self) -> Result<Option<Duration>, StateStoreError> {
         let broker = &self.broker;
-        let lanes = broker.storage().groups().lanes().await.map_err(|error| error.to_string())?;
+        let lanes = broker.storage().groups().lanes().await?;
         let bytes: u64 = lanes.iter().map(|it| it.disk_bytes()).sum();
         broker
             .queues
             .are_lanes_full
             .store(bytes >= broker.settings().queues.waiting_bytes_max, Ordering::Relaxed);
-        let mut served = stream::iter(&lanes).map(|it| self.serve(it)).buffer_unordered(LANES_AT_ONCE);
-        let mut least: Option<Duration> = None;
-        while let Some(wait) = served.next().await {
-            let wait = wait.unwrap_or_else(|error| {
-                broker.notices().failed("forwarding dead letters or scheduled records", &error);
-                SLEEP_MAX
-            });
-            least = Some(least.unwrap_or(SLEEP_MAX).min(wait));
+        let (mut wait, mut due) = (SLEEP_MAX, Vec::new());
+        for summary in &lanes {
+            match self.next_step(summary).await {
+                Ok(NextStep::Wait(time)) => wait = wait.min(time),
+                Ok(NextStep::Append(topic, partition)) => due.push((&summary.lane, topic, partition)),
+                Err(error) => self.report(&summary.lane, &error),
+            }
         }
-        Ok(least)
+        // Each lane gets an equal part of a round, so that a backlog in some does not delay the others.
+        let bytes_each = (ROUND_BYTES / due.len().max(1)).min(copies::STEP_BYTES);
+        while !due.is_empty() {
+            let Ok(_turn) = broker.queues.forwarding.acquire().await else { return Ok(None) };
+            let (mut round, mut bytes) = (Vec::new(), 0);
+            while bytes < 2 * ROUND_BYTES
+                && let Some((lane, topic, partition)) = due.pop()
+            {
+                match self.append_due(lane, &topic, partition, bytes_each).await {
+                    Ok(appending) => {
+                        bytes += appending.bytes;
+                        round.push(appending);
+                    }
+                    Err(error) => self.report(lane, &error),
+                }
+            }
+            if self.remove_appended(round).await? {
+                wait = Duration::ZERO;
+            }
+        }
+        Ok((!lanes.is_empty()).then_some(wait))
     }
 
-    /// Returns how long the lane can wait.
-    async fn serve(&self, summary: &LaneSummary) -> Result<Duration, String> {
+    /// It also creates a missing topic for dead letters if the settings allow that, and chooses the partitions for a new target.
+    async fn next_step(&self, summary: &LaneSummary) -> Result<NextStep, Box<dyn Error + Send + Sync>> {
         let (broker, lane) = (&self.broker, &summary.lane);
-        let failed =
-            |error: &dyn std::fmt::Display| format!("records wait for the topic {}: {error}", lane.topic);
-        let (topic, partition) = match broker.target_of(lane) {
+        let may_create = lane.has_dead_letters && broker.settings().queues.creates_dead_letter_topics;
+        match broker.target_of(lane) {
             Ok((topic, partition)) if broker.leads(&topic.partitions[partition as usize]) => {
-                (topic, partition)
-            }
-            Err(obstacle) if broker.coordinates(&lane.topic) => {
-                if obstacle != Obstacle::Missing
-                    || !lane.has_dead_letters
-                    || !broker.settings().queues.creates_dead_letter_topics
-                {
-                    return Err(failed(&obstacle));
+                if lane.partition == UNDECIDED {
+                    broker.move_some(lane, Some(&lane.topic)).await?;
+                    return Ok(NextStep::Wait(Duration::ZERO));
                 }
+                let wait = rows::until(summary.first_due, &**broker.clock());
+                Ok(if wait.is_zero() { NextStep::Append(topic, partition) } else { NextStep::Wait(wait) })
+            }
+            Err(Obstacle::Missing) if may_create && broker.coordinates(&lane.topic) => {
                 let (name, settings) =
                     (lane.topic.to_string(), vec![(DEAD_LETTERS_ENABLE.into(), Some("true".into()))]);
-                let created = broker
+                broker
                     .create(TopicRequest { name, partitions: None, replication_factor: None, settings })
-                    .await;
-                return created.map(|_| Duration::ZERO).map_err(|error| failed(&error));
+                    .await?;
+                Ok(NextStep::Wait(Duration::ZERO))
             }
-            _ => return Ok(SLEEP_MAX),
-        };
-        let wait = rows::until(summary.first_due, &**broker.clock());
-        if !wait.is_zero() {
-            return Ok(wait);
+            Err(obstacle) if broker.coordinates(&lane.topic) => Err(obstacle.into()),
+            _ => Ok(NextStep::Wait(SLEEP_MAX)),
         }
-        let store = broker.storage().groups();
-        let due = store
-            .forwards(lane, broker.clock().wall(), copies::STEP_BYTES)
-            .await
-            .map_err(|error| failed(&error))?;
+    }
+
+    async fn append_due<'a>(
+        &self,
+        lane: &'a Lane,
+        topic: &Topic,
+        partition: i32,
+        bytes: usize,
+    ) -> Result<Appending<'a>, Box<dyn Error>> {
+        let due = self.broker.storage().groups().forwards(lane, self.broker.clock().wall(), bytes).await?;
         let (numbers, forwards): (Vec<_>, Vec<_>) = due.into_iter().unzip();
-        for batch in self.batches(&topic, &forwards).map_err(|error| failed(&error))? {
+        let mut tickets = Vec::new();
+        for batch in self.batches(topic, &forwards)? {
             self.ready(batch.len()).await;
             // The source has accepted the records, and refusing one now would block its lane for ever.
-            let ticket = self.append(&topic, partition, &batch, &ProduceLimits::default(), None);
-            ticket.map_err(|error| failed(&error))?.await.map_err(|error| failed(&error))?;
+            tickets.push(self.append(topic, partition, &batch, &ProduceLimits::default(), None)?);
         }
-        store
-            .change_queues(vec![QueueChange::Remove(lane.clone(), numbers)])
-            .await
-            .map_err(|error| failed(&error))?;
-        Ok(Duration::ZERO)
+        Ok(Appending { lane, numbers, bytes: forwards.iter().map(|it| it.batch.len()).sum(), tickets })
+    }
+
+    /// Deletes the records of the lanes whose appends succeed. Returns whether there was such a lane.
+    async fn remove_appended(&self, round: Vec<Appending<'_>>) -> Result<bool, StateStoreError> {
+        let mut removals = Vec::new();
+        for Appending { lane, numbers, tickets, .. } in round {
+            match futures_util::future::try_join_all(tickets).await {
+                Ok(_) => removals.push(QueueChange::Remove(lane.clone(), numbers)),
+                Err(error) => self.report(lane, &error),
+            }
+        }
+        if removals.is_empty() {
+            return Ok(false);
+        }
+        self.broker.storage().groups().change_queues(removals).await.map(|()| true)
+    }
+
+    fn report(&self, lane: &Lane, error: &dyn Display) {
+        self.broker
+            .notices()
+            .failed(FORWARDING, &format!("records wait for the topic {}: {error}", lane.topic));
     }
 
     /// Joins records into batches of the topic's size. They get the present time, so that its retention counts from now.
-    fn batches(
-        &self,
-        topic: &Topic,
-        forwards: &[Forward],
-    ) -> Result<Vec<bytes::Bytes>, Box<dyn std::error::Error>> {
+    fn batches(&self, topic: &Topic, forwards: &[Forward]) -> Result<Vec<bytes::Bytes>, Box<dyn Error>> {
         let (now, mut batches, mut batch) = (self.broker.clock().wall(), Vec::new(), BatchBuilder::new());
         for forward in forwards {
             if batch.record_count() > 0

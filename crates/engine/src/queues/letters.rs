@@ -3,34 +3,41 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_coordinator::share::{Cause, State};
-use ottla_records::{NewHeader, NewRecord};
-use ottla_storage::{FORWARDS_MAX, Lane, QueueChange};
-use tokio::time::sleep;
+use ottla_records::{NewHeader, NewRecord, Record};
+use ottla_storage::{FORWARDS_MAX, Forward, Lane, QueueChange, ReadError};
+use tokio::time::timeout;
 
 use super::{Queue, QueueError, copies};
 use crate::{Broker, read::Isolation};
 
-/// The wait after a failure, and while the lanes are full.
+/// The wait of a queue that has failed to store its letters.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The beginning of the names of the headers that a letter adds.
+const PREFIX: &str = "__dlq.errors.";
+
+/// The cause and the number of deliveries of dead offsets.
+type Dead = BTreeMap<i64, (Cause, u16)>;
 
 impl Broker {
     /// Never returns.
     pub(super) async fn write_letters(&self) {
+        let mut paused = BTreeMap::new();
         loop {
-            self.queues.has_dead_records.notified().await;
-            while self.queues.are_lanes_full() {
-                sleep(PAUSE).await;
+            let has_dead_records = self.queues.has_dead_records.notified();
+            if paused.is_empty() {
+                has_dead_records.await;
+            } else {
+                let _ = timeout(PAUSE, has_dead_records).await;
             }
-            let mut has_failed = false;
+            paused.retain(|_, until| *until > self.clock().monotonic());
             for queue in self.queues.all().iter().filter(|it| it.has_work()) {
-                if let Err(error) = queue.write_letters(self).await {
-                    self.notices().failed("storing dead letters", &error);
-                    has_failed = true;
+                if !paused.contains_key(&queue.key)
+                    && let Err(error) = queue.write_letters(self).await
+                {
+                    self.notices()
+                        .failed("storing dead letters", &format!("group {:?}: {error}", queue.key.group));
+                    paused.insert(queue.key.clone(), self.clock().monotonic() + PAUSE);
                 }
-            }
-            if has_failed {
-                sleep(PAUSE).await;
-                self.queues.has_dead_records.notify_one();
             }
         }
     }
@@ -40,7 +47,7 @@ impl Queue {
     /// Stores the letters of some dead records. If there are more, that wakes the caller again.
     async fn write_letters(&self, broker: &Broker) -> Result<(), QueueError> {
         let found = self.with(broker, |it| {
-            let mut dead = BTreeMap::new();
+            let mut dead = Dead::new();
             for (offsets, run) in it.window.runs() {
                 if let State::Dead(cause) = run.state {
                     dead.extend(
@@ -52,44 +59,19 @@ impl Queue {
             }
             (dead, it.settings.dead_letters.clone(), it.settings.copies_records, *it.versions.start())
         });
-        let Ok((mut dead, topic, copies_records, claim)) = found else { return Ok(()) };
-        let Some((&first, &last)) = dead.keys().next().zip(dead.keys().last()) else { return Ok(()) };
-        let mut contents = BTreeMap::new();
-        if copies_records {
-            let keep = |record: &ottla_records::Record<'_>| {
-                if dead.contains_key(&record.offset.0) {
-                    contents
-                        .insert(record.offset.0, [record.key, record.value].map(|it| it.map(<[u8]>::to_vec)));
-                }
-            };
-            let end = copies::read(broker, &self.log, first..last + 1, Isolation::Uncommitted, keep).await?;
-            dead.split_off(&end);
-        }
-        let letters = dead.iter().map(|(offset, (cause, deliveries))| {
-            let message = match cause {
-                Cause::Rejected => "Offset rejected by client.",
-                Cause::Exhausted => "Offset delivery count exceeded the threshold.",
-            };
-            let texts = [
-                ("__dlq.errors.topic", self.topic_name.to_string()),
-                ("__dlq.errors.partition", self.key.partition.partition.to_string()),
-                ("__dlq.errors.offset", offset.to_string()),
-                ("__dlq.errors.group", self.key.group.to_string()),
-                ("__dlq.errors.delivery.count", deliveries.to_string()),
-                ("__dlq.errors.message", message.into()),
-            ];
-            let headers = texts.each_ref().map(|(key, text)| NewHeader { key, value: Some(text.as_bytes()) });
-            let [key, value] = contents.remove(offset).unwrap_or_default();
-            let (timestamp, key, value) = (broker.clock().wall(), key.as_deref(), value.as_deref());
-            copies::forward(&NewRecord { timestamp, key, value, headers: &headers })
-        });
+        let Some((mut dead, topic, copies_records, claim)) = found.ok().filter(|it| !it.0.is_empty()) else {
+            return Ok(());
+        };
+        let mut add = None;
         // The group may have lost its topic since the records died.
-        let lane = topic.map(|topic| Lane {
-            topic,
-            partition: self.key.partition.partition.0,
-            has_dead_letters: true,
-        });
-        let add = lane.map(|lane| QueueChange::Add(lane, letters.collect()));
+        if let Some(topic) = topic {
+            let lane = Lane { topic, partition: self.key.partition.partition.0, has_dead_letters: true };
+            // Letters leave their lane at once if their topic takes them, so only the others need room.
+            if broker.queues.are_lanes_full() && broker.target_of(&lane).is_err() {
+                return Err(QueueError::LanesFull);
+            }
+            add = Some(QueueChange::Add(lane, self.letters(broker, &mut dead, copies_records).await?));
+        }
         let written = self.with(broker, |it| {
             (*it.versions.start() == claim).then(|| {
                 dead.keys().for_each(|offset| _ = it.window.finish(*offset..offset + 1));
@@ -101,5 +83,61 @@ impl Queue {
             broker.queues.lanes_changed.notify_one();
         }
         Ok(())
+    }
+
+    /// The letters of the first dead offsets. It removes the other offsets from `dead`. A record that is deleted or cannot be
+    /// decoded gets a letter without a copy.
+    async fn letters(
+        &self,
+        broker: &Broker,
+        dead: &mut Dead,
+        copies_records: bool,
+    ) -> Result<Vec<Forward>, ReadError> {
+        let Some((&first, &last)) = dead.keys().next().zip(dead.keys().last()) else { return Ok(Vec::new()) };
+        let timestamp = broker.clock().wall();
+        let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
+        let (mut found, mut decoded) = (BTreeMap::new(), 0..0);
+        let is_compacted = broker
+            .topics()
+            .with_id(self.key.partition.topic)
+            .is_some_and(|it| it.settings.compaction.is_some());
+        if copies_records || is_compacted {
+            let keep = |record: &Record<'_>| {
+                let Some((&offset, &death)) = dead.get_key_value(&record.offset.0) else { return };
+                let letter = |copy: &NewRecord<'_>| {
+                    self.letter(offset, death, if copies_records { copy } else { &empty })
+                };
+                found.insert(offset, copies::renewed(record, timestamp, letter));
+            };
+            let reached =
+                copies::read(broker, &self.log, first..last + 1, Isolation::Uncommitted, keep).await?;
+            dead.split_off(&reached.undecodable.map_or(reached.end, |(end, _)| end));
+            decoded = self.log.bounds().log_start.0..reached.end;
+        }
+        let letters = dead.iter().filter_map(|(offset, death)| {
+            // The offsets that compaction has emptied are delivered with their batch, and run out of deliveries with it.
+            let is_gap = death.0 == Cause::Exhausted && decoded.contains(offset);
+            found.remove(offset).or_else(|| (!is_gap).then(|| self.letter(*offset, *death, &empty)))
+        });
+        Ok(letters.collect())
+    }
+
+    fn letter(&self, offset: i64, (cause, deliveries): (Cause, u16), record: &NewRecord<'_>) -> Forward {
+        let message = match cause {
+            Cause::Rejected => "Offset rejected by client.",
+            Cause::Exhausted => "Offset delivery count exceeded the threshold.",
+        };
+        let texts = [
+            ("topic", self.topic_name.to_string()),
+            ("partition", self.key.partition.partition.to_string()),
+            ("offset", offset.to_string()),
+            ("group", self.key.group.to_string()),
+            ("delivery.count", deliveries.to_string()),
+            ("message", message.into()),
+        ]
+        .map(|(name, text)| ([PREFIX, name].concat(), text));
+        let own = record.headers.iter().filter(|it| !it.key.starts_with(PREFIX)).copied();
+        let added = texts.iter().map(|(key, text)| NewHeader { key, value: Some(text.as_bytes()) });
+        copies::forward(&NewRecord { headers: &Vec::from_iter(own.chain(added)), ..*record })
     }
 }

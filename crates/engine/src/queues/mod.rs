@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `queue` | [`Queue`]: one group in one partition, with its row |
 //! | `fetch` | reads records, and acquires them |
+//! | `start` | where a group begins |
 //! | `rows` | a window as a row, and back |
 //! | `progress` | how far a group has come, for any broker |
 //! | `letters`, `schedules` | put dead letters and scheduled records into lanes; `copies` reads the records for both |
 //! | `lanes` | appends the due records of lanes to their topics |
+//! | `targets` | moves or deletes scheduled records when their target appears, changes or goes |
 //! | `upkeep` | runs all of that in the background, and ends locks |
 //!
 //! The members are in `groups/share_group.rs`. `docs/internals/queues.md` explains the whole.
@@ -20,6 +22,8 @@ mod progress;
 mod queue;
 mod rows;
 mod schedules;
+mod start;
+mod targets;
 mod upkeep;
 
 use std::{
@@ -34,7 +38,7 @@ use ottla_coordinator::share::{Holder, NotHeld};
 use ottla_storage::{Budget, ReadError, ShareKey, StateStoreError};
 use parking_lot::Mutex;
 use thiserror::Error;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 pub use self::{
     fetch::{QueueRequest, Taken},
@@ -52,10 +56,10 @@ pub enum QueueError {
     NotHeld(#[from] NotHeld),
     #[error("there is no such share group")]
     NoGroup,
-    #[error(
-        "queues have reached their memory limit (a sixteenth of memory.budget); a larger budget raises it"
-    )]
+    #[error("queues have reached their memory limit (an eighth of memory.budget); a larger budget raises it")]
     NoMemory,
+    #[error("the scheduled records and dead letters that wait have reached queue.waiting.bytes")]
+    LanesFull,
     #[error("the stored state of the share group cannot be read; reset or delete its offsets")]
     Unreadable,
     /// The state in memory was dropped, and will be read again.
@@ -76,6 +80,8 @@ pub(crate) struct Queues {
     last_holder: AtomicU64,
     /// Whether the lanes have reached `queue.waiting.bytes`.
     are_lanes_full: AtomicBool,
+    /// Held while appended records are still in their lanes. It is closed when the broker stops.
+    forwarding: Semaphore,
     opened: Notify,
     has_dead_records: Notify,
     lanes_changed: Notify,
@@ -88,6 +94,7 @@ impl Queues {
             memory: Budget::new(memory_bytes),
             last_holder: AtomicU64::new(0),
             are_lanes_full: AtomicBool::new(false),
+            forwarding: Semaphore::new(1),
             opened: Notify::new(),
             has_dead_records: Notify::new(),
             lanes_changed: Notify::new(),

@@ -12,22 +12,19 @@ use std::{
 
 use futures_util::{FutureExt, future::Shared};
 use ottla_coordinator::share::{Acknowledgement, Holder, State, Window};
-use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
+use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{
-    BoxFuture, Log, OffsetKey, QueueChange, ReadError, Reservation, ShareKey, ShareRow, StateStoreError,
-    TimeQuery,
+    BoxFuture, Log, QueueChange, ReadError, Reservation, ShareKey, ShareRow, StateStoreError,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{QueueError, rows};
-use crate::{
-    Broker, Topic,
-    settings::{QueueSettings, StartRule},
-};
+use crate::{Broker, Topic, settings::QueueSettings};
 
-/// About the memory of a queue without its names and its runs, and how much the memory for runs grows at a time.
-const QUEUE_BYTES: usize = 768;
+/// About the memory of a queue with its first runs and without its names, and how much the memory for further runs grows at a time.
+const QUEUE_BYTES: usize = 576 + FIRST_RUNS_BYTES;
+const FIRST_RUNS_BYTES: usize = 192;
 const GROWTH_BYTES: usize = 512;
 
 /// The outcome of the last write of a row.
@@ -239,7 +236,7 @@ impl Queue {
         let row = match store.claim_share(self.key.clone(), version, None).await? {
             Some(row) => row,
             None => {
-                let new = self.first_row(broker, settings.start).await?;
+                let new = broker.first_row(&self.key, &self.log).await?;
                 store.claim_share(self.key.clone(), version, Some(new)).await?.ok_or(QueueError::NoGroup)?
             }
         };
@@ -252,7 +249,7 @@ impl Queue {
             window = Window::new(window.start().min(end), Vec::new()).ok_or(ReadError::Moved)?;
         }
         let written = ready(Ok(())).boxed().shared();
-        let (versions, memory) = (version..=version, broker.reserve_for_queues(GROWTH_BYTES)?);
+        let (versions, memory) = (version..=version, broker.reserve_for_queues(0)?);
         let loaded = Loaded {
             window,
             settings,
@@ -268,38 +265,6 @@ impl Queue {
         broker.queues.has_dead_records.notify_one();
         Ok(())
     }
-
-    async fn first_row(&self, broker: &Broker, mut rule: StartRule) -> Result<ShareRow, QueueError> {
-        let at = self.key.partition;
-        let partitions = broker.topics().with_id(at.topic).ok_or(ReadError::Deleted)?.partitions.len();
-        // A partition that was added after the group had begun has only records that are new to it.
-        let first = OffsetKey { partition: PartitionIndex(0), ..at };
-        let known = broker
-            .storage()
-            .groups()
-            .shares(&self.key.group, Some(first))
-            .await?
-            .first()
-            .and_then(rows::partitions_of);
-        if known.is_some_and(|count| i64::from(at.partition.0) >= count.into()) {
-            rule = StartRule::Earliest;
-        }
-        let bounds = self.log.bounds();
-        let start = match rule {
-            _ if bounds.high_watermark.0 < 0 => return Err(ReadError::Moved.into()),
-            StartRule::Earliest => bounds.log_start,
-            StartRule::Latest => bounds.high_watermark,
-            StartRule::Ago(time) => {
-                let since =
-                    broker.clock().wall().0.saturating_sub(time.as_millis().try_into().unwrap_or(i64::MAX));
-                let found =
-                    self.log.clone().find_by_time(TimeQuery::AtOrAfter(TimestampMs(since.max(0)))).await?;
-                found.map_or(bounds.high_watermark, |it| it.offset)
-            }
-        };
-        let row = rows::start_at(self.key.clone(), start, partitions, &**broker.random());
-        Ok(ShareRow { log: (bounds.log_start, bounds.high_watermark), ..row })
-    }
 }
 
 impl Loaded {
@@ -309,7 +274,7 @@ impl Loaded {
 
     /// Adapts the reservation to the window. If that fails, the window must take no new records.
     pub(super) fn count_memory(&mut self, broker: &Broker) -> Result<(), QueueError> {
-        let wanted = self.window.held_bytes().max(1).next_multiple_of(GROWTH_BYTES);
+        let wanted = self.window.held_bytes().saturating_sub(FIRST_RUNS_BYTES).next_multiple_of(GROWTH_BYTES);
         self.memory.shrink(wanted);
         if wanted > self.memory.bytes() {
             self.memory.merge(broker.reserve_for_queues(wanted - self.memory.bytes())?);

@@ -1,20 +1,21 @@
 //! Schedules. The leader reads the committed records of a topic with `schedule.target`. One commit puts their copies into lanes and
-//! moves its position, which is the row of the empty group.
+//! moves its position, which is the row of the empty group. Retention stops at that position.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
-use ottla_records::{Offset, Record, TimestampMs};
-use ottla_storage::{Lane, QueueChange, ShareKey, ShareRow};
+use ottla_records::{Offset, Record, TimestampMs, convert::ConvertError};
+use ottla_storage::{Log, QueueChange, ReadError, ShareKey, ShareRow};
 use tokio::time::sleep;
 
-use super::{QueueError, copies, rows};
-use crate::{Broker, BrokerHandle, Topic, cluster::ShardWatch, partition_for, read::Isolation};
+use super::{QueueError, copies, rows, targets::Sorter};
+use crate::{Broker, BrokerHandle, Topic, cluster::ShardWatch, read::Isolation};
 
 /// The header with the due time of a record, in milliseconds since 1970.
 pub const DELIVER_AT: &str = "deliver-at";
 /// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+const READING: &str = "reading scheduled records";
 
 /// A partition with scheduled records that this broker leads.
 struct Source {
@@ -35,21 +36,27 @@ impl BrokerHandle {
             if sources.is_empty() {
                 sleep(IDLE_INTERVAL).await;
             }
-            let watch = self.watch(sources.iter().map(|(_, it)| &it.topic.partitions[it.partition as usize]));
+            let watch = self.watch(sources.iter().map(|(_, it)| it.log()));
+            let mut paused = BTreeMap::new();
             loop {
-                let mut pause = None;
+                let mut has_more = false;
+                paused.retain(|_, until| *until > broker.clock().monotonic());
                 for (key, source) in &sources {
+                    if paused.contains_key(key) {
+                        continue;
+                    }
                     match source.step(broker, key, positions.remove(key)).await {
-                        Ok((position, has_more)) => {
+                        Ok(position) => {
+                            has_more |= position.start < source.log().bounds().last_stable;
                             positions.insert(key.clone(), position);
-                            pause = pause.or(has_more.then_some(Duration::ZERO));
                         }
                         Err(error) => {
-                            broker.notices().failed("reading scheduled records", &error);
-                            pause = Some(PAUSE);
+                            broker.notices().failed(READING, &format!("{}: {error}", source.log().name()));
+                            paused.insert(key, broker.clock().monotonic() + PAUSE);
                         }
                     }
                 }
+                let pause = has_more.then_some(Duration::ZERO).or((!paused.is_empty()).then_some(PAUSE));
                 tokio::select! {
                     biased;
                     _ = topics.changed() => break,
@@ -77,14 +84,18 @@ fn sources(broker: &Broker) -> Vec<(ShareKey, Source)> {
 }
 
 impl Source {
-    /// Copies the next records. Returns the new position, and whether there are more.
+    fn log(&self) -> &Arc<dyn Log> {
+        &self.topic.partitions[self.partition as usize]
+    }
+
+    /// Copies the next records. Returns the new position.
     async fn step(
         &self,
         broker: &Broker,
         key: &ShareKey,
         known: Option<ShareRow>,
-    ) -> Result<(ShareRow, bool), QueueError> {
-        let (store, log) = (broker.storage().groups(), &self.topic.partitions[self.partition as usize]);
+    ) -> Result<ShareRow, QueueError> {
+        let (store, log) = (broker.storage().groups(), self.log());
         let mut row = match known {
             Some(row) => row,
             None => {
@@ -96,52 +107,100 @@ impl Source {
         let bounds = log.bounds();
         // A repair may have cut the log. The records that come next must not count as copied.
         let is_ahead = (0..row.start.0).contains(&bounds.high_watermark.0);
-        if row.start >= bounds.last_stable && !is_ahead {
-            return Ok((row, false));
+        let mut sorter = Sorter::new(broker, &self.target);
+        if is_ahead {
+            row.start = bounds.high_watermark;
+        } else {
+            log.release_before(row.start);
+            if row.start >= bounds.last_stable {
+                return Ok(row);
+            }
+            row.start = Offset(self.copy(broker, row.start.0..bounds.last_stable.0, &mut sorter).await?);
         }
-        let partitions = broker.topics().named(&self.target).map(|it| it.partitions.len());
-        let mut lanes = BTreeMap::<i32, Vec<_>>::new();
-        let add = |record: &Record<'_>| {
-            let partition = record
-                .key
-                .zip(partitions)
-                .map_or(self.partition, |(key, count)| partition_for(key, count) as i32);
-            lanes.entry(partition).or_default().push(copies::renewed(
-                record,
-                self.due(broker, record),
-                copies::forward,
-            ));
-        };
-        row.start = match is_ahead {
-            true => bounds.high_watermark,
-            false => Offset(
-                copies::read(broker, log, row.start.0..bounds.last_stable.0, Isolation::Committed, add)
-                    .await?,
-            ),
-        };
         row.version += 1;
-        let lane = |partition| Lane { topic: self.target.clone(), partition, has_dead_letters: false };
-        let added =
-            lanes.into_iter().map(|(partition, forwards)| QueueChange::Add(lane(partition), forwards));
-        store.change_queues([QueueChange::Advance(row.clone())].into_iter().chain(added).collect()).await?;
+        store
+            .change_queues([QueueChange::Advance(row.clone())].into_iter().chain(sorter.changes()).collect())
+            .await?;
+        log.release_before(row.start);
         broker.queues.lanes_changed.notify_one();
-        let has_more = row.start < bounds.last_stable;
-        Ok((row, has_more))
+        Ok(row)
     }
 
-    /// The header is a decimal number or eight big-endian bytes. Without one, a record is due at once.
+    /// Returns the offset at which to go on.
+    async fn copy(
+        &self,
+        broker: &Broker,
+        offsets: Range<i64>,
+        sorter: &mut Sorter,
+    ) -> Result<i64, QueueError> {
+        if broker.queues.are_lanes_full() {
+            return Err(QueueError::LanesFull);
+        }
+        let add = |record: &Record<'_>| {
+            let forward = copies::renewed(record, self.due(broker, record), copies::forward);
+            sorter.add(record.key, record.offset.0 + i64::from(self.partition), forward);
+        };
+        let reached = copies::read(broker, self.log(), offsets.clone(), Isolation::Committed, add).await?;
+        // Producers cannot write such batches to a topic with a schedule, but the topic may have had them before.
+        match reached.undecodable.filter(|_| reached.end == offsets.start) {
+            None => Ok(reached.end),
+            Some((end, ConvertError::Memory)) => {
+                let why = format!(
+                    "a batch needs more memory; raise memory.budget, or delete the records before offset {end}"
+                );
+                Err(ReadError::Failed(why.into()).into())
+            }
+            Some((end, error)) => {
+                let why =
+                    format!("{}: skipped the invalid batch before offset {end}: {error}", self.log().name());
+                broker.notices().failed("decoding scheduled records", &why);
+                Ok(end)
+            }
+        }
+    }
+
+    /// Without a valid header, a record is due at once.
     fn due(&self, broker: &Broker, record: &Record<'_>) -> TimestampMs {
         let header = record.headers.clone().filter(|it| it.key == DELIVER_AT.as_bytes()).last();
         let Some(bytes) = header.and_then(|it| it.value) else { return broker.clock().wall() };
-        let decimal =
-            str::from_utf8(bytes).ok().and_then(|it| it.trim().trim_matches('"').parse::<f64>().ok());
-        let binary = || bytes.strip_prefix(&[0]).and(bytes.try_into().ok()).map(i64::from_be_bytes);
-        let time = decimal.filter(|it| it.is_finite()).map(|it| it as i64).or_else(binary);
-        // Smaller numbers lie before 1974, and are probably seconds.
-        time.filter(|it| *it == 0 || *it > 100_000_000_000).map(TimestampMs).unwrap_or_else(|| {
-            let why = format!("{DELIVER_AT} at offset {} of {} is not in milliseconds since 1970, so the record is due at once", record.offset, self.topic.name);
+        parse_time(bytes).unwrap_or_else(|| {
+            let why = format!(
+                "{DELIVER_AT} at offset {} of {} is no time since 1970, so the record is due at once",
+                record.offset, self.topic.name
+            );
             broker.notices().failed("scheduling a record", &why);
             broker.clock().wall()
         })
+    }
+}
+
+/// Reads a decimal number or eight big-endian bytes. Its size tells the unit, from seconds to nanoseconds: only one of them gives a
+/// year from 1973 to 5138.
+fn parse_time(bytes: &[u8]) -> Option<TimestampMs> {
+    let decimal = str::from_utf8(bytes).ok().and_then(|it| it.trim().trim_matches('"').parse::<f64>().ok());
+    let binary = bytes.try_into().ok().filter(|it: &[u8; 8]| it[0] < b' ').map(i64::from_be_bytes);
+    let number = decimal.or(binary.map(|it| it as f64))?;
+    let in_units = [number * 1e3, number, number / 1e3, number / 1e6];
+    in_units
+        .into_iter()
+        .find(|ms| *ms == 0.0 || (1e11..1e14).contains(ms))
+        .map(|ms| TimestampMs(ms.round() as i64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_of_a_time_tells_its_unit() {
+        let time = 1_800_000_000_250;
+        for number in [time, time * 1000, time * 1_000_000] {
+            assert_eq!(parse_time(&i64::to_be_bytes(number)), Some(TimestampMs(time)));
+            assert_eq!(parse_time(number.to_string().as_bytes()), Some(TimestampMs(time)));
+        }
+        assert_eq!(parse_time(b"1800000000.25"), Some(TimestampMs(time)));
+        for wrong in ["60000", "tomorrow", "-1", "NaN", "1e30", ""] {
+            assert_eq!(parse_time(wrong.as_bytes()), None, "{wrong}");
+        }
     }
 }

@@ -28,8 +28,10 @@ pub struct MemoryShares {
     /// budget.
     pub session_partitions: usize,
     /// The limit for each of these kinds of stored state: permissions, passwords, quotas, settings of groups, lists
-    /// of throttled replicas, transactions, and queues.
+    /// of throttled replicas, and transactions.
     pub stored: usize,
+    /// The limit for the windows and sessions of share groups.
+    pub queues: usize,
 }
 
 impl MemoryShares {
@@ -52,6 +54,7 @@ impl MemoryShares {
             request_arrays: (budget / 32).max(4 << 20),
             session_partitions: budget / (4 << 10),
             stored: budget / 16,
+            queues: budget / 8,
         }
     }
 }
@@ -88,6 +91,7 @@ mod tests {
             request_arrays: 8 * MIB,
             session_partitions: 65_536,
             stored: 16 * MIB,
+            queues: 32 * MIB,
         };
         assert_eq!(MemoryShares::of(256 << 20, false), expected);
     }

@@ -271,7 +271,8 @@ impl EffectiveTopicSettings {
             retention_bytes: self.retention_bytes,
             retention_age: self.retention_age,
             compaction: self.compaction,
-            is_expendable: self.deletes_old_records,
+            kept_from: self.schedule_target.as_ref().map(|_| ottla_records::Offset(0)),
+            is_expendable: self.deletes_old_records && self.schedule_target.is_none(),
         }
     }
 }
@@ -486,6 +487,7 @@ mod tests {
             compaction: None,
             name: "t-0".into(),
             retention_age: Some(week),
+            kept_from: None,
             is_expendable: true,
             ..LogSettings::default()
         };

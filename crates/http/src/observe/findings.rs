@@ -320,7 +320,7 @@ impl Findings<'_> {
             (waiting.iter().map(|it| it.bytes).sum::<u64>(), facts.settings.queues.waiting_bytes_max);
         if bytes > most / 10 * 9 {
             let detail = format!(
-                "They take {} of {} MiB. At the limit, topics with a schedule refuse records, and share groups store no dead letters.",
+                "They take {} of {} MiB. At the limit, topics with a schedule refuse records, and a share group stalls if its dead letters cannot reach their topic.",
                 bytes >> 20,
                 most >> 20
             );

@@ -144,6 +144,9 @@ async fn exchange(
         () = stopping => Ok(()),
     };
     queue.close();
+    if context.session.has_share_sessions.get() {
+        context.share_sessions.end_fetches_of(context.peer);
+    }
     match read {
         // Requests that were read before are still answered.
         Ok(()) | Err(Ended::Misbehaved(_)) => {

@@ -294,7 +294,7 @@ impl Producing {
             Err(refusal) => return Ok(Err(refusal)),
         };
         let limits = context.broker_handle.limits(topic);
-        let (batch, _memory) = match conversion.run(context, records, &limits).await {
+        let (batch, _memory) = match conversion.run(context, topic, records, &limits).await {
             Ok(converted) => converted,
             Err(Unconverted::Impossible(ConvertError::Batch(error))) => {
                 return Ok(Err(self.refuse(records, &limits, &error.into())));

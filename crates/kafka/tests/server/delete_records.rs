@@ -9,7 +9,7 @@ use ottla_testing_internal::{TestBroker, TestClient};
 use crate::support::{batch, create, create_with, produce};
 
 /// Requests deletions in a topic. Returns the partition, the error and the new log start for each.
-fn delete(
+pub fn delete(
     client: &mut TestClient,
     version: i16,
     topic: &str,

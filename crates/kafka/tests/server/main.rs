@@ -52,6 +52,7 @@ mod produce_copies;
 mod quotas;
 mod recompression;
 mod replicas;
+mod schedules;
 mod share_groups;
 mod share_offsets;
 mod support;

@@ -1,4 +1,4 @@
-//! Share groups, dead letters and schedules.
+//! Share groups and dead letters.
 
 use std::ops::RangeInclusive;
 
@@ -19,12 +19,14 @@ use ottla_protocol::{
         share_group_heartbeat::ShareGroupHeartbeatRequest,
     },
 };
-use ottla_records::{BatchBuilder, Batches, NewHeader, NewRecord};
+use ottla_records::Batches;
 use ottla_storage::{Clock, StateStoreError, SystemClock};
 use ottla_testing_internal::{TestBroker, TestClient, eventually};
 
 use crate::{
+    delete_records::delete,
     members::entering,
+    schedules::{scheduled, undecodable},
     support::{Topic, batch, create, create_with, produce},
     transactions::producer::Producer,
 };
@@ -167,7 +169,7 @@ fn progress(client: &mut TestClient) -> Vec<(i64, i64)> {
 }
 
 /// Waits for this many records in partition 0. Returns each as its value and its header values.
-fn records(client: &mut TestClient, topic: &str, count: usize) -> Vec<String> {
+pub fn records(client: &mut TestClient, topic: &str, count: usize) -> Vec<String> {
     let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
     let request = FetchRequest {
         topics: vec![FetchTopic { topic: topic.into(), partitions, ..Default::default() }],
@@ -322,25 +324,103 @@ fn dead_letters_wait_for_their_topic() {
 }
 
 #[test]
-fn scheduled_records_arrive_when_they_are_due_also_after_a_restart() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
-    let broker = TestBroker::in_directory(dir.path(), &[]);
-    let mut client = broker.client();
-    let later = create_with(&mut client, "later", 1, &[("schedule.target", "now")]);
-    let (now, mut builder) = (clock.wall(), BatchBuilder::new());
-    let times = [3_600_000, 1000, -5].map(|delay| (now.0 + delay).to_string());
-    for (time, value) in times.iter().zip(["never", "soon", "past"]) {
-        let headers = [NewHeader { key: "deliver-at", value: Some(time.as_bytes()) }];
-        builder
-            .push(&NewRecord { timestamp: now, key: None, value: Some(value.as_bytes()), headers: &headers })
-            .unwrap();
-    }
-    produce(&mut client, 9, &later, 0, &builder.build().unwrap());
-    drop((client, broker));
+fn the_waiting_fetch_of_a_member_that_has_gone_takes_nothing() {
+    let broker = TestBroker::start(&[]);
+    let (mut client, topic) = start(&broker, &[]);
+    let mut gone = Member::join(&broker, "gone", &topic);
+    assert_eq!(gone.take(500), [(0, 5, 1)]);
+    let request = gone.request(&[(0..=5, ACCEPT)], 500, 60_000);
+    let waiting = gone.client.send(2, &request);
+    gone.client.stream().shutdown(std::net::Shutdown::Write).unwrap();
+    assert_eq!(acquired(&gone.client.receive(waiting).responses[0].partitions[0]), []);
 
-    let broker = TestBroker::in_directory(dir.path(), &[]);
+    produce(&mut client, 9, &topic, 0, &batch(&["g"]));
+    let mut old = Member::join(&broker, "reconnects", &topic);
+    assert_eq!(old.take(500), [(6, 6, 1)]);
+    let request = old.request(&[(6..=6, ACCEPT)], 500, 60_000);
+    let waiting = old.client.send(2, &request);
+    assert!(eventually(|| progress(&mut client) == [(7, 0)]));
+    let mut new = Member::join(&broker, "reconnects", &topic);
+    assert_eq!(new.take_now(), []);
+    produce(&mut client, 9, &topic, 0, &batch(&["h"]));
+    assert_eq!(acquired(&old.client.receive(waiting).responses[0].partitions[0]), []);
+    assert_eq!(new.take(500), [(7, 7, 1)]);
+}
+
+#[test]
+fn one_fetch_takes_scattered_records_and_new_ones() {
+    let broker = TestBroker::start(&[]);
+    let (mut client, topic) = start(&broker, &[]);
+    let mut member = Member::join(&broker, "m", &topic);
+    member.take(500);
+    member.answer(&[(0..=0, RELEASE), (1..=5, ACCEPT)]);
+    produce(&mut client, 9, &topic, 0, &batch(&["g"]));
+    assert_eq!(member.take(500), [(0, 0, 2), (6, 6, 1)]);
+}
+
+#[test]
+fn a_last_delivery_has_no_records_of_other_partitions() {
+    let broker = TestBroker::start(&[]);
     let mut client = broker.client();
-    create(&mut client, "now", 1);
-    assert_eq!(records(&mut client, "now", 2), [format!("past {}", times[2]), format!("soon {}", times[1])]);
-    assert!(clock.wall().0 >= now.0 + 1000);
+    let topic = create(&mut client, "t", 2);
+    configure(&mut client, &[("share.delivery.count.limit", "3")]);
+    (0..2).for_each(|index| _ = produce(&mut client, 9, &topic, index, &batch(&["a"])));
+    let mut member = Member::join(&broker, "m", &topic);
+    // Each new session gives the records of the last one back.
+    let deliveries = [(); 4].map(|()| {
+        member.epoch = 0;
+        let mut request = member.request(&[], 500, 60_000);
+        request.topics[0]
+            .partitions
+            .push(share_fetch::FetchPartition { partition_index: 1, ..Default::default() });
+        let partitions = member.client.call(2, &request).responses.remove(0).partitions;
+        Vec::from_iter(partitions.iter().map(|it| (it.partition_index, acquired(it)[0].2)))
+    });
+    assert_eq!(deliveries, [&[(0, 1), (1, 1)][..], &[(0, 2), (1, 2)], &[(0, 3)], &[(1, 3)]]);
+}
+
+#[test]
+fn a_group_without_memory_skips_no_record() {
+    // This leaves too little for the session, for its partition, and for the queue.
+    for free in [0, 1100, 1400] {
+        let broker = TestBroker::start(&[]);
+        let mut client = broker.client();
+        let topic = create(&mut client, "t", 1);
+        let taken =
+            broker.broker().reserve_for_queues(broker.broker().queue_memory().total() - free).unwrap();
+        let mut member = Member::join(&broker, "m", &topic);
+        let request = member.request(&[], 500, 0);
+        let response = member.client.call(2, &request);
+        let code = response.responses.first().map_or(response.error_code, |it| it.partitions[0].error_code);
+        let expected =
+            if free < 1400 { ErrorCode::SHARE_SESSION_LIMIT_REACHED } else { ErrorCode::KAFKA_STORAGE_ERROR };
+        assert_eq!(code, expected);
+        produce(&mut client, 9, &topic, 0, &batch(&["a"]));
+        drop(taken);
+        assert_eq!(Member::join(&broker, "m", &topic).take_now(), [(0, 0, 1)]);
+    }
+}
+
+#[test]
+fn deleted_and_undecodable_records_get_letters_even_while_the_lanes_are_full() {
+    let broker = TestBroker::start(&["queue.waiting.bytes=1"]);
+    let settings = [
+        ("errors.deadletterqueue.topic.name", "dlq.t"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    let (mut client, topic) = start(&broker, &settings);
+    create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    let later = create_with(&mut client, "later", 1, &[("schedule.target", "missing")]);
+    assert!(eventually(
+        || produce(&mut client, 9, &later, 0, &batch(&["x"])).error_code == ErrorCode::POLICY_VIOLATION
+    ));
+    produce(&mut client, 9, &topic, 0, &undecodable());
+    produce(&mut client, 9, &topic, 0, &scheduled(&[(None, "h", 42)]));
+    let mut member = Member::join(&broker, "m", &topic);
+    assert_eq!(member.take(500), [(0, 7, 1)]);
+    delete(&mut client, 2, "t", &[(0, 3)]);
+    assert_eq!(member.take_now(), []);
+    assert_eq!(member.answer(&[(0..=0, REJECT), (1..=5, ACCEPT), (6..=7, REJECT)]), ErrorCode::NONE);
+    let expected = ["t 0 0", "t 0 6", "h 42 t 0 7"].map(|it| format!("{it} q 1 Offset rejected by client."));
+    assert_eq!(records(&mut client, "dlq.t", 3), expected);
 }

@@ -161,6 +161,10 @@ impl Log for ClusterLog {
         self.opened.watchers.fetch_and(!(1 << (appender % 64)), Ordering::SeqCst);
     }
 
+    fn release_before(&self, offset: Offset) {
+        self.opened.settings.lock().kept_from.iter_mut().for_each(|it| *it = offset);
+    }
+
     fn set_settings(&self, settings: LogSettings) {
         *self.opened.settings.lock() = settings;
     }

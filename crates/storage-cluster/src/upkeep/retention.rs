@@ -26,6 +26,7 @@ struct Limit {
     excess: Option<u64>,
     /// The length of the segments from which that follows.
     segment_bytes: u64,
+    kept_from: Option<Offset>,
     start: Offset,
     /// The start that the size alone demands.
     start_by_size: Offset,
@@ -43,6 +44,7 @@ impl Limit {
                 .retention_bytes
                 .and_then(|kept| (content.segment_bytes + content.run_bytes).checked_sub(kept)),
             segment_bytes: content.segment_bytes,
+            kept_from: settings.kept_from,
             start: content.start,
             start_by_size: content.start,
         }
@@ -50,6 +52,9 @@ impl Limit {
 
     /// Moves the start to the end of a segment or run, if that may go.
     fn pass(&mut self, end: Offset, size: u32, newest: Option<TimestampMs>) -> bool {
+        if self.kept_from.is_some_and(|kept| end > kept) {
+            return false;
+        }
         let excess = self.excess.and_then(|excess| excess.checked_sub(size.into()));
         let goes = excess.is_some() || newest.zip(self.time).is_some_and(|(newest, limit)| newest < limit);
         if goes {

@@ -259,6 +259,10 @@ impl Log for LocalLog {
         self.watchers.fetch_and(!(1 << (appender % 64)), Ordering::SeqCst);
     }
 
+    fn release_before(&self, offset: Offset) {
+        self.settings.lock().kept_from.iter_mut().for_each(|it| *it = offset);
+    }
+
     fn set_settings(&self, settings: LogSettings) {
         *self.settings.lock() = settings;
         self.has_settings.store(true, Ordering::Release);

@@ -96,8 +96,11 @@ impl Retention {
             match self.expired(&log, now) {
                 Ok(Expired::Nothing) => {}
                 Ok(Expired::Before(start) | Expired::Everything(start)) => {
-                    let cause = log.settings().retention_names();
-                    moves.push(self.move_log_start(log, start, cause));
+                    let settings = log.settings();
+                    let start = start.min(settings.kept_from.unwrap_or(start));
+                    if settings.kept_from.is_none() || start > log.bounds().log_start {
+                        moves.push(self.move_log_start(log, start, settings.retention_names()));
+                    }
                 }
                 // Retention or a deletion has removed the segment meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}

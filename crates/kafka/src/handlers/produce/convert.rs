@@ -1,15 +1,15 @@
 //! Converts records from producers before they are appended: messages of formats 0 and 1 become a batch, and
-//! a batch gets the codec of its topic. Compacted topics decompress batches to check their keys, and all topics
-//! to fill in a greatest timestamp that the producer has left out.
+//! a batch gets the codec of its topic. Compacted topics decompress batches to check their keys, topics with a schedule
+//! to be sure that they can pass the records on, and all topics to fill in a greatest timestamp that the producer has left out.
 
 use bytes::Bytes;
 use ottla_engine::Topic;
 use ottla_protocol::{Records, messages::produce::PartitionProduceData};
 use ottla_records::{
-    BatchError, BatchHeader, Compression, Level, ProduceLimits, TimestampType,
+    BatchError, BatchHeader, Compression, Level, ProduceLimits, RecordBatch, TimestampType,
     convert::{
-        ConvertError, check_all_records, is_compressed, is_message_set, recompress_produced, upgrade,
-        usual_memory, usual_recompression_memory,
+        BatchFilter, ConvertError, check_all_records, is_compressed, is_message_set, recompress_produced,
+        upgrade, usual_memory, usual_recompression_memory,
     },
 };
 
@@ -46,7 +46,8 @@ impl Conversion {
         let current = header.compression().ok()?;
         let lacks_time =
             header.lacks_max_timestamp() && topic.settings.timestamp_type == TimestampType::CreateTime;
-        let must_read = topic.settings.compaction.is_some() || lacks_time;
+        let must_read =
+            topic.settings.compaction.is_some() || topic.settings.schedule_target.is_some() || lacks_time;
         let check = (must_read && current != Compression::None).then_some(Self::Check);
         codec.filter(|codec| codec.compression() != current).map(Self::Recompress).or(check)
     }
@@ -55,6 +56,7 @@ impl Conversion {
     pub(super) async fn run(
         self,
         context: &Context,
+        topic: &Topic,
         records: &Bytes,
         limits: &ProduceLimits,
     ) -> Result<(Bytes, Room), Unconverted> {
@@ -80,8 +82,17 @@ impl Conversion {
         let (records, limits) = (records.clone(), *limits);
         let mut permit = context.conversions.permit().await;
         let input = Input { size, codec_memory, loaded: 0 };
-        let (batch, mut room) =
-            permit.convert(input, move |room| self.convert(&records, &limits, room)).await?;
+        let decoding_max =
+            topic.settings.schedule_target.as_ref().map(|_| context.broker().schedule_decoding_bytes());
+        let convert = move |room: usize| {
+            let batch = self.convert(&records, &limits, room)?;
+            if let Some(bytes) = decoding_max {
+                BatchFilter::new(room.min(bytes))
+                    .for_each(&RecordBatch::parse(batch.clone())?, &mut |_| ())?;
+            }
+            Ok(batch)
+        };
+        let (batch, mut room) = permit.convert(input, convert).await?;
         room.shrink(batch.len());
         Ok((batch, room))
     }

@@ -21,6 +21,9 @@ use crate::{
     share_session::{OPENS, ShareSession},
 };
 
+/// The most ranges with different outcomes in one partition. No window has that many unfinished records.
+const RANGES_MAX: usize = 1 << 15;
+
 /// The first and the last offset, and the types.
 pub(super) type Batch<'a> = (i64, i64, &'a [i8]);
 
@@ -143,6 +146,12 @@ fn read(batches: &[Batch<'_>], is_renewal: bool) -> Result<Vec<Acknowledgement>,
                     ));
                 }
             };
+            if all.len() == RANGES_MAX {
+                return Err(refusal(
+                    ErrorCode::INVALID_RECORD_STATE,
+                    "the member cannot hold so many records",
+                ));
+            }
             let end = if types.len() == 1 { last + 1 } else { next + same.len() as i64 };
             all.push(Acknowledgement { offsets: next..end, outcome });
             next = end;

@@ -44,11 +44,24 @@ pub(crate) async fn answer(
             (ShareFetchResponse { error_code, error_message, ..Default::default() }, Vec::new())
         });
     if response.error_code == ErrorCode::SHARE_SESSION_LIMIT_REACHED {
+        keep_starts(&context, &request).await;
         // Clients would ask again at once.
         sleep_until(deadline(&request).min(Instant::now() + Duration::from_secs(1))).await;
         return frame(call.correlation_id, call.version, &response);
     }
     frame_with(call.correlation_id, call.version, &response, records)
+}
+
+/// Lets the group begin in the partitions of a request that gets no session.
+async fn keep_starts(context: &Context, request: &ShareFetchRequest) {
+    let group = request.group_id.as_deref().unwrap_or_default().into();
+    for asked in &request.topics {
+        for index in asked.partitions.iter().map(|it| it.partition_index) {
+            if let Ok(topic) = context.shared_topic(key_of(asked.topic_id, index)) {
+                context.broker().keep_start(&group, &topic, index).await;
+            }
+        }
+    }
 }
 
 fn deadline(request: &ShareFetchRequest) -> Instant {
@@ -90,7 +103,11 @@ async fn respond(
     let session = context.share_session(request.group_id.as_deref(), request.member_id.as_deref(), epoch)?;
     let mut results = Results::default();
     for (key, _) in named {
-        session.want(key, true).unwrap_or_else(|error| results.refuse(key, context.refusal_of(&error)));
+        if let Err(error) = session.want(key, true) {
+            // Clients name a partition only once in a session, so they must open a new one.
+            context.share_session(request.group_id.as_deref(), request.member_id.as_deref(), CLOSES)?;
+            return Err((ErrorCode::SHARE_SESSION_LIMIT_REACHED, context.refusal_of(&error).1));
+        }
     }
     for topic in &request.forgotten_topics_data {
         topic.partitions.iter().for_each(|index| drop(session.want(key_of(topic.topic_id, *index), false)));
@@ -148,7 +165,7 @@ async fn fetch(
         opened.map(|queue| queues.push((*key, queue))).unwrap_or_else(|error| results.refuse(*key, error));
     }
     let (mut watch, mut stopping) = (None, context.stopping.clone());
-    loop {
+    while session.has_reader() {
         take(context, session, request, &mut queues, results).await;
         let has_moved =
             results.partitions.values().any(|it| it.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -188,6 +205,7 @@ async fn take(
         holder: session.holder,
         records: request.max_records.into(),
         is_exact,
+        has_records: false,
         bytes,
         at_least_one: quota > 0,
     };
@@ -195,12 +213,9 @@ async fn take(
         if asked.records <= 0 || asked.bytes == 0 && !asked.at_least_one {
             break;
         }
-        match queue.fetch(broker, asked).await {
+        match queue.fetch(broker, &mut asked).await {
             Ok(None) | Err(QueueError::Outdated) => {}
             Ok(Some(taken)) => {
-                asked.records -=
-                    taken.acquired.iter().map(|it| it.offsets.end - it.offsets.start).sum::<i64>();
-                (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(taken.bytes), false);
                 session.served(*key);
                 results.add(context, *key, queue, taken);
             }

@@ -51,7 +51,7 @@ impl Context {
             ));
         }
         self.session.has_share_sessions.set(true);
-        let begun = self.share_sessions.begin(self.broker(), (group.into(), member.into()), epoch, self.peer);
+        let begun = self.share_sessions.begin(self, (group.into(), member.into()), epoch);
         begun.map_err(|code| (code, None))
     }
 
@@ -74,7 +74,9 @@ impl Context {
             }
             QueueError::Read(error @ ReadError::Deleted) => return refusal(errors::read(error), error),
             QueueError::Read(error) => errors::read(error),
-            QueueError::NoMemory | QueueError::Store(_) => ErrorCode::KAFKA_STORAGE_ERROR,
+            QueueError::NoMemory | QueueError::LanesFull | QueueError::Store(_) => {
+                ErrorCode::KAFKA_STORAGE_ERROR
+            }
             QueueError::Unreadable => ErrorCode::UNKNOWN_SERVER_ERROR,
         };
         self.broker().notices().failed("serving a share group", error);

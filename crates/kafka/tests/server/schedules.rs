@@ -1,0 +1,174 @@
+//! Topics with `schedule.target`.
+
+use bytes::Bytes;
+use ottla_engine::partition_for;
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        delete_topics::DeleteTopicsRequest,
+        incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
+    },
+};
+use ottla_records::{
+    BatchBuilder, Compression, NewHeader, NewRecord, RecordBatch, batch::HEADER_SIZE, convert::recompress,
+};
+use ottla_storage::{Clock, LogBounds, SystemClock};
+use ottla_testing_internal::{TestBroker, TestClient, eventually};
+
+use crate::{
+    share_groups::records,
+    support::{batch, create, create_with, patched, produce},
+};
+
+/// A time in the year 3000.
+const NEVER: i64 = 32_503_680_000_000;
+
+/// A batch of records with a key, a value and a due time.
+pub fn scheduled(all: &[(Option<&str>, &str, i64)]) -> Bytes {
+    let (timestamp, mut builder) = (SystemClock::new().wall(), BatchBuilder::new());
+    for (key, value, time) in all {
+        let time = time.to_string();
+        let headers = [NewHeader { key: "deliver-at", value: Some(time.as_bytes()) }];
+        let (key, value) = (key.map(str::as_bytes), Some(value.as_bytes()));
+        builder.push(&NewRecord { timestamp, key, value, headers: &headers }).unwrap();
+    }
+    builder.build().unwrap()
+}
+
+fn zstd(value: &str) -> Bytes {
+    recompress(&RecordBatch::parse(batch(&[value])).unwrap(), Compression::Zstd, 1 << 30).unwrap()
+}
+
+/// A batch of one record whose compressed bytes are damaged behind the codec's magic number.
+pub fn undecodable() -> Bytes {
+    patched(&zstd("bad"), HEADER_SIZE + 6, [0xff; 4])
+}
+
+fn set_target(client: &mut TestClient, target: &str) {
+    let configs = vec![AlterableConfig {
+        name: "schedule.target".into(),
+        value: Some(target.into()),
+        ..Default::default()
+    }];
+    let resources = vec![AlterConfigsResource {
+        resource_type: 2,
+        resource_name: "later".into(),
+        configs,
+        ..Default::default()
+    }];
+    let answer = client.call(1, &IncrementalAlterConfigsRequest { resources, ..Default::default() });
+    assert_eq!(answer.responses[0].error_message, None);
+}
+
+fn waiting(broker: &TestBroker) -> u64 {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.block_on(broker.broker().lanes()).unwrap().iter().map(|it| it.summary.records).sum()
+}
+
+fn bounds(broker: &TestBroker, topic: &str, partition: usize) -> LogBounds {
+    broker.broker().topics().named(topic).unwrap().partitions[partition].bounds()
+}
+
+#[test]
+fn records_arrive_when_they_are_due_also_after_a_restart() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    let later = create_with(&mut client, "later", 1, &[("schedule.target", "now")]);
+    let [soon, past] = [1000, -5].map(|delay| clock.wall().0 + delay);
+    produce(
+        &mut client,
+        9,
+        &later,
+        0,
+        &scheduled(&[(None, "never", NEVER), (None, "soon", soon), (None, "past", past)]),
+    );
+    drop((client, broker));
+
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    create(&mut client, "now", 1);
+    assert_eq!(records(&mut client, "now", 2), [format!("past {past}"), format!("soon {soon}")]);
+    assert!(clock.wall().0 >= soon);
+}
+
+#[test]
+fn a_clean_stop_repeats_no_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut broker = TestBroker::in_directory(dir.path(), &[]);
+    create(&mut broker.client(), "now", 1);
+    let later = create_with(&mut broker.client(), "later", 1, &[("schedule.target", "now")]);
+    let now = SystemClock::new().wall().0;
+    let trickle = Vec::from_iter((0..1500).map(|it| (None, "x", now + it)));
+    produce(&mut broker.client(), 9, &later, 0, &scheduled(&trickle));
+    for round in 1..5 {
+        assert!(eventually(|| bounds(&broker, "now", 0).high_watermark.0 > 300 * round));
+        drop(broker);
+        broker = TestBroker::in_directory(dir.path(), &[]);
+    }
+    assert!(eventually(|| waiting(&broker) == 0));
+    assert_eq!(bounds(&broker, "now", 0).high_watermark.0, 1500);
+}
+
+#[test]
+fn records_follow_a_corrected_target_and_go_with_their_topics() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let later = create_with(&mut client, "later", 1, &[("schedule.target", "nwo")]);
+    let all = [[(None, "x", 0); 4], [(Some("k"), "x", 0); 4], [(None, "x", NEVER); 4]].concat();
+    produce(&mut client, 9, &later, 0, &scheduled(&all));
+    assert!(eventually(|| waiting(&broker) == 12));
+    set_target(&mut client, "now");
+    create(&mut client, "now", 4);
+    assert!(eventually(|| waiting(&broker) == 4));
+    let mut expected = [1; 4];
+    expected[partition_for(b"k", 4)] += 4;
+    assert_eq!([0, 1, 2, 3].map(|it| bounds(&broker, "now", it).high_watermark.0), expected);
+
+    for (topic, left) in [("now", 4), ("later", 0)] {
+        client.call(
+            4,
+            &DeleteTopicsRequest {
+                topic_names: vec![topic.into()],
+                timeout_ms: 60_000,
+                ..Default::default()
+            },
+        );
+        assert_eq!(waiting(&broker), left);
+    }
+}
+
+#[test]
+fn a_batch_that_cannot_be_passed_on_is_refused_and_an_earlier_one_blocks_nothing() {
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let (later, _) = (create(&mut client, "later", 1), create(&mut client, "now", 1));
+    assert_eq!(produce(&mut client, 9, &later, 0, &undecodable()).error_code, ErrorCode::NONE);
+    set_target(&mut client, "now");
+    let codes = [undecodable(), zstd(&"x".repeat(3 << 20)), zstd("good")]
+        .map(|it| produce(&mut client, 9, &later, 0, &it).error_code);
+    assert_eq!(codes, [ErrorCode::INVALID_RECORD, ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::NONE]);
+    assert_eq!(records(&mut client, "now", 1), ["good"]);
+}
+
+#[test]
+fn retention_keeps_the_records_that_are_not_passed_on_yet() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &["log.retention.check.interval.ms=20"]);
+    let mut client = broker.client();
+    create(&mut client, "now", 1);
+    let later = create_with(&mut client, "later", 1, &[("schedule.target", "now"), ("retention.ms", "1")]);
+    let producer = crate::transactions::producer::Producer::start(&mut client, "tx");
+    client.call(12, &producer.sending(12, &later, 0, 0));
+    produce(&mut client, 9, &later, 0, &batch(&["behind"]));
+    // This topic shows when retention has run.
+    let witness = create_with(&mut client, "witness", 1, &[("retention.ms", "1")]);
+    for end in 1..=2 {
+        produce(&mut client, 9, &witness, 0, &batch(&["x"]));
+        assert!(eventually(|| bounds(&broker, "witness", 0).log_start.0 == end));
+    }
+    assert_eq!(bounds(&broker, "later", 0).log_start.0, 0);
+    producer.end(&mut client, 5, false).unwrap();
+    assert_eq!(records(&mut client, "now", 1), ["behind"]);
+    assert!(eventually(|| bounds(&broker, "later", 0).log_start.0 > 0));
+}
