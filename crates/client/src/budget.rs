@@ -383,6 +383,12 @@ impl Reservation {
         drop(self.split_off(self.bytes.saturating_sub(bytes)));
     }
 
+    /// Shrinks or grows to `bytes`, also beyond the budget. Other reservations then wait until the excess is returned.
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        self.budget.more_room(|parts| parts.fetched = parts.fetched - before + bytes).wake();
+    }
+
     /// Moves `bytes` into a new reservation, or all of them if there are fewer.
     pub(crate) fn split_off(&mut self, bytes: usize) -> Self {
         let bytes = bytes.min(self.bytes);

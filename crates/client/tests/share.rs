@@ -5,6 +5,7 @@ use std::{net::Ipv4Addr, ops::Range, time::Duration};
 use ottla_client::{
     ErrorKind, Kafka, KafkaBuilder, Record, ShareConsumer,
     admin::{ConfigChanges, ConfigResource, NewTopic},
+    config::Compression,
     consumer::ShareRecord,
 };
 use ottla_testing::Proxy;
@@ -157,12 +158,8 @@ async fn after_a_restart_only_records_without_a_confirmed_accept_return() {
     assert!(attempts < 20, "{attempts}");
 
     let _broker = start();
-    // Whether the first delivery counts depends on how far the broker got when its connections closed.
-    for number in [0, 2] {
-        let record = timeout(PATIENCE, consumer.recv()).await.unwrap().unwrap();
-        assert_eq!(value(record.as_record()), number);
-        record.accept();
-    }
+    expect(&mut consumer, 0, 1).await.accept();
+    expect(&mut consumer, 2, 1).await.accept();
     consumer.close().await.unwrap();
     assert_eq!(progress(&kafka).await, [(3, 0)]);
 }
@@ -203,4 +200,19 @@ async fn offsets_can_be_changed_and_deleted_only_without_members() {
     consumer.close().await.unwrap();
     admin.delete_share_group_offsets("workers", ["jobs"]).await.unwrap().remove(0).1.unwrap();
     assert_eq!(progress(&kafka).await, []);
+}
+
+#[tokio::test]
+async fn a_batch_that_exceeds_the_room_of_a_fetch_loses_no_delivery() {
+    let broker = TestBroker::start(&[]);
+    let kafka = prepare(client(&broker), 1, &[]).await;
+    let record = Record::new("jobs").key(vec![7; 900_000]).value("0");
+    kafka.producer().compression(Compression::None).build().unwrap().send(record).await.unwrap();
+    let small = client(&broker).memory_budget(1 << 20).build().unwrap();
+    let mut consumer = member(&small, 1);
+    let record = expect(&mut consumer, 0, 1).await;
+    assert!(small.metrics().consumer.bytes_held > 900_000);
+    record.accept();
+    consumer.close().await.unwrap();
+    assert_eq!(small.metrics().consumer.bytes_held, 0);
 }

@@ -152,8 +152,8 @@ impl ShareConsumer {
         partitions
     }
 
-    /// Sends the remaining acknowledgements, and leaves the group. All unfinished records become available at once, and
-    /// their delivery does not count. Acknowledging one of them later has no effect.
+    /// Sends the remaining acknowledgements, and leaves the group. The broker releases all unfinished records, and
+    /// their delivery counts. Acknowledging one of them later has no effect.
     ///
     /// # Errors
     /// The first error that [`commit`](Self::commit) would have returned.

@@ -52,8 +52,6 @@ const BUSY_WAIT_MAX: Duration = Duration::from_millis(100);
 const SILENCE: Duration = Duration::from_secs(2);
 /// The least memory for a fetch, unless the consumer's part of the budget is smaller.
 const ROOM_MIN: usize = 1 << 20;
-/// How long fetches reserve the memory of a response that was too large.
-const LARGE_FOR: Duration = Duration::from_secs(60);
 /// The maximum size of a response without its records: a fixed part, and one for each partition and acquired record.
 const FRAMING: usize = 64 << 10;
 const FRAMING_OF_PARTITION: usize = 512;
@@ -73,8 +71,6 @@ pub(super) struct Session<'a> {
     failures: u32,
     /// No fetch starts before this time.
     rests_until: Instant,
-    /// The size and the time of the last response that exceeded its memory.
-    large: Option<(usize, Instant)>,
     log: FailureLog,
 }
 
@@ -97,7 +93,6 @@ impl<'a> Session<'a> {
             named: BTreeSet::new(),
             failures: 0,
             rests_until: Instant::now(),
-            large: None,
             log: FailureLog::default(),
         }
     }
@@ -139,10 +134,9 @@ impl<'a> Session<'a> {
             };
             // Half of the consumer's memory remains for decompression.
             let most = (consuming.share() / (2 * leaders)).min(self.member.config.fetch_max_bytes).max(1);
-            let large = self.large.filter(|(_, at)| at.elapsed() < LARGE_FOR).map_or(0, |(bytes, _)| bytes);
             let room = async {
                 until(self.rests_until).await;
-                consuming.reserve_for_fetch(most.min(ROOM_MIN).max(large), most.max(large)).await
+                consuming.reserve_for_fetch(most.min(ROOM_MIN), most).await
             };
             tokio::select! {
                 biased;
@@ -170,12 +164,13 @@ impl<'a> Session<'a> {
         let mut under_way = UnderWay::begin(member.kafka.counters());
         let metrics = member.kafka.counters().brokers.row(&self.broker);
         metrics.lock().fetch_requests += 1;
-        let answered = self.call(&request, room.bytes() + framing, wait).await;
+        // A broker returns the first batch whatever its size. Refusing it, to ask again with more memory, would use up a delivery.
+        let answered = self.call(&request, member.consuming.most() + framing, wait).await;
         let (answer, bytes) = answered.inspect_err(|_| metrics.lock().requests_failed += 1)?;
         under_way.brought = Some(bytes as u64);
         metrics.lock().bytes_fetched += bytes as u64;
         self.check::<ShareFetchRequest>(answer.error_code, answer.error_message)?;
-        room.shrink_to(bytes);
+        room.resize(bytes);
 
         let lock = Duration::from_millis(answer.acquisition_lock_timeout_ms.max(0).unsigned_abs().into());
         let (room, expires_at) = (Arc::new(room), Instant::now() + lock);
@@ -396,16 +391,12 @@ impl<'a> Session<'a> {
             member.shared.change(|ledger| ledger.end_session(self.broker, &error));
             return member.report(error, &mut self.log);
         };
-        // A broker returns the first batch of a fetch whatever its size.
-        self.large = Some((bytes, Instant::now()));
         let what = format!("a batch of broker {} needs a response of {bytes} bytes", self.broker);
         member.shared.change(|ledger| {
             ledger.end_session(self.broker, &Error::new(ErrorKind::Retriable, what.as_str()));
-            if bytes > member.consuming.most() {
-                let what =
-                    format!("{what}, which is more than memory_budget (buffer.memory) allows for consumers");
-                (ledger.error, ledger.is_closing) = (Some(Error::new(ErrorKind::Config, what)), true);
-            }
+            let what =
+                format!("{what}, which is more than memory_budget (buffer.memory) allows for consumers");
+            (ledger.error, ledger.is_closing) = (Some(Error::new(ErrorKind::Config, what)), true);
         });
     }
 
