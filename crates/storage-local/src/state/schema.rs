@@ -223,7 +223,7 @@ CREATE TABLE shares (
 CREATE TABLE lanes (
     number INTEGER PRIMARY KEY,
     topic TEXT NOT NULL,
-    partition_index INTEGER NOT NULL CHECK (partition_index BETWEEN 0 AND 2147483647),
+    partition_index INTEGER NOT NULL CHECK (partition_index BETWEEN -1 AND 2147483647),
     has_dead_letters INTEGER NOT NULL,
     records INTEGER NOT NULL,
     bytes INTEGER NOT NULL,

@@ -61,7 +61,7 @@ async fn shares(store: &dyn GroupStore) {
 
 async fn lanes(store: &dyn GroupStore) {
     let [late, dead] =
-        [false, true].map(|has_dead_letters| Lane { topic: "t".into(), partition: 2, has_dead_letters });
+        [false, true].map(|has_dead_letters| Lane { topic: "t".into(), partition: -1, has_dead_letters });
     let forward = |(due, batch): (i64, &'static str)| Forward { due: TimestampMs(due), batch: batch.into() };
     let records = [(30, "last"), (10, "one"), (10, "two"), (20, "three")].map(forward);
     let added = [(&late, &records[..]), (&dead, &records[..1])]
