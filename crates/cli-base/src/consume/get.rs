@@ -2,7 +2,7 @@
 //!
 //! Producers with different hashes send a key to different partitions. Of the last records in those, the newest counts.
 
-use std::slice;
+use std::{ops::Range, slice};
 
 use ottla_client::consumer::Record;
 use ottla_search::{Encoding, Key};
@@ -19,6 +19,8 @@ use crate::{
 /// The offsets in the first window, and how many times larger each next one is.
 const FIRST_WINDOW: i64 = 4096;
 const GROWTH: i64 = 8;
+/// How often a lookup goes on with newer records. Without a limit, it would never end on a busy topic.
+const RENEWALS_MAX: u8 = 3;
 
 /// The flags of `ottla get`.
 #[derive(Debug, clap::Args)]
@@ -43,6 +45,14 @@ pub struct Flags {
     /// Decode Avro, Protobuf and JSON Schema [default: the property schema.registry.url]
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
+}
+
+/// The lookup in one partition.
+struct Scan {
+    unread: Range<i64>,
+    /// The offset from which it goes back.
+    end: i64,
+    has_found: bool,
 }
 
 /// Keeps the last record with a key.
@@ -76,10 +86,18 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     let places = lookup::partitions(&description, &numbers)?;
     let firsts = Position::Beginning.offsets(&admin, &places).await?;
     let ends = Position::End.offsets(&admin, &places).await?;
-    let mut unread = Vec::from_iter(firsts.iter().zip(ends).map(|(first, end)| *first..end));
+    let mut scans = Vec::from_iter(firsts.iter().zip(ends).map(|(first, end)| Scan {
+        unread: *first..end,
+        end,
+        has_found: false,
+    }));
+    let is_finished = |scans: &[Scan]| scans.iter().all(|it| it.unread.is_empty());
+    let mut renewals = 0;
     // The partitions take turns, so that one without the key is not read to its start.
-    while unread.iter().any(|it| !it.is_empty()) {
-        for ((place, rest), first) in places.iter().zip(&mut unread).zip(&firsts) {
+    while !is_finished(&scans) {
+        for ((place, Scan { unread: rest, has_found, .. }), first) in
+            places.iter().zip(&mut scans).zip(&firsts)
+        {
             if let Some(record) = newest.as_ref().filter(|_| rest.start < rest.end) {
                 let later = Position::Time(record.timestamp().saturating_add(1).max(0));
                 rest.start = rest.start.max(later.offsets(&admin, slice::from_ref(place)).await?[0]);
@@ -98,10 +116,19 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
             };
             let mut last = Last { key: &key, record: None };
             read_all(&range, &mut last, &interrupt, context).await?;
-            rest.end = if last.record.is_some() { rest.start } else { start };
+            *has_found = last.record.is_some();
+            rest.end = if *has_found { rest.start } else { start };
             newest = last.record.into_iter().chain(newest).max_by_key(Record::timestamp);
         }
         window = window.saturating_mul(GROWTH);
+        // A producer may have written the key again since, and compaction may have removed the older record.
+        if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < RENEWALS_MAX {
+            let ends = Position::End.offsets(&admin, &places).await?;
+            for (scan, end) in scans.iter_mut().zip(ends).filter(|(it, _)| !it.has_found) {
+                (scan.unread, scan.end) = (scan.end..end, end);
+            }
+            renewals += 1;
+        }
     }
     if let Some(record) = newest {
         if record.value().is_some() {

@@ -29,6 +29,10 @@ pub struct Flags {
 }
 
 impl Flags {
+    pub fn is_search(&self) -> bool {
+        !self.grep.is_empty() || !self.text.is_empty() || self.filter.is_some()
+    }
+
     pub fn query(&self) -> Result<Query> {
         let (place, case) = (self.place.unwrap_or_default(), self.case.unwrap_or_default());
         let mut query = Query::default();

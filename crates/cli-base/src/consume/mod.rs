@@ -72,6 +72,9 @@ pub struct Flags {
     #[arg(long, value_name = "GROUP")]
     #[arg(conflicts_with_all = ["group", "include", "partition", "from", "until", "read_committed", "grep", "text", "filter"])]
     share: Option<String>,
+    /// With --share: acquire, print and accept up to this many records at a time [default: 1]
+    #[arg(long, value_name = "N", requires = "share", value_parser = clap::value_parser!(u16).range(1..))]
+    batch: Option<u16>,
     /// Read only these partitions. Can be repeated
     #[arg(long, short, value_delimiter = ',')]
     partition: Vec<i32>,

@@ -5,7 +5,8 @@
 use std::{
     fs::File,
     io::{self, IsTerminal, Write},
-    os::fd::AsFd,
+    os::{fd::AsFd, unix::fs::FileTypeExt},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -30,6 +31,9 @@ const FLUSH_BYTES: usize = 128 << 10;
 /// A search flushes after this many records, so that a rare match appears soon.
 const FLUSH_RECORDS: u64 = 1 << 14;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The first and the longest pause between two looks at a pipe. No event tells that a pipe is empty.
+const PIPE_PAUSE_MIN: Duration = Duration::from_micros(50);
+const PIPE_PAUSE_MAX: Duration = Duration::from_millis(10);
 
 /// The standard output.
 pub struct Output<'a> {
@@ -100,6 +104,30 @@ impl<'a> Output<'a> {
     pub fn summary(&self) -> String {
         let read = format!("Read {} record{}", self.read, if self.read == 1 { "" } else { "s" });
         if self.query.is_empty() { read } else { format!("{read}, and found {}", self.count) }
+    }
+
+    /// Fails if the output refuses even an empty write. A file on a full disk does not.
+    pub fn check_writable(&self) -> Result {
+        (&self.file).write(&[]).map(drop).map_err(Failure::output)
+    }
+
+    /// Blocks until the reader of a pipe has read all bytes, and fails if it closes the pipe before. Only Linux tells the writer.
+    pub fn wait_until_read(&self) -> Result {
+        if !self.file.metadata().is_ok_and(|it| it.file_type().is_fifo()) {
+            return Ok(());
+        }
+        let mut pause = PIPE_PAUSE_MIN;
+        loop {
+            // This comes first, because the reader may read the rest and close the pipe between the two calls.
+            let is_closed = self.is_closed();
+            if rustix::io::ioctl_fionread(&self.file).unwrap_or(0) == 0 {
+                return Ok(());
+            } else if is_closed {
+                return Err(Failure::output(io::ErrorKind::BrokenPipe.into()));
+            }
+            thread::sleep(pause);
+            pause = PIPE_PAUSE_MAX.min(2 * pause);
+        }
     }
 
     fn progress_is_due(&mut self) -> bool {

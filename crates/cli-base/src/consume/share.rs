@@ -1,9 +1,12 @@
 //! `ottla consume --share`: reads as a member of a share group.
 //!
-//! Invariant: a record is accepted only after the output has taken all of its bytes.
+//! Invariant: a record is accepted only after the output has taken all of its bytes, and the reader of a pipe has read them.
+//! Any other record that the command holds at its end has used up a delivery. So it acquires few records, and as late as it can.
 
 use std::{
     pin::pin,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -21,15 +24,19 @@ use crate::{
 };
 
 const OFFSET_RESET: &str = "share.auto.offset.reset";
-/// The most records to acquire and to print at once.
-const RECORDS_MAX: usize = 500;
+const MAY_RENEW: &str = "share.renew.acknowledge.enable";
+/// A quarter of the shortest lock that a broker can have.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a member must have had its partitions before `--idle` may end the command. Its first fetch takes time.
 const FIRST_FETCH: Duration = Duration::from_millis(500);
 
 struct Worker<'a> {
     consumer: ShareConsumer,
-    /// The records since the last flush.
+    /// At most one batch from each broker.
     unwritten: Vec<ShareRecord>,
+    /// When their locks began or were last renewed.
+    locked_at: Instant,
+    may_renew: bool,
     output: Output<'a>,
     interrupt: Interrupt,
     flags: &'a Flags,
@@ -39,20 +46,29 @@ struct Worker<'a> {
 /// Prints records until a limit, a signal or a failure. Then it leaves the group.
 pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
     let output = Output::new(flags, context)?;
+    output.check_writable()?;
     let kafka = context.connect(&[], &[]).await?;
     let (admin, mut partitions) = (kafka.admin(), Vec::new());
     for topic in lookup::topics(&admin, &flags.topics).await? {
         partitions.extend(lookup::partitions(&topic, &[])?);
     }
-    check_group(&admin, group, &flags.topics).await?;
-    let records = flags.count.map_or(RECORDS_MAX, |count| count.clamp(1, RECORDS_MAX as u64) as usize);
+    let may_renew = check_group(&admin, group, &flags.topics).await?;
+    let records = batch_size(flags, 0).max(1);
     let consumer =
         kafka.consumer().group_id(group).max_acquired_records(records).subscribe_shared(&flags.topics)?;
     let interrupt = Interrupt::listen()?;
     terminal::take_over_progress();
-    let mut worker = Worker { consumer, unwritten: Vec::new(), output, interrupt, flags, context };
+    let mut worker = Worker {
+        consumer,
+        unwritten: Vec::new(),
+        locked_at: Instant::now(),
+        may_renew,
+        output,
+        interrupt,
+        flags,
+        context,
+    };
     context.check(worker.copy(async || check_cluster(&admin, group, &partitions).await).await);
-    // The unwritten records outlive the consumer. Dropping them earlier would count as a failed attempt.
     let closed = worker.consumer.close().await;
     context.check(
         closed.map_err(|error| Failure::from(error).hint("The group may get the last records again.")),
@@ -65,30 +81,51 @@ pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
 
 impl Worker<'_> {
     async fn copy(&mut self, check: impl AsyncFn() -> Result) -> Result {
-        while !self.has_enough() {
-            let mut next = self.wait(&check).await?;
-            if next.is_none() {
+        while self.flags.count != Some(self.output.count()) && !self.output.is_closed() {
+            if self.unwritten.is_empty() {
+                let first = self.wait(&check).await?;
+                self.unwritten.extend(first);
+                self.locked_at = Instant::now();
+            }
+            if self.unwritten.is_empty() {
                 let is_early = self.interrupt.has_arrived() && self.flags.count.is_some();
                 return if is_early { Err(Failure::new(Exit::Interrupted, "")) } else { Ok(()) };
             }
-            let mut received = Ok(());
-            while let Some(record) = next.take() {
-                let contents = record.as_record().clone();
-                self.unwritten.push(record);
-                self.output.take(contents)?;
-                if !self.has_enough() && self.unwritten.len() < RECORDS_MAX {
-                    received = self.consumer.try_recv().map(|record| next = record);
-                }
-            }
-            self.output.flush()?;
-            self.unwritten.drain(..).for_each(ShareRecord::accept);
-            received?;
+            self.print_batch()?;
         }
         Ok(())
     }
 
-    fn has_enough(&self) -> bool {
-        self.flags.count == Some(self.output.count())
+    /// Prints and accepts the first unwritten records. The output can block, so another thread renews the locks.
+    fn print_batch(&mut self) -> Result {
+        let Self { consumer, unwritten, locked_at, may_renew, output, flags, .. } = self;
+        let mut received = take_arrived(consumer, unwritten);
+        let count = batch_size(flags, output.count()).min(unwritten.len());
+        let batch = Vec::from_iter(unwritten[..count].iter().map(|it| it.as_record().clone()));
+        let mut renew_until = |printed: mpsc::Receiver<()>| {
+            while printed.recv_timeout(RENEWAL_INTERVAL.saturating_sub(locked_at.elapsed()))
+                == Err(RecvTimeoutError::Timeout)
+            {
+                // A fetch from another broker may have ended since.
+                if received.is_ok() {
+                    received = take_arrived(consumer, unwritten);
+                }
+                unwritten.iter_mut().for_each(ShareRecord::renew);
+                *locked_at = Instant::now();
+            }
+        };
+        thread::scope(|scope| {
+            let (_printing, printed) = mpsc::channel();
+            if *may_renew {
+                let started = thread::Builder::new().spawn_scoped(scope, move || renew_until(printed));
+                started.map_err(|error| Failure::other(format!("cannot start a thread: {error}")))?;
+            }
+            batch.into_iter().try_for_each(|it| output.take(it))?;
+            output.flush()?;
+            output.wait_until_read()
+        })?;
+        unwritten.drain(..count).for_each(ShareRecord::accept);
+        received
     }
 
     /// Waits for a record. Returns `None` if the command should end instead.
@@ -130,30 +167,50 @@ impl Worker<'_> {
     }
 }
 
+/// The most records to print next.
+fn batch_size(flags: &Flags, printed: u64) -> usize {
+    let wanted = flags.count.map_or(u64::MAX, |count| count - printed);
+    wanted.min(flags.batch.unwrap_or(1).into()) as usize
+}
+
+/// Takes the records that the consumer has acquired already.
+fn take_arrived(consumer: &mut ShareConsumer, records: &mut Vec<ShareRecord>) -> Result {
+    while let Some(record) = consumer.try_recv()? {
+        records.push(record);
+    }
+    Ok(())
+}
+
 /// Refuses a consumer group, and warns if the share group will skip the records that a topic has.
-async fn check_group(admin: &Admin, group: &str, topics: &[String]) -> Result {
+/// Returns whether its members may renew locks.
+async fn check_group(admin: &Admin, group: &str, topics: &[String]) -> Result<bool> {
     // A member needs no permission for the group's settings, so errors are left to the consumer.
     let (described, offsets, settings) = tokio::join!(
         admin.describe_groups([group]),
         admin.list_share_group_offsets([group]),
-        admin.describe_named_configs([ConfigResource::group(group)], &[OFFSET_RESET]),
+        admin.describe_named_configs([ConfigResource::group(group)], &[OFFSET_RESET, MAY_RENEW]),
     );
     if described?.remove(0).1.is_ok_and(|it| !it.is_share_group()) {
         let failure = Failure::usage(format!("group {group} is a consumer group, and no share group"));
         return Err(failure.hint("Join it with --group, or choose another name."));
     }
-    let Ok(offsets) = offsets?.remove(0).1 else { return Ok(()) };
+    let settings = settings?.remove(0).1.ok();
+    let has_default = |name: &str, default: &str| {
+        let value = settings.as_ref().and_then(|it| it.get(name)?.value.as_ref());
+        value.is_none_or(|it| it.eq_ignore_ascii_case(default))
+    };
+    let may_renew = has_default(MAY_RENEW, "true");
+    let Ok(offsets) = offsets?.remove(0).1 else { return Ok(may_renew) };
     let has_started =
         |topic: &String| offsets.iter().any(|(key, it)| *key.0 == **topic && it.start.is_some());
-    let reset = settings?.remove(0).1.ok().and_then(|it| it.get(OFFSET_RESET)?.value.clone());
-    if !topics.iter().all(has_started) && reset.is_none_or(|it| it.eq_ignore_ascii_case("latest")) {
+    if !topics.iter().all(has_started) && has_default(OFFSET_RESET, "latest") {
         terminal::note(&format!(
             "A new share group starts at the end of a topic, unless you first run \
              `ottla config set --group={} {OFFSET_RESET}=earliest`.",
             terminal::quoted(group)
         ));
     }
-    Ok(())
+    Ok(may_renew)
 }
 
 /// Fails if a leader or the coordinator does not answer.

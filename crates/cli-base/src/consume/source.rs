@@ -10,6 +10,8 @@ use std::{
 
 use ottla_client::{
     Admin, Consumer, Error, ErrorKind, GroupConsumer,
+    admin::OffsetSpec,
+    config::IsolationLevel,
     consumer::{Event, Rebalance, Record, StartAt},
 };
 
@@ -64,6 +66,12 @@ impl Source {
         let level = flags.read_committed.then_some(("isolation.level", "read_committed"));
         let kafka = context.connect(&defaults, level.as_slice()).await?;
         let mut ranges = range::find(&kafka, flags, context).await?;
+        let is_committed =
+            flags.read_committed || context.property("isolation.level") == Some("read_committed");
+        // With `--until`, the end of each partition tells the same.
+        if is_committed && flags.matching.is_search() && flags.until.is_none() {
+            note_open_transactions(&kafka.admin(), &Vec::from_iter(ranges.keys().cloned())).await?;
+        }
         let builder = kafka.consumer().auto_ack(false).report_partition_ends(flags.until.is_some());
         let reader = if let Some(group) = flags.group.clone() {
             if context.property("enable.auto.commit") == Some("false") {
@@ -129,12 +137,13 @@ impl Source {
 
     /// Handles anything but a record.
     pub async fn handle(&mut self, event: Result<Event, Error>) -> Result {
+        if let Ok(Event::Retrying(error)) | Err(error) = &event {
+            self.refuse_share_group(error).await?;
+        }
         match event {
             Ok(Event::EndOfPartition { topic, partition, offset, .. }) => {
                 if self.ranges.get(&(topic.clone(), partition)).is_some_and(|it| offset < it.until) {
-                    terminal::note(&format!(
-                        "An open transaction hides the records of {topic}:{partition} from offset {offset}."
-                    ));
+                    note_hidden(&topic, partition, offset);
                 }
                 self.finish(&(topic, partition))?
             }
@@ -200,6 +209,19 @@ impl Source {
             .map_err(|error| Failure::from(error).hint("The group may read the last records again."))
     }
 
+    /// Fails if the cause of an error is that the group is a share group. The codes have other causes too.
+    async fn refuse_share_group(&self, error: &Error) -> Result {
+        if let Reader::Member { group, .. } = &self.reader
+            && matches!(error.code_name(), Some("INCONSISTENT_GROUP_PROTOCOL" | "GROUP_ID_NOT_FOUND"))
+            && let Ok(mut described) = self.admin.describe_groups([group]).await
+            && described.remove(0).1.is_ok_and(|it| it.is_share_group())
+        {
+            let failure = Failure::usage(format!("group {group} is a share group, and no consumer group"));
+            return Err(failure.hint("Join it with --share, or choose another name."));
+        }
+        Ok(())
+    }
+
     fn finish(&mut self, partition: &Partition) -> Result {
         if let Some(unfinished) = &mut self.unfinished {
             unfinished.remove(partition);
@@ -228,4 +250,22 @@ impl Source {
         }
         Ok(())
     }
+}
+
+async fn note_open_transactions(admin: &Admin, partitions: &[Partition]) -> Result {
+    let ends = Position::End.offsets(admin, partitions).await?;
+    let places = partitions.iter().map(|(topic, number)| (topic.clone(), *number, OffsetSpec::Latest));
+    let stable = admin.list_offsets_with(IsolationLevel::ReadCommitted, places).await?;
+    for ((topic, number, listed), end) in stable.into_iter().zip(ends) {
+        if let Some(offset) = listed?.offset.filter(|it| *it < end) {
+            note_hidden(&topic, number, offset);
+        }
+    }
+    Ok(())
+}
+
+fn note_hidden(topic: &str, partition: i32, offset: i64) {
+    terminal::note(&format!(
+        "An open transaction hides the records of {topic}:{partition} from offset {offset}."
+    ));
 }

@@ -11,5 +11,6 @@ mod manners;
 mod mirror;
 mod ordered;
 mod records;
+mod share;
 pub(crate) mod shell;
 mod transcript;

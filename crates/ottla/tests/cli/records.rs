@@ -34,6 +34,20 @@ fn the_end_is_found_after_offsets_without_records() {
 }
 
 #[test]
+fn a_key_that_is_replaced_during_its_lookup_is_found() {
+    let (cluster, shell) = start(1);
+    shell.check("echo old | ottla produce t -q -k k", "");
+    let hook = cluster.on_request(Filter::api(ApiKey::FETCH), Action::LoseRequest);
+    thread::scope(|scope| {
+        scope.spawn(|| shell.check("ottla get t k 2>/dev/null", "new"));
+        hook.wait_for_hits(1);
+        shell.check("echo new | ottla produce t -q -k k", "");
+        cluster.set_log_start("t", 0, 1);
+        hook.remove();
+    });
+}
+
+#[test]
 fn a_new_group_keeps_its_start_without_any_record() {
     let (cluster, shell) = start(1);
     cluster.append("t", 0, &[record(b"old")]);

@@ -1,0 +1,53 @@
+//! `consume --share` with outputs that close, fail or block.
+
+use ottla_testing_internal::TestBroker;
+
+use super::shell::Shell;
+
+/// The topic `jobs` has the lines that a command prints, and the group `g` starts at its beginning.
+fn start(jobs: &str, settings: &str) -> (TestBroker, Shell) {
+    let broker = TestBroker::start(&["group.share.min.record.lock.duration.ms=1000"]);
+    let shell = Shell::new(broker.address());
+    shell.check(&format!("ottla topic create jobs -p 1 >/dev/null; {jobs} | ottla produce jobs -q"), "");
+    shell.check(
+        &format!("ottla config set --group g share.auto.offset.reset=earliest {settings} >/dev/null"),
+        "",
+    );
+    (broker, shell)
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn records_that_nobody_has_read_stay_in_the_queue() {
+    let (_broker, shell) = start("seq 7", "share.delivery.count.limit=2");
+    shell.check("for _ in 1 2 3; do ottla consume jobs --share g &>/dev/full; done", "[exit 1]");
+    shell.check("for _ in 1 2 3; do ottla consume jobs --share g | head -1; done", "1\n2\n3");
+    // This reader leaves the newline of its second record in the pipe.
+    shell.check("ottla consume jobs --share g | dd bs=1 count=3 status=none", "4\n5");
+    shell.check("ottla consume jobs --share g -n 3 --batch 500", "5\n6\n7");
+}
+
+#[test]
+fn a_failed_write_costs_one_delivery_of_one_record() {
+    let (_broker, shell) = start("seq 3", "share.delivery.count.limit=2");
+    let fail = || shell.check("trap '' XFSZ; ulimit -f 0; ottla consume jobs --share g &>out", "[exit 1]");
+    for expected in ["1", "2", "3"] {
+        fail();
+        shell.check("ottla consume jobs --share g -n 1", expected);
+    }
+}
+
+#[test]
+fn locks_outlast_a_blocked_output() {
+    // A record is larger than the pipe.
+    let (_broker, shell) = start("printf '%0100000d\\n' 1 2 3 4", "share.record.lock.duration.ms=3000");
+    let slow = "{ read -rn 1; sleep 4; tr -d 0; }";
+    shell.check(&format!("ottla consume jobs --share g -n 4 --batch 2 | {slow}"), "1\n2\n3\n4");
+    shell.check("ottla group list -o plain", "g\tshare\tEmpty\t0\t0");
+}
+
+#[test]
+fn a_group_may_forbid_renewals() {
+    let (_broker, shell) = start("echo 01", "share.renew.acknowledge.enable=false");
+    shell.check("ottla consume jobs --share g -n 1 | { read -rn 1; sleep 0.6; cat; }", "1");
+}
