@@ -239,6 +239,45 @@ fn a_finding_frees_the_letters_and_each_is_sent_again_once() {
     assert_eq!(web.get(LETTERS)["items"], json!([]));
 }
 
+/// Rejects a record, deletes its topic, and creates it again with other records. Then it sends the letter again.
+fn check_new_source(has_copy: bool, expected: &[&str]) {
+    let web = Web::start(&[]);
+    fill(&web, &format!("errors.deadletterqueue.copy.record.enable={has_copy}")).leave();
+    client(&web, "topic create dlq.q --set errors.deadletterqueue.group.enable=true");
+    assert!(eventually(|| web.get(LETTERS)["items"][0]["has_copy"] == has_copy));
+    client(&web, "topic delete t --yes");
+    client(&web, "topic create t -p 1");
+    post(&web, "/api/v1/topics/t/records", json!({"records": [{"value": "x"}, {"value": "y"}]}));
+    assert_eq!(client(&web, "consume t --share q -n 2"), "x\ny\n");
+    assert_eq!(post(&web, RESEND, json!({}))["skipped"], u8::from(!has_copy));
+    assert_eq!(records(&web, "t"), expected);
+}
+
+#[test]
+fn a_copy_is_sent_with_its_headers_without_the_original() {
+    check_new_source(true, &["x", "y", "b B"]);
+}
+
+#[test]
+fn a_record_of_a_later_topic_is_not_taken_for_the_original() {
+    check_new_source(false, &["x", "y"]);
+}
+
+#[test]
+fn an_original_from_a_clock_that_is_ahead_is_sent_again() {
+    let web = Web::start(&[]);
+    let mut member = fill(&web, "errors.deadletterqueue.copy.record.enable=false");
+    client(&web, "topic create dlq.q -p 1 --set errors.deadletterqueue.group.enable=true");
+    client(&web, &format!("config set --topic t message.timestamp.after.max.ms={LATER}"));
+    fs::write(web.dir.path().join("in"), json!({"value": "ahead", "timestamp": LATER}).to_string()).unwrap();
+    client(&web, "produce t --json in");
+    assert_eq!(member.take(), [5]);
+    member.answer(&[(5, REJECT)]);
+    assert!(eventually(|| records(&web, "dlq.q").len() == 2));
+    post(&web, RESEND, json!({}));
+    assert_eq!(records(&web, "t")[6..], ["b B", "ahead"]);
+}
+
 #[test]
 fn sending_again_needs_read_on_the_letters_and_write_on_the_source() {
     let args = "--listen PLAINTEXT://127.0.0.1:0 --listen SASL_PLAINTEXT://127.0.0.1:0 --set admin.password=secret \

@@ -17,15 +17,21 @@ use crate::{
 pub(super) const STEP_BYTES: usize = 512 << 10;
 /// How many bytes of a text a list shows. No name of a topic is longer.
 const SHOWN_BYTES: usize = 256;
+/// The start of the names of a letter's own headers.
+const PREFIX: &[u8] = b"__dlq.errors.";
+
+type CopiedHeader = (String, Option<Vec<u8>>);
 
 pub(super) struct Letter {
     pub(super) offset: i64,
-    time: TimestampMs,
+    pub(super) time: TimestampMs,
     pub(super) source: Source,
     deliveries: Option<u16>,
     reason: Option<String>,
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
+    /// The headers of the record that has died.
+    pub(super) headers: Vec<CopiedHeader>,
 }
 
 /// The place of the record that has died.
@@ -39,7 +45,7 @@ pub(super) struct Found {
     pub(super) letters: Vec<Letter>,
     /// The offset at which to go on.
     pub(super) next: i64,
-    _memory: Reservation,
+    _memory: Vec<Reservation>,
 }
 
 /// Reads once from the start of `offsets`, on another thread. Returns at most `max` letters.
@@ -53,29 +59,38 @@ pub(super) fn find(
 ) -> JoinHandle<Result<Found, Error>> {
     let (memory, group, topic) = (broker.memory().clone(), group.to_owned(), topic.clone());
     spawn_blocking(move || {
-        let (mut letters, mut bytes, mut left_out) = (Vec::new(), 0, None);
+        let (mut letters, mut bytes, mut left_out) = (Vec::new(), 0_usize, None);
         let mut reader = Reader::new(&topic, Isolation::Committed, &memory)?;
+        let mut reserved = Ok(Vec::new());
         let covered = reader.read(partition, offsets.clone(), &mut |record, _| {
             if left_out.is_some() || !offsets.contains(&record.offset.0) {
                 return;
             }
-            let Some(letter) = Letter::of(record, &group) else { return };
+            let (Ok(held), Some(mut letter)) = (&mut reserved, Letter::of(record, &group)) else { return };
             if letters.len() == max || bytes > STEP_BYTES {
                 left_out = Some(letter.offset);
-            } else {
-                bytes += [record.key, record.value].into_iter().flatten().map(<[u8]>::len).sum::<usize>();
-                letters.push(letter);
+                return;
+            }
+            let counted = UNCOUNTED_BYTES.max(bytes);
+            bytes += copy_size(record);
+            match reserve(&memory, bytes.saturating_sub(counted)) {
+                Ok(room) => {
+                    held.push(room);
+                    letter.copy(record);
+                    letters.push(letter);
+                }
+                Err(error) => reserved = Err(error),
             }
         })?;
-        let _memory = reserve(&memory, bytes.saturating_sub(UNCOUNTED_BYTES))?;
+        let _memory = reserved?;
         Ok(Found { letters, next: left_out.unwrap_or(covered.offsets.end), _memory })
     })
 }
 
 impl Letter {
-    /// Whether it has the key and the value of its record.
+    /// Whether it has the key, the value and the headers of its record.
     pub(super) fn has_copy(&self) -> bool {
-        self.key.is_some() || self.value.is_some()
+        self.key.is_some() || self.value.is_some() || !self.headers.is_empty()
     }
 
     pub(super) fn to_json(&self, partition: usize) -> Value {
@@ -92,7 +107,7 @@ impl Letter {
         })
     }
 
-    /// `None` if the record is no letter of this group.
+    /// A letter without its [copy](Self::copy). `None` if the record is no letter of this group.
     fn of(record: &Record<'_>, group: &str) -> Option<Self> {
         header(record, "group").filter(|it| *it == group.as_bytes())?;
         let source = Source {
@@ -106,14 +121,34 @@ impl Letter {
             source,
             deliveries: number(record, "delivery.count"),
             reason: header(record, "message").map(shown),
-            key: record.key.map(<[u8]>::to_vec),
-            value: record.value.map(<[u8]>::to_vec),
+            key: None,
+            value: None,
+            headers: Vec::new(),
         })
+    }
+
+    fn copy(&mut self, record: &Record<'_>) {
+        [self.key, self.value] = [record.key, record.value].map(|it| it.map(<[u8]>::to_vec));
+        self.headers = copied_headers(record)
+            .map(|(name, value)| (String::from_utf8_lossy(name).into_owned(), value.map(<[u8]>::to_vec)))
+            .collect();
     }
 }
 
+fn copied_headers<'a>(record: &Record<'a>) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {
+    record.headers.clone().filter(|it| !it.key.starts_with(PREFIX)).map(|it| (it.key, it.value))
+}
+
+/// The memory of a copy. Small headers need much more of it than they do in a batch.
+fn copy_size(record: &Record<'_>) -> usize {
+    let size = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+    let headers =
+        copied_headers(record).map(|(name, value)| size_of::<CopiedHeader>() + name.len() + size(value));
+    size(record.key) + size(record.value) + headers.sum::<usize>()
+}
+
 fn header<'a>(record: &Record<'a>, name: &str) -> Option<&'a [u8]> {
-    record.headers.clone().find(|it| it.key.strip_prefix(b"__dlq.errors.") == Some(name.as_bytes()))?.value
+    record.headers.clone().find(|it| it.key.strip_prefix(PREFIX) == Some(name.as_bytes()))?.value
 }
 
 fn number<T: FromStr>(record: &Record<'_>, name: &str) -> Option<T> {

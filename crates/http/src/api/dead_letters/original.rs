@@ -1,4 +1,4 @@
-//! Builds the record that is sent for a letter. It prefers the original record, because a letter lacks its headers.
+//! Builds the record that is sent for a letter: the letter's copy, or else the original record.
 
 use std::sync::Arc;
 
@@ -12,6 +12,9 @@ use crate::{
     api::{partitions, peers::Peers, records::reader::Reader},
     reply::Error,
 };
+
+/// How many offsets at the start of a partition tell its age. The first ones may have no record.
+const FIRST_OFFSETS: i64 = 16;
 
 /// The topic that a letter came from, and its rules.
 pub(super) struct Destination {
@@ -28,30 +31,38 @@ pub(super) fn batch(
     memory: &Budget,
 ) -> Result<Option<Bytes>, Error> {
     let (Source { partition, offset, .. }, timestamp) = (&letter.source, now.max(limits.earliest));
-    let (key, value, mut original) = (letter.key.as_deref(), letter.value.as_deref(), None);
-    match partitions::led_bounds(topic, *partition) {
-        Some(bounds) if (bounds.log_start.0..bounds.high_watermark.0).contains(offset) => {
-            // The topic may have been deleted and created again since.
-            let is_original = |it: &Record<'_>| {
-                it.offset.0 == *offset && (!letter.has_copy() || (it.key, it.value) == (key, value))
-            };
-            let mut reader = Reader::new(topic, Isolation::Uncommitted, memory)?;
-            reader.read(*partition, *offset..offset + 1, &mut |record, _| {
-                if is_original(record) {
-                    original = Some(renewed(record, timestamp, limits));
-                }
-            })?;
-        }
-        None if !letter.has_copy() => {
-            let error = peers.not_leader(topic, *partition);
-            let message = format!("a letter has no copy of its record, and {}", error.message);
-            return Err(Error::new(error.status, message));
-        }
-        _ => {}
+    if letter.has_copy() {
+        let (key, value) = (letter.key.as_deref(), letter.value.as_deref());
+        let headers = Vec::from_iter(
+            letter.headers.iter().map(|(key, value)| NewHeader { key, value: value.as_deref() }),
+        );
+        return Ok(build(&NewRecord { timestamp, key, value, headers: &headers }, limits));
     }
-    let copy =
-        || build(&NewRecord { timestamp, key, value, headers: &[] }, limits).filter(|_| letter.has_copy());
-    Ok(original.unwrap_or_else(copy))
+    let Some(bounds) = partitions::led_bounds(topic, *partition) else {
+        let error = peers.not_leader(topic, *partition);
+        let message = format!("a letter has no copy of its record, and {}", error.message);
+        return Err(Error::new(error.status, message));
+    };
+    let start = bounds.log_start.0;
+    if !(start..bounds.high_watermark.0).contains(offset) {
+        return Ok(None);
+    }
+    // A topic that was created again after the letter has an unrelated record at this offset. Only timestamps tell its age.
+    let (mut original, mut predates_letter) = (None, false);
+    let mut reader = Reader::new(topic, Isolation::Uncommitted, memory)?;
+    reader.read(*partition, *offset..offset + 1, &mut |record, _| {
+        if record.offset.0 == *offset {
+            (original, predates_letter) =
+                (renewed(record, timestamp, limits), record.timestamp <= letter.time);
+        }
+    })?;
+    if original.is_some() && !predates_letter && start < *offset {
+        // The clock of the record's producer may be ahead.
+        let first = start..start.saturating_add(FIRST_OFFSETS).min(*offset);
+        reader
+            .read(*partition, first, &mut |record, _| predates_letter |= record.timestamp <= letter.time)?;
+    }
+    Ok(original.filter(|_| predates_letter))
 }
 
 fn renewed(record: &Record<'_>, timestamp: TimestampMs, limits: &ProduceLimits) -> Option<Bytes> {
