@@ -82,7 +82,7 @@ pub struct Flags {
     #[arg(long)]
     read_committed: bool,
     #[command(flatten)]
-    matching: matching::Flags,
+    matching: Box<matching::Flags>,
     /// How to print a record [default: '%s\n']
     #[arg(long, short, value_name = "TEMPLATE", allow_hyphen_values = true)]
     format: Option<Template>,
