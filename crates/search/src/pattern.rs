@@ -45,6 +45,8 @@ pub struct Pattern {
     loose: Option<Matcher>,
     /// Whether JSON needs the spaces that the console shows.
     is_spaced: bool,
+    /// A text has no anchors, so the bytes around a value cannot hide a match.
+    is_text: bool,
     pub(crate) is_highlighted: bool,
 }
 
@@ -74,6 +76,7 @@ impl Pattern {
             exact,
             loose: loose.and_then(|it| Matcher::regex(&it, ignores_case).ok()),
             is_spaced: false,
+            is_text: true,
             is_highlighted: true,
         })
     }
@@ -87,6 +90,7 @@ impl Pattern {
         Ok(Self {
             exact,
             loose: None,
+            is_text: false,
             is_spaced: source.contains(' ') || source.contains(r"\s"),
             is_highlighted: true,
         })
@@ -107,6 +111,11 @@ impl Pattern {
         self.matcher(is_json).is_in(bytes)
             || ((self.is_spaced || memchr::memchr(b'\\', bytes).is_some())
                 && self.unescaped(bytes, is_json, host).iter().any(|text| self.matcher(is_json).is_in(text)))
+    }
+
+    /// True only if no part of the bytes matches, unless that part has a backslash.
+    pub(crate) fn is_absent_from(&mut self, bytes: &[u8]) -> bool {
+        self.is_text && !self.exact.is_in(bytes) && !self.loose.as_mut().is_some_and(|it| it.is_in(bytes))
     }
 
     /// The first matches, in order.

@@ -41,6 +41,16 @@ impl Query {
             && self.filter.as_ref().is_none_or(|filter| filter.matches(record, host))
     }
 
+    /// Searches the bytes of many records at once, which is quicker for short ones. If this is true, only those of them can match
+    /// that the host decodes, or that have [escapes](Self::may_have_escapes).
+    pub fn rules_out(&mut self, records: &[u8]) -> bool {
+        self.patterns.iter_mut().any(|(_, pattern)| pattern.is_absent_from(records))
+    }
+
+    pub fn may_have_escapes(bytes: &[u8]) -> bool {
+        memchr::memchr(b'\\', bytes).is_some()
+    }
+
     /// The ranges to highlight in a key, a value or a header. They are in order, and do not overlap.
     pub fn highlights(&mut self, place: Place, shown: &[u8], host: &mut impl Host) -> Vec<Range<usize>> {
         let patterns =

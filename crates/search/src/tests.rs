@@ -29,6 +29,9 @@ fn found(pattern: Result<Pattern, String>, value: &str) -> Vec<&str> {
     let mut query = Query { patterns: vec![(Place::Value, pattern.unwrap())], ..Query::default() };
     let ranges = query.highlights(Place::Value, value.as_bytes(), &mut host());
     assert_eq!(query.matches(&record("", value.as_bytes()), &mut host()), !ranges.is_empty(), "{value}");
+    let is_ruled_out =
+        query.rules_out(format!("x{value}x").as_bytes()) && !Query::may_have_escapes(value.as_bytes());
+    assert!(!is_ruled_out || ranges.is_empty(), "{value}");
     ranges.into_iter().map(|it| &value[it]).collect()
 }
 

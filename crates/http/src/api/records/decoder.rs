@@ -82,6 +82,11 @@ impl Decoder {
         reserve(&self.memory, if has_registry { self.schemas.json_bytes_max } else { 0 })
     }
 
+    /// Whether users see every key and value as it is stored.
+    pub(super) fn decodes_nothing(&self) -> bool {
+        self.key_as.is_none() && self.value_as.is_none() && !matches!(self.schemas.registry, Ok(Some(_)))
+    }
+
     /// Gives back the memory that has grown during a step.
     pub(super) fn release(&mut self) {
         (self.for_decoding, self.for_matching) = (None, None);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_records::Record;
+use ottla_records::{Compression, Offset, Record, RecordBatch};
 use ottla_search::{Analysis, Headers, Query};
 use tokio::time::Instant;
 
@@ -13,6 +13,8 @@ use crate::reply::Error;
 const WINDOW_TIME_MAX: Duration = Duration::from_secs(10);
 /// The clock is read after this many bytes.
 const CHECK_BYTES: usize = 16 << 10;
+/// A larger batch is searched record by record, so that the clock is read in between.
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The decision about a record.
 #[derive(Clone, Copy, PartialEq)]
@@ -33,6 +35,8 @@ pub(super) struct Judge {
     deadline: Instant,
     unchecked_bytes: usize,
     is_late: bool,
+    /// The first offset of the last batch in this window, and whether the query has ruled it out.
+    batch: Option<(Offset, bool)>,
 }
 
 impl Judge {
@@ -45,6 +49,7 @@ impl Judge {
             deadline: Instant::now(),
             unchecked_bytes: 0,
             is_late: false,
+            batch: None,
         }
     }
 
@@ -54,7 +59,26 @@ impl Judge {
     }
 
     pub(super) fn begin_window(&mut self) {
-        self.deadline = Instant::now() + WINDOW_TIME_MAX;
+        (self.deadline, self.batch) = (Instant::now() + WINDOW_TIME_MAX, None);
+    }
+
+    /// Whether one search through its whole batch shows that a record needs no verdict.
+    pub(super) fn rules_out(&mut self, record: &Record<'_>, batch: &RecordBatch) -> bool {
+        let header = batch.header();
+        if self.batch.is_none_or(|(first, _)| first != header.base_offset) {
+            self.is_late = Instant::now() > self.deadline;
+            let is_plain = header.compression() == Ok(Compression::None) && self.decoder.decodes_nothing();
+            let is_suited = is_plain && header.length <= BATCH_BYTES_MAX && !self.is_late;
+            self.batch = Some((header.base_offset, is_suited && self.query.rules_out(batch.payload())));
+        }
+        let is_literal = |bytes: Option<&[u8]>| !bytes.is_some_and(Query::may_have_escapes);
+        matches!(self.batch, Some((_, true)))
+            && is_literal(record.key)
+            && is_literal(record.value)
+            && record
+                .headers
+                .clone()
+                .all(|it| it.key.is_ascii() && is_literal(Some(it.key)) && is_literal(it.value))
     }
 
     /// The verdicts count only if [`check_time`](Self::check_time) succeeds afterwards.

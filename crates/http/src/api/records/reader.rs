@@ -54,7 +54,7 @@ impl<'a> Reader<'a> {
         &mut self,
         partition: usize,
         wanted: Range<i64>,
-        each: &mut dyn FnMut(&Record<'_>, &BatchHeader),
+        each: &mut dyn FnMut(&Record<'_>, &RecordBatch),
     ) -> Result<Covered, Error> {
         let log = &self.topic.partitions[partition];
         let bounds = log.bounds();
@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
         &mut self,
         partition: usize,
         batch: &RecordBatch,
-        each: &mut dyn FnMut(&Record<'_>, &BatchHeader),
+        each: &mut dyn FnMut(&Record<'_>, &RecordBatch),
     ) -> Result<(), Error> {
         let mut next = batch.header().base_offset.0;
         loop {
@@ -86,7 +86,7 @@ impl<'a> Reader<'a> {
             let read = self.codecs.for_each(batch, &mut |record| {
                 if record.offset.0 >= next {
                     next = record.offset.0 + 1;
-                    each(record, batch.header());
+                    each(record, batch);
                 }
             });
             if read != Err(ConvertError::Memory) {

@@ -187,15 +187,19 @@ impl Scan {
             (Window { offsets: wanted.start..wanted.start, ..Window::default() }, start);
         judge.begin_window();
         loop {
-            let covered = reader.read(self.partition, window.offsets.end..wanted.end, &mut |record, _| {
-                if record.offset.0 >= next && record.offset.0 < end {
-                    next = record.offset.0 + 1;
-                    let is_later = options.latest.is_some_and(|it| record.timestamp > it);
-                    let verdict =
-                        if is_later { Verdict::Skip } else { judge.verdict(self.partition, record) };
-                    window.add(record, verdict, options, hits_max);
-                }
-            })?;
+            let covered =
+                reader.read(self.partition, window.offsets.end..wanted.end, &mut |record, batch| {
+                    if record.offset.0 >= next && record.offset.0 < end {
+                        next = record.offset.0 + 1;
+                        let is_later = options.latest.is_some_and(|it| record.timestamp > it);
+                        let verdict = if is_later || judge.rules_out(record, batch) {
+                            Verdict::Skip
+                        } else {
+                            judge.verdict(self.partition, record)
+                        };
+                        window.add(record, verdict, options, hits_max);
+                    }
+                })?;
             judge.check_time()?;
             // The window grows to whole batches, so that none is decompressed twice.
             window.offsets =

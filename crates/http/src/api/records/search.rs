@@ -337,7 +337,7 @@ impl Search {
                         (&mut lines, rest.binary_search_by_key(&record.offset.0, |it| it.1))
                     {
                         let mark = match self.options.isolation {
-                            Isolation::Uncommitted => transaction_mark(topic, partition, batch),
+                            Isolation::Uncommitted => transaction_mark(topic, partition, batch.header()),
                             Isolation::Committed => Ok(None),
                         };
                         let found = mark.map(|transaction| Found {
