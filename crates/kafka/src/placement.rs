@@ -13,11 +13,6 @@ use ottla_storage::{ClusterView, Leader, Log, Node, Shard};
 
 use crate::context::Context;
 
-/// The most replicas that a partition shows.
-const REPLICAS_MAX: usize = 5;
-/// The number of replicas for a topic that was created without a replication factor. With fewer, tools warn of data loss.
-const REPLICAS_USUAL: usize = 3;
-
 /// A broker, as the clients of one listener reach it.
 #[derive(Clone, Debug)]
 pub(crate) struct Reachable {
@@ -76,8 +71,7 @@ impl Placement {
 
     /// The number of replicas to show for a topic that was created with this replication factor.
     pub(crate) fn replication_factor(&self, asked: Option<i16>) -> usize {
-        let asked = asked.map_or(REPLICAS_USUAL, |it| it.unsigned_abs().into());
-        asked.min(self.brokers.len()).clamp(1, REPLICAS_MAX)
+        ClusterView::shown_replicas(asked, self.brokers.len())
     }
 
     pub(crate) fn partition(&self, topic: &Topic, log: &Arc<dyn Log>) -> Place {
@@ -113,7 +107,7 @@ impl Placement {
 fn replicas(brokers: &[Reachable], leader: usize) -> Vec<i32> {
     let mut rest = Vec::from_iter(brokers[leader..].iter().chain(&brokers[..leader]));
     let mut chosen: Vec<&Reachable> = Vec::new();
-    while chosen.len() < REPLICAS_MAX && !rest.is_empty() {
+    while chosen.len() < ClusterView::REPLICAS_MAX && !rest.is_empty() {
         let elsewhere = rest.iter().position(|broker| chosen.iter().all(|it| it.rack != broker.rack));
         chosen.push(rest.remove(elsewhere.unwrap_or(0)));
     }

@@ -102,6 +102,17 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// The most replicas that a partition shows.
+    pub const REPLICAS_MAX: usize = 5;
+    /// The number of replicas for a topic that was created without a replication factor. With fewer, tools warn of data loss.
+    const REPLICAS_USUAL: usize = 3;
+
+    /// The number of replicas that metadata and metrics show for a topic that was created with this replication factor.
+    pub fn shown_replicas(asked: Option<i16>, brokers: usize) -> usize {
+        let asked = asked.map_or(Self::REPLICAS_USUAL, |it| it.unsigned_abs().into());
+        asked.min(brokers).clamp(1, Self::REPLICAS_MAX)
+    }
+
     pub fn leader(&self, shard: Shard) -> Leader {
         self.leaders.get(shard.index()).copied().unwrap_or(Leader { node: None, epoch: LeaderEpoch::NONE })
     }

@@ -86,14 +86,18 @@ pub struct LogTraffic {
     /// The length of the appended batches.
     pub bytes_in: Counter,
     pub records_in: Counter,
+    pub batches_in: Counter,
     /// The bytes for consumers. The protocol adapter counts them, because it may read the same bytes several times.
     pub bytes_out: Counter,
+    /// The answered fetches, with or without records.
+    pub fetches: Counter,
 }
 
 impl LogTraffic {
     /// Counts a batch that has become readable, unless it is the marker of a transaction.
     pub fn appended(&self, header: &BatchHeader) {
         if !header.is_control() {
+            self.batches_in.add(1);
             self.bytes_in.add(header.length as u64);
             self.records_in.add(u64::try_from(header.record_count).unwrap_or(0));
         }

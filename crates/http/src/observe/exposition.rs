@@ -4,7 +4,9 @@ use std::fmt::{Display, Write};
 
 use ottla_storage::Histogram;
 
-type Labels<'a> = &'a [(&'a str, &'a str)];
+pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 /// The text of a scrape. Samples belong to the metric that was begun last.
 #[derive(Default)]

@@ -249,7 +249,7 @@ fn compaction(out: &mut Exposition, facts: &Facts<'_>) {
 }
 
 fn resources(out: &mut Exposition, facts: &Facts<'_>) {
-    let (resident, uses) = (process::resident(), memory::uses(facts));
+    let uses = memory::uses(facts);
     out.gauge("ottla_memory_budget_bytes", "The setting memory.budget.").value(&facts.settings.memory_budget);
     out.gauge("ottla_memory_bytes", "Memory by use, as in the memory report.");
     for it in &uses {
@@ -261,12 +261,22 @@ fn resources(out: &mut Exposition, facts: &Facts<'_>) {
     }
     out.gauge("ottla_build_info", "Always 1.").sample(&[("version", env!("CARGO_PKG_VERSION"))], &1);
     out.gauge("ottla_uptime_seconds", "The time since the broker started.").value(&facts.uptime.as_secs());
+    of_process(out);
+}
+
+pub(super) fn of_process(out: &mut Exposition) {
     out.counter("process_cpu_seconds_total", "The processor time of all threads.")
         .value(&process::cpu_seconds());
     out.gauge("process_resident_memory_bytes", "Resident memory. Only on Linux.")
-        .known(resident.map(|it| it.total as u64));
+        .known(process::resident().map(|it| it.total as u64));
     out.gauge("process_open_fds", "Open files and sockets. Only on Linux.").known(process::open_files());
     out.gauge("process_max_fds", "The limit of open files and sockets.").known(process::files_max());
+}
+
+/// Whether the id of a group can be the value of a label. Prometheus takes an empty label for a missing one, and its parsers
+/// disagree about control characters.
+pub(super) fn is_label(group: &str) -> bool {
+    (1..=GROUP_BYTES_MAX).contains(&group.len()) && !group.contains(char::is_control)
 }
 
 /// The hashes of the pairs that have a series. A pair keeps it for as long as it exists.
@@ -286,12 +296,7 @@ impl LagSeries {
         self.0.extend(kept);
         let mut other = 0_i64;
         for (&(group, topic, lag), hash) in pairs.iter().zip(hashes) {
-            // Prometheus takes an empty label for a missing one, and its parsers disagree about control characters.
-            let is_fit = || {
-                (1..=GROUP_BYTES_MAX).contains(&group.len())
-                    && !group.contains(char::is_control)
-                    && (group, topic) != (OTHER, OTHER)
-            };
+            let is_fit = || is_label(group) && (group, topic) != (OTHER, OTHER);
             if self.0.contains(&hash) || (self.0.len() < LAG_SERIES_MAX && is_fit() && self.0.insert(hash)) {
                 out.sample(&[("group", group), ("topic", topic)], &lag);
             } else {

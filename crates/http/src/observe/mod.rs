@@ -8,10 +8,12 @@
 //! | `rates`, `history` | what the sampler keeps |
 //! | `trends`, `tracks` | the history of each topic and group, and the table that limits its memory |
 //! | `metrics`, `exposition` | the list of metrics, and Prometheus's format |
+//! | `exporters` | the metrics under the names of exporters for Apache Kafka |
 //! | `memory`, `findings`, `disk`, `connections` | one report each |
 
 mod connections;
 mod disk;
+mod exporters;
 mod exposition;
 mod facts;
 mod findings;
@@ -30,6 +32,7 @@ use std::cell::RefCell;
 use ottla_engine::rules::{Operation, ResourceKind};
 
 use self::{
+    exporters::{Exporters, jmx, kafka_exporter},
     facts::Facts,
     history::History,
     metrics::LagSeries,
@@ -51,16 +54,22 @@ pub(crate) struct Observed {
     history: RefCell<History>,
     trends: RefCell<Trends>,
     lag_series: RefCell<LagSeries>,
+    exporters: Exporters,
 }
 
 pub(crate) async fn metrics(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
+    match request.query.choice("names", &["ottla", "jmx", "kafka_exporter"])? {
+        "jmx" => return Ok(jmx::answer(services).await),
+        "kafka_exporter" => return kafka_exporter::answer(services).await,
+        _ => {}
+    }
     let (lag, waiting) = tokio::join!(facts::lag(services), queues::waiting(services.broker()));
     let queues = QueueFacts::of(services.broker(), lag.as_deref(), waiting).await;
     sampler::count_topics(services);
     let text =
         metrics::write(&Facts::of(services), &services.rates, &services.observed, lag.as_deref(), &queues);
-    Ok(Reply::text("text/plain; version=0.0.4; charset=utf-8", text))
+    Ok(Reply::text(exposition::CONTENT_TYPE, text))
 }
 
 pub(crate) async fn memory(request: Request) -> Answer {

@@ -49,6 +49,13 @@ pub(super) fn open_files() -> Option<u64> {
     }
 }
 
+/// The bytes that were read from disks and written to them. Reads from the page cache do not count.
+pub(super) fn disk_bytes() -> Option<(u64, u64)> {
+    let text = fs::read_to_string("/proc/self/io").ok()?;
+    let bytes = |field: &str| text.lines().find_map(|line| line.strip_prefix(field)?.parse().ok());
+    bytes("read_bytes: ").zip(bytes("write_bytes: "))
+}
+
 pub(super) fn files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }

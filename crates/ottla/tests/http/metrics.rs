@@ -1,5 +1,6 @@
 //! Metrics, history, findings and connections.
 
+mod exporters;
 mod overview;
 
 use std::{env, fs, os::unix::fs::FileExt, path::Path, process::Command};
@@ -233,10 +234,18 @@ fn the_reports_need_permissions_on_the_cluster() {
     let mut web = Web::start_in(dir(), &Vec::from_iter(args.split(' ')));
     run(&web, "echo secret | ottla user add eve");
     web.log_in("eve", "secret");
-    let paths = ["/metrics", "/api/v1/memory", "/api/v1/history", "/api/v1/findings", "/api/v1/connections"];
-    assert_eq!(paths.map(|path| web.status(path)), [403; 5]);
+    let paths = [
+        "/metrics",
+        "/metrics?names=jmx",
+        "/metrics?names=kafka_exporter",
+        "/api/v1/memory",
+        "/api/v1/history",
+        "/api/v1/findings",
+        "/api/v1/connections",
+    ];
+    assert_eq!(paths.map(|path| web.status(path)), [403; 7]);
     run(&web, "ottla acl add --user eve --cluster --operation describe && ottla topic create hidden");
-    assert_eq!(paths.map(|path| web.status(path)), [200; 5]);
+    assert_eq!(paths.map(|path| web.status(path)), [200; 7]);
     assert_eq!(web.get("/api/v1/memory")["topics"], json!([]));
     assert_eq!(web.call("DELETE", "/api/v1/connections/1", &Value::Null).0, 403);
     run(&web, &format!("! ottla debug memory --url {}", web.url));

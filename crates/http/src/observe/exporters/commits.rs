@@ -1,0 +1,97 @@
+//! The committed offsets in the partitions that this broker leads.
+//!
+//! They are read before the response begins. So a failure of the store fails the scrape, and does not look like "no lag".
+
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+use ottla_storage::{GroupKind, Reservation};
+use tokio::time::timeout;
+
+use crate::{
+    api::{UNCOUNTED_BYTES, try_reserve},
+    lag::{GroupLag, LagSnapshot, Position, positions},
+    observe::metrics::is_label,
+    reply::Error,
+    services::Services,
+};
+
+/// How long reading all offsets may take.
+const READ_TIME_MAX: Duration = Duration::from_secs(30);
+
+pub(super) struct Commits {
+    pub(super) topics: Vec<TopicCommits>,
+    snapshot: Rc<LagSnapshot>,
+    _memory: Reservation,
+}
+
+/// The commits of a group in one topic.
+pub(super) struct TopicCommits {
+    pub(super) group: Arc<str>,
+    pub(super) topic: Arc<str>,
+    pub(super) partitions: Box<[Commit]>,
+}
+
+pub(super) struct Commit {
+    pub(super) partition: usize,
+    pub(super) offset: i64,
+    pub(super) lag: i64,
+}
+
+impl Commits {
+    pub(super) async fn read(services: &Services) -> Result<Self, Error> {
+        let too_slow = |_| Error::unavailable(format!("the offsets were not read within {READ_TIME_MAX:?}"));
+        timeout(READ_TIME_MAX, Self::read_all(services)).await.map_err(too_slow)?
+    }
+
+    /// The groups that have series.
+    pub(super) fn groups(&self) -> impl Iterator<Item = &GroupLag> {
+        shown(&self.snapshot)
+    }
+
+    /// Whether a consumer group has no series.
+    pub(super) fn lacks_groups(&self) -> bool {
+        self.snapshot.is_incomplete || self.groups().count() < consumer_groups(&self.snapshot).count()
+    }
+
+    async fn read_all(services: &Services) -> Result<Self, Error> {
+        let _turn = services.observed.exporters.reading_commits.lock().await;
+        let (broker, snapshot) = (services.broker(), services.lag.snapshot(services).await);
+        if let Some(error) = &snapshot.error {
+            return Err(Error::unavailable(error));
+        }
+        let (mut topics, mut bytes, mut memory) = (Vec::new(), 0_usize, try_reserve(broker.memory(), 0)?);
+        for group in shown(&snapshot).map(|it| &it.overview.id) {
+            let mut positions = positions(broker, group, false).await.map_err(Error::unavailable)?;
+            positions.retain(|it| it.end.is_some());
+            for of_topic in positions.chunk_by(|one, other| one.topic == other.topic) {
+                // The list of topics grows by doubling.
+                bytes += 2 * size_of::<TopicCommits>() + of_topic.len() * size_of::<Commit>();
+                memory.merge(try_reserve(
+                    broker.memory(),
+                    bytes.saturating_sub(UNCOUNTED_BYTES + memory.bytes()),
+                )?);
+                let partitions = of_topic.iter().filter_map(Commit::of).collect();
+                topics.push(TopicCommits {
+                    group: group.clone(),
+                    topic: of_topic[0].topic.clone(),
+                    partitions,
+                });
+            }
+        }
+        Ok(Self { topics, snapshot, _memory: memory })
+    }
+}
+
+impl Commit {
+    fn of(position: &Position) -> Option<Self> {
+        Some(Self { partition: position.partition, offset: position.offset.0, lag: position.lag()? })
+    }
+}
+
+fn consumer_groups(snapshot: &LagSnapshot) -> impl Iterator<Item = &GroupLag> {
+    snapshot.groups.iter().filter(|it| it.overview.kind != GroupKind::Share)
+}
+
+fn shown(snapshot: &LagSnapshot) -> impl Iterator<Item = &GroupLag> {
+    consumer_groups(snapshot).filter(|it| is_label(&it.overview.id))
+}

@@ -1,0 +1,191 @@
+//! The names that Prometheus's JMX exporter gives to Kafka's metrics with Strimzi's rules. Nothing of a JVM is here.
+
+use std::collections::BTreeMap;
+
+use ottla_storage::{Counter, GroupKind, LogTraffic, Shard};
+
+use super::scrape::{PartitionGauge, Scrape};
+use crate::{
+    lag::LagSnapshot,
+    observe::{
+        exposition::{CONTENT_TYPE, Exposition},
+        facts, metrics, process, sampler,
+    },
+    reply::Reply,
+    services::Services,
+};
+
+const PARTITIONS: &[PartitionGauge] = &[
+    ("kafka_log_log_size", "The length of the stored batches.", |it| it.log.size() as i64),
+    ("kafka_log_log_logstartoffset", "The first readable offset.", |it| it.bounds.log_start.0),
+    ("kafka_log_log_logendoffset", "The offset after the last record.", |it| it.bounds.high_watermark.0),
+    ("kafka_cluster_partition_laststableoffsetlag", "The offsets that open transactions hide.", |it| {
+        it.bounds.high_watermark.0 - it.bounds.last_stable.0
+    }),
+    ("kafka_cluster_partition_replicascount", "The replicas that clients see.", |it| it.replicas),
+    ("kafka_cluster_partition_insyncreplicascount", "The replicas that clients see in sync: all.", |it| {
+        it.replicas
+    }),
+    ("kafka_cluster_partition_atminisr", "1 if no other broker could take over, else 0.", |it| {
+        it.has_last_broker.into()
+    }),
+    ("kafka_cluster_partition_underminisr", "Always 0.", |_| 0),
+    ("kafka_cluster_partition_underreplicated", "Always 0.", |_| 0),
+];
+
+/// The name of a counter, its help, and the part of each partition.
+type TopicCounter = (&'static str, &'static str, fn(&LogTraffic) -> &Counter);
+
+/// The first three are in the order of the broker's totals.
+const TOPICS: [TopicCounter; 5] = [
+    ("kafka_server_brokertopicmetrics_bytesin_total", "Bytes of appended batches.", |it| &it.bytes_in),
+    ("kafka_server_brokertopicmetrics_bytesout_total", "Bytes of fetched batches.", |it| &it.bytes_out),
+    ("kafka_server_brokertopicmetrics_messagesin_total", "Appended records.", |it| &it.records_in),
+    ("kafka_server_brokertopicmetrics_totalproducerequests_total", "Appended batches.", |it| &it.batches_in),
+    (
+        "kafka_server_brokertopicmetrics_totalfetchrequests_total",
+        "Fetches, counted for each partition.",
+        |it| &it.fetches,
+    ),
+];
+
+/// Faults that cannot happen here: no replica copies records, and a broker with a failed disk stops.
+const NEVER: [&str; 8] = [
+    "kafka_server_replicamanager_underreplicatedpartitions",
+    "kafka_server_replicamanager_underminisrpartitioncount",
+    "kafka_server_replicamanager_offlinereplicacount",
+    "kafka_server_replicamanager_isrshrinks_total",
+    "kafka_server_replicamanager_isrexpands_total",
+    "kafka_controller_kafkacontroller_preferredreplicaimbalancecount",
+    "kafka_controller_controllerstats_uncleanleaderelections_total",
+    "kafka_log_logmanager_offlinelogdirectorycount",
+];
+
+/// Gauges of classic groups, and the state that each counts.
+const GROUPS: [(&str, Option<&str>); 5] = [
+    ("kafka_coordinator_group_groupmetadatamanager_numgroups", None),
+    ("kafka_coordinator_group_groupmetadatamanager_numgroupsempty", Some("Empty")),
+    ("kafka_coordinator_group_groupmetadatamanager_numgroupsstable", Some("Stable")),
+    ("kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance", Some("PreparingRebalance")),
+    (
+        "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance",
+        Some("CompletingRebalance"),
+    ),
+];
+
+/// Kafka's number for a running broker.
+const RUNNING: u64 = 3;
+
+pub(in crate::observe) async fn answer(services: &Services) -> Reply {
+    let lag = facts::lag(services).await;
+    let reply = Reply::lines(|lines| {
+        let (broker, mut scrape) = (services.broker(), Scrape::new(services.broker(), lines));
+        controller(&mut scrape);
+        server(&mut scrape);
+        connections(&mut scrape.out, services);
+        let (recent, now) = (&services.observed.exporters.recent_requests, broker.clock().monotonic());
+        recent.borrow_mut().write(&mut scrape.out, &broker.metrics().requests(), now);
+        if let Some(lag) = lag.filter(|it| !it.is_incomplete) {
+            groups(&mut scrape.out, &lag);
+        }
+        sampler::count_topics(services);
+        let totals = services.rates.total();
+        async move {
+            topics(&mut scrape, &totals).await;
+            scrape.partitions(PARTITIONS).await;
+            scrape.finish().await;
+        }
+    });
+    reply.with_type(CONTENT_TYPE)
+}
+
+fn controller(scrape: &mut Scrape) {
+    let is_controller = scrape.is_controller();
+    let Scrape { out, topics, view, .. } = scrape;
+    let logs = || topics.all().flat_map(|topic| &topic.partitions);
+    let offline =
+        logs().filter(|log| view.leader(Shard::of_log(log.id())).node.and_then(|id| view.node(id)).is_none());
+    for (name, help, value) in [
+        ("kafka_controller_kafkacontroller_activecontrollercount", "1 on the broker with the lowest id.", 1),
+        ("kafka_controller_kafkacontroller_activebrokercount", "The living brokers.", view.nodes.len()),
+        ("kafka_controller_kafkacontroller_globaltopiccount", "All topics.", topics.all().count()),
+        ("kafka_controller_kafkacontroller_globalpartitioncount", "All partitions.", logs().count()),
+        (
+            "kafka_controller_kafkacontroller_offlinepartitionscount",
+            "Leaderless partitions.",
+            offline.count(),
+        ),
+    ] {
+        out.gauge(name, help).value(&if is_controller { value } else { 0 });
+    }
+}
+
+fn server(Scrape { out, broker, topics, view, .. }: &mut Scrape) {
+    let led = topics.all().flat_map(|topic| &topic.partitions).filter(|log| broker.leads(log)).count();
+    for name in ["kafka_server_replicamanager_leadercount", "kafka_server_replicamanager_partitioncount"] {
+        out.gauge(name, "The partitions that this broker leads.").value(&led);
+    }
+    out.gauge(
+        "kafka_server_replicamanager_atminisrpartitioncount",
+        "Partitions that no other broker could take over.",
+    )
+    .value(&if view.nodes.len() == 1 { led } else { 0 });
+    for name in NEVER {
+        let begin = if name.ends_with("_total") { Exposition::counter } else { Exposition::gauge };
+        begin(out, name, "Always 0.").value(&0);
+    }
+    out.gauge("kafka_server_kafkaserver_brokerstate", "3 while the broker serves clients.")
+        .known(broker.is_in_touch().then_some(RUNNING));
+    out.gauge(
+        "kafka_log_logcleanermanager_uncleanable_partitions_count",
+        "Partitions whose latest compaction failed.",
+    )
+    .value(&broker.storage().metrics().compaction_failing);
+    let (read, written) = process::disk_bytes().unzip();
+    out.gauge(
+        "kafka_server_kafkaserver_linux_disk_read_bytes",
+        "Bytes that the process has read from disks.",
+    )
+    .known(read);
+    out.gauge(
+        "kafka_server_kafkaserver_linux_disk_write_bytes",
+        "Bytes that the process has written to disks.",
+    )
+    .known(written);
+    metrics::of_process(out);
+}
+
+fn connections(out: &mut Exposition, services: &Services) {
+    let (open, mut counts) = (services.broker().metrics().connections.all(), BTreeMap::<&str, usize>::new());
+    for connection in &open {
+        *counts.entry(&connection.listener).or_default() += 1;
+    }
+    let mut listeners = services.observed.exporters.listeners.borrow_mut();
+    listeners.extend(counts.keys().map(|name| Box::<str>::from(*name)));
+    out.gauge("kafka_server_socket_server_metrics_connection_count", "Open connections.");
+    for listener in listeners.iter() {
+        out.sample(&[("listener", listener)], counts.get(&**listener).unwrap_or(&0));
+    }
+}
+
+fn groups(out: &mut Exposition, lag: &LagSnapshot) {
+    for (name, state) in GROUPS {
+        let own = lag.groups.iter().filter(|it| it.is_own && it.overview.kind == GroupKind::Classic);
+        out.gauge(name, "Classic groups that this broker coordinates.")
+            .value(&own.filter(|it| state.is_none_or(|state| it.overview.state == state)).count());
+    }
+}
+
+/// As in Kafka, the series without a topic is the broker's total. It includes deleted topics.
+async fn topics(scrape: &mut Scrape, totals: &[u64]) {
+    let topics = scrape.topics.clone();
+    for (at, (name, help, counter)) in TOPICS.into_iter().enumerate() {
+        scrape.out.counter(name, help).known(totals.get(at).copied());
+        for topic in topics.all() {
+            let sum: u64 = topic.partitions.iter().map(|log| counter(log.traffic()).get()).sum();
+            if sum > 0 || topic.partitions.iter().any(|log| scrape.broker.leads(log)) {
+                scrape.sample(&[("topic", &topic.name)], &sum).await;
+            }
+        }
+    }
+}

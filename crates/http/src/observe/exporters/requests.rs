@@ -1,0 +1,84 @@
+//! Requests, their errors and their times, under the names of the JMX exporter.
+
+use std::{iter, mem, time::Duration};
+
+use ottla_engine::metrics::RequestCounts;
+
+use crate::observe::exposition::Exposition;
+
+/// Quantiles cover at least this time, and with frequent scrapes about twice as much at most.
+const WINDOW: Duration = Duration::from_secs(60);
+/// The labels are spelled as the exporter's rules spell them.
+const QUANTILES: [(&str, f64); 6] =
+    [("0.50", 0.5), ("0.75", 0.75), ("0.95", 0.95), ("0.98", 0.98), ("0.99", 0.99), ("0.999", 0.999)];
+
+/// The counts at two earlier scrapes. Quantiles since the broker's start would hide a slowdown.
+#[derive(Default)]
+pub(super) struct RecentRequests {
+    older: RequestCounts,
+    newer: RequestCounts,
+    newer_taken: Duration,
+}
+
+impl RecentRequests {
+    pub(super) fn write(&mut self, out: &mut Exposition, current: &RequestCounts, now: Duration) {
+        if now >= self.newer_taken + WINDOW {
+            self.older = mem::replace(&mut self.newer, current.clone());
+            self.newer_taken = now;
+        }
+        let named =
+            || current.0.iter().flat_map(|(api, counts)| names(api).map(move |name| (name, *api, counts)));
+        out.counter("kafka_network_requestmetrics_requests_total", "Requests that have arrived.");
+        for (name, _, counts) in named() {
+            out.sample(&[("request", name)], &counts.requests);
+        }
+        out.counter("kafka_network_requestmetrics_errors_total", "Error codes in responses, except NONE.");
+        for (api, counts) in &current.0 {
+            for (error, count) in &counts.errors {
+                out.sample(&[("request", api), ("error", error)], count);
+            }
+        }
+        out.gauge("kafka_network_requestmetrics_totaltimems_count", "Requests that were timed.");
+        for (name, _, counts) in named() {
+            out.sample(&[("request", name)], &counts.times.counts.iter().sum::<u64>());
+        }
+        out.gauge("kafka_network_requestmetrics_totaltimems", "The estimated time of recent requests.");
+        for (name, api, counts) in named() {
+            let recent = counts.times.since(&self.older.of(api).times);
+            for (quantile, fraction) in QUANTILES {
+                if let Some(millis) = recent.quantile_ms(fraction) {
+                    out.sample(&[("request", name), ("quantile", quantile)], &millis);
+                }
+            }
+        }
+    }
+}
+
+/// Kafka counts a consumer's fetch under two names.
+fn names(api: &str) -> impl Iterator<Item = &str> {
+    iter::once(api).chain((api == "Fetch").then_some("FetchConsumer"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantiles_forget_old_requests() {
+        let (mut recent, mut counts) = (RecentRequests::default(), RequestCounts::default());
+        let steps = [
+            (60, Some(400), Some("375")),
+            (119, None, Some("375")),
+            (120, Some(7), Some("7.5")),
+            (180, None, None),
+        ];
+        for (second, millis, median) in steps {
+            if let Some(millis) = millis {
+                counts.of("Produce").times.record(Duration::from_millis(millis));
+            }
+            let mut out = Exposition::default();
+            recent.write(&mut out, &counts, Duration::from_secs(second));
+            assert_eq!(out.text.lines().find_map(|it| Some(it.split_once(r#""0.50"} "#)?.1)), median);
+        }
+    }
+}

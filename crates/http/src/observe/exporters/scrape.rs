@@ -1,0 +1,90 @@
+//! A scrape that is sent while it is written.
+
+use std::{fmt::Display, mem, sync::Arc};
+
+use ottla_engine::{Broker, Topics};
+use ottla_storage::{ClusterView, Log, LogBounds};
+use tokio::task::yield_now;
+
+use crate::{
+    observe::exposition::{Exposition, Labels},
+    reply::Lines,
+};
+
+/// The text is sent whenever it has reached this length.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// The name of a gauge, its help, and its value for a partition.
+pub(super) type PartitionGauge = (&'static str, &'static str, fn(&Partition<'_>) -> i64);
+
+/// A partition that this broker leads.
+pub(super) struct Partition<'a> {
+    pub(super) log: &'a dyn Log,
+    pub(super) bounds: LogBounds,
+    pub(super) leader: i32,
+    /// As many as clients see.
+    pub(super) replicas: i64,
+    /// Whether no other broker could take it over.
+    pub(super) has_last_broker: bool,
+}
+
+pub(super) struct Scrape {
+    /// The text that is not sent yet. Samples whose number has no small limit go through [`sample`](Self::sample).
+    pub(super) out: Exposition,
+    pub(super) broker: Arc<Broker>,
+    pub(super) topics: Arc<Topics>,
+    pub(super) view: Arc<ClusterView>,
+    lines: Lines,
+}
+
+impl Scrape {
+    pub(super) fn new(broker: &Arc<Broker>, lines: Lines) -> Self {
+        let (topics, view) = (broker.topics(), broker.view());
+        Self { out: Exposition::default(), broker: broker.clone(), topics, view, lines }
+    }
+
+    /// Whether this broker reports the figures of the whole cluster.
+    pub(super) fn is_controller(&self) -> bool {
+        let me = self.broker.settings().node_id;
+        self.broker.is_in_touch() && self.view.nodes.first().is_some_and(|node| node.id == me)
+    }
+
+    /// Writes a sample, and waits if the client is behind.
+    pub(super) async fn sample(&mut self, labels: Labels<'_>, value: &dyn Display) {
+        self.out.sample(labels, value);
+        if self.out.text.len() >= PIECE_BYTES {
+            self.lines.send_bytes(mem::take(&mut self.out.text).into()).await;
+            // A fast client must not keep the thread from other requests.
+            yield_now().await;
+        }
+    }
+
+    /// Writes each gauge for all partitions that this broker leads.
+    pub(super) async fn partitions(&mut self, gauges: &[PartitionGauge]) {
+        let (topics, brokers, leader) =
+            (self.topics.clone(), self.view.nodes.len(), self.broker.settings().node_id);
+        for (name, help, value) in gauges {
+            self.out.gauge(name, help);
+            for topic in topics.all() {
+                let replicas = ClusterView::shown_replicas(topic.replicas, brokers) as i64;
+                for (index, log) in topic.partitions.iter().enumerate() {
+                    let bounds = log.bounds();
+                    if bounds.high_watermark.0 < 0 || !self.broker.leads(log) {
+                        continue;
+                    }
+                    let partition =
+                        Partition { log: &**log, bounds, leader, replicas, has_last_broker: brokers == 1 };
+                    self.sample(
+                        &[("topic", &topic.name), ("partition", &index.to_string())],
+                        &value(&partition),
+                    )
+                    .await;
+                }
+            }
+        }
+    }
+
+    pub(super) async fn finish(self) {
+        self.lines.send_bytes(self.out.text.into()).await;
+    }
+}
