@@ -1,4 +1,4 @@
-//! Checks that a partition with the same offsets is a copy, before the mirror continues at its end.
+//! Checks that a partition is a copy, before the mirror continues at its end.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use ottla_client::consumer::Record;
 
 use super::{
     Mirror, in_source, in_target,
-    progress::{Progress, Progresses},
+    progress::{Progress, Progresses, SOURCE_HAS_LOST},
     read::{self, Edge},
 };
 
@@ -76,6 +76,45 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
     Ok(())
 }
 
+/// The same for a target with other offsets: the last record before the mirror's position must be the last one that it has
+/// copied. Otherwise the source was truncated, and has grown again.
+pub async fn last_renumbered(mirror: &Mirror, all: &mut Progresses) -> Result {
+    let (mut sources, mut targets) = (BTreeMap::new(), BTreeMap::new());
+    for (partition, it) in all.iter().filter(|(_, it)| it.conflict.is_none()) {
+        let end = it.map.end();
+        sources.insert(partition.clone(), (end.source - OFFSETS).max(it.source.start)..end.source);
+        targets
+            .insert(it.topic.copy_of(partition.1), (end.target - OFFSETS).max(it.target.start)..end.target);
+    }
+    let mut sources = digests(mirror, &mirror.source, sources).await.map_err(in_source)?;
+    let mut targets = digests(mirror, &mirror.target, targets).await.map_err(in_target)?;
+    all.retain(|partition, progress| {
+        let source = sources.remove(partition).transpose().map_err(in_source);
+        let target = targets.remove(&progress.topic.copy_of(partition.1)).transpose().map_err(in_target);
+        let Some((source, target)) = mirror.notes.check(source).zip(mirror.notes.check(target)) else {
+            return false;
+        };
+        if is_replaced(progress, &source.unwrap_or_default(), &target.unwrap_or_default()) {
+            progress.conflict = Some(SOURCE_HAS_LOST.into());
+        }
+        true
+    });
+    Ok(())
+}
+
+/// Timestamps do not count, because the target may have replaced them.
+fn is_replaced(progress: &Progress, source: &BTreeMap<i64, Digest>, target: &BTreeMap<i64, Digest>) -> bool {
+    let end = progress.map.end();
+    let Some(((&offset, original), copy)) = source.last_key_value().zip(target.get(&(end.target - 1))) else {
+        return false;
+    };
+    if offset == end.source - 1 {
+        return original.hash != copy.hash;
+    }
+    // Markers or aborted records follow it, or records that compaction has removed since they were copied.
+    !progress.topic.settings.is_compacted() && target.values().all(|it| it.hash != original.hash)
+}
+
 /// Whether the target has no records, and has room for all of the source.
 fn is_unused(Progress { source, target, .. }: &Progress) -> bool {
     target.is_empty() && target.end <= source.start
@@ -103,6 +142,8 @@ async fn digests(
 
 #[derive(PartialEq)]
 struct Digest {
+    timestamp: i64,
+    /// Of key, value and headers.
     hash: u64,
     /// Whether the record has a key and a value.
     is_entry: bool,
@@ -110,7 +151,11 @@ struct Digest {
 
 fn digest(record: &Record) -> Digest {
     let mut hasher = DefaultHasher::new();
-    (record.timestamp(), record.key(), record.value()).hash(&mut hasher);
+    (record.key(), record.value()).hash(&mut hasher);
     record.headers().for_each(|it| (it.name, it.value).hash(&mut hasher));
-    Digest { hash: hasher.finish(), is_entry: record.key().is_some() && record.value().is_some() }
+    Digest {
+        timestamp: record.timestamp(),
+        hash: hasher.finish(),
+        is_entry: record.key().is_some() && record.value().is_some(),
+    }
 }

@@ -29,7 +29,7 @@ use tokio::{
 use super::{
     Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
     pack::{self, REQUEST_BYTES, Write},
-    progress::{OWN_GROUP, Progresses},
+    progress::{OWN_GROUP, Progresses, SOURCE_HAS_LOST},
     read,
     topics::Topics,
 };
@@ -123,13 +123,14 @@ impl Copier<'_> {
                     progress.map = known.map.clone();
                 }
                 // The source may soon have other records at these offsets. Then only the commit tells.
-                if was_out_of_range && known.position() >= progress.source.start {
-                    progress.conflict = Some("the source has lost records".into());
+                if was_out_of_range && known.position() > progress.source.start {
+                    progress.conflict = Some(SOURCE_HAS_LOST.into());
                     self.unsaved.insert(partition.clone());
                 }
             }
             if progress.conflict.is_none() {
-                starts.push((partition.clone(), progress.position().max(progress.source.start)));
+                // The consumer notices a truncation only after it has read a batch, which tells it a leader epoch.
+                starts.push((partition.clone(), (progress.position() - 1).max(progress.source.start)));
                 self.unsaved.insert(partition.clone());
             }
             progresses.insert(partition, progress);
@@ -190,9 +191,10 @@ impl Copier<'_> {
             next = if bytes < REQUEST_BYTES / 2 { self.consumer.recv_stored().now_or_never() } else { None };
         }
         let (mut queues, progresses) = (BTreeMap::new(), self.copied.progresses.borrow());
-        for (partition, (batches, end)) in fetched {
+        for (partition, (mut batches, end)) in fetched {
             let Some(progress) = progresses.get(&partition) else { continue };
             let (offsets, log_start) = (progress.position()..end, progress.source.start);
+            batches.retain(|it| it.header().next_offset().0 > offsets.start);
             let packed = match self.mirror.keeps_offsets {
                 true => pack::with_offsets(&batches, offsets, log_start),
                 false => {

@@ -6,7 +6,7 @@
 //! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
 //! | `progress`, `offset_map`, `compare`, `conflicts` | how far a partition is copied, and whether it is a copy |
 //! | `copier`, `pack` | the records |
-//! | `groups`, `permissions` | committed offsets; ACLs and users |
+//! | `groups`, `permissions`, `transactions` | committed offsets; ACLs and users; transactional ids |
 //!
 //! The mirror stores nothing on its own machine, changes nothing in the source, and deletes no record.
 
@@ -28,6 +28,7 @@ mod selection;
 mod settings;
 mod switch;
 mod topics;
+mod transactions;
 
 use std::{path::PathBuf, time::Duration};
 

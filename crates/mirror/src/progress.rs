@@ -26,6 +26,9 @@ use super::{
 /// The group in which the mirror commits.
 pub const OWN_GROUP: &str = "ottla-mirror";
 
+/// The conflict after a truncation of the source.
+pub const SOURCE_HAS_LOST: &str = "the source has lost records";
+
 /// The progress of each partition of the source.
 pub type Progresses = BTreeMap<Partition, Progress>;
 
@@ -160,6 +163,8 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
     }
     if mirror.keeps_offsets {
         compare::last_records(mirror, &mut all).await?;
+    } else {
+        compare::last_renumbered(mirror, &mut all).await?;
     }
     Ok(all)
 }

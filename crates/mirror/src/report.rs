@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_cli_base::{failure::Result, table::Format, terminal};
+use ottla_cli_base::{failure::Result, lookup::Partition, table::Format, terminal};
 use serde_json::json;
 
 use super::copier::Copied;
@@ -18,8 +18,8 @@ pub struct Summary {
     pub groups: usize,
     /// The offsets that are left to copy. `None` if the round has failed.
     pub lag: Option<i64>,
-    /// Whether the copy waits for an open transaction.
-    pub are_transactions_open: bool,
+    /// The first partition whose copy waits for an open transaction.
+    pub held_back: Option<Partition>,
     /// The partitions that are not being copied.
     pub stopped: usize,
     /// Those of them that have a conflict.
@@ -76,7 +76,7 @@ impl Reporter {
         if stopped > 0 {
             line += &format!(", partitions stopped {stopped}");
         }
-        if summary.are_transactions_open {
+        if summary.held_back.is_some() {
             line += ", transactions are open";
         }
         let is_news = summary.is_equal() && !self.has_been_equal;

@@ -8,6 +8,7 @@ use std::{
 use ottla_cli_base::{
     failure::{Exit, Failure, Result},
     interrupt::Interrupt,
+    lookup::Partition,
     table::Format,
     terminal,
 };
@@ -28,6 +29,7 @@ use super::{
     report::{Reporter, Summary},
     settings, switch,
     topics::{self, Topic, Topics},
+    transactions,
 };
 
 /// The pause between rounds is this many times as long as a round, so that large clusters are asked less often.
@@ -65,6 +67,7 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
     if !flags.no_acls {
         permissions::name_missing_users(mirror).await;
     }
+    transactions::warn_in_advance(mirror).await;
     let (copied, (assignments, receiver)) = (Copied::default(), mpsc::channel(1));
     let rounds = Rounds {
         mirror,
@@ -102,11 +105,19 @@ struct Rounds<'a> {
 impl Rounds<'_> {
     async fn repeat(mut self, mut reporter: Reporter) -> Result {
         let (notes, mut last_length) = (&self.mirror.notes, Duration::ZERO);
+        let mut last_reason = String::new();
         while !self.assignments.is_closed() {
             let start = Instant::now();
             let mut summary = notes.check(self.round().await).unwrap_or_default();
             summary.problems = notes.take_problem_count();
             reporter.report(&summary, self.copied)?;
+            if let Some(partition) = summary.held_back.as_ref().filter(|_| self.flags.until_equal) {
+                let reason = transactions::explain_open(self.mirror, partition).await;
+                if reason != last_reason {
+                    terminal::note(&format!("Waiting: {reason}"));
+                    last_reason = reason;
+                }
+            }
             if self.flags.until_equal && summary.is_equal() {
                 let progresses = self.copied.progresses.borrow().clone();
                 let groups = groups::find(self.mirror, &progresses, Occasion::Switch).await?;
@@ -149,7 +160,7 @@ impl Rounds<'_> {
 
         let mut progresses = self.copied.progresses.borrow().clone();
         progresses.retain(|_, it| it.conflict.is_none());
-        let (lag, are_transactions_open) = self.lag(&progresses).await?;
+        let (lag, held_back) = self.lag(&progresses).await?;
         mirror.notes.check(self.copy_groups(&progresses).await);
         let partitions = topics.values().map(|it| it.source.partitions as usize).sum();
         Ok(Summary {
@@ -157,7 +168,7 @@ impl Rounds<'_> {
             partitions,
             groups: self.groups.len(),
             lag: Some(lag),
-            are_transactions_open,
+            held_back,
             stopped: partitions.saturating_sub(self.copied.running.borrow().len()),
             conflicts: self.conflicts.partitions(),
             problems: 0,
@@ -194,22 +205,24 @@ impl Rounds<'_> {
         Ok(())
     }
 
-    /// The sum of the lags, and whether open transactions hold back more.
-    async fn lag(&self, progresses: &Progresses) -> Result<(i64, bool)> {
+    /// The sum of the lags, and the first partition that an open transaction holds back.
+    async fn lag(&self, progresses: &Progresses) -> Result<(i64, Option<Partition>)> {
         let partitions = Vec::from_iter(progresses.keys().cloned());
         let ends = read::offsets(&self.mirror.source, &partitions, Edge::End).await.map_err(in_source)?;
         let stables =
             read::offsets(&self.mirror.source, &partitions, Edge::Stable).await.map_err(in_source)?;
-        let (mut lag, mut is_held_back) = (0_i64, false);
-        for (progress, (end, stable)) in progresses.values().zip(ends.into_iter().zip(stables)) {
+        let (mut lag, mut held_back) = (0_i64, None);
+        for ((partition, progress), (end, stable)) in progresses.iter().zip(ends.into_iter().zip(stables)) {
             if let Some((end, stable)) =
                 self.mirror.notes.check(end.and_then(|end| Ok((end, stable?))).map_err(in_source))
             {
                 lag = lag.saturating_add(progress.lag(end));
-                is_held_back |= stable < end && progress.position() >= stable;
+                if stable < end && progress.position() >= stable {
+                    held_back.get_or_insert(partition);
+                }
             }
         }
-        Ok((lag, is_held_back))
+        Ok((lag, held_back.cloned()))
     }
 
     async fn copy_groups(&mut self, progresses: &Progresses) -> Result {

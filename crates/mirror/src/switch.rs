@@ -23,6 +23,7 @@ use super::{
     read::{self, Edge},
     settings,
     topics::{self, Topics},
+    transactions,
 };
 
 /// The message if nothing is selected.
@@ -81,6 +82,7 @@ pub async fn switch_group(mirror: &Mirror, group: &str, limit: Limit) -> Result 
 
 /// Moves everything.
 pub async fn switch(mirror: &Mirror, quiet_for: Duration, limit: Limit) -> Result {
+    transactions::warn_in_advance(mirror).await;
     let (mut waiting, mut last_change) = (Waiting::new(limit), None);
     while waiting.goes_on(mirror, try_all(mirror, quiet_for, &mut last_change).await).await? {}
     permissions::name_missing_users(mirror).await;
@@ -88,7 +90,7 @@ pub async fn switch(mirror: &Mirror, quiet_for: Duration, limit: Limit) -> Resul
     Ok(())
 }
 
-/// Gives groups their exact offsets, and topics their final settings.
+/// Gives groups their exact offsets and topics their final settings, and copies the transactional ids.
 pub async fn finish(
     mirror: &Mirror,
     topics: &Topics,
@@ -100,7 +102,8 @@ pub async fn finish(
             .await?;
     }
     settings::copy(mirror, topics, &Topics::new(), true).await?;
-    without_problems(mirror)
+    without_problems(mirror)?;
+    transactions::copy(mirror).await
 }
 
 async fn try_group(mirror: &Mirror, group: &str) -> Result {
@@ -200,9 +203,7 @@ async fn has_reached(mirror: &Mirror, progresses: &Progresses, partition: &Parti
         .await
         .map_err(in_source)?;
     Err(not_yet(match stable[..] {
-        [Ok(stable)] if stable <= progress.position() => {
-            format!("{name} has an open transaction in the source")
-        }
+        [Ok(stable)] if stable <= progress.position() => transactions::explain_open(mirror, partition).await,
         _ => format!("{name} has a lag of {lag}; is `ottla mirror run` running?"),
     }))
 }

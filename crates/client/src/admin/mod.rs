@@ -6,6 +6,7 @@ mod acls;
 mod alter_configs;
 mod configs;
 mod coordinators;
+mod copied_ids;
 mod describe;
 mod describe_groups;
 mod elections;

@@ -2,8 +2,10 @@
 
 use std::{sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use ottla_protocol::messages::{
     describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse},
+    init_producer_id::COPIED_IDS,
     list_transactions::{ListTransactionsRequest, ListTransactionsResponse},
 };
 
@@ -59,7 +61,7 @@ impl Admin {
     /// # Errors
     /// No broker returns its ids. If only some fail, [`TransactionList::failures`] names them.
     pub async fn list_transactions(&self) -> Result<TransactionList, Error> {
-        let (mut transactions, failures) = self.list_of_brokers::<ListTransactions, _>().await?;
+        let (mut transactions, failures) = self.list_of_brokers::<ListTransactions<false>, _>().await?;
         transactions.sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list an id while it moves.
         transactions.dedup_by(|one, other| one.id == other.id);
@@ -75,13 +77,13 @@ impl Admin {
         ids: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<TransactionDescription, Error>)>, Error> {
         let asked = ids.into_iter().map(|id| (id.as_ref().to_owned(), ())).collect();
-        ask_all::<DescribeTransactions>(&self.kafka, &[], asked).await
+        ask_all::<DescribeTransactions<false>>(&self.kafka, &[], asked).await
     }
 }
 
-struct ListTransactions;
+pub(super) struct ListTransactions<const ONLY_OPEN: bool>;
 
-impl SplitRequest for ListTransactions {
+impl<const ONLY_OPEN: bool> SplitRequest for ListTransactions<ONLY_OPEN> {
     type Key = i32;
     type Question = ();
     type Request = ListTransactionsRequest;
@@ -98,7 +100,8 @@ impl SplitRequest for ListTransactions {
     }
 
     fn request(_: &[(&i32, &())]) -> ListTransactionsRequest {
-        ListTransactionsRequest::default()
+        let state_filters = ONLY_OPEN.then(|| "Ongoing".into()).into_iter().collect();
+        ListTransactionsRequest { state_filters, ..Default::default() }
     }
 
     fn answers(response: ListTransactionsResponse, part: &[(&i32, &())]) -> Result<Answers<Self>, Error> {
@@ -113,9 +116,9 @@ impl SplitRequest for ListTransactions {
     }
 }
 
-struct DescribeTransactions;
+pub(super) struct DescribeTransactions<const TO_COPY: bool>;
 
-impl SplitRequest for DescribeTransactions {
+impl<const TO_COPY: bool> SplitRequest for DescribeTransactions<TO_COPY> {
     type Key = String;
     type Question = ();
     type Request = DescribeTransactionsRequest;
@@ -133,7 +136,11 @@ impl SplitRequest for DescribeTransactions {
 
     fn request(part: &[(&String, &())]) -> DescribeTransactionsRequest {
         let transactional_ids = part.iter().map(|(id, ())| id.as_str().into()).collect();
-        DescribeTransactionsRequest { transactional_ids, ..Default::default() }
+        let mut request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
+        if TO_COPY {
+            request.unknown_tagged_fields.insert(COPIED_IDS, Bytes::new());
+        }
+        request
     }
 
     fn answers(response: DescribeTransactionsResponse, _: &[(&String, &())]) -> Result<Answers<Self>, Error> {

@@ -36,6 +36,7 @@
 //! | time-out | Empty+ | fenced | fenced | fenced | fenced | same |
 //! | another instance | fenced | fenced | fenced | fenced | fenced | fenced |
 
+mod imported;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -45,7 +46,10 @@ use std::{collections::BTreeMap, mem, time::Duration};
 use ottla_records::{Marker, Outcome, ProducerInstance, TimestampMs};
 use thiserror::Error;
 
-pub use self::record::{Phase, Previous, Record, State};
+pub use self::{
+    imported::Imported,
+    record::{Phase, Previous, Record, State},
+};
 use crate::assignor::TopicPartition;
 
 /// After a restart of the broker, a producer has this long to end its transaction, unless its time-out is shorter.
@@ -198,6 +202,10 @@ impl Transaction {
         now: Now,
     ) -> Result<Option<Change>, Refusal> {
         let Record { producer, phase, .. } = self.record;
+        if self.record.is_unused_import() {
+            let previous = self.record.previous.map(|it| Previous { is_fenced: true, ..it });
+            return self.store(Record { previous, ..Record::new(next, timeout, now.wall) });
+        }
         match sender.filter(|sender| *sender != producer) {
             Some(other) if !self.record.may_resume(other) => return Err(Refusal::Fenced),
             Some(_) if phase == Phase::Empty => return Ok(None),
@@ -256,6 +264,9 @@ impl Transaction {
         next: Option<ProducerInstance>,
         now: Now,
     ) -> Result<Option<Change>, Refusal> {
+        if let Some(answer) = self.record.end_of_foreign(sender, outcome) {
+            return answer.map(|()| None);
+        }
         let decided = self.record.marker().map(|marker| marker.outcome);
         // After a restart, Flink repeats its commit in the older protocol.
         if (next.is_some() || outcome == Outcome::Commit) && self.record.may_resume(sender) {

@@ -7,7 +7,7 @@ use ottla_records::{Marker, Outcome, ProducerInstance, TimestampMs};
 use super::Refusal;
 
 /// The last epoch of a producer id. The one above it is for the markers that end it.
-const EPOCH_MAX: i16 = i16::MAX - 1;
+pub(super) const EPOCH_MAX: i16 = i16::MAX - 1;
 
 /// The state of a transaction, with Kafka's names.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -143,6 +143,7 @@ impl Record {
     /// Whether the sender still owns the id, but may not know its new epoch.
     pub(super) fn may_resume(&self, sender: ProducerInstance) -> bool {
         self.previous == Some(Previous { producer: sender, is_fenced: false })
+            && self.foreign_producer().is_none()
             && self.state() != State::Ongoing
     }
 

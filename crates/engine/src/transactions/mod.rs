@@ -7,6 +7,7 @@
 //! | `requests` | the requests of producers |
 //! | `batches` | admits the batches of a transaction |
 //! | `admin` | the requests of operators |
+//! | `import` | the ids of another cluster |
 //! | `open` | the open transactions of partitions, and the ids that they belong to |
 //! | `upkeep` | time-outs, missing markers and expired ids |
 //! | `cluster` | the steps that differ when other brokers lead the partitions |
@@ -21,6 +22,7 @@
 mod admin;
 mod batches;
 mod cluster;
+mod import;
 mod lock;
 mod open;
 mod requests;
@@ -42,6 +44,7 @@ pub(crate) use self::table::Transactions;
 pub use self::{
     admin::{TransactionMetrics, TransactionOverview},
     batches::BatchesError,
+    import::imported_row,
     lock::TransactionLock,
     open::OpenInPartition,
     requests::TransactionalOffsets,

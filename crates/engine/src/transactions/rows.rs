@@ -71,7 +71,7 @@ pub(super) fn to_stored(id: &Arc<str>, Change { record, partitions, .. }: &Chang
     TransactionChange { row, partitions, offsets: None }
 }
 
-fn to_record(row: &TransactionRow) -> Record {
+pub(super) fn to_record(row: &TransactionRow) -> Record {
     Record {
         producer: row.producer,
         previous: row.previous.map(|producer| Previous { producer, is_fenced: row.is_previous_fenced }),

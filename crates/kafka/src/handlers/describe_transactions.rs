@@ -1,10 +1,15 @@
 //! DescribeTransactions (65), version 0: the state of transactional ids, with the partitions that the client may see.
+//!
+//! With Ottla's tag [`COPIED_IDS`], each id has the producer that another cluster must import, instead of the current one.
 
 use ottla_engine::rules::{Operation, ResourceKind};
 use ottla_protocol::{
     ErrorCode,
-    messages::describe_transactions::{
-        DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
+    messages::{
+        describe_transactions::{
+            DescribeTransactionsRequest, DescribeTransactionsResponse, TopicData, TransactionState,
+        },
+        init_producer_id::COPIED_IDS,
     },
 };
 
@@ -20,8 +25,9 @@ pub(crate) async fn answer(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut response = DescribeTransactionsResponse::default();
+    let is_export = request.unknown_tagged_fields.get(COPIED_IDS).is_some();
     for transactional_id in each_once(request.transactional_ids) {
-        let state = describe(&context, &transactional_id)
+        let state = describe(&context, &transactional_id, is_export)
             .await
             .unwrap_or_else(|error_code| TransactionState { error_code, ..Default::default() });
         response.transaction_states.push(TransactionState { transactional_id, ..state });
@@ -29,7 +35,7 @@ pub(crate) async fn answer(
     response
 }
 
-async fn describe(context: &Context, id: &str) -> Result<TransactionState, ErrorCode> {
+async fn describe(context: &Context, id: &str, is_export: bool) -> Result<TransactionState, ErrorCode> {
     context.check(Operation::Describe, ResourceKind::TransactionalId, id)?;
     let found =
         context.broker().describe_transaction(id).await.map_err(|error| errors::transaction(&error))?;
@@ -44,12 +50,13 @@ async fn describe(context: &Context, id: &str) -> Result<TransactionState, Error
             ..Default::default()
         })
     });
+    let producer = if is_export { record.producer_to_export() } else { record.producer };
     Ok(TransactionState {
         transaction_state: transaction.state().name().into(),
         transaction_timeout_ms: i32::try_from(record.timeout.as_millis()).unwrap_or(i32::MAX),
         transaction_start_time_ms: record.started_at().map_or(-1, |time| time.0),
-        producer_id: record.producer.id.0,
-        producer_epoch: record.producer.epoch.0,
+        producer_id: producer.id.0,
+        producer_epoch: producer.epoch.0,
         topics: topics.collect(),
         ..Default::default()
     })

@@ -2,15 +2,21 @@
 //!
 //! An idempotent producer always gets a new id, even if it sends its current one (KIP-360). A transactional id gets its
 //! next epoch. If it has an open transaction, the response waits until that is aborted.
+//!
+//! With Ottla's tag [`COPIED_IDS`], the request imports transactional ids of another cluster instead.
 
 use std::time::Duration;
 
-use ottla_engine::rules::{Operation, ResourceKind};
+use futures_util::future::join_all;
+use ottla_engine::{
+    coordinator::transaction::Imported,
+    rules::{Operation, ResourceKind},
+};
 use ottla_protocol::{
     ErrorCode,
-    messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
+    messages::init_producer_id::{COPIED_IDS, CopiedId, InitProducerIdRequest, InitProducerIdResponse},
 };
-use ottla_records::ProducerInstance;
+use ottla_records::{Outcome, ProducerInstance};
 
 use super::transactions::Codes;
 use crate::{
@@ -26,6 +32,9 @@ pub(crate) async fn answer(
     call: Call,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
+    if let Some(ids) = request.unknown_tagged_fields.get(COPIED_IDS) {
+        return import_all(&context, ids).await;
+    }
     let (error_code, producer_id, producer_epoch) = match init(&context, call, &request).await {
         Ok(producer) => (ErrorCode::NONE, producer.id.0, producer.epoch.0),
         Err(code) => (code, -1, -1),
@@ -53,6 +62,31 @@ async fn init(
         broker.notices().failed("assigning a producer id", &error);
         errors::producer_id(&error)
     })
+}
+
+async fn import_all(context: &Context, ids: &[u8]) -> InitProducerIdResponse {
+    let mut response = InitProducerIdResponse { producer_epoch: -1, ..Default::default() };
+    let Some(ids) = CopiedId::decode(ids) else {
+        return InitProducerIdResponse { error_code: ErrorCode::INVALID_REQUEST, ..response };
+    };
+    let results = join_all(ids.iter().map(|it| import(context, it))).await;
+    let codes = results.into_iter().flat_map(|it| it.err().unwrap_or(ErrorCode::NONE).0.to_be_bytes());
+    response.unknown_tagged_fields.insert(COPIED_IDS, codes.collect());
+    response
+}
+
+async fn import(context: &Context, copied: &CopiedId) -> Result<(), ErrorCode> {
+    check(context, Some(&copied.id))?;
+    let imported = Imported {
+        producer: ProducerInstance::new(copied.producer_id, copied.producer_epoch),
+        timeout_ms: copied.timeout_ms,
+        outcome: copied.is_committed.map(|it| if it { Outcome::Commit } else { Outcome::Abort }),
+    };
+    context
+        .broker()
+        .import_transaction(&copied.id, imported)
+        .await
+        .map_err(|error| errors::transaction(&error))
 }
 
 /// A client may use an idempotent producer if it may write to any topic.

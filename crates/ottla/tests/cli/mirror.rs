@@ -1,10 +1,15 @@
 //! `ottla mirror`. The cluster of `ottla-testing` stands for a Kafka that is not Ottla.
 
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
-use ottla_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use ottla_protocol::messages::{
+    add_offsets_to_txn::AddOffsetsToTxnRequest,
+    end_txn::EndTxnRequest,
+    init_producer_id::{COPIED_IDS, CopiedId, InitProducerIdRequest},
+    share_group_heartbeat::ShareGroupHeartbeatRequest,
+};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
-use ottla_testing_internal::{Setup, TestBroker};
+use ottla_testing_internal::{Setup, TestBroker, eventually};
 
 use super::shell::Shell;
 
@@ -89,7 +94,7 @@ fn only_committed_transactions_arrive_and_an_open_one_delays_the_switch() {
         kill $open; wait $open; mirror switch --quiet-for 1ms 2>&1 | tail -1
         echo new | to produce t -q; to consume t --until end -f '%o %s\n'",
         "aborted
-ottla: not switched: partition 0 of topic t has an open transaction in the source
+ottla: not switched: partition 0 of topic t has an open transaction in the source: transactional id \"a\", from offset 2
 The target has everything. Stop the mirror, and start the clients in the target.
 0 first\n3 last\n5 new",
     );
@@ -193,6 +198,44 @@ fn a_source_that_has_lost_records_stays_a_conflict() {
 }
 
 #[test]
+fn a_source_that_was_truncated_and_has_grown_while_the_mirror_was_stopped_is_a_conflict() {
+    for markers in [0, 1] {
+        let (from, to) = (Cluster::builder().topic("t", 1).start(), Cluster::builder().start());
+        let pair = Pair::new(from.bootstrap_servers(), to.bootstrap_servers());
+        let append = |value| {
+            from.append("t", 0, &[record(value)]);
+            (0..markers).for_each(|_| from.append_commit_marker("t", 0));
+        };
+        append("lost");
+        pair.check("once; mirror status >out", "");
+        from.truncate("t", 0, 0);
+        append("new");
+        append("later");
+        pair.check("once; records to t", "problem: [..] the source has lost records.[..]\nlost");
+    }
+}
+
+#[test]
+fn a_mirror_that_has_copied_nothing_since_its_start_notices_a_truncation() {
+    let (from, to) = (Cluster::builder().topic("t", 1).start(), Cluster::builder().start());
+    let pair = Pair::new(from.bootstrap_servers(), to.bootstrap_servers());
+    let count = |side: &Cluster, api| side.counts().requests[&api];
+    from.append("t", 0, &[record("lost")]);
+    pair.check("once", "");
+    let commits = count(&to, ApiKey::OFFSET_COMMIT);
+    std::thread::scope(|scope| {
+        scope.spawn(|| pair.check("start; eventually 'grep \"has lost\" log'; records to t", "lost"));
+        // The mirror compares, commits, and then fetches.
+        assert!(eventually(|| count(&to, ApiKey::OFFSET_COMMIT) > commits));
+        let fetches = count(&from, ApiKey::FETCH);
+        assert!(eventually(|| count(&from, ApiKey::FETCH) > fetches + 2));
+        from.truncate("t", 0, 0);
+        from.move_leader("t", 0, from.leader("t", 0).0.unwrap());
+        from.append("t", 0, &["new", "later"].map(record));
+    });
+}
+
+#[test]
 fn a_topic_that_was_compacted_earlier_is_no_conflict() {
     let (from, to) = (Cluster::builder().topic("t", 1).start(), TestBroker::start(&[]));
     let pair = Pair::new(from.bootstrap_servers(), to.address());
@@ -277,12 +320,19 @@ fn an_ordinary_user_copies_what_its_permissions_allow() {
         start $users; eventually 'records to t | grep 4 && to group list -o plain | cut -f 1,5 | grep -x g.2'
         grep -m 1 ^problem log; to topic list -o plain | cut -f 1 | xargs
         to acl add --user writer --operation alter --cluster >out; eventually "mirror status $users"
-        mirror switch $users --quiet-for 1ms 2>&1 | tail -1"#,
+        echo 5 | from produce t -q --transactional-id x
+        ids() { mirror switch $users --quiet-for 1ms >out 2>&1; grep -i -m 1 'transactional ids' out; }
+        ids; from acl add --user reader --operation describe --transactional-id '*' >out
+        ids; to acl add --user writer --operation write --transactional-id x >out
+        ids; tail -1 out"#,
         "problem: target: [..] topic a [..]TOPIC_AUTHORIZATION_FAILED[..]
 0
 1
 problem: cannot copy the ACLs[..]
 a t
+warning: transactional ids cannot be copied (source: [..] Describe [..]
+warning: transactional ids cannot be copied (target: [..]TRANSACTIONAL_ID_AUTHORIZATION_FAILED[..]
+Transactional ids copied: 1
 The target has everything.[..]",
     );
 }
@@ -421,4 +471,139 @@ fn share_groups_and_schedules_stay_in_the_source() {
         to config get --topic t | grep -c 'schedule.target.*out' || true",
         "warning: share groups, such as q, are not copied\nwarning: t: schedule.target is not copied\n0\n",
     );
+}
+
+#[test]
+fn until_equal_names_the_transaction_that_it_waits_for() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        "mkfifo input; ottla produce t -b $FROM --transactional-id a <input >/dev/null 2>&1 & exec 3>input
+        echo open >&3; from consume t --from 0 -n 1 >out; start --until-equal 3>&-; eventually 'grep offset.0 log'
+        exec 3>&-; wait $pid; trap - EXIT; grep -m 1 ^Waiting log; same t",
+        "Waiting: partition 0 of topic t has an open transaction in the source: transactional id \"a\", from offset 0\n1",
+    );
+}
+
+#[test]
+fn a_target_that_cannot_take_transactional_ids_is_announced_and_stops_no_switch() {
+    let (from, to) = (source(&[]), Cluster::builder().start());
+    Pair::new(from.address(), to.bootstrap_servers()).check(
+        "from topic create t -p 1 >out; echo a | from produce t -q --transactional-id x
+        once; mirror switch --quiet-for 1ms 2>out && head -1 out && tail -1 out",
+        "warning: transactional ids cannot be copied (only an Ottla [..] --allowNonRestoredState\nThe target has everything.[..]",
+    );
+}
+
+/// A transactional id with a producer id and an epoch.
+#[derive(Clone, Copy)]
+struct Transactional(&'static str, i64, i16);
+
+impl Transactional {
+    fn begin(broker: &TestBroker, id: &'static str) -> Self {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(id.into()),
+            transaction_timeout_ms: 600_000,
+            ..Default::default()
+        };
+        let told = broker.client().call(4, &request);
+        let producer = Self(id, told.producer_id, told.producer_epoch);
+        assert_eq!(producer.add(broker), ErrorCode::NONE);
+        producer
+    }
+
+    fn add(self, broker: &TestBroker) -> ErrorCode {
+        let Self(id, producer_id, producer_epoch) = self;
+        let request = AddOffsetsToTxnRequest {
+            transactional_id: id.into(),
+            producer_id,
+            producer_epoch,
+            group_id: "g".into(),
+            ..Default::default()
+        };
+        broker.client().call(3, &request).error_code
+    }
+
+    fn end(self, broker: &TestBroker, version: i16, committed: bool) -> ErrorCode {
+        let Self(id, producer_id, producer_epoch) = self;
+        let request = EndTxnRequest {
+            transactional_id: id.into(),
+            producer_id,
+            producer_epoch,
+            committed,
+            ..Default::default()
+        };
+        broker.client().call(version, &request).error_code
+    }
+}
+
+#[test]
+fn a_commit_can_be_repeated_in_the_target_and_ids_in_use_there_stay() {
+    let (from, dir) = (source(&[]), tempfile::tempdir().unwrap());
+    let to = TestBroker::in_directory(dir.path(), &[]);
+    let pair = Pair::new(from.address(), to.address());
+    let [old, new, aborted, late, used] =
+        ["old", "new", "aborted", "late", "used"].map(|id| Transactional::begin(&from, id));
+    let ended = [
+        old.end(&from, 3, true),
+        new.end(&from, 5, true),
+        aborted.end(&from, 5, false),
+        used.end(&from, 3, true),
+    ];
+    assert_eq!(ended, [ErrorCode::NONE; 4]);
+    pair.check("from topic create t -p 1 >out; once; tail -1 log", "Transactional ids copied: 5");
+    assert_ne!(late.end(&to, 3, true), ErrorCode::NONE);
+
+    let own = Transactional::begin(&to, "used");
+    assert_eq!(late.end(&from, 3, true), ErrorCode::NONE);
+    pair.check(
+        "mirror switch --quiet-for 1ms 2>&1 | grep ids",
+        "warning: [..] keep their state there: 1, such as \"used\"\nTransactional ids copied: 4",
+    );
+    drop(to);
+    let to = TestBroker::in_directory(dir.path(), &[]);
+    assert_eq!(used.end(&to, 3, true), ErrorCode::PRODUCER_FENCED);
+    assert_eq!(own.end(&to, 3, true), ErrorCode::NONE);
+
+    let next = source(&[]);
+    Pair::new(to.address(), next.address()).check("once", "");
+    for broker in [&to, &next] {
+        assert_eq!([old, new, late].map(|it| it.end(broker, 3, true)), [ErrorCode::NONE; 3]);
+        assert_ne!(aborted.end(broker, 3, true), ErrorCode::NONE);
+    }
+}
+
+fn import(broker: &TestBroker, value: &[u8]) -> ErrorCode {
+    let mut request = InitProducerIdRequest::default();
+    request.unknown_tagged_fields.insert(COPIED_IDS, value.to_vec().into());
+    broker.client().call(4, &request).error_code
+}
+
+fn committed(producer_id: i64, producer_epoch: i16) -> CopiedId {
+    CopiedId { id: "a".into(), producer_id, producer_epoch, timeout_ms: 1000, is_committed: Some(true) }
+}
+
+#[test]
+fn a_copied_producer_id_that_the_target_has_given_out_can_only_repeat_its_commit() {
+    let to = TestBroker::start(&[]);
+    let own = Transactional::begin(&to, "own");
+    assert_eq!(import(&to, &CopiedId::encode([&committed(own.1, 2)])), ErrorCode::NONE);
+    let (fenced, none) = (ErrorCode::PRODUCER_FENCED, ErrorCode::NONE);
+    assert_eq!(
+        [0, 1, 2, 3].map(|epoch| Transactional("a", own.1, epoch).end(&to, 3, true)),
+        [fenced, none, none, fenced]
+    );
+    assert_eq!(Transactional("a", own.1, 2).add(&to), ErrorCode::INVALID_PRODUCER_ID_MAPPING);
+    assert_ne!(Transactional::begin(&to, "a").1, own.1);
+    assert_eq!(own.end(&to, 3, false), none);
+}
+
+#[test]
+fn invalid_copied_ids_are_refused() {
+    let (to, valid) = (TestBroker::start(&[]), CopiedId::encode([&committed(1, 0)]));
+    let cut = (1..valid.len()).map(|length| valid[..length].to_vec());
+    let negative = CopiedId::encode([&committed(-1, 0)]).to_vec();
+    for value in cut.chain([negative, vec![255; 30], valid.repeat(CopiedId::COUNT_MAX + 1)]) {
+        assert_eq!(import(&to, &value), ErrorCode::INVALID_REQUEST);
+    }
+    assert_eq!(Transactional("a", 1, 0).end(&to, 3, true), ErrorCode::INVALID_PRODUCER_ID_MAPPING);
 }

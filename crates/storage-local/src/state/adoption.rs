@@ -26,6 +26,8 @@ pub struct AdoptedState {
     pub topics: Vec<TopicRow>,
     /// The committed offsets of these topics.
     pub offsets: GroupOffsets,
+    /// Transactional ids, none of which has an open transaction.
+    pub transactions: Vec<TransactionRow>,
     /// Users and permissions.
     pub security: Vec<SecurityChange>,
     /// The cluster id for a directory that has none yet.
@@ -66,6 +68,14 @@ impl AdoptingDb {
         self.transact(&|db| security::load(db).map(|rows| !rows.users.is_empty() || !rows.acls.is_empty()))
     }
 
+    pub fn transaction(&self, id: &str) -> Result<Option<TransactionRow>, StateError> {
+        self.transact(&|db| Ok(transactions::load(db, id, 1)?.pop().filter(|row| *row.id == *id)))
+    }
+
+    pub fn next_producer_id(&self) -> Result<i64, StateError> {
+        self.transact(&topics::next_producer_id)
+    }
+
     /// Returns the placeholder's logs, whose ids are consecutive.
     pub fn add_placeholder(&self, partitions: u32) -> Result<Vec<LogId>, StateError> {
         // No real topic has a space in its name.
@@ -93,6 +103,9 @@ impl AdoptingDb {
             }
             for (group, rows) in &state.offsets {
                 offsets::commit(db, group, rows)?;
+            }
+            for row in state.transactions.iter().cloned() {
+                transactions::change(db, &TransactionChange { row, partitions: Vec::new(), offsets: None })?;
             }
             if let Some(id) = &state.cluster_id {
                 topics::cluster_id(db, id)?;

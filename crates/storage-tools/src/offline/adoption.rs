@@ -12,7 +12,7 @@ use std::{
 };
 
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
-use ottla_storage::{Disk, TopicRow};
+use ottla_storage::{Disk, TopicRow, TransactionRow};
 use ottla_storage_local::{
     LocalStorageError, Options, RealDisk,
     formats::{
@@ -84,6 +84,16 @@ impl Adoption {
     /// Whether the directory has users or permissions.
     pub fn has_security(&self) -> Result<bool, OfflineError> {
         Ok(self.db.has_security()?)
+    }
+
+    /// The row of a transactional id, if the directory has it.
+    pub fn transaction(&self, id: &str) -> Result<Option<TransactionRow>, OfflineError> {
+        Ok(self.db.transaction(id)?)
+    }
+
+    /// No producer of the directory has this id or a greater one.
+    pub fn next_producer_id(&self) -> Result<i64, OfflineError> {
+        Ok(self.db.next_producer_id()?)
     }
 
     /// Makes a start without a configured retention keep all records, unless a broker has stored its retention here. Returns

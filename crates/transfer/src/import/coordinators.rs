@@ -1,4 +1,4 @@
-//! The state of Kafka's coordinators: committed offsets, and the outcomes of transactions without a marker.
+//! The state of Kafka's coordinators: committed offsets and transactional ids.
 
 use std::cell::OnceCell;
 
@@ -12,35 +12,38 @@ use crate::{
     kafka::{
         log::{Event, records},
         offsets::{self, Offsets},
-        transactions::{self, Committing},
+        transactions::{self, TransactionalIds},
     },
 };
 
 /// Reads the internal topics of a cluster.
 pub(super) struct Coordinators<'a> {
     cluster: &'a Cluster<'a>,
-    /// Read only if a transaction is open.
-    committing: OnceCell<Committing>,
+    ids: OnceCell<TransactionalIds>,
 }
 
 impl<'a> Coordinators<'a> {
     pub(super) fn new(cluster: &'a Cluster<'a>) -> Self {
-        Self { cluster, committing: OnceCell::new() }
+        Self { cluster, ids: OnceCell::new() }
     }
 
     /// Whether Kafka has decided to commit the open transaction of this producer.
     pub(super) fn is_committed(&self, producer: ProducerId) -> Result<bool> {
-        if let Some(committing) = self.committing.get() {
-            return Ok(committing.contains(producer));
+        Ok(self.transactional_ids()?.is_committing(producer))
+    }
+
+    pub(super) fn transactional_ids(&self) -> Result<&TransactionalIds> {
+        if let Some(ids) = self.ids.get() {
+            return Ok(ids);
         }
-        let mut committing = Committing::default();
+        let mut ids = TransactionalIds::default();
         for log in self.cluster.logs(transactions::TOPIC)?.iter().flatten() {
             log.read(&mut |event| match event {
-                Event::Batch(batch) => records(&log.dir, batch, &mut |record| committing.apply(record)),
+                Event::Batch(batch) => records(&log.dir, batch, &mut |record| ids.apply(record)),
                 other => self.cluster.report(other),
             })?;
         }
-        Ok(self.committing.get_or_init(|| committing).contains(producer))
+        Ok(self.ids.get_or_init(|| ids))
     }
 
     /// The committed offsets of the wanted topics.

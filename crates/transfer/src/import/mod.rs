@@ -5,8 +5,8 @@ mod coordinators;
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use ottla_engine::{PARTITIONS_MAX, metric_name};
-use ottla_records::{LeaderEpoch, Offset};
+use ottla_engine::{PARTITIONS_MAX, metric_name, transactions::imported_row};
+use ottla_records::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::{SecurityChange, TopicRow, TopicState};
 use ottla_storage_tools::offline::{AdoptedState, Adoption, LogWriter};
 
@@ -111,6 +111,7 @@ impl Import<'_> {
             self.state.next_producer_id += UNSEEN_PRODUCERS;
         }
         self.copied.fit_offsets(self.job, &mut self.state.offsets);
+        self.copy_transactional_ids()?;
         self.copy_security()?;
         // Without a lock file, nothing has kept Kafka from starting meanwhile.
         self.cluster.dirs.iter().try_for_each(|dir| log_dir::lock(&dir.path).map(drop))
@@ -184,6 +185,35 @@ impl Import<'_> {
         // The offsets of lost records at the end are not used again, as far as the last segment could have had them.
         fill(log, source.recovery_point.clamp(last_base, last_base.plus(i32::MAX.into())))?;
         Ok(missing)
+    }
+
+    fn copy_transactional_ids(&mut self) -> Result<()> {
+        // No record depends on them any more: an open transaction would have failed earlier.
+        let ids = match self.coordinators.transactional_ids() {
+            Ok(ids) => &ids.all,
+            Err(error) => {
+                self.job.note(&format!(
+                    "transactional ids, which an exactly-once Flink job needs, stay behind: {error}"
+                ));
+                return Ok(());
+            }
+        };
+        let (mut next, mut in_use) =
+            (self.state.next_producer_id.max(self.target.next_producer_id()?), Vec::new());
+        for (id, imported) in ids {
+            let known = self.target.transaction(id)?;
+            match imported_row(id, *imported, known.as_ref(), ProducerId(next), self.job.now) {
+                Some(row) => self.state.transactions.push(row),
+                None => in_use.push(id),
+            }
+            next = next.saturating_add(1);
+        }
+        self.state.next_producer_id = next;
+        if let Some(id) = in_use.first() {
+            let count = counted(in_use.len() as u64, "transactional id");
+            self.job.note(&format!("the data directory keeps its own state of {count}, such as {id:?}"));
+        }
+        Ok(())
     }
 
     fn copy_security(&mut self) -> Result<()> {

@@ -5,6 +5,8 @@ use ottla_records::{
     Outcome::{Abort, Commit},
     TopicId,
 };
+use ottla_storage::{Storage, TransactionChange, TransactionRow};
+use ottla_storage_local::StateError;
 use ottla_transfer::import;
 
 use crate::{kafka::*, ottla::*};
@@ -147,4 +149,51 @@ fn users_and_acls_come_only_with_a_whole_cluster_and_replace_none() {
         Ottla::new().run(&["t"], |job| import(job, &[kafka.path()], false)).unwrap(),
         "0 passwords and 0 ACLs",
     );
+}
+
+#[tokio::test]
+async fn transactional_ids_keep_their_outcomes_and_replace_none_that_was_used() {
+    let (kafka, ottla) = (Kafka::with(&["t", "u", "__transaction_state"]), Ottla::new());
+    kafka.segment(
+        "__transaction_state-0",
+        0,
+        &[0, 1, 2, 3, 4, 5, 6].map(|it| transaction_state(it.into(), it.into(), it)),
+    );
+    let rows = || {
+        let mut rows = Vec::new();
+        ottla
+            .stored()
+            .transactions::<StateError>(|row| {
+                rows.push(row.clone());
+                Ok(())
+            })
+            .unwrap();
+        rows
+    };
+    ottla.run(&["t"], |job| import(job, &[kafka.path()], false)).unwrap();
+    let mut expected = rows();
+    let found = expected.iter().map(|it| (it.previous.unwrap().id.0 ^ i64::MIN, it.outcome));
+    let outcomes = [None, Some(Abort), Some(Commit), Some(Abort), Some(Commit), Some(Abort)];
+    assert_eq!(Vec::from_iter(found), Vec::from_iter((0..).zip(outcomes)));
+    assert!(expected.is_sorted_by(|one, next| one.producer.id < next.producer.id));
+    assert!(expected[5].producer.id.0 < ottla.stored().next_producer_id);
+
+    expected[4] = TransactionRow { previous: None, ..expected[4].clone() };
+    let used = TransactionChange { row: expected[4].clone(), partitions: Vec::new(), offsets: None };
+    let storage = ottla.start();
+    storage.groups().change_transaction(used).await.unwrap();
+    storage.close().await.unwrap();
+    drop(storage);
+    says(
+        ottla.run(&["u"], |job| import(job, &[kafka.path()], false)).unwrap(),
+        "its own state of 1 transactional id",
+    );
+    assert_eq!(rows(), expected);
+}
+
+#[test]
+fn unreadable_transactional_ids_do_not_stop_an_import() {
+    let kafka = Kafka::with(&["t", "__transaction_state"]);
+    kafka.segment("__transaction_state-0", 0, &[keyed(0, None, &[0, 0, 0, 1, b'a'], Some(&[0, 9]))]);
+    says(Ottla::new().import(&[&kafka]).unwrap(), "Flink job needs, stay behind");
 }
