@@ -23,6 +23,7 @@ use crate::{
     log_levels::LogLevels,
     metrics::Metrics,
     notices::Notices,
+    offsets_topic::OffsetsLog,
     operator::MqttCall,
     queues::Queues,
     security::Security,
@@ -56,6 +57,7 @@ pub struct Broker {
     pub(crate) security: Security,
     pub(crate) transactions: Transactions,
     pub(crate) queues: Queues,
+    pub(crate) offsets_log: Arc<OffsetsLog>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
     cluster_id: String,
@@ -118,7 +120,8 @@ impl Broker {
         let rows = storage.topics().load().await?.into_iter().filter(|row| row.state == TopicState::Live);
         let open = |row| Ok(Arc::new(open(&*storage, &settings, row)?));
         let stored = rows.map(open).collect::<Result<Vec<_>, StartError>>()?;
-        let built_in = internal::open(&*storage, &settings)
+        let offsets_log = Arc::new(OffsetsLog::new(&storage, &settings));
+        let built_in = internal::open(&*storage, &settings, &offsets_log)
             .map_err(|error| StartError::Setting("an internal topic".into(), error))?;
         let topics = Topics::new(stored, built_in);
         let transactions =
@@ -138,6 +141,7 @@ impl Broker {
             client_settings,
             security,
             transactions,
+            offsets_log,
             clock,
             random,
             cluster_id,

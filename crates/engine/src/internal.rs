@@ -1,10 +1,10 @@
 //! The internal topics. Clients cannot write to them. The broker itself writes to [`MQTT_STATE_TOPIC`].
 //!
 //! Kafka stores groups and transactions in the other two. Ottla stores this state in its
-//! database, so those are always empty. They exist for tools that look for them.
+//! database. `__consumer_offsets` [shows a copy](crate::offsets_topic) of it, and `__transaction_state` is always empty.
 //!
-//! They have no rows, and nothing is written to their logs. An earlier version may have stored a real topic
-//! under such a name. Until that topic is deleted, it replaces the empty one: clients can read and delete it,
+//! They have no rows, and the storage has no records of them. An earlier version may have stored a real topic
+//! under such a name. Until that topic is deleted, it replaces the built-in one: clients can read and delete it,
 //! but not write to it.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -15,6 +15,7 @@ use thiserror::Error;
 
 use crate::{
     AlterError, Broker, CreateError,
+    offsets_topic::OffsetsLog,
     settings::{BrokerSettings, SettingChanges, SettingError, TopicSettings},
     topics::{Topic, TopicRequest},
 };
@@ -23,10 +24,11 @@ use crate::{
 pub const MQTT_STATE_TOPIC: &str = "__mqtt_state";
 
 pub(crate) const OFFSETS_TOPIC: TopicId = TopicId(*b"consumer_offsets");
+pub(crate) const OFFSETS_LOG: LogId = LogId(u64::MAX);
 
 /// The names and ids. The store assigns log ids from 1 upwards and never reaches these.
 const INTERNAL: [(&str, TopicId, LogId); 2] = [
-    ("__consumer_offsets", OFFSETS_TOPIC, LogId(u64::MAX)),
+    ("__consumer_offsets", OFFSETS_TOPIC, OFFSETS_LOG),
     ("__transaction_state", TopicId(*b"transactionstate"), LogId(u64::MAX - 1)),
 ];
 
@@ -78,13 +80,21 @@ impl Broker {
     }
 }
 
-/// Opens the empty internal topics.
-pub(crate) fn open(storage: &dyn Storage, broker: &BrokerSettings) -> Result<Vec<Arc<Topic>>, SettingError> {
+/// Opens the internal topics that have no rows.
+pub(crate) fn open(
+    storage: &dyn Storage,
+    broker: &BrokerSettings,
+    offsets: &Arc<OffsetsLog>,
+) -> Result<Vec<Arc<Topic>>, SettingError> {
     let open = |(name, id, log): (&str, TopicId, LogId)| {
         let settings = TopicSettings::validate([("cleanup.policy", Some("compact"))])?;
-        let (logs, state) = (vec![log], TopicState::Live);
+        let (logs, state) = (Vec::from_iter((log != OFFSETS_LOG).then_some(log)), TopicState::Live);
         let row = TopicRow { id, name: name.into(), logs, settings: BTreeMap::new(), replicas: None, state };
-        Ok(Arc::new(Topic::open(storage, broker, row, settings)))
+        let mut topic = Topic::open(storage, broker, row, settings);
+        if log == OFFSETS_LOG {
+            topic.partitions.push(offsets.clone());
+        }
+        Ok(Arc::new(topic))
     };
     INTERNAL.into_iter().map(open).collect()
 }

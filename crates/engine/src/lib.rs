@@ -20,6 +20,7 @@ mod memory_waits;
 pub mod metrics;
 mod names;
 mod notices;
+mod offsets_topic;
 pub mod operator;
 mod ordered;
 mod partitioner;
@@ -50,6 +51,7 @@ pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, cred
 
 pub use names::{InvalidName, NAME_LEN_MAX, collides, metric_name, validate};
 pub use notices::Notices;
+pub use offsets_topic::REFRESH_INTERVAL;
 pub use partitioner::partition_for;
 pub use topic_batches::{TOPICS_PER_BATCH, TopicBatch, TopicOutcome};
 pub use topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics, TrimError};

@@ -148,7 +148,7 @@ pub struct Topics {
     partitions: usize,
     /// The sum over all stored topics.
     throttled_bytes: usize,
-    /// The empty internal topics, which have no rows. See [`internal`].
+    /// The internal topics that have no rows. See [`internal`].
     built_in: Arc<[Arc<Topic>]>,
 }
 
@@ -184,7 +184,7 @@ impl Topics {
         self.built_in.iter().find(|topic| topic.id == id)
     }
 
-    /// All stored topics, followed by the empty internal ones.
+    /// All stored topics, followed by the internal ones without rows.
     pub fn listed(&self) -> impl Iterator<Item = &Arc<Topic>> {
         self.all().chain(self.built_in.iter().filter(|topic| !self.by_name.contains_key(&topic.name)))
     }
@@ -279,7 +279,7 @@ pub enum CreateError {
 pub enum DeleteError {
     #[error("there is no such topic")]
     Unknown,
-    /// The topic is internal, and is empty or in use.
+    /// The topic is internal, and is built in or in use.
     #[error("internal topics cannot be deleted")]
     Internal,
     /// The topic is the view of this ordered topic.

@@ -291,7 +291,9 @@ impl Storage for MemoryStorage {
     }
 
     fn producers(&self, log: &Arc<dyn Log>) -> BoxFuture<Vec<ProducerEntry>> {
-        let producers = log.clone().downcast::<MemoryLog>().producers();
+        // The engine also asks about a log of its own.
+        let own = (&**log as &dyn Any).downcast_ref::<MemoryLog>();
+        let producers = own.map(MemoryLog::producers).unwrap_or_default();
         Box::pin(async { producers })
     }
 

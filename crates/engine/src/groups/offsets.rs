@@ -1,5 +1,7 @@
 //! Commits, fetches and deletes offsets. They exist only as rows, and the group in memory decides who may use them.
 
+mod metadata;
+
 use ottla_coordinator::{
     InstanceId, MemberEpoch, MemberId, classic,
     consumer::{CommitVia, Topics as _},

@@ -53,6 +53,7 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
         topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
     }));
     let mut answers = Vec::with_capacity(request.topics.len());
+    let mut is_refreshed = false;
     for asked in &request.topics {
         let topic = context
             .check(Operation::Describe, ResourceKind::Topic, &asked.name)
@@ -70,6 +71,10 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
                     continue;
                 }
             };
+            if let Some(log) = log.filter(|log| !is_refreshed && context.broker().needs_refresh(log)) {
+                context.broker().refresh(log).await;
+                is_refreshed = true;
+            }
             partitions.push(if call.version == 0 {
                 respond_with_list(index, list(&context, log, partition).await)
             } else if times.get(&(&*asked.name, index)).is_some_and(|times| *times > 1) {

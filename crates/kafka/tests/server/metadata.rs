@@ -1,6 +1,7 @@
 //! Metadata, versions 0 to 13.
 
 mod internal_topics;
+mod offsets_topic;
 
 use ottla_protocol::{
     ErrorCode, Message, Uuid,

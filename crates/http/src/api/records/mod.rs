@@ -74,20 +74,23 @@ pub(crate) struct Searches {
 }
 
 pub(crate) async fn read(request: Request) -> Answer {
-    answer(request, Purpose::Search, None)
+    answer(request, Purpose::Search, None).await
 }
 
 pub(crate) async fn last_value(request: Request) -> Answer {
     let place = timeout(LOOKUP_PATIENCE, request.services.searches.places.clone().acquire_owned()).await;
-    answer(request, Purpose::LastValue, place.ok().and_then(Result::ok))
+    answer(request, Purpose::LastValue, place.ok().and_then(Result::ok)).await
 }
 
 pub(crate) async fn analyze(request: Request) -> Answer {
-    answer(request, Purpose::Analysis, None)
+    answer(request, Purpose::Analysis, None).await
 }
 
-fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphorePermit>) -> Answer {
+async fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphorePermit>) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
+    if let Some(log) = topic.partition(0) {
+        request.broker().refresh(log).await;
+    }
     let searches = request.services.searches.clone();
     let (mut options, query) = Options::parse(&request.query, &topic, purpose)?;
     let selected = options.partitions(&topic)?;
@@ -116,6 +119,9 @@ fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphorePermit
         // A search that went on would silently miss records, or follow a partition from its start.
         if foreign != foreign_among(&topic, &selected) {
             return Err(Error::unavailable("a partition has moved to another broker; search again"));
+        }
+        if let Some(log) = topic.partition(0) {
+            request.broker().begin_refresh(log);
         }
         Ok(topic)
     };

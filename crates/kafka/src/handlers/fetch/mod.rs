@@ -12,7 +12,7 @@
 use std::{collections::HashSet, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{
-    Topic, Topics,
+    REFRESH_INTERVAL, Topic, Topics,
     read::{AbortedList, Isolation, read_stored},
     rules::{Operation, ResourceKind},
 };
@@ -105,7 +105,12 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
     let readable = Readable::of(call.version);
     let mut slots = resolve(&context, &request, &fetching);
     // A negative value from the client means 0.
-    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
+    let mut wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
+    let broker = context.broker();
+    if let Some(log) = slots.iter().flat_map(|slot| &slot.log).find(|log| broker.needs_refresh(log)) {
+        Box::pin(broker.refresh(log)).await;
+        wait = wait.min(REFRESH_INTERVAL);
+    }
     let deadline = Instant::now() + wait;
     loop {
         read_when_ready(&context, &request, readable, &fetching, &mut slots, deadline).await;
@@ -123,6 +128,7 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
         }
         slots.iter_mut().for_each(|slot| slot.stale = slot.log.is_ok());
     }
+    slots.iter().flat_map(|slot| &slot.log).for_each(|log| log.traffic().fetches.add(1));
     for slot in slots.iter().filter(|slot| slot.result.bytes > 0) {
         if let Ok(log) = &slot.log {
             log.traffic().bytes_out.add(slot.result.bytes as u64);

@@ -43,8 +43,13 @@ fn find(client: &mut TestClient, name: &'static str) -> Topic {
     Topic { name, id: found.topic_id }
 }
 
-fn end(client: &mut TestClient, name: &str) -> i64 {
-    let partitions = vec![ListOffsetsPartition { timestamp: -1, ..ListOffsetsPartition::default() }];
+/// The end of the first partition, counted from its start.
+pub(super) fn end(client: &mut TestClient, name: &str) -> i64 {
+    offset_at(client, name, -1) - offset_at(client, name, -2)
+}
+
+fn offset_at(client: &mut TestClient, name: &str, timestamp: i64) -> i64 {
+    let partitions = vec![ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }];
     let topics = vec![ListOffsetsTopic { name: name.into(), partitions, ..ListOffsetsTopic::default() }];
     let answer = client.call(7, &ListOffsetsRequest { topics, ..ListOffsetsRequest::default() });
     let partition = &answer.topics[0].partitions[0];
@@ -84,7 +89,7 @@ fn store_as_before(broker: &TestBroker, id: TopicId, records: &Bytes) {
 }
 
 #[test]
-fn internal_topics_are_listed_but_empty_and_read_only() {
+fn internal_topics_are_listed_and_read_only_and_empty_without_groups() {
     let dir = tempfile::tempdir().unwrap();
     for life in 0..2 {
         let broker = TestBroker::in_directory(dir.path(), &[]);
