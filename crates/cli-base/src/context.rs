@@ -3,12 +3,13 @@
 use std::{cell::Cell, collections::BTreeMap, env, path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config, tls_extension};
-use regex_lite::Regex;
 use tokio::net::TcpStream;
 
 use crate::{
     failure::{Exit, Failure, Result},
-    home, position, profile, profile_file, properties_file,
+    home,
+    jaas::{self, JAAS},
+    oauth, position, profile, profile_file, properties_file,
     table::{Format, Table},
     terminal::{self, quoted},
     tls::{OF_STORES, Stores},
@@ -18,7 +19,6 @@ use crate::{
 const BOOTSTRAP: &str = "bootstrap.servers";
 /// The other name of [`BOOTSTRAP`] in librdkafka.
 const BROKER_LIST: &str = "metadata.broker.list";
-const JAAS: &str = "sasl.jaas.config";
 const TIMEOUT: &str = "default.api.timeout.ms";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 /// How long a broker may refuse connections because it is still starting.
@@ -123,6 +123,13 @@ impl Context {
         self.layers.iter().rev().find_map(|layer| layer.get(name)).map(String::as_str)
     }
 
+    /// The same for a setting with several names. An empty value counts as missing.
+    pub(crate) fn any_property(&self, names: &[&str]) -> Option<&str> {
+        let mut values =
+            self.layers.iter().rev().flat_map(|layer| names.iter().filter_map(|name| layer.get(*name)));
+        values.find(|it| !it.is_empty()).map(String::as_str)
+    }
+
     /// The name with which the client logs in.
     pub fn user(&self) -> Option<String> {
         let own = self.property("sasl.username").map(String::from);
@@ -176,8 +183,11 @@ impl Context {
         let users = self.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
         let users = users.filter(|(name, _)| !properties_file::is_for_other_program(name));
         let users = users.filter(|(name, _)| !OF_STORES.contains(name));
+        let login = oauth::login(self)?;
+        let users = users.filter(|(name, value)| login.is_none() || !oauth::handles(name, value));
         let all = ours.into_iter().chain(defaults.iter().copied()).chain(users);
         let config = Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?;
+        let config = login.into_iter().fold(config, Config::with_sasl);
         Ok(tls_extension::extend(config, Arc::new(Stores::of(self))))
     }
 
@@ -304,14 +314,10 @@ fn plain_property((name, value): Pair) -> Pair {
     (name, value)
 }
 
-/// The user in a value of `sasl.jaas.config`. It reads all options in turn, so that no part of a password counts as one.
+/// The user in a value of `sasl.jaas.config`.
 fn jaas_user(text: &str) -> Option<String> {
     Config::from_properties([(JAAS, text)]).ok()?;
-    let option =
-        Regex::new(r#"([^\s=]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))"#).ok()?;
-    let user = option.captures_iter(text).filter(|it| &it[1] == "username").last()?;
-    let value = user.iter().skip(2).flatten().next()?.as_str();
-    Some(Regex::new(r"\\(.)").ok()?.replace_all(value, "$1").into_owned())
+    jaas::options(text)?.remove("username")
 }
 
 /// Splits a list of addresses. As in librdkafka, the port is optional, and so is a prefix such as `PLAINTEXT://`.

@@ -96,7 +96,7 @@ pub(crate) fn is_for_other_program(name: &str) -> bool {
 }
 
 fn is_credential(name: &str) -> bool {
-    [".username", ".password", ".user.info"].iter().any(|end| name.ends_with(end))
+    [".username", ".password", ".secret", ".user.info"].iter().any(|end| name.ends_with(end))
 }
 
 /// Whether a property only loads Confluent's monitoring, which changes no record. The client refuses other plug-ins.

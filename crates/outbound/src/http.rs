@@ -6,7 +6,7 @@ use std::{error::Error, iter, sync::Arc, thread, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http_body_util::BodyExt;
-use hyper::{Request, Uri, body::Incoming, client::conn::http1, header};
+use hyper::{Method, Request, Uri, body::Incoming, client::conn::http1, header};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use rustls::{ClientConfig, RootCertStore};
@@ -27,7 +27,7 @@ const HEADERS_MAX: usize = 1000;
 
 type Cause = Box<dyn Error + Send + Sync>;
 
-/// A client with blocking calls. Its clones are cancelled together.
+/// A client. Its clones are cancelled together.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
     tls: Arc<ClientConfig>,
@@ -65,18 +65,11 @@ impl HttpClient {
         }
     }
 
-    /// Sends a GET request. `login` is `USER:PASSWORD` for basic authentication, and takes precedence over a user in the URL.
+    /// Sends a GET request, and blocks. `login` is `USER:PASSWORD` for basic authentication, and takes precedence over a user in the URL.
     pub fn get(&self, url: &str, accept: &str, login: Option<&[u8]>) -> Result<Response, HttpError> {
         let run = || {
             let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
-            let mut is_cancelled = self.is_cancelled.subscribe();
-            let response = runtime.block_on(async {
-                tokio::select! {
-                    biased;
-                    _ = is_cancelled.wait_for(|it| *it) => Err(failed("the request was cancelled")),
-                    response = self.exchange(url, accept, login) => response,
-                }
-            });
+            let response = runtime.block_on(self.call(url, accept, login, None));
             runtime.shutdown_timeout(LOOKUP_END_MAX);
             response
         };
@@ -87,27 +80,41 @@ impl HttpClient {
         })
     }
 
+    /// Sends an encoded form with basic authentication, and asks for JSON. It runs on the caller's runtime.
+    pub async fn post_form(&self, url: &str, login: &[u8], form: &str) -> Result<Response, HttpError> {
+        self.call(url, "application/json", Some(login), Some(form)).await
+    }
+
     /// Makes all running and later requests fail at once.
     pub fn cancel(&self) {
         self.is_cancelled.send_replace(true);
     }
 
-    async fn exchange(&self, url: &str, accept: &str, login: Option<&[u8]>) -> Result<Response, HttpError> {
-        let (deadline, late) = (Instant::now() + self.timeout, |_| HttpError::Timeout(self.timeout));
-        let response =
-            timeout_at(deadline, self.send(url, accept, login)).await.map_err(late)?.map_err(failed)?;
-        let status = response.status().as_u16();
-        Ok(Response { status, body: timeout_at(deadline, self.body(response)).await.map_err(late).flatten() })
-    }
-
-    async fn send(
+    async fn call(
         &self,
         url: &str,
         accept: &str,
         login: Option<&[u8]>,
-    ) -> Result<hyper::Response<Incoming>, Cause> {
-        let uri: Uri = url.parse()?;
-        let request = request(&uri, accept, login)?;
+        form: Option<&str>,
+    ) -> Result<Response, HttpError> {
+        let uri = url.parse::<Uri>().map_err(failed)?;
+        let request = request(&uri, accept, login, form).map_err(failed)?;
+        let mut is_cancelled = self.is_cancelled.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_cancelled.wait_for(|it| *it) => Err(failed("the request was cancelled")),
+            response = self.exchange(uri, request) => response,
+        }
+    }
+
+    async fn exchange(&self, uri: Uri, request: Request<String>) -> Result<Response, HttpError> {
+        let (deadline, late) = (Instant::now() + self.timeout, |_| HttpError::Timeout(self.timeout));
+        let response = timeout_at(deadline, self.send(uri, request)).await.map_err(late)?.map_err(failed)?;
+        let status = response.status().as_u16();
+        Ok(Response { status, body: timeout_at(deadline, self.body(response)).await.map_err(late).flatten() })
+    }
+
+    async fn send(&self, uri: Uri, request: Request<String>) -> Result<hyper::Response<Incoming>, Cause> {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         // The connector divides this time among the addresses of the host.
@@ -141,7 +148,12 @@ impl HttpClient {
     }
 }
 
-fn request(uri: &Uri, accept: &str, login: Option<&[u8]>) -> Result<Request<String>, Cause> {
+fn request(
+    uri: &Uri,
+    accept: &str,
+    login: Option<&[u8]>,
+    form: Option<&str>,
+) -> Result<Request<String>, Cause> {
     let (authority, path) = uri.authority().zip(uri.path_and_query()).ok_or("the URL has no host")?;
     let (user, host) = authority
         .as_str()
@@ -156,7 +168,11 @@ fn request(uri: &Uri, accept: &str, login: Option<&[u8]>) -> Result<Request<Stri
     if let Some(login) = login.or(user.as_ref().map(String::as_bytes)) {
         request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(login)));
     }
-    Ok(request.body(String::new())?)
+    if form.is_some() {
+        request =
+            request.method(Method::POST).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+    }
+    Ok(request.body(form.unwrap_or_default().to_owned())?)
 }
 
 /// Keeps the innermost cause. The others only name the step that failed.

@@ -115,6 +115,13 @@ impl Config {
         reader.finish()
     }
 
+    /// Sets how the client authenticates, like [`KafkaBuilder::sasl`](crate::KafkaBuilder::sasl).
+    #[must_use]
+    pub fn with_sasl(mut self, sasl: Sasl) -> Self {
+        self.client.security.sasl = Some(sasl);
+        self
+    }
+
     /// The properties that were accepted but have no effect, for example to log them.
     pub fn ignored(&self) -> &[Ignored] {
         &self.ignored

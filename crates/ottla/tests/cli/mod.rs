@@ -9,6 +9,7 @@ mod files;
 mod init;
 mod manners;
 mod mirror;
+mod oauth;
 mod ordered;
 mod records;
 mod share;
