@@ -229,6 +229,16 @@ impl Coordinator {
         partitions: Option<&[(Arc<str>, i32)]>,
         stable: bool,
     ) -> Result<ByPartition<Commit>, Error> {
+        let commits = self.commits_with_epochs(partitions, stable).await?;
+        Ok(commits.into_iter().map(|(key, (commit, _))| (key, commit)).collect())
+    }
+
+    /// The same with the leader epoch of each commit that has one.
+    pub(crate) async fn commits_with_epochs(
+        &self,
+        partitions: Option<&[(Arc<str>, i32)]>,
+        stable: bool,
+    ) -> Result<ByPartition<(Commit, Option<i32>)>, Error> {
         let topic = |(name, partition_indexes)| OffsetFetchRequestTopic {
             name,
             partition_indexes,
@@ -256,7 +266,11 @@ impl Coordinator {
             let committed = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
             offsets.extend(committed.map(|it| {
                 let metadata = it.metadata.as_deref().unwrap_or_default().to_owned();
-                ((name.clone(), it.partition_index), Commit { offset: it.committed_offset, metadata })
+                let epoch = Some(it.committed_leader_epoch).filter(|epoch| *epoch >= 0);
+                (
+                    (name.clone(), it.partition_index),
+                    (Commit { offset: it.committed_offset, metadata }, epoch),
+                )
             }));
         }
         Ok(offsets)
@@ -271,11 +285,21 @@ impl Coordinator {
         member: &Identity,
         offsets: &ByPartition<i64>,
     ) -> Result<ByPartition<ErrorCode>, Error> {
+        self.commit_with_epochs(member, offsets, &ByPartition::new()).await
+    }
+
+    /// The same with the leader epochs that are known.
+    pub(crate) async fn commit_with_epochs(
+        &self,
+        member: &Identity,
+        offsets: &ByPartition<i64>,
+        epochs: &ByPartition<i32>,
+    ) -> Result<ByPartition<ErrorCode>, Error> {
         let commits = offsets
             .iter()
             .map(|(key, &offset)| (key.clone(), Commit { offset, metadata: String::new() }))
             .collect();
-        self.commit_with_metadata(member, &commits).await
+        self.send_commits(member, &commits, epochs).await
     }
 
     /// The same with metadata.
@@ -284,12 +308,23 @@ impl Coordinator {
         member: &Identity,
         offsets: &ByPartition<Commit>,
     ) -> Result<ByPartition<ErrorCode>, Error> {
-        let partition = |((topic, index), commit): (&(Arc<str>, i32), &Commit)| {
+        self.send_commits(member, offsets, &ByPartition::new()).await
+    }
+
+    async fn send_commits(
+        &self,
+        member: &Identity,
+        offsets: &ByPartition<Commit>,
+        epochs: &ByPartition<i32>,
+    ) -> Result<ByPartition<ErrorCode>, Error> {
+        let partition = |(key, commit): (&(Arc<str>, i32), &Commit)| {
+            let (topic, index) = key;
             (
                 topic.clone(),
                 OffsetCommitRequestPartition {
                     partition_index: *index,
                     committed_offset: commit.offset,
+                    committed_leader_epoch: epochs.get(key).copied().unwrap_or(-1),
                     committed_metadata: Some(commit.metadata.as_str().into()),
                     ..Default::default()
                 },

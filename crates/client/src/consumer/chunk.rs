@@ -162,7 +162,7 @@ impl Chunk {
     /// Tells the group how far the reader has come.
     pub(super) fn report_position(&self) {
         if let Some(progress) = &self.progress {
-            progress.reach(self.position.offset);
+            progress.reach(self.position);
         }
     }
 
@@ -376,7 +376,7 @@ impl Chunk {
             None => OpenError::Bad(self.out_of_order()),
         })?;
         let Some(mark) = mark else { return Ok(None) };
-        batch.acks = self.progress.as_ref().map(|progress| progress.open(end));
+        batch.acks = self.progress.as_ref().map(|progress| progress.open(behind(end, header.leader_epoch.0)));
         Ok(Some(Open { batch: Arc::new(batch), mark, left, own_bytes }))
     }
 

@@ -251,6 +251,10 @@ impl ConsumerState {
                     partition.succeeded();
                     partition.phase = Phase::Fetching;
                 }
+                // The commit may have been copied from another cluster. A reset could skip records.
+                Ok(told) if told.end_offset < 0 && partition.inherited == Some(check.position) => {
+                    (partition.position.epoch, partition.phase) = (None, Phase::Fetching);
+                }
                 Ok(told) => self.truncated(&check.key, told.end_offset),
                 // The broker is too old for this request.
                 Err(error) if error.kind() == ErrorKind::UnsupportedVersion => {

@@ -117,6 +117,8 @@ pub(super) struct Partition {
     pub(super) phase: Phase,
     /// The position to fetch from. Undefined while the phase is `Locating`.
     pub(super) position: Position,
+    /// The committed position at which a member has started.
+    pub(super) inherited: Option<Position>,
     pub(super) is_paused: bool,
     /// Whether the reader takes nothing for now. Unlike a pause, this does not stop fetching.
     pub(super) is_held: bool,
@@ -164,6 +166,7 @@ impl Partition {
             generation,
             phase: Phase::Stopped,
             position: Position::at(0),
+            inherited: None,
             is_paused: false,
             is_held: false,
             is_evicted: false,
@@ -206,13 +209,26 @@ impl Partition {
         }
     }
 
+    /// Makes a partition that has just started a part of a group. The leader must first confirm the epoch of its commit.
+    pub(super) fn join_group(&mut self, progress: Arc<Progress>) {
+        if let (Phase::Fetching, Some(epoch)) = (self.phase, progress.epoch_at(self.position.offset)) {
+            self.position.epoch = Some(epoch);
+            self.inherited = Some(self.position);
+            // Otherwise the check begins when the leader is known.
+            if self.leadership.epoch >= 0 {
+                self.phase = Phase::Validating;
+            }
+        }
+        self.progress = Some(progress);
+    }
+
     /// Continues to fetch from this position.
     pub(super) fn go_on_at(&mut self, position: Position) {
         self.position = position;
         self.phase = Phase::Fetching;
         // The group commits where it starts. Otherwise the next owner could start at a later end, and skip records.
         if let Some(progress) = self.progress.as_ref().filter(|_| !self.has_fetched) {
-            progress.reporter().reach(position.offset);
+            progress.reporter().reach(position);
         }
     }
 

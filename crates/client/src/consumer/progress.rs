@@ -9,6 +9,10 @@ use std::sync::{
 
 use parking_lot::Mutex;
 
+use super::partition::Position;
+
+/// How many leader epochs a partition remembers.
+const EPOCHS_MAX: usize = 16;
 /// No offset.
 const NONE: i64 = -1;
 /// Acknowledgements no longer count. No offset is larger, so none can overwrite this.
@@ -71,6 +75,8 @@ struct Offsets {
     committed: Option<i64>,
     /// Whether a commit without a response may have replaced `committed`.
     is_uncertain: bool,
+    /// The latest leader epochs, each with the offset up to which it was read. The offsets ascend.
+    epochs: Vec<(i32, i64)>,
 }
 
 impl Offsets {
@@ -83,6 +89,19 @@ impl Offsets {
             done: NONE,
             committed,
             is_uncertain: false,
+            epochs: Vec::new(),
+        }
+    }
+
+    fn note_epoch(&mut self, Position { offset, epoch }: Position) {
+        let Some(epoch) = epoch else { return };
+        match self.epochs.last_mut() {
+            Some((_, end)) if offset <= *end => {}
+            Some((last, end)) if *last == epoch => *end = offset,
+            _ => self.epochs.push((epoch, offset)),
+        }
+        if self.epochs.len() > EPOCHS_MAX {
+            self.epochs.remove(0);
         }
     }
 
@@ -95,8 +114,18 @@ impl Offsets {
 }
 
 impl Progress {
-    pub(super) fn new(committed: Option<i64>) -> Self {
-        Self(Mutex::new(Offsets::new(committed)))
+    pub(super) fn new(committed: Option<Position>) -> Self {
+        let mut offsets = Offsets::new(committed.map(|it| it.offset));
+        if let Some(position) = committed {
+            offsets.note_epoch(position);
+        }
+        Self(Mutex::new(offsets))
+    }
+
+    /// The leader epoch of the record before this offset. If that is forgotten, it is a later one, which can hide a
+    /// truncation but never feigns one.
+    pub(super) fn epoch_at(&self, offset: i64) -> Option<i32> {
+        self.0.lock().epochs.iter().find(|(_, end)| offset <= *end).map(|(epoch, _)| *epoch)
     }
 
     /// For data that is fetched now.
@@ -167,20 +196,22 @@ pub(super) struct Reporter {
 
 impl Reporter {
     /// The reader opens a batch whose last visible record is just before `end`.
-    pub(super) fn open(&self, end: i64) -> Arc<Acks> {
+    pub(super) fn open(&self, end: Position) -> Arc<Acks> {
         let mut offsets = self.progress.0.lock();
         if self.acks.get().is_some() {
-            offsets.opened = end;
+            offsets.opened = end.offset;
+            offsets.note_epoch(end);
         }
         self.acks.clone()
     }
 
     /// The reader has opened all batches before this position.
-    pub(super) fn reach(&self, position: i64) {
+    pub(super) fn reach(&self, position: Position) {
         let mut offsets = self.progress.0.lock();
         if self.acks.get().is_some() {
             offsets.advance(Acks::get);
-            (offsets.reached, offsets.reached_after) = (position, offsets.opened);
+            (offsets.reached, offsets.reached_after) = (position.offset, offsets.opened);
+            offsets.note_epoch(position);
         }
     }
 }
@@ -190,7 +221,7 @@ mod tests {
     use super::*;
 
     fn start(committed: Option<i64>) -> (Reporter, Arc<Progress>) {
-        let progress = Arc::new(Progress::new(committed));
+        let progress = Arc::new(Progress::new(committed.map(Position::at)));
         (progress.reporter(), progress)
     }
 
@@ -198,9 +229,9 @@ mod tests {
     fn invisible_offsets_count_once_the_records_before_them_are_acknowledged() {
         let (reader, progress) = start(None);
         assert_eq!(progress.to_commit(), None);
-        reader.reach(10);
-        let acks = reader.open(13);
-        reader.reach(20);
+        reader.reach(Position::at(10));
+        let acks = reader.open(Position::at(13));
+        reader.reach(Position::at(20));
         assert_eq!(progress.to_commit(), Some(10), "the start");
         acks.ack(11);
         acks.ack(10);
@@ -208,31 +239,45 @@ mod tests {
         acks.ack(12);
         assert_eq!(progress.to_commit(), Some(20));
         progress.set_committed(20);
-        reader.open(21);
-        reader.reach(22);
+        reader.open(Position::at(21));
+        reader.reach(Position::at(22));
         assert_eq!(progress.to_commit(), None);
+    }
+
+    #[test]
+    fn an_offset_has_the_epoch_of_the_record_before_it() {
+        let (reader, progress) = start(None);
+        for (offset, epoch) in [(3, 1), (5, 1), (8, 4)] {
+            reader.open(Position { offset, epoch: Some(epoch) });
+        }
+        assert_eq!([5, 6, 8, 9].map(|it| progress.epoch_at(it)), [Some(1), Some(4), Some(4), None]);
+        progress.restart();
+        assert_eq!(progress.epoch_at(5), None);
     }
 
     #[test]
     fn nothing_changes_after_a_revocation() {
         let (reader, progress) = start(Some(0));
-        let acks = reader.open(5);
+        let acks = reader.open(Position::at(5));
         assert_eq!(acks.ack(1), Ack::Accepted);
         progress.revoke();
         assert_eq!((acks.ack(4), progress.restart()), (Ack::Revoked, None));
-        progress.reporter().reach(9);
-        assert_eq!((progress.reporter().open(10).ack(9), progress.to_commit()), (Ack::Revoked, Some(2)));
+        progress.reporter().reach(Position::at(9));
+        assert_eq!(
+            (progress.reporter().open(Position::at(10)).ack(9), progress.to_commit()),
+            (Ack::Revoked, Some(2))
+        );
     }
 
     #[test]
     fn data_from_before_a_restart_does_not_count() {
         let (old, progress) = start(Some(100));
-        old.open(105).ack(102);
+        old.open(Position::at(105)).ack(102);
         // The response to this commit is lost.
         assert_eq!((progress.begin_commit(), progress.restart()), (Some(103), Some(103)));
-        old.reach(105);
-        assert_eq!((old.open(110).ack(109), progress.to_commit()), (Ack::Revoked, None));
-        progress.reporter().reach(100);
+        old.reach(Position::at(105));
+        assert_eq!((old.open(Position::at(110)).ack(109), progress.to_commit()), (Ack::Revoked, None));
+        progress.reporter().reach(Position::at(100));
         assert_eq!(progress.to_commit(), Some(100));
     }
 }

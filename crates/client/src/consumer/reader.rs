@@ -303,7 +303,7 @@ impl Consumer {
         let mut state = self.shared.state.lock();
         state.start(key, start, Instant::now());
         if let Some(partition) = state.partitions.get_mut(key) {
-            partition.progress = Some(progress);
+            partition.join_group(progress);
         }
         self.shared.changed.notify_one();
     }

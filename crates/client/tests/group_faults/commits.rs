@@ -3,6 +3,7 @@
 use futures_util::FutureExt;
 use ottla_client::{
     ErrorKind,
+    config::OffsetReset,
     consumer::{Ack, StartAt},
 };
 use ottla_testing::{Action, ErrorCode, Filter, KafkaVersion};
@@ -27,6 +28,31 @@ fn the_lag_ends_at_zero_after_markers_and_gaps() {
         fake.cluster.append_commit_marker(TOPIC, 0);
         assert!(eventually(|| member.try_recv().unwrap().is_none() && fake.committed() == Some(10)));
         assert_eq!(member.lag(TOPIC, 0), Some(0));
+    });
+}
+
+#[test]
+fn the_next_owner_notices_that_committed_records_were_replaced() {
+    in_each_mode(|mode| {
+        for (kept, expected) in [(2, 2), (5, 4)] {
+            let fake = GroupCluster::new(mode, NEVER);
+            let elect =
+                || fake.cluster.move_leader(TOPIC, 0, fake.cluster.leader(TOPIC, 0).0.unwrap() % NODES + 1);
+            // A truncation removes whole batches.
+            fake.append(2);
+            fake.append(3);
+            elect();
+            fake.append(2);
+            let mut member = fake.member();
+            let read = [(); 7].map(|()| next(&mut member));
+            read[3].ack();
+            block_on(member.close()).unwrap();
+            fake.cluster.truncate(TOPIC, 0, kept);
+            elect();
+            fake.append(9);
+            let mut member = fake.member_with(|it| it.offset_reset(OffsetReset::Latest));
+            assert_eq!(next(&mut member).offset(), expected);
+        }
     });
 }
 

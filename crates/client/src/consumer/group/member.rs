@@ -27,7 +27,11 @@ use super::{
 };
 use crate::{
     config::{GroupConfig, GroupProtocol},
-    consumer::{Consumer, partition::Key, progress::Progress},
+    consumer::{
+        Consumer,
+        partition::{Key, Position},
+        progress::Progress,
+    },
     coordinator::{ByPartition, Coordinator, Identity, is_temporary},
     error::{Error, ErrorKind},
     kafka::Kafka,
@@ -299,13 +303,15 @@ impl Member {
         }
         let mut retries = self.retries("fetching committed offsets");
         let committed = loop {
-            match self.coordinator.committed(Some(&new)).await {
+            match self.coordinator.commits_with_epochs(Some(&new), true).await {
                 Ok(committed) => break committed,
                 Err(error) => retries.back_off(error).await?,
             }
         };
         let with_progress = |pair: (Arc<str>, i32)| {
-            let progress = Arc::new(Progress::new(committed.get(&pair).copied()));
+            let start =
+                committed.get(&pair).map(|(commit, epoch)| Position { offset: commit.offset, epoch: *epoch });
+            let progress = Arc::new(Progress::new(start));
             (Key { topic: pair.0, partition: pair.1 }, progress)
         };
         let new: Vec<_> = new.into_iter().map(with_progress).collect();
@@ -414,7 +420,12 @@ impl Member {
         if offsets.is_empty() {
             return Ok(());
         }
-        let codes = self.coordinator.commit(&self.identity(), &offsets).await?;
+        let epochs: ByPartition<i32> = offsets
+            .iter()
+            .zip(&progresses)
+            .filter_map(|((key, offset), progress)| Some((key.clone(), progress.epoch_at(*offset)?)))
+            .collect();
+        let codes = self.coordinator.commit_with_epochs(&self.identity(), &offsets, &epochs).await?;
         let mut result = Ok(());
         for (((key, offset), progress), code) in offsets.iter().zip(progresses).zip(codes.into_values()) {
             match code {
