@@ -25,6 +25,7 @@ use ottla_protocol::{
             JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, JoinGroupResponseMember,
         },
         leave_group::{LeaveGroupRequest, MemberIdentity},
+        metadata::{MetadataRequest, MetadataRequestTopic},
         sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
     },
 };
@@ -36,6 +37,7 @@ use tokio::{
 use super::{
     assignors::{Subscriber, TopicSizes, assign},
     member::{Member, Retries, millis},
+    racks::Racks,
 };
 use crate::{
     config::Assignor,
@@ -331,7 +333,9 @@ async fn lead(
     let mut assignments = Vec::new();
     // A static leader that returns only watches the topics (KIP-814).
     if !joined.skip_assignment {
-        for (other, partitions) in all.iter().zip(assign(assignor, &subscribers, &sizes)) {
+        let needs_racks = assignor != Assignor::RoundRobin && subscribers.iter().any(|it| it.rack.is_some());
+        let racks = if needs_racks { racks(member, &sizes).await? } else { Racks::default() };
+        for (other, partitions) in all.iter().zip(assign(assignor, &subscribers, &sizes, &racks)) {
             let assignment = ConsumerProtocolAssignment {
                 assigned_partitions: topic_partitions(&partitions),
                 ..Default::default()
@@ -356,6 +360,7 @@ fn subscriber(member: &JoinGroupResponseMember) -> Subscriber {
         topics: subscription.topics.iter().map(|topic| topic.as_str().into()).collect(),
         owned: keys(&subscription.owned_partitions).collect(),
         generation: old_generation.map_or(subscription.generation_id, i32::from_be_bytes),
+        rack: subscription.rack_id.as_deref().filter(|it| !it.is_empty()).map(Arc::from),
     }
 }
 
@@ -365,6 +370,19 @@ async fn sizes(member: &Member, topics: Vec<Arc<str>>) -> Result<TopicSizes, Err
     let size =
         |topic: &Arc<str>| i32::try_from(cluster.topics.get(topic)?.as_ref().ok()?.partitions.len()).ok();
     Ok(topics.iter().map(|topic| (topic.clone(), size(topic).unwrap_or(0))).collect())
+}
+
+/// Asks for the replicas of these topics, because the client's metadata has only leaders.
+async fn racks(member: &Member, sizes: &TopicSizes) -> Result<Racks, Error> {
+    /// The first version of Metadata that can forbid the creation of topics.
+    const NO_CREATION_FROM: i16 = 4;
+    let topic = |name: &Arc<str>| MetadataRequestTopic { name: Some((&**name).into()), ..Default::default() };
+    let request = MetadataRequest {
+        topics: Some(sizes.keys().map(topic).collect()),
+        allow_auto_topic_creation: false,
+        ..Default::default()
+    };
+    Ok(Racks::of(&member.coordinator.ask(NO_CREATION_FROM, |_| request.clone(), |_| ErrorCode::NONE).await?))
 }
 
 /// Completes when a topic has been created or deleted, or has got more partitions.

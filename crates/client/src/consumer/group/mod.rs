@@ -25,6 +25,7 @@ mod kip848;
 mod mailbox;
 mod member;
 mod metadata;
+mod racks;
 mod reader;
 mod run;
 mod subscription;
