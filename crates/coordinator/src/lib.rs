@@ -8,6 +8,7 @@
 //! | [`consumer`] | consumer groups of the new protocol (KIP-848) |
 //! | [`classic`] | classic groups, in which a member assigns the partitions: JoinGroup, SyncGroup, Heartbeat, LeaveGroup |
 //! | [`share`] | share groups: their members, and the state of their records |
+//! | [`streams`] | streams groups, in which the broker assigns the tasks of Kafka Streams |
 //! | [`transaction`] | a transactional id: its producer, its transaction, and fencing |
 //!
 //! Architecture invariants:
@@ -24,6 +25,7 @@ pub mod effects;
 pub mod ids;
 mod memory;
 pub mod share;
+pub mod streams;
 pub mod transaction;
 
 pub use effects::{Effects, Token};

@@ -339,6 +339,7 @@ async fn overviews_of(groups: &Groups, stored: Vec<GroupListing>) -> Result<Vec<
         let (kind, state, members) = match if has_members { groups.describe(&id).await? } else { None } {
             Some(GroupDescription::Classic(it)) => (GroupKind::Classic, it.state.as_str(), it.members.len()),
             Some(GroupDescription::Consumer(it)) => (GroupKind::Consumer, it.state.name(), it.members.len()),
+            Some(GroupDescription::Streams(it)) => (GroupKind::Streams, it.state.name(), it.members.len()),
             Some(GroupDescription::Share(it)) => (GroupKind::Share, it.state.name(), it.members.len()),
             None => (kind.unwrap_or(GroupKind::Classic), "Empty", 0),
         };

@@ -19,8 +19,8 @@ use crate::{
         end_txn, fetch, find_coordinator, heartbeat, init_producer_id, join_group, leave_group,
         list_config_resources, list_groups, list_offsets, list_partition_reassignments, list_transactions,
         metadata, offset_commit, offset_delete, offset_fetch, offset_for_leader_epoch, produce,
-        sasl_authenticate, sasl_handshake, share, sync_group, telemetry, txn_offset_commit, update_features,
-        users, write_txn_markers,
+        sasl_authenticate, sasl_handshake, share, streams, sync_group, telemetry, txn_offset_commit,
+        unserved, update_features, users, write_txn_markers,
     },
     memory::{ResponseRoom, own_bytes},
     reply::{Answer, Frame, Reply, RequestError, frame},
@@ -50,7 +50,7 @@ impl Api {
         self.min..=self.max
     }
 
-    /// Every supported API, from the oldest version in Apache Kafka 3.9 to the newest in 4.3.
+    /// Every supported API, from the oldest version in Apache Kafka 3.9 to the newest in 4.4.
     pub const TABLE: &'static [Self] = &[
         Self::new(ApiKey::PRODUCE, 0, 13, |context, call, frame| {
             produce::handle(context, call, frame.request()?)
@@ -94,7 +94,7 @@ impl Api {
         Self::new(ApiKey::SASL_HANDSHAKE, 0, 1, |context, call, frame| {
             sasl_handshake::handle(context, call, &frame.request()?)
         }),
-        Self::new(ApiKey::API_VERSIONS, 0, 4, |context, call, frame| {
+        Self::new(ApiKey::API_VERSIONS, 0, 5, |context, call, frame| {
             api_versions::handle(context, call, &frame.request()?)
         }),
         Self::new(ApiKey::CREATE_TOPICS, 0, 7, |context, call, frame| {
@@ -124,7 +124,7 @@ impl Api {
         Self::new(ApiKey::WRITE_TXN_MARKERS, 0, 2, |context, call, frame| {
             Ok(later(context, call, frame.request()?, write_txn_markers::answer))
         }),
-        Self::new(ApiKey::TXN_OFFSET_COMMIT, 0, 5, |context, call, frame| {
+        Self::new(ApiKey::TXN_OFFSET_COMMIT, 0, 6, |context, call, frame| {
             Ok(later(context, call, frame.request()?, txn_offset_commit::answer))
         }),
         Self::new(ApiKey::DESCRIBE_ACLS, 0, 3, |context, call, frame| {
@@ -154,7 +154,7 @@ impl Api {
         Self::new(ApiKey::CREATE_PARTITIONS, 0, 3, |context, call, frame| {
             Ok(create_partitions::handle(context, call, frame.request()?))
         }),
-        Self::new(ApiKey::DELETE_GROUPS, 0, 2, |context, call, frame| {
+        Self::new(ApiKey::DELETE_GROUPS, 0, 3, |context, call, frame| {
             Ok(delete_groups::handle(context, call, frame.request()?))
         }),
         Self::new(ApiKey::ELECT_LEADERS, 0, 2, |context, call, frame| {
@@ -241,6 +241,13 @@ impl Api {
         Self::new(ApiKey::SHARE_ACKNOWLEDGE, 1, 2, |context, call, frame| {
             Ok(later(context, call, frame.request()?, share::acknowledge::answer))
         }),
+        Self::new(ApiKey::STREAMS_GROUP_HEARTBEAT, 0, 1, |context, call, frame| {
+            let request = (frame.header.client_id.clone().unwrap_or_default(), frame.request()?);
+            Ok(later(context, call, request, streams::heartbeat::answer))
+        }),
+        Self::new(ApiKey::STREAMS_GROUP_DESCRIBE, 0, 1, |context, call, frame| {
+            Ok(later(context, call, frame.request()?, streams::describe::answer))
+        }),
         Self::new(ApiKey::DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1, |context, call, frame| {
             Ok(later(context, call, frame.request()?, share::offsets::describe))
         }),
@@ -255,7 +262,7 @@ impl Api {
 
 /// The APIs that change nothing, and whose responses can be far larger than their requests. Metadata and OffsetFetch are
 /// such APIs too, but know the size of a response in advance.
-const LISTINGS: [ApiKey; 15] = [
+const LISTINGS: [ApiKey; 16] = [
     ApiKey::CONSUMER_GROUP_DESCRIBE,
     ApiKey::DESCRIBE_ACLS,
     ApiKey::DESCRIBE_CLIENT_QUOTAS,
@@ -271,6 +278,7 @@ const LISTINGS: [ApiKey; 15] = [
     ApiKey::LIST_GROUPS,
     ApiKey::LIST_TRANSACTIONS,
     ApiKey::SHARE_GROUP_DESCRIBE,
+    ApiKey::STREAMS_GROUP_DESCRIBE,
 ];
 /// The memory with which such a response begins.
 const LISTING_BYTES: usize = 64 << 10;
@@ -282,6 +290,7 @@ pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Repl
         Ok(api) => api.handler,
         // Clients send this request first, and may be newer than the broker.
         Err(_) if key == ApiKey::API_VERSIONS => return api_versions::refuse(call),
+        Err(RequestError::UnknownApi) => return unserved::refuse(key, call),
         Err(error) => return Err(error),
     };
     throttle::start(context, &request.header, request.body.len(), |context| {

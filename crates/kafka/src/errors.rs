@@ -2,7 +2,7 @@
 
 use ottla_engine::{
     AddPartitionsError, AlterError, CreateError, DeleteError, ProduceError, SecurityError,
-    coordinator::{classic, consumer, share, transaction::Refusal},
+    coordinator::{classic, consumer, share, streams, transaction::Refusal},
     groups::GroupError,
     transactions::TransactionError,
 };
@@ -195,6 +195,10 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
         GroupError::Share(share::Refusal::GroupFull(_)) => ErrorCode::GROUP_MAX_SIZE_REACHED,
         GroupError::Share(share::Refusal::UnknownMember(_)) => ErrorCode::UNKNOWN_MEMBER_ID,
         GroupError::Share(share::Refusal::FencedEpoch(_)) => ErrorCode::FENCED_MEMBER_EPOCH,
+        GroupError::Streams(streams::Refusal::Member(refusal)) => consumer(refusal),
+        GroupError::Streams(streams::Refusal::Invalid(_)) => ErrorCode::INVALID_REQUEST,
+        GroupError::Streams(streams::Refusal::InvalidTopology(_)) => ErrorCode::STREAMS_INVALID_TOPOLOGY,
+        GroupError::Streams(streams::Refusal::OtherTopology) => ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH,
         GroupError::NotFound | GroupError::OtherKind => ErrorCode::GROUP_ID_NOT_FOUND,
         GroupError::NoMemory => ErrorCode::GROUP_MAX_SIZE_REACHED,
         // Clients retry after a short wait, without looking for another coordinator.

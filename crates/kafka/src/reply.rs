@@ -48,7 +48,7 @@ pub(crate) enum RequestError {
 }
 
 /// The newest release of Apache Kafka whose versions are all supported.
-const NEWEST_KAFKA: &str = "4.3";
+const NEWEST_KAFKA: &str = "4.4";
 
 /// A part of a response frame.
 #[derive(Debug)]

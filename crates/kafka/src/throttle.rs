@@ -319,7 +319,7 @@ mod tests {
             create_partitions CreatePartitionsResponse,
             create_topics CreateTopicsResponse,
             delete_acls DeleteAclsResponse,
-            delete_groups DeleteGroupsResponse,
+            delete_groups_v3 DeleteGroupsResponse,
             delete_records DeleteRecordsResponse,
             delete_share_group_offsets DeleteShareGroupOffsetsResponse,
             delete_topics DeleteTopicsResponse,
@@ -360,8 +360,10 @@ mod tests {
             share_fetch ShareFetchResponse,
             share_group_describe ShareGroupDescribeResponse,
             share_group_heartbeat ShareGroupHeartbeatResponse,
+            streams_group_describe StreamsGroupDescribeResponse,
+            streams_group_heartbeat StreamsGroupHeartbeatResponse,
             sync_group SyncGroupResponse,
-            txn_offset_commit TxnOffsetCommitResponse,
+            txn_offset_commit_v6 TxnOffsetCommitResponse,
             update_features UpdateFeaturesResponse,
         );
         let versions = messages::api_versions::ApiVersionsResponse {

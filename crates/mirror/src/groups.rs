@@ -197,7 +197,7 @@ async fn has_run_in_target(mirror: &Mirror, group: &str) -> Result<bool> {
     match mirror.target.admin().describe_groups(vec![group]).await.map_err(in_target)?.remove(0).1 {
         Ok(described) => Ok(!described.protocol_type.is_empty()),
         Err(error) if error.kind() == ErrorKind::UnsupportedVersion => Ok(false),
-        // It has offsets, so it is a group of Kafka Streams' own protocol.
+        // It has offsets, so it is of a kind that the client cannot describe.
         Err(error) if error.code_name() == Some("GROUP_ID_NOT_FOUND") => Ok(true),
         Err(error) => Err(in_target(error)),
     }

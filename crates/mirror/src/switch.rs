@@ -212,7 +212,7 @@ async fn have_no_members(mirror: &Mirror, groups: Vec<&str>) -> Result {
     let admin = mirror.source.admin();
     for (group, described) in admin.describe_groups(groups).await.map_err(in_source)? {
         let has_members = match described {
-            // Groups of Kafka Streams' own protocol cannot be described this way.
+            // The group may be of a kind that the client cannot describe.
             Err(error) if error.code_name() == Some("GROUP_ID_NOT_FOUND") => {
                 let listed = admin.list_groups().await.map_err(in_source)?.groups;
                 listed

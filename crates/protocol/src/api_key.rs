@@ -168,6 +168,8 @@ api_keys! {
     DESCRIBE_SHARE_GROUP_OFFSETS = 90, "DescribeShareGroupOffsets", 0;
     ALTER_SHARE_GROUP_OFFSETS = 91, "AlterShareGroupOffsets", 0;
     DELETE_SHARE_GROUP_OFFSETS = 92, "DeleteShareGroupOffsets", 0;
+    STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE = 93, "StreamsGroupTopologyDescriptionUpdate", 0;
+    UNREGISTER_CONTROLLER = 94, "UnregisterController", 0;
 }
 
 #[cfg(test)]

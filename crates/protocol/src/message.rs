@@ -15,7 +15,7 @@ pub trait Message: Wire {
     /// The name in Kafka's schemas.
     const NAME: &'static str;
 
-    /// The versions that this crate knows: those of Kafka 4.3.
+    /// The versions that this struct has.
     const VERSIONS: RangeInclusive<i16>;
 
     /// The first version with compact lengths and tagged fields (KIP-482); `i16::MAX` if there is none.

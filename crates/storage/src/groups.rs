@@ -23,11 +23,13 @@ pub enum GroupKind {
     Consumer,
     /// ShareGroupHeartbeat (KIP-932). Its protocol type is `share`.
     Share,
+    /// StreamsGroupHeartbeat (KIP-1071). Its protocol type is `streams`.
+    Streams,
 }
 
 impl GroupKind {
     /// All kinds.
-    pub const ALL: [Self; 3] = [Self::Classic, Self::Consumer, Self::Share];
+    pub const ALL: [Self; 4] = [Self::Classic, Self::Consumer, Self::Share, Self::Streams];
 
     /// Its name in stored rows and in output for people.
     pub const fn name(self) -> &'static str {
@@ -35,6 +37,7 @@ impl GroupKind {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
             Self::Share => "share",
+            Self::Streams => "streams",
         }
     }
 

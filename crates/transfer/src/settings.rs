@@ -52,9 +52,12 @@ pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> S
 pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -> StoredSettings {
     given.retain(|name, value| {
         let why = match name.as_str() {
-            "internal.segment.bytes" | "message.downconversion.enable" | DEAD_LETTERS_ENABLE => {
-                "not every version of Kafka has"
-            }
+            "internal.segment.bytes"
+            | "message.downconversion.enable"
+            | "max.decompressed.message.bytes"
+            | "remote.copy.lag.bytes"
+            | "remote.copy.lag.ms"
+            | DEAD_LETTERS_ENABLE => "not every version of Kafka has",
             ORDER_TOPIC | ORDER_VIEW => "Kafka does not have; the topic becomes a plain one",
             SCHEDULE_TARGET => "Kafka does not have; it passes no record of this topic on",
             "min.insync.replicas" if value != "1" => "needs several brokers",

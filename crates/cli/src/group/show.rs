@@ -34,7 +34,7 @@ pub async fn list(admin: &Admin, context: &Context) -> Result {
                 row![&listing.id, it.group_type, it.state, it.members.len(), lag::total(&progress)]
             }
             Err(error) => {
-                // Streams groups have no such details, and a user may list more groups than it may describe.
+                // A group may be gone by now, and a user may list more groups than it may describe.
                 if !is_missing(&error) && error.kind() != ErrorKind::Auth {
                     context.fail(error.into());
                 }

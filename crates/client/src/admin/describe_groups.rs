@@ -1,5 +1,7 @@
 //! Describing groups. Classic groups and those of KIP-848 each have their own request.
 
+mod streams;
+
 use std::sync::Arc;
 
 use futures_util::future::join;
@@ -14,6 +16,7 @@ use ottla_protocol::{
     },
 };
 
+use self::streams::StreamsGroupDescribe;
 use super::{
     Admin, check,
     split_request::{Answers, Partition, SplitRequest, ask_all, flatten},
@@ -32,7 +35,7 @@ const CONSUMER: &str = "consumer";
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct GroupDescription {
-    /// `classic`, `consumer` for KIP-848, or `share`.
+    /// `classic`, `consumer` for KIP-848, `share` or `streams`.
     pub group_type: String,
     /// The kind of members, such as `consumer` or `connect`. Empty if the group only stores offsets.
     pub protocol_type: String,
@@ -65,7 +68,8 @@ pub struct MemberDescription {
 }
 
 impl Admin {
-    /// Describes classic groups, those of KIP-848, and share groups, in the given order.
+    /// Describes classic groups, those of KIP-848, share groups and streams groups, in the given order. A member of a
+    /// streams group has the number of each active task as a partition of all inputs of that task, even of a smaller topic.
     ///
     /// # Errors
     /// No broker responds in time. Each group has its own result: `Broker` with GROUP_ID_NOT_FOUND if it does
@@ -93,12 +97,22 @@ impl Admin {
         let is_missing = |error: &Error| error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND);
         let missing =
             Vec::from_iter(described.iter_mut().filter(|(_, it)| it.as_ref().is_err_and(is_missing)));
-        let shared =
-            self.describe_share_groups(Vec::from_iter(missing.iter().map(|(id, _)| id.clone()))).await?;
-        for ((_, result), (_, shared)) in missing.into_iter().zip(shared) {
-            if !shared.as_ref().is_err_and(|it| is_missing(it) || it.kind() == ErrorKind::UnsupportedVersion)
-            {
-                *result = shared;
+        let ids = Vec::from_iter(missing.iter().map(|(id, _)| id.clone()));
+        let streams = ask_all::<StreamsGroupDescribe>(
+            &self.kafka,
+            &[],
+            ids.iter().map(|id| (id.clone(), ())).collect(),
+        );
+        let (shared, streams) = join(self.describe_share_groups(ids), streams).await;
+        for (((_, result), (_, shared)), (_, streams)) in missing.into_iter().zip(shared?).zip(streams?) {
+            for other in [shared, streams] {
+                if result.is_err()
+                    && !other
+                        .as_ref()
+                        .is_err_and(|it| is_missing(it) || it.kind() == ErrorKind::UnsupportedVersion)
+                {
+                    *result = other;
+                }
             }
         }
         Ok(described)

@@ -13,6 +13,7 @@ use ottla_coordinator::{
     assignor::{Assignment, Assignor, Partitions, TopicPartition},
     classic, consumer,
     share::MemberProfile,
+    streams,
 };
 use ottla_records::{PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{GroupKind, GroupRow, MemberRow, StoredGroup};
@@ -358,6 +359,48 @@ pub(super) fn read_share_members(
     group.members.iter().map(member).collect()
 }
 
+pub(super) fn streams_row(
+    id: &Arc<str>,
+    group: &streams::StreamsGroup,
+    empty_since: Option<TimestampMs>,
+) -> GroupRow {
+    let (kind, state) = (GroupKind::Streams, write(VERSION, group.row()));
+    GroupRow {
+        id: id.clone(),
+        kind,
+        epoch: group.epoch().0,
+        protocol_type: kind.name().into(),
+        state,
+        empty_since,
+    }
+}
+
+pub(super) fn streams_member_row(id: &MemberId, member: &streams::Member) -> MemberRow {
+    MemberRow {
+        member_id: id.as_str().into(),
+        instance_id: member.client.instance_id.as_ref().map(|instance| instance.as_str().into()),
+        client_id: (*member.client.id).into(),
+        client_host: (*member.client.host).into(),
+        state: write(VERSION, &member.row),
+    }
+}
+
+pub(super) fn read_streams_row(row: &GroupRow) -> Result<streams::GroupRow, String> {
+    read(&row.state)
+}
+
+pub(super) fn read_streams_member(
+    row: &MemberRow,
+) -> Result<(MemberId, streams::Client, streams::MemberRow), String> {
+    let document = read(&row.state).map_err(|what| format!("member {}: {what}", row.member_id))?;
+    let client = streams::Client {
+        instance_id: row.instance_id.clone().map(InstanceId::from),
+        id: row.client_id.as_str().into(),
+        host: row.client_host.as_str().into(),
+    };
+    Ok((row.member_id.clone().into(), client, document))
+}
+
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -415,6 +458,21 @@ mod tests {
                 state: Bytes::from_static(member.as_bytes()),
             }],
         }
+    }
+
+    #[test]
+    fn the_documents_of_streams_groups_keep_their_format() {
+        let group = Bytes::from(concat!(
+            r#"{"version":2,"topology":{"epoch":0,"subtopologies":[{"id":"0","sources":["a"],"repartition_sources":{},"#,
+            r#""repartition_sinks":[],"changelogs":{"c":{"partitions":null,"replication_factor":3,"settings":{"k":"v"}}},"#,
+            r#""copartitioned":[["a"]]}]},"assignment_epoch":7,"tasks":[4],"standbys":1,"shutdown_by":"m"}"#
+        ));
+        assert_eq!(write(VERSION, read::<streams::GroupRow>(&group).unwrap()), group);
+        let member = Bytes::from(concat!(
+            r#"{"version":2,"process":"p","rack":null,"endpoint":{"host":"h","port":80},"tags":{},"target":{"0_3":"standby"},"#,
+            r#""rebalance_timeout_ms":9,"epoch":6,"previous_epoch":5,"held":{"0_3":{"role":"active","since":5,"revoking":true}}}"#
+        ));
+        assert_eq!(write(VERSION, read::<streams::MemberRow>(&member).unwrap()), member);
     }
 
     #[test]

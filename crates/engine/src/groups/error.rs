@@ -1,6 +1,6 @@
 //! Errors of requests to groups.
 
-use ottla_coordinator::{classic, consumer, share};
+use ottla_coordinator::{classic, consumer, share, streams};
 use ottla_storage::StateStoreError;
 use thiserror::Error;
 
@@ -22,6 +22,9 @@ pub enum GroupError {
     /// A share group refuses the request.
     #[error(transparent)]
     Share(#[from] share::Refusal),
+    /// A streams group refuses the request.
+    #[error(transparent)]
+    Streams(#[from] streams::Refusal),
     #[error("share groups and consumer groups cannot have the same id, and the group is of the other kind")]
     OtherKind,
     #[error("there is no such group")]

@@ -9,7 +9,7 @@ use ottla_coordinator::{
     Token,
     classic::{self, ClassicGroup},
     consumer::{self, Topics},
-    share,
+    share, streams,
 };
 use ottla_storage::{GroupChange, GroupKind, GroupListing, OffsetRow, StoredGroup};
 
@@ -23,6 +23,7 @@ use super::{
     settings::GroupSettings,
     share_group,
     step::{Outcome, Step, StepContext},
+    streams_group,
 };
 
 /// The protocol type of consumer groups.
@@ -62,6 +63,7 @@ pub enum GroupDescription {
     /// A group of KIP-848.
     Consumer(consumer::GroupDescription),
     Share(share::Description),
+    Streams(streams::Description),
 }
 
 impl GroupDescription {
@@ -191,6 +193,7 @@ impl Group {
             Some(stored) => match stored.row.kind {
                 GroupKind::Classic => Box::new(classic_group::restore(stored, settings, now)?),
                 GroupKind::Share => Box::new(share_group::restore(stored, settings, now)?),
+                GroupKind::Streams => Box::new(streams_group::restore(stored, settings, now)?),
                 GroupKind::Consumer => Box::new(consumer_group::restore(stored, settings, now)?),
             },
         };

@@ -6,7 +6,7 @@
 //! | `handle` | [`Groups`]: the handle through which protocol adapters use groups |
 //! | `offsets` | committing, fetching and deleting offsets |
 //! | `group` | one group, and the trait that each kind of group implements |
-//! | `classic_group`, `consumer_group`, `share_group` | the requests and steps of one kind of group |
+//! | `classic_group`, `consumer_group`, `share_group`, `streams_group` | the requests and steps of one kind of group |
 //! | `table` | the groups in memory: a lock for each shard, and a queue for each group |
 //! | `owner` | [`Owner`]: the task that runs queued requests, timeouts and changes of topics |
 //! | `scheduler` | the owner's work on single groups: loading, running, storing and evicting |
@@ -45,6 +45,7 @@ mod scheduler;
 mod settings;
 mod share_group;
 mod step;
+mod streams_group;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@ use ottla_coordinator::{
     classic::ClassicSettings,
     consumer::{ConsumerSettings, EmbeddedProtocol},
     share::MemberSettings,
+    streams::StreamsSettings,
 };
 
 use crate::{
@@ -86,6 +87,11 @@ impl GroupSettings {
     pub(super) fn share(&self, group: &str) -> MemberSettings {
         let own = self.own.read().get(group).cloned().unwrap_or_default();
         MemberSettings { epoch_min: self.consumer.epoch_min, ..QueueSettings::of(&own, &self.broker).members }
+    }
+
+    pub(super) fn streams(&self, group: &str) -> StreamsSettings {
+        let own = self.own.read().get(group).cloned().unwrap_or_default();
+        StreamsSettings { epoch_min: self.consumer.epoch_min, ..own.streams(&self.broker) }
     }
 
     /// The settings of a KIP-848 group.

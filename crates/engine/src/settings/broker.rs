@@ -261,11 +261,15 @@ impl BrokerSettings {
                 return Err(SettingError::Conflict { lesser, lesser_value, greater, greater_value });
             }
         }
-        let (lesser, greater) = ("group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms");
-        if let Some((lesser_value, greater_value)) = changed_pair(lesser, greater)
-            && lesser_value >= greater_value
-        {
-            return Err(SettingError::NotLess { lesser, lesser_value, greater, greater_value });
+        for (lesser, greater) in [
+            ("group.consumer.heartbeat.interval.ms", "group.consumer.session.timeout.ms"),
+            ("group.streams.heartbeat.interval.ms", "group.streams.session.timeout.ms"),
+        ] {
+            if let Some((lesser_value, greater_value)) = changed_pair(lesser, greater)
+                && lesser_value >= greater_value
+            {
+                return Err(SettingError::NotLess { lesser, lesser_value, greater, greater_value });
+            }
         }
         Ok(next)
     }

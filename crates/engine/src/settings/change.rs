@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use super::{
     SCHEDULE_TARGET,
     error::{Scope, SettingError},
-    table::Setting,
+    table::{
+        Setting,
+        foreign::{is_of_binary, is_protection},
+    },
     value::{Kind, Value},
 };
 
@@ -70,7 +73,7 @@ pub(super) fn check<N: AsRef<str>, V: AsRef<str>>(
     let mut given = BTreeMap::new();
     for (name, text) in settings {
         let name = name.as_ref();
-        let setting = Setting::find(scope.table(), name).ok_or_else(|| SettingError::unknown(scope, name))?;
+        let setting = scope.find(name).ok_or_else(|| SettingError::unknown(scope, name))?;
         let text = text.ok_or(SettingError::Null { name: setting.name })?;
         given.insert(setting.name, setting.parse(text.as_ref())?);
     }
@@ -150,13 +153,13 @@ pub(super) fn check_length(name: &'static str, text: &str) -> Result<(), Setting
 
 /// Finds a setting that clients can change while the broker runs.
 fn find_live(scope: Scope, name: &str) -> Result<&'static Setting, SettingError> {
-    // The binary reads these settings itself, so they are not in the table.
-    let is_of_binary = matches!(name, "listeners" | "advertised.listeners" | "log.dir" | "log.dirs")
-        || name.starts_with("listener.name.");
-    match Setting::find(scope.table(), name) {
+    match scope.find(name) {
         Some(setting) if setting.dynamic => Ok(setting),
         Some(setting) => Err(SettingError::needs_restart(setting.name)),
-        None if scope == Scope::Broker && is_of_binary => Err(SettingError::needs_restart(name)),
+        None if scope == Scope::Broker && is_of_binary(name) => Err(SettingError::needs_restart(name)),
+        None if scope == Scope::Broker && is_protection(name) => {
+            Err(SettingError::MissingProtection { name: name.into() })
+        }
         None => Err(SettingError::unknown(scope, name)),
     }
 }

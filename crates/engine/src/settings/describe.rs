@@ -7,8 +7,9 @@ use super::{
     DEAD_LETTERS_ENABLE, SCHEDULE_TARGET,
     broker::BrokerSettings,
     client_metrics::ClientMetricsSettings,
+    error::Scope,
     group::{self, OwnGroupSettings},
-    table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC},
+    table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC, foreign::FOREIGN},
     topic::{self, TopicSettings},
     value::{Kind, Value, Values},
 };
@@ -72,8 +73,15 @@ pub fn describe_topic<'a>(
         // another cluster, such as MirrorMaker 2, leave out read-only ones.
         let (given, read_only) = (topic.given(setting.name), topic::ORDER_SETTINGS.contains(&setting.name));
         // Kafka 4.3 does not have these either.
-        let is_for_queues = [DEAD_LETTERS_ENABLE, SCHEDULE_TARGET].contains(&setting.name);
-        (given.is_some() || !(read_only || is_for_queues)).then(|| Described {
+        let is_newer = [
+            DEAD_LETTERS_ENABLE,
+            SCHEDULE_TARGET,
+            topic::DECOMPRESSED_MAX,
+            "remote.copy.lag.bytes",
+            "remote.copy.lag.ms",
+        ]
+        .contains(&setting.name);
+        (given.is_some() || !(read_only || is_newer)).then(|| Described {
             read_only,
             ..describe(setting, Source::DynamicTopicConfig, given, &values, broker)
         })
@@ -106,7 +114,7 @@ pub fn describe_client_metrics(
 
 /// Lists the settings of the broker, sorted by name. The internal ones are listed only if they are given.
 pub fn describe_broker(broker: &BrokerSettings) -> impl Iterator<Item = Described> + use<'_> {
-    sorted(BROKER).filter_map(|setting| {
+    sorted(BROKER.iter().chain(&*FOREIGN)).filter_map(|setting| {
         let given = broker.given(setting.name);
         if setting.internal && given.is_none() {
             return None;
@@ -125,7 +133,7 @@ fn broker_synonyms(setting: &'static Setting, broker: &BrokerSettings) -> Vec<Sy
     let units = TOPIC.iter().map(|topic| topic.broker).find(|names| names.contains(&setting.name));
     let names = units.unwrap_or(std::slice::from_ref(&setting.name));
     let mut synonyms = Vec::new();
-    for unit in names.iter().filter_map(|name| Setting::find(BROKER, name)) {
+    for unit in names.iter().filter_map(|name| Scope::Broker.find(name)) {
         let default = unit.default_value().filter(|_| !unit.internal);
         let values = broker.sources(unit.name).chain(default.as_ref().map(|it| (Source::DefaultConfig, it)));
         synonyms.extend(values.map(|(source, value)| Synonym::new(unit, unit.name, value, source)));
@@ -136,7 +144,7 @@ fn broker_synonyms(setting: &'static Setting, broker: &BrokerSettings) -> Vec<Sy
 
 /// Lists the settings that clients set for all brokers, sorted by name.
 pub fn describe_all_brokers(broker: &BrokerSettings) -> impl Iterator<Item = Described> + use<'_> {
-    sorted(BROKER).filter_map(|setting| {
+    sorted(BROKER.iter().chain(&*FOREIGN)).filter_map(|setting| {
         let is_for_all = |(source, _): &(Source, &Value)| *source == Source::DynamicDefaultBrokerConfig;
         let (source, value) = broker.sources(setting.name).find(is_for_all)?;
         let synonyms = vec![Synonym::new(setting, setting.name, value, source)];
@@ -144,8 +152,8 @@ pub fn describe_all_brokers(broker: &BrokerSettings) -> impl Iterator<Item = Des
     })
 }
 
-fn sorted(table: &'static [Setting]) -> impl Iterator<Item = &'static Setting> {
-    let mut settings: Vec<_> = table.iter().collect();
+fn sorted(table: impl IntoIterator<Item = &'static Setting>) -> impl Iterator<Item = &'static Setting> {
+    let mut settings: Vec<_> = table.into_iter().collect();
     settings.sort_by_key(|setting| setting.name);
     settings.into_iter()
 }

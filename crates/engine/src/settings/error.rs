@@ -7,7 +7,7 @@ use std::fmt;
 use strsim::osa_distance;
 use thiserror::Error;
 
-use super::table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC};
+use super::table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC, foreign::FOREIGN};
 
 /// How much of a name or a value an error repeats.
 const SHOWN_CHARS_MAX: usize = 100;
@@ -23,6 +23,12 @@ pub enum Scope {
 }
 
 impl Scope {
+    /// Finds a setting that admin clients can name.
+    pub(super) fn find(self, name: &str) -> Option<&'static Setting> {
+        Setting::find(self.table(), name)
+            .or_else(|| Setting::find(&FOREIGN, name).filter(|_| self == Self::Broker))
+    }
+
     pub fn table(self) -> &'static [Setting] {
         match self {
             Self::Topic => TOPIC,
@@ -66,6 +72,11 @@ pub enum SettingError {
          restart the broker with another value"
     )]
     KeystoreNeedsRestart { name: String },
+    #[error(
+        "{} is refused: Ottla does not have this setting, and would not give the protection that it promises",
+        Shown(name)
+    )]
+    MissingProtection { name: String },
     /// A change would make a topic ordered, or end that.
     #[error(
         "{name} cannot change: a topic gets its view when it is created, and keeps it. Create a new topic with \

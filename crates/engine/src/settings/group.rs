@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ottla_coordinator::consumer::ConsumerSettings;
+use ottla_coordinator::{consumer::ConsumerSettings, streams::StreamsSettings};
 
 use super::{
     broker::BrokerSettings,
@@ -18,9 +18,26 @@ use crate::stored_limit::ENTRY_BYTES;
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
+const STANDBYS: &str = "streams.num.standby.replicas";
+const STANDBYS_MAX: &str = "group.streams.max.standby.replicas";
 
 /// The settings with the broker settings that limit them.
-const BOUNDS: [(&str, &str, &str); 8] = [
+const BOUNDS: [(&str, &str, &str); 11] = [
+    (
+        "streams.assignment.interval.ms",
+        "group.streams.min.assignment.interval.ms",
+        "group.streams.max.assignment.interval.ms",
+    ),
+    (
+        "streams.heartbeat.interval.ms",
+        "group.streams.min.heartbeat.interval.ms",
+        "group.streams.max.heartbeat.interval.ms",
+    ),
+    (
+        "streams.session.timeout.ms",
+        "group.streams.min.session.timeout.ms",
+        "group.streams.max.session.timeout.ms",
+    ),
     (
         "share.delivery.count.limit",
         "group.share.min.delivery.count.limit",
@@ -75,8 +92,8 @@ impl OwnGroupSettings {
     /// interval.
     pub fn changed(&self, changes: &SettingChanges, broker: &BrokerSettings) -> Result<Self, SettingError> {
         let changed = Self { given: changes.apply(Scope::Group, &self.given)? };
-        for (name, min, max) in BOUNDS {
-            let (min, max) = (broker.number(min), broker.number(max));
+        let bounds = BOUNDS.map(|(name, min, max)| (name, broker.number(min), broker.number(max)));
+        for (name, min, max) in bounds.into_iter().chain([(STANDBYS, 0, broker.number(STANDBYS_MAX))]) {
             if let Some(Value::Number(given)) = changed.given(name)
                 && !(min..=max).contains(given)
             {
@@ -88,6 +105,7 @@ impl OwnGroupSettings {
         let pairs = [
             (HEARTBEAT_INTERVAL, SESSION_TIMEOUT),
             ("share.heartbeat.interval.ms", "share.session.timeout.ms"),
+            ("streams.heartbeat.interval.ms", "streams.session.timeout.ms"),
         ];
         for (lesser, greater) in pairs {
             let (lesser_value, greater_value) = (values.number::<i64>(lesser), values.number::<i64>(greater));
@@ -119,6 +137,21 @@ impl OwnGroupSettings {
             return 0;
         }
         ENTRY_BYTES + group.len() + self.given.values().map(held_bytes).sum::<usize>()
+    }
+
+    /// The effective settings of a streams group.
+    pub(crate) fn streams(&self, broker: &BrokerSettings) -> StreamsSettings {
+        let values = Resolved { group: self, broker };
+        let time = |name| Duration::from_millis(values.number(name));
+        StreamsSettings {
+            session_timeout: time("streams.session.timeout.ms"),
+            heartbeat_interval: time("streams.heartbeat.interval.ms"),
+            initial_delay: time("streams.initial.rebalance.delay.ms"),
+            assignment_interval: time("streams.assignment.interval.ms"),
+            standbys: values.number::<i64>(STANDBYS).min(broker.number(STANDBYS_MAX)) as usize,
+            max_size: broker.number("group.streams.max.size") as usize,
+            epoch_min: 0,
+        }
     }
 
     /// Gives a KIP-848 group its own settings, where it has any.

@@ -45,6 +45,6 @@ pub use mqtt::MqttSettings;
 pub use queues::{
     DEAD_LETTERS_ENABLE, DEAD_LETTERS_TOPIC, QueueLimits, QueueSettings, SCHEDULE_TARGET, StartRule,
 };
-pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC};
+pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC, foreign::KAFKA_NAMES};
 pub use topic::{EffectiveTopicSettings, TopicSettings, topic_default};
 pub use value::{Kind, Secret, Valid, Value};

@@ -52,6 +52,9 @@ Clients can change the settings that say `yes` under \"live\" while the broker r
 file and the flags. All other settings are read when the broker starts. Settings marked with * are only checked, stored and
 reported. They have no effect.
 
+Clients can also set the broker settings of Kafka that this table lacks. Those have no effect either, and their descriptions say so.
+The broker refuses one that would promise a protection, such as `create.topic.policy.class.name`.
+
 ";
 
 const GROUP_HEAD: &str = "

@@ -15,6 +15,7 @@ use super::{
 
 /// The settings by which an ordered topic and its view name each other. They never change.
 pub(super) const ORDER_SETTINGS: [&str; 2] = [ORDER_TOPIC, ORDER_VIEW];
+pub(super) const DECOMPRESSED_MAX: &str = "max.decompressed.message.bytes";
 
 /// The given settings of a topic, already checked.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -138,7 +139,7 @@ impl TopicSettings {
     /// Checks how the settings fit together.
     fn checked(given: Given) -> Result<Self, SettingError> {
         let settings = Self { given };
-        settings.refuse_tiering()?;
+        settings.refuse_missing_features()?;
         settings.compare_lags()?;
         settings.refuse_compacted_view()?;
         Ok(settings)
@@ -219,7 +220,11 @@ impl TopicSettings {
         self
     }
 
-    fn refuse_tiering(&self) -> Result<(), SettingError> {
+    fn refuse_missing_features(&self) -> Result<(), SettingError> {
+        let unlimited = || Setting::find(TOPIC, DECOMPRESSED_MAX)?.default_value();
+        if self.given(DECOMPRESSED_MAX).is_some_and(|given| Some(given) != unlimited().as_ref()) {
+            return Err(SettingError::MissingProtection { name: DECOMPRESSED_MAX.into() });
+        }
         let name = "remote.storage.enable";
         match self.given(name) {
             Some(value @ Value::Boolean(true)) => Err(SettingError::Invalid {

@@ -20,7 +20,7 @@ use ottla_protocol::{
             OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
             OffsetCommitResponsePartition, OffsetCommitResponseTopic,
         },
-        txn_offset_commit::{
+        txn_offset_commit_v6::{
             TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
             TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
         },
@@ -200,7 +200,7 @@ impl ByTopic for TxnOffsetCommitRequest {
     }
 
     fn name_and_id(topic: &Self::Asked) -> (&str, Uuid) {
-        (&topic.name, Uuid::default())
+        (&topic.name, topic.topic_id)
     }
 
     fn refusal(topic: Self::Asked, error_code: ErrorCode) -> Self::Answered {
@@ -210,7 +210,12 @@ impl ByTopic for TxnOffsetCommitRequest {
             ..Default::default()
         };
         let partitions = topic.partitions.iter().map(refuse).collect();
-        TxnOffsetCommitResponseTopic { name: topic.name, partitions, ..Default::default() }
+        TxnOffsetCommitResponseTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions,
+            ..Default::default()
+        }
     }
 }
 

@@ -1,6 +1,13 @@
 //! The partitions that the members of a group read, but in which it has committed nothing yet.
 
-use ottla_engine::{coordinator::consumer::NamedPartitions, groups::GroupDescription, rules::ResourceKind};
+use ottla_engine::{
+    coordinator::{
+        consumer::{self, NamedPartitions},
+        streams,
+    },
+    groups::GroupDescription,
+    rules::ResourceKind,
+};
 use ottla_records::Offset;
 
 use super::partitions;
@@ -14,8 +21,9 @@ pub(super) fn add(request: &Request, group: &GroupDescription, positions: &mut V
             let members = group.members.iter().filter(|_| group.protocol_type.as_deref() == Some("consumer"));
             members.filter_map(|it| (protocol.read_assignment)(&it.assignment)).flatten().collect()
         }
-        GroupDescription::Consumer(group) => {
-            let assignments = group.members.iter().flat_map(|it| &it.assignment);
+        GroupDescription::Consumer(consumer::GroupDescription { members, .. })
+        | GroupDescription::Streams(streams::Description { members, .. }) => {
+            let assignments = members.iter().flat_map(|it| &it.assignment);
             assignments.map(|it| (it.name.clone(), it.partitions.clone())).collect()
         }
         // A share group has a position from its first fetch on.

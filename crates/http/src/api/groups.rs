@@ -152,6 +152,9 @@ fn describe(
         GroupDescription::Consumer(group) => {
             (GroupKind::Consumer, group.state.name(), group.members.iter().map(assigned).collect())
         }
+        GroupDescription::Streams(group) => {
+            (GroupKind::Streams, group.state.name(), group.members.iter().map(assigned).collect())
+        }
         GroupDescription::Share(group) => {
             (GroupKind::Share, group.state.name(), group.members.iter().map(assigned).collect())
         }

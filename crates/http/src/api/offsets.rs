@@ -155,6 +155,7 @@ impl Reset {
             Some(GroupDescription::Classic(group)) => group.members.len(),
             Some(GroupDescription::Consumer(group)) => group.members.len(),
             Some(GroupDescription::Share(group)) => group.members.len(),
+            Some(GroupDescription::Streams(group)) => group.members.len(),
             None if self.topic.is_none() => return Err(GroupError::NotFound.into()),
             None if (1..=ID_BYTES_MAX).contains(&id.len()) => 0,
             None => return Err(Error::invalid(format!("the id of a group has 1 to {ID_BYTES_MAX} bytes"))),

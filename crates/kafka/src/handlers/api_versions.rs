@@ -1,4 +1,4 @@
-//! ApiVersions (18), versions 0 to 4: lists the supported APIs. A request in an unsupported version is
+//! ApiVersions (18), versions 0 to 5: lists the supported APIs. A request in an unsupported version is
 //! answered in version 0 (KIP-511), which librdkafka relies on.
 //!
 //! From version 3 on, clients send the name and version of their software, in characters that are safe in
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_engine::metrics::ClientNames;
 use ottla_protocol::{
     ApiKey, ErrorCode, KEEP_OFFSETS,
-    messages::api_versions::{
+    messages::api_versions_v5::{
         ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
     },
 };
@@ -34,6 +34,8 @@ pub(crate) fn handle(
     let names = [&request.client_software_name, &request.client_software_version];
     if call.version >= 3 && !names.into_iter().all(|name| is_software_name(name)) {
         response.error_code = ErrorCode::INVALID_REQUEST;
+    } else if expects_other_broker(context, request) {
+        response.error_code = ErrorCode::REBOOTSTRAP_REQUIRED;
     } else {
         response.api_keys = Api::TABLE.iter().map(entry).collect();
         add_features(context, call, &mut response);
@@ -44,6 +46,12 @@ pub(crate) fn handle(
         [client.software, client.version] = names.map(|name| ClientNames::cut(name));
     }
     Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+}
+
+/// From version 5 on, a client learns here that an address now belongs to another broker or cluster (KIP-1242).
+fn expects_other_broker(context: &Context, request: &ApiVersionsRequest) -> bool {
+    request.cluster_id.as_deref().is_some_and(|id| id != context.broker().cluster_id())
+        || (request.node_id >= 0 && request.node_id != context.identity.node_id)
 }
 
 fn add_features(context: &Context, call: Call, response: &mut ApiVersionsResponse) {

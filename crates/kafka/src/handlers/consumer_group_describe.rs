@@ -78,9 +78,9 @@ async fn find(context: &Context, group_id: &str) -> Result<consumer::GroupDescri
             }
             Ok(group)
         }
-        Ok(Some(GroupDescription::Classic(_) | GroupDescription::Share(_))) => {
-            missing(&format!("group {group_id} is not a consumer group"))
-        }
+        Ok(Some(
+            GroupDescription::Classic(_) | GroupDescription::Share(_) | GroupDescription::Streams(_),
+        )) => missing(&format!("group {group_id} is not a consumer group")),
         Ok(None) => missing(&format!("there is no group {group_id}")),
         Err(error) => Err((code(context.broker(), "describing a group", &error), error.to_string())),
     }

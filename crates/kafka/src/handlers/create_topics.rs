@@ -35,8 +35,15 @@ pub(crate) fn handle(context: &Context, call: Call, request: CreateTopicsRequest
 }
 
 async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> Result<Frame, EncodeError> {
+    let topics = create(&context, &request).await;
+    let response = CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
+    frame(call.correlation_id, call.version, &response)
+}
+
+/// Creates the topics that the client may create, and returns the result for each name.
+pub(super) async fn create(context: &Context, request: &CreateTopicsRequest) -> Vec<CreatableTopicResult> {
     let mut times = count(request.topics.iter().map(|topic| topic.name.clone()));
-    let too_many = partitions(&context, &request) > REQUEST_PARTITIONS_MAX;
+    let too_many = partitions(context, request) > REQUEST_PARTITIONS_MAX;
     let creates_any = context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER);
     let may_create = |name: &str| creates_any || context.allows(Operation::Create, ResourceKind::Topic, name);
     let mut topics: Vec<CreatableTopicResult> = Vec::with_capacity(times.len());
@@ -49,7 +56,7 @@ async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> R
                 0 => continue,
                 1 if !may_create(&topic.name) => Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, DENIED)),
                 _ if too_many => Err((ErrorCode::POLICY_VIOLATION, TOO_MANY_PARTITIONS)),
-                1 => domain_request(&context, topic),
+                1 => domain_request(context, topic),
                 _ => Err((ErrorCode::INVALID_REQUEST, "the topic is named more than once")),
             };
             topics.push(match checked {
@@ -62,8 +69,8 @@ async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> R
                 Ok(new) if !context.may_schedule(&new.name, schedule_target(&new.settings)) => {
                     failed(topic, ErrorCode::TOPIC_AUTHORIZATION_FAILED, MAY_NOT_SCHEDULE)
                 }
-                Ok(new) if request.validate_only => validate(&context, topic, &new),
-                Ok(new) if !is_in_quota(&context, &new) => {
+                Ok(new) if request.validate_only => validate(context, topic, &new),
+                Ok(new) if !is_in_quota(context, &new) => {
                     failed(topic, ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED)
                 }
                 Ok(new) => {
@@ -77,14 +84,13 @@ async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> R
             continue;
         }
         let begun = context.broker().begin_creating(admitted).await;
-        let outcomes = audited(&context, "created a topic", begun).await;
+        let outcomes = audited(context, "created a topic", begun).await;
         for ((place, topic), created) in places.into_iter().zip(outcomes) {
             let created = created.map(|it| (it.id.0.into(), it.partitions.len(), it.given.clone()));
-            topics[place] = result(&context, topic, created);
+            topics[place] = result(context, topic, created);
         }
     }
-    let response = CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
-    frame(call.correlation_id, call.version, &response)
+    topics
 }
 
 /// The total number of partitions that a request would create. Each topic counts as at least one.

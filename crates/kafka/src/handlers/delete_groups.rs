@@ -1,15 +1,16 @@
-//! DeleteGroups (42), versions 0 to 2: deletes groups without members, and their offsets (KIP-229). A group
+//! DeleteGroups (42), versions 0 to 3: deletes groups without members, and their offsets (KIP-229). A group
 //! that is listed several times gets one result.
 
 use ottla_engine::rules::{Operation, ResourceKind};
 use ottla_protocol::{
     EncodeError, ErrorCode,
-    messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
+    messages::delete_groups_v3::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
 };
 
-use super::groups::{code, each_once};
+use super::groups::{code, each_once, reason};
 use crate::{
     context::{Call, Context},
+    permissions::DENIED,
     reply::{Frame, Reply, frame},
 };
 
@@ -21,17 +22,23 @@ pub(crate) fn handle(context: &Context, call: Call, request: DeleteGroupsRequest
 async fn answer(context: Context, call: Call, request: DeleteGroupsRequest) -> Result<Frame, EncodeError> {
     let mut results = Vec::new();
     for group_id in each_once(request.groups_names) {
-        let error_code = match context.check(Operation::Delete, ResourceKind::Group, &group_id) {
-            Ok(()) => match context.groups.delete(&group_id).await {
-                Ok(()) => {
-                    context.audit_change("deleted a group", &group_id);
-                    ErrorCode::NONE
-                }
-                Err(error) => code(context.broker(), "deleting a group", &error),
-            },
-            Err(denied) => denied,
-        };
-        results.push(DeletableGroupResult { group_id, error_code, ..DeletableGroupResult::default() });
+        let (error_code, error_message) =
+            match context.check(Operation::Delete, ResourceKind::Group, &group_id) {
+                Ok(()) => match context.groups.delete(&group_id).await {
+                    Ok(()) => {
+                        context.audit_change("deleted a group", &group_id);
+                        (ErrorCode::NONE, None)
+                    }
+                    Err(error) => (code(context.broker(), "deleting a group", &error), reason(&error)),
+                },
+                Err(denied) => (denied, reason(&DENIED)),
+            };
+        results.push(DeletableGroupResult {
+            group_id,
+            error_code,
+            error_message,
+            ..DeletableGroupResult::default()
+        });
     }
     let response = DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() };
     frame(call.correlation_id, call.version, &response)

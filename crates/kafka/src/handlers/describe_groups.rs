@@ -47,9 +47,9 @@ async fn answer(context: Context, call: Call, request: DescribeGroupsRequest) ->
             context.operations(request.include_authorized_operations, ResourceKind::Group, &group_id);
         let described = match context.groups.describe(&group_id).await {
             Ok(Some(GroupDescription::Classic(group))) => describe(group, operations),
-            Ok(Some(GroupDescription::Consumer(_) | GroupDescription::Share(_))) => {
-                missing(call, &format_args!("group {group_id} is not a classic group"), operations)
-            }
+            Ok(Some(
+                GroupDescription::Consumer(_) | GroupDescription::Share(_) | GroupDescription::Streams(_),
+            )) => missing(call, &format_args!("group {group_id} is not a classic group"), operations),
             Ok(None) => missing(call, &format_args!("there is no group {group_id}"), operations),
             Err(error) => DescribedGroup {
                 error_code: code(context.broker(), "describing a group", &error),

@@ -14,7 +14,7 @@ pub(crate) struct Feature {
 }
 
 /// The features, sorted by name. They never change while the broker runs.
-pub(crate) fn features(context: &Context) -> [Feature; 4] {
+pub(crate) fn features(context: &Context) -> [Feature; 5] {
     // With the transactions of KIP-890, producers do not add their partitions in advance.
     let transactions = if context.broker().capabilities().admits_transactions { 1 } else { 2 };
     [
@@ -24,6 +24,7 @@ pub(crate) fn features(context: &Context) -> [Feature; 4] {
         Feature { name: Str::from_static("metadata.version"), min: 7, level: 30 },
         // Share groups with dead letters.
         Feature { name: Str::from_static("share.version"), min: 0, level: 2 },
+        Feature { name: Str::from_static("streams.version"), min: 0, level: 1 },
         Feature { name: Str::from_static("transaction.version"), min: 0, level: transactions },
     ]
 }

@@ -18,7 +18,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
-    ErrorCode,
+    ErrorCode, Uuid,
     messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponse,
         OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -50,7 +50,11 @@ pub(crate) fn handle(
     let allowed = context.check(Operation::Read, ResourceKind::Group, &request.group_id);
     let mut commit = Commit::new(context, &request);
     let known = context.broker().topics();
-    let find = |topic: &OffsetCommitRequestTopic| allowed.and_then(|()| find(context, &known, call, topic));
+    let find = |topic: &OffsetCommitRequestTopic| {
+        allowed.and_then(|()| {
+            find(context, &known, &topic.name, (call.version >= BY_ID_FROM).then_some(topic.topic_id))
+        })
+    };
     let topics = request.topics.into_iter().map(|topic| commit.take(find(&topic), topic)).collect();
     let mut response = OffsetCommitResponse { topics, ..OffsetCommitResponse::default() };
     if commit.is_of_unknown_partitions {
@@ -147,20 +151,20 @@ impl Commit {
     }
 }
 
-/// Finds a topic that the client may read.
-fn find<'a>(
+/// Finds a topic that the client may read, by its id if the request has one.
+pub(super) fn find<'a>(
     context: &Context,
     topics: &'a Topics,
-    call: Call,
-    asked: &OffsetCommitRequestTopic,
+    name: &str,
+    id: Option<Uuid>,
 ) -> Result<&'a Arc<Topic>, ErrorCode> {
     let check = |name: &str| context.check(Operation::Read, ResourceKind::Topic, name);
-    if call.version >= BY_ID_FROM {
-        let topic = topics.with_id(TopicId(asked.topic_id.into())).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
+    if let Some(id) = id {
+        let topic = topics.with_id(TopicId(id.into())).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
         return check(&topic.name).map(|()| topic);
     }
-    check(&asked.name)?;
-    topics.named(&asked.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+    check(name)?;
+    topics.named(name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
 /// Whether a text has at most `units_max` UTF-16 code units. Kafka measures the length in this unit.

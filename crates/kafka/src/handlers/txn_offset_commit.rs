@@ -1,4 +1,4 @@
-//! TxnOffsetCommit (28), versions 0 to 5: stores offsets that count when their transaction commits.
+//! TxnOffsetCommit (28), versions 0 to 6: stores offsets that count when their transaction commits.
 //!
 //! From version 3 on, the group checks the consumer (KIP-447). Version 5 needs no AddOffsetsToTxn (KIP-890).
 
@@ -11,7 +11,7 @@ use ottla_engine::{
 };
 use ottla_protocol::{
     ErrorCode,
-    messages::txn_offset_commit::{
+    messages::txn_offset_commit_v6::{
         TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitResponse,
         TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
     },
@@ -19,7 +19,10 @@ use ottla_protocol::{
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, ProducerInstance};
 use ottla_storage::{OffsetKey, OffsetRow};
 
-use super::{offset_commit::fits, transactions::Codes};
+use super::{
+    offset_commit::{find, fits},
+    transactions::Codes,
+};
 use crate::context::{Call, Context};
 
 const CODES: Codes = Codes { fenced_from: i16::MAX, abortable_from: 4 };
@@ -27,13 +30,15 @@ const CODES: Codes = Codes { fenced_from: i16::MAX, abortable_from: 4 };
 const LOADING_FROM: i16 = 2;
 /// The first version that joins the transaction by itself.
 const JOINS_FROM: i16 = 5;
+/// The first version that identifies topics by id, and whose clients know the errors of member epochs (KIP-1319).
+const BY_ID_FROM: i16 = 6;
 
 pub(crate) async fn answer(
     context: Context,
     call: Call,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
-    let (rows, mut topics) = accept(&context, &request);
+    let (rows, mut topics) = accept(&context, call, &request);
     if !rows.is_empty()
         && let Err(code) = commit(&context, call, &request, rows).await
     {
@@ -49,6 +54,7 @@ pub(crate) async fn answer(
 /// The offsets that can be committed, and a response with the errors of the others.
 fn accept(
     context: &Context,
+    call: Call,
     request: &TxnOffsetCommitRequest,
 ) -> (Vec<OffsetRow>, Vec<TxnOffsetCommitResponseTopic>) {
     let allowed = context
@@ -56,9 +62,9 @@ fn accept(
         .and_then(|()| context.check(Operation::Read, ResourceKind::Group, &request.group_id));
     let (known, mut rows, mut topics) = (context.broker().topics(), Vec::new(), Vec::new());
     for asked in &request.topics {
-        let topic = allowed
-            .and_then(|()| context.check(Operation::Read, ResourceKind::Topic, &asked.name))
-            .and_then(|()| known.named(&asked.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        let topic = allowed.and_then(|()| {
+            find(context, &known, &asked.name, (call.version >= BY_ID_FROM).then_some(asked.topic_id))
+        });
         let partitions = asked.partitions.iter().map(|partition| {
             let error =
                 topic.and_then(|topic| row(context, topic, partition)).map(|row| rows.push(row)).err();
@@ -70,6 +76,7 @@ fn accept(
         });
         topics.push(TxnOffsetCommitResponseTopic {
             name: asked.name.clone(),
+            topic_id: asked.topic_id,
             partitions: partitions.collect(),
             ..Default::default()
         });
@@ -125,7 +132,9 @@ async fn commit(
         context.broker().commit_in_transaction(groups, &request.transactional_id, sender, offsets).await;
     // Producers know fewer codes for this request than consumers know for theirs.
     committed.map_err(|error| match CODES.of(call, error) {
-        ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::STALE_MEMBER_EPOCH => ErrorCode::ILLEGAL_GENERATION,
+        ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::STALE_MEMBER_EPOCH if call.version < BY_ID_FROM => {
+            ErrorCode::ILLEGAL_GENERATION
+        }
         ErrorCode::CONCURRENT_TRANSACTIONS => ErrorCode::COORDINATOR_NOT_AVAILABLE,
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS if call.version < LOADING_FROM => {
             ErrorCode::COORDINATOR_NOT_AVAILABLE

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use ottla_protocol::{
     ApiKey, ErrorCode, Message, decode_response,
-    messages::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse},
+    messages::api_versions_v5::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse},
 };
 use ottla_testing_internal::TestBroker;
 
 /// What Apache Kafka supports, for the APIs in this broker: the oldest versions are those of 3.9, the newest
 /// those of 4.3.
-const KAFKA: [(ApiKey, i16, i16); 63] = [
+const KAFKA: [(ApiKey, i16, i16); 65] = [
     (ApiKey::PRODUCE, 0, 13),
     (ApiKey::FETCH, 0, 18),
     (ApiKey::LIST_OFFSETS, 0, 11),
@@ -24,7 +24,7 @@ const KAFKA: [(ApiKey, i16, i16); 63] = [
     (ApiKey::DESCRIBE_GROUPS, 0, 6),
     (ApiKey::LIST_GROUPS, 0, 5),
     (ApiKey::SASL_HANDSHAKE, 0, 1),
-    (ApiKey::API_VERSIONS, 0, 4),
+    (ApiKey::API_VERSIONS, 0, 5),
     (ApiKey::CREATE_TOPICS, 0, 7),
     (ApiKey::DELETE_TOPICS, 0, 6),
     (ApiKey::DELETE_RECORDS, 0, 2),
@@ -34,7 +34,7 @@ const KAFKA: [(ApiKey, i16, i16); 63] = [
     (ApiKey::ADD_OFFSETS_TO_TXN, 0, 4),
     (ApiKey::END_TXN, 0, 5),
     (ApiKey::WRITE_TXN_MARKERS, 0, 2),
-    (ApiKey::TXN_OFFSET_COMMIT, 0, 5),
+    (ApiKey::TXN_OFFSET_COMMIT, 0, 6),
     (ApiKey::DESCRIBE_ACLS, 0, 3),
     (ApiKey::CREATE_ACLS, 0, 3),
     (ApiKey::DELETE_ACLS, 0, 3),
@@ -44,7 +44,7 @@ const KAFKA: [(ApiKey, i16, i16); 63] = [
     (ApiKey::DESCRIBE_LOG_DIRS, 0, 5),
     (ApiKey::SASL_AUTHENTICATE, 0, 2),
     (ApiKey::CREATE_PARTITIONS, 0, 3),
-    (ApiKey::DELETE_GROUPS, 0, 2),
+    (ApiKey::DELETE_GROUPS, 0, 3),
     (ApiKey::ELECT_LEADERS, 0, 2),
     (ApiKey::INCREMENTAL_ALTER_CONFIGS, 0, 1),
     (ApiKey::ALTER_PARTITION_REASSIGNMENTS, 0, 1),
@@ -70,6 +70,8 @@ const KAFKA: [(ApiKey, i16, i16); 63] = [
     (ApiKey::SHARE_GROUP_DESCRIBE, 1, 1),
     (ApiKey::SHARE_FETCH, 1, 2),
     (ApiKey::SHARE_ACKNOWLEDGE, 1, 2),
+    (ApiKey::STREAMS_GROUP_HEARTBEAT, 0, 1),
+    (ApiKey::STREAMS_GROUP_DESCRIBE, 0, 1),
     (ApiKey::DESCRIBE_SHARE_GROUP_OFFSETS, 0, 1),
     (ApiKey::ALTER_SHARE_GROUP_OFFSETS, 0, 0),
     (ApiKey::DELETE_SHARE_GROUP_OFFSETS, 0, 0),
@@ -121,6 +123,7 @@ fn features_are_listed_in_the_form_that_clients_can_parse() {
                     ("group.version", 0, 1),
                     metadata,
                     ("share.version", 0, 2),
+                    ("streams.version", 0, 1),
                     ("transaction.version", 0, 2)
                 ],
                 3 => vec![metadata],
@@ -131,6 +134,7 @@ fn features_are_listed_in_the_form_that_clients_can_parse() {
             ("group.version", 1, 1),
             ("metadata.version", 30, 30),
             ("share.version", 2, 2),
+            ("streams.version", 1, 1),
             ("transaction.version", 2, 2),
         ];
         assert_eq!(finalized, if version >= 3 { in_use } else { vec![] });
@@ -142,7 +146,7 @@ fn features_are_listed_in_the_form_that_clients_can_parse() {
 fn an_unsupported_version_is_answered_in_version_0() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
-    for version in [5_i16, 99, i16::MAX] {
+    for version in [6_i16, 99, i16::MAX] {
         // Key, version, correlation id, no client id. The bytes after that have an unknown format.
         let header = [&18_i16.to_be_bytes()[..], &version.to_be_bytes(), &7_i32.to_be_bytes(), &[255, 255]];
         client.send_frame(&[&header.concat()[..], &[0, 1, 2, 3]].concat());
@@ -150,7 +154,7 @@ fn an_unsupported_version_is_answered_in_version_0() {
         let (header, answer) = decode_response::<ApiVersionsResponse>(&frame, 0).unwrap();
         assert_eq!(header.correlation_id, 7);
         assert_eq!(answer.error_code, ErrorCode::UNSUPPORTED_VERSION);
-        assert_eq!(entries(&answer), [(ApiKey::API_VERSIONS, 0, 4)]);
+        assert_eq!(entries(&answer), [(ApiKey::API_VERSIONS, 0, 5)]);
     }
     // The client can try again on the same connection.
     assert_eq!(client.call(4, &named("a", "1")).error_code, ErrorCode::NONE);
@@ -172,4 +176,20 @@ fn invalid_software_names_are_refused() {
     for api_version in [0, 1, 2] {
         assert_eq!(client.call(api_version, &named("", "")).error_code, ErrorCode::NONE);
     }
+}
+
+#[test]
+fn a_client_that_expects_another_broker_must_bootstrap_again() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let known = client.call(12, &ottla_protocol::messages::metadata::MetadataRequest::default());
+    let (cluster, node) = (known.cluster_id.unwrap(), known.brokers[0].node_id);
+    let mut ask = |cluster: &str, node_id| {
+        client
+            .call(5, &ApiVersionsRequest { cluster_id: Some(cluster.into()), node_id, ..named("a", "1") })
+            .error_code
+    };
+    assert_eq!(ask("other", node), ErrorCode::REBOOTSTRAP_REQUIRED);
+    assert_eq!(ask(&cluster, node + 1), ErrorCode::REBOOTSTRAP_REQUIRED);
+    assert_eq!(ask(&cluster, node), ErrorCode::NONE);
 }

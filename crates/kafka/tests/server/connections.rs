@@ -92,7 +92,7 @@ fn unsupported_versions_are_logged_with_advice_once_a_minute() {
     let [first] = &said[..] else { panic!("one line is expected for three clients: {said:?}") };
     assert!(
         first.contains(
-            r#"client "billing\nforged" sent ListGroups in version 99: this broker supports versions 0 to 5. Upgrade the broker, or set the client's protocol version to 4.3 or older"#
+            r#"client "billing\nforged" sent ListGroups in version 99: this broker supports versions 0 to 5. Upgrade the broker, or set the client's protocol version to 4.4 or older"#
         ),
         "{first}"
     );
@@ -154,4 +154,24 @@ fn a_frame_that_stops_at_the_end_of_the_buffer_times_out() {
     let mut client = broker.client();
     client.write(&[&100_000_u32.to_be_bytes()[..], &[0; 4092]].concat());
     client.expect_close();
+}
+
+#[test]
+fn known_requests_that_are_not_served_get_an_error() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let mut ask = |key, version| {
+        client.send_frame(&[&header(key, version)[..], &[0; 8]].concat());
+        client.receive_frame().unwrap().slice(4..)
+    };
+    // DELEGATION_TOKEN_AUTH_DISABLED, followed by empty fields.
+    for (key, empty_bytes) in [(38, 38), (39, 12), (40, 12), (41, 8)] {
+        assert_eq!(ask(key, 1), [vec![0, 61], vec![0; empty_bytes]].concat());
+    }
+    assert_eq!(ask(38, 3), [&[0, 0, 61, 1, 1, 1, 1][..], &[0; 24], &[1, 1], &[0; 5]].concat());
+    for key in [64, 80, 81, 93, 94] {
+        // INVALID_REQUEST, followed by a message.
+        let answer = ask(key, 0);
+        assert_eq!(answer[..8], [0, 0, 0, 0, 0, 0, 42, answer.len() as u8 - 8]);
+    }
 }

@@ -236,3 +236,27 @@ fn log_levels_change() {
         assert_eq!(alter(&mut client, of_broker, logger, level), expected, "{logger}");
     }
 }
+
+#[test]
+fn other_settings_of_kafka_are_stored_unless_they_promise_a_protection() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    create(&mut client, "orders", 1);
+    for (resource, name, expected) in [
+        ((BROKER, ""), "replica.fetch.max.bytes", ErrorCode::NONE),
+        ((BROKER, ""), "replica.fetch.max.byte", ErrorCode::INVALID_REQUEST),
+        ((BROKER, ""), "create.topic.policy.class.name", ErrorCode::INVALID_REQUEST),
+        ((BROKER, ""), "delegation.token.secret.key", ErrorCode::INVALID_REQUEST),
+        ((BROKER, ""), "log.dirs", ErrorCode::INVALID_REQUEST),
+        ((TOPIC, "orders"), "remote.copy.lag.ms", ErrorCode::NONE),
+        ((TOPIC, "orders"), "max.decompressed.message.bytes", ErrorCode::INVALID_CONFIG),
+        ((TOPIC, "orders"), "replica.fetch.max.bytes", ErrorCode::INVALID_CONFIG),
+        ((GROUP, "app"), "streams.num.standby.replicas", ErrorCode::INVALID_CONFIG),
+    ] {
+        assert_eq!(alter(&mut client, resource, name, Some("77")), expected, "{name}");
+    }
+    drop((client, broker));
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    assert_eq!(value(&mut broker.client(), (BROKER, ""), "replica.fetch.max.bytes"), Some(("77".into(), 3)));
+}

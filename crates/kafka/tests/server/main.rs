@@ -55,6 +55,7 @@ mod replicas;
 mod schedules;
 mod share_groups;
 mod share_offsets;
+mod streams_groups;
 mod support;
 mod sync_group;
 mod tls;

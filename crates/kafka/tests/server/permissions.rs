@@ -478,3 +478,23 @@ fn an_ordered_topic_and_its_view_need_permissions_together() {
         assert_eq!(delete(&mut sessions.alice, &["ledger"]), [expected]);
     }
 }
+
+#[test]
+fn internal_topics_are_created_with_the_permissions_of_the_member() {
+    use crate::streams_groups::{CHANGELOG, joining};
+    let mut sessions = UserSessions::new();
+    sessions.restore();
+    sessions.grant(&[
+        (Operation::Read, ResourceKind::Group, "app"),
+        (Operation::Describe, ResourceKind::Topic, "*"),
+    ]);
+    let status = |sessions: &mut UserSessions| sessions.alice.call(1, &joining("m", TOPIC)).status.unwrap();
+    let detail = status(&mut sessions).remove(0).status_detail;
+    assert!(detail.contains("cannot be created: authorization failed"), "{detail}");
+    sessions.add(&[(Operation::Create, ResourceKind::Topic, CHANGELOG)], Permission::Allow);
+    assert_eq!(
+        status(&mut sessions)[0].status_detail,
+        "the broker is creating internal topics: app-changelog"
+    );
+    assert!(ottla_testing_internal::eventually(|| status(&mut sessions).is_empty()));
+}

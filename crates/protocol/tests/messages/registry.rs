@@ -19,7 +19,7 @@ pub struct Case {
     /// Encodes the message with all fields at their defaults.
     pub our_default: fn(i16) -> Result<Bytes, Failure>,
     /// The releases of `kafka-protocol`, each with the versions that it supports.
-    pub theirs: [(RangeInclusive<i16>, Convert); 2],
+    pub theirs: Vec<(RangeInclusive<i16>, Convert)>,
 }
 
 /// Decodes bytes of the first version, which must contain nothing else, and encodes the result in the second
@@ -118,6 +118,13 @@ mod old_messages {
 
 pub fn cases() -> Vec<Case> {
     macro_rules! case {
+        // `kafka-protocol` lacks streams groups, so only the oracle checks their messages.
+        (streams_group_heartbeat, $message:ident, $kind:expr) => {
+            case::<ottla_protocol::messages::streams_group_heartbeat::$message>($kind, Vec::new())
+        };
+        (streams_group_describe, $message:ident, $kind:expr) => {
+            case::<ottla_protocol::messages::streams_group_describe::$message>($kind, Vec::new())
+        };
         ($module:ident, $message:ident, $kind:expr) => {{
             let new = kafka_4::<kafka_protocol::messages::$message>;
             let old = if stringify!($module).contains("share") {
@@ -125,7 +132,7 @@ pub fn cases() -> Vec<Case> {
             } else {
                 kafka_3::<old_messages::$message>()
             };
-            case::<ottla_protocol::messages::$module::$message>($kind, [new(), old])
+            case::<ottla_protocol::messages::$module::$message>($kind, vec![new(), old])
         }};
     }
     macro_rules! cases {
@@ -142,17 +149,18 @@ pub fn cases() -> Vec<Case> {
     cases
 }
 
-/// The messages, grouped by file. Each file of the crate has one entry here.
+/// The messages, grouped by file. Each file of the crate has one entry here. The last three files have successors with more
+/// versions. The tests of the broker send their messages, and the broker reads them with the successors.
 pub fn modules() -> Vec<&'static str> {
     macro_rules! modules {
         ($(($constant:ident, $module:ident, $request:ident, $response:ident))*) => {
-            vec![$(stringify!($module)),*, "consumer_protocol"]
+            vec![$(stringify!($module)),*, "consumer_protocol", "api_versions", "delete_groups", "txn_offset_commit"]
         };
     }
     with_messages!(modules)
 }
 
-fn case<M: Message + Default>(kind: Kind, theirs: [(RangeInclusive<i16>, Convert); 2]) -> Case {
+fn case<M: Message + Default>(kind: Kind, theirs: Vec<(RangeInclusive<i16>, Convert)>) -> Case {
     Case {
         name: M::NAME,
         kind,

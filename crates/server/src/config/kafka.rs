@@ -10,7 +10,7 @@ use std::{
     path::Path,
 };
 
-use ottla_engine::settings::{BROKER, Setting, nearest};
+use ottla_engine::settings::{BROKER, KAFKA_NAMES, Setting, nearest};
 use ottla_text::properties::{self, Property};
 
 use super::{
@@ -19,8 +19,6 @@ use super::{
     references::{REFERENCES_MAX, Reference},
 };
 
-/// The broker settings of Kafka 3.9 and 4.3, without those for TLS and SASL.
-const KAFKA_NAMES: &str = include_str!("kafka-names.txt");
 /// The most names in one message.
 const NAMES_MAX: usize = 100;
 

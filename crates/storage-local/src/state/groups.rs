@@ -174,10 +174,14 @@ pub(super) fn member_row(row: &Row<'_>, at: usize) -> Result<MemberRow, RequestE
     })
 }
 
-/// The table's constraint knows only two kinds. So a share group has the kind `consumer`, with its own protocol type.
+/// The table's constraint knows only two kinds. So a share or streams group has the kind `consumer`, with its own protocol type.
 fn kind_of(text: &str, protocol_type: &str) -> Result<GroupKind, RequestError> {
-    GroupKind::named(if (text, protocol_type) == ("consumer", "share") { protocol_type } else { text })
-        .ok_or_else(|| RequestError::damage(format!("a row of table groups has kind {text:?}")))
+    GroupKind::named(if matches!((text, protocol_type), ("consumer", "share" | "streams")) {
+        protocol_type
+    } else {
+        text
+    })
+    .ok_or_else(|| RequestError::damage(format!("a row of table groups has kind {text:?}")))
 }
 
 fn put_group(db: &Connection, row: &GroupRow) -> Result<(), RequestError> {
@@ -187,7 +191,7 @@ fn put_group(db: &Connection, row: &GroupRow) -> Result<(), RequestError> {
          protocol_type = excluded.protocol_type, state = excluded.state, empty_since = excluded.empty_since",
     )?;
     let empty_since = row.empty_since.map(TimestampMs::get);
-    let kind = if row.kind == GroupKind::Share { GroupKind::Consumer } else { row.kind };
+    let kind = if row.kind == GroupKind::Classic { row.kind } else { GroupKind::Consumer };
     if kind != row.kind {
         schema::raise_to_newest(db)?;
     }

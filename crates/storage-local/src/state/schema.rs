@@ -234,8 +234,8 @@ CREATE TABLE forwards (number INTEGER PRIMARY KEY, lane INTEGER NOT NULL, due IN
 CREATE INDEX forwards_by_due ON forwards (lane, due);
 ";
 
-/// The newest format version. It has the tables of version 6, and may have ordered topics and queues. Only the first of those raises
-/// a database to it, so that Ottla 0.2.0 still opens the others.
+/// The newest format version. It has the tables of version 6, and may have ordered topics, queues and streams groups. Only the first
+/// of those raises a database to it, so that Ottla 0.2.0 still opens the others.
 const NEWEST: usize = MIGRATIONS.len() + 1;
 
 pub(super) fn raise_to_newest(db: &Connection) -> rusqlite::Result<()> {

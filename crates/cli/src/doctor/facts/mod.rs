@@ -255,7 +255,7 @@ async fn transactions(
     }
 }
 
-/// The groups that use the classic protocol or that of KIP-848, and the share groups.
+/// The groups that commit offsets, and the share groups.
 async fn group_ids(admin: &Admin) -> (Partial<String>, Vec<String>) {
     let list = match admin.list_groups().await {
         Ok(list) => list,
@@ -265,7 +265,7 @@ async fn group_ids(admin: &Admin) -> (Partial<String>, Vec<String>) {
     let (mut ids, mut share_ids) = (Partial::unknown(gaps.collect()), Vec::new());
     for group in list.groups {
         match group.group_type.map(|it| it.to_lowercase()).as_deref() {
-            None | Some("classic" | "consumer") => ids.known.push(group.id),
+            None | Some("classic" | "consumer" | "streams") => ids.known.push(group.id),
             Some("share") => share_ids.push(group.id),
             Some(other) => ids.gaps.push(format!("group {} has the unsupported type {other}", group.id)),
         }

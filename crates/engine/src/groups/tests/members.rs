@@ -96,6 +96,7 @@ async fn a_refused_request_neither_creates_nor_converts_a_group() {
         Some(GroupDescription::Classic(_)) => GroupKind::Classic,
         Some(GroupDescription::Consumer(_)) => GroupKind::Consumer,
         Some(GroupDescription::Share(_)) => GroupKind::Share,
+        Some(GroupDescription::Streams(_)) => GroupKind::Streams,
         None => panic!("the group is there"),
     };
     let member = fixture.alone().await;

@@ -176,6 +176,58 @@ pub static BROKER: &[Setting] = &[
     broker("group.share.partition.max.record.locks", Kind::Int, "2000").valid(Valid::Between(100, 10_000)).dynamic().doc("How many unfinished records a share group may have in a partition."),
     broker("group.share.record.lock.duration.ms", Kind::Int, "30000").valid(Valid::Between(1000, 3_600_000)).dynamic().doc("How long a member of a share group may keep a record."),
     broker("group.share.session.timeout.ms", Kind::Int, "45000").valid(Valid::AtLeast(1)).dynamic().doc("The time without a heartbeat after which a member of a share group is removed."),
+    broker("group.streams.assignment.interval.ms", Kind::Int, "1000")
+        .valid(Valid::AtLeast(0))
+        .dynamic()
+        .doc("The minimum time between two assignments of a streams group."),
+    broker("group.streams.heartbeat.interval.ms", Kind::Int, "5000")
+        .valid(Valid::AtLeast(1))
+        .dynamic()
+        .doc("The interval at which the members of a streams group send heartbeats."),
+    broker("group.streams.initial.rebalance.delay.ms", Kind::Int, "3000")
+        .valid(Valid::AtLeast(0))
+        .dynamic()
+        .doc("How long an empty streams group waits for more members before it assigns tasks."),
+    broker("group.streams.max.assignment.interval.ms", Kind::Int, "15000")
+        .valid(Valid::AtLeast(0))
+        .dynamic()
+        .doc("The maximum `streams.assignment.interval.ms` that a client can give to a group."),
+    broker("group.streams.max.heartbeat.interval.ms", Kind::Int, "15000")
+        .valid(Valid::AtLeast(1))
+        .dynamic()
+        .doc("The maximum `streams.heartbeat.interval.ms` that a client can give to a group."),
+    broker("group.streams.max.session.timeout.ms", Kind::Int, "60000")
+        .valid(Valid::AtLeast(1))
+        .dynamic()
+        .doc("The maximum `streams.session.timeout.ms` that a client can give to a group."),
+    broker("group.streams.max.size", Kind::Int, "2147483647")
+        .valid(Valid::AtLeast(1))
+        .dynamic()
+        .doc("The maximum number of members of a streams group."),
+    broker("group.streams.max.standby.replicas", Kind::Int, "2")
+        .valid(Valid::AtLeast(0))
+        .dynamic()
+        .doc("The maximum `streams.num.standby.replicas` that a client can give to a group."),
+    broker("group.streams.min.assignment.interval.ms", Kind::Int, "0")
+        .valid(Valid::AtLeast(0))
+        .dynamic()
+        .doc("The minimum `streams.assignment.interval.ms` that a client can give to a group."),
+    broker("group.streams.min.heartbeat.interval.ms", Kind::Int, "5000")
+        .valid(Valid::AtLeast(1))
+        .dynamic()
+        .doc("The minimum `streams.heartbeat.interval.ms` that a client can give to a group."),
+    broker("group.streams.min.session.timeout.ms", Kind::Int, "45000")
+        .valid(Valid::AtLeast(1))
+        .dynamic()
+        .doc("The minimum `streams.session.timeout.ms` that a client can give to a group."),
+    broker("group.streams.num.standby.replicas", Kind::Int, "0")
+        .valid(Valid::AtLeast(0))
+        .dynamic()
+        .doc("How many standbys each stateful task of a streams group has."),
+    broker("group.streams.session.timeout.ms", Kind::Int, "45000")
+        .valid(Valid::AtLeast(1))
+        .dynamic()
+        .doc("The time without a heartbeat after which a member of a streams group is removed."),
     throttle("leader.replication.throttled.rate"),
     broker("listener.security.protocol.map", Kind::String, "").doc(
         "The protocols of listeners that are not named after one, such as `INTERNAL:PLAINTEXT,EXTERNAL:SASL_SSL`.",

@@ -69,22 +69,22 @@ pub static GROUP: &[Setting] = &[
         .doc("The `group.share.session.timeout.ms` of this share group."),
     group("streams.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))
-        .stored_only()
-        .doc("Streams groups do not exist here."),
+        .broker(&["group.streams.assignment.interval.ms"])
+        .doc("The `group.streams.assignment.interval.ms` of this streams group."),
     group("streams.heartbeat.interval.ms", Kind::Int, "5000")
         .valid(Valid::AtLeast(1))
-        .stored_only()
-        .doc("Streams groups do not exist here."),
+        .broker(&["group.streams.heartbeat.interval.ms"])
+        .doc("The `group.streams.heartbeat.interval.ms` of this streams group."),
     group("streams.initial.rebalance.delay.ms", Kind::Int, "3000")
         .valid(Valid::AtLeast(0))
-        .stored_only()
-        .doc("Streams groups do not exist here."),
+        .broker(&["group.streams.initial.rebalance.delay.ms"])
+        .doc("The `group.streams.initial.rebalance.delay.ms` of this streams group."),
     group("streams.num.standby.replicas", Kind::Int, "0")
         .valid(Valid::AtLeast(0))
-        .stored_only()
-        .doc("Streams groups do not exist here."),
+        .broker(&["group.streams.num.standby.replicas"])
+        .doc("The `group.streams.num.standby.replicas` of this streams group."),
     group("streams.session.timeout.ms", Kind::Int, "45000")
         .valid(Valid::AtLeast(1))
-        .stored_only()
-        .doc("Streams groups do not exist here."),
+        .broker(&["group.streams.session.timeout.ms"])
+        .doc("The `group.streams.session.timeout.ms` of this streams group."),
 ];

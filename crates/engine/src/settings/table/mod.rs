@@ -6,10 +6,11 @@
 //! - A broker setting that provides the default of a topic setting has the same type and the same default.
 //! - Every default is valid.
 //!
-//! A Kafka broker setting is added here only if it has a meaning in Ottla.
+//! A Kafka broker setting is added here only if it has a meaning in Ottla. `foreign` has the others.
 
 mod broker;
 mod client_metrics;
+pub(super) mod foreign;
 mod group;
 mod topic;
 
@@ -157,7 +158,14 @@ mod tests {
     #[test]
     fn topic_settings_match_kafka() {
         let in_4_3 = |setting: &&Setting| {
-            let others = ["message.downconversion.", "order.", "errors.deadletterqueue.", "schedule."];
+            let others = [
+                "message.downconversion.",
+                "order.",
+                "errors.deadletterqueue.",
+                "schedule.",
+                "remote.copy.lag.",
+                "max.decompressed.",
+            ];
             !others.iter().any(|start| setting.name.starts_with(start))
         };
         let ours: Vec<String> = TOPIC.iter().filter(in_4_3).map(line).collect();

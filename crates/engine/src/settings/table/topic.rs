@@ -110,6 +110,10 @@ pub static TOPIC: &[Setting] = &[
         .valid(Valid::AtLeast(1))
         .broker(&["log.cleaner.max.compaction.lag.ms"])
         .doc("The maximum time before a record of a compacted topic is compacted, in milliseconds."),
+    topic("max.decompressed.message.bytes", Kind::Int, "2147483639")
+        .valid(Valid::Between(1, 2_147_483_639))
+        .stored_only()
+        .doc("Kafka's limit for a decompressed record. Ottla does not apply it, so a lower value is refused."),
     topic("max.message.bytes", Kind::Int, "1048588")
         .valid(Valid::AtLeast(0))
         .broker(&["message.max.bytes"])
@@ -172,6 +176,14 @@ pub static TOPIC: &[Setting] = &[
         "Whether Kafka allocates a new segment's full size on disk at once. In Ottla, segments grow \
              as needed.",
     ),
+    topic("remote.copy.lag.bytes", Kind::Long, "-1")
+        .valid(Valid::AtLeast(-1))
+        .stored_only()
+        .doc("Delays the copying of segments to remote storage. There is no tiered storage."),
+    topic("remote.copy.lag.ms", Kind::Long, "0")
+        .valid(Valid::AtLeast(-1))
+        .stored_only()
+        .doc("Delays the copying of segments to remote storage. There is no tiered storage."),
     topic("remote.log.copy.disable", Kind::Boolean, "false")
         .stored_only()
         .doc("Whether a tiered topic stops copying data to remote storage. There is no tiered storage."),

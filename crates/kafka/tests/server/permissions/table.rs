@@ -24,7 +24,7 @@ use ottla_protocol::{
         create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
         create_topics::CreateTopicsRequest,
         delete_acls::{DeleteAclsFilter, DeleteAclsRequest},
-        delete_groups::DeleteGroupsRequest,
+        delete_groups_v3::DeleteGroupsRequest,
         delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic},
         delete_share_group_offsets::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsRequestTopic},
         delete_topics::{DeleteTopicState, DeleteTopicsRequest},
@@ -69,6 +69,7 @@ use ottla_protocol::{
         share_fetch::{self, ShareFetchRequest},
         share_group_describe::ShareGroupDescribeRequest,
         share_group_heartbeat::ShareGroupHeartbeatRequest,
+        streams_group_describe::StreamsGroupDescribeRequest,
         sync_group::SyncGroupRequest,
         update_features::UpdateFeaturesRequest,
     },
@@ -76,6 +77,7 @@ use ottla_protocol::{
 
 use super::{Answer, Asking, CLUSTER, Entry, GROUP, NO_TOPIC, TOPIC};
 use crate::{
+    streams_groups,
     support::{batch, new_topic, produce_request},
     transactions::producer::{Producer, added},
 };
@@ -467,7 +469,9 @@ pub(super) const ENTRIES: &[Entry] = &[
             ((Read, Topic, TOPIC), NO_TOPIC_PERMISSION),
         ],
         ask: |it| {
-            Some(it.call(&PRODUCER.committing(it.group, it.topic.name, 1)).topics[0].partitions[0].error_code)
+            let mut request = PRODUCER.committing(it.group, "", 1);
+            (request.topics[0].name, request.topics[0].topic_id) = it.topic_from(6);
+            Some(it.call(&request).topics[0].partitions[0].error_code)
         },
     },
     Entry {
@@ -794,6 +798,30 @@ pub(super) const ENTRIES: &[Entry] = &[
         needs: &[((Describe, Group, "queue"), NO_GROUP_PERMISSION)],
         ask: |it| {
             let request = ShareGroupDescribeRequest { group_ids: vec!["queue".into()], ..Default::default() };
+            Some(it.call(&request).groups[0].error_code)
+        },
+    },
+    Entry {
+        api: ApiKey::STREAMS_GROUP_HEARTBEAT,
+        from: 0,
+        needs: &[
+            ((Read, Group, "app"), NO_GROUP_PERMISSION),
+            ((Describe, Topic, TOPIC), NO_TOPIC_PERMISSION),
+            ((Describe, Topic, streams_groups::CHANGELOG), NO_TOPIC_PERMISSION),
+        ],
+        ask: |it| Some(it.call(&streams_groups::joining("m", it.topic.name)).error_code),
+    },
+    Entry {
+        api: ApiKey::STREAMS_GROUP_DESCRIBE,
+        from: 0,
+        // The previous entry has created the group.
+        needs: &[
+            ((Describe, Group, "app"), NO_GROUP_PERMISSION),
+            ((Describe, Topic, TOPIC), NO_TOPIC_PERMISSION),
+            ((Describe, Topic, streams_groups::CHANGELOG), NO_TOPIC_PERMISSION),
+        ],
+        ask: |it| {
+            let request = StreamsGroupDescribeRequest { group_ids: vec!["app".into()], ..Default::default() };
             Some(it.call(&request).groups[0].error_code)
         },
     },

@@ -1,0 +1,252 @@
+//! A streams group: its epochs, its deadlines, and when it computes a target assignment.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Client, GroupState, Member, MemberRow, Topology, assignor::assign, member::Holders, plan::Plan,
+    topology::entry_bytes,
+};
+use crate::{GroupEpoch, InstanceId, MemberId, consumer::Topics};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamsSettings {
+    pub session_timeout: Duration,
+    pub heartbeat_interval: Duration,
+    /// How long a group that was empty waits for more members before it assigns tasks.
+    pub initial_delay: Duration,
+    /// The minimum time between two target assignments.
+    pub assignment_interval: Duration,
+    pub standbys: usize,
+    pub max_size: usize,
+    /// No new group epoch is lower.
+    pub epoch_min: i32,
+}
+
+/// The stored state of a group, besides its epoch and its members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupRow {
+    pub topology: Arc<Topology>,
+    pub assignment_epoch: i32,
+    /// The number of tasks of each subtopology in the group's epoch. `None` while the topics are not ready.
+    pub(super) tasks: Option<Vec<u32>>,
+    /// The number of standbys in the group's epoch.
+    pub(super) standbys: usize,
+    /// The member that has asked all others to stop. The request lasts until the group is empty.
+    pub(super) shutdown_by: Option<Arc<str>>,
+}
+
+/// The rows that the caller must store before it answers.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Changed {
+    pub group: bool,
+    /// These include removed members.
+    pub members: BTreeSet<MemberId>,
+}
+
+#[derive(Debug)]
+pub struct StreamsGroup {
+    pub settings: StreamsSettings,
+    pub(super) epoch: GroupEpoch,
+    pub(super) row: GroupRow,
+    pub(super) members: BTreeMap<MemberId, Member>,
+    /// `None` if it must be computed again.
+    pub(super) plan: Option<Plan>,
+    /// The earliest time of the next target assignment.
+    pub(super) assign_from: Duration,
+    pub(super) changed: Changed,
+    pub(super) is_dead: bool,
+    // `insert` and `take` derive the remaining fields from the members.
+    pub(super) holders: Holders,
+    pub(super) instances: BTreeMap<InstanceId, MemberId>,
+    /// The members that have not reached their targets.
+    pub(super) unsettled: BTreeSet<MemberId>,
+    pub(super) endpoints_hash: u32,
+    deadlines: BTreeSet<(Duration, MemberId)>,
+}
+
+impl StreamsGroup {
+    pub fn new(settings: StreamsSettings) -> Self {
+        Self {
+            settings,
+            epoch: GroupEpoch(0),
+            row: GroupRow::default(),
+            members: BTreeMap::new(),
+            plan: None,
+            assign_from: Duration::ZERO,
+            changed: Changed::default(),
+            is_dead: false,
+            holders: Holders::default(),
+            instances: BTreeMap::new(),
+            unsettled: BTreeSet::new(),
+            endpoints_hash: 0,
+            deadlines: BTreeSet::new(),
+        }
+    }
+
+    /// Restores a group, and starts all sessions again.
+    pub fn restore(
+        epoch: GroupEpoch,
+        row: GroupRow,
+        members: Vec<(MemberId, Client, MemberRow)>,
+        settings: StreamsSettings,
+        now: Duration,
+    ) -> Self {
+        let mut group = Self { epoch, row, ..Self::new(settings) };
+        for (id, client, row) in members {
+            group.insert(
+                id,
+                Member { client, row, session_ends: now + settings.session_timeout, ..Member::default() },
+            );
+        }
+        group
+    }
+
+    pub fn epoch(&self) -> GroupEpoch {
+        self.epoch
+    }
+
+    pub fn row(&self) -> &GroupRow {
+        &self.row
+    }
+
+    pub fn members(&self) -> &BTreeMap<MemberId, Member> {
+        &self.members
+    }
+
+    /// Returns the rows that have changed since the last call.
+    pub fn take_changed(&mut self) -> Changed {
+        mem::take(&mut self.changed)
+    }
+
+    pub fn state(&self) -> GroupState {
+        match self.row.tasks {
+            _ if self.is_dead => GroupState::Dead,
+            _ if self.members.is_empty() => GroupState::Empty,
+            None => GroupState::NotReady,
+            _ if self.assignment_due().is_some() => GroupState::Assigning,
+            _ if self.unsettled.is_empty() => GroupState::Stable,
+            _ => GroupState::Reconciling,
+        }
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        let members = self.members.iter().map(|(id, it)| entry_bytes(id.as_str()) + it.held_bytes());
+        size_of::<Self>() + self.row.topology.held_bytes() + members.sum::<usize>()
+    }
+
+    pub fn next_deadline(&self) -> Option<Duration> {
+        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.assignment_due()).min()
+    }
+
+    /// Removes the members that have timed out, and computes a target assignment if one is due.
+    pub fn tick(&mut self, topics: &dyn Topics, now: Duration) {
+        while let Some((_, id)) = self.deadlines.first().filter(|(at, _)| *at <= now).cloned() {
+            self.remove(&id);
+            self.raise_epoch();
+        }
+        self.update_targets(topics, now);
+    }
+
+    pub fn topics_changed(&mut self, topics: &dyn Topics, now: Duration) {
+        self.plan = None;
+        self.update_targets(topics, now);
+    }
+
+    /// Makes all members give up their tasks, and assigns them again.
+    pub fn force_rebalance(&mut self) {
+        if !self.members.is_empty() {
+            self.raise_epoch();
+            self.change_members(|row| row.held.values_mut().for_each(|it| it.revoking = true));
+        }
+    }
+
+    /// Marks the group as dead. Returns `false` if it has members.
+    pub fn delete(&mut self) -> bool {
+        self.is_dead = self.members.is_empty();
+        self.is_dead
+    }
+
+    pub(super) fn raise_epoch(&mut self) {
+        self.epoch = GroupEpoch(self.epoch.0.saturating_add(1).max(self.settings.epoch_min));
+        self.changed.group = true;
+    }
+
+    pub(super) fn assignment_due(&self) -> Option<Duration> {
+        (self.row.assignment_epoch != self.epoch.0 && !self.members.is_empty()).then_some(self.assign_from)
+    }
+
+    /// Follows changes of members, topics and settings.
+    pub(super) fn update_targets(&mut self, topics: &dyn Topics, now: Duration) {
+        if self.members.is_empty() {
+            return;
+        }
+        let plan = self.plan.get_or_insert_with(|| Plan::of(&self.row.topology, topics));
+        let tasks = plan.obstacle.is_none().then_some(&plan.tasks);
+        if (tasks, self.settings.standbys) != (self.row.tasks.as_ref(), self.row.standbys) {
+            (self.row.tasks, self.row.standbys) = (tasks.cloned(), self.settings.standbys);
+            self.raise_epoch();
+        }
+        if self.assignment_due().is_some_and(|at| at <= now) {
+            let (members, counts) =
+                (Vec::from_iter(self.members.values()), self.row.tasks.as_deref().unwrap_or_default());
+            let mut targets = assign(&members, &self.row.topology, counts, self.row.standbys).into_iter();
+            (self.row.assignment_epoch, self.changed.group) = (self.epoch.0, true);
+            self.assign_from = now + self.settings.assignment_interval;
+            self.change_members(|row| row.target = targets.next().unwrap_or_default());
+        }
+    }
+
+    /// Visits the members in the order of their ids.
+    fn change_members(&mut self, mut change: impl FnMut(&mut MemberRow)) {
+        for id in Vec::from_iter(self.members.keys().cloned()) {
+            self.change_member(&id, |member, _| change(&mut member.row));
+        }
+    }
+
+    /// `change` also gets the tasks of the other members.
+    pub(super) fn change_member(&mut self, id: &MemberId, change: impl FnOnce(&mut Member, &Holders)) {
+        let Some(mut member) = self.take(id) else { return };
+        let before = (member.client.clone(), member.row.clone());
+        change(&mut member, &self.holders);
+        if before.0 != member.client || before.1 != member.row {
+            self.changed.members.insert(id.clone());
+        }
+        self.insert(id.clone(), member);
+    }
+
+    pub(super) fn remove(&mut self, id: &MemberId) -> Option<Member> {
+        self.changed.members.insert(id.clone());
+        self.take(id)
+    }
+
+    pub(super) fn insert(&mut self, id: MemberId, member: Member) {
+        let row = &member.row;
+        self.holders.add(row);
+        self.instances.extend(member.client.instance_id.clone().map(|instance| (instance, id.clone())));
+        if row.epoch != self.row.assignment_epoch || row.is_revoking() || row.assigned() != row.target {
+            self.unsettled.insert(id.clone());
+        }
+        self.endpoints_hash = self.endpoints_hash.wrapping_add(row.endpoint_hash());
+        self.deadlines.insert((member.deadline(), id.clone()));
+        self.members.insert(id, member);
+    }
+
+    fn take(&mut self, id: &MemberId) -> Option<Member> {
+        let member = self.members.remove(id)?;
+        self.holders.remove(&member.row);
+        if let Some(instance) = &member.client.instance_id {
+            self.instances.remove(instance);
+        }
+        self.unsettled.remove(id);
+        self.endpoints_hash = self.endpoints_hash.wrapping_sub(member.row.endpoint_hash());
+        self.deadlines.remove(&(member.deadline(), id.clone()));
+        Some(member)
+    }
+}
