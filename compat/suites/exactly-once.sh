@@ -1,4 +1,4 @@
-# Kafka's TransactionalMessageCopier and a Kafka Streams word count, while they and the broker are killed (exactly-once/check.py).
+# Kafka's TransactionalMessageCopier and programs of Kafka Streams, while they and the broker are killed (exactly-once/check.py).
 # It starts brokers itself: the binary that OTTLA names, or the Apache Kafka of KAFKA_VERSION. Needs a JDK of at least 17, Maven, and
 # Python 3.9 with venv.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -20,4 +20,10 @@ check() {  # NAME PROGRAM ARTIFACT RELEASE
 check TransactionalMessageCopier copier kafka-tools 3.9.1
 check TransactionalMessageCopier copier kafka-tools 4.3.1
 check "word count with Kafka Streams" word-count kafka-streams 4.3.1
+check "join and window in a classic group, with Kafka Streams" joined-classic kafka-streams 4.4.0
+if wanted "exactly-once: join and window in a streams group, with Kafka Streams 4.4.0"; then
+  [[ ${KAFKA_VERSION:-} != [23].* && ${KAFKA_VERSION:-} != 4.[01].* ]] || skip_suite "exactly-once: streams groups need Kafka 4.2"
+  broker_jars exactly-once 4.4.0
+  TOOLS=$CACHE/kafka/libs-4.4.0 check "join and window in a streams group, with Kafka Streams" joined-streams kafka-streams 4.4.0
+fi
 exit 0

@@ -1,11 +1,14 @@
-"""check.py copier|word-count JARS: runs a Java program that transforms an input topic into an output topic.
+"""check.py copier|word-count|joined-classic|joined-streams JARS: runs a Java program that transforms one topic into another.
 
 While a transaction is open, SIGKILL hits the program, then the broker, then both. In a cluster, it hits the first broker and then
 the other two. Afterwards, librdkafka reads the output with read_committed. It must find exactly the expected values for each key, in
 order. Data and logs go to the working directory.
+
+The joined programs have a second instance, which is never killed. joined-streams needs the jars of Kafka's tools in $TOOLS.
 """
 import os
 import random
+import re
 import signal
 import socket
 import subprocess
@@ -25,6 +28,9 @@ INPUT, OUTPUT, GROUP = (f"{name}-{os.getpid()}" for name in ("input", "output", 
 PARTITIONS = 4
 RECORDS = 12_000
 PATIENCE_SECONDS = 180
+JAVA = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Djava.io.tmpdir={Path.cwd()}"]
+STREAMS_SETTINGS = [f"group.streams.{it}" for it in ("num.standby.replicas=1", "session.timeout.ms=10000", "min.session.timeout.ms=10000",
+                                                     "heartbeat.interval.ms=1000", "min.heartbeat.interval.ms=1000")]
 Values = dict[str, list[str]]  # by key
 
 
@@ -120,6 +126,41 @@ def word_count(address: str, lines: Values) -> tuple[list[str], Values]:
     return [str(HERE / "WordCount.java"), address, GROUP, INPUT, OUTPUT], counts
 
 
+def check_streams_group(address: str, instances: list[Process]) -> None:
+    """Checks the tasks with kafka-streams-groups. Then it stops the application, and resets and deletes its group."""
+
+    def tool(options: str) -> str:
+        command = [*JAVA, "-cp", f"{os.environ['TOOLS']}/*", "org.apache.kafka.tools.streams.StreamsGroupCommand", "--bootstrap-server", address]
+        output = subprocess.check_output(command + options.split(), text=True, timeout=PATIENCE_SECONDS)
+        with instances[0].log.open("a") as log:
+            log.write(output)
+        return " ".join(output.split())
+
+    def wait_for_state(state: str) -> None:
+        end = time.monotonic() + PATIENCE_SECONDS
+        while not (found := tool(f"--describe --state --group {GROUP}")).endswith(state):
+            assert time.monotonic() < end, found
+            time.sleep(5)
+
+    wait_for_state("Stable 4")
+    assert GROUP in tool("--list").split()
+    members = tool(f"--describe --members --group {GROUP}")
+    for role, subtopologies in (("ACTIVE", "012"), ("STANDBY", "12")):
+        listed = " ".join(re.findall(rf"{role}:([^A-Za-z]*)", members))
+        tasks = [(part, int(it)) for part, numbers in re.findall(r"(\d):\[(.*?)]", listed) for it in numbers.split(",")]
+        assert sorted(tasks) == [(part, it) for part in subtopologies for it in range(PARTITIONS)], members
+    offsets = tool(f"--describe --group {GROUP}")
+    assert all(f"{INPUT} {it} 0" in offsets for it in range(PARTITIONS)), offsets
+    assert re.findall(r"endpoints with standbys: (\d+)", instances[0].log.read_text())[-1] == "2"
+    for instance in instances:
+        instance.kill()
+    wait_for_state("Empty 0")
+    reset = tool(f"--reset-offsets --to-offset 7 --input-topic {INPUT} --execute --group {GROUP}")
+    assert f"{INPUT} 0 7" in reset, reset
+    tool(f"--delete --group {GROUP}")
+    assert GROUP not in tool("--list").split()
+
+
 def free_port() -> int:
     """A port below those of outgoing connections. The next one is free too, for Apache Kafka's controller."""
     for port in random.sample(range(20_000, 30_000), 100):
@@ -128,13 +169,12 @@ def free_port() -> int:
     raise AssertionError("no free port")
 
 
-def broker_command(port: int) -> list[str]:
-    partitions = f"num.partitions={PARTITIONS}"
+def broker_command(port: int, settings: list[str]) -> list[str]:
     if ottla := os.environ.get("OTTLA"):
         place = ["--node-id", str(port)] if BROKERS > 1 else ["--data", "data"]
-        return [ottla, "serve", *place, "--listen", f"127.0.0.1:{port}", "--set", partitions]
+        return [ottla, "serve", *place, "--listen", f"127.0.0.1:{port}", *(f"--set={it}" for it in settings)]
     libs = f"LIBS={os.environ['CACHE']}/kafka/libs-{os.environ['KAFKA_VERSION']}"
-    return ["env", "STAY=1", libs, str(HERE / "../../kafka/start.sh"), "data", str(port), partitions]
+    return ["env", "STAY=1", libs, str(HERE / "../../kafka/start.sh"), "data", str(port), *settings]
 
 
 def size(values: Values) -> int:
@@ -175,19 +215,27 @@ def main(name: str, jars: str) -> None:
     address = ",".join(f"127.0.0.1:{port}" for port in ports)
     # All lines differ, because the two moduli are coprime and their product exceeds RECORDS.
     lines = {str(key): [f"a{n % 101} b{n % 127}" for n in range(key, RECORDS, PARTITIONS)] for key in range(PARTITIONS)}
-    arguments, expected = {"copier": copier, "word-count": word_count}[name](address, lines)
-    java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Djava.io.tmpdir={Path.cwd()}", "-cp", f"{jars}/*"]
+    arguments, expected = (copier if name == "copier" else word_count)(address, lines)
+    commands = [arguments]
+    if name.startswith("joined-"):
+        commands = [[str(HERE / "JoinedCount.java"), *arguments[1:], name.removeprefix("joined-"), instance] for instance in "12"]
+    settings = [f"num.partitions={PARTITIONS}", *(STREAMS_SETTINGS if name == "joined-streams" else [])]
     with ExitStack() as cleanup:
-        brokers = [Process("broker", broker_command(port)) for port in ports]  # They share one log.
+        brokers = [Process("broker", broker_command(port, settings)) for port in ports]  # They share one log.
         for broker in brokers:
             cleanup.callback(broker.kill)
         topics = Topics(address)
         topics.fill(lines)
-        program = Process("program", java + arguments)
-        cleanup.callback(program.kill)
+        instances = [Process("program", [*JAVA, "-cp", f"{jars}/*", *it]) for it in commands]
+        for instance in instances:
+            cleanup.callback(instance.kill)
+        program = instances[0]
         disturb(brokers, program, topics, size(expected))
         found = topics.output("read_committed")
         aborted = size(topics.output("read_uncommitted")) - size(found)
+        assert not any(it.ended() for it in instances[1:]), "the second instance failed"
+        if name == "joined-streams":
+            check_streams_group(address, instances)
     wrong = sorted(key for key in {*found, *expected} if found.get(key) != expected.get(key))
     assert not wrong, f"{size(found)} records for {size(expected)} expected; {len(wrong)} keys differ, such as {wrong[0]}"
     assert aborted, "no kill interrupted a transaction"
