@@ -139,6 +139,11 @@ impl BrokerHandle {
                 Err(error) => self.report(&summary.lane, &error),
             }
         }
+        // New records must not overtake earlier ones that have no partition yet.
+        let now = broker.clock().wall();
+        for earlier in lanes.iter().filter(|it| it.lane.partition == UNDECIDED && it.first_due <= now) {
+            due.retain(|(lane, ..)| lane.topic != earlier.lane.topic);
+        }
         // Each lane gets an equal part of a round, so that a backlog in some does not delay the others.
         let bytes_each = (ROUND_BYTES / due.len().max(1)).min(copies::STEP_BYTES);
         while !due.is_empty() {
@@ -211,6 +216,7 @@ impl BrokerHandle {
         let mut removals = Vec::new();
         for Appending { lane, numbers, tickets, .. } in round {
             match futures_util::future::try_join_all(tickets).await {
+                Ok(_) if numbers.is_empty() => {}
                 Ok(_) => removals.push(QueueChange::Remove(lane.clone(), numbers)),
                 Err(error) => self.report(lane, &error),
             }

@@ -80,7 +80,7 @@ pub(crate) struct Queues {
     last_holder: AtomicU64,
     /// Whether the lanes have reached `queue.waiting.bytes`.
     are_lanes_full: AtomicBool,
-    /// Held while appended records are still in their lanes. It is closed when the broker stops.
+    /// Held from reading records of lanes until deleting them. It is closed when the broker stops.
     forwarding: Semaphore,
     opened: Notify,
     has_dead_records: Notify,

@@ -88,6 +88,8 @@ impl Broker {
         lane: &Lane,
         to: Option<&Arc<str>>,
     ) -> Result<bool, Box<dyn Error + Send + Sync>> {
+        // SQLite reuses the numbers of deleted records, so nobody else may be about to delete the same ones.
+        let _turn = self.queues.forwarding.acquire().await.map_err(|_| "the broker is stopping")?;
         let store = self.storage().groups();
         let forwards = store.forwards(lane, TimestampMs(i64::MAX), STEP_BYTES).await?;
         if forwards.is_empty() {
