@@ -10,7 +10,10 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Client, GroupState, Member, MemberRow, Topology, assignor::assign, member::Holders, plan::Plan,
+    Client, GroupState, Member, MemberRow, Topology,
+    assignor::assign,
+    member::{Holders, TASK_BYTES},
+    plan::Plan,
     topology::entry_bytes,
 };
 use crate::{GroupEpoch, InstanceId, MemberId, consumer::Topics};
@@ -138,7 +141,15 @@ impl StreamsGroup {
 
     pub fn held_bytes(&self) -> usize {
         let members = self.members.iter().map(|(id, it)| entry_bytes(id.as_str()) + it.held_bytes());
-        size_of::<Self>() + self.row.topology.held_bytes() + members.sum::<usize>()
+        // Tasks count before they are assigned, because an assignment cannot be refused.
+        let planned =
+            self.row.tasks.as_deref().filter(|_| !self.members.is_empty()).map_or(0, Self::assigned_bytes);
+        size_of::<Self>() + self.row.topology.held_bytes() + members.sum::<usize>().max(planned)
+    }
+
+    /// About the memory that these numbers of tasks take in members.
+    pub(super) fn assigned_bytes(counts: &[u32]) -> usize {
+        counts.iter().map(|count| *count as usize * 4 * TASK_BYTES).sum()
     }
 
     pub fn next_deadline(&self) -> Option<Duration> {

@@ -1,10 +1,10 @@
 //! Heartbeats: members join, stay and leave.
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use super::{
-    Accepted, GroupRow, Heartbeat, Member, Refusal, Status, StreamsGroup, Task, Tasks, Topology,
-    member::TASK_BYTES, plan::Plan, topology::entry_bytes,
+    Accepted, GroupRow, Heartbeat, Member, Refusal, Status, StreamsGroup, Task, Tasks, Topology, plan::Plan,
+    topology::entry_bytes,
 };
 use crate::{
     MemberEpoch,
@@ -26,10 +26,11 @@ impl StreamsGroup {
         if let Some(known) = known {
             return member.held_bytes().saturating_sub(known.held_bytes());
         }
-        let topology = heartbeat.topology.as_ref().filter(|_| self.members.is_empty()).map_or(0, |it| {
-            let tasks: usize = Plan::of(it, topics).tasks.iter().map(|count| *count as usize).sum();
-            it.held_bytes() + tasks * 4 * TASK_BYTES
-        });
+        let topology = heartbeat
+            .topology
+            .as_ref()
+            .filter(|_| self.members.is_empty())
+            .map_or(0, |it| it.held_bytes() + Self::assigned_bytes(&Plan::of(it, topics).tasks));
         topology + entry_bytes(heartbeat.member_id.as_str()) + member.held_bytes()
     }
 
@@ -96,13 +97,20 @@ impl StreamsGroup {
         answer
     }
 
-    /// The reported tasks. Tasks that the topology lacks are left out.
+    /// The reported tasks. Tasks that the topology lacks are left out, and one stands for all that the member was never given.
     fn owned(&self, heartbeat: &Heartbeat) -> Option<Tasks> {
-        let mut tasks = Tasks::new();
+        let (mut tasks, mut has_foreign) = (Tasks::new(), false);
+        let row = self.members.get(&heartbeat.member_id).map(|it| &it.row);
         for (id, role, partitions) in heartbeat.owned.as_ref()? {
             let Some(first) = self.row.topology.task(&(id.clone(), 0)) else { continue };
             let partitions = partitions.iter().filter_map(|it| u32::try_from(*it).ok());
-            tasks.extend(partitions.map(|partition| (Task { partition, ..first }, *role)));
+            for task in partitions.map(|partition| Task { partition, ..first }) {
+                let is_own =
+                    row.is_some_and(|it| it.held.contains_key(&task) || it.target.contains_key(&task));
+                if is_own || !mem::replace(&mut has_foreign, true) {
+                    tasks.insert(task, *role);
+                }
+            }
         }
         Some(tasks)
     }

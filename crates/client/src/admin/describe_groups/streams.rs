@@ -68,7 +68,7 @@ fn group(told: &DescribedGroup) -> GroupDescription {
     }
     let mut room = PARTITIONS_MAX;
     let mut partitions = |assignment: &Assignment| {
-        let all = assignment.active_tasks.iter().flat_map(|tasks| {
+        let all = assignment.active_tasks.iter().filter(|it| !it.partitions.is_empty()).flat_map(|tasks| {
             let topics = inputs.get(tasks.subtopology_id.as_str()).into_iter().flatten();
             topics.flat_map(|topic| tasks.partitions.iter().map(|partition| (topic.clone(), *partition)))
         });

@@ -5,7 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use ottla_engine::coordinator::streams::{InternalTopic, InternalTopics, Refusal, Subtopology, Topology};
+use ottla_engine::{
+    NAME_LEN_MAX,
+    coordinator::streams::{InternalTopic, InternalTopics, Refusal, Subtopology, Topology},
+};
 use ottla_protocol::messages::streams_group_heartbeat::{self as wire, KeyValue, TopicInfo};
 
 pub(super) fn read(sent: &wire::Topology) -> Result<Arc<Topology>, Refusal> {
@@ -27,6 +30,10 @@ fn subtopology(sent: &wire::Subtopology) -> Result<Subtopology, Refusal> {
     let sources: Vec<Arc<str>> = sent.source_topics.iter().map(|it| it.as_str().into()).collect();
     let repartitioned: Vec<Arc<str>> =
         sent.repartition_source_topics.iter().map(|it| it.name.as_str().into()).collect();
+    // Many indexes of long names would take seconds to sort.
+    if sources.iter().chain(&repartitioned).any(|name| name.len() > NAME_LEN_MAX) {
+        return Err(Refusal::InvalidTopology("the name of a source topic is too long".into()));
+    }
     let at = |names: &[Arc<str>], index: &i16| names.get(usize::try_from(*index).ok()?).cloned();
     let copartitioned = sent.copartition_groups.iter().map(|group| {
         let internal = group.repartition_source_topics.iter().map(|index| at(&repartitioned, index));
