@@ -92,9 +92,12 @@ impl OwnGroupSettings {
     /// interval.
     pub fn changed(&self, changes: &SettingChanges, broker: &BrokerSettings) -> Result<Self, SettingError> {
         let changed = Self { given: changes.apply(Scope::Group, &self.given)? };
+        // A stored value may be from other limits. It must not block changes of the other settings.
+        let is_new = |name: &str| self.given(name) != changed.given(name);
         let bounds = BOUNDS.map(|(name, min, max)| (name, broker.number(min), broker.number(max)));
         for (name, min, max) in bounds.into_iter().chain([(STANDBYS, 0, broker.number(STANDBYS_MAX))]) {
             if let Some(Value::Number(given)) = changed.given(name)
+                && is_new(name)
                 && !(min..=max).contains(given)
             {
                 let demand = format!("must be from {min} to {max}, the limits in the broker's settings");
@@ -109,12 +112,14 @@ impl OwnGroupSettings {
         ];
         for (lesser, greater) in pairs {
             let (lesser_value, greater_value) = (values.number::<i64>(lesser), values.number::<i64>(greater));
-            if lesser_value >= greater_value {
+            if lesser_value >= greater_value && (is_new(lesser) || is_new(greater)) {
                 return Err(SettingError::NotLess { lesser, lesser_value, greater, greater_value });
             }
         }
         let prefix = &broker.queues.dead_letter_prefix;
-        if let Some(topic) = text(&values, DEAD_LETTERS_TOPIC).filter(|it| !it.starts_with(&**prefix)) {
+        if let Some(topic) = text(&values, DEAD_LETTERS_TOPIC)
+            .filter(|it| is_new(DEAD_LETTERS_TOPIC) && !it.starts_with(&**prefix))
+        {
             let demand = format!("must begin with {prefix} (errors.deadletterqueue.topic.name.prefix)");
             return Err(SettingError::Invalid { name: DEAD_LETTERS_TOPIC, value: topic.to_string(), demand });
         }
@@ -214,6 +219,15 @@ mod tests {
             refused.unwrap_err().to_string(),
             "consumer.heartbeat.interval.ms (5000) must be less than consumer.session.timeout.ms (5000)",
         );
+    }
+
+    #[test]
+    fn a_value_from_other_limits_blocks_no_other_change() {
+        let mut broker = BrokerSettings::default();
+        broker.apply("group.consumer.min.session.timeout.ms", "1").unwrap();
+        let own = OwnGroupSettings::default().changed(&set(&[(SESSION_TIMEOUT, "9000")]), &broker).unwrap();
+        let own = own.changed(&set(&[(STANDBYS, "1")]), &BrokerSettings::default()).unwrap();
+        assert_eq!(own.given(SESSION_TIMEOUT), Some(&Value::Number(9000)));
     }
 
     #[test]
