@@ -251,8 +251,8 @@ impl ConsumerState {
                     partition.succeeded();
                     partition.phase = Phase::Fetching;
                 }
-                // The commit may have been copied from another cluster. A reset could skip records.
-                Ok(told) if told.end_offset < 0 && partition.inherited == Some(check.position) => {
+                // The commit may have been copied from another cluster. A reset could skip records, or repeat all.
+                Ok(told) if told.end_offset <= 0 && partition.inherited == Some(check.position) => {
                     (partition.position.epoch, partition.phase) = (None, Phase::Fetching);
                 }
                 Ok(told) => self.truncated(&check.key, told.end_offset),
