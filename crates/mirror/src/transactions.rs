@@ -15,7 +15,8 @@ const IDS_PER_CALL: usize = 1000;
 
 /// Warns if a switch will not copy the ids, while there is time to prepare for that.
 pub async fn warn_in_advance(mirror: &Mirror) {
-    if let Err(failure) = find(mirror).await
+    if let Ok(is_taken) = target_takes_ids(mirror).await
+        && let Err(failure) = find(mirror, is_taken).await
         && failure.exit != Exit::Unreachable
     {
         warn(mirror, &failure);
@@ -24,7 +25,7 @@ pub async fn warn_in_advance(mirror: &Mirror) {
 
 /// Copies all ids. Fails only if another attempt can succeed.
 pub async fn copy(mirror: &Mirror) -> Result {
-    let refusal = match find(mirror).await {
+    let refusal = match find(mirror, target_takes_ids(mirror).await?).await {
         Ok(ids) => copy_ids(mirror, &ids).await?,
         // This includes a time-out: the list may be too long for any attempt.
         Err(failure) => Some(failure),
@@ -56,8 +57,19 @@ async fn owner_of_oldest(mirror: &Mirror, partition: &Partition) -> Option<Strin
     })
 }
 
+/// Fails only if the target cannot be reached.
+async fn target_takes_ids(mirror: &Mirror) -> Result<bool> {
+    if !mirror.keeps_offsets || mirror.is_one_cluster {
+        return Ok(false);
+    }
+    match mirror.target.admin().imports_transactions().await.map_err(in_target) {
+        Err(failure) if failure.exit != Exit::Unreachable => Ok(false),
+        answer => answer,
+    }
+}
+
 /// The ids of the source. Fails if it may have some that the mirror cannot copy.
-async fn find(mirror: &Mirror) -> Result<Vec<String>> {
+async fn find(mirror: &Mirror, target_takes_ids: bool) -> Result<Vec<String>> {
     if mirror.is_one_cluster {
         return Ok(Vec::new());
     }
@@ -73,9 +85,7 @@ async fn find(mirror: &Mirror) -> Result<Vec<String>> {
                 "the mirror's user lacks the permission Describe for them",
             )));
         }
-    } else if !mirror.keeps_offsets
-        || !mirror.target.admin().imports_transactions().await.map_err(in_target)?
-    {
+    } else if !target_takes_ids {
         return Err(Failure::other("only an Ottla after 0.2.0 can take them"));
     }
     Ok(listed.transactions.into_iter().map(|it| it.id).collect())
