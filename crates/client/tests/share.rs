@@ -209,7 +209,8 @@ async fn a_batch_that_exceeds_the_room_of_a_fetch_loses_no_delivery() {
     let record = Record::new("jobs").key(vec![7; 900_000]).value("0");
     kafka.producer().compression(Compression::None).build().unwrap().send(record).await.unwrap();
     let small = client(&broker).memory_budget(1 << 20).build().unwrap();
-    let mut consumer = member(&small, 1);
+    let mut consumer =
+        small.consumer().group_id("workers").fetch_max_bytes(1 << 19).subscribe_shared(["jobs"]).unwrap();
     let record = expect(&mut consumer, 0, 1).await;
     assert!(small.metrics().consumer.bytes_held > 900_000);
     record.accept();

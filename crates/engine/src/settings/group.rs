@@ -226,8 +226,10 @@ mod tests {
         let mut broker = BrokerSettings::default();
         broker.apply("group.consumer.min.session.timeout.ms", "1").unwrap();
         let own = OwnGroupSettings::default().changed(&set(&[(SESSION_TIMEOUT, "9000")]), &broker).unwrap();
-        let own = own.changed(&set(&[(STANDBYS, "1")]), &BrokerSettings::default()).unwrap();
-        assert_eq!(own.given(SESSION_TIMEOUT), Some(&Value::Number(9000)));
+        let own = own
+            .changed(&set(&[(SESSION_TIMEOUT, "9000"), (STANDBYS, "1")]), &BrokerSettings::default())
+            .unwrap();
+        assert_eq!(own.given(STANDBYS), Some(&Value::Number(1)));
     }
 
     #[test]

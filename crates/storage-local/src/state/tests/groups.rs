@@ -191,7 +191,7 @@ fn a_check_finds_what_does_not_fit_together() {
         ),
         ("UPDATE group_offsets SET leader_epoch = 1 << 40 WHERE offset = 20", "out of range", false),
         ("UPDATE groups SET epoch = 1 << 40 WHERE id = 'group'", "out of range", false),
-        ("UPDATE groups SET kind = 'streams' WHERE id = 'group'", "has kind \"streams\"", false),
+        ("UPDATE groups SET kind = 'unheard' WHERE id = 'group'", "has kind \"unheard\"", false),
         ("UPDATE groups SET state = NULL WHERE id = 'group'", "state", false),
     ] {
         let fixture = Fixture::new();
