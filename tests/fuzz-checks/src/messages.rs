@@ -199,13 +199,13 @@ fn reader(bytes: &Bytes) -> Reader<'_> {
     Reader::with_element_limit(bytes, ELEMENT_BYTES_PER_BYTE * bytes.len())
 }
 
-/// What can be read can be written, has the size that it says, and reads as the same again.
+/// A decoded message can be encoded, has the size that it reports, and decodes to the same value again.
 fn check_message<M: Message + Clone + PartialEq + Debug>(reader: &mut Reader<'_>, version: i16) -> Option<M> {
     let message = read::<M, _>(reader, |reader| M::decode(reader, version))?;
     let counted = reader.element_bytes();
     let written = encoded(&message, version);
     assert_eq!(written.len(), message.encoded_size(version), "{message:?}");
-    // What is written takes fewer bytes than what was read where that had numbers in more than they need.
+    // The output is shorter than the input if the input used more bytes for a number than necessary.
     let mut again = Reader::with_element_limit(&written, counted);
     let read = M::decode(&mut again, version).unwrap_or_else(|error| panic!("{error}: {message:?}"));
     assert_eq!(again.remaining(), 0);
@@ -236,7 +236,7 @@ fn encoded<M: Message + Debug>(message: &M, version: i16) -> Bytes {
     flat(&mut out)
 }
 
-/// What an encoder wrote, in one run of bytes.
+/// The output of an encoder, as contiguous bytes.
 pub fn flat(out: &mut Encoder) -> Bytes {
     let mut all = Vec::with_capacity(out.len());
     for piece in out.finish() {

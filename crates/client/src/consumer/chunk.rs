@@ -58,7 +58,7 @@ pub(super) struct Chunk {
     pub(super) progress: Option<Reporter>,
 }
 
-/// What is needed to open batches.
+/// The resources that a consumer needs to open batches.
 pub(super) struct Opener {
     consuming: Arc<Consuming>,
     counters: Arc<Counters>,

@@ -81,7 +81,7 @@ pub(super) enum LookupTarget {
     Timestamp(i64),
 }
 
-/// What to do next for a partition.
+/// The next step for a partition.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Phase {
     /// Look up where to start.

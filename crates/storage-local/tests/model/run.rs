@@ -68,7 +68,7 @@ struct ModelledStore {
     epoch: i32,
     /// The timestamp of the next records.
     time: i64,
-    /// What the wall clock would show if nobody had set it since the store was opened.
+    /// The time that the wall clock would show if nobody had set it since the store was opened.
     right_time: i64,
     /// The same in the run before, until the log starts that it left were checked.
     right_time_before: i64,
