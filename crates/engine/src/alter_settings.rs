@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::{
     broker::Broker,
-    settings::{Brokers, SettingChanges, SettingError},
+    settings::{Brokers, Scope, SettingChanges, SettingError},
 };
 
 /// The most attempts to change settings. An attempt fails if another broker's came first, or has waited longer.
@@ -113,6 +113,13 @@ impl Broker {
                     }
                 };
                 if is_done? {
+                    match owner {
+                        _ if validate_only => {}
+                        Owner::Brokers(_) => broker.notices().set_without_effect(Scope::Broker, &changes),
+                        Owner::Group(_) => broker.notices().set_without_effect(Scope::Group, &changes),
+                        // For a topic, this depends on the values, so `try_alter_topic` logs it.
+                        Owner::Topic(_) | Owner::ClientMetrics(_) => {}
+                    }
                     return Ok(());
                 }
                 tokio::time::sleep(PAUSE_STEP * attempt).await;

@@ -12,7 +12,7 @@ use std::{
 use ottla_storage::Clock;
 use parking_lot::Mutex;
 
-use crate::settings::{Setting, TopicSettings};
+use crate::settings::{Scope, Setting, SettingChanges, TopicSettings};
 
 /// The minimum time between two lines of the same kind.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -44,6 +44,15 @@ impl Notices {
             if let Some(suppressed) = self.due(setting.name) {
                 let Setting { name, doc, .. } = setting;
                 tracing::warn!(topic, suppressed, "{name}={value} has no effect yet: {doc}");
+            }
+        }
+    }
+
+    /// Logs which of the settings that a client has given to a broker or a group have no effect.
+    pub(crate) fn set_without_effect(&self, scope: Scope, changes: &SettingChanges) {
+        for Setting { name, doc, .. } in changes.without_effect(scope) {
+            if let Some(suppressed) = self.due(name) {
+                tracing::warn!(suppressed, "a client has set {name}, which has no effect: {doc}");
             }
         }
     }

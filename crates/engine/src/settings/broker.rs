@@ -629,6 +629,15 @@ mod tests {
     }
 
     #[test]
+    fn a_limit_for_one_listener_is_a_missing_protection() {
+        let changes = SettingChanges::All(vec![("listener.name.a.max.connections".into(), Some("9".into()))]);
+        assert!(matches!(
+            with(&[]).changed(Brokers::This, &changes),
+            Err(SettingError::MissingProtection { .. })
+        ));
+    }
+
+    #[test]
     fn settings_of_listeners_and_directories_need_a_restart() {
         for (name, expected) in [
             ("listeners", "restart the broker"),

@@ -49,6 +49,19 @@ impl SettingChanges {
             }),
         }
     }
+
+    /// The settings that get a value here, and have no effect.
+    pub(crate) fn without_effect(&self, scope: Scope) -> impl Iterator<Item = &'static Setting> {
+        let names: Vec<_> = match self {
+            Self::All(settings) => settings.iter().map(|(name, _)| name).collect(),
+            Self::Some(changes) => changes
+                .iter()
+                .filter(|(_, change)| *change != SettingChange::Reset)
+                .map(|(name, _)| name)
+                .collect(),
+        };
+        names.into_iter().filter_map(move |name| scope.find(name)).filter(|setting| !setting.acts)
+    }
 }
 
 /// The same for the settings of a new topic.

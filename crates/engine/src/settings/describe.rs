@@ -88,13 +88,13 @@ pub fn describe_topic<'a>(
     })
 }
 
-/// Lists the settings of a group, sorted by name.
+/// Lists the settings of a group, sorted by name. The internal ones are listed only if they are given.
 pub fn describe_group<'a>(
     group: &'a OwnGroupSettings,
     broker: &'a BrokerSettings,
 ) -> impl Iterator<Item = Described> + use<'a> {
     let values = group::Resolved { group, broker };
-    listed(GROUP).map(move |setting| {
+    sorted(GROUP).filter(|it| !it.internal || group.given(it.name).is_some()).map(move |setting| {
         describe(setting, Source::GroupConfig, group.given(setting.name), &values, broker)
     })
 }

@@ -233,6 +233,21 @@ mod tests {
     }
 
     #[test]
+    fn settings_without_effect_are_accepted_listed_and_named() {
+        let (warm_ups, broker) = ("streams.num.warmup.replicas", BrokerSettings::default());
+        let changes = set(&[(warm_ups, "3"), (STANDBYS, "1"), ("streams.assignor.name", "sticky")]);
+        let listed = |own: &OwnGroupSettings| {
+            crate::settings::describe_group(own, &broker).find(|it| it.name == warm_ups)?.value
+        };
+        let own = OwnGroupSettings::default();
+        assert_eq!(listed(&own), None);
+        assert_eq!(listed(&own.changed(&changes, &broker).unwrap()).as_deref(), Some("3"));
+        assert!(changes.without_effect(Scope::Group).map(|it| it.name).eq([warm_ups]));
+        let changes = set(&[("num.partitions", "2"), ("num.replica.fetchers", "2")]);
+        assert!(changes.without_effect(Scope::Broker).map(|it| it.name).eq(["num.replica.fetchers"]));
+    }
+
+    #[test]
     fn the_broker_limits_the_settings_of_groups() {
         let refusal = |name, text| {
             let own = OwnGroupSettings::default().changed(&set(&[(name, text)]), &BrokerSettings::default());

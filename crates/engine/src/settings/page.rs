@@ -52,7 +52,7 @@ Clients can change the settings that say `yes` under \"live\" while the broker r
 file and the flags. All other settings are read when the broker starts. Settings marked with * are only checked, stored and
 reported. They have no effect.
 
-Clients can also set the broker settings of Kafka that this table lacks. Those have no effect either, and their descriptions say so.
+Clients can also set the broker settings of Kafka that this table lacks. Those have no effect either. Their descriptions and the log say so.
 The broker refuses one that would promise a protection, such as `create.topic.policy.class.name`.
 
 ";
@@ -62,6 +62,7 @@ const GROUP_HEAD: &str = "
 
 Clients can give these settings to a single group, for example with `kafka-configs --alter --entity-type groups`. If a
 setting is not given, the group uses the broker setting that the last column names. Settings marked with * have no effect.
+Kafka's internal group settings, such as `streams.num.warmup.replicas`, are accepted too, and have no effect.
 
 ";
 

@@ -9,8 +9,12 @@ use crate::settings::value::Kind;
 /// The broker settings of Kafka 3.9 to 4.4, one a line, without those for TLS and SASL.
 pub const KAFKA_NAMES: &str = include_str!("../kafka-names.txt");
 
+/// A part of the names of the limits on the connections of one listener. Ottla has these limits only for the whole broker.
+const LISTENER_LIMITS: &str = ".max.connection";
+
 /// Parts of the names of settings that hold secrets, restrict clients, or promise further copies of data.
 const PROTECTIONS: &[&str] = &[
+    LISTENER_LIMITS,
     ".policy.class.",
     "config.providers",
     "decompressed",
@@ -18,7 +22,6 @@ const PROTECTIONS: &[&str] = &[
     "password",
     "principal.",
     "quota.callback.",
-    "rack.aware.",
     "remote.log.storage.system.",
     "sasl.",
     "security.",
@@ -45,5 +48,5 @@ pub(in crate::settings) fn is_protection(name: &str) -> bool {
 /// Whether the binary reads a setting itself, so that it is in no table.
 pub(in crate::settings) fn is_of_binary(name: &str) -> bool {
     matches!(name, "listeners" | "advertised.listeners" | "log.dir" | "log.dirs")
-        || name.starts_with("listener.name.")
+        || (name.starts_with("listener.name.") && !name.contains(LISTENER_LIMITS))
 }

@@ -10,12 +10,24 @@ const fn group(name: &'static str, kind: Kind, default: &'static str) -> Setting
     Setting::new(name, kind, Some(default)).dynamic()
 }
 
-/// The settings of groups, sorted by name: all those of Kafka 4.3.1, those of dead letters, and Ottla's back-off.
+const fn offload(name: &'static str) -> Setting {
+    group(name, Kind::Boolean, "true")
+        .stored_only()
+        .internal()
+        .doc("Ottla has no separate threads for assignors.")
+}
+
+const fn warm_up(name: &'static str, kind: Kind, default: &'static str) -> Setting {
+    group(name, kind, default).stored_only().internal().doc("Ottla assigns no warm-up tasks.")
+}
+
+/// The settings of groups, sorted by name: all those of Kafka 4.4.0, and Ottla's back-off.
 pub static GROUP: &[Setting] = &[
     group("consumer.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))
         .broker(&["group.consumer.assignment.interval.ms"])
         .doc("The `group.consumer.assignment.interval.ms` of this KIP-848 group."),
+    offload("consumer.assignor.offload.enable"),
     group("consumer.heartbeat.interval.ms", Kind::Int, "5000")
         .valid(Valid::AtLeast(1))
         .broker(&["group.consumer.heartbeat.interval.ms"])
@@ -33,6 +45,7 @@ pub static GROUP: &[Setting] = &[
         .valid(Valid::AtLeast(0))
         .stored_only()
         .doc("Ottla assigns the partitions of a share group at once."),
+    offload("share.assignor.offload.enable"),
     group("share.auto.offset.reset", Kind::String, "latest")
         .valid(Valid::Start)
         .doc("Where a share group starts in a topic that it has not read before."),
@@ -67,10 +80,16 @@ pub static GROUP: &[Setting] = &[
         .valid(Valid::AtLeast(1))
         .broker(&["group.share.session.timeout.ms"])
         .doc("The `group.share.session.timeout.ms` of this share group."),
+    warm_up("streams.acceptable.recovery.lag", Kind::Long, "10000").valid(Valid::AtLeast(0)),
     group("streams.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))
         .broker(&["group.streams.assignment.interval.ms"])
         .doc("The `group.streams.assignment.interval.ms` of this streams group."),
+    Setting::new("streams.assignor.name", Kind::String, None)
+        .dynamic()
+        .valid(Valid::OneOf(&["sticky"]))
+        .doc("The assignor of this streams group. Ottla has only one."),
+    offload("streams.assignor.offload.enable"),
     group("streams.heartbeat.interval.ms", Kind::Int, "5000")
         .valid(Valid::AtLeast(1))
         .broker(&["group.streams.heartbeat.interval.ms"])
@@ -83,8 +102,13 @@ pub static GROUP: &[Setting] = &[
         .valid(Valid::AtLeast(0))
         .broker(&["group.streams.num.standby.replicas"])
         .doc("The `group.streams.num.standby.replicas` of this streams group."),
+    warm_up("streams.num.warmup.replicas", Kind::Int, "2").valid(Valid::AtLeast(0)),
+    group("streams.rack.aware.assignment.tags", Kind::List, "")
+        .stored_only()
+        .doc("The client tags over which standbys should be spread. The assignor ignores tags."),
     group("streams.session.timeout.ms", Kind::Int, "45000")
         .valid(Valid::AtLeast(1))
         .broker(&["group.streams.session.timeout.ms"])
         .doc("The `group.streams.session.timeout.ms` of this streams group."),
+    warm_up("streams.task.offset.interval.ms", Kind::Int, "60000").valid(Valid::AtLeast(1)),
 ];

@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn defaults_are_valid() {
-        for setting in TOPIC.iter().chain(BROKER) {
+        for setting in TOPIC.iter().chain(BROKER).chain(GROUP) {
             if let Some(text) = setting.default {
                 assert_eq!(Some(setting.parse(text).unwrap()), setting.default_value(), "{}", setting.name);
             }
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn names_are_unique() {
-        for table in [TOPIC, BROKER] {
+        for table in [TOPIC, BROKER, GROUP] {
             let mut seen = BTreeSet::new();
             assert!(table.iter().flat_map(Setting::names).all(|name| seen.insert(name)));
         }
