@@ -290,7 +290,7 @@ pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Repl
         Ok(api) => api.handler,
         // Clients send this request first, and may be newer than the broker.
         Err(_) if key == ApiKey::API_VERSIONS => return api_versions::refuse(call),
-        Err(RequestError::UnknownApi) => return unserved::refuse(key, call),
+        Err(RequestError::UnknownApi) => return unserved::refuse(request, call),
         Err(error) => return Err(error),
     };
     throttle::start(context, &request.header, request.body.len(), |context| {

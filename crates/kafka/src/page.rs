@@ -11,8 +11,9 @@ const HEAD: &str = "\
 <!-- Generated from crates/kafka/src/dispatch.rs by `UPDATE_DOCS=1 cargo test -p ottla-kafka page`. -->
 
 The broker supports these requests, from the oldest version in Apache Kafka 3.9 to the newest in 4.4. ApiVersions is
-answered in any version. Requests about delegation tokens, controllers, unregistering a broker and descriptions of topologies
-get an error. Any other request that is not in the table closes its connection, and the log says why. If a
+answered in any version. The other requests that a Kafka broker answers get an error: those about delegation tokens, changing
+controllers, unregistering a broker, descriptions of topologies, and the stored state of share groups. As in Kafka, an unknown
+request or version, or a request that only controllers accept, closes its connection. The log says why. If a
 request in the table needs a feature that the broker lacks, the response is INVALID_REQUEST, which no client retries.
 
 | key | API | versions |

@@ -20,8 +20,8 @@ pub(crate) fn features(context: &Context) -> [Feature; 5] {
     [
         // Groups of KIP-848.
         Feature { name: Str::from_static("group.version"), min: 0, level: 1 },
-        // The version of Apache Kafka whose requests the broker supports: from 3.3-IV3 to 4.3-IV0.
-        Feature { name: Str::from_static("metadata.version"), min: 7, level: 30 },
+        // The version of Apache Kafka whose requests the broker supports: from 3.3-IV3 to 4.4-IV2.
+        Feature { name: Str::from_static("metadata.version"), min: 7, level: 33 },
         // Share groups with dead letters.
         Feature { name: Str::from_static("share.version"), min: 0, level: 2 },
         Feature { name: Str::from_static("streams.version"), min: 0, level: 1 },

@@ -1,8 +1,10 @@
-//! Refuses the requests that Kafka's clients know and that this broker does not serve. ApiVersions does not list them, but
-//! some clients send them anyway, and would retry if the connection closed. Their bodies are not read.
+//! Refuses the requests that a broker of Kafka answers and that this broker does not serve. ApiVersions does not list them, but
+//! some clients send them anyway, and would retry if the connection closed.
+
+mod share_state;
 
 use bytes::Bytes;
-use ottla_protocol::{ApiKey, ErrorCode, Message, Response, Str, TaggedFields};
+use ottla_protocol::{ApiKey, ErrorCode, Message, RequestFrame, Response, Str, TaggedFields};
 
 use crate::{
     context::Call,
@@ -10,8 +12,9 @@ use crate::{
 };
 
 /// # Errors
-/// For unknown requests and versions, and for requests that only Kafka's brokers and controllers send.
-pub(crate) fn refuse(key: ApiKey, call: Call) -> Result<Reply, RequestError> {
+/// For unknown requests and versions, and for requests that only Kafka's controllers accept. Kafka's brokers close the
+/// connection in these cases too.
+pub(crate) fn refuse(request: &RequestFrame, call: Call) -> Result<Reply, RequestError> {
     let Call { correlation_id: id, version } = call;
     let error_code = ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED;
     let explain = |why| {
@@ -22,7 +25,7 @@ pub(crate) fn refuse(key: ApiKey, call: Call) -> Result<Reply, RequestError> {
         };
         frame(id, version, &refusal)
     };
-    Ok(Reply::Now(match (key, version) {
+    Ok(Reply::Now(match (request.header.api_key, version) {
         (ApiKey::CREATE_DELEGATION_TOKEN, 0..=3) => {
             frame(id, version, &NoToken { error_code, ..Default::default() })?
         }
@@ -39,6 +42,11 @@ pub(crate) fn refuse(key: ApiKey, call: Call) -> Result<Reply, RequestError> {
         (ApiKey::STREAMS_GROUP_TOPOLOGY_DESCRIPTION_UPDATE, 0) => {
             explain("Ottla stores no descriptions of topologies")?
         }
+        (ApiKey::INITIALIZE_SHARE_GROUP_STATE, 0) => share_state::initialize::refuse(request, call)?,
+        (ApiKey::READ_SHARE_GROUP_STATE, 0) => share_state::read::refuse(request, call)?,
+        (ApiKey::WRITE_SHARE_GROUP_STATE, 0..=1) => share_state::write::refuse(request, call)?,
+        (ApiKey::DELETE_SHARE_GROUP_STATE, 0) => share_state::delete::refuse(request, call)?,
+        (ApiKey::READ_SHARE_GROUP_STATE_SUMMARY, 0..=1) => share_state::summary::refuse(request, call)?,
         _ => return Err(RequestError::UnknownApi),
     }))
 }

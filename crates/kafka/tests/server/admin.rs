@@ -98,7 +98,7 @@ fn features_keep_their_levels() {
         for (feature, level, expected) in [
             ("group.version", 1, ErrorCode::NONE),
             ("group.version", 0, ErrorCode::INVALID_UPDATE_VERSION),
-            ("metadata.version", 31, ErrorCode::INVALID_UPDATE_VERSION),
+            ("metadata.version", 34, ErrorCode::INVALID_UPDATE_VERSION),
             ("none", 1, ErrorCode::INVALID_UPDATE_VERSION),
         ] {
             let update = FeatureUpdateKey {

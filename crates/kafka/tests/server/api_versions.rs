@@ -115,7 +115,7 @@ fn features_are_listed_in_the_form_that_clients_can_parse() {
             .map(|it| (&*it.name, it.min_version_level, it.max_version_level))
             .collect();
         // A supported feature whose minimum level is 0 breaks clients before version 4 (KAFKA-17492).
-        let metadata = ("metadata.version", 7, 30);
+        let metadata = ("metadata.version", 7, 33);
         assert_eq!(
             supported,
             match version {
@@ -132,7 +132,7 @@ fn features_are_listed_in_the_form_that_clients_can_parse() {
         );
         let in_use = vec![
             ("group.version", 1, 1),
-            ("metadata.version", 30, 30),
+            ("metadata.version", 33, 33),
             ("share.version", 2, 2),
             ("streams.version", 1, 1),
             ("transaction.version", 2, 2),

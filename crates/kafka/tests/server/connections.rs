@@ -175,3 +175,26 @@ fn known_requests_that_are_not_served_get_an_error() {
         assert_eq!(answer[..8], [0, 0, 0, 0, 0, 0, 42, answer.len() as u8 - 8]);
     }
 }
+
+#[test]
+fn requests_for_the_state_of_share_groups_get_an_error_for_each_partition() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let zeros = |count| vec![0_u8; count];
+    let with_batch = |before| [zeros(before), vec![2], zeros(20)].concat();
+    // One topic with partition 5.
+    let partition = [&[2][..], &[7; 16], &[2, 0, 0, 0, 5]].concat();
+    for (key, version, asked, answered) in [
+        (83, 0, zeros(12), vec![]),
+        (84, 0, zeros(4), [zeros(12), vec![1]].concat()),
+        (85, 0, with_batch(16), vec![]),
+        (85, 1, with_batch(20), vec![]),
+        (86, 0, vec![], vec![]),
+        (87, 0, zeros(4), zeros(16)),
+        (87, 1, zeros(4), zeros(20)),
+    ] {
+        client.send_frame(&[&header(key, version)[..], &[0, 2, b'g'], &partition, &asked, &[0; 3]].concat());
+        let expected = [&partition[..], &[0, 42, 1], &answered, &[0; 3]].concat();
+        assert_eq!(client.receive_frame().unwrap().slice(5..), expected, "{key} v{version}");
+    }
+}
