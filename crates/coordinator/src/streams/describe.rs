@@ -13,7 +13,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupState {
     Empty,
-    /// A topic is missing or wrongly partitioned, so the members get no tasks.
+    /// A topic is missing or wrongly partitioned, or memory is short, so the members get no tasks.
     NotReady,
     Assigning,
     Reconciling,

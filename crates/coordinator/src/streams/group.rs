@@ -16,7 +16,11 @@ use super::{
     plan::Plan,
     topology::entry_bytes,
 };
-use crate::{GroupEpoch, InstanceId, MemberId, consumer::Topics};
+use crate::{
+    GroupEpoch, InstanceId, MemberId,
+    classic::{self, Leaving},
+    consumer::Topics,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamsSettings {
@@ -65,6 +69,8 @@ pub struct StreamsGroup {
     pub(super) assign_from: Duration,
     pub(super) changed: Changed,
     pub(super) is_dead: bool,
+    /// Whether the plan has further tasks, for which the caller had no memory.
+    pub(super) lacks_memory: bool,
     // `insert` and `take` derive the remaining fields from the members.
     pub(super) holders: Holders,
     pub(super) instances: BTreeMap<InstanceId, MemberId>,
@@ -85,6 +91,7 @@ impl StreamsGroup {
             assign_from: Duration::ZERO,
             changed: Changed::default(),
             is_dead: false,
+            lacks_memory: false,
             holders: Holders::default(),
             instances: BTreeMap::new(),
             unsettled: BTreeSet::new(),
@@ -165,9 +172,45 @@ impl StreamsGroup {
         self.update_targets(topics, now);
     }
 
-    pub fn topics_changed(&mut self, topics: &dyn Topics, now: Duration) {
+    /// Asks `reserve` for the bytes of the tasks that new topics or partitions add. If it refuses, the group gets no further
+    /// tasks. Call this before each heartbeat and tick.
+    pub fn reserve_tasks(&mut self, topics: &dyn Topics, reserve: impl FnOnce(usize) -> bool) {
+        self.lacks_memory = !self.members.is_empty() && {
+            let plan = self.plan.get_or_insert_with(|| Plan::of(&self.row.topology, topics));
+            let counted = self.row.tasks.as_deref().map_or(0, Self::assigned_bytes);
+            let more = Self::assigned_bytes(&plan.tasks).saturating_sub(counted);
+            plan.obstacle.is_none() && more > 0 && !reserve(more)
+        };
+    }
+
+    /// See [`reserve_tasks`](Self::reserve_tasks) for `reserve`.
+    pub fn topics_changed(
+        &mut self,
+        topics: &dyn Topics,
+        now: Duration,
+        reserve: impl FnOnce(usize) -> bool,
+    ) {
         self.plan = None;
+        self.reserve_tasks(topics, reserve);
         self.update_targets(topics, now);
+    }
+
+    /// Removes a member for an operator. The next tick or heartbeat assigns its tasks.
+    ///
+    /// # Errors
+    /// If the group has no such member, or the instance belongs to another one.
+    pub fn remove_member(&mut self, leaving: &Leaving<'_>) -> Result<(), classic::Refusal> {
+        let id = match leaving.instance_id {
+            Some(instance) => self.instances.get(&InstanceId::from(instance)).cloned(),
+            None => Some(MemberId::from(leaving.member_id)).filter(|id| self.members.contains_key(id)),
+        };
+        let id = id.ok_or(classic::Refusal::UnknownMember)?;
+        if !leaving.member_id.is_empty() && leaving.member_id != id.as_str() {
+            return Err(classic::Refusal::FencedInstance);
+        }
+        self.remove(&id);
+        self.raise_epoch();
+        Ok(())
     }
 
     /// Makes all members give up their tasks, and assigns them again.
@@ -199,9 +242,15 @@ impl StreamsGroup {
             return;
         }
         let plan = self.plan.get_or_insert_with(|| Plan::of(&self.row.topology, topics));
-        let tasks = plan.obstacle.is_none().then_some(&plan.tasks);
-        if (tasks, self.settings.standbys) != (self.row.tasks.as_ref(), self.row.standbys) {
-            (self.row.tasks, self.row.standbys) = (tasks.cloned(), self.settings.standbys);
+        let tasks = if self.lacks_memory {
+            let remaining =
+                |counts: &Vec<u32>| counts.iter().zip(&plan.tasks).map(|(old, new)| *old.min(new)).collect();
+            self.row.tasks.as_ref().map(remaining)
+        } else {
+            plan.obstacle.is_none().then(|| plan.tasks.clone())
+        };
+        if (&tasks, self.settings.standbys) != (&self.row.tasks, self.row.standbys) {
+            (self.row.tasks, self.row.standbys) = (tasks, self.settings.standbys);
             self.raise_epoch();
         }
         if self.assignment_due().is_some_and(|at| at <= now) {

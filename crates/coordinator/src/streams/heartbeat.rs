@@ -83,6 +83,7 @@ impl StreamsGroup {
     /// Adds the state of the whole group to an answer.
     fn complete(&self, mut answer: Accepted, heartbeat: &Heartbeat) -> Accepted {
         let obstacle = self.plan.as_ref().and_then(|it| it.obstacle.clone());
+        let obstacle = obstacle.or(self.lacks_memory.then_some(Status::NoMemory));
         let is_waiting = matches!(obstacle, None | Some(Status::MissingInternal(_)))
             && (heartbeat.joins()
                 || self.assignment_due().is_some()
@@ -98,7 +99,7 @@ impl StreamsGroup {
     }
 
     /// The reported tasks. Tasks that the topology lacks are left out, and one stands for all that the member was never given.
-    fn owned(&self, heartbeat: &Heartbeat) -> Option<Tasks> {
+    pub(super) fn owned(&self, heartbeat: &Heartbeat) -> Option<Tasks> {
         let (mut tasks, mut has_foreign) = (Tasks::new(), false);
         let row = self.members.get(&heartbeat.member_id).map(|it| &it.row);
         for (id, role, partitions) in heartbeat.owned.as_ref()? {

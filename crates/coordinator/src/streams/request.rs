@@ -54,6 +54,8 @@ pub enum Status {
     WronglyPartitioned(String),
     /// The caller creates these topics, with the permissions of the member.
     MissingInternal(InternalTopics),
+    /// The group cannot get the tasks of new topics or partitions yet.
+    NoMemory,
     /// This member has asked all others to stop.
     Shutdown(Arc<str>),
 }

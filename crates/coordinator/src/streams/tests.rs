@@ -243,7 +243,7 @@ fn no_task_has_two_owners_and_no_process_holds_a_task_twice() {
                 5 => app.group.settings.standbys = below(4),
                 6 => {
                     (app.topics.0[0].1, app.topics.0[2].1) = (1 + below(9) as u32, [5, 6, 6][below(3)]);
-                    app.group.topics_changed(&app.topics, app.now);
+                    app.group.topics_changed(&app.topics, app.now, |_| true);
                 }
                 7..=10 => app.pass(below(12) as u64),
                 _ => app.beat(number, below(3) == 0, below(6) == 0),
@@ -327,4 +327,102 @@ fn members_that_do_not_revoke_or_fall_silent_are_removed() {
     assert!(app.threads.keys().eq([&1]));
     app.pass(25);
     assert_eq!(app.group.state(), GroupState::Empty);
+}
+
+#[test]
+fn tasks_count_against_memory_before_they_are_assigned() {
+    let topics = Existing(vec![("a", 1000), ("b", 1), ("log", 1)]);
+    let mut group = StreamsGroup::new(StreamsSettings { initial_delay: Duration::from_secs(3), ..SETTINGS });
+    let (join, bytes) = (heartbeat(0, 0, &Tasks::new()), StreamsGroup::assigned_bytes(&[1001]));
+    assert!(group.growth_by(&join, &topics) > bytes);
+    assert_eq!(group.heartbeat(&join, &topics, Duration::ZERO).unwrap().assignment, Some(Tasks::new()));
+    assert!(group.held_bytes() > bytes);
+    group.tick(&topics, SETTINGS.session_timeout);
+    assert!(group.held_bytes() < bytes / 10);
+}
+
+#[test]
+fn the_old_tasks_run_while_those_of_new_partitions_wait_for_memory() {
+    let mut app = Application::stable(1);
+    app.topics.0[0].1 += 4;
+    app.group.topics_changed(&app.topics, app.now, |_| false);
+    app.settle();
+    assert_eq!(app.tasks(Role::Active).len(), 12);
+    let unchanged = heartbeat(0, app.threads[&0].epoch, &app.threads[&0].running);
+    assert_eq!(app.send(&unchanged).unwrap().statuses, [Status::NoMemory]);
+    app.group.reserve_tasks(&app.topics, |bytes| bytes == StreamsGroup::assigned_bytes(&[4]));
+    app.settle();
+    assert_eq!(app.tasks(Role::Active).len(), 16);
+}
+
+#[test]
+fn one_task_stands_for_all_that_a_member_was_never_given() {
+    let app = Application::stable(1);
+    let owned = Some(vec![("0".into(), Role::Active, (0..1000).rev().collect())]);
+    let kept = app.group.owned(&Heartbeat { owned, ..heartbeat(0, 1, &Tasks::new()) }).unwrap();
+    assert_eq!(Vec::from_iter(kept.keys().map(|it| it.partition)), [0, 1, 2, 3, 4, 5, 999]);
+}
+
+/// Adds a process with this number of threads.
+fn add_process(members: &mut Vec<Member>, threads: usize) {
+    let row = MemberRow { process: members.len().to_string().into(), ..MemberRow::default() };
+    members.extend(vec![Member { row, ..Member::default() }; threads]);
+}
+
+/// Assigns stateless and stateful tasks with one standby. Returns the tasks of each process.
+fn reassign(members: &mut [Member], counts: [u32; 2]) -> Vec<Tasks> {
+    let topology = topology(&[["a", "", "", "", ""], ["b", "", "", "log", ""]]);
+    let targets = assignor::assign(&Vec::from_iter(&*members), &topology, &counts, 1);
+    members.iter_mut().zip(targets).for_each(|(member, target)| member.row.target = target);
+    let processes = members.chunk_by(|one, next| one.row.process == next.row.process);
+    processes.map(|it| it.iter().flat_map(|it| it.row.target.clone()).collect()).collect()
+}
+
+fn active(tasks: &Tasks) -> Vec<Task> {
+    tasks.iter().filter(|(_, role)| **role == Role::Active).map(|(task, _)| *task).collect()
+}
+
+#[test]
+fn each_new_process_gets_its_part_of_all_tasks_and_of_the_stateful_ones() {
+    for (threads, counts) in [(4, [0, 4]), (4, [0, 12]), (4, [4, 4]), (2, [6, 6]), (3, [1, 7]), (1, [17, 3])]
+    {
+        let mut members = Vec::new();
+        for processes in 1..=6 {
+            add_process(&mut members, threads);
+            let tasks = Vec::from_iter(reassign(&mut members, counts).iter().map(active));
+            let is_part =
+                |own: usize, all: u32| (all / processes..=all.div_ceil(processes)).contains(&(own as u32));
+            for own in &tasks {
+                let stateful = own.iter().filter(|it| it.subtopology == 1).count();
+                assert!(
+                    is_part(own.len(), counts[0] + counts[1]) && is_part(stateful, counts[1]),
+                    "{tasks:?}"
+                );
+            }
+            assert_eq!(tasks.concat().len() as u32, counts[0] + counts[1]);
+            assert_eq!(Vec::from_iter(reassign(&mut members, counts).iter().map(active)), tasks);
+        }
+    }
+}
+
+#[test]
+fn the_tasks_of_a_failed_process_go_to_their_standbys() {
+    for (processes, threads, tasks) in [(3, 2, 12), (4, 1, 12), (6, 1, 30), (6, 2, 6), (4, 4, 24)] {
+        for starts_together in [true, false] {
+            let mut members = Vec::new();
+            for _ in 0..processes {
+                add_process(&mut members, threads);
+                if !starts_together {
+                    reassign(&mut members, [0, tasks]);
+                }
+            }
+            let before = reassign(&mut members, [0, tasks]);
+            for (before, after) in before[1..].iter().zip(reassign(&mut members[threads..], [0, tasks])) {
+                assert!(
+                    active(&after).iter().all(|it| before.contains_key(it)),
+                    "{processes} processes, {tasks} tasks"
+                );
+            }
+        }
+    }
 }

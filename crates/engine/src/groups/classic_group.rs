@@ -24,6 +24,7 @@ use super::{
     offsets::{CommitClaim, FetchClaim},
     settings::GroupSettings,
     step::Step,
+    streams_group,
 };
 
 /// The member that a request claims to come from.
@@ -122,6 +123,10 @@ impl Groups {
             }));
             if let Some(consumers) = Consumers::with_members(group) {
                 consumers.leave(token, &leaving, step);
+                return Ok(());
+            }
+            if let Some(streams) = group.machine_as() {
+                streams_group::remove_members(streams, token, &leaving, step);
                 return Ok(());
             }
             run_as_classic(group, step, |classic, now| classic.leave(token, &leaving, now))

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use ottla_coordinator::{
-    GroupEpoch, MemberEpoch, classic,
+    GroupEpoch, MemberEpoch, Token,
+    classic::{self, Leaving},
     consumer::{self, Topics},
     streams::{Accepted, Heartbeat, Refusal, StreamsGroup, Subtopology},
 };
@@ -75,6 +76,18 @@ pub(super) fn restore(
     ))
 }
 
+/// Removes the members that an operator names (LeaveGroup).
+pub(super) fn remove_members(
+    streams: &mut StreamsGroup,
+    token: Token,
+    leaving: &[Leaving<'_>],
+    step: &mut Step<'_>,
+) {
+    let outcomes = leaving.iter().map(|member| streams.remove_member(member)).collect();
+    record(streams, step);
+    step.reply_to_waiting(vec![(token, classic::Answer::Left(outcomes))]);
+}
+
 fn run_heartbeat(
     streams: &mut StreamsGroup,
     heartbeat: &Heartbeat,
@@ -85,9 +98,20 @@ fn run_heartbeat(
         streams.growth_by(heartbeat, &topics),
         !heartbeat.joins() || streams.members().contains_key(&heartbeat.member_id),
     )?;
+    streams.reserve_tasks(&topics, |bytes| reserve(step, bytes));
     let accepted = streams.heartbeat(heartbeat, &topics, step.now)?;
     record(streams, step);
     Ok(accepted)
+}
+
+/// Whether the group may grow by the bytes of further tasks, in addition to those of the request.
+fn reserve(step: &mut Step<'_>, bytes: usize) -> bool {
+    let grown = step.grow(step.outcome.growth + bytes, false);
+    if let Err(error @ GroupError::NoMemory) = &grown {
+        let why = format!("group {:?}: {error}", step.id);
+        step.context.broker.notices().failed("adding tasks to a streams group", &why);
+    }
+    grown.is_ok()
 }
 
 /// Adds the changed rows to the step.
@@ -144,7 +168,9 @@ impl StateMachine for StreamsGroup {
     }
 
     fn tick(&mut self, step: &mut Step<'_>) {
-        self.tick(&step.topics(), step.now);
+        let topics = step.topics();
+        self.reserve_tasks(&topics, |bytes| reserve(step, bytes));
+        self.tick(&topics, step.now);
         record(self, step);
     }
 
@@ -176,7 +202,7 @@ impl StateMachine for StreamsGroup {
     }
 
     fn topics_changed(&mut self, _: &Resolved, step: &mut Step<'_>) {
-        self.topics_changed(&step.topics(), step.now);
+        self.topics_changed(&step.topics(), step.now, |bytes| reserve(step, bytes));
         record(self, step);
     }
 }

@@ -1,6 +1,7 @@
 //! LeaveGroup (13), versions 0 to 5: members leave a classic group or a KIP-848 group. From version 3 on, a request
 //! may list several members. Administrators can use this to remove members, and identify static ones by their instance
-//! ids alone (KIP-345). From version 5 on, a request gives the reason (KIP-800).
+//! ids alone (KIP-345). From version 5 on, a request gives the reason (KIP-800). Unlike Kafka, it also removes members of
+//! streams groups.
 
 use std::sync::Arc;
 

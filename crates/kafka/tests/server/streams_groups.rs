@@ -4,6 +4,7 @@ use ottla_protocol::{
     ErrorCode, Message,
     messages::{
         delete_groups_v3::DeleteGroupsRequest,
+        leave_group::{LeaveGroupRequest, MemberIdentity},
         streams_group_describe::{DescribedGroup, StreamsGroupDescribeRequest},
         streams_group_heartbeat::{
             CopartitionGroup, Endpoint, KeyValue, StreamsGroupHeartbeatRequest as Request,
@@ -166,6 +167,7 @@ fn invalid_heartbeats_are_refused() {
         (Request { warmup_tasks: None, ..joining("a", "orders") }, ErrorCode::INVALID_REQUEST),
         (changed(|it| it.source_topic_regex.push(".*".into())), ErrorCode::INVALID_REQUEST),
         (joining("a", "__consumer_offsets"), ErrorCode::STREAMS_INVALID_TOPOLOGY),
+        (changed(|it| it.subtopology_id = "0".repeat(256).into()), ErrorCode::STREAMS_INVALID_TOPOLOGY),
         (joining("a", "a/b"), ErrorCode::STREAMS_INVALID_TOPOLOGY),
         (changed(|it| it.state_changelog_topics[0].partitions = 3), ErrorCode::STREAMS_INVALID_TOPOLOGY),
         (
@@ -229,4 +231,68 @@ fn transactions_commit_by_topic_id_and_stale_members_are_fenced() {
     }
     producer.end(client, 5, true).unwrap();
     assert!(eventually(|| committed(client, "app", &topic, 0) == 9));
+}
+
+#[test]
+fn a_long_name_is_refused_before_the_topology_is_sorted() {
+    let broker = TestBroker::start(SETTINGS);
+    let join = |len| broker.client().call(1, &joining("a", &"x".repeat(len)));
+    assert_eq!(
+        join(250).error_message.unwrap(),
+        "the topology is invalid: the name of a source topic is too long"
+    );
+    assert_eq!(join(249).error_code, ErrorCode::NONE);
+}
+
+#[test]
+fn an_operator_removes_members() {
+    let broker = TestBroker::start(SETTINGS);
+    let client = &mut broker.client();
+    create(client, "orders", 2);
+    create(client, CHANGELOG, 2);
+    let a = client.call(1, &Request { instance_id: Some("one".into()), ..joining("a", "orders") });
+    let b = client.call(1, &joining("b", "orders"));
+    let remove = |member: &str, instance: Option<&str>| {
+        let members = vec![MemberIdentity {
+            member_id: member.into(),
+            group_instance_id: instance.map(Into::into),
+            ..Default::default()
+        }];
+        let request = LeaveGroupRequest { group_id: "app".into(), members, ..Default::default() };
+        broker.client().call(5, &request).members[0].error_code
+    };
+    assert_eq!(remove("c", None), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(remove("b", Some("one")), ErrorCode::FENCED_INSTANCE_ID);
+    assert_eq!(remove("", Some("one")), ErrorCode::NONE);
+    assert_eq!(tasks(&confirm(client, &b)), [vec![0, 1], vec![]]);
+    assert_eq!(client.call(1, &beating("a", a.member_epoch)).error_code, ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(remove("b", None), ErrorCode::NONE);
+    assert_eq!(describe(client, 1).group_state, "Empty");
+}
+
+#[test]
+fn the_tasks_of_a_late_source_topic_wait_for_memory() {
+    // Groups may use 6 MiB, and the tasks of these would take 7.3 MiB.
+    let broker =
+        TestBroker::start(&["memory.budget=32MiB", "group.streams.initial.rebalance.delay.ms=600000"]);
+    let client = &mut broker.client();
+    let heartbeats = Vec::from_iter((0..100).map(|number| {
+        let mut join = Request { group_id: number.to_string().into(), ..joining("a", "orders") };
+        join.topology.as_mut().unwrap().subtopologies[0].state_changelog_topics.clear();
+        let epoch = client.call(1, &join).member_epoch;
+        Request { group_id: join.group_id, ..beating("a", epoch) }
+    }));
+    create(client, "orders", 300);
+    let mut waiting = Vec::new();
+    assert!(eventually(|| {
+        waiting = heartbeats.iter().filter(|it| statuses(&client.call(1, *it)) == [5]).collect();
+        (15..30).contains(&waiting.len())
+    }));
+    for other in heartbeats.iter().filter(|it| *it != waiting[0]) {
+        client.call(1, &Request { member_epoch: -1, ..other.clone() });
+    }
+    assert!(eventually(|| {
+        let answer = client.call(1, waiting[0]);
+        answer.error_code.is_none() && statuses(&answer).is_empty()
+    }));
 }

@@ -159,6 +159,7 @@ async fn status(context: &Context, status: Status) -> wire::Status {
         Status::WronglyPartitioned(detail) => (2, detail),
         Status::MissingInternal(topics) => (3, internal_topics::create(context, &topics).await),
         Status::Shutdown(member) => (4, format!("member {member} has asked the application to shut down")),
+        Status::NoMemory => (5, "the broker has no memory for further tasks: raise memory.budget".into()),
     };
     wire::Status { status_code, status_detail: reason(&detail).unwrap_or_default(), ..Default::default() }
 }
