@@ -211,19 +211,16 @@ impl Coordinator {
         Jitter::new().backoff(failures, config.retry_backoff, config.retry_backoff_max)
     }
 
-    /// Asks once for the committed offsets of these partitions, or of all. A partition without one is left out.
+    /// Asks once for all committed offsets.
     ///
     /// # Errors
     /// The same as [`ask`](Self::ask), and the error of the group or of any partition.
-    pub(crate) async fn committed(
-        &self,
-        partitions: Option<&[(Arc<str>, i32)]>,
-    ) -> Result<ByPartition<i64>, Error> {
-        let commits = self.commits(partitions, partitions.is_some()).await?;
+    pub(crate) async fn committed(&self) -> Result<ByPartition<i64>, Error> {
+        let commits = self.commits(None, false).await?;
         Ok(commits.into_iter().map(|(key, commit)| (key, commit.offset)).collect())
     }
 
-    /// The same with metadata. With `stable`, it fails while an open transaction changes an offset.
+    /// The same with metadata, for these partitions or for all. With `stable`, it fails while an open transaction changes an offset.
     pub(crate) async fn commits(
         &self,
         partitions: Option<&[(Arc<str>, i32)]>,

@@ -37,7 +37,7 @@ impl Admin {
             let coordinator = Coordinator::new(&self.kafka, &group);
             let attempt = || async {
                 let _place = places.acquire().await;
-                Box::pin(coordinator.committed(None)).await
+                Box::pin(coordinator.committed()).await
             };
             (group, coordinator.retry(deadline, attempt).await)
         });

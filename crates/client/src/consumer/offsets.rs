@@ -58,7 +58,9 @@ impl Listing {
     fn timestamp(&self) -> i64 {
         match self.phase {
             Phase::Locating(LookupTarget::Timestamp(timestamp)) => timestamp,
-            Phase::Locating(LookupTarget::Earliest) | Phase::Ranging { start: None } => EARLIEST,
+            Phase::Locating(LookupTarget::Earliest)
+            | Phase::Ranging { start: None }
+            | Phase::CheckingCommit { .. } => EARLIEST,
             _ => LATEST,
         }
     }
@@ -162,8 +164,18 @@ impl ConsumerState {
             Phase::Locating(_) => self.located(key, Position { offset, epoch }),
             Phase::Ranging { start: None } => self.set_phase(key, Phase::Ranging { start: Some(offset) }),
             Phase::Ranging { start: Some(start) } => self.out_of_range(key, start, offset),
+            Phase::CheckingCommit { epoch_end } if epoch_end > offset => self.truncated(key, epoch_end),
+            Phase::CheckingCommit { .. } => self.ignore_epoch(key),
             _ => {}
         }
+    }
+
+    /// Continues at a commit whose epoch the log does not have. A reset could skip records, or repeat all.
+    fn ignore_epoch(&mut self, key: &Key) {
+        let Some(Position { offset, epoch }) = self.partitions.get(key).map(|it| it.position) else { return };
+        let what = "the log does not have the leader epoch of the commit; continuing at its offset";
+        tracing::info!(topic = &*key.topic, partition = key.partition, offset, epoch, "{what}");
+        self.located(key, Position::at(offset));
     }
 
     fn set_phase(&mut self, key: &Key, phase: Phase) {
@@ -211,7 +223,7 @@ impl ConsumerState {
     pub(super) fn truncated(&mut self, key: &Key, end: i64) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         let read = place(partition.position);
-        let unprocessed = partition.restart_progress();
+        let unprocessed = partition.restart_progress().unwrap_or(partition.position.offset);
         if end < 0 {
             let what = format!(
                 "the log of {key} was truncated: the leader does not know the position {read}; seek to \
@@ -227,7 +239,7 @@ impl ConsumerState {
             return self.stop(key, Error::new(ErrorKind::OffsetOutOfRange, what));
         }
         tracing::warn!(topic = &*key.topic, partition = key.partition, offset = end, "{what}");
-        self.located(key, Position::at(end.min(unprocessed.unwrap_or(end))));
+        self.located(key, Position::at(end.min(unprocessed)));
     }
 
     /// Processes a broker's response to checks.
@@ -249,11 +261,14 @@ impl ConsumerState {
             match answer.as_ref().map_err(Clone::clone).and_then(|answer| checked(answer, &check.key)) {
                 Ok(told) if told.end_offset >= check.position.offset => {
                     partition.succeeded();
+                    // A commit can have the epoch of later records. If only those are lost, a fetch must not report a truncation.
+                    if told.leader_epoch >= 0 && partition.inherited == Some(check.position) {
+                        partition.position.epoch = Some(told.leader_epoch);
+                    }
                     partition.phase = Phase::Fetching;
                 }
-                // The commit may have been copied from another cluster. A reset could skip records, or repeat all.
-                Ok(told) if told.end_offset <= 0 && partition.inherited == Some(check.position) => {
-                    (partition.position.epoch, partition.phase) = (None, Phase::Fetching);
+                Ok(told) if partition.inherited == Some(check.position) => {
+                    partition.phase = Phase::CheckingCommit { epoch_end: told.end_offset };
                 }
                 Ok(told) => self.truncated(&check.key, told.end_offset),
                 // The broker is too old for this request.

@@ -91,6 +91,9 @@ pub(super) enum Phase {
     Ranging { start: Option<i64> },
     /// Find out whether the records that were read still exist under the new leader.
     Validating,
+    /// Look up the start of the log, because the epoch of the inherited commit ends before its offset. If the log has no
+    /// record before `epoch_end`, the commit is probably from another cluster.
+    CheckingCommit { epoch_end: i64 },
     /// Fetch from the position.
     Fetching,
     /// Nothing, until the caller seeks.
@@ -117,7 +120,7 @@ pub(super) struct Partition {
     pub(super) phase: Phase,
     /// The position to fetch from. Undefined while the phase is `Locating`.
     pub(super) position: Position,
-    /// The committed position at which a member has started.
+    /// The committed position at which reading has started.
     pub(super) inherited: Option<Position>,
     pub(super) is_paused: bool,
     /// Whether the reader takes nothing for now. Unlike a pause, this does not stop fetching.
@@ -209,9 +212,15 @@ impl Partition {
         }
     }
 
-    /// Makes a partition that has just started a part of a group. The leader must first confirm the epoch of its commit.
+    /// Makes a partition that has just started a part of a group.
     pub(super) fn join_group(&mut self, progress: Arc<Progress>) {
-        if let (Phase::Fetching, Some(epoch)) = (self.phase, progress.epoch_at(self.position.offset)) {
+        self.inherit(progress.epoch_at(self.position.offset));
+        self.progress = Some(progress);
+    }
+
+    /// Gives a partition that has just started at a commit the epoch of that commit. The leader must first confirm it.
+    pub(super) fn inherit(&mut self, epoch: Option<i32>) {
+        if let (Phase::Fetching, Some(epoch)) = (self.phase, epoch) {
             self.position.epoch = Some(epoch);
             self.inherited = Some(self.position);
             // Otherwise the check begins when the leader is known.
@@ -219,7 +228,12 @@ impl Partition {
                 self.phase = Phase::Validating;
             }
         }
-        self.progress = Some(progress);
+    }
+
+    /// The leader epoch for a commit outside of a group: that of the last fetched record, whose log also has all earlier ones.
+    pub(super) fn epoch_at(&self, offset: i64) -> Option<i32> {
+        let has_position = matches!(self.phase, Phase::Fetching | Phase::Validating);
+        self.position.epoch.filter(|_| has_position && offset <= self.position.offset)
     }
 
     /// Continues to fetch from this position.

@@ -21,7 +21,6 @@ use super::{
     driver::{Driver, End, SharedConsumer},
     event::Event,
     partition::{Item, Key, Partition, StartAt, Watermarks},
-    progress::Progress,
     record::{Record, Records},
     state::ConsumerState,
     stored::StoredBatches,
@@ -298,12 +297,13 @@ impl Consumer {
         }
     }
 
-    /// Starts reading a partition for a group.
-    pub(super) fn assign_with(&mut self, key: &Key, start: StartAt, progress: Arc<Progress>) {
+    /// Starts reading a partition. `prepare` runs before its first request.
+    pub(super) fn assign_with(&mut self, key: &Key, start: StartAt, prepare: impl FnOnce(&mut Partition)) {
+        self.let_go(key);
         let mut state = self.shared.state.lock();
         state.start(key, start, Instant::now());
         if let Some(partition) = state.partitions.get_mut(key) {
-            partition.join_group(progress);
+            prepare(partition);
         }
         self.shared.changed.notify_one();
     }
@@ -322,7 +322,7 @@ impl Consumer {
         Some(chunk)
     }
 
-    fn of<T>(&self, topic: &str, partition: i32, look: impl FnOnce(&Partition) -> T) -> Option<T> {
+    pub(super) fn of<T>(&self, topic: &str, partition: i32, look: impl FnOnce(&Partition) -> T) -> Option<T> {
         let key = Key { topic: topic.into(), partition };
         self.shared.state.lock().partitions.get(&key).map(look)
     }

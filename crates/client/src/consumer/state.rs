@@ -402,7 +402,7 @@ impl ConsumerState {
             let leader = partition.leadership.leader.filter(|leader| !is_asked(&self.brokers, *leader));
             match (partition.phase, leader) {
                 (Phase::Fetching, _) if !partition.is_paused => drop(sources.insert(source)),
-                (Phase::Locating(_) | Phase::Ranging { .. }, Some(leader)) => {
+                (Phase::Locating(_) | Phase::Ranging { .. } | Phase::CheckingCommit { .. }, Some(leader)) => {
                     partition.is_asking = true;
                     listings.entry(leader).or_default().push(Listing::of(key, partition));
                 }

@@ -31,25 +31,89 @@ fn the_lag_ends_at_zero_after_markers_and_gaps() {
     });
 }
 
+impl GroupCluster {
+    fn elect(&self) {
+        self.cluster.move_leader(TOPIC, 0, self.cluster.leader(TOPIC, 0).0.unwrap() % NODES + 1);
+    }
+
+    /// Appends seven records. A truncation removes whole batches, which begin at 0, 2 and 5.
+    fn append_in_two_epochs(&self) {
+        self.append(2);
+        self.append(3);
+        self.elect();
+        self.append(2);
+    }
+
+    fn replace_from(&self, offset: i64) {
+        self.cluster.truncate(TOPIC, 0, offset);
+        self.elect();
+        self.append(9);
+    }
+}
+
+#[test]
+fn a_commit_in_a_transaction_has_its_leader_epoch() {
+    let fake = GroupCluster::new(Mode::Eager, NEVER);
+    fake.append_in_two_epochs();
+    let mut member = fake.member_with(|it| it.auto_commit(false));
+    (0..4).for_each(|_| drop(next(&mut member)));
+    block_on(async {
+        let producer = fake.client().build().unwrap().producer().transactional_id("copier");
+        let mut producer = producer.build_transactional().await.unwrap();
+        let transaction = producer.begin().await.unwrap();
+        transaction.send_offsets(&member.group_metadata().unwrap(), [(TOPIC, 0, 4)]).await.unwrap();
+        transaction.commit().await.unwrap();
+        member.close().await.unwrap();
+    });
+    fake.replace_from(2);
+    assert_eq!(next(&mut fake.member_with(|it| it.offset_reset(OffsetReset::Latest))).offset(), 2);
+}
+
+#[test]
+fn a_consumer_without_membership_commits_and_checks_leader_epochs() {
+    for (kept, reset, expected) in [(2, OffsetReset::Earliest, 2), (5, OffsetReset::None, 4)] {
+        let fake = GroupCluster::new(Mode::Eager, NEVER);
+        fake.append_in_two_epochs();
+        let mut consumer = fake.consumer(fake.client()).offset_reset(reset).build().unwrap();
+        block_on(async {
+            consumer.assign_committed([(TOPIC, 0)]).await.unwrap();
+            for _ in 0..7 {
+                consumer.recv_timeout(PATIENCE).await.unwrap().unwrap();
+            }
+            consumer.commit([(TOPIC, 0, 4)]).await.unwrap();
+            fake.replace_from(kept);
+            consumer.assign_committed([(TOPIC, 0)]).await.unwrap();
+            assert_eq!(consumer.recv_timeout(PATIENCE).await.unwrap().unwrap().offset(), expected);
+        });
+    }
+}
+
+/// Such a commit looks like a copy from another cluster.
+#[test]
+fn a_commit_counts_if_its_epoch_is_older_than_the_log() {
+    for log_start in [0, 2] {
+        let fake = GroupCluster::new(Mode::Eager, NEVER);
+        fake.append_in_two_epochs();
+        let mut member = fake.member();
+        [(); 4].map(|()| next(&mut member))[3].ack();
+        block_on(member.close()).unwrap();
+        fake.replace_from(log_start);
+        fake.cluster.set_log_start(TOPIC, 0, log_start);
+        assert_eq!(next(&mut fake.member_with(|it| it.offset_reset(OffsetReset::Earliest))).offset(), 4);
+    }
+}
+
 #[test]
 fn the_next_owner_notices_that_committed_records_were_replaced() {
     in_each_mode(|mode| {
         for (kept, expected) in [(2, 2), (5, 4)] {
             let fake = GroupCluster::new(mode, NEVER);
-            let elect =
-                || fake.cluster.move_leader(TOPIC, 0, fake.cluster.leader(TOPIC, 0).0.unwrap() % NODES + 1);
-            // A truncation removes whole batches.
-            fake.append(2);
-            fake.append(3);
-            elect();
-            fake.append(2);
+            fake.append_in_two_epochs();
             let mut member = fake.member();
             let read = [(); 7].map(|()| next(&mut member));
             read[3].ack();
             block_on(member.close()).unwrap();
-            fake.cluster.truncate(TOPIC, 0, kept);
-            elect();
-            fake.append(9);
+            fake.replace_from(kept);
             let mut member = fake.member_with(|it| it.offset_reset(OffsetReset::Latest));
             assert_eq!(next(&mut member).offset(), expected);
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     config::OffsetReset,
-    consumer::{Consumer, StartAt},
+    consumer::{Consumer, StartAt, partition::Key},
     coordinator::{ByPartition, Coordinator, Identity},
     error::Error,
 };
@@ -26,11 +26,12 @@ impl Consumer {
         let partitions: Vec<_> =
             partitions.into_iter().map(|(topic, number)| (topic.into(), number)).collect();
         let coordinator = Coordinator::new(&self.kafka, self.group_id()?);
-        let committed =
-            coordinator.retry(self.kafka.deadline(), || coordinator.committed(Some(&partitions))).await?;
-        for partition in partitions {
-            let start = self.start_at(committed.get(&partition).copied());
-            self.assign([(partition.0, partition.1, start)]);
+        let attempt = || coordinator.commits_with_epochs(Some(&partitions), true);
+        let committed = coordinator.retry(self.kafka.deadline(), attempt).await?;
+        for pair in partitions {
+            let (offset, epoch) = committed.get(&pair).map(|(commit, epoch)| (commit.offset, *epoch)).unzip();
+            let key = Key { topic: pair.0, partition: pair.1 };
+            self.assign_with(&key, self.start_at(offset), |partition| partition.inherit(epoch.flatten()));
         }
         Ok(())
     }
@@ -48,8 +49,14 @@ impl Consumer {
         let offsets: ByPartition<i64> =
             offsets.into_iter().map(|(topic, number, offset)| ((topic.into(), number), offset)).collect();
         let coordinator = Coordinator::new(&self.kafka, self.group_id()?);
+        let epochs: ByPartition<i32> = offsets
+            .iter()
+            .filter_map(|(key, offset)| {
+                Some((key.clone(), self.of(&key.0, key.1, |it| it.epoch_at(*offset))??))
+            })
+            .collect();
         let attempt = || async {
-            let codes = coordinator.commit(&Identity::OUTSIDER, &offsets).await?;
+            let codes = coordinator.commit_with_epochs(&Identity::OUTSIDER, &offsets, &epochs).await?;
             match codes.into_iter().find(|(_, code)| !code.is_none()) {
                 Some(((topic, partition), code)) => Err(coordinator.commit_refusal(&topic, partition, code)),
                 None => Ok(()),

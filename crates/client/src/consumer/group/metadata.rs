@@ -61,6 +61,11 @@ impl GroupMetadata {
         Ok(identity)
     }
 
+    /// The leader epoch of the record before this offset, if the member has read it.
+    pub(crate) fn epoch_at(&self, partition: &(Arc<str>, i32), offset: i64) -> Option<i32> {
+        self.member.as_ref()?.partitions.get(partition)?.epoch_at(offset)
+    }
+
     /// Tells the member that a transaction has committed these offsets.
     pub(crate) fn set_committed(&self, offsets: &ByPartition<i64>) {
         for (key, offset) in offsets {

@@ -299,7 +299,8 @@ impl GroupConsumer {
     }
 
     fn add(&mut self, key: Key, progress: Arc<Progress>) -> (Arc<str>, i32) {
-        self.consumer.assign_with(&key, self.consumer.start_at(progress.committed()), progress.clone());
+        let start = self.consumer.start_at(progress.committed());
+        self.consumer.assign_with(&key, start, |partition| partition.join_group(progress.clone()));
         self.partitions.insert(key.clone(), progress);
         (key.topic, key.partition)
     }

@@ -131,12 +131,17 @@ impl Requests {
         producer: Identity,
         group: &Coordinator,
         member: coordinator::Identity,
-        offsets: &ByPartition<i64>,
+        offsets_and_epochs: &ByPartition<(i64, Option<i32>)>,
     ) -> Result<(), Error> {
-        let partition = |((topic, partition_index), committed_offset)| {
+        let partition = |((topic, partition_index), (committed_offset, epoch)): (_, (i64, Option<i32>))| {
             (
                 topic,
-                TxnOffsetCommitRequestPartition { partition_index, committed_offset, ..Default::default() },
+                TxnOffsetCommitRequestPartition {
+                    partition_index,
+                    committed_offset,
+                    committed_leader_epoch: epoch.unwrap_or(-1),
+                    ..Default::default()
+                },
             )
         };
         let topic =
@@ -149,7 +154,7 @@ impl Requests {
             generation_id: member.generation,
             member_id: member.member_id,
             group_instance_id: member.instance_id,
-            topics: by_topic(offsets.clone().into_iter().map(partition)).map(topic).collect(),
+            topics: by_topic(offsets_and_epochs.clone().into_iter().map(partition)).map(topic).collect(),
             ..Default::default()
         };
         let code = |told: &TxnOffsetCommitResponse| {

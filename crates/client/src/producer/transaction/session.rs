@@ -152,12 +152,16 @@ impl Session {
             return Ok(());
         }
         self.state.lock().offset_calls += 1;
+        let commits: ByPartition<_> = offsets
+            .iter()
+            .map(|(key, &offset)| (key.clone(), (offset, group.epoch_at(key, offset))))
+            .collect();
         let (identity, coordinator) = (self.identity(), self.coordinator_of(group.group_id()));
         let attempt = || async {
             if self.requests.protocol == Protocol::V1 {
                 self.requests.add_group(identity, &coordinator).await?;
             }
-            self.requests.send_offsets(identity, &coordinator, group.owner_of(&offsets)?, &offsets).await
+            self.requests.send_offsets(identity, &coordinator, group.owner_of(&offsets)?, &commits).await
         };
         coordinator
             .retry(self.requests.kafka.deadline(), self.noting_repeats(attempt))
