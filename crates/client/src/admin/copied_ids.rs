@@ -10,10 +10,10 @@ use ottla_protocol::{
 
 use super::{
     Admin, TransactionDescription, TransactionListing, check,
-    split_request::{Answers, SplitRequest, ask_all},
+    split_request::{Answers, SplitRequest, ask_all, sent_to_coordinator},
     transactions::{DescribeTransactions, ListTransactions},
 };
-use crate::{coordinator::KeyType, error::Error, kafka::Whom};
+use crate::{error::Error, kafka::Whom};
 
 #[doc(hidden)]
 impl Admin {
@@ -72,13 +72,7 @@ impl SplitRequest for Import {
     const VERSION_MIN: i16 = 2;
     const PART_MAX: usize = CopiedId::COUNT_MAX;
 
-    fn name(key: &String) -> String {
-        KeyType::Transaction.name(key)
-    }
-
-    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
-        Some((KeyType::Transaction, key))
-    }
+    sent_to_coordinator!(Transaction);
 
     fn request(part: &[(&String, &TransactionDescription)]) -> InitProducerIdRequest {
         let ids = Vec::from_iter(part.iter().map(|&(id, it)| CopiedId {

@@ -19,12 +19,9 @@ use ottla_protocol::{
 use self::streams::StreamsGroupDescribe;
 use super::{
     Admin, check,
-    split_request::{Answers, Partition, SplitRequest, ask_all, flatten},
+    split_request::{Answers, Partition, SplitRequest, ask_all, flatten, sent_to_coordinator},
 };
-use crate::{
-    coordinator::KeyType,
-    error::{Error, ErrorKind},
-};
+use crate::error::{Error, ErrorKind};
 
 /// The most groups in one request. The description of a group with many members is large.
 pub(super) const GROUPS_MAX: usize = 50;
@@ -130,13 +127,7 @@ impl SplitRequest for DescribeGroups {
     const VERSION_MIN: i16 = 0;
     const PART_MAX: usize = GROUPS_MAX;
 
-    fn name(key: &String) -> String {
-        format!("group {key}")
-    }
-
-    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
-        Some((KeyType::Group, key))
-    }
+    sent_to_coordinator!(Group);
 
     fn request(part: &[(&String, &())]) -> DescribeGroupsRequest {
         DescribeGroupsRequest {
@@ -179,13 +170,7 @@ impl SplitRequest for ConsumerGroupDescribe {
     const VERSION_MIN: i16 = 0;
     const PART_MAX: usize = GROUPS_MAX;
 
-    fn name(key: &String) -> String {
-        format!("group {key}")
-    }
-
-    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
-        Some((KeyType::Group, key))
-    }
+    sent_to_coordinator!(Group);
 
     fn request(part: &[(&String, &())]) -> ConsumerGroupDescribeRequest {
         ConsumerGroupDescribeRequest {

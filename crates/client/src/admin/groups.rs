@@ -10,14 +10,10 @@ use ottla_protocol::messages::{
 
 use super::{
     Admin, check,
-    split_request::{Answers, SplitRequest, ask_all},
+    split_request::{Answers, SplitRequest, ask_all, sent_to_coordinator},
     unanswered,
 };
-use crate::{
-    coordinator::{Coordinator, KeyType},
-    error::Error,
-    metadata::cluster::Cluster,
-};
+use crate::{coordinator::Coordinator, error::Error, metadata::cluster::Cluster};
 
 /// The first version of LeaveGroup that takes several members and instance ids (KIP-345, Kafka 2.4).
 const MEMBERS_FROM: i16 = 3;
@@ -181,13 +177,7 @@ impl SplitRequest for DeleteGroups {
 
     const VERSION_MIN: i16 = 0;
 
-    fn name(key: &String) -> String {
-        format!("group {key}")
-    }
-
-    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
-        Some((KeyType::Group, key))
-    }
+    sent_to_coordinator!(Group);
 
     fn request(part: &[(&String, &())]) -> DeleteGroupsRequest {
         DeleteGroupsRequest {

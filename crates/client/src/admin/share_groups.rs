@@ -20,11 +20,11 @@ use super::{
     describe_groups::{GROUPS_MAX, sorted},
     group_offsets::{non_negative, outcome},
     known,
-    split_request::{Answers, SplitRequest, ask_all, flatten, partition_name, spread},
+    split_request::{Answers, SplitRequest, ask_all, flatten, partition_name, sent_to_coordinator, spread},
     unanswered,
 };
 use crate::{
-    coordinator::{ByPartition, Coordinator, KeyType, by_topic},
+    coordinator::{ByPartition, Coordinator, by_topic},
     error::Error,
 };
 
@@ -170,13 +170,7 @@ impl SplitRequest for ShareGroupDescribe {
     const VERSION_MIN: i16 = 1;
     const PART_MAX: usize = GROUPS_MAX;
 
-    fn name(key: &String) -> String {
-        format!("group {key}")
-    }
-
-    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
-        Some((KeyType::Group, key))
-    }
+    sent_to_coordinator!(Group);
 
     fn request(part: &[(&String, &())]) -> ShareGroupDescribeRequest {
         let group_ids = part.iter().map(|(id, ())| id.as_str().into()).collect();
@@ -214,13 +208,7 @@ impl SplitRequest for DescribeOffsets {
     const VERSION_MIN: i16 = 0;
     const PART_MAX: usize = GROUPS_MAX;
 
-    fn name(key: &String) -> String {
-        format!("group {key}")
-    }
-
-    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
-        Some((KeyType::Group, key))
-    }
+    sent_to_coordinator!(Group);
 
     fn request(part: &[(&String, &())]) -> DescribeShareGroupOffsetsRequest {
         let groups = part.iter().map(|(id, ())| DescribeShareGroupOffsetsRequestGroup {

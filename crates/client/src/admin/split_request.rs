@@ -70,6 +70,20 @@ pub(super) trait SplitRequest {
     ) -> Result<Answers<Self>, Error>;
 }
 
+/// Implements `name` and `coordinator` of a [`SplitRequest`] whose keys have this [`KeyType`].
+macro_rules! sent_to_coordinator {
+    ($key_type:ident) => {
+        fn name(key: &String) -> String {
+            $crate::coordinator::KeyType::$key_type.name(key)
+        }
+
+        fn coordinator(key: &String) -> Option<($crate::coordinator::KeyType, &str)> {
+            Some(($crate::coordinator::KeyType::$key_type, key))
+        }
+    };
+}
+pub(super) use sent_to_coordinator;
+
 /// Asks about all objects and returns the answers in the given order. If an object is given more than once,
 /// the last question counts. `topics` are the topics whose leaders are needed.
 ///

@@ -11,9 +11,9 @@ use ottla_protocol::messages::{
 
 use super::{
     Admin, check, known,
-    split_request::{Answers, SplitRequest, ask_all, flatten},
+    split_request::{Answers, SplitRequest, ask_all, flatten, sent_to_coordinator},
 };
-use crate::{coordinator::KeyType, error::Error, metadata::cluster::Cluster};
+use crate::{error::Error, metadata::cluster::Cluster};
 
 /// The transactional ids of a cluster.
 #[derive(Clone, Debug)]
@@ -126,13 +126,7 @@ impl<const TO_COPY: bool> SplitRequest for DescribeTransactions<TO_COPY> {
 
     const VERSION_MIN: i16 = 0;
 
-    fn name(key: &String) -> String {
-        format!("transactional id {key}")
-    }
-
-    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
-        Some((KeyType::Transaction, key))
-    }
+    sent_to_coordinator!(Transaction);
 
     fn request(part: &[(&String, &())]) -> DescribeTransactionsRequest {
         let transactional_ids = part.iter().map(|(id, ())| id.as_str().into()).collect();

@@ -10,9 +10,8 @@ use super::{GROUPS_MAX, GroupDescription, MemberDescription};
 use crate::{
     admin::{
         check,
-        split_request::{Answers, SplitRequest},
+        split_request::{Answers, SplitRequest, sent_to_coordinator},
     },
-    coordinator::KeyType,
     error::Error,
 };
 
@@ -31,13 +30,7 @@ impl SplitRequest for StreamsGroupDescribe {
     const VERSION_MIN: i16 = 0;
     const PART_MAX: usize = GROUPS_MAX;
 
-    fn name(key: &String) -> String {
-        format!("group {key}")
-    }
-
-    fn coordinator(key: &String) -> Option<(KeyType, &str)> {
-        Some((KeyType::Group, key))
-    }
+    sent_to_coordinator!(Group);
 
     fn request(part: &[(&String, &())]) -> StreamsGroupDescribeRequest {
         StreamsGroupDescribeRequest {
@@ -93,5 +86,42 @@ fn group(told: &DescribedGroup) -> GroupDescription {
         assignor: told.assignor_name.clone().unwrap_or_default().into(),
         epoch: Some(told.group_epoch),
         members,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Adds an element, and returns it.
+    fn add<T: Default>(list: &mut Vec<T>) -> &mut T {
+        list.push(T::default());
+        list.last_mut().unwrap()
+    }
+
+    /// A member with these tasks of a subtopology that reads the sources and the repartition topic `again`.
+    fn member(sources: &[&str], partitions: Vec<i32>) -> MemberDescription {
+        let mut told = DescribedGroup::default();
+        let subtopology = add(told.topology.get_or_insert_default().subtopologies.get_or_insert_default());
+        subtopology.source_topics = sources.iter().map(|name| (*name).into()).collect();
+        add(&mut subtopology.repartition_source_topics).name = "again".into();
+        let member = add(&mut told.members);
+        add(&mut member.assignment.active_tasks).partitions = partitions;
+        add(&mut member.assignment.standby_tasks).partitions = vec![8];
+        add(&mut member.target_assignment.active_tasks).partitions = vec![9];
+        group(&told).members.remove(0)
+    }
+
+    #[test]
+    fn a_member_reads_all_inputs_of_its_active_tasks() {
+        let member = member(&["orders"], vec![2]);
+        assert_eq!(member.assignment, [("again".into(), 2), ("orders".into(), 2)]);
+        assert_eq!(member.target_assignment.unwrap(), [("again".into(), 9), ("orders".into(), 9)]);
+    }
+
+    #[test]
+    fn a_short_response_cannot_name_any_number_of_partitions() {
+        let member = member(&["orders"; 2000], vec![0; 2000]);
+        assert_eq!(member.assignment.len() + member.target_assignment.unwrap().len(), PARTITIONS_MAX);
     }
 }
