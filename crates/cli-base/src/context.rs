@@ -184,7 +184,10 @@ impl Context {
         let users = users.filter(|(name, _)| !properties_file::is_for_other_program(name));
         let users = users.filter(|(name, _)| !OF_STORES.contains(name));
         let login = oauth::login(self)?;
-        let users = users.filter(|(name, value)| login.is_none() || !oauth::handles(name, value));
+        if login.is_some() {
+            users.clone().try_for_each(|(name, value)| oauth::check(name, value))?;
+        }
+        let users = users.filter(|(name, _)| login.is_none() || !oauth::handles(name));
         let all = ours.into_iter().chain(defaults.iter().copied()).chain(users);
         let config = Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?;
         let config = login.into_iter().fold(config, Config::with_sasl);

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_client::config::{CallbackError, Sasl, Token};
+use ottla_client::config::{CallbackError, Sasl, Token, Unavailable};
 use ottla_outbound::{HttpClient, RootCertStore, read_file, trusted_with_password};
 use serde_json::Value;
 
@@ -27,13 +27,20 @@ const SECRET: [&str; 2] =
 const SCOPE: &str = "sasl.oauthbearer.scope";
 const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 const ENCODE_LOGIN: &str = "sasl.oauthbearer.header.urlencode";
+const RETRIEVER: &str = "sasl.oauthbearer.jwt.retriever.class";
 const AUTHORITIES: &str = "https.ca.location";
 /// Properties that select in other clients what this module does, each with the end of its value.
-const SELECTORS: [(&str, &str); 3] = [
+const SELECTORS: [(&str, &str); 7] = [
     ("sasl.oauthbearer.method", "oidc"),
     ("sasl.oauthbearer.grant.type", "client_credentials"),
     ("sasl.login.callback.handler.class", ".oauthbearerlogincallbackhandler"),
+    ("sasl.oauthbearer.method", "default"),
+    (RETRIEVER, ".clientcredentialsjwtretriever"),
+    (RETRIEVER, ".defaultjwtretriever"),
+    (RETRIEVER, ".filejwtretriever"),
 ];
+/// Parts of the names of properties for checking a token. Commands leave that to the broker.
+const OF_CHECKS: [&str; 5] = [".claim.name", ".clock.skew.", ".expected.", ".jwks.", ".jwt.validator."];
 const TIMEOUT: Duration = Duration::from_secs(8);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
@@ -58,13 +65,29 @@ pub(crate) fn login(context: &Context) -> Result<Option<Sasl>> {
     })))
 }
 
-/// Whether [`login`] handles a property, so that the client does not get it.
-pub(crate) fn handles(name: &str, value: &str) -> bool {
+/// Whether a property is for [`login`], so that the client does not get it.
+pub(crate) fn handles(name: &str) -> bool {
+    name == JAAS
+        || ["sasl.oauthbearer.", "https.", "sasl.login.callback."].iter().any(|start| name.starts_with(start))
+}
+
+/// Refuses a property for [`login`] that asks for something else than it does.
+pub(crate) fn check(name: &str, value: &str) -> Result {
+    if !handles(name) || is_supported(name, value) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("this value of {name} is not supported")).hint(format!(
+        "Commands get tokens with a client id and a secret. For any other way, set {URL}=file:PATH."
+    )))
+}
+
+fn is_supported(name: &str, value: &str) -> bool {
     [URL, SCOPE, EXTENSIONS, ENCODE_LOGIN, AUTHORITIES, JAAS]
         .iter()
         .chain(&ID)
         .chain(&SECRET)
         .any(|it| *it == name)
+        || OF_CHECKS.iter().any(|part| name.contains(part))
         || SELECTORS.iter().any(|(it, end)| *it == name && value.trim().to_ascii_lowercase().ends_with(end))
 }
 
@@ -127,9 +150,16 @@ impl Source {
                 Ok(Token::new(String::from_utf8_lossy(&bytes)))
             }
             Self::Provider { client, url, login, form } => {
-                let failed = |error| format!("the request to the identity provider failed: {error}");
+                let failed = |error| {
+                    Unavailable(format!("the request to the identity provider failed: {error}").into())
+                };
                 let response = client.post_form(url, login.as_bytes(), form).await.map_err(failed)?;
-                Ok(issued(response.status, &response.body.map_err(failed)?)?)
+                issued(response.status, &response.body.map_err(failed)?).map_err(|why| {
+                    match response.status {
+                        408 | 429 | 500.. => Unavailable(why.into()).into(),
+                        _ => why.into(),
+                    }
+                })
             }
         }
     }

@@ -55,7 +55,7 @@ pub(crate) use producer::ProducerConfig;
 pub use consumer::{IsolationLevel, OffsetReset};
 pub use group::{Assignor, GroupProtocol};
 pub use producer::{Acks, Compression};
-pub use security::{CallbackError, Dialer, PasswordMechanism, Sasl, Tls, Token};
+pub use security::{CallbackError, Dialer, PasswordMechanism, Sasl, Tls, Token, Unavailable};
 
 /// All settings of a client, its producers and its consumers.
 #[derive(Clone, Debug, Default)]

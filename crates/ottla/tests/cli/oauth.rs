@@ -13,6 +13,7 @@ use ottla_testing_internal::{Security, TestBroker};
 const LIBRDKAFKA: &str = "sasl.oauthbearer.method=oidc\nsasl.oauthbearer.client.id=me\n\
     sasl.oauthbearer.client.secret=hunter2\nsasl.oauthbearer.scope=a b&c\nsasl.oauthbearer.extensions=pool=tea";
 const JAVA: &str = "sasl.login.callback.handler.class=a.OAuthBearerLoginCallbackHandler\n\
+    sasl.oauthbearer.sub.claim.name=sub\nsasl.oauthbearer.jwt.retriever.class=a.ClientCredentialsJwtRetriever\n\
     sasl.jaas.config=a.OAuthBearerLoginModule required clientId='me' clientSecret=\"hunter2\" scope='a b&c';";
 
 fn broker() -> TestBroker {
@@ -47,11 +48,11 @@ fn check(broker: &TestBroker, url: &str, properties: &str, code: i32, error: &st
     );
 }
 
-/// An identity provider for one request. Returns its URL, and a thread that ends with that request.
-fn provider(status: u16, body: &'static str) -> (String, JoinHandle<String>) {
+/// An identity provider that answers one request with each status. Returns its URL, and a thread that ends with the last request.
+fn provider(statuses: &'static [u16], body: &'static str) -> (String, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/token", listener.local_addr().unwrap());
-    let serve = move || {
+    let serve = move |status: &u16| {
         let (mut stream, mut request) = (BufReader::new(listener.accept().unwrap().0), String::new());
         while stream.read_line(&mut request).unwrap() > 2 {}
         let length =
@@ -61,13 +62,14 @@ fn provider(status: u16, body: &'static str) -> (String, JoinHandle<String>) {
             .unwrap();
         request
     };
-    (url, thread::spawn(serve))
+    (url, thread::spawn(move || Vec::from_iter(statuses.iter().map(serve)).pop().unwrap()))
 }
 
 #[test]
 fn a_token_comes_from_a_file() {
     let broker = broker();
     check(&broker, "file:good", "", 0, "");
+    check(&broker, "file:good", "sasl.oauthbearer.assertion.file=hunter2", 2, "For any other way");
     check(&broker, "file:bad", "", 7, "token");
     check(&broker, "file:missing", "", 7, "cannot read the token in missing");
     check(&broker, "", "", 2, "needs sasl.oauthbearer.token.endpoint.url");
@@ -77,8 +79,8 @@ fn a_token_comes_from_a_file() {
 #[test]
 fn a_token_comes_from_an_identity_provider() {
     let broker = broker();
-    for properties in [LIBRDKAFKA, JAVA] {
-        let (url, request) = provider(200, r#"{"access_token":"valid.alice","expires_in":3600}"#);
+    for (properties, statuses) in [(LIBRDKAFKA, &[200][..]), (JAVA, &[503, 429, 200])] {
+        let (url, request) = provider(statuses, r#"{"access_token":"valid.alice","expires_in":3600}"#);
         check(&broker, &url, "", 2, "needs sasl.oauthbearer.client.id");
         check(&broker, &url, properties, 0, "");
         let request = request.join().unwrap();
@@ -88,6 +90,6 @@ fn a_token_comes_from_an_identity_provider() {
         );
         assert!(request.ends_with("\r\n\r\ngrant_type=client_credentials&scope=a%20b%26c"), "{request}");
     }
-    let (url, _) = provider(401, r#"{"error":"invalid_client","error_description":"not hunter2"}"#);
+    let (url, _) = provider(&[401], r#"{"error":"invalid_client","error_description":"not hunter2"}"#);
     check(&broker, &url, JAVA, 7, "status 401: invalid_client");
 }

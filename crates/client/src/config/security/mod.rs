@@ -10,7 +10,7 @@ pub(crate) mod tls;
 use std::fmt;
 
 pub use dialer::Dialer;
-pub use sasl::{CallbackError, PasswordMechanism, Sasl, Token};
+pub use sasl::{CallbackError, PasswordMechanism, Sasl, Token, Unavailable};
 pub use tls::Tls;
 
 /// The security settings as they were given. [`SecurityConfig::resolve`] combines them.

@@ -1,6 +1,6 @@
 //! [`Sasl`]: a mechanism, and where its credentials come from.
 
-use std::{collections::BTreeMap, error, future::ready, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, error, fmt, future::ready, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 
@@ -9,13 +9,26 @@ use super::Hidden;
 /// The error of a callback for credentials. Its text appears in errors and logs, so keep secrets out of it.
 pub type CallbackError = Box<dyn error::Error + Send + Sync>;
 
+/// A [`CallbackError`] that may pass, such as an outage of the identity provider. The client retries, as it does for a broker
+/// that it cannot reach.
+#[derive(Debug)]
+pub struct Unavailable(pub CallbackError);
+
+impl fmt::Display for Unavailable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+impl error::Error for Unavailable {}
+
 pub(crate) type Callback<T> =
     Hidden<Arc<dyn Fn() -> BoxFuture<'static, Result<T, CallbackError>> + Send + Sync>>;
 
 /// How the client authenticates, for [`KafkaBuilder::sasl`](crate::KafkaBuilder::sasl).
 ///
 /// Callbacks run on the client's tokio runtime and must not block. `connect_timeout` limits them. Their errors
-/// reach the caller as `Auth`.
+/// reach the caller as `Auth`, except for [`Unavailable`].
 #[derive(Clone, Debug)]
 #[must_use = "it does nothing until a builder gets it"]
 pub struct Sasl(pub(crate) Login);

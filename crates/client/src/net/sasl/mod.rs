@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::{connector::missing_feature, versions::Versions, wire::Wire};
 use crate::{
     config::{
-        PasswordMechanism, Sasl, Token,
+        PasswordMechanism, Sasl, Token, Unavailable,
         security::sasl::{Callback, Login},
     },
     error::{Error, ErrorKind},
@@ -170,7 +170,8 @@ fn refused(what: impl Into<Box<str>>) -> Error {
 
 async fn call<T>(callback: &Callback<T>) -> Result<T, Error> {
     let called = AssertUnwindSafe(async { callback.0().await }).catch_unwind().await;
-    called
-        .unwrap_or_else(|_| Err("it panicked".into()))
-        .map_err(|error| Error::because(ErrorKind::Auth, "the callback for credentials failed", error))
+    called.unwrap_or_else(|_| Err("it panicked".into())).map_err(|error| {
+        let kind = if error.is::<Unavailable>() { ErrorKind::Retriable } else { ErrorKind::Auth };
+        Error::because(kind, "the callback for credentials failed", error)
+    })
 }
