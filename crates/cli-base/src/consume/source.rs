@@ -161,7 +161,7 @@ impl Source {
                     // After a truncation, the first record would repeat the whole log.
                     let first = Position::Beginning.offsets(&self.admin, &[(topic.into(), number)]).await?[0];
                     if either!(&self.reader, position(topic, number)).is_some_and(|it| it >= first) {
-                        return Err(Failure::from(error).hint("The log has lost its end. Continue with --from, or use `ottla group reset-offsets`."));
+                        return Err(Failure::from(error).hint("The log has lost its end. Move a group with `ottla group reset-offsets`. Without a group, use --from."));
                     }
                     terminal::note(&format!("Continuing at the first record: {error}"));
                     either!(&mut self.reader, seek(topic, number, StartAt::Earliest))?;
