@@ -13,5 +13,5 @@ if [ ! -x "$prometheus" ]; then  # The package is only unpacked, because install
 fi
 page_blocks run/dashboards.md yaml 1 > manual.yaml
 start=$EPOCHREALTIME
-output=$(PYTHONPATH=$here timeout 240 python3 -B "$here/dashboards/check.py" "$OTTLA" "$prometheus" "$(python3 "$here/../free_ports.py" 1)" 2>&1)
+output=$(PYTHONPATH=$here timeout 240 python3 -B "$here/dashboards/check.py" "$prometheus" "$(python3 "$here/../free_ports.py" 1)" 2>&1)
 report "$name" "$start" $? "$output"

@@ -8,5 +8,5 @@ if ! "$venv/bin/python" -c 'import prometheus_client' 2>/dev/null; then
     missing "prometheus: its package cannot be installed: $(tail -1 <<< "$why")"
 fi
 own_directory; start=$EPOCHREALTIME
-output=$(PYTHONPATH=$here timeout 120 "$venv/bin/python" -B "$here/prometheus/check.py" "$OTTLA" 2>&1)
+output=$(PYTHONPATH=$here timeout 120 "$venv/bin/python" -B "$here/prometheus/check.py" 2>&1)
 report "$name" "$start" $? "$output"

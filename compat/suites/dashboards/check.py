@@ -1,8 +1,6 @@
 """Starts one broker or a cluster, and a Prometheus with manual.yaml. Checks the results of queries, in a cluster also after a kill."""
 
 import json
-import re
-import subprocess
 import sys
 import time
 import urllib.parse
@@ -11,10 +9,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from clusters import BROKER_COUNT, IS_CLUSTER
+from scraped import PARTITIONS, start, start_broker, use
 
-OTTLA, PROMETHEUS, PORT = sys.argv[1:]
-# Enough that each broker of a cluster leads some.
-PARTITIONS = 30
+PROMETHEUS, PORT = sys.argv[1:]
 PODS = 'namespace="kafka",strimzi_io_cluster="ottla",kubernetes_pod_name=~"ottla-.*"'
 
 
@@ -39,18 +36,6 @@ def expect(expected: dict[str, int]) -> None:
         time.sleep(0.5)
 
 
-def use(address: str) -> None:
-    """Writes three records to each partition. The group reads the first of each."""
-    def ottla(*words: str, lines: str = "") -> None:
-        subprocess.run([OTTLA, *words, "-b", address], input=lines, text=True, stdout=subprocess.DEVNULL, check=True)
-
-    one_each = "".join(json.dumps({"partition": it, "value": "tea"}) + "\n" for it in range(PARTITIONS))
-    ottla("topic", "create", "t", "--partitions", str(PARTITIONS))
-    ottla("produce", "t", "--json", "--keep-partition", lines=one_each)
-    ottla("consume", "t", "--group", "g", "--count", str(PARTITIONS))
-    ottla("produce", "t", "--json", "--keep-partition", lines=2 * one_each)
-
-
 def gauges(brokers: int) -> dict[str, int]:
     return {
         "sum(up)": 2 * brokers,
@@ -73,26 +58,15 @@ def gauges(brokers: int) -> dict[str, int]:
     }
 
 
-def start(running: ExitStack, *command: str) -> "subprocess.Popen[str]":
-    process = running.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
-    running.callback(process.terminate)
-    return process
-
-
 def main() -> None:
-    brokers, targets = [], []
     with ExitStack() as running:
-        for node in range(BROKER_COUNT):
-            broker = start(running, OTTLA, "serve", "--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0", "--set", f"node.id={node}")
-            found = (match[1] for line in broker.stdout or [] if (match := re.match(r" *(?:listening on|console) +(\S+)", line)))
-            address, url = sorted([next(found), next(found)])
-            brokers.append(broker)
-            targets.append(urllib.parse.urlsplit(url).netloc)
+        brokers = [start_broker(running, node) for node in range(BROKER_COUNT)]
+        targets = [urllib.parse.urlsplit(it.url).netloc for it in brokers]
         before, after = Path("manual.yaml").read_text().split('["127.0.0.1:9080"]')
         Path("prometheus.yaml").write_text("global: { scrape_interval: 2s }\n" + before + json.dumps(targets) + after)
         start(running, PROMETHEUS, "--config.file=prometheus.yaml", "--storage.tsdb.path=series", "--log.level=error",
               f"--web.listen-address=127.0.0.1:{PORT}")
-        use(address)
+        use(brokers[-1].address, "g")
         expect({
             **gauges(BROKER_COUNT),
             'sum(kafka_server_brokertopicmetrics_messagesin_total{topic="t"})': 3 * PARTITIONS,
@@ -100,7 +74,7 @@ def main() -> None:
             'sum(kafka_server_brokertopicmetrics_bytesin_total{topic="t"}) - sum(kafka_log_log_size)': 0,
         })
         if IS_CLUSTER:
-            brokers[0].kill()  # It is the controller.
+            brokers[0].process.kill()  # It is the controller.
             expect(gauges(BROKER_COUNT - 1))
 
 

@@ -1,9 +1,5 @@
-"""Starts one broker or a cluster from the given binary, produces and consumes, and checks each broker's metrics with Prometheus's parser."""
+"""Starts one broker or a cluster, produces and consumes, and checks each broker's metrics with Prometheus's parser."""
 
-import json
-import re
-import subprocess
-import sys
 import time
 import urllib.request
 from contextlib import ExitStack
@@ -11,11 +7,9 @@ from typing import Callable
 
 from clusters import BROKER_COUNT, IS_CLUSTER
 from prometheus_client.parser import text_string_to_metric_families
+from scraped import PARTITIONS, start_broker, use
 
-OTTLA = sys.argv[1]
 GROUP = 'a "b", c\\n} ü'
-# Enough that each broker of a cluster leads some.
-PARTITIONS = 30
 SHARDS = 1024
 # The values of samples, by their name and the values of their labels.
 Samples = dict[tuple[str, ...], float]
@@ -47,22 +41,10 @@ def scrape_until(urls: list[str], key: tuple[str, ...], is_right: Callable[[list
     return brokers
 
 
-def use(address: str) -> None:
-    """Writes three records to each partition. The group reads the first of each."""
-    def ottla(*words: str, lines: str = "") -> None:
-        subprocess.run([OTTLA, *words, "-b", address], input=lines, text=True, stdout=subprocess.DEVNULL, check=True)
-
-    one_each = "".join(json.dumps({"partition": it, "value": "tea"}) + "\n" for it in range(PARTITIONS))
-    ottla("topic", "create", "t", "--partitions", str(PARTITIONS))
-    ottla("produce", "t", "--json", "--keep-partition", lines=one_each)
-    ottla("consume", "t", "--group", GROUP, "--count", str(PARTITIONS))
-    ottla("produce", "t", "--json", "--keep-partition", lines=2 * one_each)
-
-
 def check(address: str, urls: list[str]) -> None:
     if IS_CLUSTER:  # Wait for the balance, because counters do not move with a partition.
         scrape_until(urls, ("ottla_cluster_shards",), lambda it: sum(it) == SHARDS and min(it) >= SHARDS // BROKER_COUNT - 1)
-    use(address)
+    use(address, GROUP)
     brokers = scrape_until(urls, ("ottla_group_lag_records", GROUP, "t"), lambda it: sum(it) == 2 * PARTITIONS)
     led = values(brokers, "ottla_partitions")
     assert sum(led) == PARTITIONS and all(led), led
@@ -78,16 +60,9 @@ def check(address: str, urls: list[str]) -> None:
 
 
 def main() -> None:
-    urls = []
     with ExitStack() as running:
-        for node in range(BROKER_COUNT):
-            serve = [OTTLA, "serve", "--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0", "--set", f"node.id={node}"]
-            broker = running.enter_context(subprocess.Popen(serve, stdout=subprocess.PIPE, text=True))
-            running.callback(broker.terminate)
-            found = (match[1] for line in broker.stdout or [] if (match := re.match(r" *(?:listening on|console) +(\S+)", line)))
-            address, url = sorted([next(found), next(found)])
-            urls.append(url)
-        check(address, urls)
+        brokers = [start_broker(running, node) for node in range(BROKER_COUNT)]
+        check(brokers[-1].address, [it.url for it in brokers])
 
 
 main()
