@@ -1,16 +1,20 @@
 # Sourced by compat/run: the Postgres server and the S3 server of `--cluster`. Both listen on loopback, and keep their data in a
-# temporary directory. Brokers find them through the variables that `start_servers` exports.
+# temporary directory. Brokers find them through the variables that `start_servers` exports. The suite debezium also starts a Postgres.
 servers_data= postgres= minio=
 
-# Sets postgres_programs and OTTLA_MINIO. It takes a missing server from apt or from conda-forge, as .ci/check-cluster does.
-install_servers() {
+# Sets postgres_programs. It takes a missing server from apt, as .ci/check-cluster does.
+install_postgres() {
   local initdb
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null ||
     { apt-get update -qq && apt-get install -qq -o DPkg::Lock::Timeout=120 --no-install-recommends postgresql >/dev/null; } ||
     { echo "Postgres is missing, and apt-get cannot install it" >&2; return 1; }
   initdb=$(compgen -G '/usr/lib/postgresql/*/bin/initdb' | sort -V | tail -1)
   postgres_programs=$(dirname "$(realpath "${initdb:-$(command -v initdb)}")")
+}
 
+# Also sets OTTLA_MINIO. It takes a missing MinIO from conda-forge.
+install_servers() {
+  install_postgres || return
   OTTLA_MINIO=${OTTLA_MINIO:-$(command -v minio || echo "$CACHE/minio/bin/minio")}
   if [ ! -x "$OTTLA_MINIO" ]; then
     command -v micromamba >/dev/null || { echo "MinIO is missing: set OTTLA_MINIO, or install micromamba" >&2; return 1; }
@@ -20,23 +24,29 @@ install_servers() {
   fi
 }
 
-start_servers() {  # SUITE: an empty database and an empty bucket
-  local log=$logs/$1.servers account=() database_port bucket_port password=$RANDOM$RANDOM$RANDOM$RANDOM
-  read -r database_port bucket_port < <(python3 "$here/free_ports.py" 2)
-  servers_data=$(mktemp -d); mkdir -p "$servers_data/s3/ottla"; echo "$password" > "$servers_data/password"
+start_postgres() {  # DIRECTORY PORT PASSWORD OPTION…: its user is ottla. Leaves the process id in postgres, and does not wait.
+  local account=()
+  echo "$3" > "$1/password"
   if [ "$EUID" = 0 ]; then                                                  # Postgres refuses to run as root
-    chown -R postgres "$servers_data"; account=(setpriv --reuid postgres --regid postgres --clear-groups)
+    chown postgres "$1" "$1/password"; account=(setpriv --reuid postgres --regid postgres --clear-groups)
   fi
+  (
+    cd "$1" &&
+      "${account[@]}" "$postgres_programs/initdb" -D postgres -U ottla -A scram-sha-256 --pwfile password -E UTF8 --no-locale --no-sync &&
+      exec "${account[@]}" "$postgres_programs/postgres" -D postgres -h 127.0.0.1 -p "$2" -k '' -c fsync=off -c shared_buffers=16MB "${@:4}"
+  ) &
+  postgres=$!
+}
+
+start_servers() {  # SUITE: an empty database and an empty bucket
+  local log=$logs/$1.servers database_port bucket_port password=$RANDOM$RANDOM$RANDOM$RANDOM
+  read -r database_port bucket_port < <(python3 "$here/free_ports.py" 2)
+  servers_data=$(mktemp -d); mkdir -p "$servers_data/s3/ottla"
   : >"$log"
+  start_postgres "$servers_data" "$database_port" "$password" >>"$log" 2>&1
   env -i HOME="$servers_data" MINIO_ROOT_USER=compat MINIO_ROOT_PASSWORD="secret-$password" MINIO_UPDATE=off MINIO_BROWSER=off \
     MINIO_CALLHOME_ENABLE=off MINIO_CI_CD=on "$OTTLA_MINIO" server --quiet --address "127.0.0.1:$bucket_port" "$servers_data/s3" >>"$log" 2>&1 &
   minio=$!
-  (
-    cd "$servers_data" &&
-      "${account[@]}" "$postgres_programs/initdb" -D postgres -U ottla -A scram-sha-256 --pwfile password -E UTF8 --no-locale --no-sync &&
-      exec "${account[@]}" "$postgres_programs/postgres" -D postgres -h 127.0.0.1 -p "$database_port" -k '' -c fsync=off -c shared_buffers=16MB
-  ) >>"$log" 2>&1 &
-  postgres=$!
 
   unset AWS_SESSION_TOKEN AWS_ENDPOINT_URL_S3                               # they would belong to another server
   export OTTLA_SET_CLUSTER_DATABASE=postgres://ottla:$password@127.0.0.1:$database_port/postgres OTTLA_SET_CLUSTER_BUCKET=s3://ottla/postgres

@@ -31,37 +31,59 @@ report() {  # NAME START CODE OUTPUT: the line of a check that ended with CODE
   else result FAIL "$(since "$2")" "$1: $(tr '\n' ' ' <<< "$4" | tail -c 400)"; fi
 }
 
+# Replaces a directory with the dependencies of a POM. Prints the reason if it fails.
+fetch_jars() {  # POM DIRECTORY MAVEN-OPTION…
+  local why; rm -rf "$2.part"
+  if why=$(timeout 600 mvn -q -B -f "$1" dependency:copy-dependencies -DoutputDirectory="$2.part" "${@:3}" 2>&1)
+  then rm -rf "$2"; mv "$2.part" "$2"
+  else echo "its jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"; return 1; fi
+}
+
+# Fetches them unless the directory is newer than the POM.
+needs_jars() {  # NAME POM DIRECTORY MAVEN-OPTION…
+  local why
+  needs "$1" java
+  [ "$3" -nt "$2" ] && return
+  needs "$1" mvn
+  why=$(fetch_jars "${@:2}") || missing "$1: $why"
+}
+
 # Apache Kafka's jars, in $libs.
 kafka_libs() {  # NAME of the suite
   libs=$CACHE/kafka/libs
-  local pom=$here/../kafka/pom.xml
-  needs "$1" java
-  [ -d "$libs" ] && [ ! "$pom" -nt "$libs" ] && return
-  needs "$1" mvn
-  local why; rm -rf "$libs.part"
-  why=$(timeout 600 mvn -q -B -f "$pom" dependency:copy-dependencies -DoutputDirectory="$libs.part" 2>&1) ||
-    missing "$1: Apache Kafka's jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"
-  rm -rf "$libs"; mv "$libs.part" "$libs"
+  needs_jars "$1" "$here/../kafka/pom.xml" "$libs"
 }
 
 # Fetches one of Kafka's artifacts and its dependencies, once. Prints the reason if it fails.
 release_jars() {  # ARTIFACT RELEASE DIRECTORY
-  local why
-  [ -d "$3" ] && return
-  if why=$(timeout 600 mvn -q -B -f "$here/../kafka/artifact.xml" dependency:copy-dependencies -Dartifact="$1" -Drelease="$2" -DoutputDirectory="$3.part" 2>&1)
-  then mv "$3.part" "$3"
-  else echo "its jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"; return 1; fi
+  [ -d "$3" ] || fetch_jars "$here/../kafka/artifact.xml" "$3" -Dartifact="$1" -Drelease="$2"
 }
 
 # The jars of a broker that ../kafka/start.sh starts with LIBS=$CACHE/kafka/libs-VERSION.
 broker_jars() {  # NAME VERSION
-  local jars=$CACHE/kafka/libs-$2 why
-  needs "$1" java
-  [ -d "$jars" ] && return
-  needs "$1" mvn
-  why=$(timeout 600 mvn -q -B -f "$here/../kafka/pom.xml" -Dkafka.version="$2" dependency:copy-dependencies -DoutputDirectory="$jars.part" 2>&1) ||
-    missing "$1: Apache Kafka's jars cannot be fetched: $(head -c 300 <<< "$why" | tr '\n' ' ')"
-  mv "$jars.part" "$jars"
+  needs_jars "$1" "$here/../kafka/pom.xml" "$CACHE/kafka/libs-$2" -Dkafka.version="$2"
+}
+
+# Kafka Connect with its file connectors, in $libs. ../kafka/pom.xml says why this is not the default version.
+file_connector_libs() {  # NAME
+  broker_jars "$1" 4.3.1; libs=$CACHE/kafka/libs-4.3.1
+}
+
+# The jars of SUITE/pom.xml, in $jars.
+application_jars() {  # SUITE MAVEN-OPTION…
+  jars=$CACHE/$1
+  needs_jars "$1" "$here/$1/pom.xml" "$jars" -DincludeScope=runtime "${@:2}"
+}
+
+# Runs a script that uses applications.py, in an empty directory. Call python_clients and own_directory first.
+application_check() {  # NAME LOG-DIRECTORY SCRIPT ARGUMENT…
+  local logs=$CACHE/logs/$2 start=$EPOCHREALTIME out code
+  wanted "$1" || return 0
+  rm -rf "$logs"; mkdir -p "$logs"
+  out=$(cd "$(mktemp -d -p "$dir")" && CACHE=$CACHE LOGS=$logs PYTHONPATH=$here:$here/mirror "$venv/bin/python" -B "${@:3}" 2>&1); code=$?
+  echo "$out" > "$logs/check"
+  report "$1" "$start" $code "${out##*AssertionError: }"
+  [ $code != 0 ] || echo "$out"
 }
 
 quiet_log4j() {  # FILE: a configuration that shows errors only

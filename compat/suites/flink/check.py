@@ -2,25 +2,23 @@
 import subprocess
 import sys
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
-from threading import Event
 from typing import Iterator
 
+from applications import JAVA, PARTITIONS, contents, kill_each_broker, repeating
 from confluent_kafka import Producer
 from processes import OTTLA, PATIENCE_SECONDS, Process, Side, free_ports, until
-from topics import consumer, create, read
+from topics import create
 
-PARTITIONS = 3
 WORDS = 10
 HOSTS = ["rest.address", "rest.bind-address", "jobmanager.bind-host", "jobmanager.rpc.address", "taskmanager.bind-host", "taskmanager.host"]
 
 
 def start_job(side: Side, sink_uid: str, *settings: str) -> Process:
     return Process(f"job-in-{side.name}", [
-        "java", "-Xmx900m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Djava.io.tmpdir={Path.cwd()}",
+        *JAVA, "-Xmx900m",
         *(f"--add-opens=java.base/java.{it}=ALL-UNNAMED" for it in ("util", "lang")), "-cp", sys.argv[3], "Job", side.address, sink_uid,
         *(f"{it}=127.0.0.1" for it in HOSTS), f"rest.bind-port={free_ports()}", "security.delegation.tokens.enabled=false",
         "execution.checkpointing.interval=3s", f"execution.checkpointing.dir={Path.cwd().as_uri()}/checkpoints", *settings])
@@ -35,27 +33,19 @@ def stop_job(job: Process) -> None:
 def load(side: Side, expected: list[bytes]) -> Iterator[None]:
     """Writes words, and adds the job's output for each to `expected`."""
     def write() -> None:
-        producer = Producer({**side.client, "enable.idempotence": True})
-        while not stop.wait(0.02):
-            earlier, word = divmod(len(expected), WORDS)
-            producer.produce("in", b"word-%d" % word, partition=word % PARTITIONS)
-            producer.poll(0)
-            expected.append(b"word-%d %d" % (word, earlier))
-        assert producer.flush(PATIENCE_SECONDS) == 0, f"the {side.name} takes no records"
+        earlier, word = divmod(len(expected), WORDS)
+        producer.produce("in", b"word-%d" % word, partition=word % PARTITIONS)
+        producer.poll(0)
+        expected.append(b"word-%d %d" % (word, earlier))
 
-    stop = Event()
-    with ThreadPoolExecutor() as pool:
-        writer = pool.submit(write)
-        try:
-            yield
-        finally:
-            stop.set()
-    writer.result()
+    producer = Producer({**side.client, "enable.idempotence": True})
+    with repeating(write, 0.02):
+        yield
+    assert producer.flush(PATIENCE_SECONDS) == 0, f"the {side.name} takes no records"
 
 
 def output(side: Side) -> list[bytes]:
-    logs = read(consumer(side), [("out", it) for it in range(PARTITIONS)])
-    return [it.content.value for log in logs.values() for it in log]
+    return [it.value for it in contents(side, "out")]
 
 
 def wait_for_output(side: Side, job: Process, count: int) -> None:
@@ -96,12 +86,7 @@ def main() -> None:
         assert "Unable to commit" not in job.output() and "to RESTARTING" not in job.output(), "the job does not start cleanly"
         if target.is_ottla:
             assert "Attempting to resume transaction" in job.output(), "the savepoint has no transaction"
-            target.brokers[0].end(SIGKILL)
-            if target.is_cluster:
-                wait_for_output(target, job, len(expected) + 50)
-            target.brokers[0].start()
-            target.connect()
-            wait_for_output(target, job, len(expected) + 50)
+            kill_each_broker(target, "out", lambda: wait_for_output(target, job, len(expected) + 50))
     wait_for_output(target, job, len(expected))
     stop_job(job)
 
