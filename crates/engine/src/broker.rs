@@ -120,7 +120,7 @@ impl Broker {
         let rows = storage.topics().load().await?.into_iter().filter(|row| row.state == TopicState::Live);
         let open = |row| Ok(Arc::new(open(&*storage, &settings, row)?));
         let stored = rows.map(open).collect::<Result<Vec<_>, StartError>>()?;
-        let offsets_log = Arc::new(OffsetsLog::new(&storage, &settings));
+        let offsets_log = Arc::new(OffsetsLog::new(&storage));
         let built_in = internal::open(&*storage, &settings, &offsets_log)
             .map_err(|error| StartError::Setting("an internal topic".into(), error))?;
         let topics = Topics::new(stored, built_in);

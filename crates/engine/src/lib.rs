@@ -29,6 +29,7 @@ pub mod read;
 mod security;
 pub mod settings;
 mod stored_limit;
+pub mod temporary_database;
 mod topic_batches;
 mod topics;
 pub mod transactions;

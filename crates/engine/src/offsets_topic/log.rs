@@ -3,100 +3,151 @@
 //! A position before the log start is valid here. It comes from an earlier leader, and its reader continues at the start.
 
 use std::{
-    fmt,
+    env, fmt,
     future::ready,
-    ops::Range,
+    process, ptr,
     sync::{Arc, Weak},
 };
 
 use bytes::Bytes;
-use ottla_records::{BuildError, LeaderEpoch, LogId, Offset, TimestampMs};
+use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
     OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Shard, Storage, TimeQuery,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use tokio::{task::yield_now, time::Instant};
+use tokio::{task::spawn_blocking, time::Instant};
 
-use super::published::Published;
-use crate::{internal::OFFSETS_LOG, settings::BrokerSettings};
+use super::{
+    extent::Extent,
+    published::{CACHE_BYTES, FileError, Published, Selection},
+};
+use crate::internal::OFFSETS_LOG;
 
-/// A read builds its batches on a network thread, so it must be short.
+/// A read builds its batches before its caller counts their memory, so it must be small.
 const READ_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) struct OffsetsLog {
     storage: Weak<dyn Storage>,
-    bytes_max: usize,
-    published: Mutex<Option<Published>>,
+    extent: Mutex<Option<Extent>>,
+    /// Only blocking threads use the records.
+    published: Arc<tokio::sync::Mutex<Option<Published>>>,
     /// The epoch of the last scan, and the earliest time for the next one. A running scan holds the lock.
     pub(super) next_scan: Arc<tokio::sync::Mutex<Option<(LeaderEpoch, Instant)>>>,
+    /// When a client last asked for records.
+    pub(super) read_at: Mutex<Option<Instant>>,
     traffic: LogTraffic,
 }
 
-/// The records of a read. They give the same bytes again unless compaction has removed one.
-struct Selection {
-    offsets: Range<Offset>,
-    records: usize,
-}
-
 impl OffsetsLog {
-    pub(crate) fn new(storage: &Arc<dyn Storage>, settings: &BrokerSettings) -> Self {
+    pub(crate) fn new(storage: &Arc<dyn Storage>) -> Self {
         Self {
             storage: Arc::downgrade(storage),
-            // Offsets and groups are two kinds of stored state.
-            bytes_max: 2 * settings.memory_shares().stored,
-            published: Mutex::default(),
+            extent: Mutex::default(),
+            published: Arc::default(),
             next_scan: Arc::default(),
+            read_at: Mutex::default(),
             traffic: LogTraffic::default(),
         }
     }
 
-    /// The records of the current epoch, if this broker leads the log. Drops those of an earlier epoch.
-    pub(super) fn published(&self) -> Result<MappedMutexGuard<'_, Published>, ReadError> {
+    /// The offsets of the current epoch, if this broker leads the log.
+    pub(super) fn extent(&self) -> Result<MappedMutexGuard<'_, Extent>, ReadError> {
         let epoch = self.storage.upgrade().and_then(|storage| match storage.cluster() {
             Some(cluster) => cluster.epoch(Shard::of_log(OFFSETS_LOG)),
             None => Some(storage.leader_epoch()),
         });
         // The records stay without an epoch, because a late lease may be renewed in the same one.
         let epoch = epoch.ok_or(ReadError::Moved)?;
-        let mut published = self.published.lock();
-        published.take_if(|it| it.epoch < epoch);
-        Ok(MutexGuard::map(published, |it| it.get_or_insert_with(|| Published::new(epoch, self.bytes_max))))
+        let mut extent = self.extent.lock();
+        extent.take_if(|it| it.epoch < epoch);
+        Ok(MutexGuard::map(extent, |it| it.get_or_insert_with(|| Extent::new(epoch))))
     }
 
-    fn build(&self, request: ReadRequest) -> Result<Read, ReadError> {
-        let published = self.published()?;
-        let (offset, bounds) = (request.offset, published.bounds());
-        if !(Offset::ZERO..=bounds.high_watermark).contains(&offset) {
-            return Err(ReadError::OutOfRange { offset, bounds });
+    /// Changes the offsets of an epoch, unless a later one has begun.
+    pub(super) fn change_extent(&self, epoch: LeaderEpoch, change: impl FnOnce(&mut Extent)) {
+        if let Some(extent) = self.extent.lock().as_mut().filter(|it| it.epoch == epoch) {
+            change(extent);
         }
-        let end = request.end.clamp(offset, bounds.high_watermark);
-        let offsets =
-            published.select(offset..end, request.max_bytes.min(READ_BYTES_MAX), request.at_least_one);
-        let (bytes, records) = published.batches(offsets.clone()).map_err(failed)?;
-        Ok(Read {
-            bounds,
-            pieces: Vec::from_iter((records > 0).then_some(ReadPiece::Memory(bytes))),
-            more: offsets.end < end,
-            origin: ReadOrigin { offset, source: Some(Arc::new(Selection { offsets, records })) },
+    }
+
+    /// Works with the records of an epoch on a blocking thread, and then shows the new ones to readers.
+    pub(super) async fn with_records<T: Send + 'static>(
+        self: &Arc<Self>,
+        epoch: LeaderEpoch,
+        work: impl FnOnce(&mut Published, Extent) -> Result<T, FileError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let (log, mut slot) = (self.clone(), self.published.clone().lock_owned().await);
+        let extent = Some(*self.extent()?).filter(|it| it.epoch == epoch).ok_or(ReadError::Moved)?;
+        let run = move || {
+            let published = match &mut *slot {
+                Some(published) if published.epoch == epoch => published,
+                other => other.insert(log.create_file(extent)?),
+            };
+            let outcome = work(published, extent);
+            log.change_extent(epoch, |it| it.advance(published.offsets.end));
+            outcome
+        };
+        spawn_blocking(run).await.map_err(|_| ReadError::Moved)?.map_err(|error| {
+            ReadError::Failed(
+                format!("the topic needs a temporary file in the data directory or in TMPDIR: {error}")
+                    .into(),
+            )
         })
     }
 
-    fn build_again(&self, origin: ReadOrigin, skip: usize, len: usize) -> Result<Bytes, ReadError> {
+    fn create_file(&self, extent: Extent) -> Result<Published, FileError> {
+        // One process can run several brokers.
+        let name =
+            format!("ottla-offsets-{}-{:x}-{}", process::id(), ptr::from_ref(self).addr(), extent.epoch.0);
+        let data_dir = self.storage.upgrade().and_then(|it| it.data_dir().ok());
+        let created = data_dir.and_then(|dir| Published::create(&dir.path.join(&name), extent).ok());
+        created.map_or_else(|| Published::create(&env::temp_dir().join(name), extent), Ok)
+    }
+
+    async fn build(self: Arc<Self>, request: ReadRequest) -> Result<Read, ReadError> {
+        let extent = *self.extent()?;
+        let (offset, bounds) = (request.offset, extent.bounds());
+        if !(Offset::ZERO..=bounds.high_watermark).contains(&offset) {
+            return Err(ReadError::OutOfRange { offset, bounds });
+        }
+        let (end, room) = (request.end.min(extent.readable), request.max_bytes.min(READ_BYTES_MAX));
+        let (bytes, selection) = self
+            .with_records(extent.epoch, move |it, _| it.batches(offset..end, room, request.at_least_one))
+            .await?;
+        Ok(Read {
+            bounds,
+            pieces: Vec::from_iter((!bytes.is_empty()).then_some(ReadPiece::Memory(bytes))),
+            more: selection.offsets.end < end,
+            origin: ReadOrigin { offset, source: Some(Arc::new(selection)) },
+        })
+    }
+
+    async fn build_again(
+        self: Arc<Self>,
+        origin: ReadOrigin,
+        skip: usize,
+        len: usize,
+    ) -> Result<Bytes, ReadError> {
         let gone = || ReadError::Failed("compaction has removed the records".into());
         let selection = origin.source.and_then(|it| it.downcast::<Selection>().ok()).ok_or_else(gone)?;
-        let published = self.published()?;
-        let (bytes, records) = published.batches(selection.offsets.clone()).map_err(failed)?;
-        if records != selection.records || skip >= bytes.len() {
+        let (epoch, offsets) = (self.extent()?.epoch, selection.offsets.clone());
+        let (bytes, again) =
+            self.with_records(epoch, |it, _| it.batches(offsets, READ_BYTES_MAX, true)).await?;
+        if again != *selection || skip >= bytes.len() {
             return Err(gone());
         }
         // A slice would hold more memory than the caller has reserved.
         Ok(Bytes::copy_from_slice(&bytes[skip..bytes.len().min(skip.saturating_add(len))]))
     }
-}
 
-fn failed(error: BuildError) -> ReadError {
-    ReadError::Failed(error.to_string().into())
+    async fn find(self: Arc<Self>, wanted: TimeQuery) -> Result<Option<FoundRecord>, ReadError> {
+        let Extent { epoch, start, readable, .. } = *self.extent()?;
+        if start == readable {
+            return Ok(None);
+        }
+        self.with_records(epoch, move |it, _| it.find(wanted, readable)).await
+    }
 }
 
 impl Log for OffsetsLog {
@@ -111,7 +162,7 @@ impl Log for OffsetsLog {
     fn bounds(&self) -> LogBounds {
         let (none, leader_epoch) = (Offset(-1), LeaderEpoch::NONE);
         let moved = LogBounds { log_start: none, high_watermark: none, last_stable: none, leader_epoch };
-        self.published().map_or(moved, |it| it.bounds())
+        self.extent().map_or(moved, |it| it.bounds())
     }
 
     /// Tools add up the sizes of logs to find the used disk space.
@@ -124,7 +175,7 @@ impl Log for OffsetsLog {
     }
 
     fn memory(&self) -> LogMemory {
-        LogMemory { state: self.published.lock().as_ref().map_or(0, Published::bytes), records: 0 }
+        LogMemory { state: self.read_at.lock().map_or(0, |_| CACHE_BYTES), records: 0 }
     }
 
     fn read_now(&self, _: ReadRequest) -> Result<Option<Read>, ReadError> {
@@ -132,11 +183,7 @@ impl Log for OffsetsLog {
     }
 
     fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
-        Box::pin(async move {
-            // One request can name the partition many times.
-            yield_now().await;
-            self.build(request)
-        })
+        Box::pin(self.build(request))
     }
 
     fn read_again(
@@ -145,23 +192,24 @@ impl Log for OffsetsLog {
         skip: u64,
         len: usize,
     ) -> BoxFuture<Result<Bytes, ReadError>> {
-        Box::pin(ready(self.build_again(origin, skip as usize, len)))
+        Box::pin(self.build_again(origin, skip as usize, len))
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
-        let published = self.published().ok().filter(|it| epoch <= it.epoch)?;
-        let bounds = published.bounds();
-        let end_offset = if epoch == published.epoch { bounds.high_watermark } else { bounds.log_start };
+        let extent = self.extent().ok().filter(|it| epoch <= it.epoch)?;
+        let end_offset = if epoch == extent.epoch { extent.end } else { extent.start };
         Some(EpochEnd { epoch, end_offset })
     }
 
     fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {
-        Box::pin(ready(self.published().map(|it| it.find(wanted))))
+        Box::pin(self.find(wanted))
     }
 
     fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>> {
-        let only = |it: &Published| Some((it.bounds().log_start, it.find(TimeQuery::Greatest)?.timestamp));
-        Box::pin(ready(self.published().map(|it| Vec::from_iter(only(&it)))))
+        Box::pin(async move {
+            let start = self.extent()?.start;
+            Ok(Vec::from_iter(self.find(TimeQuery::Greatest).await?.map(|it| (start, it.timestamp))))
+        })
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {

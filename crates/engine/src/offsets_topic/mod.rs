@@ -1,15 +1,17 @@
 //! Serves the stored offsets and groups as the records of `__consumer_offsets`, for lag monitors.
 //!
-//! The topic exists only in the memory of its leader. A reader's request starts a *scan*, which compares the store with
+//! The topic exists only in a temporary file of its leader. A reader's request starts a *scan*, which compares the store with
 //! the records and appends the differences. So commits do no work for the topic, and brokers need not talk to each other.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `format` | Kafka's keys and values |
-//! | `published` | the records of one leader epoch, within a memory limit |
+//! | `extent` | the offsets of one leader epoch |
+//! | `published` | the records of that epoch, in the file |
 //! | `log` | those records as a [`Log`] |
 //! | `scan` | one comparison with the store |
 
+mod extent;
 mod format;
 mod log;
 mod published;
@@ -20,6 +22,7 @@ use std::{sync::Arc, time::Duration};
 use ottla_storage::Log;
 use tokio::time::{Instant, timeout};
 
+use self::extent::Extent;
 pub(crate) use self::{
     format::{GroupMetadata, MemberMetadata, assignment, subscription},
     log::OffsetsLog,
@@ -33,6 +36,8 @@ const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long a request waits for a scan. It then gets the records that exist so far.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// The topic has a reader for this long after a request for records.
+const READER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Broker {
     /// Whether this is the log of `__consumer_offsets`, which advances only when a reader [refreshes](Self::refresh) it.
@@ -44,14 +49,48 @@ impl Broker {
     pub async fn refresh(self: &Arc<Self>, log: &Arc<dyn Log>) {
         if self.needs_refresh(log) {
             self.begin_refresh(log);
-            drop(timeout(WAIT_MAX, self.offsets_log.next_scan.lock()).await);
+            self.await_scan().await;
         }
     }
 
     /// Like [`refresh`](Self::refresh), but does not wait.
     pub fn begin_refresh(self: &Arc<Self>, log: &Arc<dyn Log>) {
-        if self.needs_refresh(log)
-            && let Some(epoch) = self.leader_epoch_of(log)
+        if self.needs_refresh(log) {
+            *self.offsets_log.read_at.lock() = Some(Instant::now());
+            self.begin_scan(log);
+        }
+    }
+
+    /// Like [`refresh`](Self::refresh), for a client that asks only for the end of the log. While the log has no reader, this
+    /// reserves offsets instead of scanning.
+    pub async fn refresh_end(self: &Arc<Self>, log: &Arc<dyn Log>) {
+        if !self.needs_refresh(log) {
+            return;
+        }
+        let has_reader = self.offsets_log.read_at.lock().is_some_and(|it| it.elapsed() < READER_TIMEOUT);
+        if has_reader {
+            self.begin_scan(log);
+            self.await_scan().await;
+        }
+        let Ok(extent) = self.offsets_log.extent().map(|it| *it) else { return };
+        let is_current = has_reader && extent.is_scanned;
+        if !is_current && (extent.start < extent.end || self.may_have_groups().await) {
+            self.offsets_log.change_extent(extent.epoch, Extent::reserve);
+        }
+    }
+
+    async fn may_have_groups(&self) -> bool {
+        let first = timeout(WAIT_MAX, self.storage().groups().list_groups(None, 1)).await;
+        !matches!(first, Ok(Ok(groups)) if groups.is_empty())
+    }
+
+    async fn await_scan(&self) {
+        drop(timeout(WAIT_MAX, self.offsets_log.next_scan.lock()).await);
+    }
+
+    /// Starts a scan if one is due.
+    fn begin_scan(self: &Arc<Self>, log: &Arc<dyn Log>) {
+        if let Some(epoch) = self.leader_epoch_of(log)
             && let Ok(mut next) = self.offsets_log.next_scan.clone().try_lock_owned()
             && next.is_none_or(|(scanned, due)| scanned != epoch || due <= Instant::now())
         {

@@ -2,21 +2,20 @@
 //!
 //! Only a scan that has read everything writes tombstones.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use ottla_records::LeaderEpoch;
-use ottla_storage::{GroupKind, GroupListing, StateStoreError};
-use parking_lot::MappedMutexGuard;
+use ottla_storage::{GroupKind, GroupListing, ReadError, StateStoreError};
 use thiserror::Error;
 use tokio::task::{spawn_blocking, yield_now};
 
 use super::{
     format::{self, GroupMetadata},
-    published::{Key, Published},
+    published::{Published, STEP_BYTES, STEP_RECORDS},
 };
 use crate::Broker;
 
-/// How many groups, offsets or keys one step handles.
+/// How many groups or offsets one call of the store returns.
 const PAGE: usize = 250;
 /// A group with more stored bytes is too slow to decode on a network thread.
 const SMALL_GROUP_BYTES: usize = 32 << 10;
@@ -25,23 +24,22 @@ const SMALL_GROUP_BYTES: usize = 32 << 10;
 enum ScanError {
     #[error(transparent)]
     Store(#[from] StateStoreError),
-    #[error("the broker no longer leads the topic")]
-    Moved,
-    #[error("lag monitors miss {0} offsets or groups, which do not fit into memory; raise memory.budget")]
-    Full(usize),
+    #[error(transparent)]
+    Log(#[from] ReadError),
 }
 
 struct Scan<'a> {
     broker: &'a Arc<Broker>,
     epoch: LeaderEpoch,
-    /// How many values found no room.
-    left_out: usize,
+    /// The keys and values that are not compared yet.
+    pending: Vec<(Vec<u8>, Vec<u8>)>,
+    pending_bytes: usize,
 }
 
 pub(super) async fn run(broker: &Arc<Broker>, epoch: LeaderEpoch) {
-    let scan = Scan { broker, epoch, left_out: 0 };
+    let scan = Scan { broker, epoch, pending: Vec::new(), pending_bytes: 0 };
     match scan.compare_all().await {
-        Ok(()) | Err(ScanError::Moved) => {}
+        Ok(()) | Err(ScanError::Log(ReadError::Moved)) => {}
         Err(error) => broker.notices().failed("updating __consumer_offsets", &error),
     }
 }
@@ -50,7 +48,8 @@ impl Scan<'_> {
     async fn compare_all(mut self) -> Result<(), ScanError> {
         // Offsets of unknown topics count as deleted.
         self.broker.catch_up().await?;
-        self.published()?.begin_scan(self.broker.clock().wall());
+        let (log, now) = (&self.broker.offsets_log, self.broker.clock().wall());
+        log.with_records(self.epoch, move |it, _| it.begin_scan(now)).await?;
         let mut last: Option<Arc<str>> = None;
         loop {
             let page = self.broker.storage().groups().list_groups(last.as_deref(), PAGE).await?;
@@ -64,12 +63,14 @@ impl Scan<'_> {
                 }
             }
         }
-        let mut next = Some(Key::default());
+        self.compare_pending().await?;
+        let mut next = Some(Vec::new());
         while let Some(after) = next {
-            next = self.published()?.delete_unseen(&after, PAGE);
-            yield_now().await;
+            next = log.with_records(self.epoch, |it, _| it.delete_unseen(after)).await?;
         }
-        if self.left_out == 0 { Ok(()) } else { Err(ScanError::Full(self.left_out)) }
+        log.with_records(self.epoch, Published::finish_scan).await?;
+        log.change_extent(self.epoch, |it| it.is_scanned = true);
+        Ok(())
     }
 
     async fn compare_group(&mut self, group: &GroupListing) -> Result<(), ScanError> {
@@ -86,10 +87,8 @@ impl Scan<'_> {
             format::group_value(stored.as_ref(), metadata.unwrap_or_default())
         };
         let value =
-            if is_small { encode() } else { spawn_blocking(encode).await.map_err(|_| ScanError::Moved)? };
-        let fits = self.published()?.put(&format::group_key(&group.id), &value);
-        self.left_out += usize::from(!fits);
-        Ok(())
+            if is_small { encode() } else { spawn_blocking(encode).await.map_err(|_| ReadError::Moved)? };
+        self.compare(format::group_key(&group.id), value).await
     }
 
     async fn compare_offsets(&mut self, group: &str) -> Result<(), ScanError> {
@@ -97,14 +96,11 @@ impl Scan<'_> {
         loop {
             yield_now().await;
             let page = self.broker.storage().groups().read_offset_page(group, from, PAGE).await?;
-            let (topics, mut published, mut left_out) = (self.broker.topics(), self.published()?, 0);
+            let topics = self.broker.topics();
             // The offsets of a deleted topic may remain for a while, and a new topic may have its name.
             for row in page.rows.iter().filter(|row| topics.with_id(row.key.topic).is_some()) {
-                let fits = published.put(&format::offset_key(group, row), &format::offset_value(row));
-                left_out += usize::from(!fits);
+                self.compare(format::offset_key(group, row), format::offset_value(row)).await?;
             }
-            drop(published);
-            self.left_out += left_out;
             from = page.next;
             if from.is_none() {
                 return Ok(());
@@ -112,7 +108,18 @@ impl Scan<'_> {
         }
     }
 
-    fn published(&self) -> Result<MappedMutexGuard<'_, Published>, ScanError> {
-        self.broker.offsets_log.published().ok().filter(|it| it.epoch == self.epoch).ok_or(ScanError::Moved)
+    async fn compare(&mut self, key: Vec<u8>, value: Vec<u8>) -> Result<(), ScanError> {
+        self.pending_bytes += key.len() + value.len();
+        self.pending.push((key, value));
+        if self.pending.len() >= STEP_RECORDS || self.pending_bytes >= STEP_BYTES {
+            self.compare_pending().await?;
+        }
+        Ok(())
+    }
+
+    async fn compare_pending(&mut self) -> Result<(), ScanError> {
+        let records = mem::take(&mut self.pending);
+        self.pending_bytes = 0;
+        Ok(self.broker.offsets_log.with_records(self.epoch, move |it, _| it.put(&records)).await?)
     }
 }

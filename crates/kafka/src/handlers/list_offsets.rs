@@ -72,7 +72,11 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
                 }
             };
             if let Some(log) = log.filter(|log| !is_refreshed && context.broker().needs_refresh(log)) {
-                context.broker().refresh(log).await;
+                match partition.timestamp {
+                    LATEST => context.broker().refresh_end(log).await,
+                    GREATEST | 0.. => context.broker().refresh(log).await,
+                    _ => {}
+                }
                 is_refreshed = true;
             }
             partitions.push(if call.version == 0 {

@@ -1,13 +1,10 @@
 //! The file of the index, and its transactions. Everything here blocks.
 
-use std::{
-    fs::{self, File},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-};
+use std::path::Path;
 
+use ottla_engine::temporary_database;
 use ottla_records::TimestampMs;
-use rusqlite::{Connection, OpenFlags, Params, Result};
+use rusqlite::{Connection, Params, Result};
 
 use super::IndexError;
 
@@ -17,10 +14,6 @@ const TRANSACTION_BYTES: usize = 256 << 10;
 
 /// In both tables, the value comes last, so that reading the other columns does not load it.
 const SCHEMA: &str = "
-    PRAGMA journal_mode = OFF;
-    PRAGMA synchronous = OFF;
-    PRAGMA locking_mode = EXCLUSIVE;
-    PRAGMA temp_store = MEMORY;
     CREATE TABLE state (id INTEGER PRIMARY KEY, key TEXT NOT NULL UNIQUE, expires INTEGER, value BLOB);
     CREATE INDEX state_expires ON state (expires) WHERE expires IS NOT NULL;
     CREATE TABLE sessions (key BLOB NOT NULL, part INTEGER NOT NULL, left_at INTEGER, due INTEGER, value BLOB, UNIQUE (key, part));
@@ -56,12 +49,7 @@ pub(crate) struct Summary {
 impl Database {
     /// Creates an empty database that is ready for loading. If loading fails, it is useless.
     pub(crate) fn create(path: &Path) -> Result<Self, IndexError> {
-        File::options().write(true).create_new(true).mode(0o600).open(path)?;
-        let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        let sql = Connection::open_with_flags_and_vfs(path, flags, "unix-none");
-        fs::remove_file(path)?;
-        let sql = sql?;
-        sql.set_prepared_statement_cache_capacity(32);
+        let sql = temporary_database::create(path)?;
         sql.execute_batch(SCHEMA)?;
         sql.execute_batch("BEGIN")?;
         let (swept, unparked) = Default::default();

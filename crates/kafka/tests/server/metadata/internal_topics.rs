@@ -101,7 +101,12 @@ fn internal_topics_are_listed_and_read_only_and_empty_without_groups() {
         assert_eq!(listed(&mut client), expected.map(|(name, internal, n)| (name.to_owned(), internal, n)));
         for name in NAMES {
             let topic = find(&mut client, name);
-            assert_eq!((end(&mut client, name), fetch(&mut client, &topic)), (0, (ErrorCode::NONE, 0)));
+            assert_eq!(end(&mut client, name), 0);
+            // A tombstone takes a reader to an end above 0.
+            let (has_tombstone, (error, bytes)) =
+                (offset_at(&mut client, name, -1) > 0, fetch(&mut client, &topic));
+            assert_eq!((error, bytes > 0), (ErrorCode::NONE, has_tombstone));
+            assert_eq!(has_tombstone, life == 1 && name == NAMES[0]);
             let request =
                 CreateTopicsRequest { topics: vec![new_topic(name)], ..CreateTopicsRequest::default() };
             assert_eq!(client.call(7, &request).topics[0].error_code, ErrorCode::TOPIC_ALREADY_EXISTS);

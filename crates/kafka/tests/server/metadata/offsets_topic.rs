@@ -17,7 +17,7 @@ use ottla_testing_internal::{TestBroker, TestClient, eventually};
 use super::internal_topics::end;
 use crate::{
     members::{alone, broker, broker_with, commit, commit_one, committing, enter, offset, subscription},
-    support::{Log, create},
+    support::create,
 };
 
 const TOPIC: &str = "__consumer_offsets";
@@ -109,8 +109,6 @@ fn a_reader_learns_all_offsets_and_then_only_the_changes() {
     );
     commit_one(&mut client, "idle", &orders, 0, 7);
     let log = broker.broker().topics().named(TOPIC).unwrap().partitions[0].clone();
-    assert_eq!(log.memory().state, 0, "nobody has read the topic");
-    assert_eq!(end(&mut client, TOPIC), 603);
     reader.until(&mut client, |it| it.position == 603);
     assert!((0..600).all(|it| reader.offset("wide", it) == Some(it.into())));
 
@@ -166,28 +164,40 @@ fn a_position_stays_valid_across_restarts() {
 }
 
 #[test]
-fn at_the_memory_limit_known_offsets_still_change_and_deletions_make_room() {
-    let (lines, broker) = (Log::from_now_on(), broker_with(&["memory.budget=33554432"]));
+fn asking_for_the_end_builds_nothing_and_a_reader_up_to_that_end_learns_all_offsets() {
+    let broker = broker();
     let (mut client, mut reader) = (broker.client(), Reader::default());
     let orders = create(&mut client, "orders", 600);
-    let fill = |client: &mut TestClient, group, to| {
-        let large = |index| OffsetCommitRequestPartition {
-            committed_metadata: Some("m".repeat(4000).into()),
-            ..offset(index, to)
-        };
-        commit(client, 9, &committing(9, group, &orders, (0..600).map(large).collect()));
-    };
-    fill(&mut client, "a", 1);
-    fill(&mut client, "b", 1);
-    reader.until(&mut client, |it| it.offset("b", 0).is_some());
-    fill(&mut client, "a", 2);
-    reader.until(&mut client, |it| it.offset("a", 599) == Some(2));
-    assert_eq!(reader.offset("b", 599), None);
-    assert!(!lines.lines(&["lag monitors miss"]).is_empty());
-
-    delete_group(&mut client, "a");
-    for mut reader in [reader, Reader::default()] {
-        reader.until(&mut client, |it| it.offset("b", 599).is_some() && it.values.len() == 601);
+    for group in ["a", "b"] {
+        commit(&mut client, 9, &committing(9, group, &orders, (0..600).map(|it| offset(it, 7)).collect()));
     }
-    assert!(broker.broker().topics().named(TOPIC).unwrap().partitions[0].memory().state <= 4 << 20);
+    let told = end(&mut client, TOPIC);
+    assert_eq!(end(&mut client, TOPIC), told);
+    let log = broker.broker().topics().named(TOPIC).unwrap().partitions[0].clone();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    assert_eq!(runtime.block_on(log.find_by_time(TimeQuery::Greatest)).unwrap(), None);
+
+    let mut last_records = Reader { position: told - 50, ..Reader::default() };
+    last_records.until(&mut client, |it| it.position == told);
+    reader.until(&mut client, |it| it.position == told);
+    assert_eq!((last_records.values.len(), reader.values.len()), (50, 1202));
+    commit_one(&mut client, "a", &orders, 0, 8);
+    reader.until(&mut client, |it| it.offset("a", 0) == Some(8));
+    assert_eq!((reader.position, end(&mut client, TOPIC)), (told + 1, told + 1));
+}
+
+#[test]
+fn the_memory_budget_does_not_limit_the_records() {
+    let broker = broker_with(&["memory.budget=33554432"]);
+    let (mut client, mut reader) = (broker.client(), Reader::default());
+    let orders = create(&mut client, "orders", 600);
+    let large = |index| OffsetCommitRequestPartition {
+        committed_metadata: Some("m".repeat(4000).into()),
+        ..offset(index, 1)
+    };
+    for group in 0..15 {
+        commit(&mut client, 9, &committing(9, &group.to_string(), &orders, (0..600).map(large).collect()));
+    }
+    reader.until(&mut client, |it| it.values.len() == 15 * 601);
+    assert!(reader.values.values().map(Vec::len).sum::<usize>() > 32 << 20);
 }
