@@ -45,7 +45,11 @@ impl Broker {
             loop {
                 let (next, now) = (lock.next_producer().await?, lock.now());
                 let change = match lock.transaction() {
-                    Ok(known) => known.init(sender, timeout, next, now)?,
+                    Ok(known) => {
+                        // Flink takes epoch 0 for an id that was never used, and ends its search for open transactions there.
+                        let next = ProducerInstance::new(next.id.0, next.epoch.0.max(1));
+                        known.init(sender, timeout, next, now)?
+                    }
                     Err(_) => Some(Change::to(Record::new(next, timeout, now.wall))),
                 };
                 lock.make(change).await?;

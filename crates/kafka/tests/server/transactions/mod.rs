@@ -502,3 +502,21 @@ fn operators_end_hanging_transactions_and_cannot_tear_others() {
         assert_eq!(live.end(client, 5, true), Err(Code::PRODUCER_FENCED));
     }
 }
+
+#[test]
+fn only_an_unused_id_gets_epoch_0_after_a_restart() {
+    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(CREATED)));
+    let setup = Setup { clock: clock.clone(), ..Setup::default() };
+    let before = Producer::start(&mut TestBroker::in_directory_with(dir.path(), &setup).client(), "idle");
+    clock.advance(Duration::from_secs(60));
+    let broker = TestBroker::in_directory_with(dir.path(), &setup);
+    let client = &mut broker.client();
+    let (idle, unused) = (Producer::start(client, "idle"), Producer::start(client, "unused"));
+    assert_ne!(idle.id, before.id);
+    assert_eq!((before.epoch, idle.epoch, unused.epoch), (0, 1, 0));
+    let topic = &create(client, "t", 1);
+    assert_eq!(idle.send(client, 12, topic, 0, 0), Ok(0));
+    assert_eq!(before.end(client, 5, true).err(), Some(Code::PRODUCER_FENCED));
+    idle.end(client, 5, true).unwrap();
+    assert_eq!(read(client, topic, 0), (2, vec![]));
+}
