@@ -102,6 +102,8 @@ pub(crate) struct Position {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: usize,
     pub(crate) offset: Offset,
+    /// Earlier offsets are no lag. Each leader of `__consumer_offsets` skips many.
+    pub(crate) lag_start: Offset,
     /// `None` if another broker leads the partition.
     pub(crate) end: Option<Offset>,
     /// Only for a share group.
@@ -179,7 +181,11 @@ impl TopicLag {
 
 impl Position {
     pub(crate) fn lag(&self) -> Option<i64> {
-        let behind = || self.end.filter(|_| self.offset.0 >= 0).map(|end| (end.0 - self.offset.0).max(0));
+        let behind = || {
+            self.end
+                .filter(|_| self.offset.0 >= 0)
+                .map(|end| (end.0 - self.offset.max(self.lag_start).0).max(0))
+        };
         self.backlog.map_or_else(behind, |it| it.records)
     }
 
@@ -208,17 +214,26 @@ impl Position {
     fn of_queue(Progress { topic, partition, start, lag, in_flight }: Progress) -> Self {
         let end = topic.partition(partition).map(|log| log.bounds().high_watermark).filter(|end| end.0 >= 0);
         let backlog = Some(Backlog { records: lag, in_flight });
-        Self { topic: topic.name.clone(), partition: partition as usize, offset: start, end, backlog }
+        Self {
+            topic: topic.name.clone(),
+            partition: partition as usize,
+            offset: start,
+            lag_start: Offset::ZERO,
+            end,
+            backlog,
+        }
     }
 
     /// A negative offset stands for none.
     fn of(row: &OffsetRow, topics: &Topics) -> Option<Self> {
         let topic = topics.with_id(row.key.topic).filter(|_| row.offset.0 >= 0)?;
-        let end = topic.partition(row.key.partition.0)?.bounds().high_watermark;
+        let bounds = topic.partition(row.key.partition.0)?.bounds();
+        let end = bounds.high_watermark;
         Some(Self {
             topic: topic.name.clone(),
             partition: row.key.partition.0 as usize,
             offset: row.offset,
+            lag_start: if topic.is_internal { bounds.log_start } else { Offset::ZERO },
             end: (end.0 >= 0).then_some(end),
             backlog: None,
         })

@@ -16,7 +16,7 @@ pub struct Progress {
     pub committed: Option<i64>,
     /// The first offset and the end of the log, if known.
     pub bounds: Option<(i64, i64)>,
-    /// The lag of a share group, as the broker reports it. It leaves out the finished records after the start offset.
+    /// The lag, if it is not the distance to the end. That of a share group leaves out the finished records after the start offset.
     pub backlog: Option<i64>,
 }
 
@@ -75,8 +75,13 @@ pub async fn of_groups(
     }
     let partitions: Vec<_> = all.iter().flatten().flat_map(BTreeMap::keys).cloned().collect();
     let bounds = position::bounds(admin, &partitions).await?;
-    for (progress, bounds) in all.iter_mut().flatten().flat_map(BTreeMap::values_mut).zip(bounds) {
+    for (((topic, _), progress), bounds) in all.iter_mut().flatten().flatten().zip(bounds) {
         progress.bounds = bounds;
+        // In Ottla, each leader of this topic skips many offsets.
+        if &**topic == "__consumer_offsets" {
+            progress.backlog =
+                progress.lag().zip(bounds).map(|(lag, (start, end))| lag.min(end.saturating_sub(start)));
+        }
     }
     Ok(all)
 }

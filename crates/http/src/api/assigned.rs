@@ -38,6 +38,7 @@ pub(super) fn add(request: &Request, group: &GroupDescription, positions: &mut V
                 partition,
                 offset: Offset(-1),
                 end,
+                lag_start: Offset::ZERO,
                 backlog: None,
             });
         }
