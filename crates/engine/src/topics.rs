@@ -20,6 +20,7 @@ use tokio::task::JoinHandle;
 use crate::{
     broker::Broker,
     internal,
+    metrics::TopicFailures,
     names::{self, InvalidName},
     ordered::{Order, view_name_taken},
     settings::{BrokerSettings, EffectiveTopicSettings, SettingError, TopicSettings},
@@ -61,6 +62,7 @@ pub struct Topic {
     pub replicas: Option<i16>,
     /// The logs of its partitions, by partition index.
     pub partitions: Vec<Arc<dyn Log>>,
+    pub failures: Arc<TopicFailures>,
     /// Whether it is an [ordered topic](crate::ordered), a view, or neither.
     pub(crate) order: Order,
 }
@@ -102,12 +104,13 @@ impl Topic {
             settings,
             replicas: row.replicas,
             partitions,
+            failures: Arc::default(),
         }
     }
 
     /// A copy, for a change to some of its parts.
     pub(crate) fn clone_parts(&self) -> Self {
-        let Self { id, name, is_internal, given, settings, replicas, partitions, order } = self;
+        let Self { id, name, is_internal, given, settings, replicas, partitions, failures, order } = self;
         Self {
             id: *id,
             name: name.clone(),
@@ -116,6 +119,7 @@ impl Topic {
             settings: settings.clone(),
             replicas: *replicas,
             partitions: partitions.clone(),
+            failures: failures.clone(),
             order: order.clone(),
         }
     }

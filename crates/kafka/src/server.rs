@@ -94,7 +94,7 @@ struct KafkaThread {
 
 impl KafkaThread {
     async fn serve(self, mut incoming: Incoming<ListenerSecurity>) {
-        metrics::attach(self.network.handle.broker().metrics());
+        metrics::attach(self.network.handle.broker());
         // Each connection holds a sender: the channel closes when the last connection has ended.
         let (alive, mut ended) = mpsc::channel::<()>(1);
         while let Some(accepted) = incoming.next().await {

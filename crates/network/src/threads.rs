@@ -182,6 +182,7 @@ impl Network {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let run = move || {
                 LocalSet::new().block_on(&runtime, async {
+                    broker.metrics().network_threads.add_current();
                     if number == 0 {
                         spawn_local(broker.clone().keep_transactions());
                         spawn_local(broker.clone().follow_cluster());

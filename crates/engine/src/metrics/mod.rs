@@ -1,10 +1,11 @@
 //! The counters of the protocol adapters. The HTTP server shows them. The adapters name their APIs and errors.
 //!
-//! Invariant: a request writes only to the counters of its thread and its connection. So threads never wait for each other here.
+//! Invariant: a successful request writes only to the counters of its thread and its connection. So threads never wait for each other here.
 
 mod connections;
 mod mqtt;
 mod requests;
+mod threads;
 mod window;
 
 use std::sync::{
@@ -19,7 +20,8 @@ use tokio::sync::Notify;
 pub use self::{
     connections::{ClientNames, Connection, ConnectionUsage, Connections, Listed},
     mqtt::{Gauge, MqttMetrics},
-    requests::{ApiCounts, RequestCounts},
+    requests::{ApiCounts, RequestCounts, TopicFailures},
+    threads::{NetworkThreads, ThreadTimes},
     window::ProduceWindow,
 };
 
@@ -36,6 +38,7 @@ pub struct Metrics {
     pub failed_logins: Counter,
     /// The waits for memory that took longer than five seconds.
     pub long_memory_waits: Counter,
+    pub network_threads: NetworkThreads,
     /// The counters of the MQTT server.
     pub mqtt: Arc<MqttMetrics>,
     /// Measures the memory of the protocol adapter.

@@ -2,7 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use ottla_storage::Histogram;
+use ottla_storage::{Counter, Histogram};
+
+/// The failed requests for a topic. A request counts once for each partition.
+#[derive(Debug, Default)]
+pub struct TopicFailures {
+    pub produces: Counter,
+    pub fetches: Counter,
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct ApiCounts {

@@ -429,13 +429,14 @@ fn unanswered(started: Vec<Started>) -> Result<Reply, RequestError> {
         }
         Ok(_) => None,
     };
-    match started.into_iter().flat_map(|topic| topic.outcomes).find_map(refusal) {
-        Some((index, Refusal { code, why, .. })) => {
+    for Started { name, topic_id, outcomes } in started {
+        if let Some((index, Refusal { code, why, .. })) = outcomes.into_iter().find_map(refusal) {
             metrics::errors(ApiKey::PRODUCE, &[(code, 1)]);
-            Err(RequestError::Unanswered(format!("partition {index}: {code}: {why}")))
+            metrics::topic_error(&name, topic_id, code, |it| &it.produces);
+            return Err(RequestError::Unanswered(format!("partition {index}: {code}: {why}")));
         }
-        None => Ok(Reply::Nothing),
     }
+    Ok(Reply::Nothing)
 }
 
 async fn answer(call: Call, started: Vec<Started>) -> Result<Frame, EncodeError> {
@@ -443,10 +444,14 @@ async fn answer(call: Call, started: Vec<Started>) -> Result<Frame, EncodeError>
     for Started { name, topic_id, outcomes } in started {
         let mut partition_responses = Vec::with_capacity(outcomes.len());
         for (index, outcome) in outcomes {
-            partition_responses.push(match outcome {
+            let response = match outcome {
                 Err(refusal) => refused(index, refusal),
                 Ok(ticket) => appended(call, index, ticket.await),
-            });
+            };
+            if response.error_code != ErrorCode::NONE {
+                metrics::topic_error(&name, topic_id, response.error_code, |it| &it.produces);
+            }
+            partition_responses.push(response);
         }
         responses.push(TopicProduceResponse {
             name,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_engine::Topic;
 use ottla_storage::{Counter, GroupKind, LogTraffic, Shard};
 
 use super::scrape::{PartitionGauge, Scrape};
@@ -33,19 +34,35 @@ const PARTITIONS: &[PartitionGauge] = &[
     ("kafka_cluster_partition_underreplicated", "Always 0.", |_| 0),
 ];
 
-/// The name of a counter, its help, and the part of each partition.
-type TopicCounter = (&'static str, &'static str, fn(&LogTraffic) -> &Counter);
+/// The name of a counter, its help, and its value for a topic.
+type TopicCounter = (&'static str, &'static str, fn(&Topic) -> u64);
 
 /// The first three are in the order of the broker's totals.
-const TOPICS: [TopicCounter; 5] = [
-    ("kafka_server_brokertopicmetrics_bytesin_total", "Bytes of appended batches.", |it| &it.bytes_in),
-    ("kafka_server_brokertopicmetrics_bytesout_total", "Bytes of fetched batches.", |it| &it.bytes_out),
-    ("kafka_server_brokertopicmetrics_messagesin_total", "Appended records.", |it| &it.records_in),
-    ("kafka_server_brokertopicmetrics_totalproducerequests_total", "Appended batches.", |it| &it.batches_in),
+const TOPICS: [TopicCounter; 7] = [
+    ("kafka_server_brokertopicmetrics_bytesin_total", "Bytes of appended batches.", |topic| {
+        sum(topic, |it| &it.bytes_in)
+    }),
+    ("kafka_server_brokertopicmetrics_bytesout_total", "Bytes of fetched batches.", |topic| {
+        sum(topic, |it| &it.bytes_out)
+    }),
+    ("kafka_server_brokertopicmetrics_messagesin_total", "Appended records.", |topic| {
+        sum(topic, |it| &it.records_in)
+    }),
+    ("kafka_server_brokertopicmetrics_totalproducerequests_total", "Appended batches.", |topic| {
+        sum(topic, |it| &it.batches_in)
+    }),
     (
         "kafka_server_brokertopicmetrics_totalfetchrequests_total",
         "Fetches, counted for each partition.",
-        |it| &it.fetches,
+        |topic| sum(topic, |it| &it.fetches),
+    ),
+    ("kafka_server_brokertopicmetrics_failedproducerequests_total", "Refused batches.", |topic| {
+        topic.failures.produces.get()
+    }),
+    (
+        "kafka_server_brokertopicmetrics_failedfetchrequests_total",
+        "Failed fetches, counted for each partition.",
+        |topic| topic.failures.fetches.get(),
     ),
 ];
 
@@ -84,7 +101,8 @@ pub(in crate::observe) async fn answer(services: &Services) -> Reply {
         server(&mut scrape);
         connections(&mut scrape.out, services);
         let (recent, now) = (&services.observed.exporters.recent_requests, broker.clock().monotonic());
-        recent.borrow_mut().write(&mut scrape.out, &broker.metrics().requests(), now);
+        let (requests, threads) = (broker.metrics().requests(), broker.metrics().network_threads.times());
+        recent.borrow_mut().write(&mut scrape.out, &requests, threads, now);
         if let Some(lag) = lag.filter(|it| !it.is_incomplete) {
             groups(&mut scrape.out, &lag);
         }
@@ -182,10 +200,14 @@ async fn topics(scrape: &mut Scrape, totals: &[u64]) {
     for (at, (name, help, counter)) in TOPICS.into_iter().enumerate() {
         scrape.out.counter(name, help).known(totals.get(at).copied());
         for topic in topics.all() {
-            let sum: u64 = topic.partitions.iter().map(|log| counter(log.traffic()).get()).sum();
-            if sum > 0 || topic.partitions.iter().any(|log| scrape.broker.leads(log)) {
-                scrape.sample(&[("topic", &topic.name)], &sum).await;
+            let count = counter(topic);
+            if count > 0 || topic.partitions.iter().any(|log| scrape.broker.leads(log)) {
+                scrape.sample(&[("topic", &topic.name)], &count).await;
             }
         }
     }
+}
+
+fn sum(topic: &Topic, counter: fn(&LogTraffic) -> &Counter) -> u64 {
+    topic.partitions.iter().map(|log| counter(log.traffic()).get()).sum()
 }

@@ -1,30 +1,48 @@
-//! Requests, their errors and their times, under the names of the JMX exporter.
+//! Requests, their errors, their times and the load of their threads, under the names of the JMX exporter.
 
 use std::{iter, mem, time::Duration};
 
-use ottla_engine::metrics::RequestCounts;
+use ottla_engine::metrics::{RequestCounts, ThreadTimes};
 
 use crate::observe::exposition::Exposition;
 
-/// Quantiles cover at least this time, and with frequent scrapes about twice as much at most.
+/// Quantiles and the idle share cover at least this time, and with frequent scrapes about twice as much at most.
 const WINDOW: Duration = Duration::from_secs(60);
 /// The labels are spelled as the exporter's rules spell them.
 const QUANTILES: [(&str, f64); 6] =
     [("0.50", 0.5), ("0.75", 0.75), ("0.95", 0.95), ("0.98", 0.98), ("0.99", 0.99), ("0.999", 0.999)];
+/// The network threads also handle the requests, so both of Kafka's pools get their figure.
+const IDLE: [&str; 2] = [
+    "kafka_network_socketserver_networkprocessoravgidle_percent",
+    "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+];
 
 /// The counts at two earlier scrapes. Quantiles since the broker's start would hide a slowdown.
 #[derive(Default)]
 pub(super) struct RecentRequests {
     older: RequestCounts,
     newer: RequestCounts,
+    older_threads: ThreadTimes,
+    newer_threads: ThreadTimes,
     newer_taken: Duration,
 }
 
 impl RecentRequests {
-    pub(super) fn write(&mut self, out: &mut Exposition, current: &RequestCounts, now: Duration) {
+    pub(super) fn write(
+        &mut self,
+        out: &mut Exposition,
+        current: &RequestCounts,
+        threads: ThreadTimes,
+        now: Duration,
+    ) {
         if now >= self.newer_taken + WINDOW {
             self.older = mem::replace(&mut self.newer, current.clone());
+            self.older_threads = mem::replace(&mut self.newer_threads, threads);
             self.newer_taken = now;
+        }
+        for name in IDLE {
+            out.gauge(name, "The recent idle share of the network threads, from 0 to 1.")
+                .value(&threads.idle_share_since(self.older_threads));
         }
         let named =
             || current.0.iter().flat_map(|(api, counts)| names(api).map(move |name| (name, *api, counts)));
@@ -64,6 +82,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_idle_share_forgets_old_work() {
+        let mut recent = RecentRequests::default();
+        for (total, busy, share) in
+            [(0, 0, "1"), (60, 45, "0.25"), (90, 45, "0.5"), (120, 45, "1"), (180, 106, "0")]
+        {
+            let ([total, busy], mut out) = ([total, busy].map(Duration::from_secs), Exposition::default());
+            recent.write(&mut out, &RequestCounts::default(), ThreadTimes { busy, total }, total);
+            assert!(IDLE.iter().all(|name| out.text.contains(&format!("{name} {share}\n"))), "{}", out.text);
+        }
+    }
+
+    #[test]
     fn quantiles_forget_old_requests() {
         let (mut recent, mut counts) = (RecentRequests::default(), RequestCounts::default());
         let steps = [
@@ -77,7 +107,7 @@ mod tests {
                 counts.of("Produce").times.record(Duration::from_millis(millis));
             }
             let mut out = Exposition::default();
-            recent.write(&mut out, &counts, Duration::from_secs(second));
+            recent.write(&mut out, &counts, ThreadTimes::default(), Duration::from_secs(second));
             assert_eq!(out.text.lines().find_map(|it| Some(it.split_once(r#""0.50"} "#)?.1)), median);
         }
     }

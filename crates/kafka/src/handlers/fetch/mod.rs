@@ -37,6 +37,7 @@ use crate::{
     context::{Call, Context},
     errors,
     fetch_session::{Fetching, PartitionSummary, TopicKey, Wanted},
+    metrics,
     permissions::CLUSTER,
     reply::{Frame, Part, Reply, frame, frame_with, origin},
 };
@@ -536,6 +537,9 @@ fn encode<'a>(
             last = Some(&wanted.topic);
         }
         if let Some(topic) = responses.last_mut() {
+            if result.error != ErrorCode::NONE {
+                metrics::topic_error(&topic.topic, topic.topic_id, result.error, |it| &it.fetches);
+            }
             topic.partitions.push(result.data(call, wanted.from.partition, &mut externals));
         }
     }

@@ -2,13 +2,19 @@
 
 use std::collections::HashMap;
 
-use ottla_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::messages::{
+    fetch::{FetchPartition, FetchRequest, FetchTopic},
+    produce::ProduceRequest,
+};
 use ottla_records::BatchBuilder;
 use ottla_testing_internal::eventually;
 
-use crate::http::{
-    traffic::{commit, create, produce, scrape_text},
-    web::Web,
+use crate::{
+    cli::shell::Shell,
+    http::{
+        traffic::{commit, create, produce, scrape_text},
+        web::Web,
+    },
 };
 
 const PAGE: &str = include_str!("../../../../../docs/run/dashboards.md");
@@ -88,6 +94,36 @@ fn traffic_has_the_names_of_the_jmx_exporter() {
 }
 
 #[test]
+fn failures_count_for_their_topic_and_work_lowers_the_idle_share() {
+    let web = Web::start(&["--set", "log.message.downconversion.enable=false"]);
+    let mut client = web.broker.client();
+    create(&mut client, "a", 1);
+    create(&mut client, "b", 1);
+    for (topic, acks) in [("a", 1), ("a", 5), ("a", 5), ("b", 1), ("missing", 5)] {
+        client.call(9, &ProduceRequest { acks, ..produce(topic, BatchBuilder::new(), 1, b"").0 });
+    }
+    // Only the first one fails, because it needs a conversion.
+    for (version, fetch_offset) in [(3, 0), (11, 0), (11, 99)] {
+        let partitions =
+            vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
+        let topics = vec![FetchTopic { topic: "b".into(), partitions, ..Default::default() }];
+        client.call(version, &FetchRequest { topics, ..Default::default() });
+    }
+    let samples = scrape(&web, "jmx");
+    check(
+        &samples,
+        &[
+            (r#"server_brokertopicmetrics_failedproducerequests_total{topic="a"}"#, 2.0),
+            (r#"server_brokertopicmetrics_failedproducerequests_total{topic="b"}"#, 0.0),
+            (r#"server_brokertopicmetrics_failedfetchrequests_total{topic="a"}"#, 0.0),
+            (r#"server_brokertopicmetrics_failedfetchrequests_total{topic="b"}"#, 1.0),
+        ],
+    );
+    let idle = || scrape(&web, "jmx")["kafka_network_socketserver_networkprocessoravgidle_percent"];
+    assert!(eventually(|| (0.1..1.0).contains(&idle())));
+}
+
+#[test]
 fn offsets_have_the_names_of_kafka_exporter() {
     let web = Web::start(&[]);
     let mut client = web.broker.client();
@@ -115,4 +151,19 @@ fn offsets_have_the_names_of_kafka_exporter() {
         ],
     );
     assert_eq!(samples.keys().filter(|it| it.starts_with("kafka_topic_partition_")).count(), 7 * 300);
+}
+
+#[test]
+fn the_offsets_that_a_new_leader_of_consumer_offsets_skips_are_no_lag() {
+    let Web { broker, dir, .. } = Web::start(&[]);
+    commit(&mut broker.client(), "monitor", "__consumer_offsets", 0);
+    drop(broker);
+    let web = Web::start_in(dir, &["--listen", "127.0.0.1:0"]);
+    let lag = r#"consumergroup_lag_sum{consumergroup="monitor",topic="__consumer_offsets"}"#;
+    check(&scrape(&web, "kafka_exporter"), &[(lag, 0.0)]);
+    // The command asks for the end, and so reserves offsets.
+    Shell::new(web.broker.addresses[0]).check(
+        "ottla group list -o plain | cut -f 5; ottla consume __consumer_offsets --until end -f '%o\\n' | wc -l",
+        "4000000\n2",
+    );
 }
