@@ -6,7 +6,8 @@
 //! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
 //! | `progress`, `offset_map`, `compare`, `conflicts` | how far a partition is copied, and whether it is a copy |
 //! | `copier`, `pack` | the records |
-//! | `groups`, `permissions`, `transactions` | committed offsets; ACLs and users; transactional ids |
+//! | `groups`, `group_settings` | the offsets and settings of groups |
+//! | `permissions`, `transactions` | ACLs and users; transactional ids |
 //!
 //! The mirror stores nothing on its own machine, changes nothing in the source, and deletes no record.
 
@@ -15,6 +16,7 @@
 mod compare;
 mod conflicts;
 mod copier;
+mod group_settings;
 mod groups;
 mod notes;
 mod offset_map;

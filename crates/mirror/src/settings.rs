@@ -168,21 +168,25 @@ async fn change(
             _ => {}
         }
     }
-    apply(mirror, &topic.target.name, changes).await.map_err(in_target)
+    apply(mirror, &ConfigResource::topic(&*topic.target.name), changes).await.map_err(in_target)
 }
 
 /// Makes all changes in one step, because a mix of old and new values can delete records. If the target refuses that, the
 /// required settings still change together, and the others one by one.
-async fn apply(mirror: &Mirror, topic: &str, changes: Vec<Change<'_>>) -> Result<(), Error> {
+pub async fn apply(
+    mirror: &Mirror,
+    resource: &ConfigResource,
+    changes: Vec<Change<'_>>,
+) -> Result<(), Error> {
     let is_refusal = |error: &Error| matches!(error.code_name(), Some("INVALID_CONFIG" | "POLICY_VIOLATION"));
-    match alter(mirror, topic, &changes).await {
+    match alter(mirror, resource, &changes).await {
         Err(error) if is_refusal(&error) => {}
         result => return result,
     }
     let (required, others): (Vec<_>, _) = changes.into_iter().partition(|(name, _)| REQUIRED.contains(name));
-    alter(mirror, topic, &required).await?;
+    alter(mirror, resource, &required).await?;
     for change in others {
-        match alter(mirror, topic, &[change]).await {
+        match alter(mirror, resource, &[change]).await {
             Err(error) if is_refusal(&error) => {
                 mirror.notes.warn(format!("{} is not copied: {error}", change.0))
             }
@@ -193,17 +197,13 @@ async fn apply(mirror: &Mirror, topic: &str, changes: Vec<Change<'_>>) -> Result
 }
 
 /// Sends one request. The target makes all of its changes or none.
-async fn alter(mirror: &Mirror, topic: &str, changes: &[Change<'_>]) -> Result<(), Error> {
+async fn alter(mirror: &Mirror, resource: &ConfigResource, changes: &[Change<'_>]) -> Result<(), Error> {
     if changes.is_empty() {
         return Ok(());
     }
-    let request =
-        changes.iter().fold(
-            ConfigChanges::of(ConfigResource::topic(topic)),
-            |request, change| match *change {
-                (name, Some(value)) => request.set(name, value),
-                (name, None) => request.delete(name),
-            },
-        );
+    let request = changes.iter().fold(ConfigChanges::of(resource.clone()), |request, change| match *change {
+        (name, Some(value)) => request.set(name, value),
+        (name, None) => request.delete(name),
+    });
     mirror.target.admin().alter_configs([request]).await?.into_iter().try_for_each(|(_, result)| result)
 }

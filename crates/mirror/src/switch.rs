@@ -16,7 +16,7 @@ use ottla_cli_base::{
 use tokio::time::sleep;
 
 use super::{
-    Mirror,
+    Mirror, group_settings,
     groups::{self, Commits, CopiedOffsets, Occasion},
     in_source, permissions,
     progress::{self, Progresses},
@@ -90,13 +90,14 @@ pub async fn switch(mirror: &Mirror, quiet_for: Duration, limit: Limit) -> Resul
     Ok(())
 }
 
-/// Gives groups their exact offsets and topics their final settings, and copies the transactional ids.
+/// Gives groups their exact offsets, gives groups and topics their final settings, and copies the transactional ids.
 pub async fn finish(
     mirror: &Mirror,
     topics: &Topics,
     progresses: &Progresses,
     groups: BTreeMap<String, Commits>,
 ) -> Result {
+    group_settings::copy(mirror, &Vec::from_iter(groups.keys().map(String::as_str))).await?;
     for (group, commits) in groups {
         groups::copy(mirror, &group, commits, progresses, &mut CopiedOffsets::default(), Occasion::Switch)
             .await?;
@@ -124,6 +125,7 @@ async fn try_group(mirror: &Mirror, group: &str) -> Result {
     for (partition, commit) in &commits {
         has_reached(mirror, &progresses, partition, commit.offset).await?;
     }
+    group_settings::copy(mirror, &[group]).await?;
     groups::copy(mirror, group, commits, &progresses, &mut CopiedOffsets::default(), Occasion::SwitchOfGroup)
         .await
 }

@@ -7,6 +7,7 @@ use ottla_protocol::messages::{
     init_producer_id::{COPIED_IDS, CopiedId, InitProducerIdRequest},
     share_group_heartbeat::ShareGroupHeartbeatRequest,
 };
+use ottla_server::{Rule, Server};
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, NewRecord};
 use ottla_testing_internal::{Setup, TestBroker, eventually};
@@ -324,7 +325,7 @@ fn an_ordinary_user_copies_what_its_permissions_allow() {
         ids() { mirror switch $users --quiet-for 1ms >out 2>&1; grep -i -m 1 'transactional ids' out; }
         ids; from acl add --user reader --operation describe --transactional-id '*' >out
         ids; to acl add --user writer --operation write --transactional-id x >out
-        ids; tail -1 out"#,
+        ids; grep 'settings of groups' out; tail -1 out"#,
         "problem: target: [..] topic a [..]TOPIC_AUTHORIZATION_FAILED[..]
 0
 1
@@ -333,6 +334,7 @@ a t
 warning: transactional ids cannot be copied (source: [..] Describe [..]
 warning: transactional ids cannot be copied (target: [..]TRANSACTIONAL_ID_AUTHORIZATION_FAILED[..]
 Transactional ids copied: 1
+warning: settings of groups may be missing in the target (source: [..]GROUP_AUTHORIZATION_FAILED[..]
 The target has everything.[..]",
     );
 }
@@ -474,6 +476,19 @@ fn share_groups_and_schedules_stay_in_the_source() {
 }
 
 #[test]
+fn a_switch_copies_the_settings_that_a_group_lacks_in_the_target() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        "echo a | from produce t -q; once; name=streams.num.standby.replicas
+        for group in first second tuned; do commit from $group 1; from config set -g $group $name=1 >out; done
+        to config set -g tuned $name=2 >out
+        value() { to config get -g $1 -o plain | grep $name | cut -f 2; }
+        mirror switch-group first 2>out; value first; mirror switch --quiet-for 1ms 2>out; value second; value tuned",
+        "1\n1\n2",
+    );
+}
+
+#[test]
 fn until_equal_names_the_transaction_that_it_waits_for() {
     let (_brokers, pair) = two_brokers(&[]);
     pair.check(
@@ -492,6 +507,24 @@ fn a_target_that_cannot_take_transactional_ids_is_announced_and_stops_no_switch(
         once; mirror switch --quiet-for 1ms 2>out && head -1 out && tail -1 out",
         "warning: transactional ids cannot be copied (only an Ottla [..] --allowNonRestoredState\nThe target has everything.[..]",
     );
+}
+
+#[test]
+fn a_target_that_does_not_say_whether_it_takes_transactional_ids_delays_the_switch() {
+    let (from, to) = (source(&[]), Server::builder().temporary().faults(true).start_blocking().unwrap());
+    let pair = Pair::new(from.address(), to.bootstrap());
+    pair.check("from topic create t -p 1 >out; echo a | from produce t -q --transactional-id x; once", "");
+    let rule = to.faults().add_rule(Rule::drop_before().request("InitProducerId")).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            pair.check("eventually 'grep ^Waiting:.target: switch'", "");
+            to.faults().remove_rule(rule.id).unwrap();
+        });
+        pair.check(
+            "mirror switch --quiet-for 1ms --timeout 3s --wait 1m 2>switch; grep -i 'transactional ids' switch",
+            "Transactional ids copied: 1",
+        );
+    });
 }
 
 /// A transactional id with a producer id and an epoch.
