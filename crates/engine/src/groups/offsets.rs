@@ -6,7 +6,7 @@ use ottla_coordinator::{
     InstanceId, MemberEpoch, MemberId, classic,
     consumer::{CommitVia, Topics as _},
 };
-use ottla_storage::{GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
+use ottla_storage::{GroupKind, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
 
 use super::{error::GroupError, group::CONSUMER, handle::Groups};
 
@@ -113,8 +113,11 @@ impl Groups {
     pub async fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Result<Vec<bool>, GroupError> {
         self.check_exists(group).await?;
         let begun = self.run(group, move |group, step| {
-            // Only the subscriptions of consumers can be read.
-            if group.has_members() && group.machine.protocol_type() != CONSUMER {
+            // Only the subscriptions of consumers and of streams groups can be read.
+            if group.has_members()
+                && group.machine.protocol_type() != CONSUMER
+                && group.machine.kind() != GroupKind::Streams
+            {
                 return Err(classic::Refusal::NonEmptyGroup.into());
             }
             let (subscription, topics) = (group.machine.subscription(&step.context.settings), step.topics());
