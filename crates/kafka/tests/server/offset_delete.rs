@@ -120,3 +120,17 @@ fn offsets_of_subscribed_topics_are_kept() {
     let (_, codes) = delete(&mut client, "unreadable", asked);
     assert_eq!(codes, [ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC; 2]);
 }
+
+#[test]
+fn a_running_streams_group_keeps_only_the_offsets_of_its_inputs() {
+    let broker = ottla_testing_internal::TestBroker::start(&[]);
+    let client = &mut broker.client();
+    let topics = ["orders", "old"].map(|name| create(client, name, 1));
+    for topic in &topics {
+        commit_one(client, "app", topic, 0, 7);
+    }
+    client.call(1, &crate::streams_groups::joining("a", "orders"));
+    let (_, codes) = delete(client, "app", &[("orders", &[0]), ("old", &[0])]);
+    assert_eq!(codes, [ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC, ErrorCode::NONE]);
+    assert_eq!(topics.map(|topic| committed(client, "app", &topic, 0)), [7, -1]);
+}
