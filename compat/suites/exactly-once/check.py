@@ -4,7 +4,7 @@ While a transaction is open, SIGKILL hits the program, then the broker, then bot
 the other two. Afterwards, librdkafka reads the output with read_committed. It must find exactly the expected values for each key, in
 order. Data and logs go to the working directory.
 
-The joined programs have a second instance, which is never killed. joined-streams needs the jars of Kafka's tools in $TOOLS.
+The joined programs have two instances, and only one is killed. joined-streams needs the jars of Kafka's tools in $TOOLS.
 """
 import os
 import random
@@ -102,14 +102,15 @@ class Topics:
         consumer.close()
         return found
 
-    def stable(self) -> bool:
-        """Whether the output has no open transaction."""
+    def open_transactions(self) -> set[tuple[int, int]]:
+        """The partitions of the output that have an open transaction, each with the offset where the oldest starts."""
+        found = set()
         for number in range(PARTITIONS):
             (_, end), (_, stable) = (it.get_watermark_offsets(TopicPartition(OUTPUT, number), PATIENCE_SECONDS)
                                      for it in (self.watcher, self.stable_watcher))
             if stable < end:
-                return False
-        return True
+                found.add((number, stable))
+        return found
 
 
 def copier(address: str, lines: Values) -> tuple[list[str], Values]:
@@ -181,31 +182,55 @@ def size(values: Values) -> int:
     return sum(map(len, values.values()))
 
 
-def disturb(brokers: list[Process], program: Process, topics: Topics, outputs: int) -> None:
+def freeze_in_transaction(instance: Process, topics: Topics) -> bool:
+    """Suspends the instance if a transaction stays open without it. Another instance's transaction ends, and so does a requested commit."""
+    instance.child.send_signal(signal.SIGSTOP)
+    if before := topics.open_transactions():
+        time.sleep(3)
+        if before & topics.open_transactions():
+            return True
+    instance.child.send_signal(signal.SIGCONT)
+    return False
+
+
+def disturb(brokers: list[Process], instances: list[Process], topics: Topics, outputs: int) -> None:
     """Kills the processes while the program works, and waits until it has finished."""
 
-    def until(what: str, reached: Callable[[], bool]) -> None:
+    def until(what: str, reached: Callable[[], object]) -> None:
         end = time.monotonic() + PATIENCE_SECONDS
         while not reached():
             assert not any(broker.ended() for broker in brokers), "a broker ended"
-            assert not program.ended() or program.child.returncode == 0, f"the program failed: {program.log.read_text()[-300:]}"
+            assert not any(it.child.poll() for it in instances), f"the program failed: {instances[0].log.read_text()[-300:]}"
             assert time.monotonic() < end, f"timed out waiting for {what}"
             time.sleep(0.05)
 
-    done = 0
-    for victims in ([program], brokers[:1], [program, *brokers[-2:]]):
-        until("progress", lambda: topics.processed() >= done + RECORDS // 12)
-        time.sleep(0.1)  # The transaction that made this progress may still lack its markers.
-        until("an open transaction", lambda: not topics.stable())
+    def wait_for_progress() -> None:
+        goal = min(topics.processed() + RECORDS // 12, RECORDS)
+        until("progress", lambda: topics.processed() >= goal)
+
+    def restart(*victims: Process) -> None:
         for victim in victims:
             victim.kill()
         for victim in victims:
             victim.start()
-        done = topics.processed()
-        assert done < RECORDS, "the program finished before it was killed"
-    until("the last offsets", lambda: topics.processed() == RECORDS)
+        assert topics.processed() < RECORDS, "the program finished before it was killed"
+
+    def freeze_next() -> bool:
+        instances.reverse()
+        return freeze_in_transaction(instances[0], topics)
+
+    wait_for_progress()
+    until("a transaction that the kill will abort", freeze_next)
+    restart(instances[0])
+    for victims in (brokers[:1], [instances[0], *brokers[-2:]]):
+        wait_for_progress()
+        time.sleep(0.1)  # The transaction that made this progress may still lack its markers.
+        until("an open transaction", topics.open_transactions)
+        restart(*victims)
+    while topics.processed() < RECORDS:
+        wait_for_progress()
     until("the last output", lambda: size(topics.output("read_committed")) >= outputs)
-    until("the end of all transactions", topics.stable)
+    until("the end of all transactions", lambda: not topics.open_transactions())
 
 
 def main(name: str, jars: str) -> None:
@@ -229,8 +254,7 @@ def main(name: str, jars: str) -> None:
         instances = [Process("program", [*JAVA, "-cp", f"{jars}/*", *it]) for it in commands]
         for instance in instances:
             cleanup.callback(instance.kill)
-        program = instances[0]
-        disturb(brokers, program, topics, size(expected))
+        disturb(brokers, instances, topics, size(expected))
         found = topics.output("read_committed")
         aborted = size(topics.output("read_uncommitted")) - size(found)
         assert not any(it.ended() for it in instances[1:]), "the second instance failed"
@@ -241,7 +265,7 @@ def main(name: str, jars: str) -> None:
     assert aborted, "no kill interrupted a transaction"
     assert "panicked at" not in brokers[0].log.read_text(), "a broker panicked"
     kills = sum(broker.starts - 1 for broker in brokers)
-    print(f"{size(found)} records committed, {aborted} aborted; {program.starts - 1} kills of the program, {kills} of a broker")
+    print(f"{size(found)} records committed, {aborted} aborted; {instances[0].starts - 1} kills of the program, {kills} of a broker")
 
 
 signal.signal(signal.SIGTERM, signal.default_int_handler)
