@@ -24,6 +24,7 @@ dump() {  # CODEC
   [ -n "${BROKER_DATA:-}" ] || skip_suite "$name: BROKER_DATA does not name the broker's data directory"
   "$python" "$sources/dump.py" "$1"
 }
+connect() { file_connector_libs "$name"; LIBS=$libs "$python" "$sources/connect.py"; }
 streams() {
   local jars=$CACHE/kafka/kafka-streams-4.3.1 why
   why=$(release_jars kafka-streams 4.3.1 "$jars") || missing "$name: $why"
@@ -71,7 +72,7 @@ with_python() {  # the name of a client in old-python/clients.py
 
 for codec in none gzip snappy lz4 zstd; do check "LogCompactionTester, $codec" tester $codec; done
 for codec in none zstd; do check "DumpLogSegments, $codec" dump $codec; done
-check "Kafka Connect with an exactly-once source" "$python" "$sources/connect.py"
+check "Kafka Connect with an exactly-once source" connect
 check "Kafka Streams restores a table" streams
 check "Karapace restores its schemas" karapace
 for shape in gaps "only a marker at the end" "removed end"; do

@@ -1,7 +1,7 @@
 # Kafka Connect, standalone: a file's lines go to a topic and from it to another file, with the worker stopped, and killed, in
 # between. The source keeps its offsets in a file, the sink in the offsets of a consumer group. Needs Java 17 and Kafka's jars.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-kafka_libs connect; own_directory; quiet_log4j log4j2.properties
+file_connector_libs connect; own_directory; quiet_log4j log4j2.properties
 t=connect-$(date +%s)
 printf '%s\n' bootstrap.servers="$addr" listeners=http://127.0.0.1:0 offset.storage.file.filename="$dir/offsets" \
   offset.flush.interval.ms=500 {key,value}.converter=org.apache.kafka.connect.storage.StringConverter plugin.discovery=only_scan > worker

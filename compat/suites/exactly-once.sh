@@ -18,7 +18,7 @@ check() {  # NAME PROGRAM ARTIFACT RELEASE
   for log in broker program; do mv $log.log "$CACHE/logs/exactly-once-$2-$4.$log"; done
 }
 check TransactionalMessageCopier copier kafka-tools 3.9.1
-check TransactionalMessageCopier copier kafka-tools 4.3.1
+check TransactionalMessageCopier copier kafka-tools 4.4.0
 check "word count with Kafka Streams" word-count kafka-streams 4.3.1
 check "join and window in a classic group, with Kafka Streams" joined-classic kafka-streams 4.4.0
 if wanted "exactly-once: join and window in a streams group, with Kafka Streams 4.4.0"; then

@@ -17,7 +17,6 @@ COMMAND_CONFIG names a file for the option `--command-config` of all commands th
 
 With RECORD=1, output that does not match replaces the output in the transcript. Use this with an Apache Kafka broker only.
 """
-import glob
 import os
 import re
 import shlex
@@ -79,8 +78,6 @@ IS_CLUSTER = os.environ.get("BROKER_COUNT", "1") != "1"
 ADDRESS, JARS, TRANSCRIPTS = sys.argv[1], sys.argv[2], sys.argv[3:]
 ONLY = re.compile(os.environ.get("ONLY") or "")
 HERE = os.path.dirname(os.path.abspath(__file__))
-if glob.glob(JARS + "/kafka-tools-4.[0-3].*"):
-    PROGRAMS["kafka-configs"] = "kafka.admin.ConfigCommand"
 
 
 class Java:

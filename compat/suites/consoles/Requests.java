@@ -102,7 +102,7 @@ public class Requests {
     static void brokers() {
         check("permissions for the cluster", true, () -> admin.describeCluster(new DescribeClusterOptions().includeAuthorizedOperations(true))
             .authorizedOperations().get().containsAll(Set.of(org.apache.kafka.common.acl.AclOperation.ALTER, org.apache.kafka.common.acl.AclOperation.CREATE)));
-        check("Kafka's version, as a feature", 30, () -> (int) admin.describeFeatures().featureMetadata().get().finalizedFeatures().get("metadata.version").maxVersionLevel());
+        check("Kafka's version, as a feature", 33, () -> (int) admin.describeFeatures().featureMetadata().get().finalizedFeatures().get("metadata.version").maxVersionLevel());
         check("whether topics can be deleted", true, () -> Boolean.valueOf(setting(brokerSettings, "delete.topic.enable").value()));
         check("quorum: leader, voters and observers", node.id() + " 1 0", () -> {
             var quorum = admin.describeMetadataQuorum().quorumInfo().get();
