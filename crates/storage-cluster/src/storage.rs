@@ -12,8 +12,8 @@ use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     Admission, AppendError, Appender, BoxFuture, BucketMetrics, Capabilities, CleanerPace, Cluster,
     ClusterCall, ClusterView, DataDir, DeliveryReceiver, GroupStore, Log, LogSettings, PendingOffsets,
-    Produced, ProducerEntry, SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError,
-    StorageMemory, StorageMetrics, Tenure, Ticket, TopicStore, Versions,
+    Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, Shard, StateStoreError, Storage,
+    StorageError, StorageMemory, StorageMetrics, Tenure, Ticket, TopicStore, Versions,
 };
 use tokio::{
     sync::{oneshot, watch},
@@ -37,9 +37,9 @@ const HANDOVER_MAX: Duration = Duration::from_secs(10);
 const SUCCESSORS_MAX: Duration = Duration::from_secs(1);
 
 /// The stores of everything but logs. All brokers of a cluster share them.
-pub trait StateStores: TopicStore + GroupStore + SettingStore + SecurityStore {}
+pub trait StateStores: TopicStore + GroupStore + SettingStore + SecurityStore + SchemaStore {}
 
-impl<T: TopicStore + GroupStore + SettingStore + SecurityStore> StateStores for T {}
+impl<T: TopicStore + GroupStore + SettingStore + SecurityStore + SchemaStore> StateStores for T {}
 
 /// One broker's [`Storage`] in a cluster.
 pub struct ClusterStorage {
@@ -188,6 +188,10 @@ impl Storage for ClusterStorage {
     }
 
     fn settings(&self) -> &dyn SettingStore {
+        &*self.shared.stores
+    }
+
+    fn schemas(&self) -> &dyn SchemaStore {
         &*self.shared.stores
     }
 

@@ -154,7 +154,7 @@ fn the_state_database() {
     open(&new);
     let current = dir.path().join("v4.db");
     fs::copy(golden("../v4/state.db"), &current).unwrap();
-    // The tables of queues belong to no version.
+    // The tables of queues and of the registry belong to no version.
     assert!(schema(&current).iter().all(|it| schema(&new).contains(it)));
     for path in [&first, &second, &current] {
         assert_ne!(schema(path), schema(&new));

@@ -27,8 +27,8 @@ use async_trait::async_trait;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BoxFuture, CleanerPace, DataDir, DeliveryReceiver, GroupStore, Log, LogSettings,
-    Produced, ProducerEntry, SecurityStore, SettingStore, Storage, StorageError, StorageMetrics, Ticket,
-    TopicRow, TopicState, TopicStore,
+    Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, Storage, StorageError, StorageMetrics,
+    Ticket, TopicRow, TopicState, TopicStore,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -211,6 +211,10 @@ impl Storage for LocalStorage {
     }
 
     fn settings(&self) -> &dyn SettingStore {
+        &*self.state
+    }
+
+    fn schemas(&self) -> &dyn SchemaStore {
         &*self.state
     }
 

@@ -16,10 +16,13 @@ use ottla_records::{
     BatchBuilder, Batches, LeaderEpoch, NewRecord, Offset, Outcome, PartitionIndex, ProducerId,
     ProducerInstance, TimestampMs, TopicId,
 };
-use ottla_storage::{Log, LogSettings, OffsetKey, OffsetRow, Storage, SystemClock, SystemRandom, TopicRow};
+use ottla_storage::{
+    Log, LogSettings, OffsetKey, OffsetRow, SCHEMA_IDS_SKIPPED, SchemaKey, Storage, SystemClock,
+    SystemRandom, TopicRow,
+};
 use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RealDisk};
 use ottla_storage_memory::conformance;
-use ottla_storage_tools::{BackupError, backup, inspect};
+use ottla_storage_tools::{BackupError, backup, inspect, repair::Repair, restore};
 
 use crate::fixture::{self, Writer, transactions};
 
@@ -179,6 +182,46 @@ fn a_store_starts_from_a_copy_made_while_another_writes() {
     backup(&data, &last).unwrap();
     let ends = acknowledged.each_ref().map(|end| end.load(Ordering::Relaxed));
     run(check_copy(&last, topic.id, &ends));
+}
+
+#[test]
+fn a_copy_has_the_schemas_of_its_records_and_skips_ids() {
+    let (data, copies) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let store = try_open(data.path()).unwrap();
+    let id = run(store.topics().create(conformance::topic(1, 1))).unwrap().logs[0];
+    let (log, mut writer, stop) =
+        (store.open_log(id, settings(0)), Writer::new(&store), AtomicBool::new(false));
+    // The record at each offset names the schema with the next number.
+    let mut write = |offset: i32| {
+        assert!(
+            run(store.schemas().change_schemas(offset as u64, vec![conformance::schema(offset + 1)]))
+                .unwrap()
+        );
+        run(writer.write(&log, batch(offset.into())));
+    };
+    write(0);
+    let [copy, restored] = ["copy", "restored"].map(|name| copies.path().join(name));
+    thread::scope(|scope| {
+        let _stop = StopOnDrop(&stop);
+        scope.spawn(|| (1..).take_while(|_| !stop.load(Ordering::Relaxed)).for_each(write));
+        backup(data.path(), &copy).unwrap();
+    });
+    run(store.close()).unwrap();
+    restore(&copy, &restored).unwrap();
+    // A repair keeps the registry.
+    fs::remove_dir_all(restored.join("checkpoint")).unwrap();
+    assert!(Repair::plan(&restored).unwrap().apply().unwrap().is_some());
+    for (dir, skips) in [(&copy, 1), (&restored, 2)] {
+        let store = try_open(dir).unwrap();
+        let named = store.open_log(id, settings(0)).bounds().high_watermark.0 as i32;
+        assert_eq!(run(store.schemas().schema_body(named)).unwrap(), conformance::schema(named).body);
+        let mut rows = run(store.schemas().schema_rows(0, usize::MAX)).unwrap();
+        let highest = rows.len() as i32 - skips + skips * SCHEMA_IDS_SKIPPED;
+        assert_eq!(rows.pop().map(|row| (row.key, row.head)), Some((SchemaKey::Schema(highest), None)));
+        run(store.close()).unwrap();
+    }
+    fs::remove_file(restored.join("state.db")).unwrap();
+    assert!(Repair::plan(&restored).unwrap_err().to_string().contains("after that backup are lost"));
 }
 
 #[test]

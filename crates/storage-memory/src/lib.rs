@@ -12,6 +12,7 @@
 pub mod conformance;
 mod groups;
 mod log;
+mod schemas;
 mod security;
 mod settings;
 mod store;
@@ -19,6 +20,7 @@ mod topics;
 
 pub use groups::MemoryGroups;
 pub use log::MemoryLog;
+pub use schemas::MemorySchemas;
 pub use security::MemorySecurity;
 pub use settings::MemorySettings;
 pub use store::{Commits, MemoryAppender, MemoryOptions, MemoryStorage};

@@ -16,8 +16,8 @@ use async_trait::async_trait;
 use ottla_records::{BatchMut, LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Appender, BoxFuture, CleanerPace, DataDir, Delivery, DeliveryReceiver, GroupStore, Log,
-    LogSettings, Produced, ProducerEntry, SecurityStore, SettingStore, Storage, StorageError, StorageMetrics,
-    Ticket, TicketSender, TopicStore,
+    LogSettings, Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, Storage, StorageError,
+    StorageMetrics, Ticket, TicketSender, TopicStore,
 };
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -25,6 +25,7 @@ use tokio::sync::mpsc;
 use crate::{
     groups::MemoryGroups,
     log::{Content, MemoryLog},
+    schemas::MemorySchemas,
     security::MemorySecurity,
     settings::MemorySettings,
     topics::MemoryTopics,
@@ -71,6 +72,7 @@ pub struct MemoryStorage {
     groups: MemoryGroups,
     settings: MemorySettings,
     security: MemorySecurity,
+    schemas: MemorySchemas,
 }
 
 #[derive(Debug)]
@@ -126,6 +128,7 @@ impl MemoryStorage {
             groups: MemoryGroups::default(),
             settings: MemorySettings::default(),
             security: MemorySecurity::default(),
+            schemas: MemorySchemas::default(),
         }
     }
 
@@ -169,6 +172,7 @@ impl MemoryStorage {
             groups: self.groups.clone(),
             settings: self.settings.clone(),
             security: self.security.clone(),
+            schemas: self.schemas.clone(),
         }
     }
 }
@@ -236,6 +240,10 @@ impl Storage for MemoryStorage {
 
     fn settings(&self) -> &dyn SettingStore {
         &self.settings
+    }
+
+    fn schemas(&self) -> &dyn SchemaStore {
+        &self.schemas
     }
 
     fn security(&self) -> &dyn SecurityStore {

@@ -101,6 +101,7 @@ impl SimCluster {
     pub fn backup(&self) -> Backup {
         let mut tables = self.tables.lock().clone();
         tables.connections.clear();
+        tables.schemas = tables.schemas.snapshot();
         Backup(tables)
     }
 

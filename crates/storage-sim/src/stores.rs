@@ -9,9 +9,10 @@ use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, Forward, GroupChange,
     GroupListing, GroupStore, Lane, LaneSummary, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
-    OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SecurityChange, SecurityRows,
-    SecurityStore, SettingStore, SettingsOwner, ShareKey, ShareRow, StateStoreError, StoredGroup,
-    StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
+    OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SchemaChange, SchemaRow, SchemaStore,
+    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, ShareKey, ShareRow,
+    StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow,
+    TransactionStore,
 };
 use parking_lot::Mutex;
 
@@ -19,7 +20,7 @@ use crate::{host::HostState, session::closed, tables::Tables};
 
 type Stored<T> = Result<T, StateStoreError>;
 
-/// The stores of topics, groups, settings and users of a [`SimCluster`](crate::SimCluster).
+/// The stores of topics, groups, settings, users and schemas of a [`SimCluster`](crate::SimCluster).
 #[derive(Clone, Debug)]
 pub struct SimStores {
     pub(crate) tables: Arc<Mutex<Tables>>,
@@ -309,5 +310,28 @@ impl SecurityStore for SimStores {
 
     async fn decoy_secret(&self, proposed: Vec<u8>) -> Stored<Vec<u8>> {
         self.change(|tables| at_once(tables.security.decoy_secret(proposed)))
+    }
+}
+
+#[async_trait]
+impl SchemaStore for SimStores {
+    async fn schema_rows(&self, after: u64, max: usize) -> Stored<Vec<SchemaRow>> {
+        self.read(async |tables| tables.schemas.schema_rows(after, max).await)
+    }
+
+    async fn schema_body(&self, id: i32) -> Stored<Option<String>> {
+        self.read(async |tables| tables.schemas.schema_body(id).await)
+    }
+
+    async fn change_schemas(&self, seen: u64, changes: Vec<SchemaChange>) -> Stored<bool> {
+        self.change(|tables| {
+            let count = changes.len() as u64;
+            let is_changed = at_once(tables.schemas.change_schemas(seen, changes))?;
+            if is_changed {
+                tables.versions.schemas += count;
+                tables.hint();
+            }
+            Ok(is_changed)
+        })
     }
 }

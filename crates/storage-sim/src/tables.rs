@@ -17,7 +17,7 @@ use ottla_storage_cluster::{
     },
     objects::{IncarnationId, ObjectId},
 };
-use ottla_storage_memory::{MemoryGroups, MemorySecurity, MemorySettings, MemoryTopics};
+use ottla_storage_memory::{MemoryGroups, MemorySchemas, MemorySecurity, MemorySettings, MemoryTopics};
 use tokio::time::Instant;
 
 use crate::{Flaw, session::Connections};
@@ -78,6 +78,7 @@ pub(crate) struct Tables {
     pub(crate) groups: MemoryGroups,
     pub(crate) settings: MemorySettings,
     pub(crate) security: MemorySecurity,
+    pub(crate) schemas: MemorySchemas,
 }
 
 impl Tables {

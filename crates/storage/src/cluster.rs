@@ -86,6 +86,8 @@ pub struct Versions {
     pub settings: u64,
     /// Of users, permissions and quotas.
     pub security: u64,
+    /// The highest revision in the [`SchemaStore`](crate::SchemaStore).
+    pub schemas: u64,
 }
 
 /// The cluster as this broker saw it last.

@@ -1,7 +1,7 @@
 //! The storage interfaces of the broker.
 //!
 //! This crate contains the traits ([`Storage`], [`Log`], [`Appender`], [`TopicStore`], [`GroupStore`],
-//! [`OffsetStore`], [`TransactionStore`], [`QueueStore`], [`SettingStore`], [`SecurityStore`]), their types, the byte [`Budget`], the rules of [`compaction`], and the abstractions for time, randomness and the disk
+//! [`OffsetStore`], [`TransactionStore`], [`QueueStore`], [`SettingStore`], [`SecurityStore`], [`SchemaStore`]), their types, the byte [`Budget`], the rules of [`compaction`], and the abstractions for time, randomness and the disk
 //! ([`Clock`], [`Random`], [`Disk`]). The implementation on local disk is in `ottla-storage-local`, the one for a
 //! [`Cluster`] in `ottla-storage-cluster`, and the one in memory, for tests, in `ottla-storage-memory`.
 //!
@@ -25,6 +25,7 @@ mod offsets;
 mod producers;
 mod queues;
 mod random;
+mod schemas;
 mod security;
 mod settings;
 mod state_error;
@@ -64,6 +65,7 @@ pub use producers::{
 };
 pub use queues::{FORWARDS_MAX, Forward, Lane, LaneSummary, QueueChange, QueueStore, ShareKey, ShareRow};
 pub use random::{Random, SeededRandom, SystemRandom};
+pub use schemas::{SCHEMA_IDS_SKIPPED, SchemaChange, SchemaKey, SchemaRow, SchemaStore};
 pub use security::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow};
 pub use settings::{SettingStore, SettingsOwner, StoredSettings, settings_from_text, settings_to_text};
 pub use state_error::StateStoreError;

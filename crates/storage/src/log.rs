@@ -30,7 +30,8 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     AbortedSearch, Capabilities, CleanerPace, Cluster, Compaction, DiskFile, GroupStore, LogMemory,
-    LogTraffic, OpenTransaction, ProducerEntry, SecurityStore, SettingStore, StorageMetrics, TopicStore,
+    LogTraffic, OpenTransaction, ProducerEntry, SchemaStore, SecurityStore, SettingStore, StorageMetrics,
+    TopicStore,
 };
 
 /// The settings of a topic that its logs use.
@@ -604,6 +605,9 @@ pub trait Storage: Any + Send + Sync {
 
     /// The store of users, permissions and quotas.
     fn security(&self) -> &dyn SecurityStore;
+
+    /// The store of the schema registry.
+    fn schemas(&self) -> &dyn SchemaStore;
 
     /// The leader epoch of this run of the broker. In a cluster, each shard has its own instead.
     fn leader_epoch(&self) -> LeaderEpoch;

@@ -2,7 +2,10 @@
 
 use futures_util::future::try_join_all;
 use ottla_records::{Outcome, ProducerInstance};
-use ottla_storage::{StateStoreError, TransactionChange, TransactionRow, clock_numbers::lowest_producer_id};
+use ottla_storage::{
+    SchemaChange, SchemaKey, SchemaStore, StateStoreError, TransactionChange, TransactionRow,
+    clock_numbers::lowest_producer_id,
+};
 
 use crate::{meta::Meta, shared::Shared};
 
@@ -15,6 +18,7 @@ pub(super) async fn take_over(shared: &Shared, meta: &dyn Meta) -> Result<(), St
          aborts the open transactions"
     );
     meta.forget_other_incarnations().await?;
+    skip_schema_ids(&*shared.stores).await?;
     let (stores, now) = (&shared.stores, shared.environment.clock.wall());
     let mut first = String::new();
     while let rows @ [.., last] = &stores.load_transactions(&first, PAGE).await?[..] {
@@ -34,4 +38,24 @@ pub(super) async fn take_over(shared: &Shared, meta: &dyn Meta) -> Result<(), St
         try_join_all(rows.iter().zip(ids.first.0..).map(fence)).await?;
     }
     Ok(())
+}
+
+/// Skips the schema ids that the lost changes may have given out.
+async fn skip_schema_ids(store: &dyn SchemaStore) -> Result<(), StateStoreError> {
+    let (mut seen, mut highest) = (0, None);
+    loop {
+        let rows = store.schema_rows(seen, PAGE).await?;
+        for row in &rows {
+            seen = row.revision;
+            if let SchemaKey::Schema(id) = row.key {
+                highest = highest.max(Some(id));
+            }
+        }
+        if rows.len() < PAGE {
+            let Some(skip) = highest.and_then(SchemaChange::skipping_ids) else { return Ok(()) };
+            if store.change_schemas(seen, vec![skip]).await? {
+                return Ok(());
+            }
+        }
+    }
 }

@@ -49,6 +49,7 @@ impl Postgres {
                          WHEN EXISTS (SELECT FROM account) THEN 'users'
                          WHEN EXISTS (SELECT FROM acl) THEN 'ACLs'
                          WHEN EXISTS (SELECT FROM quota) THEN 'quotas'
+                         WHEN EXISTS (SELECT FROM registry) THEN 'a schema registry that was used'
                          WHEN EXISTS (SELECT FROM setting) THEN 'settings' END;
                      IF content IS NOT NULL THEN
                          RAISE 'this cluster is not empty: it has %. Use a new database and a new prefix', content
@@ -59,6 +60,7 @@ impl Postgres {
                  DELETE FROM segment USING log WHERE segment.log = log.id;
                  DELETE FROM log; DELETE FROM topic; DELETE FROM consumer_group; DELETE FROM group_offset; DELETE FROM txn;
                  DELETE FROM share; DELETE FROM lane; DELETE FROM forward;
+                 DELETE FROM registry; UPDATE counter SET value = 0 WHERE name = 'schemas';
                  DELETE FROM account; DELETE FROM acl; DELETE FROM quota; DELETE FROM setting; DELETE FROM broker;
                  UPDATE life SET ended_at = now() WHERE ended_at IS NULL;
                  INSERT INTO life (life) VALUES ({me});

@@ -74,7 +74,7 @@ impl Meta for Session {
         let query = sql!(
             "SELECT versions.*, shards.*, life, node, zone, listeners, hosts, ports, beat, condition,
                     NOT pg_try_advisory_xact_lock(life)
-             FROM (SELECT array_agg(value ORDER BY name) FROM counter WHERE name IN ('security', 'settings', 'topics')) versions
+             FROM (SELECT array_agg(value ORDER BY name DESC) FROM counter WHERE name IN ('topics', 'settings', 'security', 'schemas')) versions
              CROSS JOIN (SELECT *, row_number() OVER (ORDER BY node) AS place FROM broker) brokers
              LEFT JOIN (SELECT array_agg(owner ORDER BY id), array_agg(epoch ORDER BY id) AS epochs FROM shard) shards ON place = 1
              ORDER BY node"
@@ -460,7 +460,7 @@ impl Meta for Session {
 
     async fn versions(&self) -> Result<Versions, Lost> {
         let query = sql!(
-            "SELECT array_agg(value ORDER BY name) FROM counter WHERE name IN ('security', 'settings', 'topics')"
+            "SELECT array_agg(value ORDER BY name DESC) FROM counter WHERE name IN ('topics', 'settings', 'security', 'schemas')"
         );
         Ok(self.read(query).await?.first().map(versions).unwrap_or_default())
     }
@@ -542,9 +542,10 @@ fn broker(row: &Row) -> BrokerRow {
 
 fn versions(row: &Row) -> Versions {
     let values: Vec<i64> = row.get(0);
-    let [security, settings, topics] =
-        <[i64; 3]>::try_from(values).unwrap_or_default().map(i64::cast_unsigned);
-    Versions { incarnation: 0, topics, settings, security }
+    // A read-only connection may find the tables of Ottla 0.2.0, which lack the last counter.
+    let [topics, settings, security, schemas] =
+        std::array::from_fn(|at| values.get(at).map_or(0, |value| value.cast_unsigned()));
+    Versions { incarnation: 0, topics, settings, security, schemas }
 }
 
 pub(super) fn log(row: &Row, column: usize) -> LogId {

@@ -9,7 +9,7 @@
 //! | `meta` | brokers, shards, logs and objects |
 //! | `turns` | the order of brokers that change settings at the same time |
 //! | `import` | the first and the last change of an import |
-//! | `topics`, `groups`, `offsets`, `transactions`, `queues`, `settings`, `security` | the stores |
+//! | `topics`, `groups`, `offsets`, `transactions`, `queues`, `settings`, `security`, `registry` | the stores |
 
 mod connection;
 mod groups;
@@ -18,6 +18,7 @@ mod meta;
 mod offsets;
 mod password_file;
 mod queues;
+mod registry;
 mod security;
 mod session;
 mod settings;

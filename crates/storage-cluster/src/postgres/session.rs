@@ -211,7 +211,7 @@ async fn refuse_pooler(connections: &[Connection]) -> Result<(), Lost> {
 async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(), Lost> {
     let facts = "SELECT to_regclass('ottla.counter') IS NOT NULL, current_setting('server_version_num')::int,
                         current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean,
-                        to_regclass('ottla.share') IS NOT NULL";
+                        to_regclass('ottla.share') IS NOT NULL AND to_regclass('ottla.registry') IS NOT NULL";
     let facts = connection.client.query_one(facts, &[]).await?;
     if facts.get::<_, i32>(1) < POSTGRES_MIN {
         return Err(Lost("Ottla needs Postgres 14 or later".into()));
@@ -242,9 +242,13 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
                  IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'share') THEN
                      {}
                  END IF;
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'registry') THEN
+                     {}
+                 END IF;
              END $create$; COMMIT",
             include_str!("schema.sql"),
-            include_str!("queues.sql")
+            include_str!("queues.sql"),
+            include_str!("registry.sql")
         );
         connection.client.batch_execute(&create).await?;
     }

@@ -8,6 +8,7 @@ mod connections;
 mod copies;
 mod fence;
 mod refusals;
+mod registry;
 mod relay;
 mod rows;
 mod site;

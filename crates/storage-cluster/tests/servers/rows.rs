@@ -105,7 +105,7 @@ async fn the_roster_shows_brokers_shards_and_versions() {
         [0, 1, 2, 9, 1023].map(|at| roster.shards[at]),
         expected.map(|(it, epoch)| (it, LeaderEpoch(epoch)))
     );
-    assert_eq!(roster.versions, Versions { incarnation: 0, topics: 2, settings: 1, security: 0 });
+    assert_eq!(roster.versions, Versions { incarnation: 0, topics: 2, settings: 1, security: 0, schemas: 0 });
     assert_eq!(second.versions().await.unwrap(), roster.versions);
     assert_eq!(
         Vec::from_iter(first.stores.changed_since(1).await.unwrap().iter().map(|it| it.id)),

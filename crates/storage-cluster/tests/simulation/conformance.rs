@@ -41,3 +41,8 @@ async fn reopening() {
         timeout(seconds(600), conformance::reopening(open)).await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn schemas() {
+    with_each([options(1)], async |storage| conformance::schemas(storage.schemas()).await).await;
+}

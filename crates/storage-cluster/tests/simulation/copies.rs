@@ -1,8 +1,9 @@
 //! Copies of the database and former primaries, which share the bucket with the living cluster.
 
 use ottla_records::{Offset, Outcome, ProducerInstance};
-use ottla_storage::{SHARDS, Storage, TopicRow, TransactionStore};
+use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, SchemaRow, Storage, TopicRow, TransactionStore};
 use ottla_storage_cluster::JoinError;
+use ottla_storage_memory::conformance::schema;
 use ottla_storage_sim::SimCluster;
 use ottla_testing_internal::within;
 use tokio::time::sleep;
@@ -127,4 +128,23 @@ async fn nothing_is_deleted_while_the_mark_cannot_be_read() {
     assert!(!within(seconds(60), async || cluster.keys().is_empty()).await);
     broker.host.set_stalled_keys(None);
     assert!(within(seconds(10), async || cluster.keys().is_empty()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_skips_schema_ids_if_there_are_schemas() {
+    let skip = SchemaRow { key: SchemaKey::Schema(600 + SCHEMA_IDS_SKIPPED), revision: 601, head: None };
+    for (count, added) in [(0, vec![]), (600, vec![skip])] {
+        let (cluster, topic) = cluster(1).await;
+        let (lost, seen) = (Broker::start(&cluster, &topic, options(1)).await, count as u64);
+        let store = lost.storage.schemas();
+        assert!(store.change_schemas(0, (1..=count).rev().map(schema).collect()).await.unwrap());
+        let backup = cluster.backup();
+        assert!(store.change_schemas(seen, vec![schema(count + 1)]).await.unwrap());
+        lost.storage.close().await.unwrap();
+
+        cluster.restore(backup);
+        let broker = Broker::start(&cluster, &topic, options(1)).await;
+        assert_eq!(broker.storage.schemas().schema_rows(seen, 10).await.unwrap(), added);
+        assert_eq!(broker.storage.cluster().unwrap().view().versions.schemas, seen + added.len() as u64);
+    }
 }

@@ -9,8 +9,9 @@ use ottla_storage::{
 use rusqlite::{Connection, OpenFlags};
 
 use super::{
+    ReadOnlyStateDb,
     error::{RequestError, StateError},
-    offsets, queues, schema, security, settings, topics, transactions,
+    offsets, queues, registry, schema, security, settings, topics, transactions,
 };
 
 /// The id of the deleted topic that has the new logs until they are complete.
@@ -57,6 +58,11 @@ impl AdoptingDb {
     /// Stores an unlimited retention, unless a start has stored its own. Returns whether it did.
     pub fn keep_records_if_unknown(&self) -> Result<bool, StateError> {
         self.transact(&settings::keep_records_if_unknown)
+    }
+
+    /// Brings the schema registry of a backup up to a later snapshot of its original, and skips schema ids.
+    pub fn complete_registry(&self, original: ReadOnlyStateDb) -> Result<(), StateError> {
+        self.transact(&|db| registry::complete_copy(db, &original.db))
     }
 
     /// All topics, and the id of the next new log.

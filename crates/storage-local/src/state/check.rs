@@ -39,7 +39,7 @@ pub(super) fn problems(db: &Connection, version: usize) -> Vec<StateProblem> {
         _ => checks
             .extend([transactions as Check, |db| leftovers(db, "SELECT group_number FROM pending_offsets")]),
     }
-    checks.push(queues);
+    checks.extend([queues as Check, registry]);
     let mut found = Vec::new();
     for check in checks {
         let problems = check(db).unwrap_or_else(|failure| vec![harmful(failure.to_string())]);
@@ -231,6 +231,17 @@ fn queues(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
     }
     problems.extend((damaged > 0).then(|| harmful(format!("table forwards has {damaged} damaged batches"))));
     Ok(problems)
+}
+
+/// Finds rows of the schema registry whose JSON is damaged or missing.
+fn registry(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
+    if !schema::has_registry(db)? {
+        return Ok(Vec::new());
+    }
+    let select = "SELECT count(*) FROM registry WHERE head IS NOT NULL
+        AND (NOT json_valid(head) OR kind = 'schema' AND NOT json_valid(coalesce(body, '')))";
+    let count: i64 = db.query_row(select, [], |row| row.get(0))?;
+    Ok(Vec::from_iter((count > 0).then(|| harmful(format!("the schema registry has {count} damaged rows")))))
 }
 
 /// Finds groups without a kind and without offsets. The query `pending` selects those with pending offsets.

@@ -1,5 +1,5 @@
 //! The state database, in embedded SQLite: topics with their settings and partitions, groups with their
-//! members and committed offsets, transactions, queues, and counters.
+//! members and committed offsets, transactions, queues, the schema registry, and counters.
 //!
 //! One thread writes. It answers a request after the commit is durable. Another thread reads what groups
 //! need, in parallel. After a disk error or damage, the database stops permanently and reports it to the
@@ -19,6 +19,7 @@ mod offsets;
 mod queues;
 mod read_only;
 mod reader;
+mod registry;
 mod schema;
 mod security;
 mod settings;

@@ -18,8 +18,8 @@ use std::{
 
 use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
-    Forward, GroupRow, Lane, LaneSummary, MemberRow, OffsetKey, OffsetRow, SecurityRows, SettingsOwner,
-    ShareRow, StoredSettings, TopicRow, TransactionRow,
+    Forward, GroupRow, Lane, LaneSummary, MemberRow, OffsetKey, OffsetRow, SchemaKey, SchemaRow,
+    SecurityRows, SettingsOwner, ShareRow, StoredSettings, TopicRow, TransactionRow,
 };
 use rusqlite::{
     Connection, OpenFlags, OptionalExtension,
@@ -29,7 +29,7 @@ use rusqlite::{
 use super::{
     check::{self, StateProblem},
     error::{RequestError, StateError},
-    groups, offsets, queues,
+    groups, offsets, queues, registry,
     schema::{self, beside},
     security, settings, topics, transactions,
 };
@@ -68,13 +68,13 @@ pub enum TransactionPart<'a> {
 
 /// How many producer ids a copy leaves to the broker that it was copied from.
 const LATER_PRODUCERS: i64 = 1 << 32;
-/// How many groups, or offsets of one group, are read at a time.
+/// How many groups, offsets of one group, or rows of the registry are read at a time.
 const PAGE: usize = 1000;
 
 /// A state database that is open for reading only.
 pub struct ReadOnlyStateDb {
     path: PathBuf,
-    db: Connection,
+    pub(super) db: Connection,
     version: usize,
     _copy: Option<TemporaryCopy>,
 }
@@ -275,6 +275,27 @@ impl ReadOnlyStateDb {
         Ok(())
     }
 
+    /// Calls `show` with the rows of the schema registry in the order of their revisions, until it fails.
+    pub fn schema_rows<E: From<StateError>>(
+        &self,
+        mut show: impl FnMut(SchemaRow) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let has_table = schema::has_registry(&self.db).map_err(|error| self.failed(error.into()))?;
+        let mut next = has_table.then_some(0);
+        while let Some(after) = next {
+            let page = registry::rows(&self.db, after, PAGE).map_err(|failure| self.failed(failure))?;
+            next = page.last().map(|row| row.revision).filter(|last| *last > after);
+            page.into_iter().try_for_each(&mut show)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the body of one of the [`schema_rows`](Self::schema_rows).
+    pub fn schema_body(&self, key: &SchemaKey) -> Result<Option<String>, StateError> {
+        let SchemaKey::Schema(id) = key else { return Ok(None) };
+        registry::body(&self.db, *id).map_err(|failure| self.failed(failure))
+    }
+
     fn has_queues(&self) -> Result<bool, StateError> {
         schema::has_queues(&self.db).map_err(|error| self.failed(error.into()))
     }
@@ -320,12 +341,13 @@ impl ReadOnlyStateDb {
     /// Finds the problems of the database.
     pub fn problems(&self) -> Vec<StateProblem> {
         let mut problems = check::problems(&self.db, self.version);
-        // Reading all groups, transactions and queues finds rows with invalid values.
+        // Reading all groups, transactions, queues and schemas finds rows with invalid values.
         if let Err(StateError::Damaged { what, .. }) = self
             .count_groups()
             .and_then(|_| self.transactions(|_| Ok(())))
             .and_then(|()| self.shares(|_, _| Ok(())))
             .and_then(|()| self.lanes())
+            .and_then(|_| self.schema_rows(|row| self.schema_body(&row.key).map(drop)))
             && problems.iter().all(|problem| problem.is_unused)
         {
             problems.push(StateProblem { what, is_unused: false });

@@ -234,7 +234,21 @@ CREATE TABLE forwards (number INTEGER PRIMARY KEY, lane INTEGER NOT NULL, due IN
 CREATE INDEX forwards_by_due ON forwards (lane, due);
 ";
 
-/// The newest format version. It has the tables of version 6, and may have ordered topics, queues and streams groups. Only the first
+/// The table of the schema registry, which is added like those of queues. The body comes last, so that SQLite can read the other
+/// columns without it.
+const REGISTRY: &str = "
+CREATE TABLE registry (
+    revision INTEGER PRIMARY KEY,
+    kind TEXT NOT NULL,
+    subject TEXT NOT NULL,
+    number INTEGER NOT NULL,
+    head TEXT,
+    body TEXT,
+    UNIQUE (kind, subject, number)
+) STRICT;
+";
+
+/// The newest format version. It has the tables of version 6, and may have ordered topics, queues, streams groups and schemas. Only the first
 /// of those raises a database to it, so that Ottla 0.2.0 still opens the others.
 const NEWEST: usize = MIGRATIONS.len() + 1;
 
@@ -245,6 +259,10 @@ pub(super) fn raise_to_newest(db: &Connection) -> rusqlite::Result<()> {
 
 pub(super) fn has_queues(db: &Connection) -> rusqlite::Result<bool> {
     db.table_exists(None, "shares")
+}
+
+pub(super) fn has_registry(db: &Connection) -> rusqlite::Result<bool> {
+    db.table_exists(None, "registry")
 }
 
 /// Opens the database for writing. Creates it if it is missing, and migrates an older format. When this
@@ -269,9 +287,9 @@ pub(super) fn open(path: &Path) -> Result<Connection, StateError> {
             report_retention(&db, changes).map_err(failed)?;
         }
     }
-    if !has_queues(&db).map_err(failed)? {
-        db.execute_batch(&format!("BEGIN; {QUEUES} COMMIT")).map_err(failed)?;
-    }
+    let queues = if has_queues(&db).map_err(failed)? { "" } else { QUEUES };
+    let registry = if has_registry(&db).map_err(failed)? { "" } else { REGISTRY };
+    db.execute_batch(&format!("BEGIN; {queues} {registry} COMMIT")).map_err(failed)?;
     sync_parent(path).map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
     Ok(db)
 }

@@ -1,4 +1,4 @@
-//! Implements the stores of topics, groups, committed offsets, transactions, queues, settings and security for the state database.
+//! Implements the stores of topics, groups, committed offsets, transactions, queues, settings, security and schemas for the state database.
 //!
 //! Each change is sent to the writer when the method is called, so changes take effect in the order of the
 //! calls.
@@ -10,13 +10,14 @@ use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, Forward, GroupChange,
     GroupListing, GroupStore, Lane, LaneSummary, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
-    OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SecurityChange, SecurityRows,
-    SecurityStore, SettingStore, SettingsOwner, ShareKey, ShareRow, StateStoreError, StoredGroup,
-    StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
+    OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SchemaChange, SchemaRow, SchemaStore,
+    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, ShareKey, ShareRow,
+    StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow,
+    TransactionStore,
 };
 use rusqlite::Connection;
 
-use super::{StateDb, expiry, groups, offsets, queues, security, settings, topics, transactions};
+use super::{StateDb, expiry, groups, offsets, queues, registry, security, settings, topics, transactions};
 
 #[async_trait]
 impl TopicStore for StateDb {
@@ -308,5 +309,20 @@ impl SecurityStore for StateDb {
 
     async fn decoy_secret(&self, proposed: Vec<u8>) -> Result<Vec<u8>, StateStoreError> {
         self.add(move |db| security::decoy_secret(db, &proposed)).await
+    }
+}
+
+#[async_trait]
+impl SchemaStore for StateDb {
+    async fn schema_rows(&self, after: u64, max: usize) -> Result<Vec<SchemaRow>, StateStoreError> {
+        self.read(move |db| registry::rows(db, after, max)).await
+    }
+
+    async fn schema_body(&self, id: i32) -> Result<Option<String>, StateStoreError> {
+        self.read(move |db| registry::body(db, id)).await
+    }
+
+    async fn change_schemas(&self, seen: u64, changes: Vec<SchemaChange>) -> Result<bool, StateStoreError> {
+        self.add(move |db| registry::change(db, seen, &changes)).await
     }
 }

@@ -2,7 +2,7 @@
 //! implementation call them.
 //!
 //! Each function panics if the implementation violates a requirement of [`TopicStore`], [`GroupStore`],
-//! [`OffsetStore`], [`SettingStore`], [`SecurityStore`], [`Storage`], [`Log`] or [`Appender`]. The functions wait without a limit for events that
+//! [`OffsetStore`], [`SettingStore`], [`SecurityStore`], [`SchemaStore`], [`Storage`], [`Log`] or [`Appender`]. The functions wait without a limit for events that
 //! must happen, so callers should set a timeout.
 //!
 //! Architecture invariant: only tests call these functions.
@@ -12,6 +12,7 @@
 //! [`OffsetStore`]: ottla_storage::OffsetStore
 //! [`SettingStore`]: ottla_storage::SettingStore
 //! [`SecurityStore`]: ottla_storage::SecurityStore
+//! [`SchemaStore`]: ottla_storage::SchemaStore
 //! [`Storage`]: ottla_storage::Storage
 //! [`Log`]: ottla_storage::Log
 //! [`Appender`]: ottla_storage::Appender
@@ -24,6 +25,7 @@ mod offsets;
 mod ordered;
 mod queues;
 mod reopening;
+mod schemas;
 mod security;
 mod settings;
 mod times;
@@ -37,6 +39,7 @@ pub use self::{
     ordered::create_ordered,
     queues::queues,
     reopening::reopening,
+    schemas::{schema, schemas},
     security::security,
     settings::settings,
     times::times,

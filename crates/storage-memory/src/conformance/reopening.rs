@@ -8,6 +8,7 @@ use super::{
     harness::{User, batch, batch_of, contents, topic},
     idempotence::assert_out_of_order,
     ordered::{Ordered, create_ordered},
+    schemas::schema,
     topics::rows,
 };
 
@@ -39,6 +40,7 @@ pub async fn reopening<S: Storage>(mut open: impl AsyncFnMut() -> S) {
     assert!(store.topics().mark_deleting(deleted.id).await.unwrap());
     store.delete_log(&doomed).await.unwrap();
     let first_epoch = log.bounds().leader_epoch;
+    assert!(store.schemas().change_schemas(0, vec![schema(7)]).await.unwrap());
     fill(store.groups()).await;
     let groups = group_snapshot(store.groups()).await;
     let in_flight = user.start(&log, batch("in flight", 1));
@@ -60,6 +62,8 @@ pub async fn reopening<S: Storage>(mut open: impl AsyncFnMut() -> S) {
     store.groups().delete_offsets_of_group("simple").await.unwrap();
     store.groups().change_groups(vec![GroupChange::DeleteGroup { group: "group-4".into() }]).await.unwrap();
     let groups = group_snapshot(store.groups()).await;
+    assert_eq!(store.schemas().schema_body(7).await.unwrap(), schema(7).body);
+    assert!(store.schemas().change_schemas(1, vec![schema(8)]).await.unwrap());
     let newer = store.topics().create(topic(3, 1)).await.unwrap();
     let used: Vec<LogId> = kept.logs.iter().chain(&deleted.logs).copied().collect();
     assert!(!used.contains(&newer.logs[0]), "a log id was reused");

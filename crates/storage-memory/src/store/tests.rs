@@ -47,6 +47,7 @@ fn topics_conform() {
     run(async { conformance::topics(&MemoryTopics::default()).await });
     run(async { conformance::settings(&MemorySettings::default()).await });
     run(async { conformance::security(&MemorySecurity::default()).await });
+    run(async { conformance::schemas(&MemorySchemas::default()).await });
 }
 
 #[test]
@@ -78,6 +79,7 @@ fn restarts_conform() {
                 groups: next.groups.clone(),
                 settings: next.settings.clone(),
                 security: next.security.clone(),
+                schemas: next.schemas.clone(),
             };
             incarnations.borrow_mut().push(next);
             handle

@@ -8,6 +8,7 @@
 //!    (`wal`). This is the moment of the backup. If the broker reused a file of the log meanwhile, or the log names a
 //!    topic that the snapshot does not have, this step begins again. The files of compacted logs are opened before the
 //!    write-ahead log is read (`pinned`), so they were cleaned only against records that the copy has.
+//!    The last records may name schemas that the snapshot lacks, so the registry comes from a second one.
 //! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log.
 //! 4. The copy's transactions are ended (`transactions`).
 //! 5. After everything is durable, the state database gets its name. A broker refuses a directory without it,
@@ -165,8 +166,11 @@ impl Backup<'_> {
             return Ok(None);
         };
         self.pin_later(&wal.checkpoint, &mut pinned)?;
+        let later = ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?;
+        later.take_snapshot()?;
         remove_if_exists(&state)?;
         db.copy_to(&state)?;
+        AdoptingDb::of_copy(state.clone())?.complete_registry(later)?;
         let known = known(&state)?;
         let is_whole = wal.logs.iter().all(|log| known.contains(*log))
             && !wal.checkpoint.logs.keys().any(|log| known.is_free(*log))

@@ -4,8 +4,8 @@ use std::fmt::{self, Display};
 
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome, TimestampMs, TimestampType};
 use ottla_storage::{
-    Aborted, GroupRow, LaneSummary, MemberRow, OffsetKey, OffsetRow, ProducerEntry, ShareRow, TopicRow,
-    TopicState,
+    Aborted, GroupRow, LaneSummary, MemberRow, OffsetKey, OffsetRow, ProducerEntry, SchemaKey, SchemaRow,
+    ShareRow, TopicRow, TopicState,
 };
 use ottla_storage_local::formats::{
     checkpoint::LogCheckpoint,
@@ -213,6 +213,26 @@ impl Display for Lane<'_> {
         let kind = if lane.has_dead_letters { "dead_letters" } else { "scheduled" };
         write!(f, "lane topic={:?} partition={} kind={kind}", lane.topic, lane.partition)?;
         write!(f, " records={records} bytes={bytes} first_due={first_due}")
+    }
+}
+
+/// A row of the schema registry.
+pub(super) struct Registry<'a>(pub(super) &'a SchemaRow);
+
+impl Display for Registry<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SchemaRow { key, revision, head } = self.0;
+        match key {
+            SchemaKey::Schema(id) => write!(f, "schema id={id}"),
+            SchemaKey::Version(subject, version) => {
+                write!(f, "schema_version subject={subject:?} version={version}")
+            }
+            SchemaKey::Settings(subject) => write!(f, "schema_settings subject={subject:?}"),
+        }?;
+        match head {
+            Some(head) => write!(f, " revision={revision} head={head:?}"),
+            None => write!(f, " revision={revision} removed"),
+        }
     }
 }
 

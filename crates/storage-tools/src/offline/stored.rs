@@ -10,7 +10,8 @@ use std::{
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
     Access, Disk, FileKind, Forward, GroupKind, Lane, LaneSummary, OffsetRow, ProducerEntry, Producers,
-    SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings, TopicRow, TopicState, TransactionRow,
+    SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings, TopicRow,
+    TopicState, TransactionRow,
 };
 use ottla_storage_local::{
     LocalStorageError, Options, StateError,
@@ -190,6 +191,19 @@ impl StoredData {
         each: impl FnMut(Forward) -> Result<(), E>,
     ) -> Result<(), E> {
         self.db.forwards(lane, each)
+    }
+
+    /// Calls `each` with the rows of the schema registry, in the order of their revisions.
+    pub fn schema_rows<E: From<StateError>>(
+        &self,
+        each: impl FnMut(SchemaRow) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.db.schema_rows(each)
+    }
+
+    /// The body of one of those rows.
+    pub fn schema_body(&self, key: &SchemaKey) -> Result<Option<String>, OfflineError> {
+        Ok(self.db.schema_body(key)?)
     }
 
     /// See [`SecurityStore::decoy_secret`](ottla_storage::SecurityStore::decoy_secret).

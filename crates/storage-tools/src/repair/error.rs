@@ -24,7 +24,7 @@ pub enum RepairError {
     IncompleteBackup { dir: PathBuf },
     #[error(
         "{} is missing, and without it the logs in this directory belong to no topic: restore it from a backup, \
-         then repair the directory",
+         then repair the directory. Schemas that were registered after that backup are lost",
         path.display()
     )]
     StateMissing { path: PathBuf },

@@ -2,6 +2,7 @@
 
 mod groups;
 mod model;
+mod registry;
 
 use std::{
     collections::{BTreeSet, HashSet},

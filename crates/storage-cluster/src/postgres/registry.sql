@@ -1,0 +1,12 @@
+-- The table of the schema registry. Any broker that knows it adds it, and older brokers ignore it.
+
+CREATE TABLE registry (
+    revision bigint NOT NULL UNIQUE,
+    kind text COLLATE "C",
+    subject bytea CONSTRAINT id_length CHECK (length(subject) <= 2048),
+    number int,
+    head bytea,
+    body bytea,
+    PRIMARY KEY (kind, subject, number)
+);
+INSERT INTO counter VALUES ('schemas', 0);

@@ -1,0 +1,46 @@
+//! The table of the schema registry.
+
+use ottla_storage::{SCHEMA_IDS_SKIPPED, SchemaKey, SchemaStore};
+use ottla_storage_memory::conformance::schema;
+
+use super::*;
+use crate::state::adoption::AdoptingDb;
+
+#[test]
+fn only_the_first_row_raises_the_version() {
+    let fixture = Fixture::new();
+    let version = || ReadOnlyStateDb::open(&fixture.path()).unwrap().contents().unwrap().version;
+    fixture.open().close();
+    fixture.shell("DROP TABLE registry");
+    assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
+    assert!(run(fixture.open().change_schemas(0, Vec::new())).unwrap());
+    assert_eq!(version(), 6);
+    run(conformance::schemas(&*fixture.open()));
+    assert_eq!((version(), StateDb::check(&fixture.path()).unwrap()), (7, vec![]));
+}
+
+#[test]
+fn the_check_finds_damaged_rows() {
+    for damage in ["head = '{'", "body = '{'", "body = NULL", "kind = 'other'"] {
+        let fixture = Fixture::new();
+        run(fixture.open().change_schemas(0, vec![schema(1)])).unwrap();
+        fixture.shell(&format!("UPDATE registry SET {damage}"));
+        let problems = StateDb::check(&fixture.path()).unwrap();
+        assert!(matches!(&problems[..], [it] if it.what.contains("registry") && !it.is_unused), "{damage}");
+    }
+}
+
+#[test]
+fn a_copy_gets_the_schemas_after_its_snapshot_and_skips_ids() {
+    for (later, last) in [(2, 2 + SCHEMA_IDS_SKIPPED), (i32::MAX, i32::MAX)] {
+        let (original, copy) = (Fixture::new(), Fixture::new());
+        let (db, read) = (original.open(), || ReadOnlyStateDb::open(&original.path()).unwrap());
+        run(db.change_schemas(0, vec![schema(1)])).unwrap();
+        read().copy_to(&copy.path()).unwrap();
+        run(db.change_schemas(1, vec![schema(later)])).unwrap();
+        AdoptingDb::of_copy(copy.path()).unwrap().complete_registry(read()).unwrap();
+        let db = copy.open();
+        assert_eq!(run(db.schema_body(later)).unwrap(), schema(later).body);
+        assert_eq!(run(db.schema_rows(0, 10)).unwrap().pop().unwrap().key, SchemaKey::Schema(last));
+    }
+}
