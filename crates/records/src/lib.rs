@@ -53,5 +53,5 @@ pub use ids::{
     TimestampMs, TopicId,
 };
 pub use patch::BatchMut;
-pub use produced::{Checked, ProduceLimits, check_produced, invalid_records};
+pub use produced::{Checked, ProduceLimits, check_produced, check_produced_with, invalid_records};
 pub use walk::{Batches, Header, Headers, Mark, Record, Records};

@@ -19,7 +19,7 @@ use crate::batch::{
 };
 use crate::compression::head::begins_as;
 use crate::ids::TimestampMs;
-use crate::walk::Body;
+use crate::walk::{Base, Body, Record};
 
 /// The limits of a topic for its batches. The default allows every well-formed batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +86,20 @@ impl Checked {
 /// The first error, in this order: size and format of the header, size of the batch, CRC, the other fields of
 /// the header, the records.
 pub fn check_produced(bytes: &[u8], limits: &ProduceLimits) -> Result<Checked, BatchError> {
+    check_produced_with(bytes, limits, |_| ())
+}
+
+/// Like [`check_produced`], and calls `each` with every record of an uncompressed batch. This saves a caller with rules of its
+/// own a second pass.
+///
+/// # Errors
+///
+/// Those of [`check_produced`].
+pub fn check_produced_with(
+    bytes: &[u8],
+    limits: &ProduceLimits,
+    each: impl FnMut(Record<'_>),
+) -> Result<Checked, BatchError> {
     if bytes.is_empty() {
         return Err(BatchError::NoBatch);
     }
@@ -97,7 +111,7 @@ pub fn check_produced(bytes: &[u8], limits: &ProduceLimits) -> Result<Checked, B
     batch::check_crc(&header, bytes)?;
     check_header(&header)?;
     match header.compression()? {
-        Compression::None => check_records(header, &bytes[HEADER_SIZE..], limits),
+        Compression::None => check_records(header, &bytes[HEADER_SIZE..], limits, each),
         compression if begins_as(compression, &bytes[HEADER_SIZE..]) => check_compressed(header, limits),
         compression => Err(BatchError::OtherCompression { compression }),
     }
@@ -194,7 +208,13 @@ fn check_compressed(header: BatchHeader, limits: &ProduceLimits) -> Result<Check
     Ok(Checked { header, min_timestamp: header.base_timestamp, max_timestamp: header.max_timestamp })
 }
 
-fn check_records(header: BatchHeader, payload: &[u8], limits: &ProduceLimits) -> Result<Checked, BatchError> {
+fn check_records(
+    header: BatchHeader,
+    payload: &[u8],
+    limits: &ProduceLimits,
+    mut each: impl FnMut(Record<'_>),
+) -> Result<Checked, BatchError> {
+    let base = Base::of(&header);
     let mut rest = payload;
     let mut min = i64::MAX;
     let mut max = TimestampMs::NONE.0;
@@ -206,6 +226,7 @@ fn check_records(header: BatchHeader, payload: &[u8], limits: &ProduceLimits) ->
         if timestamp != TimestampMs::NONE {
             min = min.min(timestamp.0);
         }
+        each(base.record(record));
     }
     if !rest.is_empty() {
         return Err(BatchError::AfterLastRecord { extra: rest.len(), count: header.record_count });

@@ -42,7 +42,8 @@ pub use fetched::FetchedMessages;
 pub use filter::{BatchFilter, RecordKey};
 pub use message::MessageFault;
 pub use produced::{
-    DECOMPRESSED_MAX, FAULTS_MAX, check_all_records, recompress_produced, usual_recompression_memory,
+    DECOMPRESSED_MAX, FAULTS_MAX, check_all_records, read_produced, recompress_produced,
+    usual_recompression_memory,
 };
 pub use recompress::recompress;
 pub use repack::{Repacked, Repacker};

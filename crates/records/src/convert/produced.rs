@@ -2,6 +2,8 @@
 //!
 //! The records are checked one by one, like uncompressed ones. [`check_all_records`] does only that.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
 use super::decompressed::{DecompressedRecords, record_size};
@@ -14,6 +16,7 @@ use crate::compression::{Decompressor, Level, Lz4Checksum, encoder_size};
 use crate::ids::TimestampMs;
 use crate::memory::Memory;
 use crate::produced::{Checked, ProduceLimits, check_produced};
+use crate::walk::{Base, Record};
 
 /// The maximum size of a batch's records in bytes when they are not compressed. A few KiB can expand to many
 /// GiB, and compressing those again would take minutes.
@@ -92,6 +95,34 @@ pub fn check_all_records(
     let mut corrected = batch.to_vec();
     seal(BatchHeader { max_timestamp, ..header }, &mut corrected);
     Ok(corrected.into())
+}
+
+/// Checks a batch from a producer, like [`check_produced`]. Then calls `each` with its records, which may be compressed, until
+/// `each` breaks. `memory_max` must suffice for the codec and the largest record.
+///
+/// # Errors
+///
+/// Those of [`recompress_produced`]. The limits do not apply to single compressed records.
+pub fn read_produced(
+    batch: &Bytes,
+    limits: &ProduceLimits,
+    memory_max: usize,
+    each: &mut dyn FnMut(&Record<'_>) -> ControlFlow<()>,
+) -> Result<(), ConvertError> {
+    let (header, memory) = (check_produced(batch, limits)?.header, Memory::new(memory_max));
+    let (batch, mut decompressor) = (RecordBatch::parse(batch.clone())?, Decompressor::new());
+    let mut records = DecompressedRecords::new(&batch, header.compression()?, &mut decompressor, &memory)?;
+    let (base, limit, mut size) = (Base::of(&header), DECOMPRESSED_MAX.max(header.length), 0);
+    while let Some((bytes, body)) = records.next_encoded()? {
+        size += bytes.len();
+        if size > limit {
+            return Err(ConvertError::Decompressed { limit });
+        }
+        if each(&base.record(body)).is_break() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// The `memory_max` of [`recompress_produced`] that usually suffices for a batch of `size` bytes, and lets the
