@@ -8,8 +8,8 @@ use ottla_client::{Record, producer::Header};
 use serde::{Deserialize, Deserializer, de::IgnoredAny};
 use serde_json::value::RawValue;
 
-/// Reads a line as a record for `topic`.
-pub fn read(line: &[u8], topic: Arc<str>) -> Result<Record, String> {
+/// Reads a line as a record for `topic`. A key or value that a schema will encode stays JSON, and wins over its Base64.
+pub fn read(line: &[u8], topic: Arc<str>, [encodes_key, encodes_value]: [bool; 2]) -> Result<Record, String> {
     // Serde would also read an array as a struct.
     if !line.trim_ascii_start().starts_with(b"{") {
         return Err("this is not a JSON object".into());
@@ -24,11 +24,15 @@ pub fn read(line: &[u8], topic: Arc<str>) -> Result<Record, String> {
     let header = |it: LineHeader<'_>| {
         read_bytes(it.value, it.value_base64).map(|value| Header { name: it.name, value })
     };
+    let data = |json: Option<&RawValue>, base64: Option<String>, is_encoded| match json.map(RawValue::get) {
+        Some(text) if is_encoded && (text != "null" || base64.is_some()) => Ok(Some(text.to_owned().into())),
+        _ => read_bytes(json, base64),
+    };
     Ok(Record {
         topic,
         partition: line.partition,
-        key: read_bytes(line.key, line.key_base64)?,
-        value: read_bytes(line.value, line.value_base64)?,
+        key: data(line.key, line.key_base64, encodes_key)?,
+        value: data(line.value, line.value_base64, encodes_value)?,
         headers: line.headers.into_iter().flatten().map(header).collect::<Result<_, _>>()?,
         timestamp: line.timestamp,
     })

@@ -20,6 +20,7 @@ pub mod produce;
 mod profile;
 pub mod profile_file;
 pub mod properties_file;
+pub mod registry;
 pub mod table;
 pub mod terminal;
 pub mod text;

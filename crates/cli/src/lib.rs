@@ -20,6 +20,7 @@ mod operator;
 pub mod password;
 mod profile;
 mod quota;
+mod schema;
 mod topic;
 mod transaction;
 pub mod user;
@@ -47,6 +48,8 @@ pub enum Command {
     Consume(Single<consume::Flags>),
     /// Print the last value of a key
     Get(Single<consume::get::Flags>),
+    /// Add, check, show, delete or import schemas
+    Schema(Family<schema::Command>),
     /// Show consumer groups and their lag, move their offsets, or delete them
     Group(Family<group::Command>),
     /// List, describe or abort transactions
@@ -99,6 +102,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Produce(it) => execute(&it.options, it.flags, produce::run),
         Command::Consume(it) => execute(&it.options, it.flags, consume::run),
         Command::Get(it) => execute(&it.options, it.flags, consume::get::run),
+        Command::Schema(it) => execute(&it.options, it.command, schema::run),
         Command::Group(it) => execute(&it.options, it.command, group::run),
         Command::Transaction(it) => execute(&it.options, it.command, transaction::run),
         Command::Config(it) => execute(&it.options, it.command, config::run),

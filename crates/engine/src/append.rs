@@ -9,14 +9,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_coordinator::transaction::Refusal;
 use ottla_records::{
-    BatchError, BatchHeader, ProduceLimits, ProducerInstance, RecordBatch, TimestampMs, TimestampType,
-    check_produced, copied::check_copied,
+    BatchError, BatchHeader, Checked, Compression, ProduceLimits, ProducerInstance, RecordBatch, TimestampMs,
+    TimestampType, check_produced, check_produced_with, copied::check_copied,
 };
 use ottla_storage::{Log, Produced, Stamp, Ticket};
 use thiserror::Error;
 
 use crate::{
     BrokerHandle, MemoryFor, Topic,
+    schemas::Validator,
     transactions::{TransactionLock, partition_of},
 };
 
@@ -42,6 +43,9 @@ pub enum ProduceError {
     UnknownPartition(i32),
     #[error("{}", crate::queues::QueueError::LanesFull)]
     SchedulesFull,
+    /// The batch may be valid, but a [`Validator`] must decide that on a worker. Nothing has changed.
+    #[error("the schemas of the records must be validated first")]
+    Unvalidated,
     /// The batch belongs to no open transaction.
     #[error(transparent)]
     Transaction(#[from] Refusal),
@@ -77,14 +81,41 @@ impl BrokerHandle {
         partition: i32,
         bytes: &Bytes,
         limits: &ProduceLimits,
+        lock: Option<&mut TransactionLock>,
+    ) -> Result<Ticket, ProduceError> {
+        self.append_with(topic, partition, bytes, limits, lock, self.broker.validator(topic))
+    }
+
+    /// Like [`append`](Self::append), for records that a [`Validator`] has accepted.
+    pub fn append_validated(
+        &self,
+        topic: &Topic,
+        partition: i32,
+        bytes: &Bytes,
+        limits: &ProduceLimits,
+        lock: Option<&mut TransactionLock>,
+    ) -> Result<Ticket, ProduceError> {
+        self.append_with(topic, partition, bytes, limits, lock, None)
+    }
+
+    fn append_with(
+        &self,
+        topic: &Topic,
+        partition: i32,
+        bytes: &Bytes,
+        limits: &ProduceLimits,
         mut lock: Option<&mut TransactionLock>,
+        validator: Option<Validator>,
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
         if topic.settings.schedule_target.is_some() && self.broker.queues.are_lanes_full() {
             return Err(ProduceError::SchedulesFull);
         }
-        let checked =
-            check_produced(bytes, limits).map_err(|error| self.explained(topic, bytes.len(), error))?;
+        let checked = match validator {
+            None => check_produced(bytes, limits),
+            Some(validator) => check_with_ids(bytes, limits, validator).ok_or(ProduceError::Unvalidated)?,
+        };
+        let checked = checked.map_err(|error| self.explained(topic, bytes.len(), error))?;
         if checked.header.is_transactional() && !self.broker.capabilities().admits_transactions {
             let lock = lock.as_mut().ok_or(Refusal::NotAdded)?;
             lock.admit(ProducerInstance::of(&checked.header), partition_of(topic, partition))?;
@@ -152,7 +183,7 @@ impl BrokerHandle {
         ))
     }
 
-    /// Appends batches of another log with their offsets. The topic's limits and codec do not apply, because the other
+    /// Appends batches of another log with their offsets. The topic's limits, codec and schemas do not apply, because the other
     /// log may have accepted them under earlier settings.
     ///
     /// # Errors
@@ -183,6 +214,23 @@ impl BrokerHandle {
 /// Whether a caller that cannot append these records now must drop the client's later requests, whose batches would overtake them.
 pub fn holds_back_later_batches(records: &[u8]) -> bool {
     BatchHeader::parse(records).is_ok_and(|header| header.has_producer_id())
+}
+
+/// Checks a batch and its schema ids in one pass. `None` if a worker must decide.
+#[inline(never)]
+fn check_with_ids(
+    bytes: &[u8],
+    limits: &ProduceLimits,
+    mut validator: Validator,
+) -> Option<Result<Checked, BatchError>> {
+    let is_compressed = BatchHeader::parse(bytes).is_ok_and(|it| it.compression() != Ok(Compression::None));
+    if (is_compressed || validator.reads_payloads()) && bytes.len() <= limits.size_max {
+        return None;
+    }
+    let mut are_known = true;
+    let checked =
+        check_produced_with(bytes, limits, |record| are_known = are_known && validator.knows_ids(&record));
+    (are_known || checked.is_err()).then_some(checked)
 }
 
 fn writable(topic: &Topic, partition: i32) -> Result<&Arc<dyn Log>, ProduceError> {

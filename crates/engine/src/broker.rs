@@ -7,6 +7,7 @@ use std::{
 };
 
 use ottla_records::{LeaderEpoch, ProducerId, TimestampMs, TopicId};
+use ottla_registry::Registry;
 use ottla_storage::{
     BoxFuture, Budget, Capabilities, Clock, ClusterView, Random, StateStoreError, Storage, StorageError,
     StoredSettings, TopicRow, TopicState, Versions, WallClock,
@@ -60,6 +61,7 @@ pub struct Broker {
     pub(crate) offsets_log: Arc<OffsetsLog>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
+    registry: Arc<Registry>,
     cluster_id: String,
     started_at: TimestampMs,
     /// See [`kept_settings`](Self::kept_settings).
@@ -126,6 +128,8 @@ impl Broker {
         let topics = Topics::new(stored, built_in);
         let transactions =
             Transactions::load(&*storage, &topics, &*clock, settings.memory_shares().stored).await?;
+        let registry = Registry::new(storage.clone(), settings.memory_shares().schemas);
+        registry.follow().await?;
         let notices = Notices::new(clock.clone());
         let memory = Budget::new(settings.memory_shares().responses);
         Ok(Self {
@@ -144,6 +148,7 @@ impl Broker {
             offsets_log,
             clock,
             random,
+            registry,
             cluster_id,
             topics: RwLock::new(Arc::new(topics)),
             topic_changes: watch::Sender::new(0),
@@ -185,6 +190,10 @@ impl Broker {
 
     pub fn random(&self) -> &Arc<dyn Random> {
         &self.random
+    }
+
+    pub fn registry(&self) -> &Arc<Registry> {
+        &self.registry
     }
 
     /// Rate-limited log lines for events that clients could repeat endlessly.

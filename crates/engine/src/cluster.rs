@@ -217,6 +217,9 @@ impl Broker {
         } else if current.topics != seen.topics {
             self.adopt_topics(self.storage().topics().changed_since(seen.topics).await?, false);
         }
+        if is_new_incarnation || current.schemas != seen.schemas {
+            self.registry().follow().await?;
+        }
         *self.followed.lock() = current;
         if is_new_incarnation {
             // Groups and transactions have waited for this.

@@ -26,6 +26,7 @@ mod ordered;
 mod partitioner;
 pub mod queues;
 pub mod read;
+pub mod schemas;
 mod security;
 pub mod settings;
 mod stored_limit;
@@ -46,6 +47,8 @@ pub use cluster::LogDir;
 pub use internal::{MQTT_STATE_TOPIC, OwnTopicError, is_internal};
 pub use log_levels::{AUDIT, LogLevel, LogLevels};
 pub use memory_waits::MemoryFor;
+/// The schema registry.
+pub use ottla_registry as registry;
 /// The rules of users and permissions.
 pub use ottla_security as rules;
 pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, credentials, user_row};

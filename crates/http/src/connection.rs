@@ -30,9 +30,20 @@ const TLS_HANDSHAKE: u8 = 0x16;
 pub(crate) type Answering =
     Rc<dyn Fn(hyper::Request<Incoming>, Rc<Peer>) -> Pin<Box<dyn Future<Output = Answer>>>>;
 
+/// The purpose of a listener.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Port {
+    /// `http.listen`.
+    Main,
+    /// `registry.listen`.
+    Registry,
+}
+
 /// The client of a connection.
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
+    /// Whether it has connected to `registry.listen`, which serves only the registry and the health checks.
+    pub(crate) is_on_registry_port: bool,
     pub(crate) has_tls: Cell<bool>,
     /// Whether one of its requests has passed authentication.
     pub(crate) is_admitted: Cell<bool>,
@@ -55,6 +66,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 /// Serves a listener. A connection beyond the limit replaces an old one, so that idle clients cannot lock out a probe.
 pub(crate) async fn accept(
     listener: TcpListener,
+    port: Port,
     most: usize,
     tls: Option<CertificateSource>,
     answering: Answering,
@@ -77,6 +89,7 @@ pub(crate) async fn accept(
         let peer = Rc::new(Peer {
             proven: Cell::new(None),
             address,
+            is_on_registry_port: port == Port::Registry,
             has_tls: false.into(),
             is_admitted: false.into(),
             last_active: Instant::now().into(),

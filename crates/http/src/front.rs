@@ -24,11 +24,11 @@ use tokio::{
 };
 
 use crate::{
-    connection::{self, Answering, Peer},
+    connection::{self, Answering, Peer, Port},
     guard::{Access, RemoteAccess},
     reply::{Answer, Error, Reply},
     request::parse_json,
-    server::listening_runtime,
+    server::{adopt, new_runtime},
 };
 
 const PREFIX: &str = "/api/v1/faults";
@@ -64,13 +64,14 @@ pub struct Front(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 impl Front {
     /// Serves a listener, which must be on the loopback interface.
     pub fn start(listener: TcpListener, routes: impl FaultRoutes) -> io::Result<Self> {
-        let ((runtime, listener), (stop, stopped)) = (listening_runtime(listener)?, oneshot::channel());
+        let (runtime, (stop, stopped)) = (new_runtime()?, oneshot::channel());
+        let listener = adopt(&runtime, listener)?;
         let routes: Arc<dyn FaultRoutes> = Arc::new(routes);
         let thread = thread::Builder::new().name("http-faults".into()).spawn(move || {
             let answering: Answering =
                 Rc::new(move |request, peer| Box::pin(answer(routes.clone(), request, peer)));
             let tasks = LocalSet::new();
-            tasks.spawn_local(connection::accept(listener, CONNECTIONS_MAX, None, answering));
+            tasks.spawn_local(connection::accept(listener, Port::Main, CONNECTIONS_MAX, None, answering));
             let _ = tasks.block_on(&runtime, stopped);
         })?;
         Ok(Self(Some((stop, thread))))

@@ -9,6 +9,7 @@
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `observe` | metrics, memory, history, findings and connections |
 //! | `api`, `lag` | topics, records, groups and settings; the lag of all groups |
+//! | `registry` | the way to the schema registry |
 //! | `console`, `bootstrap` | the files of the console; the address in the commands that it suggests |
 //! | `front` | the address of a temporary server with faults, in front of its brokers |
 //!
@@ -25,6 +26,7 @@ mod guard;
 mod lag;
 mod login;
 mod observe;
+mod registry;
 mod reply;
 mod request;
 mod server;
@@ -34,6 +36,7 @@ mod socket;
 mod status;
 
 pub use bootstrap::Bootstrap;
+pub use connection::Port;
 pub use front::{FaultCall, FaultRoutes, Front};
 pub use guard::{Access, RemoteAccess};
 pub use server::{CertificateSource, HttpConfig, HttpServer};

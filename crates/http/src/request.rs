@@ -7,6 +7,7 @@ pub(crate) use ottla_engine::rules::CLUSTER;
 use ottla_engine::{
     AUDIT, Broker,
     rules::{ANONYMOUS, Client, Operation, ResourceKind},
+    schemas::RegistryUser,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -34,6 +35,14 @@ impl Caller {
     pub(crate) fn new(user: Option<String>, has_session: bool, peer: SocketAddr) -> Self {
         let principal = format!("User:{}", user.as_deref().unwrap_or(ANONYMOUS));
         Self { user, has_session, peer, principal, host: peer.ip().to_canonical().to_string() }
+    }
+
+    pub(crate) fn for_registry(&self, broker: &Arc<Broker>) -> Arc<RegistryUser> {
+        RegistryUser::new(broker, self.client(), self.peer)
+    }
+
+    fn client(&self) -> Client<'_> {
+        Client { principal: &self.principal, host: &self.host }
     }
 }
 
@@ -63,8 +72,7 @@ impl Request {
 
     /// Whether the user may do this. For lists, which leave out the rest.
     pub(crate) fn allows(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
-        let client = Client { principal: &self.caller.principal, host: &self.caller.host };
-        !self.broker().checks_permissions() || self.broker().allows(client, operation, kind, name)
+        self.broker().allows(self.caller.client(), operation, kind, name)
     }
 
     /// Checks that the user may do this. Call it before looking anything up.

@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     bootstrap::Bootstrap,
-    connection::{self, Answering},
+    connection::{self, Answering, Port},
     guard::Access,
     service::Service,
     services::Services,
@@ -40,7 +40,7 @@ pub struct HttpConfig {
     pub bootstrap: Bootstrap,
     /// `None` if the broker has no certificate.
     pub tls: Option<CertificateSource>,
-    /// The most connections at a time.
+    /// The most connections of each listener.
     pub connections_max: usize,
 }
 
@@ -56,12 +56,14 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Serves a bound listener. Until [`ready`](Self::ready), only `/healthz` succeeds.
-    pub fn start(listener: TcpListener, config: HttpConfig) -> io::Result<Self> {
-        let (runtime, listener) = listening_runtime(listener)?;
+    /// Serves bound listeners. Until [`ready`](Self::ready), only `/healthz` succeeds.
+    pub fn start(listeners: Vec<(Port, TcpListener)>, config: HttpConfig) -> io::Result<Self> {
+        let runtime = new_runtime()?;
+        let adopted = listeners.into_iter().map(|(port, listener)| Ok((port, adopt(&runtime, listener)?)));
+        let listeners = adopted.collect::<io::Result<_>>()?;
         let (phases, changes) = mpsc::unbounded_channel();
         let thread = thread::Builder::new().name("http".into()).spawn(move || {
-            let idle = LocalSet::new().block_on(&runtime, run(listener, config, changes));
+            let idle = LocalSet::new().block_on(&runtime, run(listeners, config, changes));
             // The connections are closed now. Work on other threads may still need the timers of this runtime.
             if let Some(idle) = idle {
                 let _ = runtime.block_on(async { timeout(LAST_WORK_MAX, idle).await });
@@ -89,20 +91,20 @@ impl HttpServer {
     }
 }
 
-/// A runtime for an HTTP thread, and the listener in it.
-pub(crate) fn listening_runtime(listener: TcpListener) -> io::Result<(Runtime, tokio::net::TcpListener)> {
-    let runtime = Builder::new_current_thread().enable_all().thread_name("http-worker").build()?;
+/// A runtime for an HTTP thread.
+pub(crate) fn new_runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().thread_name("http-worker").build()
+}
+
+pub(crate) fn adopt(runtime: &Runtime, listener: TcpListener) -> io::Result<tokio::net::TcpListener> {
+    let _inside = runtime.enter();
     listener.set_nonblocking(true)?;
-    let listener = {
-        let _inside = runtime.enter();
-        tokio::net::TcpListener::from_std(listener)?
-    };
-    Ok((runtime, listener))
+    tokio::net::TcpListener::from_std(listener)
 }
 
 /// Serves until the shutdown. Returns [`Services::idle`] if the broker has started.
 async fn run(
-    listener: tokio::net::TcpListener,
+    listeners: Vec<(Port, tokio::net::TcpListener)>,
     config: HttpConfig,
     mut phases: mpsc::UnboundedReceiver<Phase>,
 ) -> Option<impl Future<Output = ()>> {
@@ -114,7 +116,10 @@ async fn run(
         let service = shared.clone();
         Box::pin(async move { service.answer(request, &peer).await })
     });
-    tokio::task::spawn_local(connection::accept(listener, config.connections_max, config.tls, answering));
+    for (port, listener) in listeners {
+        let (most, tls) = (config.connections_max, config.tls.clone());
+        tokio::task::spawn_local(connection::accept(listener, port, most, tls, answering.clone()));
+    }
     let mut idle = None;
     while let Some(phase) = phases.recv().await {
         match phase {

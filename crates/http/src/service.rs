@@ -9,7 +9,10 @@ use hyper::{
     body::{Body, Incoming},
     http::request::Parts,
 };
-use ottla_engine::rules::{Operation, ResourceKind};
+use ottla_engine::{
+    registry::Call,
+    rules::{Operation, ResourceKind},
+};
 use ottla_storage::Budget;
 use tokio::time::timeout;
 
@@ -21,6 +24,7 @@ use crate::{
     endpoints::Endpoint,
     guard::{Access, header},
     login::{self, User},
+    registry,
     reply::{Answer, Error, Reply, holding},
     request::{Caller, Query, Request},
     services::Services,
@@ -53,7 +57,8 @@ pub(crate) struct Service {
 impl Service {
     pub(crate) async fn answer(&self, request: hyper::Request<Incoming>, peer: &Peer) -> Answer {
         let (head, body) = request.into_parts();
-        self.route(&head, body, peer).await.or_else(|error| login::challenge(&head, error))
+        let failure = if registry::target(&head, peer).is_some() { registry::failure } else { Reply::from };
+        self.route(&head, body, peer).await.or_else(|error| Ok(login::challenge(&head, failure(error))))
     }
 
     async fn route(&self, head: &Parts, body: Incoming, peer: &Peer) -> Answer {
@@ -73,12 +78,13 @@ impl Service {
         let services = services?;
         // The files are the same for all brokers, and the login page is among them.
         if method == "GET"
+            && !peer.is_on_registry_port
             && let Some(file) = console::file(path)
         {
             peer.is_admitted.set(peer.is_admitted.get() || !needs_user);
             return Ok(file);
         }
-        if path == login::SESSION_PATH {
+        if path == login::SESSION_PATH && !peer.is_on_registry_port {
             let body = read(body, LOGIN_BODY_BYTES, Some(services.broker().memory())).await?;
             return match method {
                 "POST" if needs_user => login::sign_in(&services, head, &body, peer).await,
@@ -89,6 +95,20 @@ impl Service {
         }
         let user = if needs_user { Some(login::user(&services, head, peer).await?) } else { None };
         peer.is_admitted.set(true);
+        let name = user.as_ref().map(|user| user.name.clone());
+        let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);
+        let memory = services.broker().memory().clone();
+        if let Some(target) = registry::target(head, peer) {
+            let body = read(body, body_bytes_max(&memory), Some(&memory)).await?;
+            registry::await_cluster(&services).await?;
+            check_not_revoked(user.as_ref())?;
+            return registry::answer(
+                &services,
+                &caller,
+                Call { method: method.into(), target: target.into(), body },
+            )
+            .await;
+        }
         let (endpoint, names) =
             Endpoint::find(method, path)?.ok_or_else(|| Error::not_found("there is no such path"))?;
 
@@ -96,15 +116,12 @@ impl Service {
         if method != "GET" && head.uri.query().is_some_and(|query| !query.is_empty()) {
             return Err(Error::invalid(format!("{method} takes no parameters in the URL")));
         }
-        let memory = services.broker().memory().clone();
         let most = if endpoint.takes_records() { body_bytes_max(&memory) } else { SMALL_BODY_BYTES };
         let content_type = header(&head.headers, "content-type")
             .and_then(|it| it.split(';').next())
             .unwrap_or_default()
             .trim()
             .to_ascii_lowercase();
-        let name = user.as_ref().map(|user| user.name.clone());
-        let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);
         let query = Query::parse(head.uri.query().unwrap_or_default());
         let command_flags = self.bootstrap.flags(header(&head.headers, "host").unwrap_or_default());
         let mut request =
@@ -113,9 +130,7 @@ impl Service {
         let is_refused = endpoint.takes_records()
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
         request.body = read(body, most, (!is_refused).then_some(&memory)).await?;
-        if user.as_ref().is_some_and(User::is_revoked) {
-            return Err(Error::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected"));
-        }
+        check_not_revoked(user.as_ref())?;
         // As in the Kafka protocol, outdated topics and permissions must not decide a request.
         if !endpoint.is_report() {
             status::check_cluster(&request.services)?;
@@ -142,7 +157,14 @@ impl Service {
     }
 }
 
-/// The maximum size of a body with records. Its copies must fit into the memory for responses.
+fn check_not_revoked(user: Option<&User>) -> Result<(), Error> {
+    if user.is_some_and(User::is_revoked) {
+        return Err(Error::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected"));
+    }
+    Ok(())
+}
+
+/// The maximum size of a body with records or a schema. Its copies must fit into the memory for responses.
 fn body_bytes_max(memory: &Budget) -> usize {
     (memory.total() / BODY_SHARE).max(BODY_BYTES_MIN.min(memory.total() / 5))
 }

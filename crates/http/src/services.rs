@@ -16,7 +16,7 @@ use crate::{
     observe::{self, Observed, Rates},
 };
 
-/// How many changes may run at a time. There are no more connections, so only requests whose clients have left reach this limit.
+/// How many changes may run at a time.
 const CHANGES_MAX: usize = 128;
 
 /// The broker, and the state of the HTTP thread.
@@ -27,6 +27,8 @@ pub(crate) struct Services {
     pub(crate) sessions: Sessions,
     /// Each request other than GET holds a permit until its work is done.
     pub(crate) changes: Arc<Semaphore>,
+    /// The same for the schema registry, whose requests must not take the places of an operator's.
+    pub(crate) registrations: Arc<Semaphore>,
     /// Held while dead letters are sent again, so that two requests do not send the same ones.
     pub(crate) resending: Mutex<()>,
     pub(crate) lag: Lag,
@@ -47,6 +49,7 @@ impl Services {
             passwords,
             sessions: Sessions::default(),
             changes: Arc::new(Semaphore::new(CHANGES_MAX)),
+            registrations: Arc::new(Semaphore::new(CHANGES_MAX)),
             resending: Mutex::default(),
             lag: Lag::default(),
             searches,

@@ -24,6 +24,7 @@ pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
         ProduceError::TooLargeForTwin { .. } => ErrorCode::MESSAGE_TOO_LARGE,
         ProduceError::UnknownPartition(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ProduceError::SchedulesFull => ErrorCode::POLICY_VIOLATION,
+        ProduceError::Unvalidated => ErrorCode::INVALID_RECORD,
         ProduceError::Batch(error) => batch(error),
         ProduceError::Transaction(refusal) => transaction(&(*refusal).into()),
     }

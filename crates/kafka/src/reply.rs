@@ -42,9 +42,9 @@ pub(crate) enum RequestError {
         "this broker has lost its cluster's database, or is still catching up with it, so the client must ask another one"
     )]
     OutOfTouch,
-    /// A transactional batch must be sent again, and the batches behind it must not overtake it.
+    /// A batch must be sent again, and the batches behind it must not overtake it.
     #[error("the client must send its batch again, because {0}")]
-    TransactionBusy(String),
+    Resend(String),
 }
 
 /// The newest release of Apache Kafka whose versions are all supported.

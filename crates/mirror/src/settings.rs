@@ -29,8 +29,11 @@ const ESSENTIAL: [&str; 9] = [
     "retention.ms",
 ];
 /// Settings with these prefixes depend on the brokers of a cluster. An ordered topic and its view become plain topics.
-const OF_CLUSTER: [&str; 8] = [
+const OF_CLUSTER: [&str; 11] = [
     "order.",
+    "confluent.key.",
+    "confluent.value.",
+    "schema.validation.",
     SCHEDULE_TARGET,
     "min.insync.replicas",
     "leader.replication.",
@@ -41,6 +44,8 @@ const OF_CLUSTER: [&str; 8] = [
 ];
 /// With it, the target would deliver the records again that it also gets as copies.
 const SCHEDULE_TARGET: &str = "schedule.target";
+/// With these, the target would refuse all producers until its registry has their schemas.
+const VALIDATION: [&str; 2] = ["confluent.key.schema.validation", "confluent.value.schema.validation"];
 /// Kafka would refuse or replace old timestamps. So until the switch, it gets these values.
 const WHILE_COPYING: [(&str, &str); 4] = [
     ("message.timestamp.after.max.ms", UNLIMITED),
@@ -84,6 +89,14 @@ impl Reader {
         let described = mirror.source.admin().describe_configs(resources).await.map_err(in_source)?;
         for (topic, (_, settings)) in topics.iter().zip(&described) {
             let mut entries = settings.iter().flat_map(|it| &it.entries);
+            if entries
+                .clone()
+                .any(|it| VALIDATION.contains(&&*it.name) && it.value.as_deref() == Some("true"))
+            {
+                mirror.notes.warn(format!(
+                    "{topic}: schema validation is not copied; switch it on when the target's registry has the schemas"
+                ));
+            }
             if entries
                 .any(|it| it.name == SCHEDULE_TARGET && it.value.as_deref().is_some_and(|it| !it.is_empty()))
             {

@@ -6,6 +6,7 @@
 //! | `connection` | one client: from packets to calls of the hub, and back |
 //! | `access` | passwords and permissions |
 //! | `routes`, `record` | convert messages to records, and back |
+//! | `validation` | checks payloads against their schemas |
 //! | `outbox`, `commit` | gather the messages of all clients into batches, and report when those are durable |
 //! | `follower`, `refill`, `page` | read new records for everybody, and old ones for sessions that are behind |
 //! | `backlog` | positions and spans in the logs |
@@ -39,6 +40,7 @@ mod record;
 mod refill;
 mod routes;
 mod server;
+mod validation;
 
 pub use routes::{Route, RouteError, Routes};
 pub use server::{Listener, ListenerSecurity, Mqtt, MqttConfig, StartError};

@@ -11,8 +11,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_engine::{BrokerHandle, Topic, partition_for};
-use ottla_mqtt_protocol::Publish;
+use ottla_engine::{BrokerHandle, Topic, partition_for, schemas::ValidationError};
+use ottla_mqtt_protocol::{Publish, Reason};
 use ottla_records::{
     BatchBuilder, Compression, LogId, NewRecord, convert::usual_recompression_memory, recompress_produced,
 };
@@ -67,13 +67,30 @@ struct OpenBatch {
     commit: Commit,
 }
 
-/// A message is larger than the `max.message.bytes` of this topic.
-pub(crate) struct TooLarge(Arc<str>);
+/// Why a topic does not take a message.
+pub(crate) enum Unfit {
+    /// It is larger than the `max.message.bytes` of this topic.
+    TooLarge(Arc<str>),
+    Schema(ValidationError),
+}
 
-impl TooLarge {
-    /// The reason of the refusal. `subject` names the message.
+impl Unfit {
+    pub(crate) fn reason(&self) -> Reason {
+        match self {
+            Self::Schema(ValidationError::Invalid(_)) => Reason::PAYLOAD_FORMAT_INVALID,
+            Self::Schema(ValidationError::Unavailable(_)) => Reason::SERVER_BUSY,
+            Self::TooLarge(_) => Reason::QUOTA_EXCEEDED,
+        }
+    }
+
+    /// The reason in words. `subject` names the message.
     pub(crate) fn why(&self, subject: &str) -> String {
-        format!("{subject} is larger than the max.message.bytes of the topic {}", self.0)
+        match self {
+            Self::TooLarge(topic) => {
+                format!("{subject} is larger than the max.message.bytes of the topic {topic}")
+            }
+            Self::Schema(error) => format!("{subject} is not accepted, because {error}"),
+        }
     }
 }
 
@@ -90,7 +107,7 @@ impl Outbox {
         key: &str,
         message: &Publish<'_>,
         origin: Origin,
-    ) -> Result<Commit, TooLarge> {
+    ) -> Result<Commit, Unfit> {
         let now = self.handle.broker().clock().wall();
         let run = with_record(message, key, origin, now, |record| self.push(topic, record))?;
         let (commit, Order { is_needed, runs }) = (run.commit.clone(), &mut *self.order.borrow_mut());
@@ -101,8 +118,11 @@ impl Outbox {
         Ok(commit)
     }
 
-    /// Adds a record to the partition of its key.
-    pub(crate) fn push(&self, topic: &Arc<Topic>, record: &NewRecord<'_>) -> Result<Run, TooLarge> {
+    /// Adds a record to the partition of its key. This checks its schema ids, so that it cannot make its batch fail.
+    pub(crate) fn push(&self, topic: &Arc<Topic>, record: &NewRecord<'_>) -> Result<Run, Unfit> {
+        if let Some(mut validator) = self.handle.broker().validator(topic) {
+            validator.check_ids(record).map_err(Unfit::Schema)?;
+        }
         let partition = partition_for(record.key.unwrap_or_default(), topic.partitions.len());
         let (log, mut open) = (topic.partitions[partition].id(), self.open.borrow_mut());
         // Compression can make a batch a little larger.
@@ -115,7 +135,7 @@ impl Outbox {
         }
         let batch = open.entry(log).or_insert_with(|| self.begin(topic, partition));
         let before = batch.builder.size();
-        batch.builder.push(record).map_err(|_| TooLarge(topic.name.clone()))?;
+        batch.builder.push(record).map_err(|_| Unfit::TooLarge(topic.name.clone()))?;
         self.open_bytes.update(|bytes| bytes + batch.builder.size() - before);
         let run = Run { log, commit: batch.commit.clone(), end: batch.builder.record_count() as i64 };
         drop(open);
@@ -138,15 +158,15 @@ impl Outbox {
     }
 
     /// Checks that a topic takes a message of this size.
-    pub(crate) fn check_size(&self, topic: &Topic, key: &str, message: &Publish<'_>) -> Result<(), TooLarge> {
+    pub(crate) fn check_size(&self, topic: &Topic, key: &str, message: &Publish<'_>) -> Result<(), Unfit> {
         let now = self.handle.broker().clock().wall();
         with_record(message, key, Origin::default(), now, |record| self.check_record(topic, record))
     }
 
-    fn check_record(&self, topic: &Topic, record: &NewRecord<'_>) -> Result<(), TooLarge> {
+    fn check_record(&self, topic: &Topic, record: &NewRecord<'_>) -> Result<(), Unfit> {
         let size = BatchBuilder::new().would_be_size(record);
         let fits = size <= topic.settings.max_message_bytes as usize || size <= self.batch_bytes_max(topic);
-        if fits { Ok(()) } else { Err(TooLarge(topic.name.clone())) }
+        if fits { Ok(()) } else { Err(Unfit::TooLarge(topic.name.clone())) }
     }
 
     /// `mqtt.max.packet.bytes` has limited the message already. A further limit counts only if the operator has asked for it.
@@ -205,6 +225,6 @@ impl Outbox {
             let compressed = recompress_produced(&batch, level, &limits, memory).ok();
             batch = compressed.filter(|it| it.len() <= limits.size_max).unwrap_or(batch);
         }
-        Ok(self.handle.append(topic, i32::try_from(partition)?, &batch, &limits, None)?)
+        Ok(self.handle.append_validated(topic, i32::try_from(partition)?, &batch, &limits, None)?)
     }
 }

@@ -9,7 +9,7 @@ use ottla_records::LogId;
 use ottla_storage::{BoxFuture, Log, ReadError};
 use thiserror::Error;
 use tokio::{
-    sync::{Mutex, Notify, mpsc, oneshot},
+    sync::{Mutex, Notify, Semaphore, mpsc, oneshot},
     task::{JoinSet, spawn_local},
     time::sleep,
 };
@@ -25,6 +25,7 @@ use crate::{
     outbox::Outbox,
     record::Origin,
     routes::Routes,
+    validation,
 };
 
 /// The interval of the hub's timed work.
@@ -155,6 +156,8 @@ pub(crate) struct Server {
     /// Signals that the index has taken changes from the hub.
     pub(crate) indexed: Notify,
     pub(crate) outbox: Outbox,
+    /// A permit for each worker that validates a message.
+    pub(crate) validating: Arc<Semaphore>,
     /// The partitions of the routed topics.
     pub(crate) logs: RefCell<BTreeMap<LogId, Arc<dyn Log>>>,
     /// Signals that the follower has moved.
@@ -194,6 +197,7 @@ impl Server {
             filter_permissions: FilterPermissions::new(broker, &memory).into(),
             figures: RefCell::default(),
             outbox: Outbox::new(network.handle.clone()),
+            validating: Arc::new(Semaphore::new(validation::WORKERS)),
             logs: RefCell::default(),
             progress: Notify::new(),
             memory,

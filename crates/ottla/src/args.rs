@@ -74,6 +74,9 @@ pub struct ServeArgs {
     /// Also take MQTT clients, at this address. SASL_SSL://HOST:PORT has TLS and passwords [default: 127.0.0.1:1883]
     #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = NO_ADDRESS)]
     pub mqtt: Vec<String>,
+    /// Also serve the schema registry at this address, besides /registry of the console [default: 127.0.0.1:8081]
+    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:8081")]
+    pub registry: Option<String>,
     /// Memory budget, at least 32MiB [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<String>,
@@ -120,6 +123,7 @@ impl From<ServeArgs> for Flags {
             listen,
             advertise,
             mqtt,
+            registry,
             memory,
             cluster,
             bucket,
@@ -131,7 +135,7 @@ impl From<ServeArgs> for Flags {
         } = args;
         let default = if temporary { "127.0.0.1:0" } else { "127.0.0.1:1883" };
         let mqtt = mqtt.into_iter().map(|it| if it == NO_ADDRESS { default.into() } else { it }).collect();
-        Self { config, data, listen, advertise, mqtt, memory, cluster, bucket, node_id, zone, set }
+        Self { config, data, listen, advertise, mqtt, registry, memory, cluster, bucket, node_id, zone, set }
     }
 }
 

@@ -59,6 +59,9 @@ pub fn print(server: &Description, broker: &Broker) {
     if let Some(console) = &http.description {
         say!("  console      {console}");
     }
+    if let Some(registry) = &http.registry {
+        say!("  registry     {registry}");
+    }
     match kept {
         Kept::OnDisk { is_direct, .. } => {
             let way = match is_direct {

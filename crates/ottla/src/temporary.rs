@@ -78,6 +78,7 @@ fn addresses(temporary: &Temporary) -> Value {
         "brokers": Value::from_iter(brokers),
         "http": temporary.http_address().map(|address| format!("http://{address}")),
         "mqtt": temporary.mqtt_address(),
+        "registry": temporary.http_address().map(|address| format!("http://{address}/registry")),
     })
 }
 

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Error, Schema};
+use crate::{Error, Schema, SchemaName};
 
 const ENTRIES_MAX: usize = 1000;
 /// The limit for the text of all schemas. Their parsed form grows with it.
@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 16 << 20;
 const FAILURE_LIFETIME: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
-pub(crate) struct Cache(HashMap<u32, Entry>);
+pub(crate) struct Cache(HashMap<SchemaName, Entry>);
 
 struct Entry {
     schema: Result<Arc<Schema>, Error>,
@@ -28,7 +28,7 @@ impl Cache {
     /// `load` returns the schema and the size of its text. Failures of the registry itself are not remembered.
     pub fn get(
         &mut self,
-        id: u32,
+        id: SchemaName,
         now: Instant,
         load: impl FnOnce() -> Result<(Schema, usize), Error>,
     ) -> Result<Arc<Schema>, Error> {
@@ -47,7 +47,7 @@ impl Cache {
     }
 
     /// `None` if the schema must be loaded.
-    pub fn known(&mut self, id: u32, now: Instant) -> Option<Result<Arc<Schema>, Error>> {
+    pub fn known(&mut self, id: SchemaName, now: Instant) -> Option<Result<Arc<Schema>, Error>> {
         let entry =
             self.0.get_mut(&id).filter(|it| it.schema.is_ok() || now - it.loaded < FAILURE_LIFETIME)?;
         entry.used = now;
@@ -65,24 +65,24 @@ impl Cache {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{SchemaName::Id, *};
 
     #[test]
     fn an_unknown_id_is_asked_for_again_later() {
         let (mut cache, now) = (Cache::default(), crate::now());
-        assert!(cache.get(1, now, || Err(Error::record("unknown"))).is_err());
-        assert!(cache.get(1, now + FAILURE_LIFETIME / 2, || Ok((Schema::Json, 0))).is_err());
-        assert!(cache.get(1, now + FAILURE_LIFETIME, || Ok((Schema::Json, 0))).is_ok());
+        assert!(cache.get(Id(1), now, || Err(Error::record("unknown"))).is_err());
+        assert!(cache.get(Id(1), now + FAILURE_LIFETIME / 2, || Ok((Schema::Json, 0))).is_err());
+        assert!(cache.get(Id(1), now + FAILURE_LIFETIME, || Ok((Schema::Json, 0))).is_ok());
     }
 
     #[test]
     fn the_size_is_bounded_and_a_schema_in_use_stays() {
         for (bytes, entries) in [(1, ENTRIES_MAX), (BYTES_MAX / 4, 4)] {
             let (mut cache, start) = (Cache::default(), crate::now());
-            for id in 0..1100 {
+            for id in 0..1100_u16 {
                 let now = start + Duration::from_secs(id.into());
-                cache.get(id, now, || Ok((Schema::Json, bytes))).unwrap();
-                cache.get(0, now, || panic!("evicted")).unwrap();
+                cache.get(Id(id.into()), now, || Ok((Schema::Json, bytes))).unwrap();
+                cache.get(Id(0), now, || panic!("evicted")).unwrap();
             }
             assert_eq!(cache.0.len(), entries);
         }

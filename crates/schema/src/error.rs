@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use crate::{Framed, SchemaName};
+
 /// Why a record was not decoded, or a registry cannot be used. The message never contains the password.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
@@ -26,26 +28,29 @@ impl Error {
         Self { is_unknown_schema: true, ..Self::record(message) }
     }
 
-    /// Whether these bytes are probably an integer of 64 bits. Most such integers begin with a zero byte, like the wire
-    /// format, but name no schema that the registry has.
-    pub(crate) fn suggests_integer(&self, bytes: &[u8]) -> bool {
-        self.is_unknown_schema && bytes.len() == size_of::<i64>()
+    /// Whether the bytes are probably an integer, because they name no schema that the registry has.
+    pub(crate) fn suggests_integer(&self, framed: Framed<'_>) -> bool {
+        self.is_unknown_schema && framed.may_be_integer()
     }
 
-    pub(crate) fn schema(id: u32, why: impl AsRef<str>) -> Self {
+    pub(crate) fn schema(id: SchemaName, why: impl AsRef<str>) -> Self {
         let why = why.as_ref();
-        Self::record(format!("cannot use schema {id}: {why:.300}; look at /schemas/ids/{id} in the registry"))
+        Self::record(format!("cannot use schema {id}: {why:.300}; look at {} in the registry", id.path()))
     }
 
     pub(crate) fn registry(message: impl AsRef<str>) -> Self {
-        // Messages quote names from schemas.
-        let mut printable = String::new();
-        for char in message.as_ref().chars().take(1000) {
-            if char.is_control() { printable.extend(char.escape_default()) } else { printable.push(char) }
-        }
-        Self { message: printable, is_about_record: false, is_unknown_schema: false }
+        Self { message: printable(message.as_ref()), is_about_record: false, is_unknown_schema: false }
     }
 }
 
 /// Why a payload or a schema is invalid, as a part of a sentence.
 pub(crate) type Invalid = Cow<'static, str>;
+
+/// Shortens a message and escapes its control characters, since messages quote names from schemas.
+pub(crate) fn printable(message: &str) -> String {
+    let mut printable = String::new();
+    for char in message.chars().take(1000) {
+        if char.is_control() { printable.extend(char.escape_default()) } else { printable.push(char) }
+    }
+    printable
+}

@@ -1,9 +1,9 @@
 //! Requests to the registry, with advice for each failure.
 
-use std::time::Duration;
+use std::{thread, time::Duration};
 
 use ottla_outbound::{HttpClient, HttpError, Response, RootCertStore, Uri, trusted_with_password};
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{Error, Options};
@@ -11,12 +11,19 @@ use crate::{Error, Options};
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const ACCEPT: &str = "application/vnd.schemaregistry.v1+json, application/json";
+/// Some registries send the names of all subjects at once.
+const IMPORT_RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// An import sends many requests. It pauses for these seconds while a registry says that they are too many.
+const IMPORT_PAUSES: [u64; 6] = [1, 2, 4, 8, 16, 32];
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-pub(crate) struct Http {
+/// Reads from a registry's REST API. Its calls block.
+pub struct Http {
     /// Without the user, the password and a final slash.
-    pub url: String,
+    pub(crate) url: String,
     user_info: Option<Vec<u8>>,
-    pub client: HttpClient,
+    pub(crate) client: HttpClient,
+    pauses: &'static [u64],
 }
 
 #[derive(Deserialize)]
@@ -25,7 +32,17 @@ struct Refusal {
 }
 
 impl Http {
+    /// It does not connect yet.
     pub fn new(url: &str, options: Options) -> Result<Self, Error> {
+        Self::with_limit(url, options, RESPONSE_BYTES_MAX)
+    }
+
+    /// A client that takes long lists, and obeys the registry's rate limit.
+    pub fn for_import(url: &str, options: Options) -> Result<Self, Error> {
+        Ok(Self { pauses: &IMPORT_PAUSES, ..Self::with_limit(url, options, IMPORT_RESPONSE_BYTES_MAX)? })
+    }
+
+    fn with_limit(url: &str, options: Options, bytes_max: usize) -> Result<Self, Error> {
         let (url, user_info) = split_url(url).ok_or_else(|| {
             Error::registry(
                 "the schema registry's URL is invalid; write http://HOST:PORT or https://HOST:PORT",
@@ -40,14 +57,38 @@ impl Http {
                 .map_err(|error| Error::registry(error.to_string()))?,
             false => RootCertStore::empty(),
         };
-        Ok(Self { url, user_info, client: HttpClient::new(roots, TIMEOUT, RESPONSE_BYTES_MAX) })
+        Ok(Self { url, user_info, client: HttpClient::new(roots, TIMEOUT, bytes_max), pauses: &[] })
     }
 
     /// Returns `None` if the registry does not know the schema, subject or version.
     /// Errors do not quote the response, because a server may repeat the credentials in it.
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Error> {
-        let response = self.client.get(&format!("{}{path}", self.url), ACCEPT, self.user_info.as_deref());
-        let Response { status, body } = response.map_err(|error| self.failed(&error))?;
+        self.read(self.send(path)?)
+    }
+
+    /// Also returns `None` if the registry lacks this part of the API.
+    pub fn get_if_supported<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Error> {
+        let response = self.send(path)?;
+        if matches!(response.status, 404 | 405 | 501) { Ok(None) } else { self.read(response) }
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "another server's rate limit counts real time")]
+    fn send(&self, path: &str) -> Result<Response, Error> {
+        let mut pauses = self.pauses.iter();
+        loop {
+            match (
+                self.client.get(&format!("{}{path}", self.url), ACCEPT, self.user_info.as_deref()),
+                pauses.next(),
+            ) {
+                (Ok(Response { status: 429, .. }), Some(seconds)) => {
+                    thread::sleep(Duration::from_secs(*seconds))
+                }
+                (response, _) => return response.map_err(|error| self.failed(&error)),
+            }
+        }
+    }
+
+    fn read<T: DeserializeOwned>(&self, Response { status, body }: Response) -> Result<Option<T>, Error> {
         let body = body.map_err(|error| self.failed(&error));
         let advice = match status {
             200 => match serde_json::from_slice(&body?) {
@@ -69,7 +110,7 @@ impl Http {
         Err(self.error(&format!("answers with HTTP status {status}; {advice}")))
     }
 
-    pub fn error(&self, predicate: &str) -> Error {
+    pub(crate) fn error(&self, predicate: &str) -> Error {
         Error::registry(format!("the schema registry at {} {predicate}", self.url))
     }
 
@@ -87,6 +128,11 @@ impl Http {
         };
         self.error(&format!("cannot be reached: {why}; {advice}"))
     }
+}
+
+/// Escapes a name for a path or a parameter.
+pub fn path_segment(name: &str) -> String {
+    utf8_percent_encode(name, ESCAPED).to_string()
 }
 
 /// Splits off the user and the password. They end at the last `@`, since people paste passwords with `/` or `@`.

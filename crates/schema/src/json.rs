@@ -1,5 +1,7 @@
 //! Writes one line of JSON of a limited size, without control characters.
 
+pub(crate) mod node;
+
 use std::fmt::{self, Debug, Display, Write};
 
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
@@ -117,6 +119,19 @@ impl Write for Json {
         self.text.push_str(text);
         Ok(())
     }
+}
+
+/// Removes the white space from valid JSON.
+pub(crate) fn compact(text: &str) -> String {
+    let (mut in_string, mut is_escaped) = (false, false);
+    let mut text = text.to_owned();
+    text.retain(|char| {
+        in_string ^= char == '"' && !is_escaped;
+        is_escaped = char == '\\' && !is_escaped;
+        in_string || !char.is_ascii_whitespace()
+    });
+    text.shrink_to_fit();
+    text
 }
 
 /// Control characters, line separators, and characters that change the direction of text.

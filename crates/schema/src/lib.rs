@@ -1,7 +1,8 @@
-//! Decodes record keys and values to JSON, with schemas from a registry that has Confluent's REST API.
+//! Avro, Protobuf and JSON Schema. A [`Definition`] checks and compares schemas, and reads and writes their payloads.
+//! A [`Registry`] decodes record keys and values to JSON, with schemas from a registry that has Confluent's REST API.
 //!
-//! Confluent's wire format is a zero byte, a schema id of four bytes (big-endian), and the payload. Schema ids in
-//! record headers are not read, and a registry's rules (encryption, migration) are not applied. Eight bytes
+//! Confluent's wire format is a zero byte, a schema id of four bytes (big-endian), and the payload. A header can
+//! name the schema instead. A registry's rules (encryption, migration) are not applied. Eight bytes
 //! that name no schema of the registry count as an integer, and so as not in the wire format.
 //!
 //! | | Avro | Protobuf |
@@ -20,10 +21,14 @@
 
 mod avro;
 mod cache;
+mod definition;
 mod error;
+mod framing;
 mod http;
 mod input;
 mod json;
+mod json_schema;
+mod mismatch;
 mod protobuf;
 mod readable;
 mod shared;
@@ -31,10 +36,16 @@ mod sources;
 
 use std::{fmt, path::PathBuf, time::Instant};
 
+pub use definition::{
+    Definition, Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import, SCHEMA_BYTES_MAX,
+    Steps, TooCostly,
+};
 pub use error::Error;
+pub use framing::{Framed, Part, SchemaName, with_id};
+pub use http::{Http, path_segment};
 pub use shared::{Decoded, SharedRegistry};
 
-use crate::{cache::Cache, error::Invalid, http::Http, json::Json, sources::Sources};
+use crate::{cache::Cache, error::Invalid, json::Json, sources::Sources};
 
 /// How to connect to a registry.
 #[derive(Clone, Default)]
@@ -69,10 +80,14 @@ impl Registry {
     /// # Errors
     /// See [`Error::is_about_record`]. The registry stays usable after any error.
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Option<String>, Error> {
-        let Some((id, payload)) = split(bytes) else { return Ok(None) };
-        match self.cache.get(id, now(), || Schema::fetch(&self.http, id)) {
-            Err(error) if error.suggests_integer(bytes) => Ok(None),
-            schema => schema?.decode(id, payload, usize::MAX).map(Some),
+        Framed::of(bytes, None).map_or(Ok(None), |it| self.decode_framed(it))
+    }
+
+    /// The same for a key or value whose schema a header may name.
+    pub fn decode_framed(&mut self, framed: Framed<'_>) -> Result<Option<String>, Error> {
+        match self.cache.get(framed.name, now(), || Schema::fetch(&self.http, framed.name)) {
+            Err(error) if error.suggests_integer(framed) => Ok(None),
+            schema => schema?.decode(framed.name, &framed.payload(), usize::MAX).map(Some),
         }
     }
 }
@@ -109,7 +124,7 @@ impl Schema {
     }
 
     /// Also returns the size of the schema's text.
-    fn fetch(http: &Http, id: u32) -> Result<(Self, usize), Error> {
+    fn fetch(http: &Http, id: SchemaName) -> Result<(Self, usize), Error> {
         let sources = Sources::fetch(http, id)?;
         Ok((Self::parse(&sources).map_err(|why| Error::schema(id, why))?, sources.bytes))
     }
@@ -122,7 +137,7 @@ impl Schema {
         }
     }
 
-    fn decode(&self, id: u32, payload: &[u8], bytes_max: usize) -> Result<String, Error> {
+    fn decode(&self, id: SchemaName, payload: &[u8], bytes_max: usize) -> Result<String, Error> {
         let mut json = Json::for_payload(payload, bytes_max);
         let decoded = match self {
             Self::Avro(schema) => avro::decode(schema, payload, &mut json),
@@ -135,13 +150,6 @@ impl Schema {
             ))
         })
     }
-}
-
-/// The schema id and the payload, if the bytes are in the wire format.
-fn split(bytes: &[u8]) -> Option<(u32, &[u8])> {
-    // Ids are positive Java integers.
-    let &[0, a @ 0..=127, b, c, d, ref payload @ ..] = bytes else { return None };
-    Some((u32::from_be_bytes([a, b, c, d]), payload)).filter(|(id, _)| *id != 0)
 }
 
 /// Joins a namespace, which may be empty, and a name.

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Error, Options, Schema, cache::Cache, http::Http, now, split};
+use crate::{Error, Framed, Http, Options, Schema, SchemaName, cache::Cache, now};
 
 /// Nobody waits for a request that is older than this.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -27,8 +27,6 @@ struct Fetcher {
 /// A decoded key or value.
 #[derive(Debug)]
 pub struct Decoded {
-    /// The id of its schema.
-    pub id: u32,
     /// `AVRO`, `PROTOBUF` or `JSON`.
     pub format: &'static str,
     /// One line of JSON.
@@ -56,20 +54,22 @@ impl SharedRegistry {
         Ok(Arc::new(Self(Arc::new(fetcher))))
     }
 
-    /// Decodes a key or value to at most `bytes_max` of JSON. Returns `None` if the bytes are not in the wire format.
+    /// Decodes a key or value to at most `bytes_max` of JSON. Returns `None` if the bytes seem to be an integer.
     /// Blocks for at most `patience`, and subtracts the time that it has waited.
     pub fn decode(
         &self,
-        bytes: &[u8],
+        framed: Framed<'_>,
         bytes_max: usize,
         patience: &mut Duration,
     ) -> Result<Option<Decoded>, Error> {
-        let Some((id, payload)) = split(bytes) else { return Ok(None) };
-        let schema = match self.0.schema(id, patience) {
-            Err(error) if error.suggests_integer(bytes) => return Ok(None),
+        let schema = match self.0.schema(framed.name, patience) {
+            Err(error) if error.suggests_integer(framed) => return Ok(None),
             schema => schema?,
         };
-        Ok(Some(Decoded { id, format: schema.format(), json: schema.decode(id, payload, bytes_max)? }))
+        Ok(Some(Decoded {
+            format: schema.format(),
+            json: schema.decode(framed.name, &framed.payload(), bytes_max)?,
+        }))
     }
 }
 
@@ -83,7 +83,7 @@ impl Drop for SharedRegistry {
 }
 
 impl Fetcher {
-    fn schema(self: &Arc<Self>, id: u32, patience: &mut Duration) -> Result<Arc<Schema>, Error> {
+    fn schema(self: &Arc<Self>, id: SchemaName, patience: &mut Duration) -> Result<Arc<Schema>, Error> {
         let mut schemas = self.lock();
         loop {
             let start = now();
@@ -111,7 +111,7 @@ impl Fetcher {
         }
     }
 
-    fn fetch(&self, id: u32) {
+    fn fetch(&self, id: SchemaName) {
         let fetched = Schema::fetch(&self.http, id);
         let mut schemas = self.lock();
         let error = schemas.cache.get(id, now(), || fetched).err();

@@ -2,17 +2,15 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use crate::{Error, http::Http, now};
+use crate::{Error, Http, SchemaName, now, path_segment};
 
 /// Counts indirect references too, so it also limits their depth.
 const REFERENCES_MAX: usize = 256;
 const BYTES_MAX: usize = 4 << 20;
 /// No further request starts after this time.
 const TIME_MAX: Duration = Duration::from_secs(20);
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 pub(crate) struct Sources {
     /// The registry's `schemaType`.
@@ -38,9 +36,9 @@ struct Reference {
 }
 
 impl Sources {
-    pub fn fetch(http: &Http, id: u32) -> Result<Self, Error> {
+    pub fn fetch(http: &Http, id: SchemaName) -> Result<Self, Error> {
         let deadline = now() + TIME_MAX;
-        let root: Response = http.get(&format!("/schemas/ids/{id}"))?.ok_or_else(|| {
+        let root: Response = http.get(&id.path())?.ok_or_else(|| {
             Error::unknown_schema(format!(
                 "the schema registry at {} has no schema {id}; check that the record's producer uses this registry",
                 http.url
@@ -80,14 +78,13 @@ impl Sources {
 }
 
 impl Reference {
-    fn fetch(&self, http: &Http, id: u32) -> Result<Response, Error> {
+    fn fetch(&self, http: &Http, id: SchemaName) -> Result<Response, Error> {
         let Self { subject, version } = self;
         if matches!(subject.as_str(), "" | "." | "..") || subject.len() > 2000 {
             return Err(Error::schema(id, "the subject of a reference cannot be part of a URL"));
         }
         // Old records may refer to a version that has been soft-deleted since.
-        let path =
-            format!("/subjects/{}/versions/{version}?deleted=true", utf8_percent_encode(subject, ESCAPED));
+        let path = format!("/subjects/{}/versions/{version}?deleted=true", path_segment(subject));
         http.get(&path)?.ok_or_else(|| {
             Error::schema(id, format!("version {version} of the subject {subject} is missing"))
         })

@@ -17,11 +17,13 @@ pub enum Encoding {
     Float,
     MessagePack,
     Cbor,
+    /// Data that names a schema of any subject. Only the [`Host`](crate::Host) can decode it.
+    Schema,
 }
 
 impl Encoding {
     /// Each type, with the word that users write.
-    pub const ALL: [(&str, Self); 8] = [
+    pub const ALL: [(&str, Self); 9] = [
         ("raw", Self::Raw),
         ("hex", Self::Hex),
         ("base64", Self::Base64),
@@ -30,6 +32,7 @@ impl Encoding {
         ("float", Self::Float),
         ("msgpack", Self::MessagePack),
         ("cbor", Self::Cbor),
+        ("schema", Self::Schema),
     ];
 
     /// The most memory that [`show`](Self::show) takes.
@@ -63,6 +66,7 @@ impl Encoding {
             }
             (Self::MessagePack, _) => (transcode::message_pack(bytes)?, true),
             (Self::Cbor, _) => (transcode::cbor(bytes)?, true),
+            (Self::Schema, _) => return Err("the bytes name no schema".into()),
         })
     }
 
@@ -80,7 +84,9 @@ impl Encoding {
             Self::Int => vec![number(text, i64::to_be_bytes), number(text, i32::to_be_bytes)],
             Self::Uint => vec![number(text, u64::to_be_bytes), number(text, u32::to_be_bytes)],
             Self::Float => vec![number(text, f64::to_be_bytes), number(text, f32::to_be_bytes)],
-            Self::MessagePack | Self::Cbor => return Err("give a key of this type as hex or base64".into()),
+            Self::MessagePack | Self::Cbor | Self::Schema => {
+                return Err("give a key of this type as hex or base64".into());
+            }
         };
         Some(Vec::from_iter(all.into_iter().flatten()))
             .filter(|it| !it.is_empty())

@@ -31,6 +31,11 @@ pub enum Error {
     /// The same for the HTTP address of a temporary server. Other servers run without HTTP then.
     #[error("cannot listen for HTTP on {0}: {1}; without http.listen, a temporary broker takes a free port")]
     ListenHttp(SocketAddr, io::Error),
+    /// The same for `registry.listen`.
+    #[error(
+        "cannot listen for the schema registry on {0}: {1}; stop the registry that uses it, or give --registry another address"
+    )]
+    ListenRegistry(SocketAddr, io::Error),
     /// A temporary broker gets no directory.
     #[error("cannot create a directory in {}: {error}; set TMPDIR to a directory that this user can write to", parent.display())]
     TemporaryDirectory { parent: PathBuf, error: io::Error },
@@ -83,7 +88,7 @@ impl Error {
         match self {
             Self::Declared(error) if !error.is_of_storage() => config::EXIT_CODE,
             Self::Config(_) | Self::NoStorage => config::EXIT_CODE,
-            Self::Listen(..) | Self::ListenMqtt(..) | Self::ListenHttp(..) => 3,
+            Self::Listen(..) | Self::ListenMqtt(..) | Self::ListenHttp(..) | Self::ListenRegistry(..) => 3,
             Self::Data { .. }
             | Self::TemporaryDirectory { .. }
             | Self::Open(_)

@@ -1,17 +1,23 @@
 //! Starts the HTTP server from the settings.
 
 use std::{
+    io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     sync::Arc,
 };
 
-use ottla_http::{Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, RemoteAccess};
+use ottla_http::{Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess};
 
 use crate::{
     Error, Secured,
     config::{Config, ConfigError},
-    listen::dialled,
+    listen::{bind_first, dialled},
 };
+
+pub(crate) const REGISTRY_LISTEN: &str = "registry.listen";
+/// A listener takes one connection for so many bytes of the memory budget. Each client of the registry keeps one open.
+const BUDGET_PER_CONNECTION: u64 = 256 << 10;
+const CONNECTIONS_MAX: u64 = 4096;
 
 /// The HTTP side of a server.
 #[derive(Debug, Default)]
@@ -20,15 +26,35 @@ pub struct Http {
     pub address: Option<SocketAddr>,
     /// Its URL, or why it has none. `None` if it is off.
     pub description: Option<String>,
+    /// The URL of `registry.listen`, unless that is off.
+    pub registry: Option<String>,
     /// How many file descriptors it may use.
     pub(crate) files: usize,
 }
 
 /// The addresses to try for `http.listen`, in order. None if it is off.
 pub fn addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
-    let text = &*config.settings.http.listen;
-    let invalid =
-        || config.fault("", "http.listen", "write an IP address and a port, such as 127.0.0.1:9080, or off");
+    parse_address(config, "http.listen", &config.settings.http.listen, 9080)
+}
+
+/// The same for `registry.listen`.
+pub fn registry_addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
+    parse_address(config, REGISTRY_LISTEN, &config.settings.http.registry_listen, 8081)
+}
+
+fn parse_address(
+    config: &Config,
+    name: &'static str,
+    text: &str,
+    usual_port: u16,
+) -> Result<Vec<SocketAddr>, ConfigError> {
+    let invalid = || {
+        config.fault(
+            "",
+            name,
+            format!("write an IP address and a port, such as 127.0.0.1:{usual_port}, or off"),
+        )
+    };
     Ok(match text.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>())) {
         None if text == "off" => Vec::new(),
         Some(("", Ok(port))) => {
@@ -46,19 +72,7 @@ pub(crate) fn start(
     authenticates: bool,
     files: usize,
 ) -> Result<(Option<HttpServer>, Http), Error> {
-    let (settings, addresses) = (&config.settings.http, addresses(config)?);
-    let listener = match TcpListener::bind(&addresses[..]) {
-        Ok(listener) => listener,
-        Err(_) if addresses.is_empty() => return Ok((None, Http::default())),
-        Err(error) => {
-            let why = format!(
-                "none: cannot listen on {}: {error}. Set http.listen to another port",
-                settings.listen
-            );
-            return Ok((None, Http { description: Some(why), ..Http::default() }));
-        }
-    };
-    let address = listener.local_addr().map_err(Error::System)?;
+    let settings = &config.settings.http;
     let access = Access {
         hosts: config.advertise.iter().map(|it| &it.address.host).chain(&settings.hosts).cloned().collect(),
         remote: match &*settings.security {
@@ -68,13 +82,30 @@ pub(crate) fn start(
         },
         authenticates,
     };
-    let note = match access.remote {
-        _ if address.ip().is_loopback() && access.authenticates => " (asks for a user and a password)",
-        _ if address.ip().is_loopback() => "",
-        RemoteAccess::Tls => " (from elsewhere only with https and a user; see http.security)",
-        RemoteAccess::Open if !access.authenticates => " (open to everyone who can reach this machine)",
-        _ => " (passwords can cross the network in clear text)",
-    };
+    let (main, registry) = (addresses(config)?, registry_addresses(config)?);
+    let (mut http, mut bound) = (Http::default(), Vec::new());
+    // Applications depend on this address, and another registry there would give them other ids.
+    if let Some(wanted) = registry.last() {
+        let (listener, address) = bind(&registry).map_err(|error| Error::ListenRegistry(*wanted, error))?;
+        http.registry = Some(describe(*wanted, address, &access));
+        bound.push((Port::Registry, listener));
+    }
+    if let Some(wanted) = main.last() {
+        http.description = Some(match bind(&main) {
+            Ok((listener, address)) => {
+                http.address = Some(address);
+                bound.push((Port::Main, listener));
+                describe(*wanted, address, &access)
+            }
+            Err(error) => format!(
+                "none: cannot listen on {}: {error}. Set http.listen to another port",
+                settings.listen
+            ),
+        });
+    }
+    if bound.is_empty() {
+        return Ok((None, http));
+    }
     // Browsers rarely have certificates, so a listener that requires none is the first choice.
     let secured = listeners
         .iter()
@@ -83,18 +114,28 @@ pub(crate) fn start(
         .min_by_key(|it| it.authenticates && it.security.mechanisms.is_empty());
     let tls =
         secured.and_then(|it| it.tls.clone()).map(|tls| Arc::new(move || tls.config()) as CertificateSource);
-    let connections_max = (files / 32).clamp(8, 128);
-    let server = HttpServer::start(
-        listener,
-        HttpConfig { access, bootstrap: bootstrap(config, listeners), tls, connections_max },
-    )
-    .map_err(Error::System)?;
-    let url = dialled(*addresses.last().unwrap_or(&address));
-    let description = format!("http://{}{note}", SocketAddr::new(url.ip(), address.port()));
-    Ok((
-        Some(server),
-        Http { address: Some(address), description: Some(description), files: connections_max },
-    ))
+    let by_memory = (config.settings.memory_budget / BUDGET_PER_CONNECTION).min(CONNECTIONS_MAX);
+    let connections_max = (files / 32).min(by_memory as usize).max(8);
+    http.files = connections_max * bound.len();
+    let config = HttpConfig { access, bootstrap: bootstrap(config, listeners), tls, connections_max };
+    Ok((Some(HttpServer::start(bound, config).map_err(Error::System)?), http))
+}
+
+fn bind(addresses: &[SocketAddr]) -> io::Result<(TcpListener, SocketAddr)> {
+    let listener = bind_first(addresses)?;
+    listener.local_addr().map(|address| (listener, address))
+}
+
+/// The URL of a listener, and who may use it.
+fn describe(wanted: SocketAddr, address: SocketAddr, access: &Access) -> String {
+    let note = match access.remote {
+        _ if address.ip().is_loopback() && access.authenticates => " (asks for a user and a password)",
+        _ if address.ip().is_loopback() => "",
+        RemoteAccess::Tls => " (from elsewhere only with https and a user; see http.security)",
+        RemoteAccess::Open if !access.authenticates => " (open to everyone who can reach this machine)",
+        _ => " (passwords can cross the network in clear text)",
+    };
+    format!("http://{}{note}", SocketAddr::new(dialled(wanted).ip(), address.port()))
 }
 
 /// The address for suggested commands. The first choice is a listener for which a command needs no other flag.

@@ -30,6 +30,13 @@ pub fn listen(wanted: &[Listener]) -> Result<Vec<(usize, TcpListener)>, Error> {
     Ok(listeners)
 }
 
+/// Binds the first of these addresses that works. Its queue has room for many clients that start at once.
+pub(crate) fn bind_first(addresses: &[SocketAddr]) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(addresses)?;
+    listen_on(&listener, BACKLOG)?;
+    Ok(listener)
+}
+
 /// Binds an address. By default, an IPv6 socket for all interfaces also gets the connections of IPv4, which would
 /// collide with an IPv4 address on the same port.
 fn bind(address: SocketAddr, all: &[Listener]) -> io::Result<TcpListener> {
@@ -39,7 +46,7 @@ fn bind(address: SocketAddr, all: &[Listener]) -> io::Result<TcpListener> {
         || address.port() == 0
         || !all.iter().any(is_shared)
     {
-        return TcpListener::bind(address);
+        return bind_first(&[address]);
     }
     let socket = socket(AddressFamily::INET6, SocketType::STREAM, None)?;
     rustix::io::fcntl_setfd(&socket, rustix::io::FdFlags::CLOEXEC)?;

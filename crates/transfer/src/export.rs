@@ -24,7 +24,9 @@ use crate::{
         metadata::NewMetadata,
         metadata_log, offsets,
     },
-    queues, settings,
+    queues,
+    registry::StoredRegistry,
+    settings,
 };
 
 /// Writes Kafka's files into `target`, which must be missing or empty, for the node with this id.
@@ -33,7 +35,9 @@ use crate::{
 /// See [`TransferError`](crate::TransferError). The files written so far are then removed.
 pub fn export(job: &Job<'_>, target: &Path, node_id: i32) -> Result<Summary> {
     let source = &StoredData::open(job.data)?;
-    job.check_found(&|name| job.wants(name) && source.topics.iter().any(|topic| topic.name == name))?;
+    let registry = StoredRegistry::read(source)?;
+    let names = || source.topics.iter().map(|it| &it.name).chain(registry.iter().map(|it| &it.topic));
+    job.check_found(&|name| job.wants(name) && names().any(|it| it == name))?;
     check_outside(target, job.data)?;
     let dir = &fs::create_dir_all(target).and_then(|()| target.canonicalize()).map_err(failed(target))?;
     if fs::read_dir(dir).map_err(failed(dir))?.next().is_some() {
@@ -45,7 +49,7 @@ pub fn export(job: &Job<'_>, target: &Path, node_id: i32) -> Result<Summary> {
     let metadata = NewMetadata::new(node_id, directory_id, source.epoch, source.next_producer_id);
     let (copied, starts, ends) = Default::default();
     let export = Export { job, source, dir, metadata, copied, starts, ends };
-    export.write(node_id, directory_id).inspect_err(|_| {
+    export.write(node_id, directory_id, registry).inspect_err(|_| {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
         }
@@ -64,10 +68,16 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    fn write(mut self, node_id: i32, directory_id: TopicId) -> Result<Summary> {
+    fn write(
+        mut self,
+        node_id: i32,
+        directory_id: TopicId,
+        registry: Option<StoredRegistry>,
+    ) -> Result<Summary> {
         let Self { job, source, dir, .. } = self;
         let wanted = source.topics.iter().filter(|topic| job.wants(&topic.name));
         let settings = wanted.map(|topic| self.write_topic(topic)).collect::<Result<Vec<_>>>()?;
+        registry.iter().try_for_each(|registry| self.write_registry(registry))?;
         self.write_offsets()?;
         queues::write_starts(job, source, &self.copied, dir)?;
         queues::note_waiting(job, source)?;
@@ -121,6 +131,25 @@ impl Export<'_> {
         }
         self.copied.add(job, name, topic.id, logs);
         Ok(settings)
+    }
+
+    fn write_registry(&mut self, registry: &StoredRegistry) -> Result<()> {
+        let (job, name) = (self.job, &registry.topic);
+        if !job.wants(name) {
+            job.note(&format!("the schema registry stays behind, unless you add --topic {name}"));
+            return Ok(());
+        }
+        let id = TopicId(job.random.next_16());
+        self.metadata.add_topic(name, id, 1, &[("cleanup.policy".into(), "compact".into())].into());
+        let mut log = LogWriter::create(self.dir.join(format!("{name}-0")), Offset::ZERO, None)?;
+        registry.records(self.source, &mut |key, value| {
+            self.append(&mut log, LeaderEpoch(0), Some(key.as_bytes()), value.to_string().as_bytes())
+        })?;
+        let log = log.finish()?;
+        self.describe(name, id, 0, &log)?;
+        self.copied.add(job, name, id, vec![log]);
+        registry.note_exported(job);
+        Ok(())
     }
 
     fn write_offsets(&mut self) -> Result<()> {

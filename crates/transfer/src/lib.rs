@@ -2,13 +2,14 @@
 //! `docs/migrate/import-export.md` describes what they copy.
 //!
 //! Architecture invariants: the source is only read. Batches keep their offsets and bytes. Memory grows with the number of
-//! partitions and committed offsets, but not with the records. No content of a file becomes a path without a check.
+//! partitions, committed offsets and versions of schemas, but not with the records. No content of a file becomes a path without a check.
 
 mod copied;
 mod export;
 mod import;
 mod kafka;
 mod queues;
+mod registry;
 mod settings;
 
 use std::{
@@ -27,7 +28,7 @@ pub use self::{export::export, import::import};
 pub struct Job<'a> {
     /// Ottla's data directory.
     pub data: &'a Path,
-    /// The topics to copy. Empty for all topics, users and ACLs.
+    /// The topics to copy. Empty for all topics, schemas, users and ACLs.
     pub topics: &'a [String],
     /// The current time.
     pub now: TimestampMs,

@@ -1,6 +1,8 @@
 //! Which settings a topic takes along.
 
-use ottla_engine::settings::{DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, TOPIC, TopicSettings, topic_default};
+use ottla_engine::settings::{
+    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, TOPIC, TopicSettings, VALIDATION_SETTINGS, topic_default,
+};
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
 
 use crate::Job;
@@ -45,6 +47,9 @@ pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> S
         job.note(&format!("{topic}: set {RETENTION}=-1, so that no records are deleted"));
         kept.extend(keep_everything());
     }
+    if VALIDATION_SETTINGS.iter().any(|name| kept.get(*name).is_some_and(|value| value == "true")) {
+        job.note(&format!("{topic}: it validates schemas, so its producers must use Ottla's registry"));
+    }
     kept
 }
 
@@ -60,6 +65,9 @@ pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -
             | DEAD_LETTERS_ENABLE => "not every version of Kafka has",
             ORDER_TOPIC | ORDER_VIEW => "Kafka does not have; the topic becomes a plain one",
             SCHEDULE_TARGET => "Kafka does not have; it passes no record of this topic on",
+            name if VALIDATION_SETTINGS.contains(&name) => {
+                "Apache Kafka does not have; it validates no schemas"
+            }
             "min.insync.replicas" if value != "1" => "needs several brokers",
             _ => return true,
         };

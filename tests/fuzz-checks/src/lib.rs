@@ -16,5 +16,7 @@ pub mod keystores;
 pub mod messages;
 #[cfg(feature = "mqtt")]
 pub mod mqtt;
+#[cfg(feature = "schemas")]
+pub mod schemas;
 #[cfg(feature = "search")]
 pub mod search;

@@ -24,6 +24,8 @@ pub mod mqtt;
 mod power_cut;
 mod process;
 #[cfg(feature = "broker")]
+pub mod schemas;
+#[cfg(feature = "broker")]
 mod security;
 #[cfg(feature = "broker")]
 pub mod servers;

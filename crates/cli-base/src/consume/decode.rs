@@ -1,14 +1,17 @@
 //! Makes binary keys and values readable, by a type that the user names or through a schema registry.
 
+use std::sync::Arc;
+
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use ottla_client::consumer::Record;
-use ottla_schema::{Options, Registry};
+use ottla_client::{Admin, consumer::Record};
+use ottla_schema::{Framed, Part, Registry};
 use ottla_search::{Encoding, export::Decoded};
 
-use super::{Flags, template::Template};
+use super::{Flags, schemas::BrokerSchemas, template::Template};
 use crate::{
     context::Context,
     failure::{Failure, Result},
+    registry,
     table::Format,
     terminal,
 };
@@ -19,7 +22,12 @@ const REPORTS_MAX: u64 = 10;
 /// Decodes the parts of records that are printed or searched.
 pub struct Decoder<'a> {
     context: &'a Context,
+    /// The registry that the user has named. It replaces the broker's.
     registry: Option<Registry>,
+    of_broker: Option<BrokerSchemas>,
+    /// Whether the broker's registry is used only for the type `schema`.
+    keeps_bytes: bool,
+    viewed: Option<Arc<str>>,
     /// `None` leaves the choice to the registry.
     key: Option<Encoding>,
     value: Option<Encoding>,
@@ -29,20 +37,14 @@ pub struct Decoder<'a> {
 impl<'a> Decoder<'a> {
     /// Checks the registry's settings, without connecting.
     pub fn new(flags: &Flags, template: Option<&Template>, context: &'a Context) -> Result<Self> {
-        let property = |names: [&str; 2]| names.into_iter().find_map(|name| context.property(name));
-        let options = Options {
-            user_info: property(["schema.registry.basic.auth.user.info", "basic.auth.user.info"])
-                .map(Into::into),
-            ca_file: property(["schema.registry.ssl.ca.location", "schema.registry.ssl.truststore.location"])
-                .map(Into::into),
-            ca_password: context.property("schema.registry.ssl.truststore.password").map(Into::into),
-        };
-        let url = flags.schema_registry.as_deref().or(context.property("schema.registry.url"));
-        // Java's clients take a list.
-        let url = url.and_then(|list| list.split(",http").next());
+        let (url, options) =
+            (registry::url(flags.schema_registry.as_deref(), context), registry::options(context));
         Ok(Self {
             context,
             registry: url.map(|url| Registry::new(url, options)).transpose().map_err(Failure::usage)?,
+            of_broker: None,
+            keeps_bytes: flags.format.as_ref().is_some_and(Template::is_binary),
+            viewed: flags.viewed.as_deref().map(Into::into),
             key: if template.is_none_or(Template::has_key) { flags.key_as } else { Some(Encoding::Raw) },
             value: if template.is_none_or(Template::has_value) {
                 flags.value_as
@@ -53,11 +55,16 @@ impl<'a> Decoder<'a> {
         })
     }
 
+    /// Lets it ask the broker's registry, once a record seems to have a schema.
+    pub fn connect(&mut self, admin: &Admin) {
+        self.of_broker = Some(BrokerSchemas::new(admin.clone()));
+    }
+
     /// Fails if the registry does. Undecodable bytes are reported, and stay as they are.
     pub fn decode(&mut self, record: &Record) -> Result<Decoded> {
         Ok(Decoded {
-            key: self.part(record, "key", record.key(), self.key)?,
-            value: self.part(record, "value", record.value(), self.value)?,
+            key: self.part(record, Part::Key, record.key(), self.key)?,
+            value: self.part(record, Part::Value, record.value(), self.value)?,
         })
     }
 
@@ -65,26 +72,55 @@ impl<'a> Decoder<'a> {
     fn part(
         &mut self,
         record: &Record,
-        name: &str,
+        part: Part,
         bytes: Option<&[u8]>,
         encoding: Option<Encoding>,
     ) -> Result<Option<String>> {
-        let fault = match (bytes, encoding, &mut self.registry) {
-            (None, ..) | (_, Some(Encoding::Raw), _) | (_, None, None) => return Ok(None),
-            (Some(bytes), Some(encoding), _) => match encoding.show(bytes) {
-                Ok((text, false)) if self.context.format == Format::Json => {
-                    return Ok(Some(format!("\"{text}\"")));
-                }
-                Ok((text, _)) => return Ok(Some(text)),
-                Err(fault) => fault,
-            },
-            (Some(bytes), None, Some(registry)) => match registry.decode(bytes) {
-                Err(error) if error.is_about_record() => error.to_string(),
-                decoded => return decoded.map_err(Failure::other),
-            },
+        let Some(bytes) = bytes else { return Ok(None) };
+        let framed = || {
+            Framed::of(
+                bytes,
+                record.headers().filter(|it| it.name == part.header()).last().and_then(|it| it.value),
+            )
         };
-        self.report(record, name, &fault);
-        Ok(None)
+        let decoded =
+            match (encoding, matches!(encoding, None | Some(Encoding::Schema)).then(framed).flatten()) {
+                (_, Some(framed)) => self.with_schema(record, part, framed, encoding.is_some())?,
+                (None | Some(Encoding::Raw), _) => return Ok(None),
+                (Some(encoding), _) => encoding.show(bytes).map(|(text, is_json)| {
+                    Some(if is_json || self.context.format != Format::Json {
+                        text
+                    } else {
+                        format!("\"{text}\"")
+                    })
+                }),
+            };
+        Ok(decoded.inspect_err(|fault| self.report(record, part.name(), fault)).unwrap_or_default())
+    }
+
+    /// The inner error is about this record.
+    fn with_schema(
+        &mut self,
+        record: &Record,
+        part: Part,
+        framed: Framed<'_>,
+        is_demanded: bool,
+    ) -> Result<Result<Option<String>, String>> {
+        if let Some(registry) = &mut self.registry {
+            return match registry.decode_framed(framed) {
+                Err(error) if error.is_about_record() => Ok(Err(error.to_string())),
+                decoded => decoded.map(Ok).map_err(Failure::other),
+            };
+        }
+        let Some(schemas) = &mut self.of_broker else { return Ok(Ok(None)) };
+        let topic = self.viewed.as_ref().unwrap_or(record.topic());
+        if !is_demanded && (self.keeps_bytes || !schemas.knows(topic, part, framed.name)) {
+            return Ok(Ok(None));
+        }
+        let hint = |failure: Failure| {
+            failure.hint(format!("--{}-as raw reads the records without their schema.", part.name()))
+        };
+        Ok(schemas.decode(framed).map_err(hint)?.map(Some))
     }
 
     fn report(&mut self, record: &Record, name: &str, fault: &str) {

@@ -42,7 +42,7 @@ pub struct Flags {
     /// How to show the value
     #[arg(long, value_name = "TYPE", value_parser = decode::encodings())]
     value_as: Option<Encoding>,
-    /// Decode Avro, Protobuf and JSON Schema [default: the property schema.registry.url]
+    /// Decode with the schemas of this registry [default: the property schema.registry.url, or the broker's registry]
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
 }
@@ -77,6 +77,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     let shape = super::Flags { format, key_as, value_as, schema_registry, quiet: true, ..Default::default() };
     let mut output = Output::new(&shape, context)?;
     let admin = context.admin().await?;
+    output.decoder.connect(&admin);
     let description = lookup::topic(&admin, &topic).await?;
     let by_hash =
         || Vec::from_iter(key.partitions(description.partitions.len()).into_iter().map(|it| it as i32));

@@ -7,6 +7,7 @@ pub mod get;
 mod matching;
 mod output;
 mod range;
+mod schemas;
 mod share;
 mod source;
 mod template;
@@ -53,6 +54,9 @@ pub struct Flags {
     /// Read the view of an ordered topic, which has the records of all partitions in one order
     #[arg(long, conflicts_with_all = ["include", "partition"])]
     ordered: bool,
+    /// With `--ordered`, the topic that the user has named. Its subjects count for the view.
+    #[arg(skip)]
+    viewed: Option<String>,
     /// Where to start in each partition, unless the group has committed an offset [default: beginning]
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     from: Option<Position>,
@@ -98,7 +102,7 @@ pub struct Flags {
     /// How to show values
     #[arg(long, value_name = "TYPE", value_parser = decode::encodings())]
     value_as: Option<Encoding>,
-    /// Decode Avro, Protobuf and JSON Schema [default: the property schema.registry.url]
+    /// Decode with the schemas of this registry [default: the property schema.registry.url, or the broker's registry]
     #[arg(long, value_name = "URL")]
     schema_registry: Option<String>,
     /// Print no progress and no final count
@@ -128,6 +132,23 @@ trait Sink {
     fn show_waiting(&mut self, _awaited: &str) {}
 }
 
+impl Sink for &mut dyn FnMut(&Record) -> Result {
+    fn take(&mut self, record: Record) -> Result {
+        self(&record)
+    }
+}
+
+/// Calls `each` with all committed records that a topic has now.
+pub async fn for_each(topic: &str, mut each: &mut dyn FnMut(&Record) -> Result, context: &Context) -> Result {
+    let flags = Flags {
+        topics: vec![topic.into()],
+        until: Some(Position::End),
+        read_committed: true,
+        ..Flags::default()
+    };
+    read_all(&flags, &mut each, &Interrupt::listen()?, context).await
+}
+
 /// Gives a sink all records up to `--until`.
 async fn read_all(flags: &Flags, sink: &mut dyn Sink, interrupt: &Interrupt, context: &Context) -> Result {
     copy(&mut Source::open(flags, context).await?, sink, interrupt, flags, context).await
@@ -136,6 +157,7 @@ async fn read_all(flags: &Flags, sink: &mut dyn Sink, interrupt: &Interrupt, con
 /// Prints records until a limit, a signal or a failure. Then it flushes, commits and leaves the group.
 pub async fn run(mut flags: Flags, context: &Context) -> Result {
     if flags.ordered {
+        flags.viewed = flags.topics.first().cloned();
         flags.topics = vec![view(&flags.topics, context).await?];
     }
     if let Some(group) = &flags.share {
@@ -143,6 +165,7 @@ pub async fn run(mut flags: Flags, context: &Context) -> Result {
     }
     let mut output = Output::new(&flags, context)?;
     let mut source = Source::open(&flags, context).await?;
+    output.decoder.connect(&source.admin);
     let interrupt = Interrupt::listen()?;
     terminal::take_over_progress();
     context.check(copy(&mut source, &mut output, &interrupt, &flags, context).await);

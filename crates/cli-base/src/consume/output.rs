@@ -42,7 +42,7 @@ pub struct Output<'a> {
     buffer: Vec<u8>,
     /// The last record since the last flush. All are from one partition, so its acknowledgement covers them.
     last: Option<Record>,
-    decoder: Decoder<'a>,
+    pub decoder: Decoder<'a>,
     /// `None` for JSON.
     template: Option<Template>,
     appearance: Appearance<'a>,

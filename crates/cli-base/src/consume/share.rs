@@ -45,10 +45,11 @@ struct Worker<'a> {
 
 /// Prints records until a limit, a signal or a failure. Then it leaves the group.
 pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
-    let output = Output::new(flags, context)?;
+    let mut output = Output::new(flags, context)?;
     output.check_writable()?;
     let kafka = context.connect(&[], &[]).await?;
     let (admin, mut partitions) = (kafka.admin(), Vec::new());
+    output.decoder.connect(&admin);
     for topic in lookup::topics(&admin, &flags.topics).await? {
         partitions.extend(lookup::partitions(&topic, &[])?);
     }

@@ -32,7 +32,7 @@ const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The records that the flags select.
 pub struct Source {
     reader: Reader,
-    admin: Admin,
+    pub admin: Admin,
     ranges: BTreeMap<Partition, Range>,
     /// The partitions that have not reached `--until`. `None` without that flag.
     unfinished: Option<BTreeSet<Partition>>,

@@ -66,6 +66,11 @@ impl Template {
         self.0.contains(&Part::Value)
     }
 
+    /// Whether a binary size frames the value, as in a dump for another program.
+    pub fn is_binary(&self) -> bool {
+        self.0.contains(&Part::BinaryValueSize)
+    }
+
     /// Appends a record.
     pub fn write(
         &self,

@@ -1,6 +1,7 @@
 //! `ottla produce`: `input` splits the input, `parser` makes a record of each piece, and `sender` sends and counts.
-//! `mistakes` warns of input that is not lines of text.
+//! `mistakes` warns of input that is not lines of text, and `encode` applies schemas.
 
+mod encode;
 mod input;
 mod mistakes;
 mod parser;
@@ -80,6 +81,8 @@ pub struct Flags {
     /// The partition [default: by the key's hash, as in Java]
     #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
+    #[command(flatten)]
+    schemas: Box<encode::Flags>,
     /// How to compress batches
     #[arg(long, short = 'z', value_name = "CODEC", value_parser = ["none", "gzip", "snappy", "lz4", "zstd"])]
     compression: Option<String>,
@@ -114,7 +117,8 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
             i32::try_from(topic.partitions.len()).ok()
         }
     };
-    let parser = Parser::new(&flags, partitions);
+    let parser =
+        Parser::new(&flags, partitions, flags.schemas.encoders(&flags.topic, &kafka.admin(), context)?);
     terminal::take_over_progress();
     let failures = Arc::new(Failures::default());
     let builder = failures.producer(&kafka);
@@ -210,7 +214,7 @@ async fn send_file(
     sender.shows_progress = !is_typed && !flags.quiet;
     let mut reader = input::reader(file, flags.gunzip);
     // JSON needs up to six bytes for a byte of the record.
-    let bytes_max = record_bytes_max.saturating_mul(if flags.json { 8 } else { 1 });
+    let bytes_max = record_bytes_max.saturating_mul(if flags.json || parser.has_schema() { 8 } else { 1 });
     let mut splitter = if flags.has_lines() {
         Splitter::lines(flags.delimiter.as_ref(), flags.exact, bytes_max)
     } else {

@@ -3,8 +3,9 @@
 use bytes::{Buf, Bytes};
 use memchr::memmem::Finder;
 use ottla_client::{Record, producer::Header};
+use ottla_schema::Part;
 
-use super::Flags;
+use super::{Flags, encode::Encoder};
 use crate::{
     failure::{Exit, Failure, Result},
     json_record,
@@ -18,11 +19,12 @@ pub struct Parser<'a> {
     key_separator: Option<Finder<'a>>,
     header_separator: Option<Finder<'a>>,
     partition_count: Option<i32>,
+    encoders: Vec<Encoder>,
 }
 
 impl<'a> Parser<'a> {
     /// The number of partitions is `None` if the topic does not exist yet.
-    pub fn new(flags: &'a Flags, partition_count: Option<i32>) -> Self {
+    pub fn new(flags: &'a Flags, partition_count: Option<i32>, encoders: Vec<Encoder>) -> Self {
         let bytes = |text: &str| flags.unless_null(text.to_owned().into());
         let header = |text: &String| match text.split_once('=') {
             Some((name, value)) => Header { name: name.into(), value: bytes(value) },
@@ -36,15 +38,29 @@ impl<'a> Parser<'a> {
         };
         let [key_separator, header_separator] = [&flags.key_separator, &flags.header_separator]
             .map(|it| it.as_ref().map(|it| Finder::new(&it.0)));
-        Self { flags, fixed, key_separator, header_separator, partition_count }
+        Self { flags, fixed, key_separator, header_separator, partition_count, encoders }
     }
 
-    /// Returns `None` for an empty line, if lines must have several parts.
+    pub fn has_schema(&self) -> bool {
+        !self.encoders.is_empty()
+    }
+
+    fn encodes(&self, part: Part) -> bool {
+        self.encoders.iter().any(|it| it.part == part)
+    }
+
+    /// Returns `None` for an empty line, if lines must have several parts or be JSON.
     pub fn record(&self, mut line: Bytes) -> Result<Option<Record>> {
         if self.flags.json {
             return (!line.trim_ascii().is_empty()).then(|| self.json(&line)).transpose();
         }
         if line.is_empty() && (self.key_separator.is_some() || self.header_separator.is_some()) {
+            return Ok(None);
+        }
+        if self.encodes(Part::Value)
+            && line.trim_ascii().is_empty()
+            && self.flags.unless_null(line.clone()).is_some()
+        {
             return Ok(None);
         }
         let mut record = self.fixed.clone();
@@ -67,6 +83,7 @@ impl<'a> Parser<'a> {
             _ => {}
         }
         record.value = self.flags.unless_null(line);
+        self.encoders.iter().try_for_each(|it| it.encode(&mut record))?;
         Ok(Some(record))
     }
 
@@ -81,13 +98,17 @@ impl<'a> Parser<'a> {
     }
 
     fn json(&self, line: &[u8]) -> Result<Record> {
-        let mut record = json_record::read(line, self.fixed.topic.clone()).map_err(|error| {
-            if let Some(error) = json_record::incomplete(line) {
-                return Failure::usage(error).hint("Remove the cause, and download the file again.");
-            }
-            Failure::usage(error)
-                .hint(r#"Write lines like {"key":"k","value":"v"}. Without --json, each line is a value."#)
-        })?;
+        let mut record =
+            json_record::read(line, self.fixed.topic.clone(), Part::ALL.map(|it| self.encodes(it))).map_err(
+                |error| {
+                    if let Some(error) = json_record::incomplete(line) {
+                        return Failure::usage(error).hint("Remove the cause, and download the file again.");
+                    }
+                    Failure::usage(error).hint(
+                        r#"Write lines like {"key":"k","value":"v"}. Without --json, each line is a value."#,
+                    )
+                },
+            )?;
         if !self.flags.keep_partition {
             record.partition = self.fixed.partition;
         } else if let (Some(partition), Some(count)) = (record.partition, self.partition_count)
@@ -99,6 +120,7 @@ impl<'a> Parser<'a> {
         }
         record.key = record.key.or_else(|| self.fixed.key.clone());
         record.headers.extend_from_slice(&self.fixed.headers);
+        self.encoders.iter().try_for_each(|it| it.encode(&mut record))?;
         Ok(record)
     }
 }

@@ -206,7 +206,7 @@ impl BrokerHandle {
         for batch in self.batches(topic, &forwards)? {
             self.ready(batch.len()).await;
             // The source has accepted the records, and refusing one now would block its lane for ever.
-            tickets.push(self.append(topic, partition, &batch, &ProduceLimits::default(), None)?);
+            tickets.push(self.append_validated(topic, partition, &batch, &ProduceLimits::default(), None)?);
         }
         Ok(Appending { lane, numbers, bytes: forwards.iter().map(|it| it.batch.len()).sum(), tickets })
     }

@@ -4,7 +4,7 @@
 //! is given, Kafka reports the resulting `segment.ms` as a default, and Ottla reports the setting it comes from.
 
 use super::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET,
+    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, VALIDATION_SETTINGS,
     broker::BrokerSettings,
     client_metrics::ClientMetricsSettings,
     error::Scope,
@@ -80,7 +80,8 @@ pub fn describe_topic<'a>(
             "remote.copy.lag.bytes",
             "remote.copy.lag.ms",
         ]
-        .contains(&setting.name);
+        .contains(&setting.name)
+            || VALIDATION_SETTINGS.contains(&setting.name);
         (given.is_some() || !(read_only || is_newer)).then(|| Described {
             read_only,
             ..describe(setting, Source::DynamicTopicConfig, given, &values, broker)

@@ -2,7 +2,7 @@
 
 use super::value::Values;
 
-/// The settings that begin with `http.`.
+/// The settings that begin with `http.`, and the address of the schema registry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HttpSettings {
     /// `http.listen`.
@@ -11,6 +11,8 @@ pub struct HttpSettings {
     pub hosts: Vec<String>,
     /// `http.security`.
     pub security: String,
+    /// `registry.listen`.
+    pub registry_listen: String,
 }
 
 impl HttpSettings {
@@ -20,6 +22,7 @@ impl HttpSettings {
             listen: text("http.listen"),
             hosts: text("http.hosts").split_terminator(',').map(Into::into).collect(),
             security: text("http.security"),
+            registry_listen: text("registry.listen"),
         }
     }
 }

@@ -32,6 +32,8 @@ pub struct MemoryShares {
     pub stored: usize,
     /// The limit for the windows and sessions of share groups.
     pub queues: usize,
+    /// The limit for the index and the caches of the schema registry.
+    pub schemas: usize,
 }
 
 impl MemoryShares {
@@ -55,6 +57,7 @@ impl MemoryShares {
             session_partitions: budget / (4 << 10),
             stored: budget / 16,
             queues: budget / 8,
+            schemas: budget / 4,
         }
     }
 }
@@ -92,6 +95,7 @@ mod tests {
             session_partitions: 65_536,
             stored: 16 * MIB,
             queues: 32 * MIB,
+            schemas: 64 * MIB,
         };
         assert_eq!(MemoryShares::of(256 << 20, false), expected);
     }

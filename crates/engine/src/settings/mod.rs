@@ -26,6 +26,7 @@ mod queues;
 mod remembered;
 mod table;
 mod topic;
+mod validation;
 mod value;
 
 pub use broker::{BrokerSettings, Brokers, Durability, QuotaWindows, Reduced};
@@ -47,4 +48,5 @@ pub use queues::{
 };
 pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC, foreign::KAFKA_NAMES};
 pub use topic::{EffectiveTopicSettings, TopicSettings, topic_default};
+pub use validation::{SubjectStrategy, VALIDATION_SETTINGS, Validation};
 pub use value::{Kind, Secret, Valid, Value};

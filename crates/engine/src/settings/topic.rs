@@ -10,6 +10,7 @@ use super::{
     change::{Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
     table::{BROKER, Setting, TOPIC},
+    validation::{VALIDATION_SETTINGS, Validation},
     value::{Value, Values},
 };
 
@@ -58,6 +59,8 @@ pub struct EffectiveTopicSettings {
     pub takes_dead_letters: bool,
     /// `schedule.target`.
     pub schedule_target: Option<std::sync::Arc<str>>,
+    /// Set if keys or values need registered schemas.
+    pub validation: Option<Validation>,
 }
 
 impl TopicSettings {
@@ -113,6 +116,7 @@ impl TopicSettings {
     pub(crate) fn of_view(&self, topic: &str, partitions: u32, broker: &BrokerSettings) -> Self {
         let (effective, mut given) = (self.resolve(broker), self.given.clone());
         given.retain(|name, _| *name != ORDER_VIEW && !name.ends_with(".throttled.replicas"));
+        given.retain(|name, _| !VALIDATION_SETTINGS.contains(name));
         given.insert(ORDER_TOPIC, Value::Text(topic.into()));
         given.insert("cleanup.policy", Value::List(vec!["delete".into()]));
         if !effective.deletes_old_records {
@@ -185,6 +189,7 @@ impl TopicSettings {
             deletes_old_records,
             takes_dead_letters: values.boolean(super::DEAD_LETTERS_ENABLE),
             schedule_target: super::queues::text(&values, super::SCHEDULE_TARGET),
+            validation: Validation::of(&values),
         }
     }
 

@@ -48,7 +48,7 @@ type Sees<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
 
 /// Runs a change as a task, so that it is completed and audited even if the client leaves. The task must own the
 /// request, whose body holds its place among the running changes.
-fn complete(change: Pin<Box<dyn Future<Output = Answer>>>) -> JoinHandle<Answer> {
+pub(crate) fn complete(change: Pin<Box<dyn Future<Output = Answer>>>) -> JoinHandle<Answer> {
     spawn_local(change)
 }
 

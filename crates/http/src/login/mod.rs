@@ -124,15 +124,15 @@ pub(crate) fn sign_out(services: &Services, head: &Parts, peer: &Peer) -> Answer
 }
 
 /// Makes status 401 ask for a password. The console and its downloads get no challenge: the browser would open its own dialog.
-pub(crate) fn challenge(head: &Parts, error: Error) -> Answer {
+pub(crate) fn challenge(head: &Parts, refusal: Reply) -> Reply {
     let is_console = head.headers.contains_key(CONSOLE_HEADER)
         || head.uri.path() == SESSION_PATH
         || cookie::tokens(head).next().is_some();
-    if error.status != StatusCode::UNAUTHORIZED || is_console {
-        return Err(error);
+    if refusal.status != StatusCode::UNAUTHORIZED || is_console {
+        return refusal;
     }
     let basic = HeaderValue::from_static(r#"Basic realm="Ottla", charset="UTF-8""#);
-    Ok(Reply::from(error).with_header(WWW_AUTHENTICATE, basic))
+    refusal.with_header(WWW_AUTHENTICATE, basic)
 }
 
 fn list(broker: &Broker, peer: &Peer) -> Listed {

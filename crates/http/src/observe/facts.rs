@@ -51,6 +51,7 @@ pub(super) struct Facts<'a> {
     pub(super) transactions: TransactionMetrics,
     pub(super) group_bytes: usize,
     pub(super) queue_bytes: usize,
+    pub(super) registry: ottla_engine::registry::RegistrySize,
     pub(super) history_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
     pub(super) share: Share,
@@ -94,6 +95,7 @@ impl<'a> Facts<'a> {
             transactions: broker.transaction_metrics(),
             group_bytes: services.groups.memory_bytes(),
             queue_bytes: broker.queue_memory().used(),
+            registry: broker.registry().size(),
             history_bytes: services.observed.history.borrow().bytes()
                 + services.observed.trends.borrow().bytes(),
             gauges: Gauges::of(services),

@@ -207,12 +207,21 @@ impl Findings<'_> {
                 more_memory(),
             );
         }
-        if facts.queue_bytes > facts.settings.memory_shares().stored / 10 * 9 {
+        if facts.queue_bytes > facts.settings.memory_shares().queues / 10 * 9 {
             self.add(
                 "queue_memory",
                 "warning",
                 "Queues have almost used up their memory",
                 "At the limit, members of share groups get no new records. Restart the broker with a larger budget.",
+                more_memory(),
+            );
+        }
+        if facts.registry.is_almost_full {
+            self.add(
+                "schema_memory",
+                "warning",
+                "The schema registry has almost used up its memory",
+                "At the limit, it refuses new schemas. Delete subjects permanently, or restart the broker with a larger budget.",
                 more_memory(),
             );
         }

@@ -79,12 +79,16 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
             ..outside("transactions", transactions.memory_bytes, "transactional ids and their partitions")
         },
         Use {
-            limit: Some(shares.stored),
+            limit: Some(shares.queues),
             ..outside(
                 "queues",
                 facts.queue_bytes,
                 "the sessions of share groups, and their unfinished offsets",
             )
+        },
+        Use {
+            limit: Some(shares.schemas),
+            ..outside("schemas", facts.registry.bytes, "the schema registry's index and caches (estimated)")
         },
         outside("fetch_sessions", adapter.fetch_sessions, "the partitions that consumers follow (estimated)"),
         outside("topics", topics, "topics, partitions and lists of segments (estimated)"),

@@ -128,6 +128,8 @@ fn mqtt(out: &mut Exposition, mqtt: &MqttMetrics) {
 fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {
     out.gauge("ottla_topics", "The number of topics.").value(&facts.share.topics);
     out.gauge("ottla_partitions", "The number of partitions.").value(&facts.share.partitions);
+    out.gauge("ottla_schema_versions", "The versions in the schema registry, with soft-deleted ones.")
+        .value(&facts.registry.versions);
     let series = rates.series();
     out.counter(
         "ottla_topic_bytes_total",

@@ -1,9 +1,14 @@
 //! DescribeCluster (60), versions 0 to 2: returns the brokers and the cluster id (KIP-700).
 //!
-//! Ottla's command line also sends [its own calls](ottla_engine::operator) in a tagged field of this request.
+//! Ottla's command line also sends [its own calls](ottla_engine::operator) in a tagged field of this request. The field can
+//! instead have `registry METHOD TARGET`, a line feed and a body. The schema registry answers with a status, a line feed and a body.
 
 use bytes::Bytes;
-use ottla_engine::operator::{OperatorCall, OperatorError};
+use ottla_engine::{
+    operator::{OperatorCall, OperatorError},
+    registry,
+    schemas::RegistryUser,
+};
 use ottla_protocol::{
     ErrorCode, OPERATOR_CALL,
     messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
@@ -20,6 +25,7 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 /// Longer calls are invalid.
 const CALL_BYTES_MAX: usize = 64 << 10;
+const REGISTRY_CALL_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) fn handle(
     context: &Context,
@@ -65,6 +71,9 @@ fn describe(context: &Context, request: &DescribeClusterRequest) -> DescribeClus
 }
 
 async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
+    if let Some(call) = registry_call(&json) {
+        return answered(ask_registry(context, call).await.into());
+    }
     let answer = match serde_json::from_slice::<OperatorCall>(&json[..json.len().min(CALL_BYTES_MAX)]) {
         Ok(call) => {
             let ((operation, kind, name), change) = (call.permission(), call.change());
@@ -78,10 +87,34 @@ async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
             Err(OperatorError::Invalid("the broker does not know this command; it may be older".into()))
         }
     };
+    answered(serde_json::to_vec(&answer).unwrap_or_default().into())
+}
+
+fn registry_call(field: &Bytes) -> Option<registry::Call> {
+    let end = field.iter().take(CALL_BYTES_MAX).position(|byte| *byte == b'\n')?;
+    let (method, target) = str::from_utf8(&field[..end]).ok()?.strip_prefix("registry ")?.split_once(' ')?;
+    Some(registry::Call { method: method.into(), target: target.into(), body: field.slice(end + 1..) })
+}
+
+async fn ask_registry(context: &Context, call: registry::Call) -> String {
+    let user =
+        context.session.with_client(|client| RegistryUser::new(context.broker(), client, context.peer));
+    let answer = match call.body.len() {
+        ..=REGISTRY_CALL_BYTES_MAX => context.broker().registry().answer(call, user).await,
+        _ => Err(registry::Error::new(
+            413,
+            &format!("the body may have at most {REGISTRY_CALL_BYTES_MAX} bytes"),
+        )),
+    };
+    answer.map_or_else(
+        |error| format!("{}\n{}", error.status(), error.to_json()),
+        |body| format!("200\n{body}"),
+    )
+}
+
+fn answered(field: Bytes) -> DescribeClusterResponse {
     let mut response = DescribeClusterResponse::default();
-    response
-        .unknown_tagged_fields
-        .insert(OPERATOR_CALL, serde_json::to_vec(&answer).unwrap_or_default().into());
+    response.unknown_tagged_fields.insert(OPERATOR_CALL, field);
     response
 }
 

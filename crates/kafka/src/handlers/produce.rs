@@ -12,6 +12,7 @@ mod convert;
 mod copy;
 mod parts;
 mod transaction;
+mod validate;
 
 use std::{iter, sync::Arc, vec};
 
@@ -67,7 +68,7 @@ struct Refusal {
     code: ErrorCode,
     why: String,
     /// The invalid records, by their index in the batch.
-    records: Vec<(u32, RecordFault)>,
+    records: Vec<(u32, String)>,
 }
 
 impl Refusal {
@@ -164,16 +165,18 @@ fn start_all(
         let topic = (call.version >= BATCHES_FROM)
             .then(|| find(context, &topics, call, data))
             .filter(|topic| !topic.is_ok_and(|topic| needs_conversion(call, topic, data)));
-        let Some(topic) = topic else {
+        let start = |partition: &PartitionProduceData| {
+            Some((partition.index, producing.start(context, topic?, partition)?))
+        };
+        let mut outcomes = Vec::with_capacity(data.partition_data.len());
+        outcomes.extend(data.partition_data.iter().map_while(start));
+        if outcomes.len() < data.partition_data.len() {
             let context = context.clone();
             return Ok(Reply::First(Box::pin(async move {
-                convert_and_append(&context, &mut producing, &mut started, rest).await?;
+                convert_and_append(&context, &mut producing, &mut started, outcomes, rest).await?;
                 reply(call, producing.acks, started)
             })));
-        };
-        let start =
-            |partition: &PartitionProduceData| (partition.index, producing.start(context, topic, partition));
-        let outcomes = data.partition_data.iter().map(start).collect();
+        }
         started.push(Started { name: data.name.detached(), topic_id: data.topic_id, outcomes });
         rest.next();
     }
@@ -202,11 +205,12 @@ fn needs_conversion(call: Call, topic: &Topic, data: &TopicProduceData) -> bool 
 }
 
 /// Appends the `rest` of a request, and converts the records that need it first. Only one partition is
-/// converted at a time, so the others need no memory yet.
+/// converted at a time, so the others need no memory yet. `outcomes` belong to the first partitions of `rest`, which have started already.
 async fn convert_and_append(
     context: &Context,
     producing: &mut Producing,
     started: &mut Vec<Started>,
+    mut outcomes: Vec<(i32, Outcome)>,
     rest: vec::IntoIter<TopicProduceData>,
 ) -> Result<(), RequestError> {
     let call = producing.call;
@@ -214,8 +218,8 @@ async fn convert_and_append(
         let topic = find(context, &context.broker().topics(), call, &data).cloned();
         let topic = topic.as_ref().map_err(|code| *code);
         let is_denied = matches!(topic, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
-        let mut outcomes = Vec::with_capacity(data.partition_data.len());
-        for partition in &mut data.partition_data {
+        outcomes.reserve_exact(data.partition_data.len() - outcomes.len());
+        for partition in &mut data.partition_data[outcomes.len()..] {
             let conversion = topic.ok().and_then(|topic| Conversion::needed(call, topic, partition));
             let outcome = match (&partition.records, conversion) {
                 // Kafka treats a partition without messages as a success.
@@ -224,15 +228,17 @@ async fn convert_and_append(
                 {
                     Ok(Ticket::nothing_appended())
                 }
-                (_, Some(conversion)) => {
+                (_, None) if let Some(outcome) = producing.start(context, topic, partition) => outcome,
+                (_, conversion) => {
+                    let conversion = conversion.unwrap_or(Conversion::Validate);
                     let outcome = producing.convert_and_start(context, topic, partition, conversion).await?;
                     outcome.inspect_err(|_| producing.note_refused(context, topic, partition))
                 }
-                (_, None) => producing.start(context, topic, partition),
             };
             partition.records = Records::default();
             outcomes.push((partition.index, outcome));
         }
+        let outcomes = std::mem::take(&mut outcomes);
         started.push(Started { name: data.name.detached(), topic_id: data.topic_id, outcomes });
     }
     Ok(())
@@ -251,18 +257,24 @@ struct Producing {
 }
 
 impl Producing {
-    /// Starts to append the batch of a partition.
+    /// Starts to append the batch of a partition. `None` if a worker must validate it first.
     fn start(
         &mut self,
         context: &Context,
         topic: Result<&Arc<Topic>, ErrorCode>,
         partition: &PartitionProduceData,
-    ) -> Outcome {
-        let outcome = self.check(topic, partition).and_then(|(topic, batch)| {
-            let limits = context.broker_handle.limits(topic);
-            self.append(context, topic, partition.index, batch, &limits)
-        });
-        outcome.inspect_err(|_| self.note_refused(context, topic, partition))
+    ) -> Option<Outcome> {
+        let outcome = match self.check(topic, partition) {
+            Ok((topic, batch)) => {
+                let limits = context.broker_handle.limits(topic);
+                match context.broker_handle.append(topic, partition.index, batch, &limits, self.lock()) {
+                    Err(ProduceError::Unvalidated) => return None,
+                    appended => appended.map_err(|error| self.refuse(batch, &limits, &error)),
+                }
+            }
+            Err(refusal) => Err(refusal),
+        };
+        Some(outcome.inspect_err(|_| self.note_refused(context, topic, partition)))
     }
 
     /// Tells the engine that the batch of a partition was refused.
@@ -281,7 +293,7 @@ impl Producing {
         self.lock.as_mut().ok()?.as_mut()
     }
 
-    /// Like [`start`](Self::start), for records that must be converted first. An error closes the connection.
+    /// Like [`start`](Self::start), for records that must be converted or validated first. An error closes the connection.
     async fn convert_and_start(
         &mut self,
         context: &Context,
@@ -294,7 +306,7 @@ impl Producing {
             Err(refusal) => return Ok(Err(refusal)),
         };
         let limits = context.broker_handle.limits(topic);
-        let (batch, _memory) = match conversion.run(context, topic, records, &limits).await {
+        let (batch, verdicts, _memory) = match conversion.run(context, topic, records, &limits).await {
             Ok(converted) => converted,
             Err(Unconverted::Impossible(ConvertError::Batch(error))) => {
                 return Ok(Err(self.refuse(records, &limits, &error.into())));
@@ -316,11 +328,16 @@ impl Producing {
             }
             Err(error) => return Ok(Err(Refusal::new(errors::unconverted(&error), error.to_string()))),
         };
+        if let Some(refusal) = self.refuse_schemas(context, partition.index, &batch, &verdicts)? {
+            return Ok(Err(refusal));
+        }
         // The connection has only waited for room for the records as they arrived.
         if batch.len() > records.len() {
             context.broker_handle.ready(batch.len()).await;
         }
-        Ok(self.append(context, topic, partition.index, &batch, &limits))
+        let appended =
+            context.broker_handle.append_validated(topic, partition.index, &batch, &limits, self.lock());
+        Ok(appended.map_err(|error| self.refuse(&batch, &limits, &error)))
     }
 
     /// Checks what does not depend on the records themselves.
@@ -345,18 +362,6 @@ impl Producing {
         self.unread.clone().map_or(Ok(()), Err)?;
         check_offered(call, records)?;
         Ok((topic, records))
-    }
-
-    fn append(
-        &mut self,
-        context: &Context,
-        topic: &Arc<Topic>,
-        partition: i32,
-        batch: &Bytes,
-        limits: &ProduceLimits,
-    ) -> Outcome {
-        let appended = context.broker_handle.append(topic, partition, batch, limits, self.lock());
-        appended.map_err(|error| self.refuse(batch, limits, &error))
     }
 
     fn refuse(&mut self, batch: &Bytes, limits: &ProduceLimits, error: &ProduceError) -> Refusal {
@@ -400,7 +405,10 @@ fn invalid<I: Iterator<Item = (u32, RecordFault)>>(all: impl Fn() -> I, to_name:
     let decisive = all().find(is_timestamp).or_else(|| all().next());
     let refusal = decisive.map(|(index, fault)| refusal(&BatchError::Record { index, fault }.into()));
     let refusal = refusal.unwrap_or_else(|| Refusal::new(ErrorCode::INVALID_RECORD, "a record is invalid"));
-    Refusal { records: all().take(to_name).collect(), ..refusal }
+    Refusal {
+        records: all().take(to_name).map(|(index, fault)| (index, fault.to_string())).collect(),
+        ..refusal
+    }
 }
 
 fn refusal(error: &ProduceError) -> Refusal {
@@ -484,9 +492,9 @@ fn appended(call: Call, index: i32, answer: Result<Appended, AppendError>) -> Pa
 }
 
 fn refused(index: i32, Refusal { code, why, records }: Refusal) -> PartitionProduceResponse {
-    let record_error = |(index, fault): (u32, RecordFault)| BatchIndexAndErrorMessage {
+    let record_error = |(index, fault): (u32, String)| BatchIndexAndErrorMessage {
         batch_index: i32::try_from(index).unwrap_or(i32::MAX),
-        batch_index_error_message: Some(Str::from(fault.to_string())),
+        batch_index_error_message: Some(Str::from(fault)),
         ..BatchIndexAndErrorMessage::default()
     };
     PartitionProduceResponse {

@@ -60,9 +60,17 @@ fn every_version_returns_values_sources_and_synonyms() {
             .iter()
             .filter(|it| {
                 !it.internal
-                    && !["order.", "errors.", "schedule.", "max.decompressed.", "remote.copy.lag."]
-                        .iter()
-                        .any(|start| it.name.starts_with(start))
+                    && ![
+                        "order.",
+                        "errors.",
+                        "schedule.",
+                        "confluent.",
+                        "schema.",
+                        "max.decompressed.",
+                        "remote.copy.lag.",
+                    ]
+                    .iter()
+                    .any(|start| it.name.starts_with(start))
             })
             .map(|it| it.name)
             .collect();

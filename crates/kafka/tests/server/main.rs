@@ -53,6 +53,7 @@ mod quotas;
 mod recompression;
 mod replicas;
 mod schedules;
+mod schema_validation;
 mod share_groups;
 mod share_offsets;
 mod streams_groups;

@@ -19,7 +19,7 @@ fn at(offset: i64) -> Bytes {
     builder(&["a", "b"]).base_offset(Offset(offset)).build().unwrap()
 }
 
-fn copy(client: &mut TestClient, topic: &Topic, batches: &[Bytes]) -> Result<i64, ErrorCode> {
+pub fn copy(client: &mut TestClient, topic: &Topic, batches: &[Bytes]) -> Result<i64, ErrorCode> {
     let mut request = produce_request(12, topic, &[(0, batches.concat().into())]);
     request.unknown_tagged_fields.insert(KEEP_OFFSETS, Bytes::new());
     let answer = partitions(client.call(12, &request)).remove(0);

@@ -80,10 +80,11 @@ async fn handshake(
     };
     let packet = &input.bytes()[..packet_len];
     let admitted = async {
-        let connect = Connect::decode(packet)?;
+        let mut connect = Connect::decode(packet)?;
         *client_id = ClientNames::cut(connect.client_id);
         let user = authenticate(server, &connect, certified, foreign_origin, &listed, &security).await?;
         let named = Identity::new(&user, connect.client_id, peer);
+        validate_will(server, &mut connect, &named, &listed).await?;
         server.hurry_predecessor(&named).await;
         if let Err(error) = server.fetch_session(&named.key).await {
             return Err(Ending::Refused(Reason::SERVER_BUSY, error.to_string().into()));
@@ -212,6 +213,38 @@ async fn authenticate(
         }
         None => Ok(certified.unwrap_or_else(|| ANONYMOUS.into())),
     }
+}
+
+/// Refuses a will with a wrong schema. A client of MQTT 3 could not learn the reason and would try for ever, so it only loses its will.
+async fn validate_will(
+    server: &Server,
+    connect: &mut Connect<'_>,
+    client: &Identity,
+    listed: &Listed,
+) -> Result<(), Ending> {
+    // `admit` refuses the other wills.
+    let is_allowed = |topic| check_name(topic).is_ok() && server.check_publish(client, topic).is_ok();
+    let Some(will) = connect.will.map(|it| it.message).filter(|it| is_allowed(it.topic)) else {
+        return Ok(());
+    };
+    let (broker, (name, key)) = (server.broker(), server.config.routes.place(will.topic));
+    let Some(validator) = broker.topics().named(name).and_then(|it| broker.validator(it)) else {
+        return Ok(());
+    };
+    let Err(error) = Box::pin(server.validate(validator, &key, &will)).await else { return Ok(()) };
+    let (reason, why) = (error.reason(), error.why("its will"));
+    if connect.version == Version::V5 || reason == Reason::SERVER_BUSY {
+        return Err(Ending::Refused(reason, why.into()));
+    }
+    let client_id = ClientNames::cut(connect.client_id).unwrap_or_default();
+    broker.notices().of_client(
+        super::kind(reason),
+        &client_id,
+        listed.peer,
+        &format_args!("an MQTT client stays connected, but {why}"),
+    );
+    connect.will = None;
+    Ok(())
 }
 
 /// Gives the client its session, and queues CONNACK. This must not wait, because the caller may be dropped meanwhile.
@@ -350,6 +383,7 @@ fn admit(
         aliases: Vec::new(),
         pause: None,
         has_paused: false,
+        verdict: None,
         connection_bytes,
         charge: server.memory.charge(Use::Clients, connection_bytes),
         listed,

@@ -32,7 +32,7 @@ use ottla_mqtt_protocol::{Ack, DecodeError, Packet, Property, Reason, Version, e
 use ottla_network::PROGRESS_BYTES;
 use ottla_network::{Accepted, OpenConnection};
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, oneshot},
     time::{Instant, Sleep, sleep, timeout},
 };
 
@@ -42,6 +42,7 @@ use crate::{
     hub::{Ending, Link, SessionId},
     memory::Charge,
     server::{ListenerSecurity, Server},
+    validation::Verdict,
 };
 
 /// The most messages of a client that wait for the disk. At this number, the connection stops reading.
@@ -99,6 +100,8 @@ struct Client {
     pause: Option<Pause>,
     /// Whether the next packet has waited already.
     has_paused: bool,
+    /// Has the verdict on the next packet's payload after the pause.
+    verdict: Option<oneshot::Receiver<Verdict>>,
     /// Set once it has exceeded a quota.
     throttle: Option<Box<Throttle>>,
     connection_bytes: usize,
@@ -442,6 +445,7 @@ fn kind(reason: Reason) -> &'static str {
         Reason::QUOTA_EXCEEDED | Reason::SERVER_BUSY => "an MQTT limit",
         Reason::PACKET_TOO_LARGE => "an MQTT packet's length",
         Reason::TOPIC_NAME_INVALID => "an MQTT topic",
+        Reason::PAYLOAD_FORMAT_INVALID => "an MQTT message's schema",
         _ => "an MQTT packet",
     }
 }

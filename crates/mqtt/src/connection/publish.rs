@@ -1,13 +1,14 @@
 //! The messages that a client publishes, and their acknowledgements.
 
 use std::{
+    pin::Pin,
     task::{Context, Poll},
     time::Duration,
 };
 
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
 
-use tokio::time::timeout;
+use tokio::{sync::oneshot, time::timeout};
 
 use super::{ALIASES_MAX, Client, Flow, output::Output};
 use crate::{
@@ -16,8 +17,10 @@ use crate::{
     figures::SYS,
     hub::Ending,
     memory::Use,
+    outbox::Unfit,
     record::Origin,
     server::{Server, create_topic},
+    validation::Verdict,
 };
 
 /// A client may have this many unreleased messages even if memory is short.
@@ -33,6 +36,15 @@ pub(super) struct Answer {
     kind: Ack,
     id: u16,
     reason: Reason,
+}
+
+/// The outcome of an attempt to store a message.
+enum Stored {
+    /// Its answer waits for this commit, if there is one.
+    Done(Option<Commit>),
+    /// Its Kafka topic must be created first.
+    NeedsTopic,
+    NeedsVerdict(Pin<Box<dyn Future<Output = Verdict>>>),
 }
 
 /// Why one message is refused.
@@ -78,16 +90,31 @@ impl Client {
         let mut answer = Answer { after: None, kind, id: message.id, reason: Reason::SUCCESS };
         let receipt = (kind == Ack::PubRec)
             .then(|| server.hub.borrow().sessions[self.session].receipts.find(message.id));
+        let verdict = self.verdict.take().and_then(|mut it| it.try_recv().ok());
         let stored = match receipt.flatten() {
-            Some(commit) => Ok(Some(commit)),
-            None => self.store(&Publish { topic, ..*message }).map(|commit| commit.map(Some)),
+            Some(commit) => Ok(Stored::Done(commit)),
+            None => self.store(&Publish { topic, ..*message }, verdict),
         };
         match stored {
-            Ok(Some(commit)) => answer.after = commit,
-            Ok(None) => {
+            Ok(Stored::Done(commit)) => answer.after = commit,
+            Ok(Stored::NeedsVerdict(verdict)) => {
+                let (sender, receiver) = oneshot::channel();
+                self.verdict = Some(receiver);
+                return Ok(Flow::Wait(Box::pin(async move { drop(sender.send(verdict.await)) })));
+            }
+            Ok(Stored::NeedsTopic) => {
                 let (broker, name) = (server.broker().clone(), server.config.routes.topic_of(topic).clone());
                 return Ok(Flow::Wait(Box::pin(async move { drop(create_topic(&broker, &name).await) })));
             }
+            // Closing the connection would lose the messages behind this one. MQTT 3 has no other refusal for QoS 1 and 2.
+            Err((reason @ Reason::PAYLOAD_FORMAT_INVALID, why))
+                if self.version == Version::V5 || message.qos == QoS::AtMostOnce =>
+            {
+                self.log_refusal("an MQTT payload", &why);
+                answer.reason = reason;
+            }
+            // The client sends the message again after it has reconnected.
+            Err((reason @ Reason::SERVER_BUSY, why)) => return Err(Ending::Refused(reason, why.into())),
             Err((reason, why)) if self.version == Version::V5 && message.qos != QoS::AtMostOnce => {
                 self.log_refusal("an MQTT message", &why);
                 answer.reason = reason;
@@ -144,8 +171,8 @@ impl Client {
         Poll::Ready(Ok(()))
     }
 
-    /// Puts a message into the outbox. `None` if its Kafka topic must be created first.
-    fn store(&self, message: &Publish<'_>) -> Result<Option<Commit>, Refusal> {
+    /// Puts a message into the outbox.
+    fn store(&self, message: &Publish<'_>, verdict: Option<Verdict>) -> Result<Stored, Refusal> {
         // The will of an earlier connection may have waited for its topic or for the disk.
         self.server.publish_wills();
         let (server, hub) = (&self.server, &mut *self.server.hub.borrow_mut());
@@ -164,23 +191,31 @@ impl Client {
         let topics = server.broker().topics();
         let Some(topic) = topics.named(name) else {
             let why = format!("the topic {name} was deleted, and cannot be created again");
-            return if self.has_paused { Err((Reason::QUOTA_EXCEEDED, why)) } else { Ok(None) };
+            return if self.has_paused { Err((Reason::QUOTA_EXCEEDED, why)) } else { Ok(Stored::NeedsTopic) };
         };
         topic.check_writable().map_err(|error| (Reason::NOT_AUTHORIZED, format!("{name}: {error}")))?;
+        if verdict.is_none()
+            && let Some(validator) = server.broker().validator(topic).filter(|it| it.reads_payloads())
+        {
+            return Ok(Stored::NeedsVerdict(Box::pin(server.validate(validator, &key, message))));
+        }
         let packet = (has_receipt && session.is_persistent()).then_some((session.receipts.next, message.id));
         let origin =
             Origin { session: (packet.is_some() || self.has_no_local).then_some(session.token), packet };
-        let commit = server
-            .outbox
-            .publish(topic, &key, message, origin)
-            .map_err(|error| (Reason::QUOTA_EXCEEDED, error.why("a message")))?;
+        let commit = verdict
+            .unwrap_or(Ok(()))
+            .and_then(|()| server.outbox.publish(topic, &key, message, origin))
+            .map_err(|error| match error {
+                Unfit::Schema(_) => (error.reason(), error.why(&format!("a message to {:?}", message.topic))),
+                Unfit::TooLarge(_) => (error.reason(), error.why("a message")),
+            })?;
         if has_receipt {
             session.receipts.add(message.id, commit.clone());
             session.recount();
             hub.mark_dirty(self.session);
         }
         server.broker().metrics().mqtt.received.add(1);
-        Ok(Some(commit))
+        Ok(Stored::Done(Some(commit)))
     }
 
     /// Notes the alias of a message. Returns its index if it stands for the topic.

@@ -13,6 +13,7 @@ mod parking;
 mod protocol_errors;
 mod quotas;
 mod retained;
+mod schemas;
 mod security;
 mod sessions;
 mod shared;

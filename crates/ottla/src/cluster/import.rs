@@ -18,8 +18,9 @@ use ottla_network::runtime::RuntimeThread;
 use ottla_records::{LogId, Marker, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
     Clock, GroupChange, GroupStore, NewTopic, ORDER_TOPIC, ORDER_VIEW, OffsetStore, QueueChange, QueueStore,
-    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, SystemClock, SystemRandom,
-    TopicRow, TopicStore, TransactionChange, TransactionRow, TransactionStore,
+    SchemaChange, SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore,
+    SettingsOwner, SystemClock, SystemRandom, TopicRow, TopicStore, TransactionChange, TransactionRow,
+    TransactionStore,
 };
 use ottla_storage_cluster::{Identity, Import, ImportedLog};
 use ottla_storage_tools::offline::StoredData;
@@ -33,7 +34,7 @@ const UNUSABLE: u8 = 4;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How many rows one change of the database has.
 const ROWS_AT_ONCE: usize = 1000;
-/// A change with waiting records ends with the one that exceeds this many bytes.
+/// A change with waiting records or schemas ends with the one that exceeds this many bytes.
 const BYTES_AT_ONCE: usize = 1 << 20;
 
 type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
@@ -112,6 +113,7 @@ impl Copier<'_> {
         let groups = self.copy_groups()?;
         self.copy_shares()?;
         self.copy_lanes()?;
+        self.copy_schemas()?;
         let next_producer_id = self.copy_transactions()?;
         self.copy_settings_and_security()?;
         let (cluster_id, decoy_secret) = (source.cluster_id.clone(), source.decoy_secret()?);
@@ -260,6 +262,35 @@ impl Copier<'_> {
     fn change_queues(&mut self, bytes: usize, changes: Vec<QueueChange>) -> Result {
         let stored = self.import.stores().change_queues(changes);
         Ok(self.runtime.block_on(self.import.queue(bytes, stored))?)
+    }
+
+    /// Copies the rows of the schema registry. Removed rows are among them, because they keep ids from being used again.
+    fn copy_schemas(&self) -> Result {
+        let (mut changes, mut bytes, mut seen, mut schemas) = (Vec::new(), 0, 0, 0);
+        let mut store = |changes: Vec<SchemaChange>| -> Result {
+            let count = changes.len() as u64;
+            if !self.runtime.block_on(self.import.stores().change_schemas(seen, changes))? {
+                return Err("another program has changed the cluster's schemas".into());
+            }
+            seen += count;
+            Ok(())
+        };
+        self.source.schema_rows(|SchemaRow { key, head, .. }| -> Result {
+            let body = self.source.schema_body(&key)?;
+            schemas += usize::from(body.is_some());
+            bytes += head.iter().chain(&body).map(String::len).sum::<usize>();
+            changes.push(SchemaChange { key, head, body });
+            if changes.len() < ROWS_AT_ONCE && bytes <= BYTES_AT_ONCE {
+                return Ok(());
+            }
+            bytes = 0;
+            store(mem::take(&mut changes))
+        })?;
+        store(changes)?;
+        if schemas > 0 {
+            say(&format!("schema registry: {}", counted(schemas, "schema")));
+        }
+        Ok(())
     }
 
     /// Returns the first unused producer id.

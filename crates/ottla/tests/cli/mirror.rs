@@ -640,3 +640,13 @@ fn invalid_copied_ids_are_refused() {
     }
     assert_eq!(Transactional("a", 1, 0).end(&to, 3, true), ErrorCode::INVALID_PRODUCER_ID_MAPPING);
 }
+
+#[test]
+fn schema_validation_stays_in_the_source() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        "{ echo old | from produce t; from config set --topic t confluent.value.schema.validation=true; } >out 2>&1
+        once; grep -o 'warning: [^;]* not copied' log; same t; to config get --topic t | grep -c confluent || true",
+        "warning: t: schema validation is not copied\n1\n0\n",
+    );
+}

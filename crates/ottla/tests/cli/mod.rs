@@ -12,6 +12,7 @@ mod mirror;
 mod oauth;
 mod ordered;
 mod records;
+mod schema_import;
 mod share;
 pub(crate) mod shell;
 mod transcript;

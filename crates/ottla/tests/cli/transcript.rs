@@ -26,6 +26,14 @@ macro_rules! transcripts {
 
 transcripts! { topic config cluster group access doctor produce consume search transaction queue }
 
+/// Apache Kafka has no registry, and a used registry would give out other ids.
+#[test]
+fn schema() {
+    if env::var_os("OTTLA_SCRATCH_BROKER").is_none() {
+        replay("schema");
+    }
+}
+
 fn replay(name: &str) {
     let path = format!("{ROOT}/tests/cli/transcripts/{name}.txt");
     let text = fs::read_to_string(&path).unwrap();

@@ -11,4 +11,5 @@ mod data_of_3d8350f;
 pub(crate) mod deployment;
 mod faults;
 mod load;
+mod registry;
 mod start;

@@ -4,4 +4,5 @@ mod http;
 mod import;
 mod operators;
 mod queues;
+mod schema_rows;
 mod site;

@@ -21,7 +21,7 @@ const BROKER: &str = "/api/v1/broker";
 
 #[test]
 fn it_serves_health_and_the_console_and_stops_with_open_connections() {
-    let web = Web::start(&[]);
+    let web = Web::start(&["--memory", "32MiB"]);
     assert_eq!(
         ["/healthz", "/readyz", "/", "/nothing", "/../Cargo.toml", "//etc/x.js"].map(|path| web.status(path)),
         [200, 200, 200, 404, 404, 404]

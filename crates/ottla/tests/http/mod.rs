@@ -7,6 +7,7 @@ mod certificates;
 mod memory;
 mod metrics;
 pub(crate) mod queues;
+pub(crate) mod registry;
 mod sessions;
 mod traffic;
 pub(crate) mod web;

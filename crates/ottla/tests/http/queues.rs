@@ -358,3 +358,22 @@ fn a_backup_keeps_queues_and_an_export_names_what_stays_behind() {
         "{output:?}"
     );
 }
+
+#[test]
+fn schema_validation_stops_no_letter_but_skips_it_on_the_way_back_and_is_not_exported() {
+    let (web, validation) = (Web::start(&[]), "confluent.value.schema.validation=true");
+    let _member = fill(&web, "errors.deadletterqueue.copy.record.enable=true");
+    client(
+        &web,
+        &format!("topic create dlq.q --set errors.deadletterqueue.group.enable=true --set {validation}"),
+    );
+    assert!(eventually(|| web.get(LETTERS)["items"][0]["preview"] == "b"));
+    client(&web, &format!("config set --topic t {validation}"));
+    assert_eq!(post(&web, RESEND, json!({}))["skipped"], 1);
+    assert_eq!([records(&web, "t").len(), records(&web, "dlq.q").len()], [5, 1]);
+
+    let Web { broker, dir: home, .. } = web;
+    broker.stop(Signal::TERM);
+    let output = run(home.path(), "storage export kafka");
+    assert!(output.contains(&format!("t: dropped {validation}")), "{output}");
+}

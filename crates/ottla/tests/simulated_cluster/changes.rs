@@ -7,8 +7,15 @@ use ottla_engine::{
     rules::{Credential, ITERATIONS_MIN, Mechanism},
     settings::{Brokers, SettingChange, SettingChanges},
 };
+use ottla_protocol::{
+    ErrorCode,
+    messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
+};
+use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence};
 use ottla_simulator::simulate;
 use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, TopicStore};
+use ottla_testing_internal::schemas::{IDS, ORDER, OTHER, VALID};
+use serde_json::json;
 
 use super::site::{Member, Site, until};
 
@@ -138,4 +145,51 @@ fn change(name: &str, value: &str) -> SettingChanges {
 
 async fn set(member: &Member, topic: &str, name: &str) -> Result<(), AlterError> {
     member.kafka.broker().alter_topic(topic, change(name, "5000000"), false).await
+}
+
+#[test]
+fn validation_asks_the_database_before_it_calls_a_schema_unknown() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [leader, other] = site.start();
+        let topic = json!({"name": "t", "partitions": 32, "settings": {IDS.0: true}});
+        assert_eq!(leader.call("POST", "/api/v1/topics", &topic).0, 201);
+        let broker = leader.kafka.broker();
+        let index =
+            broker.topics().named("t").unwrap().partitions.iter().position(|it| broker.leads(it)).unwrap()
+                as i32;
+        let request = |value: &str, mut batch: BatchBuilder| {
+            batch.push(&NewRecord { value: Some(value.as_bytes()), ..Default::default() }).unwrap();
+            let partition_data = vec![PartitionProduceData {
+                index,
+                records: batch.build().unwrap().into(),
+                ..Default::default()
+            }];
+            let topic_data =
+                vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
+            ProduceRequest { acks: -1, topic_data, ..Default::default() }
+        };
+        let code = |value| {
+            leader.kafka.client().call(9, &request(value, BatchBuilder::new())).responses[0]
+                .partition_responses[0]
+                .error_code
+        };
+
+        leader.host.set_answer_delay(Duration::from_millis(100));
+        assert_eq!(
+            other.call("POST", "/registry/subjects/t-value/versions", &json!({"schema": ORDER})).0,
+            200
+        );
+        assert!(!broker.registry().is_in_subject(1, "t-value"));
+        assert_eq!([code(VALID), code(OTHER)], [ErrorCode::NONE, ErrorCode::INVALID_RECORD]);
+
+        leader.host.set_reaches_database(false);
+        let mut idempotent = leader.kafka.client();
+        let _sent = idempotent.send(
+            9,
+            &request(OTHER, BatchBuilder::new().producer(ProducerId(1), ProducerEpoch(0), Sequence(0))),
+        );
+        assert_eq!(code(OTHER), ErrorCode::REQUEST_TIMED_OUT);
+        idempotent.expect_close();
+    });
 }

@@ -5,4 +5,5 @@ mod changes;
 mod http;
 mod http_admin;
 mod kafka;
+mod registry;
 mod site;

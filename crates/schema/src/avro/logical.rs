@@ -1,28 +1,34 @@
 //! Avro's logical types. One that is unknown or does not fit its value is ignored, as the specification requires.
 
-use serde_json::Value;
+use base64::{Engine, engine::general_purpose::STANDARD};
+use num_bigint::BigInt;
 
-use crate::{error::Invalid, input::Input, json::Json, readable};
+use super::encode::{put_bytes, put_long};
+use crate::{error::Invalid, input::Input, json::Json, json::node::Node, readable};
 
 const DAY_SECONDS: i64 = 86_400;
+/// The maximum digits of a decimal that is encoded. The conversion takes quadratic time.
+const DIGITS_MAX: u32 = 1000;
 
 /// The times carry their number of units per second.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(super) enum Logical {
     None,
     Date,
     Time(i64),
     Timestamp(i64),
     LocalTimestamp(i64),
-    Decimal { scale: i64 },
+    Decimal { scale: i64, precision: u32 },
     BigDecimal,
     Uuid,
     Duration,
 }
 
 impl Logical {
-    pub fn of(schema: &Value) -> Self {
+    pub fn of(schema: &Node) -> Self {
         let text = |key: &str| schema[key].as_str().unwrap_or_default();
+        let precision = || schema["precision"].as_i64()?.try_into().ok();
+        let size = || schema["size"].as_i64();
         match (text("type"), text("logicalType")) {
             ("int", "date") => Self::Date,
             ("int", "time-millis") => Self::Time(1000),
@@ -33,13 +39,15 @@ impl Logical {
             ("long", "local-timestamp-millis") => Self::LocalTimestamp(1000),
             ("long", "local-timestamp-micros") => Self::LocalTimestamp(1_000_000),
             ("long", "local-timestamp-nanos") => Self::LocalTimestamp(1_000_000_000),
-            ("bytes" | "fixed", "decimal") => schema
-                .get("scale")
-                .map_or(Some(0), Value::as_i64)
-                .map_or(Self::None, |scale| Self::Decimal { scale }),
+            ("bytes" | "fixed", "decimal") => {
+                schema.get("scale").map_or(Some(0), Node::as_i64).map_or(Self::None, |scale| Self::Decimal {
+                    scale,
+                    precision: precision().unwrap_or(DIGITS_MAX),
+                })
+            }
             ("bytes", "big-decimal") => Self::BigDecimal,
-            ("fixed", "uuid") => Self::Uuid,
-            ("fixed", "duration") => Self::Duration,
+            ("fixed", "uuid") if size() == Some(16) => Self::Uuid,
+            ("fixed", "duration") if size() == Some(12) => Self::Duration,
             _ => Self::None,
         }
     }
@@ -55,6 +63,73 @@ impl Logical {
         match self.bytes_text(bytes) {
             Some(text) => json.quoted(text),
             None => json.bytes(bytes),
+        }
+    }
+
+    /// The reverse of [`Self::integer`]. It refuses a time that is finer than the unit.
+    pub fn parse_integer(self, value: &Node) -> Option<i64> {
+        let Some(text) = value.as_str() else { return value.as_i64() };
+        let (text, unit_nanos) = match self {
+            Self::Date => (format!("{text}T00:00:00Z"), DAY_SECONDS * 1_000_000_000),
+            Self::Time(units) => (format!("1970-01-01T{text}Z"), 1_000_000_000 / units),
+            Self::Timestamp(units) => (text.into(), 1_000_000_000 / units),
+            Self::LocalTimestamp(units) => (format!("{text}Z"), 1_000_000_000 / units),
+            _ => return None,
+        };
+        // A sign would begin a year with any number of digits.
+        let time: prost_types::Timestamp =
+            Some(text).filter(|it| !it.starts_with(['+', '-']))?.parse().ok()?;
+        let (nanos, unit) =
+            (i128::from(time.seconds) * 1_000_000_000 + i128::from(time.nanos), i128::from(unit_nanos));
+        (nanos / unit).try_into().ok().filter(|_| nanos % unit == 0)
+    }
+
+    /// The reverse of [`Self::bytes`]. A decimal may also be a number. It is padded to `size`, and never rounded.
+    pub fn parse_bytes(self, value: &Node, size: Option<usize>) -> Option<Vec<u8>> {
+        match self {
+            Self::Decimal { scale, precision } => {
+                let (bytes, _) = parse_decimal(value, Some(scale), precision.min(DIGITS_MAX))?;
+                let padding =
+                    size.map_or(Some(0), |it| it.min(DIGITS_MAX as usize).checked_sub(bytes.len()))?;
+                Some([vec![if *bytes.first()? < 0x80 { 0 } else { 0xff }; padding], bytes].concat())
+            }
+            Self::BigDecimal => {
+                let ((unscaled, scale), mut bytes) = (parse_decimal(value, None, DIGITS_MAX)?, Vec::new());
+                put_bytes(&mut bytes, &unscaled);
+                put_long(&mut bytes, scale);
+                Some(bytes)
+            }
+            Self::Uuid => {
+                let text = value.as_str()?;
+                let bytes = u128::from_str_radix(&text.replace('-', ""), 16).ok()?.to_be_bytes();
+                self.bytes_text(&bytes)?.eq_ignore_ascii_case(text).then(|| bytes.into())
+            }
+            Self::Duration => {
+                let (months, rest) = value.as_str()?.strip_prefix('P')?.split_once('M')?;
+                let (days, seconds) = rest.strip_suffix('S')?.split_once("DT")?;
+                let (whole, fraction) = seconds.split_once('.').unwrap_or((seconds, ""));
+                let millis =
+                    (!whole.is_empty() && fraction.len() <= 3).then(|| format!("{whole}{fraction:0<3}"))?;
+                let bytes = |text: &str| text.parse().ok().map(u32::to_le_bytes);
+                Some([bytes(months)?, bytes(days)?, bytes(&millis)?].concat())
+            }
+            _ => STANDARD.decode(value.as_str()?).ok(),
+        }
+    }
+
+    /// The expected value in an error.
+    pub fn describe(self) -> Option<String> {
+        let example = |noun, value| Some(format!("{noun} such as \"{}\"", self.integer_text(value)?));
+        match self {
+            Self::None => None,
+            Self::Date => example("a date", 30),
+            Self::Time(_) | Self::Timestamp(_) | Self::LocalTimestamp(_) => example("a time", 1),
+            Self::Decimal { scale, precision } => {
+                Some(format!("a decimal of up to {precision} digits, {scale} of them after the point"))
+            }
+            Self::BigDecimal => Some("a decimal".into()),
+            Self::Uuid => Some("a UUID".into()),
+            Self::Duration => Some(r#"a duration such as "P1M2DT3.004S""#.into()),
         }
     }
 
@@ -75,7 +150,7 @@ impl Logical {
 
     fn bytes_text(self, bytes: &[u8]) -> Option<String> {
         match self {
-            Self::Decimal { scale } => readable::decimal(bytes, scale),
+            Self::Decimal { scale, .. } => readable::decimal(bytes, scale),
             Self::BigDecimal => {
                 let mut input = Input(bytes);
                 let length = input.signed().ok()?;
@@ -93,4 +168,28 @@ impl Logical {
             _ => None,
         }
     }
+}
+
+/// Returns the unscaled number in two's complement, and the scale. Without a given scale, the text decides.
+fn parse_decimal(value: &Node, scale: Option<i64>, precision: u32) -> Option<(Vec<u8>, i64)> {
+    let (Node::String(text) | Node::Number(text)) = value else { return None };
+    let (sign, text) = text.strip_prefix('-').map_or(("", &**text), |rest| ("-", rest));
+    let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = [whole, fraction].concat();
+    if digits.is_empty() || !digits.bytes().all(|it| it.is_ascii_digit()) {
+        return None;
+    }
+    let written_scale = fraction.len() as i64 - i64::from(exponent.parse::<i16>().ok()?);
+    let (scale, significant) = (scale.unwrap_or(written_scale), digits.trim_matches('0'));
+    if significant.is_empty() {
+        return Some((vec![0], scale));
+    }
+    let written_zeros = (digits.len() - digits.trim_end_matches('0').len()) as i64;
+    let zeros = usize::try_from(scale.checked_add(written_zeros - written_scale)?).ok()?;
+    if zeros.saturating_add(significant.len()) > precision as usize {
+        return None;
+    }
+    let number: BigInt = [sign, significant, &"0".repeat(zeros)].concat().parse().ok()?;
+    Some((number.to_signed_bytes_be(), scale))
 }

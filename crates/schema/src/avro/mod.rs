@@ -1,98 +1,93 @@
-//! Turns Avro's binary encoding into JSON in one pass.
+//! Avro. The rules are those of Avro's Java library, which Confluent's registry calls.
 //!
-//! No declared length or count is allocated. Every value writes at least one byte, so the limit of the output also
-//! ends a huge array of items without a size.
+//! The crate `apache-avro` gives other verdicts: it ignores the aliases of types, and does not follow references to
+//! named types. `compat/suites/registry/AvroPairs.java` compares our verdicts with Java's.
 
+mod compare;
+mod decode;
+mod encode;
 mod logical;
+mod parse;
+mod print;
 mod schema;
 
+pub(crate) use decode::decode;
 pub(crate) use schema::Schema;
-use schema::Type;
 
 use crate::{
-    error::Invalid,
-    input::{Input, deeper, utf8},
-    json::Json,
+    Difference, Direction, Import, Steps, TooCostly,
+    definition::heap,
+    error::printable,
+    json::{Json, compact, node},
 };
 
-pub(crate) fn decode(schema: &Schema, payload: &[u8], json: &mut Json) -> Result<(), Invalid> {
-    // Confluent's serializers leave out the length if the whole schema is "bytes".
-    if let Type::Bytes(logical) = schema.root {
-        return logical.bytes(payload, json);
-    }
-    let mut decoder = Decoder { schema, input: Input(payload), json };
-    decoder.value(&schema.root, 0)?;
-    if decoder.input.0.is_empty() { Ok(()) } else { Err("it has bytes after its end".into()) }
+pub(crate) struct Definition {
+    schema: Schema,
+    text: String,
+    canonical: Box<str>,
+    /// `None` without imports.
+    inlined: Option<Box<str>>,
+    normalized: Box<str>,
 }
 
-struct Decoder<'a> {
-    schema: &'a Schema,
-    input: Input<'a>,
-    json: &'a mut Json,
-}
-
-impl<'a> Decoder<'a> {
-    fn value(&mut self, of: &Type, depth: usize) -> Result<(), Invalid> {
-        let depth = deeper(depth)?;
-        match of {
-            Type::Null => self.json.raw("null"),
-            Type::Boolean => match self.input.array()? {
-                [byte @ (0 | 1)] => self.json.literal(byte == 1),
-                _ => Err("a boolean is neither 0 nor 1".into()),
-            },
-            Type::Int(logical) => {
-                let value =
-                    i32::try_from(self.input.signed()?).map_err(|_| "an int has more than 32 bits")?;
-                logical.integer(value.into(), self.json)
-            }
-            Type::Long(logical) => logical.integer(self.input.signed()?, self.json),
-            Type::Float => self.json.float(f32::from_le_bytes(self.input.array()?)),
-            Type::Double => self.json.float(f64::from_le_bytes(self.input.array()?)),
-            Type::Bytes(logical) => logical.bytes(self.bytes()?, self.json),
-            Type::Fixed(size, logical) => logical.bytes(self.input.take(*size)?, self.json),
-            Type::String => self.bytes().and_then(utf8).and_then(|it| self.json.string(it)),
-            Type::Enum(symbols) => self.json.string(self.input.choose(symbols, "enum symbol")?),
-            Type::Union(branches) => {
-                self.input.choose(branches, "union branch").and_then(|it| self.value(it, depth))
-            }
-            Type::Named(index) => self.value(&self.schema.named[*index], depth),
-            Type::Array(items) => self.blocks(items, false, depth),
-            Type::Map(values) => self.blocks(values, true, depth),
-            Type::Record(fields) => {
-                self.json.raw("{")?;
-                for (name, of) in fields {
-                    self.json.key(name)?;
-                    self.value(of, depth)?;
-                }
-                self.json.raw("}")
-            }
-        }
+impl Definition {
+    pub fn parse(text: &str, imports: &[Import]) -> Result<Self, String> {
+        let (schema, qualified, imported) =
+            Schema::parse_strictly(text, imports).map_err(|it| printable(&it))?;
+        Ok(Self {
+            schema,
+            text: compact(&node::without_comments(text)),
+            canonical: print::canonical(&qualified).into(),
+            inlined: (!imported.is_empty()).then(|| print::inlined(&qualified, &imported).into()),
+            normalized: print::normalized(&qualified).into(),
+        })
     }
 
-    fn blocks(&mut self, of: &Type, is_map: bool, depth: usize) -> Result<(), Invalid> {
-        self.json.raw(if is_map { "{" } else { "[" })?;
-        loop {
-            let count = self.input.signed()?;
-            if count == 0 {
-                return self.json.raw(if is_map { "}" } else { "]" });
-            }
-            if count < 0 {
-                let _block_bytes = self.input.signed()?;
-            }
-            for _ in 0..count.unsigned_abs() {
-                if is_map {
-                    let key = utf8(self.bytes()?)?;
-                    self.json.key(key)?;
-                } else {
-                    self.json.item()?;
-                }
-                self.value(of, depth)?;
-            }
-        }
+    pub fn text(&self) -> &str {
+        &self.text
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], Invalid> {
-        let length = self.input.signed()?;
-        self.input.take(length)
+    pub fn canonical(&self) -> Vec<u8> {
+        self.canonical.as_bytes().into()
+    }
+
+    pub fn inlined(&self) -> Vec<u8> {
+        self.inlined.as_ref().unwrap_or(&self.canonical).as_bytes().into()
+    }
+
+    pub fn normalized(&self) -> String {
+        self.normalized.to_string()
+    }
+
+    pub fn differences(
+        &self,
+        old: &Self,
+        direction: Direction,
+        steps: &mut Steps,
+    ) -> Result<Vec<Difference>, TooCostly> {
+        compare::differences(&self.schema, &old.schema, direction, steps)
+    }
+
+    pub fn validate(&self, payload: &[u8]) -> Result<(), String> {
+        decode::validate(&self.schema, payload).map_err(|it| printable(&it.to_string()))
+    }
+
+    pub fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {
+        let mut json = Json::for_payload(payload, bytes_max);
+        decode(&self.schema, payload, &mut json)?;
+        Ok(json.finish())
+    }
+
+    pub fn encode(&self, json: &str, _message: Option<&str>) -> Result<Vec<u8>, String> {
+        encode::encode(&self.schema, json).map_err(|it| printable(&it.to_string()))
+    }
+
+    pub fn memory(&self) -> usize {
+        size_of::<Self>()
+            + self.schema.memory()
+            + self.text.len()
+            + self.canonical.len()
+            + self.inlined.as_deref().map_or(0, str::len)
+            + self.normalized.len()
     }
 }

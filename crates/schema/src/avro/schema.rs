@@ -1,19 +1,21 @@
-//! Parses the parts of an Avro schema that decoding needs. The registry has validated the rest.
-//!
-//! The recursion follows the JSON, which `serde_json` limits to 128 levels.
+//! The types of a parsed Avro schema.
 
-use std::collections::{BTreeMap, HashMap};
-
-use serde_json::Value;
-
-use super::logical::Logical;
-use crate::{error::Invalid, full_name};
+use super::{heap, logical::Logical};
+use crate::json::node::Node;
 
 pub(crate) struct Schema {
     pub(super) root: Type,
-    pub(super) named: Vec<Type>,
+    pub(super) named: Vec<Named>,
 }
 
+/// A record, an enum or a fixed. Its name and its aliases are full names.
+pub(super) struct Named {
+    pub name: String,
+    pub aliases: Vec<String>,
+    pub of: Type,
+}
+
+#[derive(PartialEq)]
 pub(super) enum Type {
     Null,
     Boolean,
@@ -23,108 +25,129 @@ pub(super) enum Type {
     Double,
     Bytes(Logical),
     String,
-    Fixed(u64, Logical),
-    Enum(Vec<String>),
+    Fixed(usize, Logical),
+    Enum {
+        symbols: Box<Names>,
+        has_default: bool,
+    },
     Array(Box<Type>),
     Map(Box<Type>),
-    Union(Vec<Type>),
-    Record(Vec<(String, Type)>),
+    Union(Box<[Type]>),
+    Record(Box<Names>, Box<[Field]>),
     /// An index into [`Schema::named`].
     Named(usize),
 }
 
+#[derive(PartialEq)]
+pub(super) struct Field {
+    pub of: Type,
+    pub aliases: Vec<String>,
+    /// It may not fit the type, because Confluent's registry accepts such defaults.
+    pub default: Option<Node>,
+}
+
+/// The names of fields or symbols, with an index for searching.
+#[derive(PartialEq)]
+pub(super) struct Names {
+    pub list: Box<[String]>,
+    sorted: Vec<usize>,
+}
+
 impl Schema {
-    pub fn parse(root: &str, references: &[String]) -> Result<Self, Invalid> {
-        let mut parser = Parser::default();
-        let root = parser.document(root)?;
-        for reference in references {
-            parser.document(reference)?;
+    pub(super) fn resolve<'a>(&'a self, of: &'a Type) -> &'a Type {
+        if let Type::Named(index) = of { &self.named[*index].of } else { of }
+    }
+
+    /// The name of a branch in a union.
+    pub(super) fn tag(&self, of: &Type) -> &str {
+        if let Type::Named(index) = of { &self.named[*index].name } else { of.kind() }
+    }
+
+    /// The type in a message, such as "null or record shop.Order".
+    pub(super) fn describe(&self, of: &Type) -> String {
+        match of {
+            Type::Named(_) => format!("{} {}", self.resolve(of).kind(), self.tag(of)),
+            Type::Union(branches) if (1..=5).contains(&branches.len()) => {
+                branches.iter().map(|it| self.describe(it)).collect::<Vec<_>>().join(" or ")
+            }
+            Type::Union(branches) => format!("a union of {} types", branches.len()),
+            _ => of.kind().into(),
         }
-        Ok(Self { root, named: parser.finish()? })
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        let named = |it: &Named| heap(it.name.as_bytes()) + strings_memory(&it.aliases) + it.of.memory();
+        self.root.memory() + heap(&self.named) + self.named.iter().map(named).sum::<usize>()
     }
 }
 
-/// A name gets its index when it is first seen, so the order of the references does not matter.
-#[derive(Default)]
-struct Parser {
-    indexes: BTreeMap<String, usize>,
-    definitions: HashMap<usize, Type>,
-}
-
-impl Parser {
-    fn document(&mut self, text: &str) -> Result<Type, Invalid> {
-        let value =
-            serde_json::from_str(text).map_err(|error| format!("its JSON cannot be read: {error}"))?;
-        self.parse(&value, "")
-    }
-
-    fn parse(&mut self, schema: &Value, namespace: &str) -> Result<Type, Invalid> {
-        if let Value::Array(branches) = schema {
-            return branches
-                .iter()
-                .map(|it| self.parse(it, namespace))
-                .collect::<Result<_, _>>()
-                .map(Type::Union);
+impl Type {
+    pub fn kind(&self) -> &'static str {
+        match self {
+            Self::Null => "null",
+            Self::Boolean => "boolean",
+            Self::Int(_) => "int",
+            Self::Long(_) => "long",
+            Self::Float => "float",
+            Self::Double => "double",
+            Self::Bytes(_) => "bytes",
+            Self::String => "string",
+            Self::Fixed(..) => "fixed",
+            Self::Enum { .. } => "enum",
+            Self::Array(_) => "array",
+            Self::Map(_) => "map",
+            Self::Union(_) => "union",
+            Self::Record(..) => "record",
+            Self::Named(_) => "named type",
         }
-        Ok(match schema.as_str().or(schema["type"].as_str()).ok_or("a type is missing")? {
-            "null" => Type::Null,
-            "boolean" => Type::Boolean,
-            "int" => Type::Int(Logical::of(schema)),
-            "long" => Type::Long(Logical::of(schema)),
-            "float" => Type::Float,
-            "double" => Type::Double,
-            "bytes" => Type::Bytes(Logical::of(schema)),
-            "string" => Type::String,
-            "array" if schema.is_object() => Type::Array(self.parse(&schema["items"], namespace)?.into()),
-            "map" if schema.is_object() => Type::Map(self.parse(&schema["values"], namespace)?.into()),
-            kind @ ("record" | "error" | "enum" | "fixed") if schema.is_object() => {
-                self.define(kind, schema, namespace)?
-            }
-            name => Type::Named(self.index(qualify(namespace, name)?)),
-        })
     }
 
-    fn define(&mut self, kind: &str, schema: &Value, namespace: &str) -> Result<Type, Invalid> {
-        let full = qualify(schema["namespace"].as_str().unwrap_or(namespace), &name(&schema["name"])?)?;
-        let namespace = full.rsplit_once('.').map_or("", |it| it.0);
-        let list = |key: &str| schema[key].as_array().ok_or_else(|| format!("{full} has no {key}"));
-        let definition = match kind {
-            "fixed" => {
-                Type::Fixed(schema["size"].as_u64().ok_or("a fixed has no size")?, Logical::of(schema))
-            }
-            "enum" => Type::Enum(list("symbols")?.iter().map(name).collect::<Result<_, _>>()?),
-            _ => {
-                let field = |it: &Value| Ok((name(&it["name"])?, self.parse(&it["type"], namespace)?));
-                Type::Record(list("fields")?.iter().map(field).collect::<Result<_, Invalid>>()?)
-            }
+    /// The branches of a union, or else the type itself.
+    pub fn branches(&self) -> &[Self] {
+        if let Self::Union(branches) = self { branches } else { std::slice::from_ref(self) }
+    }
+
+    fn memory(&self) -> usize {
+        let field = |it: &Field| {
+            it.of.memory() + strings_memory(&it.aliases) + it.default.as_ref().map_or(0, Node::memory)
         };
-        let index = self.index(full);
-        self.definitions.entry(index).or_insert(definition);
-        Ok(Type::Named(index))
-    }
-
-    fn index(&mut self, name: String) -> usize {
-        let next = self.indexes.len();
-        *self.indexes.entry(name).or_insert(next)
-    }
-
-    fn finish(mut self) -> Result<Vec<Type>, Invalid> {
-        for (name, &index) in &self.indexes {
-            if !self.definitions.contains_key(&index) {
-                // Like Java's parser, fall back on a type without a namespace.
-                let bare = name.rsplit_once('.').and_then(|it| self.indexes.get(it.1));
-                let bare = bare.ok_or_else(|| format!("the type {name} is not defined"))?;
-                self.definitions.insert(index, Type::Named(*bare));
+        match self {
+            Self::Enum { symbols, .. } => symbols.memory(),
+            Self::Array(of) | Self::Map(of) => size_of::<Self>() + of.memory(),
+            Self::Union(branches) => heap(branches) + branches.iter().map(Self::memory).sum::<usize>(),
+            Self::Record(names, fields) => {
+                names.memory() + heap(fields) + fields.iter().map(field).sum::<usize>()
             }
+            _ => 0,
         }
-        Ok((0..self.indexes.len()).filter_map(|index| self.definitions.remove(&index)).collect())
     }
 }
 
-fn name(value: &Value) -> Result<String, Invalid> {
-    Ok(value.as_str().ok_or("a name is missing")?.into())
+impl Names {
+    pub fn new(list: Vec<String>) -> Self {
+        let mut sorted: Vec<_> = (0..list.len()).collect();
+        sorted.sort_unstable_by_key(|&it| &list[it]);
+        Self { list: list.into(), sorted }
+    }
+
+    pub fn position(&self, name: &str) -> Option<usize> {
+        self.sorted.binary_search_by_key(&name, |&it| &self.list[it]).ok().map(|at| self.sorted[at])
+    }
+
+    pub fn duplicate(&self) -> Option<&str> {
+        self.sorted.windows(2).find(|it| self.list[it[0]] == self.list[it[1]]).map(|it| &*self.list[it[0]])
+    }
+
+    fn memory(&self) -> usize {
+        size_of::<Self>() + strings_memory(&self.list) + heap(&self.sorted)
+    }
 }
 
-fn qualify(namespace: &str, name: &str) -> Result<String, Invalid> {
-    full_name(if name.contains('.') { "" } else { namespace }, name.trim_start_matches('.'))
+/// The namespace, which may be empty, and the short name.
+pub(super) fn split_name(full: &str) -> (&str, &str) {
+    full.rsplit_once('.').unwrap_or(("", full))
+}
+
+fn strings_memory(strings: &[String]) -> usize {
+    heap(strings) + strings.iter().map(|it| heap(it.as_bytes())).sum::<usize>()
 }

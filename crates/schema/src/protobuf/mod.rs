@@ -1,15 +1,25 @@
 //! Turns a Protobuf message into JSON, without building a tree of its values.
 
 mod built_in;
+mod check;
+mod compare;
+mod definition;
+mod descriptor;
+mod encode;
+mod indexes;
+mod options;
+mod print;
 mod schema;
+mod validate;
 mod well_known;
 mod wire;
 
 use std::{collections::BTreeMap, slice};
 
+pub(crate) use definition::Definition;
 use prost_types::field_descriptor_proto::Type;
 pub(crate) use schema::Schema;
-use schema::{Definition, Field, Kind, Message};
+use schema::{Field, Kind, Message, Named};
 use wire::{Budget, Entries, Entry, MISMATCH, Value};
 
 use crate::{
@@ -18,17 +28,9 @@ use crate::{
     json::Json,
 };
 
-/// The payload begins with the path to its message in the schema: a count, then indexes. Count 0 stands for `[0]`.
 pub(crate) fn decode(schema: &Schema, payload: &[u8], json: &mut Json) -> Result<(), Invalid> {
-    let mut input = Input(payload);
-    let count = u8::try_from(input.signed()?).map_err(|_| "its message indexes are invalid")?;
-    let (mut name, mut choices) = (schema.messages.first(), &schema.messages[..]);
-    for _ in 0..count {
-        let chosen = input.choose(choices, "message")?;
-        (name, choices) = (Some(chosen), schema.message(chosen).map_or(&[][..], |it| &it.nested));
-    }
-    let message = name.and_then(|it| schema.message(it)).ok_or("the schema has no message")?;
-    Decoder { schema, json, budget: Budget::new() }.message(message, &[Entry::of(Value::Bytes(input.0))], 0)
+    let (message, bytes) = indexes::read(schema, payload)?;
+    Decoder { schema, json, budget: Budget::new() }.message(message, &[Entry::of(Value::Bytes(bytes))], 0)
 }
 
 struct Decoder<'a> {
@@ -37,7 +39,7 @@ struct Decoder<'a> {
     budget: Budget,
 }
 
-impl<'a> Decoder<'a> {
+impl Decoder<'_> {
     fn message(&mut self, message: &Message, parts: &[Entry<'_>], depth: usize) -> Result<(), Invalid> {
         let depth = deeper(depth)?;
         self.budget.spend(message.fields.len())?;
@@ -61,7 +63,10 @@ impl<'a> Decoder<'a> {
                 let cleared = others.filter_map(|it| Some(entries.get(it.number).last()?.position)).max();
                 found = &found[found.partition_point(|it| Some(it.position) < cleared)..];
             }
-            if !found.is_empty() || field.is_repeated || (!field.is_optional && self.zero(field).is_some()) {
+            if !found.is_empty()
+                || field.is_repeated
+                || (!field.is_optional && self.schema.zero(field).is_some())
+            {
                 self.json.key(&field.name)?;
                 self.field(field, found, depth)?;
             }
@@ -73,13 +78,11 @@ impl<'a> Decoder<'a> {
         if !field.is_repeated {
             return self.single(field, found, depth);
         }
-        if let Some(Definition::Message(Message { is_map_entry: true, fields, .. })) = self.definition(field)
-            && let [key, value] = &fields[..]
-        {
+        if let Some((key, value)) = self.schema.map(field) {
             return self.map(key, value, found, depth);
         }
         self.json.raw("[")?;
-        let packable = self.zero(field).filter(|it| !matches!(it, Value::Bytes(_)));
+        let packable = self.schema.packable(field);
         for entry in found {
             if let (Some(zero), Value::Bytes(packed)) = (packable, entry.value) {
                 let mut input = Input(packed);
@@ -126,32 +129,15 @@ impl<'a> Decoder<'a> {
             Kind::Named(name) => name,
         };
         match self.schema.find(name).ok_or_else(|| format!("the type {name:.200} is not defined"))? {
-            Definition::Message(message) => self.message(message, found, depth),
-            Definition::Enum(_) if name == "google.protobuf.NullValue" => self.json.raw("null"),
-            Definition::Enum(symbols) => match found.last().map_or(Value::Varint(0), |it| it.value) {
-                Value::Varint(number) => match symbols.get(&(number as i32)) {
+            Named::Message(message) => self.message(message, found, depth),
+            Named::Enum(_) if name == "google.protobuf.NullValue" => self.json.raw("null"),
+            Named::Enum(symbols) => match found.last().map_or(Value::Varint(0), |it| it.value) {
+                Value::Varint(number) => match symbols.names.get(&(number as i32)) {
                     Some(symbol) => self.json.string(symbol),
                     None => self.json.literal(number as i32),
                 },
                 _ => Err(MISMATCH.into()),
             },
-        }
-    }
-
-    fn definition(&self, field: &Field) -> Option<&'a Definition> {
-        match &field.kind {
-            Kind::Scalar(_) => None,
-            Kind::Named(name) => self.schema.find(name),
-        }
-    }
-
-    /// The default of a scalar or an enum.
-    fn zero(&self, field: &Field) -> Option<Value<'static>> {
-        match field.kind {
-            Kind::Scalar(of) => Some(zero(of)),
-            Kind::Named(_) => {
-                matches!(self.definition(field)?, Definition::Enum(_)).then_some(Value::Varint(0))
-            }
         }
     }
 }

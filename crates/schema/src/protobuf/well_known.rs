@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{error::Invalid, input::utf8, readable};
 
-enum Form {
+pub(super) enum Form {
     Timestamp,
     Duration,
     Decimal,
@@ -77,7 +77,7 @@ impl Decoder<'_> {
     }
 }
 
-fn form(message: &Message) -> Option<Form> {
+pub(super) fn form(message: &Message) -> Option<Form> {
     if message.name == "confluent.type.Decimal" {
         return Some(Form::Decimal);
     }

@@ -1,4 +1,6 @@
-//! Splits a Protobuf message into its fields, without a schema.
+//! Splits a Protobuf message into its fields and writes fields, without a schema.
+
+use prost::encoding::encode_varint;
 
 use crate::{
     error::Invalid,
@@ -18,7 +20,7 @@ pub(super) enum Value<'a> {
 
 /// One occurrence of a field.
 pub(super) struct Entry<'a> {
-    number: u32,
+    pub number: u32,
     pub position: u32,
     pub value: Value<'a>,
 }
@@ -58,8 +60,7 @@ impl<'a> Entries<'a> {
             let mut input = Input(bytes);
             while !input.0.is_empty() {
                 budget.spend(Budget::ENTRY)?;
-                let (number, value) = field(&mut input, budget, 0)?;
-                let value = value.ok_or("a group ends that has not begun")?;
+                let (number, value) = next_field(&mut input, budget)?;
                 entries.push(Entry { number, position: entries.len() as u32, value });
             }
         }
@@ -70,6 +71,11 @@ impl<'a> Entries<'a> {
     pub fn get(&self, number: u32) -> &[Entry<'a>] {
         let rest = &self.0[self.0.partition_point(|it| it.number < number)..];
         &rest[..rest.partition_point(|it| it.number == number)]
+    }
+
+    /// The occurrences of each field.
+    pub fn by_field(&self) -> impl Iterator<Item = &[Entry<'a>]> {
+        self.0.chunk_by(|a, b| a.number == b.number)
     }
 
     pub fn integer(&self, number: u32) -> Result<i64, Invalid> {
@@ -90,6 +96,36 @@ impl<'a> Entries<'a> {
 }
 
 impl<'a> Value<'a> {
+    pub fn is_zero(self) -> bool {
+        matches!(self, Self::Varint(0) | Self::Fixed32(0) | Self::Fixed64(0) | Self::Bytes([]))
+    }
+
+    pub fn wire_type(self) -> u64 {
+        match self {
+            Self::Varint(_) => 0,
+            Self::Fixed64(_) => 1,
+            Self::Bytes(_) => 2,
+            Self::Fixed32(_) => 5,
+        }
+    }
+
+    pub fn write(self, number: u32, out: &mut Vec<u8>) {
+        encode_varint(u64::from(number) << 3 | self.wire_type(), out);
+        self.write_untagged(out);
+    }
+
+    pub fn write_untagged(self, out: &mut Vec<u8>) {
+        match self {
+            Self::Varint(it) => encode_varint(it, out),
+            Self::Fixed32(it) => out.extend(it.to_le_bytes()),
+            Self::Fixed64(it) => out.extend(it.to_le_bytes()),
+            Self::Bytes(it) => {
+                encode_varint(it.len() as u64, out);
+                out.extend(it);
+            }
+        }
+    }
+
     /// Reads a value that has the same wire type as this one.
     pub fn read_same(self, input: &mut Input<'a>) -> Result<Self, Invalid> {
         match self {
@@ -99,6 +135,20 @@ impl<'a> Value<'a> {
             Self::Bytes(_) => input.varint().and_then(|length| input.take(length)).map(Self::Bytes),
         }
     }
+}
+
+pub(super) fn write_group(number: u32, content: &[u8], out: &mut Vec<u8>) {
+    encode_varint(u64::from(number) << 3 | 3, out);
+    out.extend(content);
+    encode_varint(u64::from(number) << 3 | 4, out);
+}
+
+pub(super) fn next_field<'a>(
+    input: &mut Input<'a>,
+    budget: &mut Budget,
+) -> Result<(u32, Value<'a>), Invalid> {
+    let (number, value) = field(input, budget, 0)?;
+    Ok((number, value.ok_or("a group ends that has not begun")?))
 }
 
 /// Reads a field's number and value. The end of a group has no value.

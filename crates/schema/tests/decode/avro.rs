@@ -13,7 +13,7 @@ pub const SCHEMA: &str = r#"{"type":"record","name":"Order","namespace":"shop","
 pub const PAYLOAD: &[u8] =
     b"\x03\x02\x06\x1b\"\n\x01\x02\x01\x02\0\x02\x02\0\x02\x02k\xcd\xcc\xcc\x3d\0\x02\xff\x04\x04\xce\0\0";
 
-fn long(value: i64) -> Vec<u8> {
+pub fn long(value: i64) -> Vec<u8> {
     varint(((value << 1) ^ (value >> 63)) as u64)
 }
 
@@ -82,7 +82,7 @@ fn bad_records_and_schemas_are_refused() {
         (r#"{"type":"array","items":"null"}"#, long(i64::MAX), "more than 1048576 bytes"),
         (r#"{"type":"record","name":"R","fields":[{"name":"r","type":"R"}]}"#, vec![], "too deeply"),
         (r#""A\u001b""#, vec![], r"the type A\u{1b} is not defined"),
-        (&"[".repeat(100_000), vec![], "recursion limit"),
+        (&("[".repeat(100_000) + &"]".repeat(100_000)), vec![], "too deeply"),
     ] {
         check("AVRO", schema, &payload, Err(why));
     }

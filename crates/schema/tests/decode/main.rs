@@ -1,8 +1,14 @@
 //! Decodes records through a mock registry on the loopback interface.
 
 mod avro;
+mod avro_changes;
+mod avro_schemas;
+mod avro_values;
+mod corpus;
 mod json;
+mod json_schemas;
 mod mock;
 mod mutation;
 mod protobuf;
+mod protobuf_schemas;
 mod registry;

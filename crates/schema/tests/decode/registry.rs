@@ -2,7 +2,7 @@
 
 use std::{io::Read, net::TcpListener, sync::Arc, thread, time::Duration};
 
-use ottla_schema::{Options, Registry, SharedRegistry};
+use ottla_schema::{Framed, Options, Registry, SharedRegistry};
 use rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
 
 use crate::mock::{Mock, ROOT, check, decode, subject};
@@ -26,7 +26,8 @@ fn an_integer_of_eight_bytes_names_no_schema() {
     for (integer, requests) in [(1994_i64, 0), (1_772_366_400_000, 2)] {
         let bytes = integer.to_be_bytes();
         assert_eq!(mock.client().decode(&bytes).unwrap(), None);
-        assert!(shared.decode(&bytes, 100, &mut Duration::from_secs(60)).unwrap().is_none());
+        let decode = |it| shared.decode(it, 100, &mut Duration::from_secs(60)).unwrap();
+        assert!(Framed::of(&bytes, None).and_then(decode).is_none());
         assert_eq!(mock.requests().len(), requests);
     }
 }
@@ -91,7 +92,7 @@ fn dropping_a_shared_registry_ends_its_request() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let registry = SharedRegistry::new(&url, Options::default()).unwrap();
-    registry.decode(&[0, 0, 0, 0, 1], 100, &mut Duration::default()).unwrap_err();
+    registry.decode(Framed::of(&[0, 0, 0, 0, 1], None).unwrap(), 100, &mut Duration::default()).unwrap_err();
     let mut stream = listener.accept().unwrap().0;
     // The request itself would time out later.
     stream.set_read_timeout(Some(Duration::from_secs(5))).unwrap();

@@ -68,6 +68,7 @@ pub fn of_flags(args: &Flags) -> Result<Layer, ConfigError> {
     let mqtt = (!args.mqtt.is_empty()).then(|| args.mqtt.join(","));
     for (flag, name, value) in [
         ("--mqtt", mqtt::LISTEN, &mqtt),
+        ("--registry", crate::http::REGISTRY_LISTEN, &args.registry),
         ("--memory", "memory", &args.memory),
         ("--cluster", "cluster.database", &args.cluster),
         ("--bucket", "cluster.bucket", &args.bucket),

@@ -68,6 +68,7 @@ pub struct Flags {
     pub listen: Vec<String>,
     pub advertise: Option<String>,
     pub mqtt: Vec<String>,
+    pub registry: Option<String>,
     pub memory: Option<String>,
     pub cluster: Option<String>,
     pub bucket: Option<String>,

@@ -58,7 +58,9 @@ fn defaults(shape: Shape) -> Result<Layer, ConfigError> {
 /// Removes the data and the addresses from a file, which may be that of a real broker.
 fn leave_out_places(file: &mut Layer) {
     let settings = file.settings.len();
-    file.settings.retain(|(name, _)| !CLUSTER.contains(name) && *name != "http.listen");
+    file.settings.retain(|(name, _)| {
+        !CLUSTER.contains(name) && !["http.listen", http::REGISTRY_LISTEN].contains(name)
+    });
     if file.settings.len() < settings
         || file.data.is_some()
         || file.advertise.is_some()
@@ -92,6 +94,7 @@ fn check(config: &Config, shape: Shape) -> Result<(), ConfigError> {
         ("listen", addresses(&config.listeners)),
         (mqtt::LISTEN, addresses(&config.mqtt.listeners)),
         ("http.listen", http::addresses(config)?),
+        (http::REGISTRY_LISTEN, http::registry_addresses(config)?),
     ];
     if let Some((name, _)) =
         all.iter().find(|(_, addresses)| addresses.iter().any(|it| !it.ip().is_loopback()))

@@ -98,6 +98,7 @@ impl Site {
             (self.cluster.is_some(), "node.id", &*id_text),
             (self.cluster.is_some(), "cluster.bucket", "memory"),
             (self.shape.has_faults || id != self.ids[0], "http.listen", FREE_PORT),
+            (id != self.ids[0], "registry.listen", "off"),
         ];
         for (_, name, value) in own.into_iter().filter(|(applies, ..)| *applies) {
             config.settings.apply(name, value).map_err(|error| config.fault("", name, error))?;

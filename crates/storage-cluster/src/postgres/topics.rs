@@ -38,6 +38,20 @@ impl Postgres {
         Ok(log_shards(&nodes, first).take(count as usize).map(u64::cast_signed).collect())
     }
 
+    /// An older broker would validate nothing, and could not start again with such a setting.
+    async fn check_brokers_validate(
+        &self,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<(), StateStoreError> {
+        let is_new =
+            |name: &&String| name.starts_with("confluent.") || name.starts_with("schema.validation.");
+        let Some(name) = settings.keys().find(is_new) else { return Ok(()) };
+        let older = self.read(sql!(older_brokers!())).await?;
+        older.first().map(|row| row.get::<_, i32>(0)).map_or(Ok(()), |node| {
+            Err(StateStoreError::Refused(format!("{name} needs an upgrade of broker {node}").into()))
+        })
+    }
+
     async fn change_topics(&self, statements: Vec<Sql>) -> Result<Vec<Row>, StateStoreError> {
         self.write([raise_version("topics"), hint()].into_iter().chain(statements).collect()).await
     }
@@ -67,6 +81,7 @@ impl TopicStore for Postgres {
     }
 
     async fn create(&self, topic: NewTopic) -> Result<TopicRow, CreateTopicError> {
+        self.check_brokers_validate(&topic.settings).await?;
         let NewTopic { id, partitions, replicas, .. } = topic;
         let (names, values) = to_arrays(&topic.settings);
         let insert = sql!(
@@ -143,6 +158,7 @@ impl TopicStore for Postgres {
         settings: BTreeMap<String, String>,
         seen: u64,
     ) -> Result<bool, StateStoreError> {
+        self.check_brokers_validate(&settings).await?;
         let (names, values) = to_arrays(&settings);
         let update = sql!(
             concat!("UPDATE topic SET setting_names = $2, setting_values = $3, changed = (SELECT value FROM counter WHERE name = 'topics')

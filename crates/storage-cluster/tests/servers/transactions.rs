@@ -199,3 +199,22 @@ async fn a_share_group_waits_for_the_upgrade_of_all_brokers() {
     put(GroupKind::Share).await.unwrap();
     assert_eq!(format().await, "2");
 }
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn schema_validation_waits_for_the_upgrade_of_all_brokers() {
+    let site = Site::new();
+    let (member, _other, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'format 2:2'").await;
+    let (plain, mut new) = (member.stores.create(topic(1, 1)).await.unwrap(), topic(2, 1));
+    new.settings.insert("confluent.value.schema.validation".into(), "true".into());
+    let change = || member.stores.set_settings(plain.id, new.settings.clone(), u64::MAX);
+    for refused in [
+        member.stores.create(new.clone()).await.unwrap_err().to_string(),
+        change().await.unwrap_err().to_string(),
+    ] {
+        assert!(refused.contains("validation needs an upgrade of broker 2"), "{refused}");
+    }
+    observer.sql("UPDATE counter SET value = value - 1 WHERE name = 'format 2:2'").await;
+    assert!(change().await.unwrap());
+}

@@ -81,6 +81,7 @@ pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<
     } else {
         settings::note_default_retention(job, &mut import.state.topics.iter().map(|topic| &topic.settings));
     }
+    crate::registry::note_imported(job, &import.state.topics);
     Ok(import.copied.summary)
 }
 

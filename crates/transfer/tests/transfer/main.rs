@@ -4,5 +4,6 @@ mod export;
 mod kafka;
 mod logs;
 mod ottla;
+mod registry;
 mod state;
 mod target;

@@ -609,9 +609,13 @@ pub static BROKER: &[Setting] = &[
         "The sites whose pages may [connect over WebSocket](../use/mqtt.md#browsers) without a password, such as \
          `https://panel.example`, separated by commas. `*` allows all.",
     ),
+    broker("registry.listen", Kind::String, "off").doc(
+        "A further IP address and port for the [schema registry](../use/schemas.md), or `off`. The registry is always below \
+         `/registry` on the port of `http.listen`. `--registry` sets this to `127.0.0.1:8081`.",
+    ),
     Setting::new("schema.registry.url", Kind::Password, None).doc(
-        "The schema registry through which the console decodes Avro, Protobuf and JSON Schema. The URL may contain \
-         `user:password@`, so it is treated as a secret.",
+        "Another schema registry, through which the console decodes records instead of the broker's own. The URL may \
+         contain `user:password@`, so it is treated as a secret.",
     ),
     Setting::new("ssl.key.location", Kind::String, None)
         .doc("The file with the broker's private key in PEM, if `ssl.keystore.location` has only the certificates."),

@@ -163,6 +163,8 @@ mod tests {
                 "order.",
                 "errors.deadletterqueue.",
                 "schedule.",
+                "confluent.",
+                "schema.",
                 "remote.copy.lag.",
                 "max.decompressed.",
             ];

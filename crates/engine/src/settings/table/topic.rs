@@ -6,7 +6,7 @@ use super::{
     COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
 };
 use crate::settings::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET,
+    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, validation,
     value::{Kind, Valid},
 };
 
@@ -15,7 +15,7 @@ const fn topic(name: &'static str, kind: Kind, default: &'static str) -> Setting
 }
 
 /// The settings of topics, sorted by name: all those of Kafka 4.3.1, `message.downconversion.enable` of
-/// Kafka 3.9, and those of ordered topics and queues.
+/// Kafka 3.9, and those of ordered topics, queues and schema validation.
 pub static TOPIC: &[Setting] = &[
     topic("cleanup.policy", Kind::List, "delete").valid(POLICIES).broker(&["log.cleanup.policy"]).doc(
         "How old records are removed. `delete`: retention deletes whole segments. `compact`: at least the \
@@ -41,6 +41,16 @@ pub static TOPIC: &[Setting] = &[
         .valid(ZSTD_LEVELS)
         .broker(&["compression.zstd.level"])
         .doc("The zstd compression level if `compression.type` is `zstd`."),
+    topic(validation::KEYS, Kind::Boolean, "false")
+        .doc("Whether each key must name a schema of the broker's registry; see [validation](../use/schema-validation.md)."),
+    topic(validation::KEY_STRATEGY, Kind::String, validation::BY_TOPIC)
+        .valid(Valid::OneOf(validation::STRATEGIES))
+        .doc("The [subjects](../use/schema-validation.md#subjects) whose schemas a validated key may have."),
+    topic(validation::VALUES, Kind::Boolean, "false")
+        .doc("Whether each value must name a schema of the broker's registry; see [validation](../use/schema-validation.md)."),
+    topic(validation::VALUE_STRATEGY, Kind::String, validation::BY_TOPIC)
+        .valid(Valid::OneOf(validation::STRATEGIES))
+        .doc("The [subjects](../use/schema-validation.md#subjects) whose schemas a validated value may have."),
     topic("delete.retention.ms", Kind::Long, "86400000")
         .valid(Valid::AtLeast(0))
         .broker(&["log.cleaner.delete.retention.ms"])
@@ -208,6 +218,10 @@ pub static TOPIC: &[Setting] = &[
     Setting::new(SCHEDULE_TARGET, Kind::String, None).dynamic().valid(Valid::TopicName).doc(
         "The broker passes each record on to this topic [at the time](../use/queues.md#deliver-later) in its header \
          `deliver-at`. Setting it needs the permission to write to that topic, and to read this one.",
+    ),
+    topic(validation::PAYLOADS, Kind::Boolean, "false").doc(
+        "Whether [validated](../use/schema-validation.md) keys and values must also fit their schemas. It has no \
+         effect without `confluent.key.schema.validation` or `confluent.value.schema.validation`.",
     ),
     topic("segment.bytes", Kind::Int, "1073741824")
         .valid(Valid::AtLeast(MIB))

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_engine::{Topic, read::Isolation};
-use ottla_records::{BatchBuilder, NewHeader, NewRecord, ProduceLimits, Record, TimestampMs};
+use ottla_engine::{Broker, Topic, read::Isolation, schemas::ValidationError};
+use ottla_records::{BatchBuilder, NewHeader, NewRecord, ProduceLimits, Record, RecordBatch, TimestampMs};
 use ottla_storage::Budget;
 
 use super::letter::{Letter, Source};
@@ -63,6 +63,28 @@ pub(super) fn batch(
             .read(*partition, first, &mut |record, _| predates_letter |= record.timestamp <= letter.time)?;
     }
     Ok(original.filter(|_| predates_letter))
+}
+
+/// Drops the result of [`batch`] if the topic refuses its schemas. This blocks.
+pub(super) fn validated(
+    broker: &Arc<Broker>,
+    letter: &Letter,
+    topic: &Topic,
+    batch: Option<Bytes>,
+) -> Result<Option<Bytes>, Error> {
+    let Some((mut validator, bytes)) = broker.validator(topic).zip(batch.clone()) else { return Ok(batch) };
+    let parsed = RecordBatch::parse(bytes).map_err(Error::invalid)?;
+    match parsed.records().map_err(Error::invalid)?.flatten().try_for_each(|record| validator.check(&record))
+    {
+        Ok(()) => Ok(batch),
+        Err(ValidationError::Invalid(why)) => {
+            broker
+                .notices()
+                .failed("sending a dead letter again", &format!("offset {}: {why}", letter.offset));
+            Ok(None)
+        }
+        Err(error) => Err(Error::unavailable(error)),
+    }
 }
 
 fn renewed(record: &Record<'_>, timestamp: TimestampMs, limits: &ProduceLimits) -> Option<Bytes> {

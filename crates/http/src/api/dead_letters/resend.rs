@@ -161,6 +161,7 @@ impl Resend<'_> {
         let (peers, memory, now) = (Peers::of(broker), broker.memory().clone(), broker.clock().wall());
         let (flags, mark) = (self.request.command_flags.clone(), quoted(&mark::id(group)));
         let pass = format!("ottla group reset-offsets {mark} --topic={}:{partition} --yes", self.topic.name);
+        let broker = broker.clone();
         let build = move || {
             let found = found;
             let (mut batches, mut skipped, mut bytes) = (Vec::new(), 0, 0);
@@ -174,7 +175,9 @@ impl Resend<'_> {
                     skipped += 1;
                     continue;
                 };
-                match original::batch(letter, &destination, now, &peers, &memory) {
+                let batch = original::batch(letter, &destination, now, &peers, &memory);
+                match batch.and_then(|batch| original::validated(&broker, letter, &destination.topic, batch))
+                {
                     Ok(Some(batch)) => {
                         bytes += batch.len();
                         batches.push((destination, letter.source.partition, batch));
@@ -212,7 +215,9 @@ impl Resend<'_> {
         for (Destination { topic, limits }, partition, batch) in batches {
             let index = *partition as i32;
             if partitions::led_bounds(topic, *partition).is_some() {
-                tickets.push(handle.append(topic, index, batch, limits, None).map_err(Error::invalid)?);
+                tickets.push(
+                    handle.append_validated(topic, index, batch, limits, None).map_err(Error::invalid)?,
+                );
             } else {
                 let lane = Lane { topic: topic.name.clone(), partition: index, has_dead_letters: false };
                 lanes.entry(lane).or_default().push(Forward { due, batch: batch.clone() });

@@ -1,13 +1,17 @@
 //! Does the work of a Kafka producer: chooses partitions, and builds batches that the topic accepts.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
+use ottla_engine::{
+    Broker,
+    schemas::{ValidationError, Validator},
+};
 use ottla_records::{
     BatchBuilder, Compression, Level, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs,
     convert::usual_recompression_memory, recompress_produced,
 };
-use ottla_storage::{Budget, Reservation};
+use ottla_storage::Reservation;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::{
@@ -21,6 +25,8 @@ use crate::{
 
 /// About how much memory the outcome of a record and its part of the response take.
 const OUTCOME_BYTES: usize = 256;
+/// About how much the reason for a refused schema adds.
+const REASON_BYTES: usize = 256;
 
 /// The rules for building the batches of a request.
 pub(super) struct Rules {
@@ -32,7 +38,8 @@ pub(super) struct Rules {
     pub(super) limits: ProduceLimits,
     pub(super) codec: Option<Level>,
     pub(super) now: TimestampMs,
-    pub(super) memory: Budget,
+    pub(super) broker: Arc<Broker>,
+    pub(super) validator: Option<Validator>,
 }
 
 /// A batch to append.
@@ -68,7 +75,9 @@ impl Rules {
     fn build(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
         let (mut outcomes, mut by_partition) = (Vec::new(), HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new());
         let records = input::records(body)?;
-        let held = reserve(&self.memory, (records.len() * OUTCOME_BYTES).saturating_sub(UNCOUNTED_BYTES))?;
+        let outcome_bytes = OUTCOME_BYTES + if self.validator.is_some() { REASON_BYTES } else { 0 };
+        let held =
+            reserve(self.broker.memory(), (records.len() * outcome_bytes).saturating_sub(UNCOUNTED_BYTES))?;
         for (place, json) in records.into_iter().enumerate() {
             let input =
                 parser(json).map_err(|it| Error::invalid(format!("records[{place}]: {}", it.message)))?;
@@ -77,7 +86,11 @@ impl Rules {
             );
             let (key, value) = (input.key.as_deref(), input.value.as_deref());
             let record = NewRecord { timestamp: self.now, key, value, headers: &headers };
-            outcomes.push(self.check(&record).and_then(|()| self.partition(&input)).and_then(|partition| {
+            let checked = match self.check(&record) {
+                Ok(()) => self.validate(place, &record)?,
+                refused => refused,
+            };
+            outcomes.push(checked.and_then(|()| self.partition(&input)).and_then(|partition| {
                 let batches = by_partition.entry(partition).or_default();
                 let last =
                     batches.pop_if(|(builder, _)| builder.would_be_size(&record) <= self.batch_bytes());
@@ -115,6 +128,17 @@ impl Rules {
         Ok(())
     }
 
+    /// The outer error refuses the whole request, so that the client can send it again.
+    fn validate(&mut self, place: usize, record: &NewRecord<'_>) -> Result<Result<(), Error>, Error> {
+        let Some(Err(error)) = self.validator.as_mut().map(|it| it.check(record)) else { return Ok(Ok(())) };
+        let why = format!("records[{place}]: {error}");
+        self.broker.notices().failed("accepting a record over HTTP", &why);
+        match error {
+            ValidationError::Invalid(_) => Ok(Err(Error::invalid(why))),
+            ValidationError::Unavailable(_) => Err(Error::unavailable(why)),
+        }
+    }
+
     fn partition(&mut self, input: &Input) -> Result<usize, Error> {
         match (input.partition, &input.key) {
             (Some(index), _) if index < self.partitions => Ok(index),
@@ -136,8 +160,8 @@ impl Rules {
         let Some(level) = self.codec.filter(|it| it.compression() != Compression::None) else {
             return Ok(batch);
         };
-        let room = usual_recompression_memory(level, batch.len()).min(self.memory.total() / 2);
-        let _held = reserve(&self.memory, room)?;
+        let room = usual_recompression_memory(level, batch.len()).min(self.broker.memory().total() / 2);
+        let _held = reserve(self.broker.memory(), room)?;
         recompress_produced(&batch, level, &self.limits, room).map_err(Error::invalid)
     }
 }

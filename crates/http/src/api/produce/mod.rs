@@ -64,11 +64,13 @@ async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[O
         limits,
         codec: topic.settings.compression,
         now: now.max(limits.earliest),
-        memory: broker.memory().clone(),
+        broker: broker.clone(),
+        validator: broker.validator(topic),
     };
     let (batches, mut outcomes, held) = rules.prepare(request.body.clone(), parser).await??;
     handle.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
-    let start = |batch: &Batch| handle.append(topic, batch.partition as i32, &batch.bytes, &limits, None);
+    let start =
+        |batch: &Batch| handle.append_validated(topic, batch.partition as i32, &batch.bytes, &limits, None);
     for (ticket, batch) in Vec::from_iter(batches.iter().map(start)).into_iter().zip(batches) {
         let base = match ticket {
             Ok(ticket) => ticket.await.map(|it| it.base_offset).map_err(|error| match error {

@@ -1,12 +1,15 @@
-//! Decodes keys and values, by a type that the client names or through `schema.registry.url`.
+//! Decodes keys and values, by a type that the client names or with their schemas. `schema.registry.url` replaces the broker's
+//! own registry.
 
 use std::{sync::Arc, time::Duration};
 
 use ottla_engine::settings::BrokerSettings;
-use ottla_schema::{Options, SharedRegistry};
+use ottla_records::Record;
+use ottla_schema::{Framed, Options, Part, SchemaName, SharedRegistry};
 use ottla_search::{Encoding, Host, Place};
 use ottla_storage::{Budget, Reservation};
 
+use super::own_schemas::OwnSchemas;
 use crate::{api::reserve, reply::Error};
 
 /// How long a search waits for schemas in total.
@@ -15,8 +18,9 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const JSON_SHARE: usize = 16;
 /// The work on one record may take this part of it.
 const WORK_SHARE: usize = 3;
+const LACKS_ROOM: &str = "this needs a larger memory.budget";
 
-/// The registry, which all searches share.
+/// The registry of `schema.registry.url`, which all searches share.
 #[derive(Clone)]
 pub(super) struct Schemas {
     registry: Result<Option<Arc<SharedRegistry>>, ottla_schema::Error>,
@@ -38,13 +42,22 @@ impl Schemas {
 pub(super) struct Decoded {
     pub(super) text: String,
     pub(super) is_json: bool,
-    /// The id and the format.
-    pub(super) schema: Option<(String, String)>,
+    pub(super) schema: Option<UsedSchema>,
+}
+
+pub(super) struct UsedSchema {
+    pub(super) name: SchemaName,
+    pub(super) format: &'static str,
+    /// Whether it is from the broker's registry.
+    pub(super) is_own: bool,
 }
 
 /// The decoding of one search, and the memory for its work on one record.
 pub(super) struct Decoder {
     schemas: Schemas,
+    own: OwnSchemas,
+    /// The headers of the current record that name the schemas of its key and its value.
+    headers: [Option<Vec<u8>>; 2],
     /// `None` leaves the choice to the registry.
     pub(super) key_as: Option<Encoding>,
     value_as: Option<Encoding>,
@@ -60,10 +73,17 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) fn new(schemas: Schemas, [key_as, value_as]: [Option<Encoding>; 2], memory: Budget) -> Self {
+    pub(super) fn new(
+        schemas: Schemas,
+        own: OwnSchemas,
+        [key_as, value_as]: [Option<Encoding>; 2],
+        memory: Budget,
+    ) -> Self {
         let failure = schemas.registry.as_ref().err().map(without_schema);
         Self {
             schemas,
+            own,
+            headers: [None, None],
             key_as,
             value_as,
             patience: PATIENCE,
@@ -82,14 +102,31 @@ impl Decoder {
         reserve(&self.memory, if has_registry { self.schemas.json_bytes_max } else { 0 })
     }
 
-    /// Whether users see every key and value as it is stored.
-    pub(super) fn decodes_nothing(&self) -> bool {
+    /// Whether users see every key and value as it is stored, unless its record [has a schema](Self::has_own_schema).
+    pub(super) fn decodes_only_own_schemas(&self) -> bool {
         self.key_as.is_none() && self.value_as.is_none() && !matches!(self.schemas.registry, Ok(Some(_)))
+    }
+
+    pub(super) fn has_own_schema(&mut self, record: &Record<'_>) -> bool {
+        let [of_key, of_value] = schema_headers(record);
+        let mut has = |part, bytes: Option<&[u8]>, header: Option<&[u8]>| {
+            bytes
+                .and_then(|it| Framed::of(it, header))
+                .is_some_and(|it| self.own.id(part, it.name, false).is_some())
+        };
+        has(Part::Key, record.key, of_key) || has(Part::Value, record.value, of_value)
+    }
+
+    /// Call it before the key or the value of a record is decoded.
+    pub(super) fn begin(&mut self, record: &Record<'_>) {
+        self.headers = schema_headers(record).map(|it| it.map(Vec::from));
     }
 
     /// Gives back the memory that has grown during a step.
     pub(super) fn release(&mut self) {
         (self.for_decoding, self.for_matching) = (None, None);
+        self.headers = [None, None];
+        self.own.end_step();
     }
 
     /// Lets a search that follows wait for new schemas again.
@@ -99,28 +136,67 @@ impl Decoder {
 
     /// `None` if nothing says how to decode the bytes.
     pub(super) fn shown(&mut self, place: Place, bytes: &[u8]) -> Option<Result<Decoded, String>> {
-        let encoding = if place == Place::Key { self.key_as } else { self.value_as };
+        let (part, encoding) =
+            if place == Place::Key { (Part::Key, self.key_as) } else { (Part::Value, self.value_as) };
+        let header = self.headers[part as usize].clone();
+        if let (None | Some(Encoding::Schema), Some(framed)) =
+            (encoding, Framed::of(bytes, header.as_deref()))
+        {
+            return match self.schemas.registry {
+                Ok(None) => self.with_own_schema(part, framed, encoding.is_some()),
+                _ => self.with_other_registry(framed),
+            };
+        }
         Some(match encoding {
-            Some(Encoding::Raw) => return None,
+            None | Some(Encoding::Raw) => return None,
             Some(it) if !grow(&mut self.for_decoding, it.memory(bytes), &self.memory) => {
                 self.lacks_room = true;
-                Err("this needs a larger memory.budget".into())
+                Err(LACKS_ROOM.into())
             }
             Some(it) => it.show(bytes).map(|(text, is_json)| Decoded { text, is_json, schema: None }),
-            None => {
-                let registry = self.schemas.registry.as_ref().ok()?.as_ref()?;
-                match registry.decode(bytes, self.schemas.json_bytes_max, &mut self.patience).transpose()? {
-                    Ok(it) => {
-                        let schema = Some((it.id.to_string(), it.format.to_string()));
-                        Ok(Decoded { text: it.json, is_json: true, schema })
-                    }
-                    Err(error) => {
-                        if !error.is_about_record() {
-                            self.failure = Some(without_schema(&error));
-                        }
-                        Err(error.to_string())
-                    }
+        })
+    }
+
+    fn with_own_schema(
+        &mut self,
+        part: Part,
+        framed: Framed<'_>,
+        is_demanded: bool,
+    ) -> Option<Result<Decoded, String>> {
+        let Some(id) = self.own.id(part, framed.name, is_demanded) else {
+            return is_demanded
+                .then(|| Err(format!("the registry has no schema {} that this user may read", framed.name)));
+        };
+        if !grow(&mut self.for_decoding, self.schemas.json_bytes_max, &self.memory) {
+            self.lacks_room = true;
+            return Some(Err(LACKS_ROOM.into()));
+        }
+        let definition = self.own.definition(part, id).map_err(|error| {
+            if error.is_temporary() {
+                self.failure = Some(without_schema(&error));
+            }
+            error.to_string()
+        });
+        Some(definition.and_then(|it| {
+            let text = it.decode(&framed.payload(), self.schemas.json_bytes_max);
+            let text = text.map_err(|why| format!("cannot decode the record with schema {id}: {why}"))?;
+            let schema = UsedSchema { name: SchemaName::Id(id), format: it.format().name(), is_own: true };
+            Ok(Decoded { text, is_json: true, schema: Some(schema) })
+        }))
+    }
+
+    fn with_other_registry(&mut self, framed: Framed<'_>) -> Option<Result<Decoded, String>> {
+        let registry = self.schemas.registry.as_ref().ok()?.as_ref()?;
+        Some(match registry.decode(framed, self.schemas.json_bytes_max, &mut self.patience).transpose()? {
+            Ok(it) => {
+                let schema = UsedSchema { name: framed.name, format: it.format, is_own: false };
+                Ok(Decoded { text: it.json, is_json: true, schema: Some(schema) })
+            }
+            Err(error) => {
+                if !error.is_about_record() {
+                    self.failure = Some(without_schema(&error));
                 }
+                Err(error.to_string())
             }
         })
     }
@@ -142,7 +218,18 @@ impl Host for Decoder {
     }
 }
 
-fn without_schema(error: &ottla_schema::Error) -> String {
+/// The values of the headers that name the schemas of the key and of the value.
+fn schema_headers<'a>(record: &Record<'a>) -> [Option<&'a [u8]>; 2] {
+    let mut values = [None; 2];
+    for header in record.headers.clone() {
+        if let Some(at) = Part::ALL.iter().position(|it| it.header().as_bytes() == header.key) {
+            values[at] = header.value;
+        }
+    }
+    values
+}
+
+fn without_schema(error: &impl std::error::Error) -> String {
     format!("some records were searched without their schema: {error}")
 }
 

@@ -67,7 +67,8 @@ impl Judge {
         let header = batch.header();
         if self.batch.is_none_or(|(first, _)| first != header.base_offset) {
             self.is_late = Instant::now() > self.deadline;
-            let is_plain = header.compression() == Ok(Compression::None) && self.decoder.decodes_nothing();
+            let is_plain =
+                header.compression() == Ok(Compression::None) && self.decoder.decodes_only_own_schemas();
             let is_suited = is_plain && header.length <= BATCH_BYTES_MAX && !self.is_late;
             self.batch = Some((header.base_offset, is_suited && self.query.rules_out(batch.payload())));
         }
@@ -79,6 +80,7 @@ impl Judge {
                 .headers
                 .clone()
                 .all(|it| it.key.is_ascii() && is_literal(Some(it.key)) && is_literal(it.value))
+            && !self.decoder.has_own_schema(record)
     }
 
     /// The verdicts count only if [`check_time`](Self::check_time) succeeds afterwards.
@@ -89,6 +91,7 @@ impl Judge {
             (self.unchecked_bytes, self.is_late) = (0, Instant::now() > self.deadline);
         }
         (self.decoder.lacks_room, self.decoder.is_unparsed) = (false, false);
+        self.decoder.begin(record);
         let matches = !self.is_late && self.query.matches(&view, &mut self.decoder);
         if self.decoder.lacks_room {
             self.too_large.get_or_insert((partition, view.offset));

@@ -5,10 +5,12 @@ use std::io::{self, Write};
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use ottla_records::Record;
+use ottla_schema::SchemaName;
 use ottla_search::{Place, export};
 use ottla_storage::{Budget, Reservation};
 
 use super::{
+    decoder::UsedSchema,
     judge::{self, Judge},
     options::Format,
 };
@@ -50,6 +52,7 @@ pub(super) fn of(
     let (held, data_max) = (reserve(memory, expected_len(found.record, format))?, data_max(format));
     let mut line = Line { bytes: Vec::with_capacity(held.bytes()), held, memory: memory.clone(), data_max };
     let view = judge::view(found.partition, found.record);
+    judge.decoder.begin(found.record);
     let mut decoded = |place, bytes: Option<&[u8]>| {
         let it = judge.decoder.shown(place, bytes?)?.ok()?;
         Some(if it.is_json || format == Format::Csv { it.text } else { format!("\"{}\"", it.text) })
@@ -109,8 +112,12 @@ impl Line {
                 is_cut |= decoded.text.len() > self.data_max;
                 self.text("decoded", &decoded.text)?;
                 self.matches(place, &decoded.text, judge)?;
-                if let Some((id, format)) = decoded.schema {
-                    write!(self, r#","schema":{{"id":{id},"format":"{format}"}}"#)?;
+                if let Some(UsedSchema { name, format, is_own }) = decoded.schema {
+                    match name {
+                        SchemaName::Id(_) => write!(self, r#","schema":{{"id":{name}"#)?,
+                        SchemaName::Guid(_) => write!(self, r#","schema":{{"guid":"{name}""#)?,
+                    }
+                    write!(self, r#","format":"{format}"{}}}"#, if is_own { r#","own":true"# } else { "" })?;
                 }
             }
             failed => {

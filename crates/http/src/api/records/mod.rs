@@ -7,6 +7,7 @@
 //! | `scan` | finds the next matches in one partition, in either direction |
 //! | `reader` | the visible records in a range of offsets |
 //! | `judge`, `decoder`, `line` | whether a record matches, its decoding, and its line. The rules are in `ottla-search` |
+//! | `own_schemas` | the schema of a record in the broker's registry |
 //! | `sender` | the lines of progress, and the last line |
 //!
 //! A search runs in short steps on other threads. Between steps it holds no thread and no records, only offsets. So a slow
@@ -16,6 +17,7 @@ mod decoder;
 mod judge;
 mod line;
 mod options;
+mod own_schemas;
 pub(super) mod reader;
 mod scan;
 mod search;
@@ -39,6 +41,7 @@ use self::{
     decoder::{Decoder, Schemas},
     judge::Judge,
     options::{Format, Options, Purpose},
+    own_schemas::OwnSchemas,
     search::{Search, Status},
     sender::Sender,
 };
@@ -111,8 +114,12 @@ async fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphore
         format!("this broker leads {led} of the {all} partitions, and searches only those")
     });
     let led = selected.iter().filter(|it| foreign.binary_search(it).is_err()).map(|it| *it as i32);
-    let decoder =
-        Decoder::new(searches.schemas.clone(), options::encodings(&request.query)?, searches.memory.clone());
+    let decoder = Decoder::new(
+        searches.schemas.clone(),
+        OwnSchemas::new(&request, &topic),
+        options::encodings(&request.query)?,
+        searches.memory.clone(),
+    );
     let judge = Judge::new(query, decoder, (purpose == Purpose::Analysis).then(|| Analysis::new(led)));
     let find = move || {
         let topic = topics::find(&request, Operation::Read, &request.names[0])?;

@@ -1,6 +1,9 @@
 //! Converts records from producers before they are appended: messages of formats 0 and 1 become a batch, and
 //! a batch gets the codec of its topic. Compacted topics decompress batches to check their keys, topics with a schedule
 //! to be sure that they can pass the records on, and all topics to fill in a greatest timestamp that the producer has left out.
+//! The same worker then validates the schemas of the records.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_engine::Topic;
@@ -13,7 +16,10 @@ use ottla_records::{
     },
 };
 
-use super::BATCHES_FROM;
+use super::{
+    BATCHES_FROM,
+    validate::{self, Verdicts},
+};
 use crate::{
     context::{Call, Context},
     conversion::{Input, Room, Unconverted},
@@ -28,6 +34,8 @@ pub(super) enum Conversion {
     Recompress(Level),
     /// A compressed batch keeps its codec, if all its records are valid. It gets their greatest timestamp.
     Check,
+    /// A batch stays as it is, and needs the worker only for its schemas.
+    Validate,
 }
 
 impl Conversion {
@@ -52,18 +60,18 @@ impl Conversion {
         codec.filter(|codec| codec.compression() != current).map(Self::Recompress).or(check)
     }
 
-    /// Converts the records. Returns the batch and the memory that it holds.
+    /// Converts the records. Returns the batch, its records with wrong schemas, and the memory that it holds.
     pub(super) async fn run(
         self,
         context: &Context,
-        topic: &Topic,
+        topic: &Arc<Topic>,
         records: &Bytes,
         limits: &ProduceLimits,
-    ) -> Result<(Bytes, Room), Unconverted> {
+    ) -> Result<(Bytes, Verdicts, Room), Unconverted> {
         let size = records.len();
         let compressed = match self {
             Self::Upgrade(_) => is_compressed(records),
-            Self::Recompress(_) | Self::Check => true,
+            Self::Recompress(_) | Self::Check | Self::Validate => true,
         };
         // A conversion takes long, so this checks the size first. Uncompressed messages may be smaller as a
         // batch.
@@ -71,13 +79,15 @@ impl Conversion {
             let error = BatchError::TooLarge { size, size_max: limits.size_max };
             return Err(ConvertError::from(error).into());
         }
+        // Validation blocks, so it needs a worker even for a few uncompressed messages.
+        let validated = context.broker().validator(topic).map(|_| (context.broker().clone(), topic.clone()));
         let codec_memory = match self {
             Self::Upgrade(Some(level)) | Self::Recompress(level) => {
                 Some(usual_recompression_memory(level, size))
             }
-            Self::Upgrade(None) => compressed.then(|| usual_memory(size)),
+            Self::Upgrade(None) => (compressed || validated.is_some()).then(|| usual_memory(size)),
             // It usually makes no new batch.
-            Self::Check => Some(usual_memory(0)),
+            Self::Check | Self::Validate => Some(usual_memory(0)),
         };
         let (records, limits) = (records.clone(), *limits);
         let mut permit = context.conversions.permit().await;
@@ -90,11 +100,17 @@ impl Conversion {
                 BatchFilter::new(room.min(bytes))
                     .for_each(&RecordBatch::parse(batch.clone())?, &mut |_| ())?;
             }
-            Ok(batch)
+            let Some(validator) = validated.as_ref().and_then(|(broker, topic)| broker.validator(topic))
+            else {
+                return Ok((batch, Vec::new()));
+            };
+            let copied = if batch.as_ptr() == records.as_ptr() { 0 } else { batch.len() };
+            let verdicts = validate::verdicts(validator, &batch, &limits, room.saturating_sub(copied))?;
+            Ok((batch, verdicts))
         };
-        let (batch, mut room) = permit.convert(input, convert).await?;
+        let ((batch, verdicts), mut room) = permit.convert(input, convert).await?;
         room.shrink(batch.len());
-        Ok((batch, room))
+        Ok((batch, verdicts, room))
     }
 
     fn convert(self, records: &Bytes, limits: &ProduceLimits, room: usize) -> Result<Bytes, ConvertError> {
@@ -102,6 +118,7 @@ impl Conversion {
             Self::Recompress(level) => return recompress_produced(records, level, limits, room),
             Self::Upgrade(codec) => codec,
             Self::Check => return check_all_records(records, limits, room),
+            Self::Validate => return Ok(records.clone()),
         };
         let batch = upgrade(records, room)?;
 

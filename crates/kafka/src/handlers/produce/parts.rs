@@ -38,7 +38,8 @@ impl Parts {
         let unread = skipped.map(|bytes| too_large(context, bytes));
         let (mut producing, mut started) =
             (Producing { call, acks: part.acks, lock, to_name, unread }, Vec::new());
-        convert_and_append(context, &mut producing, &mut started, part.topic_data.into_iter()).await?;
+        convert_and_append(context, &mut producing, &mut started, Vec::new(), part.topic_data.into_iter())
+            .await?;
         self.to_name = producing.to_name;
         let mut started = started.into_iter();
         if let Some(last) = self.started.last_mut() {

@@ -64,7 +64,7 @@ pub(super) async fn lock(
     match context.broker().lock_for_batches(id, sender, call.version >= JOINS_FROM, batches).await {
         Ok(lock) => Ok(Ok(lock)),
         Err(BatchesError::Refused(error)) => Ok(Err(refusal(call, error))),
-        Err(BatchesError::Resend(error)) => Err(RequestError::TransactionBusy(error.to_string())),
+        Err(BatchesError::Resend(error)) => Err(RequestError::Resend(error.to_string())),
     }
 }
 

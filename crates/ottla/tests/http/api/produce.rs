@@ -1,6 +1,7 @@
 //! Both formats of producing, and the rules of topics.
 
 use ottla_client::producer::partitioner::KeyHash;
+use ottla_testing_internal::schemas::{IDS, ORDER, OTHER, PAYLOADS, TRUNCATED, VALID};
 
 use super::*;
 
@@ -78,4 +79,24 @@ fn confluents_format() {
     let records = read(&web, "t", "").0;
     assert_eq!(column(&records, "/value/text"), json!(["hi", r#"{"b":1.10,"a":2}"#]));
     assert_eq!(column(&records, "/key/text"), json!([null, "\"k\""]));
+}
+
+#[test]
+fn records_with_wrong_schemas_fail_alone() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({IDS.0: true, PAYLOADS.0: true, "compression.type": "lz4"}));
+    assert_eq!(web.call("POST", "/registry/subjects/t-value/versions", &json!({"schema": ORDER})).0, 200);
+    let in_header =
+        json!({"value": VALID[5..], "headers": [{"name": "__value_schema_id", "value": VALID[..5]}]});
+    let sent = send(
+        &web,
+        "t",
+        json!([{"value": VALID}, {"value": OTHER}, {"value": TRUNCATED}, {"value": null}, in_header]),
+    );
+    assert_eq!([0, 3, 4].map(|at| sent[at]["offset"].clone()), [0, 1, 2]);
+    for (at, words) in [(1, "records[1]: the topic t refuses the value: schema 2"), (2, "item")] {
+        assert!(sent[at]["error"].as_str().unwrap().contains(words), "{sent}");
+    }
+    assert_eq!(web.call("POST", "/api/v1/topics/t/records", &json!({"records": [{"value": "x"}]})).0, 400);
+    assert_eq!(web.get("/api/v1/topics/t")["records"], 3);
 }

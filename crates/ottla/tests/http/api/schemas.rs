@@ -2,9 +2,32 @@
 
 use std::{io::Write, net::TcpListener};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use ottla_testing_internal::eventually;
 
 use super::*;
+
+#[test]
+fn the_own_registry_decodes_ids_of_the_topic_and_all_guids() {
+    let web = Web::start(&[]);
+    let register = |subject: &str, schema: &str| {
+        web.call("POST", &format!("/registry/subjects/{subject}/versions"), &json!({ "schema": schema })).1
+    };
+    register("t-value", r#""int""#);
+    register("t-shop.Count", r#""long""#);
+    let guid = register("t-eu-value", r#"["int"]"#)["guid"].as_str().unwrap().replace('-', "");
+    let header = [&[1][..], &u128::from_str_radix(&guid, 16).unwrap().to_be_bytes()].concat();
+    let headers = json!([{"name": "__value_schema_id", "value": {"base64": BASE64_STANDARD.encode(header)}}]);
+    create(&web, "t", 1, json!({}));
+    let values = ["\0\0\0\0\x01\x54", "\0\0\0\0\x02\x54", "\0\0\0\0\x03\0\x54", "\0\0\0\0\x09\x54"];
+    send(&web, "t", values.iter().map(|it| json!({ "value": it })).collect());
+    send(&web, "t", json!([{"value": "\0\x54", "headers": headers}]));
+    let found = |query| column(&read(&web, "t", &format!("order=oldest&text=42&{query}")).0, "/offset");
+    assert_eq!([found("in=value"), found("value_as=schema")], [json!([0, 1, 4]), json!([0, 1, 2, 4])]);
+    let all = read(&web, "t", "order=oldest").0;
+    assert_eq!(all[3]["value"], json!({"size": 6, "text": values[3]}));
+    assert_eq!(all[4]["value"]["schema"], json!({"id": 3, "format": "AVRO", "own": true}));
+}
 
 #[test]
 fn records_are_decoded_and_a_silent_registry_stalls_no_page() {

@@ -1,0 +1,61 @@
+//! The permissions for the registry. The subjects `T-key` and `T-value` have those of the topic `T`, any other subject those of a topic
+//! with its name, and the whole registry those of the cluster.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use ottla_registry::{Action, Caller};
+use ottla_security::{CLUSTER, Client, Operation, ResourceKind};
+
+use crate::{AUDIT, Broker};
+
+/// A client of any protocol that calls the registry.
+#[derive(Debug)]
+pub struct RegistryUser {
+    broker: Arc<Broker>,
+    principal: String,
+    host: String,
+    peer: SocketAddr,
+}
+
+impl RegistryUser {
+    pub fn new(broker: &Arc<Broker>, client: Client<'_>, peer: SocketAddr) -> Arc<Self> {
+        Arc::new(Self {
+            broker: broker.clone(),
+            principal: client.principal.into(),
+            host: client.host.into(),
+            peer,
+        })
+    }
+}
+
+impl Caller for RegistryUser {
+    fn may(&self, action: Action, subject: &str) -> bool {
+        let (operation, kind, name) = permission(action, subject);
+        self.broker.allows(Client { principal: &self.principal, host: &self.host }, operation, kind, name)
+    }
+
+    fn refuse(&self, action: Action, subject: &str) -> String {
+        let (operation, kind, name) = permission(action, subject);
+        let (user, operation, resource) = (&self.principal, operation.name(), kind.name());
+        tracing::info!(target: AUDIT, ?user, peer = %self.peer, operation, resource, ?name, "denied");
+        format!("{user} lacks the permission {operation} on {resource} {name:?}")
+    }
+
+    fn audit(&self, change: &'static str, name: &str) {
+        tracing::info!(target: AUDIT, user = ?self.principal, peer = %self.peer, ?name, "{change}");
+    }
+}
+
+fn permission(action: Action, subject: &str) -> (Operation, ResourceKind, &str) {
+    let operation = match action {
+        Action::Read => Operation::Describe,
+        Action::Register => Operation::Write,
+        Action::Delete => Operation::Delete,
+        Action::Configure => Operation::AlterConfigs,
+    };
+    if subject.is_empty() {
+        return (operation, ResourceKind::Cluster, CLUSTER);
+    }
+    let topic = ["-key", "-value"].iter().find_map(|suffix| subject.strip_suffix(suffix));
+    (operation, ResourceKind::Topic, topic.unwrap_or(subject))
+}

@@ -1,0 +1,300 @@
+//! Decides whether a record has the schemas that its topic demands.
+//!
+//! [`append`](crate::BrokerHandle::append) accepts known ids in uncompressed batches by itself. For all other records of such a
+//! topic, a protocol calls [`Validator::check`] on a worker, and then [`append_validated`](crate::BrokerHandle::append_validated).
+
+use std::{fmt::Display, sync::Arc, time::Duration};
+
+use ottla_records::Record;
+use ottla_registry::{Definition, Digest, Format, Framed, Part, Registry, SchemaName};
+use ottla_storage::Reservation;
+use thiserror::Error;
+use tokio::{
+    runtime::Handle,
+    time::{sleep, timeout},
+};
+
+use super::reference::{RecordParts, Unnamed, reference};
+use crate::{Broker, Topic, settings::SubjectStrategy};
+
+/// How many accepted schemas a rule remembers. A batch with more goes to a worker.
+const KNOWN_MAX: usize = 32;
+/// How long a worker waits for a schema or for memory.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+const MEMORY_PAUSE: Duration = Duration::from_millis(10);
+/// How long the payloads of one batch may take.
+const TIME_MAX: Duration = Duration::from_secs(30);
+/// About how many times larger JSON is after parsing.
+const JSON_GROWTH: usize = 16;
+/// A worker uses this much for a payload without a reservation.
+const UNCOUNTED_BYTES: usize = 256 << 10;
+/// A reason may quote the record, so it is cut after this many characters.
+const REASON_CHARS_MAX: usize = 400;
+
+/// Why a record is refused.
+#[derive(Clone, Debug, Error)]
+pub enum ValidationError {
+    /// The text names the topic and the reason. The protocol adds which record it is.
+    #[error("{0}")]
+    Invalid(String),
+    /// The producer should send the record again.
+    #[error("the broker cannot validate schemas now: {0}")]
+    Unavailable(String),
+}
+
+/// Checks the records of one batch or request. It remembers schemas, so it must not live longer.
+pub struct Validator {
+    broker: Arc<Broker>,
+    rules: Vec<Rule>,
+    has_caught_up: bool,
+    /// Set at the first payload.
+    deadline: Option<Duration>,
+}
+
+/// The demands of one topic for keys or for values.
+struct Rule {
+    topic: Arc<str>,
+    part: Part,
+    strategy: SubjectStrategy,
+    reads_payloads: bool,
+    /// Accepted schemas with their ids.
+    known: Vec<(SchemaName, i32)>,
+    /// The schema of the last payload.
+    parsed: Option<(i32, Arc<Definition>)>,
+}
+
+impl Broker {
+    /// `None` if the topic takes any record.
+    #[inline]
+    pub fn validator(self: &Arc<Self>, topic: &Topic) -> Option<Validator> {
+        let may_validate = topic.settings.validation.is_some() || topic.settings.schedule_target.is_some();
+        if may_validate { Validator::new(self, topic) } else { None }
+    }
+}
+
+impl Validator {
+    /// A scheduled record must also suit its target, because nobody could be told of a refusal when it is due.
+    fn new(broker: &Arc<Broker>, topic: &Topic) -> Option<Self> {
+        let target =
+            topic.settings.schedule_target.as_ref().and_then(|it| broker.topics().named(it).cloned());
+        let rules = Vec::from_iter([topic].into_iter().chain(target.as_deref()).flat_map(Rule::all));
+        (!rules.is_empty()).then(|| Self {
+            broker: broker.clone(),
+            rules,
+            has_caught_up: false,
+            deadline: None,
+        })
+    }
+
+    pub fn reads_payloads(&self) -> bool {
+        self.rules.iter().any(|rule| rule.reads_payloads)
+    }
+
+    /// Checks a record completely. This blocks, so it must run on a worker of a runtime.
+    pub fn check(&mut self, record: &impl RecordParts) -> Result<(), ValidationError> {
+        let Self { broker, rules, has_caught_up, deadline } = self;
+        for rule in rules {
+            let Some(reference) = rule.reference(record)? else { continue };
+            let mut id = rule.id(broker.registry(), reference.name);
+            if id.is_none() && !*has_caught_up && broker.cluster().is_some() {
+                let registry = broker.registry().clone();
+                wait("the registry", async move { registry.catch_up().await })?.map_err(unavailable)?;
+                (*has_caught_up, id) = (true, rule.id(broker.registry(), reference.name));
+            }
+            let id = id.ok_or_else(|| rule.unknown(reference.name))?;
+            if rule.reads_payloads {
+                let now = broker.clock().monotonic();
+                if now > *deadline.get_or_insert(now + TIME_MAX) {
+                    return Err(rule.refuse(&"its batch takes too long to validate; send smaller batches"));
+                }
+                rule.check_payload(broker, id, &reference)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the ids of a record without waiting. Only a single broker is sure to know them all.
+    pub fn check_ids(&mut self, record: &impl RecordParts) -> Result<(), ValidationError> {
+        for rule in &mut self.rules {
+            if let Some(Framed { name: schema, .. }) = rule.reference(record)? {
+                rule.id(self.broker.registry(), schema).ok_or_else(|| rule.unknown(schema))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the ids of a record are sure to pass. Otherwise, [`check`](Self::check) decides.
+    #[inline(always)]
+    pub(crate) fn knows_ids(&mut self, record: &Record<'_>) -> bool {
+        for rule in &mut self.rules {
+            match reference(record, rule.part) {
+                Ok(None) => {}
+                Ok(Some(it))
+                    if rule.known.len() < KNOWN_MAX && rule.id(self.broker.registry(), it.name).is_some() => {
+                }
+                _ => return false,
+            }
+        }
+        true
+    }
+}
+
+impl Rule {
+    fn all(topic: &Topic) -> impl Iterator<Item = Self> {
+        let validation = topic.settings.validation;
+        let parts = validation.into_iter().flat_map(|it| [(Part::Key, it.keys), (Part::Value, it.values)]);
+        parts.filter_map(move |(part, strategy)| {
+            let (strategy, reads_payloads) = (strategy?, validation?.reads_payloads);
+            Some(Self {
+                topic: topic.name.clone(),
+                part,
+                strategy,
+                reads_payloads,
+                known: Vec::new(),
+                parsed: None,
+            })
+        })
+    }
+
+    fn reference<'a>(&self, record: &'a impl RecordParts) -> Result<Option<Framed<'a>>, ValidationError> {
+        reference(record, self.part).map_err(|fault| match fault {
+            Unnamed::NoPrefix => {
+                self.refuse(&"it has no schema id; write it with a serializer for the schema registry")
+            }
+            Unnamed::InvalidHeader => {
+                self.refuse(&format!("the header {} has neither a schema id nor a GUID", self.part.header()))
+            }
+        })
+    }
+
+    /// `None` if the topic does not take this schema.
+    #[inline(always)]
+    fn id(&mut self, registry: &Registry, schema: SchemaName) -> Option<i32> {
+        match self.known.iter().find(|(known, _)| *known == schema) {
+            Some((_, id)) => Some(*id),
+            None => self.look_up(registry, schema),
+        }
+    }
+
+    #[cold]
+    fn look_up(&mut self, registry: &Registry, schema: SchemaName) -> Option<i32> {
+        let subject = self.subject();
+        let is_allowed = |id: &i32| match self.strategy {
+            SubjectStrategy::Topic => registry.is_in_subject(*id, &subject),
+            _ => registry.is_in_subject_with_prefix(*id, &subject),
+        };
+        let id = match schema {
+            SchemaName::Id(id) => Some(id).filter(is_allowed),
+            SchemaName::Guid(guid) => registry.ids_of(Digest(guid)).into_iter().find(is_allowed),
+        }?;
+        self.known.truncate(KNOWN_MAX - 1);
+        self.known.push((schema, id));
+        Some(id)
+    }
+
+    /// The subject, or its part before the name of the record.
+    fn subject(&self) -> String {
+        match self.strategy {
+            SubjectStrategy::Topic => [&self.topic, "-", self.part.name()].concat(),
+            SubjectStrategy::TopicAndRecord => [&self.topic, "-"].concat(),
+            SubjectStrategy::Record => String::new(),
+        }
+    }
+
+    fn check_payload(
+        &mut self,
+        broker: &Broker,
+        id: i32,
+        reference: &Framed<'_>,
+    ) -> Result<(), ValidationError> {
+        let definition = match self.parsed.take() {
+            Some((last, definition)) if last == id => definition,
+            _ => self.load(broker.registry(), id)?,
+        };
+        let payload = reference.data;
+        let verdict = match (definition.format(), reference.indexes) {
+            (Format::Protobuf, Some([])) => {
+                Err(format!("the header {} lacks the message indexes", self.part.header()))
+            }
+            (Format::Protobuf, Some(indexes)) => {
+                let _memory = reserve(broker, indexes.len() + payload.len())?;
+                definition.validate(&reference.payload())
+            }
+            (Format::Json, _) => {
+                let _memory = reserve(broker, payload.len().saturating_mul(JSON_GROWTH))?;
+                definition.validate(payload)
+            }
+            _ => definition.validate(payload),
+        };
+        self.parsed = Some((id, definition));
+        verdict.map_err(|why| self.refuse(&format!("it does not fit schema {id}: {why}")))
+    }
+
+    fn load(&self, registry: &Arc<Registry>, id: i32) -> Result<Arc<Definition>, ValidationError> {
+        if let Some(definition) = registry.cached_definition(id) {
+            return Ok(definition);
+        }
+        wait("the registry", registry.definition(id))?
+            .map_err(|error| if error.is_temporary() { unavailable(error) } else { self.refuse(&error) })
+    }
+
+    /// The text does not tell whether the schema is in other subjects, which the producer may have no right to see.
+    fn unknown(&self, schema: SchemaName) -> ValidationError {
+        let subject = self.subject();
+        self.refuse(&match self.strategy {
+            SubjectStrategy::Topic => {
+                format!("schema {schema} is not in the subject {subject} of the broker's registry")
+            }
+            SubjectStrategy::TopicAndRecord => {
+                format!("schema {schema} is in no subject {subject}* of the broker's registry")
+            }
+            SubjectStrategy::Record => format!("schema {schema} is not in the broker's registry"),
+        })
+    }
+
+    fn refuse(&self, why: &dyn Display) -> ValidationError {
+        let why = why.to_string();
+        let why = String::from_iter(why.chars().filter(|it| !it.is_control()).take(REASON_CHARS_MAX));
+        ValidationError::Invalid(format!("the topic {} refuses the {}: {why}", self.topic, self.part.name()))
+    }
+}
+
+/// The caller may hold a part of this budget, so it must not queue for more.
+fn reserve(broker: &Broker, bytes: usize) -> Result<Option<Reservation>, ValidationError> {
+    if bytes <= UNCOUNTED_BYTES {
+        return Ok(None);
+    }
+    let memory = broker.memory().clone();
+    // Groups and conversions can hold the rest for long.
+    let bytes = bytes.min(memory.total() / 8);
+    if let Some(held) = memory.try_reserve(bytes) {
+        return Ok(Some(held));
+    }
+    wait("memory (memory.budget)", async move {
+        loop {
+            sleep(MEMORY_PAUSE).await;
+            if let Some(held) = memory.try_reserve(bytes) {
+                return Some(held);
+            }
+        }
+    })
+}
+
+/// Blocks a worker. The future runs as a task, so that the wait ends if the runtime stops.
+fn wait<T: Send + 'static>(
+    what: &str,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Result<T, ValidationError> {
+    let outcome = Handle::current().block_on(tokio::spawn(async move { timeout(WAIT_MAX, future).await }));
+    outcome.map_err(unavailable)?.map_err(|_| unavailable(format!("it has waited too long for {what}")))
+}
+
+fn unavailable(why: impl Display) -> ValidationError {
+    ValidationError::Unavailable(why.to_string())
+}
+
+impl std::fmt::Debug for Validator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Validator").finish_non_exhaustive()
+    }
+}

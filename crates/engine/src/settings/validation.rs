@@ -1,0 +1,51 @@
+//! The settings by which a topic takes only records with registered schemas.
+
+use super::value::Values;
+
+pub(super) const KEYS: &str = "confluent.key.schema.validation";
+pub(super) const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
+pub(super) const VALUES: &str = "confluent.value.schema.validation";
+pub(super) const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
+pub(super) const PAYLOADS: &str = "schema.validation.payload";
+/// Apache Kafka has none of these.
+pub const VALIDATION_SETTINGS: [&str; 5] = [KEYS, KEY_STRATEGY, VALUES, VALUE_STRATEGY, PAYLOADS];
+
+pub(super) const BY_TOPIC: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+const BY_RECORD: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
+const BY_BOTH: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+pub(super) const STRATEGIES: &[&str] = &[BY_TOPIC, BY_RECORD, BY_BOTH];
+
+/// The parts of its records that a topic validates.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Validation {
+    pub keys: Option<SubjectStrategy>,
+    pub values: Option<SubjectStrategy>,
+    /// Whether the bytes after the id must fit the schema.
+    pub reads_payloads: bool,
+}
+
+/// The names from which producers build a subject.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum SubjectStrategy {
+    Topic,
+    Record,
+    TopicAndRecord,
+}
+
+impl Validation {
+    /// `None` if the topic validates neither keys nor values.
+    pub(super) fn of(settings: &impl Values) -> Option<Self> {
+        let strategy = |name| {
+            if settings.has(name, BY_RECORD) {
+                SubjectStrategy::Record
+            } else if settings.has(name, BY_BOTH) {
+                SubjectStrategy::TopicAndRecord
+            } else {
+                SubjectStrategy::Topic
+            }
+        };
+        let keys = settings.boolean(KEYS).then(|| strategy(KEY_STRATEGY));
+        let values = settings.boolean(VALUES).then(|| strategy(VALUE_STRATEGY));
+        keys.or(values).map(|_| Self { keys, values, reads_payloads: settings.boolean(PAYLOADS) })
+    }
+}

@@ -1,0 +1,67 @@
+//! Combines the metadata and the rules of a new schema with those of its subject. Clients run the rules; the registry only keeps them.
+
+use serde_json::Value;
+
+use crate::{index::Index, rows::Schema};
+
+pub(crate) const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
+/// The most bytes of JSON in metadata, in rules, and in the configuration of a subject.
+pub(crate) const CONTRACT_BYTES_MAX: usize = 64 << 10;
+
+impl Schema {
+    /// A schema without metadata or rules inherits those of the latest version. Otherwise a serializer that registers its plain schema
+    /// would remove a rule, such as one that encrypts a field.
+    pub(crate) fn inherit(&mut self, latest: Option<&Schema>, index: &Index, subject: &str) {
+        let combine = |own: Option<Value>, inherited: Option<&Value>, [below, above]: [&str; 2]| {
+            let own = own.or_else(|| inherited.cloned());
+            let layers = [index.config(subject, below).cloned(), own, index.config(subject, above).cloned()];
+            layers.into_iter().flatten().reduce(merged)
+        };
+        let (metadata, rules) =
+            latest.map_or((None, None), |it| (it.metadata.as_ref(), it.rule_set.as_ref()));
+        self.metadata = combine(self.metadata.take(), metadata, ["defaultMetadata", "overrideMetadata"]);
+        self.rule_set = combine(self.rule_set.take(), rules, ["defaultRuleSet", "overrideRuleSet"]);
+    }
+
+    pub(crate) fn property(&self, name: &str) -> Option<&str> {
+        self.metadata.as_ref()?["properties"][name].as_str()
+    }
+}
+
+/// Removes the fields that are null or empty, which only some clients send.
+pub(crate) fn remove_empty_fields(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_empty_fields),
+        Value::Object(fields) => fields.retain(|_, value| {
+            remove_empty_fields(value);
+            match value {
+                Value::Null => false,
+                Value::Array(items) => !items.is_empty(),
+                Value::Object(fields) => !fields.is_empty(),
+                _ => true,
+            }
+        }),
+        _ => {}
+    }
+}
+
+/// The upper value wins. In a list, a rule replaces the one with its name.
+fn merged(lower: Value, upper: Value) -> Value {
+    match (lower, upper) {
+        (Value::Object(mut fields), Value::Object(upper)) => {
+            for (name, value) in upper {
+                let field = fields.entry(name).or_insert(Value::Null);
+                *field = merged(field.take(), value);
+            }
+            fields.into()
+        }
+        (Value::Array(mut items), Value::Array(upper)) => {
+            let name = |item: &Value| item.get("name").unwrap_or(item).to_string();
+            let replaced: std::collections::HashSet<_> = upper.iter().map(name).collect();
+            items.retain(|item| !replaced.contains(&name(item)));
+            items.extend(upper);
+            items.into()
+        }
+        (_, upper) => upper,
+    }
+}

@@ -1,0 +1,105 @@
+//! Decides when two schemas are the same. The store keeps these hashes, so their inputs must never change.
+
+use std::{fmt, str::FromStr};
+
+use aws_lc_rs::digest::{Context, SHA256};
+use md5::{Digest as _, Md5};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+use serde_json::Value;
+
+use crate::{
+    contracts::RULE_LISTS,
+    rows::{Identity, Reference, Schema, to_json},
+};
+
+/// The fields that a GUID covers, in the order in which Confluent's registry hashes them.
+const METADATA_FIELDS: [&str; 3] = ["tags", "properties", "sensitive"];
+const RULE_FIELDS: [&str; 11] =
+    ["name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure", "disabled"];
+
+/// A GUID or a fingerprint. Its text is that of a UUID.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub struct Digest(pub [u8; 16]);
+
+impl Schema {
+    /// Takes the canonical forms of the schema as it is, and after normalisation.
+    pub(crate) fn identity(&self, canonical: &[u8], normalized: &[u8]) -> Identity {
+        Identity {
+            format: self.schema_type,
+            guid: self.guid(),
+            fingerprint: self.fingerprint(canonical),
+            normalized: self.fingerprint(normalized),
+        }
+    }
+
+    pub(crate) fn guid(&self) -> Digest {
+        let mut hash = Md5::new_with_prefix(&self.schema);
+        for Reference { name, subject, version } in &self.references {
+            hash.update([name.as_bytes(), subject.as_bytes(), &version.to_be_bytes()].concat());
+        }
+        if let Some(metadata) = &self.metadata {
+            hash.update([1]);
+            METADATA_FIELDS.iter().for_each(|field| add_texts(&mut hash, &metadata[field]));
+        }
+        if let Some(rules) = &self.rule_set {
+            hash.update([1]);
+            for rule in RULE_LISTS.iter().filter_map(|list| rules[list].as_array()).flatten() {
+                RULE_FIELDS.iter().for_each(|field| add_texts(&mut hash, &rule[field]));
+            }
+        }
+        Digest(hash.finalize().into())
+    }
+
+    /// The order of references means nothing, and clients differ in it.
+    fn fingerprint(&self, canonical: &[u8]) -> Digest {
+        let mut references = Vec::from_iter(&self.references);
+        references.sort();
+        let mut hash = Context::new(&SHA256);
+        hash.update(to_json(&(self.schema_type, references, &self.metadata, &self.rule_set)).as_bytes());
+        hash.update(canonical);
+        let hash = hash.finish();
+        Digest(std::array::from_fn(|at| hash.as_ref()[at]))
+    }
+}
+
+fn add_texts(hash: &mut Md5, value: &Value) {
+    match value {
+        Value::Null => {}
+        Value::Bool(flag) => hash.update([u8::from(*flag)]),
+        Value::Number(number) => hash.update(number.to_string()),
+        Value::String(text) => hash.update(text),
+        Value::Array(items) => items.iter().for_each(|item| add_texts(hash, item)),
+        Value::Object(fields) => fields.iter().for_each(|(name, value)| {
+            hash.update(name);
+            add_texts(hash, value);
+        }),
+    }
+}
+
+impl fmt::Display for Digest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        ottla_schema::SchemaName::Guid(self.0).fmt(f)
+    }
+}
+
+impl FromStr for Digest {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let hex = text.replace('-', "");
+        let number = u128::from_str_radix(&hex, 16).ok().filter(|_| hex.len() == 32);
+        number.map(|it| Self(it.to_be_bytes())).ok_or("a GUID has 32 hexadecimal digits")
+    }
+}
+
+impl Serialize for Digest {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Digest {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
+    }
+}

@@ -1,0 +1,27 @@
+//! The schema registry, with the routes of Confluent's REST API. HTTP and the command line make the same [`Call`]s.
+//!
+//! The store is the truth. Each broker has an index of it in memory, and reads the texts of schemas on demand. Any broker may write: it
+//! plans a change from its index, and the store takes the change only if no other has come first.
+//!
+//! The rules of Avro, Protobuf and JSON Schema are in `ottla-schema`.
+
+mod cache;
+mod compatibility;
+mod contracts;
+mod deletion;
+mod error;
+mod identity;
+mod index;
+mod parsing;
+mod registration;
+mod registry;
+mod routes;
+pub mod rows;
+#[cfg(test)]
+mod tests;
+
+pub use error::Error;
+pub use identity::Digest;
+pub use ottla_schema::{Definition, Format, Framed, Part, SchemaName};
+pub use registry::{Registry, RegistrySize};
+pub use routes::{Action, Call, Caller};

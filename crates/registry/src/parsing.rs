@@ -1,0 +1,159 @@
+//! Parses schemas with their references, on a worker.
+
+use std::{collections::HashSet, sync::Arc};
+
+use ottla_schema::{Definition, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import};
+use ottla_storage::BoxFuture;
+use tokio::{sync::OwnedSemaphorePermit, task::spawn_blocking};
+
+use crate::{
+    Error, Registry,
+    error::Code,
+    rows::{Identity, Reference, Schema},
+};
+
+/// A client's schema in the form in which it would be stored.
+pub(crate) struct Candidate {
+    pub(crate) schema: Schema,
+    pub(crate) identity: Identity,
+    pub(crate) is_normalized: bool,
+}
+
+/// The right to use the worker.
+pub(crate) struct Turn(Arc<OwnedSemaphorePermit>);
+
+impl Turn {
+    /// The turn lasts until the work is done, even if the caller leaves.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: Box<dyn FnOnce() -> T + Send>,
+    ) -> Result<T, Error> {
+        let permit = self.0.clone();
+        Ok(spawn_blocking(move || (work(), permit).0).await?)
+    }
+}
+
+impl Registry {
+    /// The parsed schema, if it is in memory.
+    pub fn cached_definition(&self, id: i32) -> Option<Arc<Definition>> {
+        let guid = self.index().identity(id).ok()?.guid;
+        self.definitions.get((id, guid))
+    }
+
+    /// The parsed schema. It fails with status 404 if this broker does not know the id, and with 422 if an imported schema is invalid.
+    pub fn definition(self: &Arc<Self>, id: i32) -> BoxFuture<Result<Arc<Definition>, Error>> {
+        let registry = self.clone();
+        Box::pin(async move {
+            let key = (id, registry.index().identity(id)?.guid);
+            if let Some(definition) = registry.definitions.get(key) {
+                return Ok(definition);
+            }
+            let turn = registry.turn().await?;
+            if let Some(definition) = registry.definitions.get(key) {
+                return Ok(definition);
+            }
+            let parsed = registry.parse(&turn, &*registry.schema(id).await?).await?;
+            let definition = parsed.map_err(|why| {
+                Code::InvalidSchema.because(format!("the stored schema {id} is invalid: {why}"))
+            })?;
+            let bytes = definition.memory();
+            Ok(registry.definitions.insert(key, definition, bytes))
+        })
+    }
+
+    pub(crate) async fn turn(&self) -> Result<Turn, Error> {
+        let permit =
+            self.worker.clone().acquire_owned().await.map_err(|error| Code::Unavailable.because(error))?;
+        Ok(Turn(Arc::new(permit)))
+    }
+
+    /// The inner error says why the text is invalid.
+    pub(crate) async fn parse(
+        &self,
+        turn: &Turn,
+        schema: &Schema,
+    ) -> Result<Result<Definition, String>, Error> {
+        let (format, text, imports) =
+            (schema.schema_type, schema.schema.clone(), self.imports(schema).await?);
+        turn.run(Box::new(move || Definition::parse(format, &text, &imports))).await
+    }
+
+    /// The inner error says why the text is invalid. The parsed form is large, so it does not outlast the turn.
+    pub(crate) async fn candidate(
+        &self,
+        given: &Schema,
+        normalize: bool,
+    ) -> Result<Result<Candidate, String>, Error> {
+        let turn = self.turn().await?;
+        let (mut schema, imports) = (given.clone(), self.imports(given).await?);
+        let work = move || {
+            let parsed = Definition::parse(schema.schema_type, &schema.schema, &imports)?;
+            let (text, canonical, normal_text) =
+                (parsed.text().to_owned(), parsed.canonical(), parsed.normalized());
+            drop(parsed);
+            // Qualified names can make the text longer than a schema may be. It then stays as it is.
+            let (normal_text, normal) = match Definition::parse(schema.schema_type, &normal_text, &imports) {
+                Ok(parsed) => (normal_text, parsed.canonical()),
+                Err(_) => (text.clone(), canonical.clone()),
+            };
+            schema.schema = if normalize { normal_text } else { text };
+            let identity = schema.identity(if normalize { &normal } else { &canonical }, &normal);
+            Ok(Candidate { schema, identity, is_normalized: normalize })
+        };
+        turn.run(Box::new(work)).await
+    }
+
+    /// The id of a referenced schema. Old records may need a version that is soft-deleted.
+    pub(crate) fn referenced_id(
+        &self,
+        Reference { name, subject, version }: &Reference,
+    ) -> Result<i32, Error> {
+        self.index().version(subject, *version, true).map(|it| it.id).map_err(|_| {
+            invalid(&format!("the reference '{name}' needs version {version} of the subject '{subject}', which does not exist"))
+        })
+    }
+
+    /// The texts of all references, each after its own references.
+    async fn imports(&self, schema: &Schema) -> Result<Vec<Import>, Error> {
+        let (mut imports, mut seen, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        let mut path = vec![(None, schema.references.clone().into_iter())];
+        while let Some((_, unvisited)) = path.last_mut() {
+            let Some(reference) = unvisited.next() else {
+                imports.extend(path.pop().and_then(|(import, _)| import));
+                continue;
+            };
+            // If the schema and one of its references need different versions under one name, the schema decides.
+            let reference =
+                schema.references.iter().find(|it| it.name == reference.name).unwrap_or(&reference);
+            let id = self.referenced_id(reference)?;
+            if !seen.insert((reference.name.clone(), id)) {
+                continue;
+            }
+            let referenced = self.schema(id).await?;
+            let names = referenced
+                .references
+                .iter()
+                .map(|it| size_of::<Reference>() + it.name.len() + it.subject.len());
+            bytes += referenced.schema.len() + names.sum::<usize>();
+            if seen.len() > IMPORTS_MAX || bytes > IMPORTS_BYTES_MAX {
+                return Err(invalid(&format!(
+                    "it may refer to at most {IMPORTS_MAX} schemas with {IMPORTS_BYTES_MAX} bytes, directly or indirectly"
+                )));
+            }
+            if referenced.schema_type != schema.schema_type {
+                let format = referenced.schema_type.name();
+                return Err(invalid(&format!(
+                    "the reference '{}' has another type, {format}",
+                    reference.name
+                )));
+            }
+            let import = Import { name: reference.name.clone(), text: referenced.schema.clone() };
+            path.push((Some(import), referenced.references.clone().into_iter()));
+        }
+        Ok(imports)
+    }
+}
+
+pub(crate) fn invalid(why: &str) -> Error {
+    Code::InvalidSchema.because(format!("Invalid schema: {why}"))
+}

@@ -1,0 +1,221 @@
+//! Keeps the index in step with the store, and commits changes.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use ottla_schema::Definition;
+use ottla_storage::{BoxFuture, SchemaChange, SchemaRow, StateStoreError, Storage};
+use parking_lot::{RwLock, RwLockReadGuard};
+use tokio::{
+    sync::{Mutex, Semaphore},
+    task::yield_now,
+    time::timeout,
+};
+
+use crate::{
+    Digest, Error,
+    cache::Cache,
+    error::Code,
+    index::{Index, JSON_GROWTH},
+    rows::Schema,
+};
+
+/// How many rows are read and applied in one step.
+const ROWS_PER_STEP: usize = 500;
+/// How long a reader waits for the changes of other brokers.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+
+/// The schema registry of a broker.
+pub struct Registry {
+    storage: Arc<dyn Storage>,
+    index: RwLock<Index>,
+    index_bytes_max: usize,
+    pub(crate) list_bytes_max: usize,
+    texts: Cache<Schema>,
+    pub(crate) definitions: Cache<Definition>,
+    /// Held while rows are read. It has the incarnation in which a broker of a cluster has built the index.
+    following: Mutex<Option<u64>>,
+    /// Held from the plan of a change to its commit, so that the changes of one broker never conflict.
+    pub(crate) changing: Mutex<()>,
+    /// Held while a long list is built, which bounds the memory of all lists.
+    pub(crate) listing: Mutex<()>,
+    /// One schema at a time is parsed or compared, which bounds the memory for that.
+    pub(crate) worker: Arc<Semaphore>,
+}
+
+/// The contents of a registry, with those that are soft-deleted.
+#[derive(Clone, Copy, Debug)]
+pub struct RegistrySize {
+    pub schemas: usize,
+    pub subjects: usize,
+    pub versions: usize,
+    /// An estimate of the memory of its index and caches.
+    pub bytes: usize,
+    /// Whether the index has nine tenths of the memory that it may take.
+    pub is_almost_full: bool,
+}
+
+impl Registry {
+    /// An empty registry that may grow to `memory_bytes`. [`follow`](Self::follow) loads it.
+    pub fn new(storage: Arc<dyn Storage>, memory_bytes: usize) -> Arc<Self> {
+        Arc::new(Self {
+            storage,
+            index: RwLock::default(),
+            index_bytes_max: memory_bytes / 16 * 13,
+            list_bytes_max: memory_bytes / 2,
+            texts: Cache::new(memory_bytes / 16),
+            definitions: Cache::new(memory_bytes / 8),
+            following: Mutex::default(),
+            changing: Mutex::default(),
+            listing: Mutex::default(),
+            worker: Arc::new(Semaphore::new(1)),
+        })
+    }
+
+    /// Reads all changes that the store has completed before this call.
+    pub fn follow(self: &Arc<Self>) -> BoxFuture<Result<(), StateStoreError>> {
+        let registry = self.clone();
+        Box::pin(async move {
+            let mut built_in = registry.following.lock().await;
+            let incarnation = registry.storage.cluster().map(|cluster| cluster.view().versions.incarnation);
+            if *built_in == incarnation {
+                return registry.read_rows(&registry.index).await;
+            }
+            // The database may be a restored copy now, whose revisions mean other rows.
+            let fresh = RwLock::default();
+            registry.read_rows(&fresh).await?;
+            std::mem::swap(&mut *registry.index.write(), &mut *fresh.write());
+            *built_in = incarnation;
+            Ok(())
+        })
+    }
+
+    /// In a cluster, learns of the schemas that other brokers have just registered. Call it before you call a schema unknown.
+    pub async fn catch_up(self: &Arc<Self>) -> Result<(), Error> {
+        if self.storage.cluster().is_none() {
+            return Ok(());
+        }
+        let silent = |_| Code::Unavailable.because("the cluster's database does not answer; try again");
+        Ok(timeout(CATCH_UP_MAX, self.follow()).await.map_err(silent)??)
+    }
+
+    pub fn size(&self) -> RegistrySize {
+        let index = self.index();
+        let [schemas, subjects, versions] = index.counts();
+        RegistrySize {
+            schemas,
+            subjects,
+            versions,
+            is_almost_full: index.bytes > self.index_bytes_max / 10 * 9,
+            bytes: index.bytes + self.texts.bytes() + self.definitions.bytes(),
+        }
+    }
+
+    /// The ids of the schema with this GUID. Only an import can give it more than one.
+    pub fn ids_of(&self, guid: Digest) -> Vec<i32> {
+        self.index().ids(guid, |it| it.guid).collect()
+    }
+
+    /// Whether this schema is a version of this subject. Soft-deleted versions count.
+    pub fn is_in_subject(&self, id: i32, subject: &str) -> bool {
+        self.index().uses_in(id, subject).next().is_some()
+    }
+
+    /// The same for any subject that begins with `prefix`.
+    pub fn is_in_subject_with_prefix(&self, id: i32, prefix: &str) -> bool {
+        self.index().uses(id, prefix).next().is_some_and(|(subject, _)| subject.starts_with(prefix))
+    }
+
+    pub(crate) fn index(&self) -> RwLockReadGuard<'_, Index> {
+        self.index.read()
+    }
+
+    pub(crate) async fn schema(&self, id: i32) -> Result<Arc<Schema>, Error> {
+        let key = (id, self.index().identity(id)?.guid);
+        if let Some(schema) = self.texts.get(key) {
+            return Ok(schema);
+        }
+        let body = self.storage.schemas().schema_body(id).await?.ok_or_else(|| Error::no_schema(id))?;
+        let schema: Schema = serde_json::from_str(&body)
+            .map_err(|error| Code::Store.because(format!("the stored schema {id} is damaged: {error}")))?;
+        let contracts = [&schema.metadata, &schema.rule_set].into_iter().flatten();
+        let bytes = body.len() + contracts.map(|it| it.to_string().len() * JSON_GROWTH).sum::<usize>();
+        Ok(self.texts.insert(key, schema, bytes))
+    }
+
+    /// Plans and commits a change that needs only the index.
+    pub(crate) async fn change(
+        self: &Arc<Self>,
+        plan: &(dyn Fn(&Index) -> Result<Planned, Error> + Sync),
+    ) -> Result<String, Error> {
+        let _changing = self.changing.lock().await;
+        loop {
+            let seen = self.current_revision().await?;
+            let Planned { rows, answer } = plan(&self.index())?;
+            if self.commit(seen, rows).await? {
+                return Ok(answer);
+            }
+        }
+    }
+
+    pub(crate) async fn current_revision(self: &Arc<Self>) -> Result<u64, Error> {
+        self.follow().await?;
+        Ok(self.index().revision)
+    }
+
+    /// Returns `false` if another broker has changed the registry after the revision `seen`.
+    pub(crate) async fn commit(self: &Arc<Self>, seen: u64, rows: Vec<SchemaChange>) -> Result<bool, Error> {
+        if rows.is_empty() {
+            return Ok(true);
+        }
+        let registry = self.clone();
+        // The index must learn of the change even if the caller leaves.
+        let committing = tokio::spawn(async move {
+            let is_committed = registry.storage.schemas().change_schemas(seen, rows).await?;
+            if is_committed {
+                registry.follow().await?;
+            }
+            Ok(is_committed)
+        });
+        committing.await?
+    }
+
+    pub(crate) fn check_room(&self, index: &Index) -> Result<(), Error> {
+        if index.bytes >= self.index_bytes_max {
+            return Err(Code::NotPermitted.because(
+                "the registry has used up its memory; raise memory.budget, or delete subjects permanently",
+            ));
+        }
+        Ok(())
+    }
+
+    async fn read_rows(&self, index: &RwLock<Index>) -> Result<(), StateStoreError> {
+        loop {
+            let revision = index.read().revision;
+            let rows = self.storage.schemas().schema_rows(revision, ROWS_PER_STEP).await?;
+            apply(&mut index.write(), &rows)?;
+            if rows.len() < ROWS_PER_STEP {
+                return Ok(());
+            }
+            yield_now().await;
+        }
+    }
+}
+
+/// The rows of a change, and the JSON that answers it.
+pub(crate) struct Planned {
+    pub(crate) rows: Vec<SchemaChange>,
+    pub(crate) answer: String,
+}
+
+fn apply(index: &mut Index, rows: &[SchemaRow]) -> Result<(), StateStoreError> {
+    rows.iter().try_for_each(|row| {
+        let damaged = |error| format!("the row {:?} of the schema registry is damaged: {error}", row.key);
+        index.apply(row).map_err(|error| StateStoreError::Failed(damaged(error).into()))
+    })
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.size().fmt(f)
+    }
+}

@@ -1,0 +1,190 @@
+//! Reads the parts of a request: names, parameters and the body.
+
+use std::{borrow::Cow, sync::Arc};
+
+use ottla_schema::{Format, IMPORTS_MAX, SCHEMA_BYTES_MAX};
+use serde::Deserialize;
+use serde_json::{Map, Value, value::RawValue};
+
+use super::{Action, Caller};
+use crate::{
+    Error, Registry,
+    contracts::{CONTRACT_BYTES_MAX, remove_empty_fields},
+    error::Code,
+    index::LATEST,
+    parsing::invalid,
+    registration::Submission,
+    rows::{Reference, Schema},
+};
+
+/// The longest name of a subject or a reference.
+const NAME_BYTES_MAX: usize = 1000;
+/// Subjects in the default context may have this prefix.
+pub(super) const DEFAULT_CONTEXT: &str = ":.:";
+
+pub(super) struct Request<'a> {
+    pub(super) registry: &'a Arc<Registry>,
+    pub(super) caller: &'a dyn Caller,
+    pub(super) query: &'a str,
+    pub(super) body: &'a [u8],
+}
+
+/// For a missing value, clients send nothing, null, an empty text, 0 or -1.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SchemaBody<'a> {
+    schema: Option<String>,
+    schema_type: Option<String>,
+    references: Option<Vec<Reference>>,
+    #[serde(borrow)]
+    metadata: Option<&'a RawValue>,
+    rule_set: Option<&'a RawValue>,
+    version: Option<i32>,
+    id: Option<i32>,
+    guid: Option<String>,
+    deleted: Option<bool>,
+}
+
+impl Request<'_> {
+    pub(super) fn parameters(&self, name: &str) -> impl Iterator<Item = Cow<'_, str>> {
+        form_urlencoded::parse(self.query.as_bytes()).filter(move |it| it.0 == name).map(|it| it.1)
+    }
+
+    /// Empty if it is missing.
+    pub(super) fn parameter(&self, name: &str) -> Cow<'_, str> {
+        self.parameters(name).next().unwrap_or_default()
+    }
+
+    /// Python's client writes `True`.
+    pub(super) fn flag(&self, name: &str) -> bool {
+        self.parameter(name).eq_ignore_ascii_case("true")
+    }
+
+    pub(super) fn check(&self, action: Action, subject: &str) -> Result<(), Error> {
+        match self.caller.may(action, subject) {
+            true => Ok(()),
+            false => Err(Code::Denied.because(self.caller.refuse(action, subject))),
+        }
+    }
+
+    /// The subject that a name stands for, if the caller may do this with it.
+    pub(super) fn subject(&self, action: Action, name: &str) -> Result<String, Error> {
+        let name = subject_name(name)?;
+        self.check(action, name)?;
+        let index = self.registry.index();
+        let alias = index.settings(name).and_then(|it| subject_name(it.config.get("alias")?.as_str()?).ok());
+        alias.map_or(Ok(()), |alias| self.check(action, alias))?;
+        Ok(alias.unwrap_or(name).into())
+    }
+
+    pub(super) async fn submission(&self, action: Action, name: &str) -> Result<Submission, Error> {
+        let subject = self.subject(action, name)?;
+        let body: SchemaBody<'_> = parse(self.body)?;
+        let contract = |json: Option<&RawValue>| {
+            json.map(|it| small_object(it.get().as_bytes()).map(Value::from)).transpose()
+        };
+        let (metadata, rule_set) = (contract(body.metadata)?, contract(body.rule_set)?);
+        let schema = match body.schema.filter(|text| !text.is_empty()) {
+            Some(text) if text.len() > SCHEMA_BYTES_MAX => {
+                return Err(invalid(&format!("it has more than {SCHEMA_BYTES_MAX} bytes")));
+            }
+            Some(text) => Schema {
+                schema_type: format(&body.schema_type.unwrap_or_default())?,
+                references: self.references(body.references.unwrap_or_default())?,
+                metadata,
+                rule_set,
+                schema: text,
+            },
+            // The client gives the latest schema other metadata or rules.
+            None => {
+                let latest = self.registry.index().version(&subject, LATEST, false).ok();
+                let latest = latest.filter(|_| metadata.is_some() || rule_set.is_some());
+                let id = latest
+                    .ok_or_else(|| invalid("the body needs a field \"schema\" with the schema as a string"))?
+                    .id;
+                Schema { metadata, rule_set, ..Schema::clone(&*self.registry.schema(id).await?) }
+            }
+        };
+        Ok(Submission {
+            normalize: self.flag("normalize")
+                || self.registry.index().config(&subject, "normalize") == Some(&true.into()),
+            subject,
+            schema,
+            version: body.version.filter(|it| *it > 0),
+            id: body.id.filter(|it| *it > 0),
+            guid: body.guid.filter(|it| !it.is_empty()).map(|it| it.parse()).transpose().map_err(invalid)?,
+            is_deleted: body.deleted.unwrap_or(false),
+        })
+    }
+
+    /// A reference to the latest version is stored with that version's number.
+    fn references(&self, mut references: Vec<Reference>) -> Result<Vec<Reference>, Error> {
+        if references.len() > IMPORTS_MAX || references.iter().any(|it| it.name.len() > NAME_BYTES_MAX) {
+            return Err(invalid(&format!(
+                "it may have {IMPORTS_MAX} references, with names of up to {NAME_BYTES_MAX} bytes"
+            )));
+        }
+        for reference in &mut references {
+            reference.subject = self.subject(Action::Read, &reference.subject)?;
+            if reference.version == LATEST {
+                let latest = self.registry.index().version(&reference.subject, LATEST, false);
+                reference.version = latest.map_err(|error| invalid(&error.to_string()))?.number;
+            }
+        }
+        Ok(references)
+    }
+}
+
+pub(super) fn subject_name(name: &str) -> Result<&str, Error> {
+    let name = name.strip_prefix(DEFAULT_CONTEXT).unwrap_or(name);
+    if name.starts_with(":.") {
+        return Err(Code::InvalidSubject
+            .because(format!("the subject '{name}' names a context, but Ottla has only the default one")));
+    }
+    if matches!(name, "" | "." | "..") || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
+        return Err(Code::InvalidSubject.because(format!(
+            "a subject has 1 to {NAME_BYTES_MAX} bytes without control characters, and is neither '.' nor '..'"
+        )));
+    }
+    Ok(name)
+}
+
+pub(super) fn version_number(text: &str) -> Result<i32, Error> {
+    match text.parse() {
+        Ok(number @ (LATEST | 1..)) => Ok(number),
+        _ if text.eq_ignore_ascii_case("latest") => Ok(LATEST),
+        _ => {
+            Err(Code::InvalidVersion
+                .because(format!("'{text}' is no version; write a number from 1, or latest")))
+        }
+    }
+}
+
+/// Metadata, rules or a configuration.
+pub(super) fn small_object(json: &[u8]) -> Result<Map<String, Value>, Error> {
+    if json.len() > CONTRACT_BYTES_MAX {
+        return Err(too_large_contract());
+    }
+    let mut value = parse(json)?;
+    remove_empty_fields(&mut value);
+    match value {
+        Value::Object(fields) => Ok(fields),
+        _ => Err(Code::BadRequest.because("metadata, rules and a configuration must be JSON objects")),
+    }
+}
+
+pub(super) fn too_large_contract() -> Error {
+    Code::TooLarge
+        .because(format!("metadata, rules and a configuration may each have {CONTRACT_BYTES_MAX} bytes"))
+}
+
+fn format(name: &str) -> Result<Format, Error> {
+    let format = if name.is_empty() { Some(Format::Avro) } else { Format::named(&name.to_ascii_uppercase()) };
+    format.ok_or_else(|| invalid("schemaType must be AVRO, PROTOBUF or JSON"))
+}
+
+fn parse<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Error> {
+    serde_json::from_slice(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)).map_err(|error| {
+        Code::BadRequest.because(format!("the body is not the expected JSON in UTF-8: {error}"))
+    })
+}

@@ -1,0 +1,126 @@
+//! The routes that name a schema by its id or its GUID, and the JSON of a schema.
+
+use std::sync::Arc;
+
+use ottla_schema::Format;
+use ottla_storage::SchemaKey;
+use serde::Serialize;
+
+use super::{Action, Answer, Request};
+use crate::{
+    Digest, Error,
+    error::Code,
+    index::{GLOBAL, Index, Version},
+    registry::Planned,
+    rows::{Mode, Schema, removal, to_json},
+};
+
+#[derive(Serialize)]
+struct Described<'a> {
+    #[serde(flatten)]
+    place: Option<Place<'a>>,
+    id: i32,
+    guid: Digest,
+    #[serde(flatten)]
+    schema: &'a Schema,
+    #[serde(rename = "maxId", skip_serializing_if = "Option::is_none")]
+    highest_id: Option<i32>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Place<'a> {
+    subject: &'a str,
+    version: i32,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    deleted: bool,
+}
+
+impl Request<'_> {
+    /// The id in a path, if the caller may read its schema.
+    pub(super) fn id(&self, text: &str) -> Result<i32, Error> {
+        self.first_readable(&Vec::from_iter(text.parse()), text)
+    }
+
+    pub(super) fn id_of_guid(&self, text: &str) -> Result<i32, Error> {
+        self.first_readable(&text.parse().map(|guid| self.registry.ids_of(guid)).unwrap_or_default(), text)
+    }
+
+    pub(super) async fn schema_json(&self, id: i32, place: Option<Place<'_>>) -> Answer {
+        let schema = &*self.formatted(id).await?;
+        let guid = self.registry.index().identity(id)?.guid;
+        let highest_id = self.flag("fetchMaxId").then(|| self.registry.index().highest_id);
+        Ok(to_json(&Described { place, id, guid, schema, highest_id }))
+    }
+
+    pub(super) async fn version_json(&self, subject: &str, version: Version) -> Answer {
+        self.schema_json(
+            version.id,
+            Some(Place { subject, version: version.number, deleted: version.is_deleted }),
+        )
+        .await
+    }
+
+    pub(super) async fn schema_text(&self, id: i32) -> Answer {
+        Ok(self.formatted(id).await?.schema.clone())
+    }
+
+    pub(super) fn subjects_of(&self, id: i32) -> Answer {
+        let mut uses = self.visible_uses(id);
+        uses.dedup_by(|a, b| a.0 == b.0);
+        self.list(&mut uses.iter().map(|(subject, _)| to_json(subject)))
+    }
+
+    pub(super) fn versions_of(&self, id: i32) -> Answer {
+        let place = |(subject, version): (Arc<str>, i32)| {
+            to_json(&Place { subject: &subject, version, deleted: false })
+        };
+        self.list(&mut self.visible_uses(id).into_iter().map(place))
+    }
+
+    /// Ottla's own route: new ids will be higher than this one, which another registry has given out and deleted.
+    pub(super) async fn reserve(&self, text: &str) -> Answer {
+        self.check(Action::Configure, GLOBAL)?;
+        let id: i32 = text.parse().map_err(|_| Error::no_schema(text))?;
+        let plan = |index: &Index| {
+            if index.mode(GLOBAL) != Mode::Import {
+                return Err(Code::NotPermitted.because("the registry is not in import mode"));
+            }
+            let row = (id > index.highest_id).then(|| removal(SchemaKey::Schema(id)));
+            Ok(Planned { rows: Vec::from_iter(row), answer: "{}".into() })
+        };
+        self.registry.change(&plan).await.inspect(|_| self.caller.audit("reserved schema ids", text))
+    }
+
+    fn visible_uses(&self, id: i32) -> Vec<(Arc<str>, i32)> {
+        let (with_deleted, index) = (self.flag("deleted"), self.registry.index());
+        let uses = index.uses(id, "").filter(|(_, it)| with_deleted || !it.is_deleted);
+        let mut uses = Vec::from_iter(uses.map(|(subject, it)| (subject.clone(), it.number)));
+        drop(index);
+        uses.retain(|(subject, _)| self.caller.may(Action::Read, subject));
+        uses
+    }
+
+    fn first_readable(&self, ids: &[i32], name: &str) -> Result<i32, Error> {
+        if let Some(id) = ids.iter().find(|id| self.registry.may_read(self.caller, **id)) {
+            return Ok(*id);
+        }
+        let index = self.registry.index();
+        let (subject, _) =
+            ids.iter().find_map(|id| index.uses(*id, "").next()).ok_or_else(|| Error::no_schema(name))?;
+        // Only the audit log may name the subject.
+        self.caller.refuse(Action::Read, subject);
+        Err(Code::Denied.because(format!(
+            "reading schema {name} needs the permission Describe on the topic of one of its subjects"
+        )))
+    }
+
+    /// With `format=serialized`, a Protobuf schema is its descriptor.
+    async fn formatted(&self, id: i32) -> Result<Arc<Schema>, Error> {
+        let schema = self.registry.schema(id).await?;
+        if schema.schema_type != Format::Protobuf || self.parameter("format") != "serialized" {
+            return Ok(schema);
+        }
+        let descriptor = self.registry.definition(id).await?.serialized().unwrap_or_default();
+        Ok(Arc::new(Schema { schema: descriptor, ..Schema::clone(&schema) }))
+    }
+}

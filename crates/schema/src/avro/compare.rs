@@ -1,0 +1,299 @@
+//! Decides whether one schema reads all data of another, by Avro's schema resolution. Logical types do not count.
+//!
+//! Each pair of named types is compared once, from a queue. That gives its conditions. Failures then spread to the
+//! pairs that depend on them. So recursive types need no special case, and a long chain of types needs no stack.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    mem,
+};
+
+use super::schema::{Schema, Type, split_name};
+use crate::{Difference, Direction, Steps, TooCostly, definition::DIFFERENCES_MAX, mismatch::Path};
+
+/// The price of a stored pair or condition. It lets the steps limit the memory too.
+const STORING_STEPS: u64 = 12;
+
+pub(super) fn differences(
+    new: &Schema,
+    old: &Schema,
+    direction: Direction,
+    steps: &mut Steps,
+) -> Result<Vec<Difference>, TooCostly> {
+    let (reader, writer) = if direction == Direction::Backward { (new, old) } else { (old, new) };
+    let pairs = vec![Pair::new(&reader.root, &writer.root)];
+    let mut comparison = Comparison {
+        reader,
+        writer,
+        direction,
+        steps,
+        pairs,
+        indexes: HashMap::new(),
+        conditions: Vec::new(),
+    };
+    let mut next = 0;
+    while next < comparison.pairs.len() {
+        comparison.compare_pair(next)?;
+        next += 1;
+    }
+    comparison.spread_failures();
+    Ok(comparison.report())
+}
+
+struct Comparison<'a> {
+    reader: &'a Schema,
+    writer: &'a Schema,
+    direction: Direction,
+    steps: &'a mut Steps,
+    /// The roots come first.
+    pairs: Vec<Pair<'a>>,
+    /// The pair for two indexes into [`Schema::named`].
+    indexes: HashMap<(usize, usize), usize>,
+    /// Sorted by their pairs.
+    conditions: Vec<Condition<'a>>,
+}
+
+struct Pair<'a> {
+    reader: &'a Type,
+    writer: &'a Type,
+    /// The conditions that have this pair as a candidate.
+    dependents: Vec<usize>,
+}
+
+/// A condition holds if one of its candidates is compatible. A pair is compatible if all its conditions hold.
+struct Condition<'a> {
+    place: Place<'a>,
+    candidates_left: usize,
+    cause: Cause<'a>,
+}
+
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    pair: usize,
+    field: Option<&'a str>,
+    /// The number of arrays and maps between the field and the type.
+    nesting: usize,
+}
+
+/// The explanation for a condition that fails.
+#[derive(Clone, Copy)]
+enum Cause<'a> {
+    Pair(usize),
+    Conflict(Conflict<'a>),
+}
+
+#[derive(Clone, Copy)]
+enum Conflict<'a> {
+    Type { read: &'a Type, written: &'a Type },
+    Size { read: usize, written: usize },
+    Symbol(&'a str),
+    NoDefault,
+    SeveralFields,
+}
+
+impl<'a> Pair<'a> {
+    fn new(reader: &'a Type, writer: &'a Type) -> Self {
+        Self { reader, writer, dependents: Vec::new() }
+    }
+}
+
+impl<'a> Comparison<'a> {
+    fn compare_pair(&mut self, pair: usize) -> Result<(), TooCostly> {
+        let place = Place { pair, field: None, nesting: 0 };
+        match (self.pairs[pair].reader, self.pairs[pair].writer) {
+            (&Type::Fixed(read, _), &Type::Fixed(written, _)) if read != written => {
+                self.conflict(place, Conflict::Size { read, written })?;
+            }
+            (Type::Fixed(..) | Type::Enum { has_default: true, .. }, _) => {}
+            (Type::Enum { symbols: known, .. }, Type::Enum { symbols, .. }) => {
+                self.steps.take(symbols.list.len() as u64)?;
+                for symbol in symbols.list.iter().filter(|it| known.position(it).is_none()) {
+                    self.conflict(place, Conflict::Symbol(symbol))?;
+                }
+            }
+            (Type::Record(names, fields), Type::Record(written_names, written)) => {
+                for (name, field) in names.list.iter().zip(fields) {
+                    self.steps.take(1 + field.aliases.len() as u64)?;
+                    let place = Place { field: Some(name), ..place };
+                    let mut found =
+                        field.aliases.iter().chain([name]).filter_map(|it| written_names.position(it));
+                    match (found.next(), found.next()) {
+                        (Some(at), None) => self.compare_types(place, &field.of, &written[at].of)?,
+                        (Some(_), Some(_)) => self.conflict(place, Conflict::SeveralFields)?,
+                        (None, _) if field.default.is_none() => self.conflict(place, Conflict::NoDefault)?,
+                        (None, _) => {}
+                    }
+                }
+            }
+            (read, written) => self.compare_types(place, read, written)?,
+        }
+        Ok(())
+    }
+
+    /// Each branch of the writer needs a branch of the reader.
+    fn compare_types(
+        &mut self,
+        place: Place<'a>,
+        read: &'a Type,
+        written: &'a Type,
+    ) -> Result<(), TooCostly> {
+        self.steps.take((read.branches().len() + written.branches().len()) as u64)?;
+        let (mut by_name, mut by_alias) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
+        for branch in read.branches() {
+            let &Type::Named(index) = branch else { continue };
+            let named = &self.reader.named[index];
+            self.steps.take(4 * (1 + named.aliases.len() as u64))?;
+            by_name.entry((named.of.kind(), split_name(&named.name).1)).or_default().push(index);
+            for alias in &named.aliases {
+                by_alias.entry((named.of.kind(), alias.as_str())).or_default().push(index);
+            }
+        }
+        for written in written.branches() {
+            if let &Type::Named(index) = written {
+                let named = &self.writer.named[index];
+                let (kind, name) = (named.of.kind(), named.name.as_str());
+                let found = [by_name.get(&(kind, split_name(name).1)), by_alias.get(&(kind, name))];
+                let candidates: Vec<_> = found.into_iter().flatten().flatten().copied().collect();
+                self.require_one(place, &candidates, index, Conflict::Type { read, written })?;
+                continue;
+            }
+            // A union has at most ten branches without a name, so this search is not quadratic.
+            match (read.branches().iter().find(|it| accepts(it, written)), written) {
+                (Some(Type::Array(read) | Type::Map(read)), Type::Array(written) | Type::Map(written)) => {
+                    self.compare_types(Place { nesting: place.nesting + 1, ..place }, read, written)?;
+                }
+                (Some(_), _) => {}
+                (None, _) => self.conflict(place, Conflict::Type { read, written })?,
+            }
+        }
+        Ok(())
+    }
+
+    fn require_one(
+        &mut self,
+        place: Place<'a>,
+        candidates: &[usize],
+        written: usize,
+        if_none: Conflict<'a>,
+    ) -> Result<(), TooCostly> {
+        let mut cause = Cause::Conflict(if_none);
+        for &read in candidates {
+            self.steps.take(STORING_STEPS)?;
+            let (reader, writer) = (&self.reader.named[read], &self.writer.named[written]);
+            let pair = *self.indexes.entry((read, written)).or_insert_with(|| {
+                self.pairs.push(Pair::new(&reader.of, &writer.of));
+                self.pairs.len() - 1
+            });
+            self.pairs[pair].dependents.push(self.conditions.len());
+            if read == candidates[0] || reader.name == writer.name {
+                cause = Cause::Pair(pair);
+            }
+        }
+        self.conditions.push(Condition { place, candidates_left: candidates.len(), cause });
+        self.steps.take(STORING_STEPS)
+    }
+
+    fn conflict(&mut self, place: Place<'a>, conflict: Conflict<'a>) -> Result<(), TooCostly> {
+        self.conditions.push(Condition { place, candidates_left: 0, cause: Cause::Conflict(conflict) });
+        self.steps.take(STORING_STEPS)
+    }
+
+    fn spread_failures(&mut self) {
+        let mut failed: Vec<_> =
+            self.conditions.iter().filter(|it| it.candidates_left == 0).map(|it| it.place.pair).collect();
+        while let Some(pair) = failed.pop() {
+            for dependent in mem::take(&mut self.pairs[pair].dependents) {
+                let condition = &mut self.conditions[dependent];
+                condition.candidates_left -= 1;
+                if condition.candidates_left == 0 {
+                    failed.push(condition.place.pair);
+                }
+            }
+        }
+    }
+
+    /// Reports each conflict once, with its shortest path.
+    fn report(&self) -> Vec<Difference> {
+        let (mut differences, mut queue) = (Vec::new(), VecDeque::from([0]));
+        let mut origins = vec![None; self.pairs.len()];
+        while let Some(pair) = queue.pop_front() {
+            let start = self.conditions.partition_point(|it| it.place.pair < pair);
+            let conditions = self.conditions[start..].iter().take_while(|it| it.place.pair == pair);
+            for &Condition { place, cause, .. } in conditions.filter(|it| it.candidates_left == 0) {
+                match cause {
+                    Cause::Pair(inner) if origins[inner].is_none() => {
+                        origins[inner] = Some(place);
+                        queue.push_back(inner);
+                    }
+                    Cause::Conflict(conflict) if differences.len() < DIFFERENCES_MAX => {
+                        differences.push(Difference {
+                            path: self.path(place, &origins),
+                            reason: self.reason(conflict),
+                        });
+                    }
+                    _ => {}
+                }
+            }
+        }
+        differences
+    }
+
+    /// A path begins with the outermost named type.
+    fn path(&self, place: Place<'_>, origins: &[Option<Place<'_>>]) -> String {
+        let (mut path, mut outermost) = (Path::default(), 0);
+        for place in std::iter::successors(Some(place), |it| origins[it.pair]).filter(|it| it.pair != 0) {
+            (0..place.nesting).for_each(|_| path.prepend("[]"));
+            place.field.into_iter().for_each(|it| path.prepend(it));
+            outermost = place.pair;
+        }
+        let named = self.reader.named.iter().find(|it| std::ptr::eq(&it.of, self.pairs[outermost].reader));
+        path.prepend(named.map_or("schema", |it| split_name(&it.name).1));
+        path.to_string()
+    }
+
+    fn reason(&self, conflict: Conflict<'_>) -> String {
+        let either =
+            |backward, forward| if self.direction == Direction::Backward { backward } else { forward };
+        let (reader, writer) = (either("new", "old"), either("old", "new"));
+        match conflict {
+            Conflict::Type { read, written } => {
+                let has_its_kind = |it| self.reader.resolve(it).kind() == self.writer.resolve(written).kind();
+                let remedy = if read.branches().iter().any(has_its_kind) {
+                    either("keep the type, or add its full name to the aliases of its successor", "keep the old types and their names")
+                } else {
+                    either("keep the old type, alone or in a union", "keep the old type, and add a field for the new one")
+                };
+                let (read, written) = (self.reader.describe(read), self.writer.describe(written));
+                format!("the {reader} schema expects {read}, but the {writer} schema can write {written}; {remedy}")
+            }
+            Conflict::Size { read, written } => {
+                format!("the {reader} schema expects {read} bytes, but the {writer} schema writes {written}; keep the size")
+            }
+            Conflict::Symbol(symbol) => format!(
+                "the {reader} schema lacks the symbol {symbol}; {}",
+                either("keep the symbol, or give the enum a default", "first register a version whose enum has a default")
+            ),
+            Conflict::NoDefault => either(
+                "the new schema adds this field without a default; give it a default, or an alias if it was renamed",
+                "the new schema removes this field, which has no default in the old schema; keep it, or first register a version with a default",
+            )
+            .into(),
+            Conflict::SeveralFields => format!(
+                "its name and aliases in the {reader} schema match the fields of the {writer} schema more than once; {}",
+                either("remove an alias", "first register a version without the alias")
+            ),
+        }
+    }
+}
+
+/// Whether the kinds are equal, or Avro promotes the written one.
+fn accepts(read: &Type, written: &Type) -> bool {
+    mem::discriminant(read) == mem::discriminant(written)
+        || matches!(
+            (written, read),
+            (Type::Int(_), Type::Long(_))
+                | (Type::Int(_) | Type::Long(_) | Type::Float, Type::Float | Type::Double)
+                | (Type::String, Type::Bytes(_))
+                | (Type::Bytes(_), Type::String)
+        )
+}

@@ -1,0 +1,255 @@
+//! A schema of any format, as a registry needs it: checked, comparable, and able to read and write payloads.
+//!
+//! The limits and rules that all formats share live here. Nothing here opens a file or a connection.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{avro, json_schema, protobuf};
+
+/// The maximum size of a schema's text.
+pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of a schema's direct and indirect references.
+pub const IMPORTS_MAX: usize = 1000;
+/// The maximum size of the texts of those references together.
+pub const IMPORTS_BYTES_MAX: usize = 4 << 20;
+/// A comparison reports at most this many differences.
+pub(crate) const DIFFERENCES_MAX: usize = 20;
+
+/// The language of a schema.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Format {
+    #[default]
+    Avro,
+    Protobuf,
+    Json,
+}
+
+impl Format {
+    /// The `schemaType` of the REST API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+
+    /// The format with exactly this [name](Self::name).
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Avro, Self::Protobuf, Self::Json].into_iter().find(|it| it.name() == name)
+    }
+}
+
+/// A schema that another one refers to, directly or indirectly.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Import {
+    pub name: String,
+    pub text: String,
+}
+
+/// Says which of two schemas reads the data of the other.
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
+pub enum Direction {
+    /// The new schema reads data of the old one.
+    Backward,
+    /// The old schema reads data of the new one.
+    Forward,
+}
+
+/// An incompatible change.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Difference {
+    /// The field or type that has changed.
+    pub path: String,
+    /// The change and its remedy, in plain words.
+    pub reason: String,
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.path, self.reason)
+    }
+}
+
+/// Counts the work of one comparison. A step is about one lookup in a map.
+#[derive(Debug, Default)]
+pub struct Steps(u64);
+
+impl Steps {
+    /// The allowance of one comparison.
+    pub const MAX: u64 = 2_000_000;
+
+    pub fn used(&self) -> u64 {
+        self.0
+    }
+
+    /// # Errors
+    /// The allowance is spent.
+    pub fn take(&mut self, steps: u64) -> Result<(), TooCostly> {
+        self.0 = self.0.saturating_add(steps);
+        if self.0 <= Self::MAX { Ok(()) } else { Err(TooCostly) }
+    }
+}
+
+/// A comparison has ended without a verdict.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("the schemas are too costly to compare")]
+pub struct TooCostly;
+
+/// A valid schema with its references.
+pub struct Definition(Parsed);
+
+enum Parsed {
+    Avro(Box<avro::Definition>),
+    Protobuf(Box<protobuf::Definition>),
+    Json(Box<json_schema::Definition>),
+}
+
+macro_rules! in_its_format {
+    ($definition:ident.$($call:tt)+) => {
+        match &$definition.0 {
+            Parsed::Avro(it) => it.$($call)+,
+            Parsed::Protobuf(it) => it.$($call)+,
+            Parsed::Json(it) => it.$($call)+,
+        }
+    };
+}
+
+impl Definition {
+    /// Protobuf comes as text or as a descriptor in Base64. Each import follows the imports that it needs.
+    ///
+    /// # Errors
+    /// The schema is invalid or exceeds a limit.
+    pub fn parse(format: Format, text: &str, imports: &[Import]) -> Result<Self, String> {
+        if imports.len() > IMPORTS_MAX {
+            return Err(format!("it has more than {IMPORTS_MAX} references"));
+        }
+        if imports.iter().map(|it| it.text.len()).sum::<usize>() > IMPORTS_BYTES_MAX {
+            return Err(format!("its references have more than {IMPORTS_BYTES_MAX} bytes"));
+        }
+        let text = clean(text);
+        if text.len() > SCHEMA_BYTES_MAX {
+            return Err(format!("it has more than {SCHEMA_BYTES_MAX} bytes"));
+        }
+        let imports: Vec<_> =
+            imports.iter().map(|it| Import { name: it.name.clone(), text: clean(&it.text) }).collect();
+        Ok(Self(match format {
+            Format::Avro => Parsed::Avro(avro::Definition::parse(&text, &imports)?.into()),
+            Format::Protobuf => Parsed::Protobuf(protobuf::Definition::parse(&text, &imports)?.into()),
+            Format::Json => Parsed::Json(json_schema::Definition::parse(&text, &imports)?.into()),
+        }))
+    }
+
+    pub fn format(&self) -> Format {
+        match self.0 {
+            Parsed::Avro(_) => Format::Avro,
+            Parsed::Protobuf(_) => Format::Protobuf,
+            Parsed::Json(_) => Format::Json,
+        }
+    }
+
+    /// The text to store and to return. JSON has no white space, and keeps the author's order of keys.
+    pub fn text(&self) -> &str {
+        in_its_format!(self.text())
+    }
+
+    /// Equal for schemas of one format that deserve the same id. Its hash is stored, so it must never change.
+    pub fn canonical(&self) -> Vec<u8> {
+        in_its_format!(self.canonical())
+    }
+
+    /// Avro only: the canonical form of the same schema with its references written out, as Java's serializer sends it.
+    pub fn inlined(&self) -> Option<Vec<u8>> {
+        match &self.0 {
+            Parsed::Avro(it) => Some(it.inlined()),
+            Parsed::Protobuf(_) | Parsed::Json(_) => None,
+        }
+    }
+
+    /// The text for `normalize=true`.
+    pub fn normalized(&self) -> String {
+        in_its_format!(self.normalized())
+    }
+
+    /// Protobuf's descriptor in Base64, for `format=serialized`.
+    pub fn serialized(&self) -> Option<String> {
+        match &self.0 {
+            Parsed::Protobuf(it) => it.serialized(),
+            Parsed::Avro(_) | Parsed::Json(_) => None,
+        }
+    }
+
+    /// Up to 20 incompatible changes from `old` to this schema.
+    ///
+    /// # Errors
+    /// The steps are spent.
+    pub fn differences(
+        &self,
+        old: &Self,
+        direction: Direction,
+        steps: &mut Steps,
+    ) -> Result<Vec<Difference>, TooCostly> {
+        match (&self.0, &old.0) {
+            (Parsed::Avro(new), Parsed::Avro(old)) => new.differences(old, direction, steps),
+            (Parsed::Protobuf(new), Parsed::Protobuf(old)) => new.differences(old, direction, steps),
+            (Parsed::Json(new), Parsed::Json(old)) => new.differences(old, direction, steps),
+            _ => {
+                let (new, old) = (self.format().name(), old.format().name());
+                let reason =
+                    format!("the new schema is {new}, but the old one is {old}; use another subject");
+                Ok(vec![Difference { path: "schemaType".into(), reason }])
+            }
+        }
+    }
+
+    /// Checks a payload: the bytes after the id, which for Protobuf begin with the message indexes.
+    ///
+    /// # Errors
+    /// The payload does not fit. The error names the field.
+    pub fn validate(&self, payload: &[u8]) -> Result<(), String> {
+        in_its_format!(self.validate(payload))
+    }
+
+    /// Turns a payload into one line of JSON.
+    ///
+    /// # Errors
+    /// The payload does not fit, or its JSON is too long.
+    pub fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {
+        in_its_format!(self.decode(payload, bytes_max))
+    }
+
+    /// Turns JSON, as [`Self::decode`] prints it, into a payload. `message` chooses a Protobuf message.
+    ///
+    /// # Errors
+    /// The JSON does not fit. The error names the field.
+    pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, String> {
+        in_its_format!(self.encode(without_mark(json), message))
+    }
+
+    /// An estimate of its bytes on the heap.
+    pub fn memory(&self) -> usize {
+        in_its_format!(self.memory())
+    }
+}
+
+impl fmt::Debug for Definition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Definition").field("format", &self.format()).finish_non_exhaustive()
+    }
+}
+
+/// The memory of a vector or a string, with the allocator's overhead.
+pub(crate) fn heap<T>(items: &[T]) -> usize {
+    if items.is_empty() { 0 } else { size_of_val(items) + 24 }
+}
+
+fn clean(text: &str) -> String {
+    without_mark(text).replace("\r\n", "\n")
+}
+
+fn without_mark(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}')
+}

@@ -1,0 +1,286 @@
+//! Checks a record against a schema, in a number of steps that is proportional to the record's size.
+//!
+//! Errors name fields and limits, but never quote values, because they go to the log.
+
+use std::collections::{BTreeSet, HashSet};
+
+use serde_json::{Map, Value};
+
+use super::node::{ANYTHING, Choice, Count, Graph, Id, Node, identity, is_multiple, type_names, type_of};
+use crate::mismatch::Mismatch;
+
+/// A record may take this many steps for each of its bytes, and for each node of the schema.
+const STEPS_PER_UNIT: u64 = 64;
+const STEPS_MIN: u64 = 50_000;
+const STEPS_MAX: u64 = 20_000_000;
+/// Protects the stack. Each `$ref` and each `anyOf` is a level.
+const DEPTH_MAX: usize = 400;
+
+pub(super) fn record(graph: &Graph, value: &Value, bytes: usize) -> Result<(), String> {
+    let steps = (STEPS_MIN + STEPS_PER_UNIT * (bytes + graph.nodes.len()) as u64).min(STEPS_MAX);
+    let mut validator = Validator { graph, steps, resources: Vec::new(), skipped_patterns: 0 };
+    validator.check(graph.root, value).map(drop).map_err(|it| it.to_string())
+}
+
+/// The positions of a value's properties or items that a schema has evaluated.
+type Evaluated = BTreeSet<usize>;
+type Checked<T = ()> = Result<T, Mismatch>;
+
+struct Validator<'a> {
+    graph: &'a Graph,
+    /// The steps left. Zero means that a limit was hit, and then no alternative is tried.
+    steps: u64,
+    /// The resource of each node on the way to the current one.
+    resources: Vec<usize>,
+    /// If this count grows during a match, the match is uncertain and must not count against the record.
+    skipped_patterns: u64,
+}
+
+impl Validator<'_> {
+    fn check(&mut self, id: Id, value: &Value) -> Checked<Evaluated> {
+        if self.resources.len() == DEPTH_MAX {
+            self.steps = 0;
+            return Err("it is nested too deeply, or the schema refers to itself without end".into());
+        }
+        self.spend(1)?;
+        let (node, mut evaluated) = (&self.graph.nodes[id], Evaluated::new());
+        self.own_value(node, value)?;
+        self.resources.push(node.resource);
+        let result = self.combinations(node, value, &mut evaluated).and_then(|()| match value {
+            Value::Array(items) => self.array(node, items, &mut evaluated),
+            Value::Object(object) => self.object(node, object, &mut evaluated),
+            _ => Ok(()),
+        });
+        self.resources.pop();
+        self.spend(evaluated.len() as u64)?;
+        result.map(|()| evaluated)
+    }
+
+    /// Like `check`, but only a limit is an error. Also returns whether the match is certain.
+    fn attempt(&mut self, id: Id, value: &Value) -> Checked<Checked<(Evaluated, bool)>> {
+        let skipped = self.skipped_patterns;
+        match self.check(id, value) {
+            Err(limit) if self.steps == 0 => Err(limit),
+            result => Ok(result.map(|it| (it, skipped == self.skipped_patterns))),
+        }
+    }
+
+    /// The keywords that have no subschema.
+    fn own_value(&mut self, node: &Node, value: &Value) -> Checked {
+        if node.types == 0 {
+            return Err("the schema does not allow it".into());
+        }
+        if node.types & type_of(value) == 0 {
+            return demand(Some(type_names(node.types)));
+        }
+        if let Some(values) = &node.values
+            && !values.contains(&self.identity(value)?)
+        {
+            return Err("it is none of the values that the schema lists".into());
+        }
+        match value {
+            Value::Number(number) => {
+                demand(node.bounds.iter().find(|it| !it.allows(number)).map(|it| it.demand()))?;
+                demand(
+                    node.multiple_of
+                        .as_ref()
+                        .filter(|it| !is_multiple(number, it))
+                        .map(|it| format!("a multiple of {it}")),
+                )
+            }
+            Value::String(text) => {
+                self.spend(text.len() as u64 / 256)?;
+                if let Some(pattern) = node.pattern
+                    && self.matches(pattern, text)? == Some(false)
+                {
+                    return demand(Some(format!(
+                        "the pattern {:?}",
+                        format!("{:.100}", self.graph.patterns[pattern].source)
+                    )));
+                }
+                demand(node.length.unmet_demand(Count::exactly(text.chars().count()), "characters"))
+            }
+            Value::Array(items) => {
+                let mut seen = HashSet::new();
+                for (index, item) in items.iter().enumerate().take_while(|_| node.has_unique_items) {
+                    if !seen.insert(self.identity(item)?) {
+                        return Err(Mismatch::from("it repeats an earlier item").at(index));
+                    }
+                }
+                demand(node.item_count.unmet_demand(Count::exactly(items.len()), "items"))
+            }
+            Value::Object(object) => {
+                for name in &node.required {
+                    self.spend(lookup(name))?;
+                    if !object.contains_key(name) {
+                        return Err(Mismatch::from("it is required, but missing").within(name));
+                    }
+                }
+                demand(node.property_count.unmet_demand(Count::exactly(object.len()), "properties"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The keywords that apply other schemas to the same value.
+    fn combinations(&mut self, node: &Node, value: &Value, evaluated: &mut Evaluated) -> Checked {
+        let dynamic = node.dynamic.as_ref().map(|(name, id)| self.outermost(name, *id)).transpose()?;
+        for &id in node.all.iter().chain(&dynamic) {
+            evaluated.extend(self.check(id, value)?);
+        }
+        for (name, id) in &node.dependencies {
+            self.spend(lookup(name))?;
+            if value.get(name).is_some() {
+                evaluated.extend(self.check(*id, value)?);
+            }
+        }
+        for choice in &node.choices {
+            self.choice(choice, value, evaluated)?;
+        }
+        if let Some(id) = node.not
+            && let Ok((_, true)) = self.attempt(id, value)?
+        {
+            return Err("it matches the schema in \"not\"".into());
+        }
+        node.condition.map_or(Ok(()), |it| self.condition(it, value, evaluated))
+    }
+
+    fn choice(&mut self, choice: &Choice, value: &Value, evaluated: &mut Evaluated) -> Checked {
+        let (mut has_match, mut certain_matches, mut failures, mut failure) = (false, 0, 0, None);
+        for &id in &choice.branches {
+            self.spend(1)?;
+            if self.graph.nodes[id].types & type_of(value) == 0 {
+                continue;
+            }
+            match self.attempt(id, value)? {
+                Ok(_) if !choice.is_exclusive && !self.graph.has_unevaluated => return Ok(()),
+                Ok((more, is_certain)) => {
+                    evaluated.extend(more);
+                    has_match = true;
+                    certain_matches += usize::from(is_certain);
+                }
+                Err(why) => (failures, failure) = (failures + 1, Some(why)),
+            }
+        }
+        match failure {
+            _ if choice.is_exclusive && certain_matches > 1 => {
+                Err("it matches several alternatives of oneOf".into())
+            }
+            _ if has_match => Ok(()),
+            Some(why) if failures == 1 => Err(why),
+            _ => Err(format!("it matches no alternative of {}", choice.keyword()).into()),
+        }
+    }
+
+    fn condition(
+        &mut self,
+        [test, then, otherwise]: [Id; 3],
+        value: &Value,
+        evaluated: &mut Evaluated,
+    ) -> Checked {
+        if let Ok((more, is_certain)) = self.attempt(test, value)? {
+            evaluated.extend(more);
+            let result = self.attempt(then, value)?;
+            if is_certain || result.is_ok() {
+                return result.map(|it| evaluated.extend(it.0));
+            }
+        }
+        self.check(otherwise, value).map(|it| evaluated.extend(it))
+    }
+
+    fn array(&mut self, node: &Node, items: &[Value], evaluated: &mut Evaluated) -> Checked {
+        self.spend(items.len() as u64)?;
+        let (mut possible, mut certain) = (0, 0);
+        for (index, item) in items.iter().enumerate() {
+            let mut is_evaluated = evaluated.contains(&index);
+            if let Some((id, _)) = node.contains
+                && let Ok((_, is_certain)) = self.attempt(id, item)?
+            {
+                possible += 1;
+                certain += u64::from(is_certain);
+                is_evaluated |= node.contains_evaluates;
+            }
+            let id = node
+                .prefix_items
+                .get(index)
+                .copied()
+                .or(node.other_items)
+                .or(node.unevaluated_items.filter(|_| !is_evaluated));
+            if let Some(id) = id {
+                self.check(id, item).map_err(|it| it.at(index))?;
+            }
+            if self.graph.has_unevaluated && (is_evaluated || id.is_some()) {
+                evaluated.insert(index);
+            }
+        }
+        let matches = Count { min: possible, max: Some(certain) };
+        demand(node.contains.and_then(|it| it.1.unmet_demand(matches, "items that match \"contains\"")))
+    }
+
+    fn object(&mut self, node: &Node, object: &Map<String, Value>, evaluated: &mut Evaluated) -> Checked {
+        for (index, (name, value)) in object.iter().enumerate() {
+            let fallback =
+                node.other_properties.or(node.unevaluated_properties.filter(|_| !evaluated.contains(&index)));
+            if self.property(node, name, value, fallback).map_err(|it| it.within(name))?
+                && self.graph.has_unevaluated
+            {
+                evaluated.insert(index);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether any schema applies to the property.
+    fn property(&mut self, node: &Node, name: &str, value: &Value, fallback: Option<Id>) -> Checked<bool> {
+        self.spend(lookup(name))?;
+        if node.property_names != ANYTHING {
+            self.check(node.property_names, &name.into())?;
+        }
+        let mut has_pattern = false;
+        for &(pattern, id) in &node.pattern_properties {
+            let matches = self.matches(pattern, name)?;
+            has_pattern |= matches != Some(false);
+            if matches == Some(true) {
+                self.check(id, value)?;
+            }
+        }
+        match node.properties.get(name).copied().or(fallback.filter(|_| !has_pattern)) {
+            Some(id) => self.check(id, value).map(|_| true),
+            None => Ok(has_pattern),
+        }
+    }
+
+    /// The target of a dynamic reference.
+    fn outermost(&mut self, anchor: &str, fallback: Id) -> Checked<Id> {
+        self.spend(lookup(anchor) + self.resources.len() as u64 / 8)?;
+        let anchors = self.graph.dynamic_anchors.get(anchor);
+        Ok(self.resources.iter().find_map(|it| anchors?.get(it).copied()).unwrap_or(fallback))
+    }
+
+    fn matches(&mut self, pattern: usize, text: &str) -> Checked<Option<bool>> {
+        let pattern = &self.graph.patterns[pattern];
+        self.spend(pattern.steps(text))?;
+        let matches = pattern.matches(text);
+        self.skipped_patterns += u64::from(matches.is_none());
+        Ok(matches)
+    }
+
+    fn identity(&mut self, value: &Value) -> Checked<String> {
+        let text = identity(value);
+        self.spend(1 + text.len() as u64 / 4).map(|()| text)
+    }
+
+    fn spend(&mut self, steps: u64) -> Checked {
+        self.steps = self.steps.saturating_sub(steps);
+        if self.steps == 0 && steps > 0 { Err("it takes too many steps to validate".into()) } else { Ok(()) }
+    }
+}
+
+/// The steps for looking up a name.
+fn lookup(name: &str) -> u64 {
+    1 + name.len() as u64 / 64
+}
+
+fn demand(unmet: Option<String>) -> Checked {
+    unmet.map_or(Ok(()), |it| Err(format!("expected {it}").into()))
+}

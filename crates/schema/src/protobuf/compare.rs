@@ -1,0 +1,172 @@
+//! Finds the reasons why one Protobuf schema, the reader, cannot read the records of another, the writer.
+//!
+//! Messages are matched by name, and fields by number. Imported messages count if a field leads to them.
+
+use std::collections::{HashMap, HashSet};
+
+use prost_types::field_descriptor_proto::Type;
+
+use super::{
+    Definition,
+    schema::{Field, Kind, Message, Named, Schema},
+};
+use crate::{Difference, Direction, Steps, TooCostly, definition::DIFFERENCES_MAX};
+
+pub(super) fn differences(
+    new: &Definition,
+    old: &Definition,
+    direction: Direction,
+    steps: &mut Steps,
+) -> Result<Vec<Difference>, TooCostly> {
+    if new.package != old.package {
+        let reason = format!(
+            "it is {:?} in the new schema and {:?} in the old one; keep the package",
+            new.package, old.package
+        );
+        return Ok(vec![Difference { path: "package".into(), reason }]);
+    }
+    let (reader, writer, ages) = match direction {
+        Direction::Backward => (&new.schema, &old.schema, ("new", "old")),
+        Direction::Forward => (&old.schema, &new.schema, ("old", "new")),
+    };
+    let mut comparison = Comparison { reader, writer, ages, pending: Vec::new(), found: Vec::new() };
+    for written in writer.own_messages() {
+        steps.take(1)?;
+        match reader.message(&written.name).filter(|it| reader.file_of(&it.name) == Some(0)) {
+            Some(read) => comparison.pending.push((read, written)),
+            None => comparison.found.push(Difference {
+                path: written.name.clone(),
+                reason: match direction {
+                    Direction::Backward => "the new schema lacks this message; keep it".into(),
+                    Direction::Forward => {
+                        "the old schema lacks this message; define it in a referenced file".into()
+                    }
+                },
+            }),
+        }
+    }
+    comparison.pending.reverse();
+    let mut seen = HashSet::new();
+    while comparison.found.len() < DIFFERENCES_MAX
+        && let Some((read, written)) = comparison.pending.pop()
+    {
+        if seen.insert((&read.name, &written.name)) {
+            steps.take((1 + read.fields.len() + written.fields.len()) as u64)?;
+            comparison.fields(read, written);
+            comparison.oneofs(read, written);
+        }
+    }
+    comparison.found.truncate(DIFFERENCES_MAX);
+    Ok(comparison.found)
+}
+
+struct Comparison<'a> {
+    reader: &'a Schema,
+    writer: &'a Schema,
+    /// "new" or "old", for the reader and the writer.
+    ages: (&'static str, &'static str),
+    pending: Vec<(&'a Message, &'a Message)>,
+    found: Vec<Difference>,
+}
+
+impl Comparison<'_> {
+    fn fields(&mut self, read: &Message, written: &Message) {
+        let (reader, writer) = self.ages;
+        for field in &read.fields {
+            let other = written.numbered(field.number);
+            if field.is_required && !other.is_some_and(|it| it.is_required) {
+                self.report(
+                    read,
+                    field,
+                    format!("only the {reader} schema requires this field; {KEEP_REQUIRED}"),
+                );
+            }
+            let Some(other) = other else { continue };
+            if !self.types_match(field, other) {
+                let (ours, theirs) = (field.type_name(), other.type_name());
+                let change = format!("it is {ours} in the {reader} schema and {theirs} in the {writer} one");
+                self.report(read, field, format!("{change}; keep the type, or use a new field number"));
+            } else if !field.is_repeated && other.is_packed && self.writer.packable(other).is_some() {
+                self.report(
+                    read,
+                    field,
+                    format!("only the {writer} schema repeats this number; use a new field number"),
+                );
+            }
+        }
+        for field in written.fields.iter().filter(|it| it.is_required && read.numbered(it.number).is_none()) {
+            self.report(
+                written,
+                field,
+                format!("the {reader} schema lacks this required field; {KEEP_REQUIRED}"),
+            );
+        }
+    }
+
+    fn types_match(&mut self, read: &Field, written: &Field) -> bool {
+        match (self.reader.type_of(read), self.writer.type_of(written)) {
+            (Some(Named::Message(ours)), Some(Named::Message(theirs))) => {
+                // Renaming a map renames its entry type.
+                let is_same = ours.name == theirs.name || (ours.is_map_entry && theirs.is_map_entry);
+                if is_same {
+                    self.pending.push((ours, theirs));
+                }
+                is_same && read.is_group == written.is_group
+            }
+            (Some(Named::Message(_)), _) | (_, Some(Named::Message(_))) => false,
+            _ => encoding(read) == encoding(written),
+        }
+    }
+
+    fn oneofs(&mut self, read: &Message, written: &Message) {
+        let (reader, writer) = self.ages;
+        let [ours, theirs] =
+            [read, written].map(|it| it.oneofs.iter().map(String::as_str).collect::<HashSet<_>>());
+        // For each oneof of the reader: the oneof in which the writer has its first member.
+        let mut origins = HashMap::new();
+        for field in &written.fields {
+            let (from, to) =
+                (written.oneof(field), read.numbered(field.number).and_then(|it| read.oneof(it)));
+            if from == to {
+                continue;
+            }
+            if let Some(name) = from.filter(|it| ours.contains(it)) {
+                self.report(
+                    written,
+                    field,
+                    format!("only the {writer} schema has it in the oneof {name}; {KEEP_ONEOF}"),
+                );
+            } else if let Some(name) = to
+                && (theirs.contains(name)
+                    || origins.insert(name, from).is_some_and(|it| it.is_none() || it != from))
+            {
+                self.report(
+                    written,
+                    field,
+                    format!("it shares the oneof {name} only in the {reader} schema; {KEEP_ONEOF}"),
+                );
+            }
+        }
+    }
+
+    fn report(&mut self, message: &Message, field: &Field, reason: String) {
+        if self.found.len() < DIFFERENCES_MAX {
+            self.found.push(Difference { path: format!("{}.{}", message.name, field.name), reason });
+        }
+    }
+}
+
+const KEEP_REQUIRED: &str = "keep the required fields, and make new fields optional";
+const KEEP_ONEOF: &str = "leave the members of a oneof as they were";
+
+/// One type for each set of scalars and enums that can read each other's values.
+fn encoding(field: &Field) -> Type {
+    match field.kind {
+        Kind::Named(_) | Kind::Scalar(Type::Int32 | Type::Uint32 | Type::Uint64 | Type::Bool) => Type::Int64,
+        Kind::Scalar(Type::Sint32) => Type::Sint64,
+        Kind::Scalar(Type::Sfixed32) => Type::Fixed32,
+        Kind::Scalar(Type::Sfixed64) => Type::Fixed64,
+        Kind::Scalar(Type::String) => Type::Bytes,
+        Kind::Scalar(other) => other,
+    }
+}

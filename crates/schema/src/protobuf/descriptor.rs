@@ -1,0 +1,95 @@
+//! Reads and writes binary descriptors with their custom options, which the types of `prost` would drop.
+
+use prost::Message as _;
+use prost_types::{FileDescriptorProto, UninterpretedOption};
+
+use super::{
+    options::{Options, Place},
+    schema::Schema,
+    wire::{Budget, Entries, Entry, Value},
+};
+use crate::{
+    error::Invalid,
+    full_name,
+    input::{deeper, utf8},
+};
+
+/// The number of the field `uninterpreted_option` in all messages of options.
+const UNINTERPRETED: u32 = 999;
+/// Allows about 100,000 declarations. Each takes hundreds of bytes of memory, but as few as two of input.
+const DECLARATION_STEPS: usize = 256;
+
+/// The encoded options of each declaration become the string of an uninterpreted option that has no name.
+pub(super) fn read(bytes: &[u8]) -> Result<FileDescriptorProto, Invalid> {
+    let keep = |_: Place, _: &str, bytes: &[u8]| {
+        let option = UninterpretedOption { string_value: Some(bytes.into()), ..Default::default() };
+        let mut out = bytes.to_vec();
+        Value::Bytes(&option.encode_to_vec()).write(UNINTERPRETED, &mut out);
+        Ok(out)
+    };
+    let bytes = rewrite(bytes, Place::File, "", &keep, &mut Budget::new(), 0)?;
+    FileDescriptorProto::decode(&bytes[..]).map_err(|error| error.to_string().into())
+}
+
+/// Encodes a file that was parsed from text. Options without a known declaration are left out.
+pub(super) fn write(schema: &Schema, file: &FileDescriptorProto) -> Result<Vec<u8>, Invalid> {
+    let interpret = |place: Place, scope: &str, bytes: &[u8]| {
+        let mut out = Vec::new();
+        for entry in
+            Entries::read(&[Entry::of(Value::Bytes(bytes))], &mut Budget::new())?.by_field().flatten()
+        {
+            if let (UNINTERPRETED, Value::Bytes(bytes)) = (entry.number, entry.value) {
+                let option = UninterpretedOption::decode(bytes).map_err(|error| error.to_string())?;
+                out.extend(Options { schema, scope }.encode(place, &option).unwrap_or_default());
+            } else {
+                entry.value.write(entry.number, &mut out);
+            }
+        }
+        Ok(out)
+    };
+    rewrite(&file.encode_to_vec(), Place::File, "", &interpret, &mut Budget::new(), 0)
+}
+
+/// Takes the kind of a declaration, its scope and its encoded options.
+type Change<'a> = &'a dyn Fn(Place, &str, &[u8]) -> Result<Vec<u8>, Invalid>;
+
+/// Copies a declaration, and changes all options in it. The numbers are those of `descriptor.proto`.
+fn rewrite(
+    bytes: &[u8],
+    place: Place,
+    scope: &str,
+    change: Change<'_>,
+    budget: &mut Budget,
+    depth: usize,
+) -> Result<Vec<u8>, Invalid> {
+    use Place::*;
+    budget.spend(DECLARATION_STEPS)?;
+    let entries = Entries::read(&[Entry::of(Value::Bytes(bytes))], budget)?;
+    let scope = match place {
+        File => full_name("", utf8(entries.bytes(2)?)?)?,
+        Message => full_name(scope, utf8(entries.bytes(1)?)?)?,
+        _ => scope.into(),
+    };
+    let (options, children): (u32, &[_]) = match place {
+        File => (8, &[(4, Message), (5, Enum), (6, Service), (7, Field)]),
+        Message => (7, &[(2, Field), (3, Message), (4, Enum), (5, ExtensionRange), (6, Field), (8, Oneof)]),
+        Enum => (3, &[(2, EnumValue)]),
+        Service => (3, &[(2, Method)]),
+        Field => (8, &[]),
+        Oneof => (2, &[]),
+        EnumValue | ExtensionRange => (3, &[]),
+        Method => (4, &[]),
+    };
+    let mut out = Vec::new();
+    for &Entry { number, value, .. } in entries.by_field().flatten() {
+        let changed = match (value, children.iter().find(|it| it.0 == number)) {
+            (Value::Bytes(bytes), Some(child)) => {
+                Some(rewrite(bytes, child.1, &scope, change, budget, deeper(depth)?)?)
+            }
+            (Value::Bytes(bytes), None) if number == options => Some(change(place, &scope, bytes)?),
+            _ => None,
+        };
+        changed.as_deref().map_or(value, Value::Bytes).write(number, &mut out);
+    }
+    Ok(out)
+}

@@ -1,0 +1,77 @@
+//! Checks a record in one pass. Unknown fields and enum numbers pass, because Protobuf's readers accept them.
+
+use std::collections::BTreeSet;
+
+use prost_types::field_descriptor_proto::Type;
+
+use super::{
+    schema::{Field, Kind, Message, Named, Schema},
+    wire::{Budget, Value, next_field},
+};
+use crate::{
+    input::{Input, deeper, utf8},
+    mismatch::Mismatch,
+};
+
+pub(super) fn record(schema: &Schema, message: &Message, bytes: &[u8]) -> Result<(), Mismatch> {
+    Validator { schema, budget: Budget::new() }.message(message, bytes, 0)
+}
+
+struct Validator<'a> {
+    schema: &'a Schema,
+    budget: Budget,
+}
+
+impl Validator<'_> {
+    fn message(&mut self, message: &Message, bytes: &[u8], depth: usize) -> Result<(), Mismatch> {
+        let (mut input, depth, mut required) = (Input(bytes), deeper(depth)?, BTreeSet::new());
+        while let Some(tag) = input.0.first() {
+            let (number, value) = next_field(&mut input, &mut self.budget)?;
+            let Some(field) = message.numbered(number) else { continue };
+            self.field(field, value, tag & 7 == 3, depth).map_err(|it| it.within(&field.name))?;
+            if field.is_required {
+                required.insert(number);
+            }
+        }
+        if required.len() < message.required_count
+            && let Some(field) =
+                message.fields.iter().find(|it| it.is_required && !required.contains(&it.number))
+        {
+            return Err(Mismatch::from("it is required, but missing").within(&field.name));
+        }
+        Ok(())
+    }
+
+    fn field(
+        &mut self,
+        field: &Field,
+        value: Value<'_>,
+        is_group: bool,
+        depth: usize,
+    ) -> Result<(), Mismatch> {
+        let wrong_type = || Err(format!("it is not of the type {}", field.type_name()).into());
+        if is_group != field.is_group {
+            return wrong_type();
+        }
+        if let Value::Bytes(bytes) = value {
+            if let Some(Named::Message(message)) = self.schema.type_of(field) {
+                return self.message(message, bytes, depth);
+            }
+            if let Some(zero) = self.schema.packable(field) {
+                let mut input = Input(bytes);
+                while !input.0.is_empty() {
+                    zero.read_same(&mut input)?;
+                }
+                return Ok(());
+            }
+            if matches!(field.kind, Kind::Scalar(Type::String)) {
+                utf8(bytes)?;
+            }
+        }
+        if self.schema.zero(field).map(Value::wire_type) == Some(value.wire_type()) {
+            Ok(())
+        } else {
+            wrong_type()
+        }
+    }
+}

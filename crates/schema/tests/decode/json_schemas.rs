@@ -1,0 +1,188 @@
+//! Registering JSON Schemas: checks, identity, compatibility and validation. The tables write `'` for `"`.
+
+use ottla_schema::{Definition, Direction, Format, Import, Steps, TooCostly};
+
+use crate::protobuf_schemas::{check_change, refused};
+
+fn try_parse(keywords: &str, imports: &[Import]) -> Result<Definition, String> {
+    Definition::parse(Format::Json, &format!("{{{}}}", keywords.replace('\'', "\"")), imports)
+}
+
+fn parse(keywords: &str) -> Definition {
+    try_parse(keywords, &[]).unwrap()
+}
+
+fn newest(keywords: &str) -> Definition {
+    parse(
+        format!("'$schema':'https://json-schema.org/draft/2020-12/schema',{keywords}").trim_end_matches(','),
+    )
+}
+
+fn validate(schema: &Definition, json: &str) -> Result<(), String> {
+    schema.validate(json.replace('\'', "\"").as_bytes())
+}
+
+/// Definitions that each refer to the next one at `NEXT`.
+fn chain(length: usize, link: &str) -> Definition {
+    let links: Vec<_> =
+        (1..=length).map(|it| link.replace("NEXT", &format!("{{'$ref':'#/d/{it}'}}"))).collect();
+    parse(&format!("'$ref':'#/d/0','d':[{},{{'type':'integer'}}]", links.join(",")))
+}
+
+#[test]
+fn the_text_keeps_its_order_and_the_canonical_form_never_changes() {
+    let text = "\u{feff}{\r\n \"title\": \"\\u00e9 \\n\",\r\n \"enum\": [1.0, 1e-2, 123456789012345678901] }";
+    let schema = Definition::parse(Format::Json, text, &[]).unwrap();
+    assert_eq!(schema.text(), r#"{"title":"\u00e9 \n","enum":[1.0,1e-2,123456789012345678901]}"#);
+    assert_eq!(schema.normalized(), r#"{"enum":[1.0,1e-2,123456789012345678901],"title":"é \n"}"#);
+    assert_eq!(schema.canonical(), r#"{"enum":[1,0.01,123456789012345678901],"title":"é \n"}"#.as_bytes());
+    assert_eq!(schema.decode(&schema.encode(" 0.010\r\n", None).unwrap(), 100).unwrap(), "0.010");
+    refused(schema.encode("2", None), "none of the values");
+}
+
+#[test]
+fn invalid_schemas_are_refused() {
+    for (keywords, expected) in [
+        ("'type':'text'", "expected boolean"),
+        ("'required':true", "an array"),
+        ("'properties':{'a':1}", "must be an object"),
+        ("'minLength':-1", "whole number"),
+        ("'multipleOf':0", "positive"),
+        ("'pattern':'(a'", "invalid"),
+        ("'$ref':'#/missing'", "neither"),
+        ("'$ref':'Cargo.toml'", "neither"),
+        (&"'not':{".repeat(1000), "not JSON"),
+        (&format!("'allOf':[{}true]", "{},".repeat(50_000)), "50000 parts"),
+    ] {
+        refused(try_parse(keywords, &[]), expected);
+    }
+}
+
+#[test]
+fn references_are_found_by_name_and_by_id() {
+    let import = |of| {
+        [Import {
+            name: "a.json".into(),
+            text: format!(r#"{{"$id":"urn:a","$defs":{{"b":{{"type":"{of}"}}}}}}"#),
+        }]
+    };
+    for name in ["a.json", "./a.json", "urn:a"] {
+        let keywords = format!("'$id':'app://shop/root','items':{{'$ref':'{name}#/$defs/b'}}");
+        let [old, new] = ["string", "null"].map(|it| try_parse(&keywords, &import(it)).unwrap());
+        refused(validate(&old, "['a',1]"), "[1]: expected string");
+        check_change(&old, &new, "$[]: only the old schema allows the type string");
+    }
+}
+
+#[test]
+fn each_keyword_validates_and_may_be_dropped_but_not_added() {
+    for (keywords, good, bad, expected) in [
+        ("'type':'integer'", "1.0", "1.5", "expected integer"),
+        ("'const':[1]", "[1.0]", "[2]", "none of"),
+        ("'exclusiveMinimum':0", "0.1", "0", "more than 0"),
+        ("'maximum':9007199254740992", "1", "9007199254740993", "at most"),
+        ("'multipleOf':0.01", "19.99", "0.015", "multiple"),
+        ("'maxLength':1", "'é'", "'ab'", "at most 1"),
+        (r"'pattern':'^[\\w-.]+$'", "'a-1.'", "'é'", "pattern"),
+        ("'uniqueItems':true", "[1,2]", "[1,1.0]", "[1]: it repeats"),
+        ("'minItems':1", "[1]", "[]", "at least 1"),
+        ("'prefixItems':[{}],'items':false", "[1]", "[1,2]", "[1]"),
+        ("'contains':{'const':1},'maxContains':1", "[1,2]", "[1,1]", "at most 1"),
+        ("'properties':{'a':{'required':['b']}}", "{}", "{'a':{}}", "a.b: it is required"),
+        ("'maxProperties':0", "{}", "{'a':1}", "at most 0"),
+        ("'patternProperties':{'^a':{}},'additionalProperties':false", "{'ab':1}", "{'b':1}", "b: the"),
+        ("'propertyNames':{'maxLength':1}", "{'a':1}", "{'ab':1}", "ab"),
+        ("'dependentRequired':{'a':['b']}", "{}", "{'a':1}", "b: it is required"),
+        ("'not':{'type':'null'}", "1", "null", "not"),
+        ("'oneOf':[{'minimum':1},{'maximum':2}]", "3", "1", "several"),
+        ("'anyOf':[{'type':'null'},{'minimum':1}]", "null", "0", "at least 1"),
+        ("'if':{'minimum':5},'then':{'const':7}", "1", "6", "none of"),
+        ("'allOf':[{'properties':{'a':{}}}],'unevaluatedProperties':false", "{'a':1}", "{'b':1}", "b"),
+        ("'$dynamicAnchor':'n','type':'array','items':{'$dynamicRef':'#n'}", "[[]]", "[[1]]", "[0][0]"),
+    ] {
+        let schema = newest(keywords);
+        assert_eq!(validate(&schema, good), Ok(()), "{keywords}");
+        refused(validate(&schema, bad), expected);
+        check_change(&schema, &parse(""), "");
+        check_change(&parse(""), &schema, "$");
+    }
+}
+
+#[test]
+fn drafts_differ() {
+    let beside = "'$ref':'#/a','a':{},'type':'null'";
+    assert_eq!(validate(&parse(beside), "1"), Ok(()));
+    refused(validate(&newest(beside), "1"), "expected null");
+    let old = parse(
+        "'$schema':'http://json-schema.org/draft-04/schema#','const':5,'minimum':1,'exclusiveMinimum':true",
+    );
+    refused(validate(&old, "1"), "more than 1");
+}
+
+#[test]
+fn a_look_ahead_registers_and_refuses_nothing() {
+    for keywords in [
+        "'pattern':'(?=a)'",
+        "'not':{'pattern':'(?=b)'}",
+        "'oneOf':[{'pattern':'(?=a)'},{'pattern':'(?=b)'}]",
+    ] {
+        assert_eq!(validate(&parse(keywords), "'a'"), Ok(()));
+    }
+}
+
+#[test]
+fn constraints_may_only_loosen() {
+    let closed = "'additionalProperties':false";
+    for (tight, loose, expected) in [
+        ("'type':'integer'", "'type':'number'", "the type number"),
+        ("'enum':[1]", "'enum':[2,1]", "the value 2"),
+        ("'exclusiveMaximum':5", "'maximum':5", "less than 5"),
+        ("'minimum':2", "'minimum':1", "at least 2"),
+        ("'multipleOf':4", "'multipleOf':2", "multiple of 4"),
+        ("'maxLength':1", "'maxLength':2", "at most 1"),
+        ("'properties':{'a':{'type':'null'}}", "", "$.a: the new schema constrains"),
+        (closed, &format!("{closed},'properties':{{'a':{{}}}}"), "$.a: the new schema lacks"),
+        ("'required':['a']", "", "$.a: only the new schema requires"),
+        ("'type':'string'", "'oneOf':[{'type':'null'},{'type':'string'}]", "the type null"),
+        ("'type':['null','string']", "'anyOf':[{'type':'null'},{'type':'string'},{'const':1}]", "integer"),
+        (
+            "'oneOf':[{'const':1},{'const':2}]",
+            "'oneOf':[{'const':3},{'const':2},{'const':1}]",
+            "no alternative",
+        ),
+        ("'oneOf':[{'minimum':1},{'maximum':2}]", "'anyOf':[{'minimum':1},{'maximum':2}]", "exactly one"),
+        ("'allOf':[{'minimum':1},{'maximum':2}]", "'allOf':[{'maximum':2}]", "at least 1"),
+        ("'not':{'type':'number'}", "'not':{'type':'integer'}", "excludes"),
+        ("'items':{'$ref':'#'},'maxItems':1", "'items':{'$ref':'#'}", "at most 1"),
+    ] {
+        check_change(&parse(tight), &parse(loose), "");
+        check_change(&parse(loose), &parse(tight), expected);
+    }
+    check_change(&parse(""), &parse("'title':'t','properties':{'a':{'default':1}},'required':['a']"), "");
+    check_change(&parse("'pattern':'a'"), &parse("'pattern':'b'"), "the pattern b");
+}
+
+#[test]
+fn work_and_depth_are_bounded() {
+    let doubling = chain(60, "{'allOf':[NEXT,NEXT]}");
+    refused(validate(&doubling, "1"), "too many steps");
+    let doubling = chain(60, "{'properties':{'a':NEXT,'b':NEXT}}");
+    check_change(&doubling, &doubling, "");
+    for keywords in ["'$ref':'#'", "'not':{'$ref':'#'}", "'anyOf':[{'$ref':'#'}]", "'if':{'$ref':'#'}"] {
+        refused(validate(&parse(keywords), "1"), "without end");
+    }
+    for link in [
+        "NEXT",
+        "{'additionalProperties':NEXT}",
+        "{'properties':{'a':{'properties':{'a':NEXT}}}}",
+        "{'not':NEXT}",
+    ] {
+        let long = chain(600, link);
+        assert_eq!(long.differences(&long, Direction::Backward, &mut Steps::default()), Err(TooCostly));
+    }
+    assert_eq!(validate(&parse("'pattern':'^[a-z]{0,5000}$'"), &format!("'{}'", "a".repeat(5000))), Ok(()));
+    let tree = parse("'additionalProperties':{'anyOf':[{'$ref':'#'}]}");
+    assert_eq!(validate(&tree, &format!("{}1{}", "{'a':".repeat(127), "}".repeat(127))), Ok(()));
+    refused(validate(&tree, &format!("[{}1]", "{},".repeat(100_000))), "too many values");
+    refused(validate(&parse("'pattern':'^(a+)+$'"), &format!("'{}b'", "a".repeat(1000))), "pattern");
+}
