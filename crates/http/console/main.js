@@ -11,6 +11,7 @@ import { LoginPage, SignOut } from "./pages/login.js";
 import { MemoryPage } from "./pages/memory.js";
 import { MqttPage } from "./pages/mqtt/index.js";
 import { OverviewPage } from "./pages/overview.js";
+import { SchemasPage } from "./pages/schemas/index.js";
 import { SecurityPage } from "./pages/security/index.js";
 import { SettingsPage } from "./pages/settings.js";
 import { TopicPage } from "./pages/topic.js";
@@ -24,6 +25,7 @@ const SECTIONS = {
   "": "Overview",
   topics: "Topics",
   groups: "Groups",
+  schemas: "Schemas",
   transactions: "Transactions",
   mqtt: "MQTT",
   connections: "Connections",
@@ -44,6 +46,8 @@ function Page({ parts: [section, ...parts], query, broker }) {
       return name ? h(TopicPage, { name, tab, query }) : h(TopicsPage, { broker });
     case "groups":
       return name ? h(GroupPage, { id: name }) : h(GroupsPage, { broker });
+    case "schemas":
+      return h(SchemasPage, { name, query, broker });
     case "transactions":
       return h(TransactionsPage, { parts, broker });
     case "mqtt":

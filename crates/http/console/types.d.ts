@@ -15,6 +15,8 @@ type Broker = {
   topics: number;
   partitions: number;
   durability: string;
+  /** Whether another registry decodes messages. */
+  schema_registry: boolean;
 };
 type Setting = {
   name: string;
@@ -63,7 +65,7 @@ type Data = {
   base64?: string;
   cut?: true;
   decoded?: string;
-  schema?: { id: number; format: string };
+  schema?: { id?: number; guid?: string; format: string; own?: boolean };
   decode_error?: string;
   matches?: Matches;
 };

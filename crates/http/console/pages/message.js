@@ -8,6 +8,7 @@ import { h, html, useLayoutEffect, useMemo, useRef, useState } from "../lib/prea
 import { closeButton, Dialog } from "../widgets/dialog.js";
 import { useAction } from "../widgets/form.js";
 import { Copy, problem, switcher } from "../widgets/page.js";
+import { schemaLink } from "./schemas/links.js";
 
 /** @import { Piece } from "../lib/pieces.js" */
 
@@ -149,7 +150,7 @@ function DataPanel({ title, data }) {
       <div class="row">
         <h3>${title}</h3>
         <small class="grow">
-          ${size(data.size)}${data.schema && ` · ${data.schema.format}, schema ${data.schema.id}`}
+          ${size(data.size)}${data.schema && html` · ${data.schema.format}, ${schemaLink(data.schema)}`}
         </small>
         ${switcher(`${title} as`, views, view, choose)}
         ${h(Copy, { text: all.map((it) => it.text).join("") })}

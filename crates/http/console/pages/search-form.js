@@ -20,6 +20,7 @@ export const ENCODINGS = {
   base64: "Base64",
   msgpack: "MessagePack",
   cbor: "CBOR",
+  schema: "Schema of any subject",
 };
 
 /** @param {{topic: Topic, query: RouteQuery, onSearch: (query: RouteQuery) => void}} props */

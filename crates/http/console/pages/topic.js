@@ -14,6 +14,7 @@ import { AnalysisTab } from "./analysis.js";
 import { MessagesTab } from "./messages.js";
 import { PartitionsTab } from "./partitions.js";
 import { ProduceTab } from "./produce.js";
+import { useTopicSchemas } from "./schemas/links.js";
 import { groupLinks, topicLink } from "./topics.js";
 
 const TABS = {
@@ -47,6 +48,7 @@ export function TopicPage({ name, tab = "messages", query }) {
   }
   const empty = () => dialog.open(`Empty ${name}?`, h(EmptyTopic, { name, view: polled.data?.view, onChange }));
   const viewed = polled.data?.view_of;
+  const schemas = useTopicSchemas(viewed ?? name);
   const policy = polled.data?.settings.find((it) => it.name === "cleanup.policy")?.value;
   const buttons = html`
     ${policy?.includes("delete") && html`<button onClick=${empty}>Empty topic</button>`}
@@ -56,7 +58,7 @@ export function TopicPage({ name, tab = "messages", query }) {
     .map(([it, title]) => html`<a href="#/${url}/${it}" aria-current=${it === tab && "page"}>${title}</a>`);
   /** @param {TopicDetail} topic */
   const view = (topic) => html`
-    ${summary(topic)}
+    ${summary(topic, schemas)}
     <nav class="tabs" aria-label="Topic">${links}</nav>
     ${!Object.hasOwn(TABS, tab) && noSuchTab()}
     ${tab === "messages" && h(MessagesTab, { key: emptyings, topic, query })}
@@ -71,8 +73,11 @@ export function TopicPage({ name, tab = "messages", query }) {
     ${dialog.view}`;
 }
 
-/** @param {Topic} topic */
-const summary = (topic) =>
+/**
+ * @param {Topic} topic
+ * @param {Children[]} schemas
+ */
+const summary = (topic, schemas) =>
   figures({
     Messages: count(topic.records),
     Size: size(topic.bytes),
@@ -80,6 +85,7 @@ const summary = (topic) =>
     In: rate(topic.bytes_in_rate),
     Out: rate(topic.bytes_out_rate),
     "Groups (lag)": groupLinks(topic),
+    ...(schemas.length > 0 && { Schemas: schemas }),
     ...(topic.view && { "Ordered view": topicLink(topic.view) }),
     ...(topic.view_of && { "Read-only view of": topicLink(topic.view_of) }),
     ...(topic.led && { "On this broker": share(topic.led) }),
