@@ -19,6 +19,8 @@ use crate::{Broker, Topic, settings::SubjectStrategy};
 
 /// How many accepted schemas a rule remembers. A batch with more goes to a worker.
 const KNOWN_MAX: usize = 32;
+/// How many parsed schemas a rule holds.
+const PARSED_MAX: usize = 8;
 /// How long a worker waits for a schema or for memory.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const MEMORY_PAUSE: Duration = Duration::from_millis(10);
@@ -59,8 +61,8 @@ struct Rule {
     reads_payloads: bool,
     /// Accepted schemas with their ids.
     known: Vec<(SchemaName, i32)>,
-    /// The schema of the last payload.
-    parsed: Option<(i32, Arc<Definition>)>,
+    /// The schemas of the last payloads. Large ones could push each other out of the registry's cache.
+    parsed: Vec<(i32, Arc<Definition>)>,
 }
 
 impl Broker {
@@ -151,7 +153,7 @@ impl Rule {
                 strategy,
                 reads_payloads,
                 known: Vec::new(),
-                parsed: None,
+                parsed: Vec::new(),
             })
         })
     }
@@ -207,9 +209,9 @@ impl Rule {
         id: i32,
         reference: &Framed<'_>,
     ) -> Result<(), ValidationError> {
-        let definition = match self.parsed.take() {
-            Some((last, definition)) if last == id => definition,
-            _ => self.load(broker.registry(), id)?,
+        let definition = match self.parsed.iter().position(|it| it.0 == id) {
+            Some(at) => self.parsed.swap_remove(at).1,
+            None => self.load(broker.registry(), id)?,
         };
         let payload = reference.data;
         let verdict = match (definition.format(), reference.indexes) {
@@ -226,7 +228,8 @@ impl Rule {
             }
             _ => definition.validate(payload),
         };
-        self.parsed = Some((id, definition));
+        self.parsed.truncate(PARSED_MAX - 1);
+        self.parsed.push((id, definition));
         verdict.map_err(|why| self.refuse(&format!("it does not fit schema {id}: {why}")))
     }
 

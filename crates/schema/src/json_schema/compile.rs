@@ -9,6 +9,7 @@ use std::{
 use serde_json::{Map, Value};
 
 use super::{
+    instance::Instance,
     node::{ALL, ANYTHING, Bound, Choice, Count, Graph, Id, NOTHING, Node, TYPE_NAMES, identity, type_of},
     pattern::Pattern,
     resources::{Draft, Located, Resources},
@@ -111,12 +112,12 @@ impl<'a> Compiler<'a> {
             }
             "const" | "enum" => {
                 let values = if keyword == "enum" { array(value)? } else { slice::from_ref(value) };
-                node.types &= values.iter().fold(0, |all, it| all | type_of(it));
+                node.types &= values.iter().fold(0, |all, it| all | type_of(&Instance::of(it)));
                 let earlier = node.values.take();
                 node.values = Some(
                     values
                         .iter()
-                        .map(identity)
+                        .map(|it| identity(&Instance::of(it)))
                         .filter(|it| earlier.as_ref().is_none_or(|all| all.contains(it)))
                         .collect(),
                 );
@@ -252,7 +253,7 @@ impl<'a> Compiler<'a> {
 
     fn pattern(&mut self, source: &'a str) -> Result<usize, String> {
         if !self.patterns.contains_key(source) {
-            let pattern = Pattern::new(source)?;
+            let pattern = Pattern::new(source, self.bytes < BYTES_MAX / 2)?;
             self.spend(pattern.effort)?;
             self.patterns.insert(source, self.graph.patterns.len());
             self.graph.patterns.push(pattern);

@@ -5,8 +5,10 @@
 //!
 //! `format`, `default` and the `content` keywords are annotations. `pattern` says which patterns are not checked.
 
+mod alphabet;
 mod compare;
 mod compile;
+mod instance;
 mod node;
 mod pattern;
 mod resources;
@@ -23,6 +25,9 @@ use crate::{
 
 /// Limits the parsed form of a record, or of a schema with its references.
 const TREE_BYTES_MAX: usize = 64 << 20;
+/// The bytes that an object, an array and a separator add to the tree of a schema, and to that of a record.
+const SCHEMA_COSTS: [usize; 3] = [640, 128, 48];
+const RECORD_COSTS: [usize; 3] = [40, 40, 24];
 
 pub(crate) struct Definition {
     text: String,
@@ -70,7 +75,16 @@ impl Definition {
     }
 
     pub fn validate(&self, payload: &[u8]) -> Result<(), String> {
-        validate::record(&self.graph, &tree(payload, &mut 0)?, payload.len())
+        count_tree(payload, RECORD_COSTS, &mut 0)?;
+        let mended;
+        let value = match serde_json::from_slice(payload) {
+            Ok(value) => value,
+            Err(_) => {
+                mended = without_lone_surrogates(payload);
+                serde_json::from_slice(&mended).map_err(not_json)?
+            }
+        };
+        validate::record(&self.graph, &value, payload.len())
     }
 
     pub fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {
@@ -90,22 +104,57 @@ impl Definition {
 
 /// Parses JSON, and adds an estimate of its tree to `memory`. The parser limits the nesting to 128.
 fn tree(bytes: &[u8], memory: &mut usize) -> Result<Value, String> {
+    count_tree(bytes, SCHEMA_COSTS, memory)?;
+    serde_json::from_slice(bytes).map_err(not_json)
+}
+
+fn not_json(error: serde_json::Error) -> String {
+    format!("it is not JSON: {error}")
+}
+
+fn count_tree(
+    bytes: &[u8],
+    [object, array, separator]: [usize; 3],
+    memory: &mut usize,
+) -> Result<(), String> {
     let (mut in_string, mut is_escaped) = (false, false);
     for &byte in bytes {
         in_string ^= byte == b'"' && !is_escaped;
         is_escaped = byte == b'\\' && !is_escaped;
         *memory += match byte {
             _ if in_string => 1,
-            b'{' => 640,
-            b'[' => 128,
-            b',' | b':' => 48,
+            b'{' => object,
+            b'[' => array,
+            b',' | b':' => separator,
             _ => 0,
         };
     }
     if *memory > TREE_BYTES_MAX {
-        return Err("it has too many values".into());
+        return Err(format!(
+            "it has too many values: their parsed form may take {} MiB",
+            TREE_BYTES_MAX >> 20
+        ));
     }
-    serde_json::from_slice(bytes).map_err(|error| format!("it is not JSON: {error}"))
+    Ok(())
+}
+
+/// JavaScript writes half of a surrogate pair if a program has cut an emoji. JSON allows that, but a Rust string does not.
+fn without_lone_surrogates(json: &[u8]) -> Vec<u8> {
+    let unit = |at: usize| {
+        u16::from_str_radix(str::from_utf8(json.get(at..at + 6)?.strip_prefix(br"\u")?).ok()?, 16).ok()
+    };
+    let (mut mended, mut at) = (json.to_vec(), 0);
+    while at < json.len() {
+        at += match (unit(at), unit(at + 6)) {
+            (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => 12,
+            (Some(0xd800..0xe000), _) => {
+                mended[at..at + 6].copy_from_slice(br"\ufffd");
+                6
+            }
+            _ => 1 + usize::from(json[at] == b'\\'),
+        };
+    }
+    mended
 }
 
 /// Sorts the keys of compact JSON, and unifies its escapes. `literal` spells the numbers.

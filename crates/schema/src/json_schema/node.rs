@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::{Number, Value};
 
-use super::pattern::Pattern;
+use super::{instance::Instance, pattern::Pattern};
 
 /// An index into [`Graph::nodes`].
 pub(super) type Id = usize;
@@ -180,15 +180,15 @@ impl Count {
     }
 }
 
-pub(super) fn type_of(value: &Value) -> Types {
+pub(super) fn type_of(value: &Instance<'_>) -> Types {
     match value {
-        Value::Null => NULL,
-        Value::Bool(_) => BOOLEAN,
-        Value::Number(it) if float(it).fract() == 0.0 => INTEGER,
-        Value::Number(_) => FRACTION,
-        Value::String(_) => STRING,
-        Value::Array(_) => ARRAY,
-        Value::Object(_) => OBJECT,
+        Instance::Null => NULL,
+        Instance::Bool(_) => BOOLEAN,
+        Instance::Number(it) if float(it).fract() == 0.0 => INTEGER,
+        Instance::Number(_) => FRACTION,
+        Instance::String(_) => STRING,
+        Instance::Array(_) => ARRAY,
+        Instance::Object(_) => OBJECT,
     }
 }
 
@@ -202,15 +202,17 @@ pub(super) fn type_names(types: Types) -> String {
 }
 
 /// JSON that is the same for equal values, such as `1` and `1.0`.
-pub(super) fn identity(value: &Value) -> String {
+pub(super) fn identity(value: &Instance<'_>) -> String {
     match value {
-        Value::Number(it) => integer(it).map_or_else(|| it.to_string(), |it| it.to_string()),
-        Value::Array(items) => format!("[{}]", items.iter().map(identity).collect::<Vec<_>>().join(",")),
-        Value::Object(pairs) => format!(
+        Instance::Number(it) => integer(it).map_or_else(|| it.to_string(), |it| it.to_string()),
+        Instance::Array(items) => format!("[{}]", items.iter().map(identity).collect::<Vec<_>>().join(",")),
+        Instance::Object(pairs) => format!(
             "{{{}}}",
             pairs.iter().map(|(key, it)| format!("{key:?}:{}", identity(it))).collect::<Vec<_>>().join(",")
         ),
-        _ => value.to_string(),
+        Instance::String(text) => Value::from(&**text).to_string(),
+        Instance::Bool(flag) => flag.to_string(),
+        Instance::Null => "null".into(),
     }
 }
 

@@ -10,8 +10,12 @@ use regex_syntax::{
     hir::{Hir, HirKind, Look},
 };
 
+use super::alphabet::Alphabet;
+
 const SOURCE_BYTES_MAX: usize = 4096;
 const PROGRAM_BYTES_MAX: usize = 2 << 20;
+/// About the size of a Unicode class after parsing.
+const CLASS_BYTES: usize = 4096;
 const CACHE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Pattern {
@@ -19,14 +23,17 @@ pub(super) struct Pattern {
     /// About how many bytes the compiler has built, even if it gave up.
     pub effort: usize,
     regex: Option<Regex>,
+    alphabet: Alphabet,
     /// The most positions in the pattern that a search may have to follow at once.
     width: u64,
 }
 
 impl Pattern {
-    pub fn new(source: &str) -> Result<Self, String> {
-        let unchecked = Self { source: source.into(), effort: 0, regex: None, width: 0 };
-        if source.len() > SOURCE_BYTES_MAX {
+    /// `has_room` tells whether the schema may spend more effort on patterns.
+    pub fn new(source: &str, has_room: bool) -> Result<Self, String> {
+        let unchecked =
+            Self { source: source.into(), effort: 0, regex: None, alphabet: Alphabet::default(), width: 0 };
+        if !has_room || source.len() > SOURCE_BYTES_MAX {
             return Ok(unchecked);
         }
         let hir = match regex_syntax::ParserBuilder::new().nest_limit(50).build().parse(&translate(source)) {
@@ -50,14 +57,19 @@ impl Pattern {
             .dfa(false)
             .onepass(false)
             .backtrack(false);
+        let (width, classes) =
+            (search_width(&hir), source.matches(r"\p").count() + source.matches(r"\P").count());
+        let (alphabet, hir) = Alphabet::of(hir);
         let regex = Regex::builder().configure(config).build_from_hir(&hir).ok();
-        let effort = regex.as_ref().map_or(PROGRAM_BYTES_MAX, |it| it.memory_usage() + 4096);
-        Ok(Self { effort, width: if regex.is_some() { search_width(&hir) } else { 0 }, regex, ..unchecked })
+        let effort = regex.as_ref().map_or(PROGRAM_BYTES_MAX, |it| it.memory_usage() + 4096)
+            + alphabet.memory()
+            + classes * CLASS_BYTES;
+        Ok(Self { effort, width: if regex.is_some() { width } else { 0 }, regex, alphabet, ..unchecked })
     }
 
     /// `None` if the pattern is not checked.
     pub fn matches(&self, text: &str) -> Option<bool> {
-        self.regex.as_ref().map(|it| it.is_match(text))
+        self.regex.as_ref().map(|it| it.is_match(&*self.alphabet.translate(text)))
     }
 
     /// The cost of [`Self::matches`] in the worst case.
@@ -86,6 +98,7 @@ fn translate(source: &str) -> String {
                 Some('S') => out += r"[^\s\uFEFF]",
                 Some('b') if in_class => out += r"\x08",
                 Some('b') => out += r"(?-u:\b)",
+                Some('B') => out += r"(?-u:\B)",
                 Some(sign @ ('<' | '>')) => out.push(sign),
                 other => out.extend([char].into_iter().chain(other)),
             },

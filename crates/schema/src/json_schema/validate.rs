@@ -4,8 +4,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use serde_json::{Map, Value};
-
+use super::instance::{Instance, Member};
 use super::node::{ANYTHING, Choice, Count, Graph, Id, Node, identity, is_multiple, type_names, type_of};
 use crate::mismatch::Mismatch;
 
@@ -13,10 +12,12 @@ use crate::mismatch::Mismatch;
 const STEPS_PER_UNIT: u64 = 64;
 const STEPS_MIN: u64 = 50_000;
 const STEPS_MAX: u64 = 20_000_000;
+/// How many alternatives are ruled out by their types or constants in one step.
+const SKIPS_PER_STEP: u64 = 8;
 /// Protects the stack. Each `$ref` and each `anyOf` is a level.
 const DEPTH_MAX: usize = 400;
 
-pub(super) fn record(graph: &Graph, value: &Value, bytes: usize) -> Result<(), String> {
+pub(super) fn record(graph: &Graph, value: &Instance<'_>, bytes: usize) -> Result<(), String> {
     let steps = (STEPS_MIN + STEPS_PER_UNIT * (bytes + graph.nodes.len()) as u64).min(STEPS_MAX);
     let mut validator = Validator { graph, steps, resources: Vec::new(), skipped_patterns: 0 };
     validator.check(graph.root, value).map(drop).map_err(|it| it.to_string())
@@ -37,7 +38,7 @@ struct Validator<'a> {
 }
 
 impl Validator<'_> {
-    fn check(&mut self, id: Id, value: &Value) -> Checked<Evaluated> {
+    fn check(&mut self, id: Id, value: &Instance<'_>) -> Checked<Evaluated> {
         if self.resources.len() == DEPTH_MAX {
             self.steps = 0;
             return Err("it is nested too deeply, or the schema refers to itself without end".into());
@@ -47,8 +48,8 @@ impl Validator<'_> {
         self.own_value(node, value)?;
         self.resources.push(node.resource);
         let result = self.combinations(node, value, &mut evaluated).and_then(|()| match value {
-            Value::Array(items) => self.array(node, items, &mut evaluated),
-            Value::Object(object) => self.object(node, object, &mut evaluated),
+            Instance::Array(items) => self.array(node, items, &mut evaluated),
+            Instance::Object(object) => self.object(node, object, &mut evaluated),
             _ => Ok(()),
         });
         self.resources.pop();
@@ -57,7 +58,7 @@ impl Validator<'_> {
     }
 
     /// Like `check`, but only a limit is an error. Also returns whether the match is certain.
-    fn attempt(&mut self, id: Id, value: &Value) -> Checked<Checked<(Evaluated, bool)>> {
+    fn attempt(&mut self, id: Id, value: &Instance<'_>) -> Checked<Checked<(Evaluated, bool)>> {
         let skipped = self.skipped_patterns;
         match self.check(id, value) {
             Err(limit) if self.steps == 0 => Err(limit),
@@ -66,7 +67,7 @@ impl Validator<'_> {
     }
 
     /// The keywords that have no subschema.
-    fn own_value(&mut self, node: &Node, value: &Value) -> Checked {
+    fn own_value(&mut self, node: &Node, value: &Instance<'_>) -> Checked {
         if node.types == 0 {
             return Err("the schema does not allow it".into());
         }
@@ -79,7 +80,7 @@ impl Validator<'_> {
             return Err("it is none of the values that the schema lists".into());
         }
         match value {
-            Value::Number(number) => {
+            Instance::Number(number) => {
                 demand(node.bounds.iter().find(|it| !it.allows(number)).map(|it| it.demand()))?;
                 demand(
                     node.multiple_of
@@ -88,7 +89,7 @@ impl Validator<'_> {
                         .map(|it| format!("a multiple of {it}")),
                 )
             }
-            Value::String(text) => {
+            Instance::String(text) => {
                 self.spend(text.len() as u64 / 256)?;
                 if let Some(pattern) = node.pattern
                     && self.matches(pattern, text)? == Some(false)
@@ -100,7 +101,7 @@ impl Validator<'_> {
                 }
                 demand(node.length.unmet_demand(Count::exactly(text.chars().count()), "characters"))
             }
-            Value::Array(items) => {
+            Instance::Array(items) => {
                 let mut seen = HashSet::new();
                 for (index, item) in items.iter().enumerate().take_while(|_| node.has_unique_items) {
                     if !seen.insert(self.identity(item)?) {
@@ -109,10 +110,10 @@ impl Validator<'_> {
                 }
                 demand(node.item_count.unmet_demand(Count::exactly(items.len()), "items"))
             }
-            Value::Object(object) => {
+            Instance::Object(object) => {
                 for name in &node.required {
                     self.spend(lookup(name))?;
-                    if !object.contains_key(name) {
+                    if !value.has_property(name) {
                         return Err(Mismatch::from("it is required, but missing").within(name));
                     }
                 }
@@ -123,14 +124,14 @@ impl Validator<'_> {
     }
 
     /// The keywords that apply other schemas to the same value.
-    fn combinations(&mut self, node: &Node, value: &Value, evaluated: &mut Evaluated) -> Checked {
+    fn combinations(&mut self, node: &Node, value: &Instance<'_>, evaluated: &mut Evaluated) -> Checked {
         let dynamic = node.dynamic.as_ref().map(|(name, id)| self.outermost(name, *id)).transpose()?;
         for &id in node.all.iter().chain(&dynamic) {
             evaluated.extend(self.check(id, value)?);
         }
         for (name, id) in &node.dependencies {
             self.spend(lookup(name))?;
-            if value.get(name).is_some() {
+            if value.has_property(name) {
                 evaluated.extend(self.check(*id, value)?);
             }
         }
@@ -145,11 +146,17 @@ impl Validator<'_> {
         node.condition.map_or(Ok(()), |it| self.condition(it, value, evaluated))
     }
 
-    fn choice(&mut self, choice: &Choice, value: &Value, evaluated: &mut Evaluated) -> Checked {
+    fn choice(&mut self, choice: &Choice, value: &Instance<'_>, evaluated: &mut Evaluated) -> Checked {
         let (mut has_match, mut certain_matches, mut failures, mut failure) = (false, 0, 0, None);
+        self.spend(1 + choice.branches.len() as u64 / SKIPS_PER_STEP)?;
+        // A long choice is often a list of constants with titles.
+        let is_long = choice.branches.len() as u64 >= SKIPS_PER_STEP && !value.is_container();
+        let text = is_long.then(|| self.identity(value)).transpose()?.filter(|it| lookup(it) == 1);
         for &id in &choice.branches {
-            self.spend(1)?;
-            if self.graph.nodes[id].types & type_of(value) == 0 {
+            let Node { types, values, .. } = &self.graph.nodes[id];
+            if types & type_of(value) == 0
+                || values.as_ref().zip(text.as_ref()).is_some_and(|(all, it)| !all.contains(it))
+            {
                 continue;
             }
             match self.attempt(id, value)? {
@@ -175,7 +182,7 @@ impl Validator<'_> {
     fn condition(
         &mut self,
         [test, then, otherwise]: [Id; 3],
-        value: &Value,
+        value: &Instance<'_>,
         evaluated: &mut Evaluated,
     ) -> Checked {
         if let Ok((more, is_certain)) = self.attempt(test, value)? {
@@ -188,7 +195,7 @@ impl Validator<'_> {
         self.check(otherwise, value).map(|it| evaluated.extend(it))
     }
 
-    fn array(&mut self, node: &Node, items: &[Value], evaluated: &mut Evaluated) -> Checked {
+    fn array(&mut self, node: &Node, items: &[Instance<'_>], evaluated: &mut Evaluated) -> Checked {
         self.spend(items.len() as u64)?;
         let (mut possible, mut certain) = (0, 0);
         for (index, item) in items.iter().enumerate() {
@@ -217,8 +224,11 @@ impl Validator<'_> {
         demand(node.contains.and_then(|it| it.1.unmet_demand(matches, "items that match \"contains\"")))
     }
 
-    fn object(&mut self, node: &Node, object: &Map<String, Value>, evaluated: &mut Evaluated) -> Checked {
-        for (index, (name, value)) in object.iter().enumerate() {
+    fn object(&mut self, node: &Node, object: &[Member<'_>], evaluated: &mut Evaluated) -> Checked {
+        // Plain values come first. One of them usually tells alternatives apart, which saves the descent into the others.
+        let part =
+            |is_nested| object.iter().enumerate().filter(move |(_, (_, it))| it.is_container() == is_nested);
+        for (index, (name, value)) in part(false).chain(part(true)) {
             let fallback =
                 node.other_properties.or(node.unevaluated_properties.filter(|_| !evaluated.contains(&index)));
             if self.property(node, name, value, fallback).map_err(|it| it.within(name))?
@@ -231,10 +241,16 @@ impl Validator<'_> {
     }
 
     /// Returns whether any schema applies to the property.
-    fn property(&mut self, node: &Node, name: &str, value: &Value, fallback: Option<Id>) -> Checked<bool> {
+    fn property(
+        &mut self,
+        node: &Node,
+        name: &str,
+        value: &Instance<'_>,
+        fallback: Option<Id>,
+    ) -> Checked<bool> {
         self.spend(lookup(name))?;
         if node.property_names != ANYTHING {
-            self.check(node.property_names, &name.into())?;
+            self.check(node.property_names, &Instance::String(name.into()))?;
         }
         let mut has_pattern = false;
         for &(pattern, id) in &node.pattern_properties {
@@ -265,7 +281,7 @@ impl Validator<'_> {
         Ok(matches)
     }
 
-    fn identity(&mut self, value: &Value) -> Checked<String> {
+    fn identity(&mut self, value: &Instance<'_>) -> Checked<String> {
         let text = identity(value);
         self.spend(1 + text.len() as u64 / 4).map(|()| text)
     }

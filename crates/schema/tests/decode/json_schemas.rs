@@ -183,6 +183,45 @@ fn work_and_depth_are_bounded() {
     assert_eq!(validate(&parse("'pattern':'^[a-z]{0,5000}$'"), &format!("'{}'", "a".repeat(5000))), Ok(()));
     let tree = parse("'additionalProperties':{'anyOf':[{'$ref':'#'}]}");
     assert_eq!(validate(&tree, &format!("{}1{}", "{'a':".repeat(127), "}".repeat(127))), Ok(()));
-    refused(validate(&tree, &format!("[{}1]", "{},".repeat(100_000))), "too many values");
+    refused(validate(&tree, &format!("[{}1]", "{},".repeat(1_100_000))), "too many values");
     refused(validate(&parse("'pattern':'^(a+)+$'"), &format!("'{}b'", "a".repeat(1000))), "pattern");
+}
+
+#[test]
+fn tagged_trees_long_lists_of_constants_and_cut_emojis_are_valid() {
+    let list = |count, item: &dyn Fn(usize) -> String| Vec::from_iter((0..count).map(item)).join(",");
+    let tagged = |op| format!("{{'properties':{{'op':{{'const':{op}}},'args':{{'items':{{'$ref':'#'}}}}}}}}");
+    let tree = |leaf| format!("{}{{'op':{leaf}}}{}", "{'op':7,'args':[".repeat(20), "]}".repeat(20));
+    let trees = parse(&format!("'anyOf':[{}]", list(8, &tagged)));
+    assert_eq!(validate(&trees, &tree(0)), Ok(()));
+    refused(validate(&trees, &tree(8)), "no alternative");
+
+    let codes = parse(&format!("'items':{{'oneOf':[{}]}}", list(250, &|code| format!("{{'const':{code}}}"))));
+    assert_eq!(validate(&codes, &format!("[{}]", list(2000, &|at| (at % 250).to_string()))), Ok(()));
+    refused(validate(&codes, "[250]"), "no alternative");
+
+    assert_eq!(validate(&parse("'minLength':8,'maxLength':8"), r"'\ud83d\ude00\\ud83d\ud83d'"), Ok(()));
+}
+
+#[test]
+fn unicode_classes_stay_small_and_exact() {
+    let name = parse(r"'pattern':'^\\p{Lu}[\\p{L} ]{1,50}(é|[^ß]€)$'");
+    assert!(name.memory() < 200_000, "{}", name.memory());
+    for (text, is_valid) in [
+        ("Ωμ 漢é", true),
+        ("Ab😀€", true),
+        ("ωμé", false),
+        ("Ωμè", false),
+        ("Ω²é", false),
+        ("Abß€", false),
+        ("Abc£", false),
+    ] {
+        assert_eq!(validate(&name, &format!("'{text}'")).is_ok(), is_valid, "{text}");
+    }
+}
+
+#[test]
+fn a_record_may_have_many_small_objects_and_repeat_a_name() {
+    let schema = parse("'items':{'required':['a'],'properties':{'a':{'type':'integer'}}}");
+    assert_eq!(validate(&schema, &format!("[{}{{'b':0,'a':'','a':1}}]", "{'a':1},".repeat(100_000))), Ok(()));
 }
