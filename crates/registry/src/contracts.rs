@@ -5,6 +5,8 @@ use serde_json::Value;
 use crate::{index::Index, rows::Schema};
 
 pub(crate) const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
+/// The property in which Confluent's tools repeat the number of a version. Their deserializers trust it.
+const VERSION_PROPERTY: &str = "confluent:version";
 /// The most bytes of JSON in metadata, in rules, and in the configuration of a subject.
 pub(crate) const CONTRACT_BYTES_MAX: usize = 64 << 10;
 
@@ -21,6 +23,33 @@ impl Schema {
             latest.map_or((None, None), |it| (it.metadata.as_ref(), it.rule_set.as_ref()));
         self.metadata = combine(self.metadata.take(), metadata, ["defaultMetadata", "overrideMetadata"]);
         self.rule_set = combine(self.rule_set.take(), rules, ["defaultRuleSet", "overrideRuleSet"]);
+    }
+
+    pub(crate) fn stated_version(&self) -> Option<i32> {
+        self.property(VERSION_PROPERTY)?.parse().ok()
+    }
+
+    /// Corrects the stated version, if there is one.
+    pub(crate) fn state_version(&mut self, number: i32) {
+        if let Some(stated) =
+            self.metadata.as_mut().and_then(|it| it.get_mut("properties")?.get_mut(VERSION_PROPERTY))
+        {
+            *stated = number.to_string().into();
+        }
+    }
+
+    /// The metadata without the stated version, which a producer does not know.
+    pub(crate) fn lasting_metadata(&self) -> Option<Value> {
+        let mut metadata = self.metadata.clone()?;
+        if metadata
+            .get_mut("properties")
+            .and_then(|it| it.as_object_mut()?.remove(VERSION_PROPERTY))
+            .is_none()
+        {
+            return Some(metadata);
+        }
+        remove_empty_fields(&mut metadata);
+        Some(metadata).filter(|it| it.as_object().is_some_and(|fields| !fields.is_empty()))
     }
 
     pub(crate) fn property(&self, name: &str) -> Option<&str> {

@@ -55,7 +55,9 @@ impl Schema {
         let mut references = Vec::from_iter(&self.references);
         references.sort();
         let mut hash = Context::new(&SHA256);
-        hash.update(to_json(&(self.schema_type, references, &self.metadata, &self.rule_set)).as_bytes());
+        hash.update(
+            to_json(&(self.schema_type, references, self.lasting_metadata(), &self.rule_set)).as_bytes(),
+        );
         hash.update(canonical);
         let hash = hash.finish();
         Digest(std::array::from_fn(|at| hash.as_ref()[at]))

@@ -105,6 +105,8 @@ impl Registry {
         let newest = |ids: Vec<i32>| {
             let index = self.index();
             let versions = ids.into_iter().flat_map(|id| index.uses_in(id, &submission.subject));
+            let stated = submission.schema.stated_version().filter(|it| *it > 0);
+            let versions = versions.filter(|it| stated.is_none_or(|number| number == it.number));
             versions.filter(|it| with_deleted || !it.is_deleted).max_by_key(|it| (!it.is_deleted, it.number))
         };
         // The exact text needs no parser. So producers also find an imported schema that is invalid.
@@ -156,7 +158,7 @@ impl Registry {
         submission: &Submission,
         lookup: Lookup,
     ) -> Result<(Version, Vec<SchemaChange>), Error> {
-        let (subject, candidate) = match lookup {
+        let (subject, mut candidate) = match lookup {
             Lookup::Found(version) => return Ok((version, Vec::new())),
             Lookup::New(candidate) => (&*submission.subject, candidate),
         };
@@ -168,9 +170,12 @@ impl Registry {
                 reasons.join("; ")
             )));
         }
+        candidate.schema.state_version(number);
+        candidate.identity.guid = candidate.schema.guid();
+        let known = self.known_id(&candidate).await?;
         let (index, mut rows) = (self.index(), Vec::new());
-        let id = match candidate.ids(&index).first() {
-            Some(id) => *id,
+        let id = match known {
+            Some(id) => id,
             None => {
                 let (id, mut identity) = (following(index.highest_id, "id")?, candidate.identity);
                 // One text can be a schema of two formats.
@@ -183,6 +188,17 @@ impl Registry {
         };
         rows.push(VersionHead { id, deleted: false }.row(subject, number));
         Ok((Version { number, id, is_deleted: false }, rows))
+    }
+
+    /// The id that the schema has in another subject, or as a deleted version.
+    async fn known_id(&self, candidate: &Candidate) -> Result<Option<i32>, Error> {
+        let ids = candidate.ids(&self.index());
+        for id in ids {
+            if self.schema(id).await?.stated_version() == candidate.schema.stated_version() {
+                return Ok(Some(id));
+            }
+        }
+        Ok(None)
     }
 
     /// An import keeps the exact text. It can be repeated, and never replaces a schema or a version with another.
@@ -260,8 +276,8 @@ fn check_new_version(
         )));
     }
     let next = next_version(index, subject)?;
-    match version {
-        Some(asked) if *asked != next => Err(invalid(&format!("the next version is {next}, not {asked}"))),
+    match version.or(schema.stated_version().filter(|it| *it > 0)) {
+        Some(asked) if asked != next => Err(invalid(&format!("the next version is {next}, not {asked}"))),
         _ => Ok(next),
     }
 }

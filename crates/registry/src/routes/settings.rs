@@ -20,8 +20,8 @@ use crate::{
 
 /// The name of the level in a `PUT`.
 const NEW_LEVEL_FIELD: &str = "compatibility";
-/// The other fields of a configuration that have an effect.
-const FIELDS: [&str; 7] = [
+/// The other fields of a configuration. The last four have no effect.
+const FIELDS: [&str; 11] = [
     "alias",
     "normalize",
     "compatibilityGroup",
@@ -29,6 +29,10 @@ const FIELDS: [&str; 7] = [
     "overrideMetadata",
     "defaultRuleSet",
     "overrideRuleSet",
+    "compatibilityPolicy",
+    "validateFields",
+    "validateNewSchemas",
+    "validateRules",
 ];
 
 impl Request<'_> {

@@ -163,3 +163,19 @@ fn a_full_registry_refuses_only_new_schemas_and_opens_with_less_memory() {
     assert_eq!(api.ask("GET /schemas?subjectPrefix=s05&offset=7&limit=1")[0]["id"], 508);
     assert_eq!(api.ask("GET /schemas"), 413);
 }
+
+#[test]
+fn a_stated_version_does_not_hide_a_schema_and_stays_true() {
+    let api = Api::new();
+    let stating = |number: &str| json!({"metadata": {"properties": {"confluent:version": number}}});
+    assert_eq!(
+        [api.add("s", &with(record("a"), stating("1"))), api.add("s", &record(""))],
+        [(1, 1), (2, 2)].map(Ok)
+    );
+    assert_eq!(api.ask("GET /schemas/ids/2")["metadata"], stating("2")["metadata"]);
+    assert_eq!([api.add("s", &record("a")), api.add("t", &record(""))], [(1, 1), (3, 1)].map(Ok));
+    assert_eq!(
+        ["9", "3"].map(|number| api.add("s", &with(record(""), stating(number)))),
+        [Err(42201), Ok((4, 3))]
+    );
+}
