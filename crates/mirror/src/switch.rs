@@ -86,6 +86,12 @@ pub async fn switch(mirror: &Mirror, quiet_for: Duration, limit: Limit) -> Resul
     let (mut waiting, mut last_change) = (Waiting::new(limit), None);
     while waiting.goes_on(mirror, try_all(mirror, quiet_for, &mut last_change).await).await? {}
     permissions::name_missing_users(mirror).await;
+    if mirror.source.admin().list_topics().await.is_ok_and(|all| all.iter().any(|it| &*it.name == "_schemas"))
+    {
+        terminal::note(
+            "The source has a topic _schemas. To use Ottla's own schema registry, run `ottla schema import --topic --from SOURCE` against the target.",
+        );
+    }
     terminal::note("The target has everything. Stop the mirror, and start the clients in the target.");
     Ok(())
 }

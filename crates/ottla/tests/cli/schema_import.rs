@@ -158,3 +158,23 @@ fn a_registry_is_read_with_its_password() {
     );
     shell.check(LIST, "a\tAVRO\t1\t4\t7\tFULL\tno\nb/c\tJSON\t1\t1\t8\tBACKWARD\tyes");
 }
+
+#[test]
+fn a_version_that_was_written_twice_is_reported() {
+    let (_broker, shell) = start();
+    let (int, long) = (r#""int""#, r#""long""#);
+    append(
+        &shell,
+        &[
+            version("a", 1, 1, int),
+            version("a", 1, 1, long),
+            version("b", 1, 2, SIZE),
+            version("b", 1, 3, long),
+        ],
+    );
+    shell.check(
+        IMPORT,
+        "Warning: [..] another text.[..]\nWarning: [..] The id 2 is [..]\nImported 2 subjects[..]",
+    );
+    shell.check("ottla schema show --id 1 -o plain", int);
+}

@@ -1,5 +1,6 @@
 //! Replays the topic in which the registry of Confluent, Karapace or Redpanda keeps its data. Keys and values are JSON.
 
+use ottla_cli_base::registry::Version;
 use ottla_client::consumer::Record;
 use serde::{Deserialize, de::Error};
 use serde_json::{Map, Value};
@@ -91,7 +92,7 @@ impl Replay {
         let (contents, subject) =
             (&mut self.contents, unqualified(key.subject.as_deref().unwrap_or_default()));
         match (&*key.keytype, value) {
-            ("SCHEMA", Some(value)) => contents.add(serde_json::from_value(value.into())?),
+            ("SCHEMA", Some(value)) => replace(contents, serde_json::from_value(value.into())?, offset),
             ("SCHEMA", None) => {
                 let number = key.version.ok_or_else(|| serde_json::Error::missing_field("version"))?;
                 contents.versions.remove(&(subject.into(), number));
@@ -118,4 +119,28 @@ impl Replay {
         }
         Ok(true)
     }
+}
+
+/// Two leaders of a registry can write different schemas under one version. Confluent's registry then keeps the first text of an id.
+fn replace(contents: &mut Contents, version: Version, offset: i64) {
+    let (subject, number) = (unqualified(&version.subject), version.number);
+    let warn = |what: String| {
+        terminal::note(&format!(
+            "Warning: the record at offset {offset} gives version {number} of {subject:?} {what}."
+        ));
+    };
+    match contents.versions.get_mut(&(subject.into(), number)) {
+        Some(earlier) if earlier.id != version.id => {
+            warn(format!(
+                "the id {}. The id {} is imported only if another version has it",
+                version.id, earlier.id
+            ));
+        }
+        Some(earlier) if earlier.schema.text != version.schema.text => {
+            earlier.is_deleted = version.is_deleted;
+            return warn("another text. The first text stays; compare it with the source's".into());
+        }
+        _ => {}
+    }
+    contents.add(version);
 }
