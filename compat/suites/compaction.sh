@@ -26,8 +26,8 @@ dump() {  # CODEC
 }
 connect() { file_connector_libs "$name"; LIBS=$libs "$python" "$sources/connect.py"; }
 streams() {
-  local jars=$CACHE/kafka/kafka-streams-4.3.1 why
-  why=$(release_jars kafka-streams 4.3.1 "$jars") || missing "$name: $why"
+  local jars=$CACHE/kafka/kafka-streams-4.4.0 why
+  why=$(release_jars kafka-streams 4.4.0 "$jars") || missing "$name: $why"
   LIBS=$jars "$python" "$sources/streams.py"
 }
 karapace() {  # It has no package. Apache's avro replaces the fork that it asks for.
@@ -79,7 +79,7 @@ for shape in gaps "only a marker at the end" "removed end"; do
   check "kcat: $shape" with_kcat
   for library in sarama franz-go kafka-go; do check "$library: $shape" with_go $library; done
   check "kafkajs: $shape" with_kafkajs
-  check "Java 4.3.1: $shape" with_java 4.3.1
+  check "Java 4.4.0: $shape" with_java 4.4.0
   check "aiokafka: $shape" consumer "$python" "$sources/read_aiokafka.py"
   check "confluent-kafka: $shape" with_python "confluent-kafka 2.16.1"
   for release in 0.9.0.1 0.10.2.2; do check "old Java $release: $shape" with_java $release; done

@@ -19,7 +19,7 @@ check() {  # NAME PROGRAM ARTIFACT RELEASE
 }
 check TransactionalMessageCopier copier kafka-tools 3.9.1
 check TransactionalMessageCopier copier kafka-tools 4.4.0
-check "word count with Kafka Streams" word-count kafka-streams 4.3.1
+check "word count with Kafka Streams" word-count kafka-streams 4.4.0
 check "join and window in a classic group, with Kafka Streams" joined-classic kafka-streams 4.4.0
 if wanted "exactly-once: join and window in a streams group, with Kafka Streams 4.4.0"; then
   [[ ${KAFKA_VERSION:-} != [23].* && ${KAFKA_VERSION:-} != 4.[01].* ]] || skip_suite "exactly-once: streams groups need Kafka 4.2"

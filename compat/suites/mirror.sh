@@ -53,8 +53,8 @@ with_kafka_python() {  # RELEASE OPTION…
 
 pair Ottla Ottla
 pair "Kafka 4.4.0" "Kafka 4.4.0"
-for release in 3.9.1 4.3.1; do pair "Kafka $release" Ottla; pair Ottla "Kafka $release"; done
-for release in 4.3.1 2.0.1 0.11.0.3; do check "gaps with Java $release" with_java $release --position; done
+for release in 3.9.1 4.4.0; do pair "Kafka $release" Ottla; pair Ottla "Kafka $release"; done
+for release in 4.4.0 2.0.1 0.11.0.3; do check "gaps with Java $release" with_java $release --position; done
 for release in 0.10.2.2 0.9.0.1; do check "gaps with Java $release" with_java $release --one-level; done
 check "gaps with confluent-kafka" gaps --position "$python" "$sources/read.py" confluent-kafka
 for library in franz-go sarama; do check "gaps with $library" with_go $library; done

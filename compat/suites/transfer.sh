@@ -5,5 +5,5 @@
 [ -n "${OTTLA:-}" ] || skip_suite "transfer: it starts brokers itself"
 needs transfer java setpriv
 python_clients transfer; own_directory; quiet_log4j log4j2.properties
-for version in 3.9.1 4.3.1; do broker_jars transfer $version; done
+for version in 3.9.1 4.4.0; do broker_jars transfer $version; done
 CACHE=$CACHE PYTHONPATH=$here "$venv/bin/python" -B -u -X faulthandler "$here/transfer/check.py"

@@ -111,10 +111,13 @@ def there_and_back(source: str, target: str, kill: bool) -> None:
     check.equal("the source is unchanged", files("ottla-data"), untouched)
     kafka = brokers.exported_kafka(target, "exported")
     client = Client(kafka)
+    # The imported directory keeps all records, and the export gives that retention to each topic.
+    for topic, _ in before["first and last offsets"]:
+        before["settings"].setdefault((topic, "retention.ms"), "-1")
     check.same(client.state(), before)
     check.goes_on(client, "ottla", before)
     if target.startswith("4"):
-        upgrade = ["org.apache.kafka.tools.FeatureCommand", "--bootstrap-server", kafka.address, "upgrade", "--release-version", "4.3"]
+        upgrade = ["org.apache.kafka.tools.FeatureCommand", "--bootstrap-server", kafka.address, "upgrade", "--release-version", "4.4"]
         check.says("Kafka upgrades its features", brokers.run(brokers.java(target, *upgrade)), "metadata.version was upgraded")
     before = client.state()
     check.equal("Kafka logs no error", kafka.log.read_text().count("Exception"), 0)
@@ -126,11 +129,11 @@ def there_and_back(source: str, target: str, kill: bool) -> None:
 
 
 def two_brokers() -> None:
-    check = Checks("import from two brokers of Kafka 4.3.1")
-    first = brokers.new_kafka("4.3.1", ["log.dirs=first"])
+    check = Checks("import from two brokers of Kafka 4.4.0")
+    first = brokers.new_kafka("4.4.0", ["log.dirs=first"])
     client = Client(first)
     client.wait_for_coordinator("readers")
-    second = brokers.new_kafka("4.3.1", ["log.dirs=second"], first)
+    second = brokers.new_kafka("4.4.0", ["log.dirs=second"], first)
     wait_for("the second broker", lambda: len(client.admin.list_topics(timeout=60).brokers) == 2)
     client.create("spread", {}, 2)
     client.create("replicated", {}, 2, 2)
@@ -171,9 +174,9 @@ def zookeeper() -> None:
 
 
 SCENARIOS: dict[str, Callable[[], None]] = {
-    "killed-3.9": lambda: there_and_back("3.9.1", "4.3.1", kill=True),
-    "killed-4.3": lambda: there_and_back("4.3.1", "3.9.1", kill=True),
-    "stopped-4.3": lambda: there_and_back("4.3.1", "4.3.1", kill=False),
+    "killed-3.9": lambda: there_and_back("3.9.1", "4.4.0", kill=True),
+    "killed-4.4": lambda: there_and_back("4.4.0", "3.9.1", kill=True),
+    "stopped-4.4": lambda: there_and_back("4.4.0", "4.4.0", kill=False),
     "two-brokers": two_brokers,
     "zookeeper": zookeeper,
 }
