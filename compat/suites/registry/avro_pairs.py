@@ -1,0 +1,7 @@
+"""avro_pairs.py COUNT SEED: runs AvroPairs.java against a registry."""
+import sys
+
+from steps import brokers, check, output
+
+with brokers("pairs") as (_, registries), check("the verdicts equal those of Avro's Java library"):
+    print("#", output("java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "AvroPairs", *sys.argv[1:], registries[0].url), end="")
