@@ -229,7 +229,7 @@ fn check_with_ids(
     }
     let mut are_known = true;
     let checked =
-        check_produced_with(bytes, limits, |record| are_known = are_known && validator.knows_ids(&record));
+        check_produced_with(bytes, limits, |record| are_known = are_known && validator.knows_ids(record));
     (are_known || checked.is_err()).then_some(checked)
 }
 

@@ -48,6 +48,10 @@ pub enum ValidationError {
 pub struct Validator {
     broker: Arc<Broker>,
     rules: Vec<Rule>,
+    /// Whether there is a rule for keys, and one for values.
+    checks: [bool; 2],
+    /// The bytes of the ids in the last record that has passed.
+    last_ids: Option<(u32, u32)>,
     has_caught_up: bool,
     /// Set at the first payload.
     deadline: Option<Duration>,
@@ -82,6 +86,8 @@ impl Validator {
         let rules = Vec::from_iter([topic].into_iter().chain(target.as_deref()).flat_map(Rule::all));
         (!rules.is_empty()).then(|| Self {
             broker: broker.clone(),
+            checks: Part::ALL.map(|part| rules.iter().any(|it| it.part == part)),
+            last_ids: None,
             rules,
             has_caught_up: false,
             deadline: None,
@@ -94,7 +100,7 @@ impl Validator {
 
     /// Checks a record completely. This blocks, so it must run on a worker of a runtime.
     pub fn check(&mut self, record: &impl RecordParts) -> Result<(), ValidationError> {
-        let Self { broker, rules, has_caught_up, deadline } = self;
+        let Self { broker, rules, has_caught_up, deadline, .. } = self;
         for rule in rules {
             let Some(reference) = rule.reference(record)? else { continue };
             let mut id = rule.id(broker.registry(), reference.name);
@@ -127,7 +133,26 @@ impl Validator {
 
     /// Whether the ids of a record are sure to pass. Otherwise, [`check`](Self::check) decides.
     #[inline(always)]
-    pub(crate) fn knows_ids(&mut self, record: &Record<'_>) -> bool {
+    pub(crate) fn knows_ids(&mut self, record: Record<'_>) -> bool {
+        // Most records have no headers, and begin like the record before them.
+        let prefix = |is_checked: bool, bytes: Option<&[u8]>| match bytes {
+            _ if !is_checked => Some(0),
+            Some(&[0, a, b, c, d, ..]) => Some(u32::from_ne_bytes([a, b, c, d])),
+            _ => None,
+        };
+        let [keys, values] = self.checks;
+        let ids =
+            prefix(keys, record.key).zip(prefix(values, record.value)).filter(|_| record.headers.len() == 0);
+        if ids.is_some() && ids == self.last_ids {
+            return true;
+        }
+        let are_known = self.looks_up_ids(&record.clone());
+        self.last_ids = ids.filter(|_| are_known);
+        are_known
+    }
+
+    #[inline(never)]
+    fn looks_up_ids(&mut self, record: &Record<'_>) -> bool {
         for rule in &mut self.rules {
             match reference(record, rule.part) {
                 Ok(None) => {}
