@@ -1,0 +1,49 @@
+{{/* The names, labels and ports on which several objects must agree. */}}
+
+{{- define "ottla.name" -}}
+  {{- .Values.fullnameOverride | default (contains "ottla" .Release.Name | ternary .Release.Name (print .Release.Name "-ottla")) -}}
+{{- end -}}
+
+{{- define "ottla.podDomain" -}}
+  {{- include "ottla.name" . }}-headless.{{ .Release.Namespace }}.svc
+{{- end -}}
+
+{{- define "ottla.brokers" -}}
+  {{- .Values.cluster.enabled | ternary .Values.cluster.brokers 1 | int -}}
+{{- end -}}
+
+{{- define "ottla.protocol" -}}
+  {{- if .Values.adminPasswordSecret.name }}SASL_{{ end }}{{ if .Values.tlsSecret.name }}SSL{{ else }}PLAINTEXT{{ end -}}
+{{- end -}}
+
+{{- define "ottla.mqttPort" -}}
+  {{- if .Values.tlsSecret.name }}8883{{ else }}1883{{ end -}}
+{{- end -}}
+
+{{- define "ottla.selector" -}}
+app.kubernetes.io/name: ottla
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end -}}
+
+{{/* If somebody scales a single broker, the new pods have other topics. Clients must not reach them. */}}
+{{- define "ottla.serviceSelector" -}}
+{{ include "ottla.selector" . }}
+{{- if not .Values.cluster.enabled }}
+apps.kubernetes.io/pod-index: "0"
+{{- end }}
+{{- end -}}
+
+{{- define "ottla.proxySelector" -}}
+app.kubernetes.io/name: ottla-mqtt-proxy
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end -}}
+
+{{/* Takes the root and the ending of the object's name. */}}
+{{- define "ottla.metadata" -}}
+{{- $root := first . -}}
+name: {{ print (include "ottla.name" $root) (last .) | quote }}
+namespace: {{ quote $root.Release.Namespace }}
+labels:
+  {{- include "ottla.selector" $root | nindent 2 }}
+  app.kubernetes.io/managed-by: {{ quote $root.Release.Service }}
+{{- end -}}

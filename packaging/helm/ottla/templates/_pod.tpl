@@ -1,0 +1,42 @@
+{{/* The fields that the brokers share with MQTT's proxy. */}}
+
+{{- define "ottla.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+{{- if $value }}
+{{ dict $field $value | toYaml }}
+{{- end }}
+{{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
+{{- define "ottla.containerSecurity" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: { drop: [ALL] }
+{{- end -}}
+
+{{/*
+Takes the root and the name of a selector. Nodes are spread by affinity, because the scheduler applies no spread constraint to a
+node that lacks the label of one of them, and nodes may have no zone.
+*/}}
+{{- define "ottla.spread" -}}
+{{- $root := first . -}}
+{{- $pods := dict "matchLabels" (include (last .) $root | fromYaml) -}}
+{{- $term := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $pods) -}}
+{{- $affinity := dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $term)) -}}
+{{- if eq (last .) "ottla.selector" }}{{ $affinity = mergeOverwrite $affinity ($root.Values.affinity | default dict) }}{{ end -}}
+affinity: {{- toYaml $affinity | nindent 2 }}
+topologySpreadConstraints:
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    whenUnsatisfiable: {{ $root.Values.cluster.zoneSpread }}
+    labelSelector: {{- toYaml $pods | nindent 6 }}
+{{- end -}}

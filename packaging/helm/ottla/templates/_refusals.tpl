@@ -1,0 +1,96 @@
+{{/* Refuses values that contradict each other. values.schema.json checks names and types, but cannot give advice. */}}
+
+{{- define "ottla.refusals" -}}
+  {{- /* Kubernetes allows 63 characters, and the longest ending is -external-999. */ -}}
+  {{- if not (regexMatch "^[a-z]([a-z0-9-]{0,48}[a-z0-9])?$" (include "ottla.name" .)) -}}
+    {{- fail "set fullnameOverride to a name that begins with a letter, and has at most 50 small letters, digits and hyphens" -}}
+  {{- end -}}
+  {{- range $label, $_ := include "ottla.selector" . | fromYaml -}}
+    {{- if hasKey ($.Values.podLabels | default dict) $label }}{{ fail (printf "podLabels: the chart already sets %s" $label) }}{{ end -}}
+  {{- end -}}
+  {{- if and .Values.serviceAccount.existingName .Values.serviceAccount.annotations -}}
+    {{- fail "serviceAccount.annotations cannot change the account in serviceAccount.existingName" -}}
+  {{- end -}}
+  {{- include "ottla.storageRefusals" .Values -}}
+  {{- include "ottla.listenerRefusals" .Values -}}
+  {{- include "ottla.settingRefusals" .Values -}}
+{{- end -}}
+
+{{- define "ottla.storageRefusals" -}}
+  {{- $database := .cluster.database -}}
+  {{- $bucket := .cluster.bucket -}}
+  {{- if not .cluster.enabled -}}
+    {{- if or $database.url $database.urlSecret.name $database.passwordSecret.name $bucket.url (not (has (int .cluster.brokers) (list 1 3))) -}}
+      {{- fail "cluster.brokers, cluster.database and cluster.bucket need cluster.enabled=true" -}}
+    {{- end -}}
+  {{- else if eq (empty $database.url) (empty $database.urlSecret.name) -}}
+    {{- fail "a cluster needs exactly one of cluster.database.url and cluster.database.urlSecret.name" -}}
+  {{- else if or .volume.existingClaim .volume.storageClass -}}
+    {{- fail "a cluster uses no volume; `ottla cluster import` moves the data of a single broker into it" -}}
+  {{- end -}}
+  {{- with $database.url -}}
+    {{- if not (regexMatch "^postgres(ql)?://" .) }}{{ fail "write cluster.database.url as postgres://USER@HOST/DATABASE" }}{{ end -}}
+    {{- if regexMatch "://[^:@/]*:[^?]*@|[?&]password=" . -}}
+      {{- fail "cluster.database.url has a password; use cluster.database.passwordSecret or cluster.database.urlSecret" -}}
+    {{- end -}}
+  {{- end -}}
+  {{- $url := $bucket.url | default "" -}}
+  {{- if and (not $url) (or $bucket.endpoint $bucket.variablesSecret.name $bucket.instanceRole) -}}
+    {{- fail "cluster.bucket.url is missing; for Postgres alone, remove the other values of cluster.bucket" -}}
+  {{- end -}}
+  {{- range list (list "region" "s3://" $bucket.region) (list "account" "az://" $bucket.account) (list "googleKeySecret" "gs://" $bucket.googleKeySecret.name) -}}
+    {{- if and (last .) (not (hasPrefix (index . 1) $url)) -}}
+      {{- fail (printf "cluster.bucket.%s needs a cluster.bucket.url with %s" (first .) (index . 1)) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if and (hasPrefix "az://" $url) (not $bucket.account) }}{{ fail "a bucket with az:// needs cluster.bucket.account" }}{{ end -}}
+{{- end -}}
+
+{{- define "ottla.listenerRefusals" -}}
+  {{- if and .cluster.enabled .external.host (not (contains "{id}" .external.host)) -}}
+    {{- fail "external.host needs {id}, as in kafka-{id}.example.com, because clients must reach each broker of a cluster" -}}
+  {{- end -}}
+  {{- if and .mqtt.routes (not .mqtt.enabled) }}{{ fail "mqtt.routes needs mqtt.enabled=true" }}{{ end -}}
+  {{- $isExposed := or .external.host (and .mqtt.enabled (ne .mqtt.service.type "ClusterIP")) -}}
+  {{- if and $isExposed (not .adminPasswordSecret.name) (not .exposeWithoutPassword) -}}
+    {{- fail "clients outside Kubernetes would need no password; set adminPasswordSecret.name, or exposeWithoutPassword=true" -}}
+  {{- end -}}
+{{- end -}}
+
+{{- define "ottla.settingRefusals" -}}
+  {{- $given := dict -}}
+  {{- include "ottla.flatten" (list "" .settings $given) -}}
+  {{- $sources := dict
+    "admin.password" "adminPasswordSecret"
+    "advertise|advertised.listeners|listen|listeners" "external.host"
+    "broker.rack" "the pod's label topology.kubernetes.io/zone"
+    "cluster.bucket|cluster.bucket.instance.role" "cluster.bucket"
+    "cluster.database" "cluster.database"
+    "data|log.dirs?" "volume"
+    "http.hosts" "http.hosts"
+    "http.listen" "the port of its probes"
+    "memory|memory.budget" "memory.budget"
+    "mqtt.listen" "mqtt.enabled"
+    "node.id|broker.id" "the pod's index"
+    "registry.listen" "registry.enabled" -}}
+  {{- range $name := keys $given (.secretSettings | default dict) | sortAlpha -}}
+    {{- range $pattern, $source := $sources -}}
+      {{- if regexMatch (printf "^(%s)$" $pattern) $name -}}
+        {{- fail (printf "remove %s from the settings: the chart derives it from %s" $name $source) -}}
+      {{- end -}}
+    {{- end -}}
+  {{- end -}}
+  {{- range $name, $value := $given -}}
+    {{- if or (regexMatch "[.](password|keystore[.]key|jaas[.]config)$" $name) (regexMatch "://[^/]*:[^/]*@" (toString $value)) -}}
+      {{- fail (printf "settings.%s would put a secret into a ConfigMap; use secretSettings" $name) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- range $name, $secret := .secretSettings -}}
+    {{- if not $secret.name }}{{ fail (printf "secretSettings.%s needs the name of a Secret" $name) }}{{ end -}}
+  {{- end -}}
+  {{- range $name, $_ := .env -}}
+    {{- if regexMatch "^OTTLA_(SET_|ADMIN_PASSWORD$)" $name -}}
+      {{- fail (printf "env.%s is a setting; use settings, secretSettings or adminPasswordSecret" $name) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}

@@ -1,0 +1,25 @@
+# A part of Helm's message, and the values that must cause it.
+replicas: { replicas: 3 }
+s3|gs|az: { cluster: { bucket: { url: events } } }
+set fullnameOverride: { fullnameOverride: a.b }
+already sets app.kubernetes.io/name: { podLabels: { app.kubernetes.io/name: a } }
+cannot change the account: { serviceAccount: { existingName: a, annotations: { b: c } } }
+write it like 512Mi: { memory: { limit: 512m } }
+at least 128Mi: { memory: { limit: 64Mi } }
+between 32Mi and 384Mi: { memory: { budget: 385Mi } }
+need cluster.enabled=true: { cluster: { brokers: 5 } }
+exactly one of: { cluster: { enabled: true } }
+has a password: { cluster: { enabled: true, database: { url: "postgres://a:b@db/c" } } }
+uses no volume: { cluster: &cluster { enabled: true, database: { url: "postgres://a@db:5432/c" } }, volume: { existingClaim: a } }
+cluster.bucket.url is missing: { cluster: { <<: *cluster, bucket: { variablesSecret: { name: a } } } }
+region needs: { cluster: { <<: *cluster, bucket: { url: "gs://a", region: b } } }
+needs cluster.bucket.account: { cluster: { <<: *cluster, bucket: { url: "az://a" } } }
+external.host needs {id}: { cluster: *cluster, external: { host: a } }
+would need no password: { mqtt: { enabled: true, service: { type: NodePort } } }
+needs mqtt.enabled: { mqtt: { routes: [{ filter: a, topic: b }] } }
+remove memory.budget: { settings: { memory: { budget: 1GiB } } }
+use secretSettings: { settings: { ssl.key.password: a } }
+given twice: { settings: { num.partitions: 1, num: { partitions: 2 } } }
+put this number in quotes: { topics: { a: { retention.ms: 9007199254740993 } } }
+is a setting: { env: { OTTLA_SET_MEMORY: 1GiB } }
+already sets this variable: { env: { TMPDIR: /a } }
