@@ -65,6 +65,7 @@ azure:
   variables: { AZURE_STORAGE_ACCOUNT: shop, AZURE_STORAGE_ENDPOINT: "http://127.0.0.1:1" }
 proxy:
   values: { cluster: { enabled: true, database: *database }, mqtt: { enabled: true } }
+  settings: { mqtt.listen: "PLAINTEXT://:1883" }
 # These cases take all examples of docs/start/kubernetes.md together, except one value.
 manual-single:
   manual_without: cluster
