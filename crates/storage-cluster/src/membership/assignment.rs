@@ -1,4 +1,9 @@
-//! Which broker should have which shard. Every broker computes the same answer from the node ids alone.
+//! The owners of shards in a cluster without a plan, and the shards of new logs.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+};
 
 use ottla_storage::{Random, SHARDS, SeededRandom, Shard};
 
@@ -6,6 +11,8 @@ use ottla_storage::{Random, SHARDS, SeededRandom, Shard};
 ///
 /// Each shard prefers the nodes in an order of its own (rendezvous hashing), and goes to the first one with room. So few
 /// shards move between the other nodes when one comes or goes. The result is empty without nodes.
+///
+/// Brokers of version 0.2.0 compute the same, so the result must never change.
 pub(crate) fn assign(nodes: &[i32]) -> Vec<i32> {
     let share = |index| SHARDS / nodes.len() + usize::from(index < SHARDS % nodes.len());
     let mut room: Vec<_> = nodes.iter().enumerate().map(|(index, node)| (*node, share(index))).collect();
@@ -21,19 +28,32 @@ pub(crate) fn assign(nodes: &[i32]) -> Vec<i32> {
     Shard::all().map_while(choose).collect()
 }
 
-/// The shards for new logs, so that these spread evenly over the nodes. `first` is the number of logs before them.
-pub(crate) fn log_shards(nodes: &[i32], first: u64) -> impl Iterator<Item = u64> + use<> {
-    let targets = assign(nodes);
-    let of_node = |node: &i32| {
-        Vec::from_iter((0..).zip(&targets).filter(|(_, it)| *it == node).map(|(shard, _)| shard))
-    };
-    let mut shards: Vec<Vec<u64>> = nodes.iter().map(of_node).filter(|shards| !shards.is_empty()).collect();
-    if shards.is_empty() {
-        shards.push((0..SHARDS as u64).collect());
+/// The shards for new logs, which are counted in `partitions`. The owners take turns, those with the fewest partitions first.
+///
+/// Each owner uses its emptiest shard, because the logs of a shard can only move together. `first` is the number of logs
+/// that this broker has created. It breaks ties, together with `seed`, so that topics that are created at the same time spread too.
+pub(crate) fn log_shards<'a>(
+    owners: &[i32],
+    partitions: &'a mut [u32],
+    first: u64,
+    seed: u64,
+) -> impl Iterator<Item = usize> + use<'a> {
+    let (mut nodes, random) = (BTreeMap::<_, (u32, BinaryHeap<_>)>::new(), SeededRandom::new(seed ^ first));
+    for (shard, count) in partitions.iter().enumerate() {
+        let (total, shards) = nodes.entry(owners.get(shard)).or_default();
+        *total += count;
+        shards.push(Reverse((*count, random.next_u64(), shard)));
     }
-    (first..).map(move |number| {
-        let own = &shards[(number % shards.len() as u64) as usize];
-        own[(number / shards.len() as u64 % own.len() as u64) as usize]
+    let mut nodes = Vec::from_iter(nodes.into_values());
+    let count = nodes.len();
+    nodes.rotate_left((first % count as u64) as usize);
+    nodes.sort_by_key(|(total, _)| *total);
+    (0..count).cycle().map_while(move |node| {
+        let mut emptiest = nodes[node].1.peek_mut()?;
+        let Reverse((count, _, shard)) = &mut *emptiest;
+        *count += 1;
+        partitions[*shard] = *count;
+        Some(*shard)
     })
 }
 
@@ -58,8 +78,18 @@ mod tests {
 
     #[test]
     fn the_logs_of_a_topic_go_to_the_nodes_in_turn() {
-        let (nodes, targets) = ([4, 7, 9], assign(&[4, 7, 9]));
-        let leaders = log_shards(&nodes, 1000).take(6).map(|shard| targets[shard as usize]);
-        assert_eq!(Vec::from_iter(leaders), [7, 9, 4, 7, 9, 4]);
+        let (owners, mut partitions) = (assign(&[4, 7, 9]), [0; SHARDS]);
+        let mut leaders = |count| {
+            Vec::from_iter(
+                log_shards(&owners, &mut partitions, 1000, 0).take(count).map(|shard| owners[shard]),
+            )
+        };
+        assert_eq!(leaders(5), [7, 9, 4, 7, 9]);
+        assert_eq!(leaders(2), [4, 7]);
+        leaders(1000);
+        assert_eq!(partitions.iter().max(), Some(&1));
+        // An import knows no owners.
+        assert_eq!(log_shards(&[], &mut partitions, 0, 0).take(17).count(), 17);
+        assert_eq!(partitions, [1; SHARDS]);
     }
 }

@@ -9,9 +9,9 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{assign, load::load};
+use super::load::load;
 use crate::{
-    meta::{Condition, Lost, Roster, ShardSet},
+    meta::{Lost, Roster, ShardSet},
     shared::{Hold, Incarnation, Shared, StopPhase},
 };
 
@@ -19,35 +19,6 @@ use crate::{
 const LOAD_PAUSE: Duration = Duration::from_secs(1);
 /// How long a stopping broker waits for its pending batches while the bucket fails.
 const LAST_COMMIT_MAX: Duration = Duration::from_millis(200);
-
-/// The shards that this broker should have, computed anew when the candidates change.
-#[derive(Default)]
-struct Wanted {
-    candidates: Vec<i32>,
-    shards: Option<ShardSet>,
-}
-
-impl Wanted {
-    fn of(&mut self, roster: &Roster, me: i32) -> ShardSet {
-        let nodes = |is_out: &dyn Fn(Condition) -> bool| {
-            Vec::from_iter(roster.brokers.iter().filter(|row| !is_out(row.condition)).map(|row| row.node.id))
-        };
-        let mut candidates = nodes(&|it| matches!(it, Condition::Withdrawn | Condition::Stopping));
-        if candidates.is_empty() {
-            candidates = nodes(&|it| it == Condition::Stopping);
-        }
-        if candidates != self.candidates {
-            *self = Self { candidates, shards: None };
-        }
-        *self.shards.get_or_insert_with(|| {
-            Shard::all()
-                .zip(assign(&self.candidates))
-                .filter(|(_, node)| *node == me)
-                .map(|(shard, _)| shard)
-                .collect()
-        })
-    }
-}
 
 async fn next_roster(rosters: &mut watch::Receiver<std::sync::Arc<Roster>>) -> std::sync::Arc<Roster> {
     // The incarnation has the sender.
@@ -57,13 +28,13 @@ async fn next_roster(rosters: &mut watch::Receiver<std::sync::Arc<Roster>>) -> s
 
 /// Claims and loads shards.
 pub(super) async fn take(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let (mut rosters, mut wanted) = (incarnation.roster.subscribe(), Wanted::default());
+    let mut rosters = incarnation.roster.subscribe();
     // The shards that are claimed, but not served yet.
     let mut unloaded = ShardSet::EMPTY;
     rosters.mark_changed();
     loop {
         let roster = next_roster(&mut rosters).await;
-        let wanted = wanted.of(&roster, shared.options.node.id);
+        let wanted = incarnation.wanted.lock().of(&roster, shared.options.node.id);
         let is_free =
             |shard: &Shard| roster.shards.get(shard.index()).is_some_and(|(owner, _)| owner.is_none());
         let free: ShardSet = {
@@ -98,10 +69,10 @@ pub(super) async fn take(shared: &Shared, incarnation: &Incarnation) -> Result<I
 
 /// Hands over shards after their pending batches are committed.
 pub(super) async fn hand_over(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let (mut rosters, mut wanted) = (incarnation.roster.subscribe(), Wanted::default());
+    let mut rosters = incarnation.roster.subscribe();
     loop {
         let roster = next_roster(&mut rosters).await;
-        let wanted = wanted.of(&roster, shared.options.node.id);
+        let wanted = incarnation.wanted.lock().of(&roster, shared.options.node.id);
         let leaving = shared.state.lock().served.without(&wanted);
         // Without the bucket, pending uploads would not end, and the next owner might not be able to load the shards.
         if leaving.is_empty()

@@ -3,7 +3,7 @@
 //! Each change first raises the version of topics, whose row stays locked until the commit. So changes follow each other,
 //! and a broker that has seen a version has missed no earlier change.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering};
+use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
@@ -19,7 +19,6 @@ use super::{
     settings::{raise_version, stored_fact, to_arrays},
     turns::has_turn,
 };
-use crate::membership::log_shards;
 
 /// A query for the node ids of the brokers that know only version 1 of the tables. An import has the id -1.
 macro_rules! older_brokers {
@@ -32,10 +31,8 @@ pub(super) use older_brokers;
 
 impl Postgres {
     /// The shards for new logs. Each belongs to the next broker.
-    fn next_shards(&self, count: u32) -> Result<Vec<i64>, StateStoreError> {
-        let nodes = self.session()?.nodes.lock().clone();
-        let first = self.0.created_logs.fetch_add(count.into(), Ordering::Relaxed);
-        Ok(log_shards(&nodes, first).take(count as usize).map(u64::cast_signed).collect())
+    async fn next_shards(&self, count: u32) -> Result<Vec<i64>, StateStoreError> {
+        Ok(self.session()?.next_shards(count).await?)
     }
 
     /// An older broker would validate nothing, and could not start again with such a setting.
@@ -94,7 +91,7 @@ impl TopicStore for Postgres {
             replicas,
         );
         match self
-            .change_topics(vec![insert, add_logs(id, self.next_shards(partitions)?)])
+            .change_topics(vec![insert, add_logs(id, self.next_shards(partitions).await?)])
             .await?
             .first()
             .map(|row| logs(row, 0))
@@ -138,7 +135,7 @@ impl TopicStore for Postgres {
             view.id.0.to_vec(),
             names,
         );
-        let shard = self.next_shards(1)?;
+        let shard = self.next_shards(1).await?;
         let [topic_logs, view_logs] =
             [&topic, &view].map(|new| add_logs(new.id, shard.repeat(new.partitions as usize)));
         let rows = self.change_topics(vec![insert, topic_logs, view_logs, raise_format, outcome]).await?;
@@ -177,7 +174,7 @@ impl TopicStore for Postgres {
             id.0.to_vec()
         );
         Ok(self
-            .change_topics(vec![update, add_logs(id, self.next_shards(count)?)])
+            .change_topics(vec![update, add_logs(id, self.next_shards(count).await?)])
             .await?
             .first()
             .map(|row| logs(row, 0)))
@@ -225,15 +222,16 @@ impl TopicStore for Postgres {
     }
 }
 
-/// Gives a live topic logs until it has one for each of these shards. An ordered topic stays in the shard that it has.
+/// Gives a live topic logs in the first of these shards, until it has as many logs as the list is long.
+/// An ordered topic stays in the shard that it has.
 fn add_logs(id: TopicId, shards: Vec<i64>) -> Sql {
     sql!(
         "WITH added AS (
              INSERT INTO log (id, topic, partition)
-             SELECT nextval('log_number') * 1024 + coalesce(first.id % 1024, shard), topic.id, place - 1
+             SELECT nextval('log_number') * 1024 + coalesce(first.id % 1024, shard), topic.id, existing + place - 1
              FROM topic LEFT JOIN log first ON first.topic = topic.id AND first.partition = 0 AND 'order.view' = ANY(setting_names),
-                  unnest($2::bigint[]) WITH ORDINALITY new(shard, place)
-             WHERE topic.id = $1 AND deleted_at IS NULL AND place > (SELECT count(*) FROM log WHERE topic = $1)
+                  unnest($2::bigint[]) WITH ORDINALITY new(shard, place), (SELECT count(*) AS existing FROM log WHERE topic = $1) old
+             WHERE topic.id = $1 AND deleted_at IS NULL AND existing + place <= cardinality($2)
              RETURNING id, partition)
          SELECT ARRAY(SELECT id FROM added ORDER BY partition) FROM topic WHERE id = $1 AND deleted_at IS NULL",
         id.0.to_vec(),
