@@ -91,7 +91,7 @@ impl Broker {
     /// If the file system does not tell its size.
     pub fn log_dir(&self) -> io::Result<LogDir> {
         if self.cluster().is_some() {
-            let name = self.settings().cluster.bucket.as_deref().unwrap_or("bucket").into();
+            let name = self.settings().cluster.bucket.as_deref().unwrap_or("database").into();
             return Ok(LogDir { name, total_bytes: None, free_bytes: None });
         }
         let dir = self.storage().data_dir()?;

@@ -16,7 +16,7 @@ use ottla_engine::{
 };
 use ottla_http::HttpServer;
 use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, ServerConfig, subscription_topics};
-use ottla_mqtt::{Mqtt, MqttConfig};
+use ottla_mqtt::{Handover, Mqtt, MqttConfig};
 use ottla_network::{
     Network, NetworkConfig,
     runtime::{RuntimeThread, spawn},
@@ -61,6 +61,7 @@ pub(crate) struct Running {
     broker: Option<Arc<Broker>>,
     group_owner: Option<JoinHandle<()>>,
     network: Option<ottla_network::Server>,
+    mqtt: Handover,
 }
 
 impl Running {
@@ -125,7 +126,10 @@ impl Running {
         let mut network = Network::new(&broker, NetworkConfig { threads, sockets_max });
         if !mqtt_listeners.is_empty() {
             let mqtt = parts.mqtt.unwrap_or_else(|| MqttConfig::new(config.mqtt.routes.clone()));
-            Mqtt::open(&broker, mqtt).await?.serve(&mut network, mqtt_listeners).map_err(Error::System)?;
+            self.mqtt = Mqtt::open(&broker, mqtt)
+                .await?
+                .serve(&mut network, mqtt_listeners)
+                .map_err(Error::System)?;
         }
         let advertised = config.advertise.iter().find(|advertised| advertised.listener.is_none());
         let kafka_config = ServerConfig {
@@ -151,9 +155,10 @@ impl Running {
     /// Answers pending requests, closes the storage, and ends all threads. It waits until every handle to the groups is dropped.
     /// `fault` is the reason if the storage has asked for the stop.
     pub(crate) async fn stop(self, fault: Option<String>) -> Result<(), Error> {
-        let Self { http, cluster_thread, storage, broker, group_owner, network } = self;
+        let Self { http, cluster_thread, storage, broker, group_owner, network, mqtt } = self;
         let cluster = storage.as_ref().and_then(|storage| storage.cluster());
         http.iter().for_each(HttpServer::stopping);
+        mqtt.prepare().await;
         if let Some(broker) = broker {
             broker.stop_forwarding().await;
         }

@@ -1,4 +1,4 @@
-//! Storage that several brokers share: records in an S3 bucket, and everything else in Postgres.
+//! Storage that several brokers share: records in a bucket or in Postgres, and everything else in Postgres.
 //! `docs/internals/cluster.md` explains the design.
 //!
 //! | module | contents |
@@ -8,8 +8,9 @@
 //! | `postgres`, `s3` | their implementations, and the stores of topics, groups and users |
 //! | `shared`, `content` | the state in memory: shards, logs and their runs |
 //! | `membership` | incarnations, heartbeats, fencing, and the movement of shards |
+//! | `peers` | calls between brokers |
 //! | `write` | from an append to its acknowledgement; the markers of transactions |
-//! | `log` | reads and searches |
+//! | `log` | reads and searches, also in the logs of other brokers |
 //! | `upkeep` | merging, compaction, retention, and the deletion of objects |
 //! | [`format`](mod@format) | the bytes of objects and of a log's state |
 //! | `import` | [`Import`]: fills an empty cluster with existing logs |
@@ -33,6 +34,7 @@ mod membership;
 pub mod meta;
 pub mod objects;
 mod options;
+mod peers;
 mod postgres;
 mod rope;
 mod s3;
@@ -46,7 +48,7 @@ pub use examine::{BucketFacts, examine_bucket};
 pub use import::{Identity, Import, ImportError, ImportedLog};
 pub use log::ClusterLog;
 pub use membership::JoinError;
-pub use options::{Environment, Options};
-pub use postgres::{Postgres, PostgresUrlError, ServerFacts};
-pub use s3::{S3, S3Error, S3Options};
+pub use options::{Environment, Options, Spawn};
+pub use postgres::{Blobs, Move, Postgres, PostgresUrlError, ServerFacts};
+pub use s3::{S3, S3Error, S3Options, open_bucket};
 pub use storage::{ClusterAppender, ClusterStorage, StateStores};

@@ -1,11 +1,13 @@
 //! The database as a trait: the rows of brokers, shards, logs and objects.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Marker, Offset, ProducerInstance, TimestampMs};
-use ottla_storage::{Admission, ClusterCall, Node, PendingOffsets, SHARDS, Shard, StateStoreError, Versions};
+use ottla_storage::{
+    Admission, BoxFuture, ClusterCall, Node, PendingOffsets, SHARDS, Shard, StateStoreError, Versions,
+};
 use thiserror::Error;
 
 use crate::objects::{IncarnationId, ObjectId};
@@ -130,6 +132,10 @@ pub struct BrokerRow {
     pub condition: Condition,
     /// Whether it has a connection to the database. If it has none, its incarnation is over.
     pub is_connected: bool,
+    /// Whether its release knows calls between brokers.
+    pub answers_calls: bool,
+    /// The shards that it offers to own together.
+    pub together: ShardSet,
 }
 
 /// All brokers and shards at one moment.
@@ -141,6 +147,16 @@ pub struct Roster {
     pub shards: Vec<(Option<IncarnationId>, LeaderEpoch)>,
     /// The versions of the shared state.
     pub versions: Versions,
+    pub plan: StoredPlan,
+}
+
+/// The plan of the cluster's balance.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct StoredPlan {
+    /// Rises with each change.
+    pub version: i64,
+    /// Empty if there is no plan.
+    pub bytes: Bytes,
 }
 
 /// An object with runs that are not in segments yet.
@@ -248,6 +264,15 @@ pub struct MarkerRow {
     pub marker: Marker,
 }
 
+/// Calls and answers that one incarnation has sent to another together.
+#[derive(Clone, Debug)]
+pub struct Parcel {
+    pub sender: IncarnationId,
+    /// The sender's node id.
+    pub node: i32,
+    pub bytes: Vec<u8>,
+}
+
 /// A database that a broker can join.
 #[async_trait]
 pub trait Database: fmt::Debug + Send + Sync + 'static {
@@ -295,6 +320,22 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Reads all brokers and shards.
     async fn roster(&self) -> Result<Roster, Lost>;
 
+    /// Sets [`BrokerRow::together`].
+    async fn offer_together(&self, shards: ShardSet) -> Result<(), Lost>;
+
+    /// Raises the broker's heartbeat, and changes nothing else.
+    async fn keep_alive(&self) -> Result<(), Lost>;
+
+    /// Starts a task that can call [`keep_alive`](Self::keep_alive) while the storage's thread is busy.
+    fn spawn_on_heartbeat_thread(&self, task: BoxFuture<()>);
+
+    /// Sends a parcel to each of these incarnations that is a member. A parcel may be lost, but never overtakes one whose
+    /// sending had ended.
+    async fn send_parcels(&self, parcels: BTreeMap<IncarnationId, Vec<u8>>) -> Result<(), Lost>;
+
+    /// Waits for parcels. Dropping the future may lose some.
+    async fn receive_parcels(&self) -> Result<Vec<Parcel>, Lost>;
+
     /// Waits for a hint that the roster has changed. Fails when a connection is lost.
     async fn hint(&self) -> Result<(), Lost>;
 
@@ -323,6 +364,18 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
 
     /// Frees shards, after all changes of groups and transactions that were begun before this call.
     async fn release(&self, shards: ShardSet) -> Result<(), Lost>;
+
+    /// Replaces the plan if it still has this version. Returns whether it was replaced.
+    async fn store_plan(&self, version: i64, plan: Bytes) -> Result<bool, Lost>;
+
+    /// The number of logs in each shard.
+    async fn partitions(&self) -> Result<Vec<u32>, Lost>;
+
+    /// Replaces this broker's report of its traffic.
+    async fn report_traffic(&self, report: Bytes) -> Result<(), Lost>;
+
+    /// The latest reports of the living brokers.
+    async fn traffic(&self) -> Result<Vec<Bytes>, Lost>;
 
     /// The next logs of these shards, in order. An empty result is the end.
     async fn logs(&self, shards: ShardSet, after: LogId) -> Result<Vec<LogRow>, Lost>;

@@ -3,11 +3,14 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use ottla_storage::{Clock, Node, PRODUCER_ENTRY_BYTES, Random};
+use ottla_storage::{Clock, Node, PEER_BYTES_MAX, PRODUCER_ENTRY_BYTES, Random};
 
 use crate::{content::RUN_BYTES, meta::Database, objects::Objects};
 
 const MIB: usize = 1 << 20;
+
+/// Starts a task on some thread.
+pub type Spawn = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
 
 /// The storage's outside dependencies. A simulation replaces all of them.
 #[derive(Clone)]
@@ -21,7 +24,7 @@ pub struct Environment {
     /// Chooses the numbers of incarnations, and the keys of hashes.
     pub random: Arc<dyn Random>,
     /// Starts a task. All I/O runs in such tasks.
-    pub spawn: Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>,
+    pub spawn: Spawn,
     /// Gets the reason if the broker must stop.
     pub faults: Arc<dyn Fn(&str) + Send + Sync>,
 }
@@ -49,6 +52,8 @@ pub struct Options {
     pub merge_objects: usize,
     /// How long an object stays in the bucket after the last row has stopped naming it.
     pub deletion_delay: Duration,
+    /// How often the traffic is measured, and the balance is checked.
+    pub balance_interval: Duration,
     /// How often old records are deleted.
     pub retention_interval: Duration,
     /// The initial expiration of idle producers. The first shards load before the engine sets its own value.
@@ -66,6 +71,7 @@ impl Options {
             segment_bytes: 32 * MIB,
             merge_objects: 64,
             deletion_delay: Duration::from_secs(15 * 60),
+            balance_interval: Duration::from_secs(60),
             retention_interval: Duration::from_secs(300),
             producer_expiration: Duration::from_secs(24 * 3600),
         }
@@ -78,6 +84,7 @@ impl Options {
         let merged = self.segment_bytes.min(third);
         Limits {
             pending: third,
+            calls: third.max(PEER_BYTES_MAX + MIB),
             upload: (third / 4).min(8 * MIB),
             inline: (third / 16).clamp(64 << 10, 4 * MIB),
             merging: third,
@@ -97,6 +104,8 @@ impl Options {
 pub(crate) struct Limits {
     /// For batches until they are acknowledged. No batch is larger.
     pub(crate) pending: usize,
+    /// For unsent calls to other brokers, again for unsent answers, and for the unanswered calls of each service.
+    pub(crate) calls: usize,
     /// An object is uploaded when it has this size.
     pub(crate) upload: usize,
     /// For the small batches of one commit, and again for those that wait behind uploads.

@@ -24,9 +24,12 @@ use crate::{
     bucket::Bucket,
     cache::Cache,
     content::{Content, Placed},
+    log::follow::Follower,
+    membership::Wanted,
     meta::{Lost, Meta, ObjectRow, Roster, ShardSet},
     objects::{IncarnationId, ObjectId},
     options::{Environment, Limits, Options},
+    peers::Peers,
     storage::StateStores,
     upkeep::Cleaning,
     write::{Intake, Outbox},
@@ -44,6 +47,8 @@ pub(crate) struct Shared {
     /// The memory that merges and compaction share.
     pub(crate) merging: Budget,
     pub(crate) cleaning: Cleaning,
+    pub(crate) follower: Follower,
+    pub(crate) peers: Peers,
     pub(crate) state: Mutex<StorageState>,
     pub(crate) view: watch::Sender<Arc<ClusterView>>,
     /// Signals that pending batches have ended, that runs were merged, or that a heartbeat has succeeded.
@@ -56,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) to_verify: Notify,
     /// Asks for the next heartbeat at once.
     pub(crate) heartbeat_now: Notify,
+    /// The shards that this broker offers to own together.
+    pub(crate) together: watch::Sender<ShardSet>,
     pub(crate) stop_phase: watch::Sender<StopPhase>,
 }
 
@@ -75,6 +82,7 @@ pub(crate) struct Incarnation {
     pub(crate) id: IncarnationId,
     pub(crate) meta: Arc<dyn Meta>,
     pub(crate) roster: watch::Sender<Arc<Roster>>,
+    pub(crate) wanted: Mutex<Wanted>,
     /// Changes to logs hold it for reading. A handover holds it for writing, so that no change follows the release.
     pub(crate) moving: RwLock<()>,
     /// How many heartbeats have begun, and how many have succeeded. [`Shared::progress`] signals a success.
@@ -93,6 +101,7 @@ impl Incarnation {
             id,
             meta,
             roster: watch::Sender::default(),
+            wanted: Mutex::default(),
             moving: RwLock::default(),
             heartbeats_begun: AtomicU64::new(0),
             heartbeats_done: AtomicU64::new(0),
@@ -200,6 +209,8 @@ impl Shared {
             cache: Cache::new(limits.cache),
             merging: Budget::new(limits.merging),
             cleaning: Cleaning::default(),
+            follower: Follower::default(),
+            peers: Peers::default(),
             state: Mutex::new(state),
             view: watch::Sender::default(),
             progress: Notify::new(),
@@ -207,6 +218,7 @@ impl Shared {
             to_commit: Notify::new(),
             to_verify: Notify::new(),
             heartbeat_now: Notify::new(),
+            together: watch::Sender::new(ShardSet::EMPTY),
             stop_phase: watch::Sender::new(StopPhase::Serving),
             environment,
             stores,

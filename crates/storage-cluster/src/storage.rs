@@ -8,26 +8,28 @@ use std::{
 };
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     Admission, AppendError, Appender, BoxFuture, BucketMetrics, Capabilities, CleanerPace, Cluster,
-    ClusterCall, ClusterView, DataDir, DeliveryReceiver, GroupStore, Log, LogSettings, PendingOffsets,
-    Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, Shard, StateStoreError, Storage,
-    StorageError, StorageMemory, StorageMetrics, Tenure, Ticket, TopicStore, Versions,
+    ClusterCall, ClusterView, DataDir, DeliveryReceiver, Following, GroupStore, Log, LogProducers,
+    LogSettings, PeerCall, PeerError, PeerService, PendingOffsets, Produced, ProducerEntry, SchemaStore,
+    SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
+    StorageMetrics, Tenure, Ticket, TopicStore, Versions,
 };
 use tokio::{
-    sync::{oneshot, watch},
+    sync::{mpsc, oneshot, watch},
     time::{sleep, timeout},
 };
 
 use crate::{
     content::RUN_BYTES,
-    log::ClusterLog,
+    log::{ClusterLog, follow},
     membership::{self, JoinError},
     meta::{Condition, Lost},
     options::{Environment, Options},
     shared::{Incarnation, Opened, Shared, StopPhase},
-    upkeep,
+    upkeep, write,
 };
 
 /// How long a start waits for the broker's shards. Clients can come earlier, and are told to wait.
@@ -62,6 +64,8 @@ impl ClusterStorage {
         options: Options,
     ) -> Result<Self, JoinError> {
         let shared = Arc::new(Shared::new(environment, stores, options));
+        (shared.environment.spawn)(Box::pin(write::serve_relays(shared.clone())));
+        (shared.environment.spawn)(Box::pin(follow::run(shared.clone())));
         let (started, outcome) = oneshot::channel();
         (shared.environment.spawn)(Box::pin(membership::live(shared.clone(), started)));
         outcome.await.unwrap_or_else(|_| Err(Lost("the storage's task has ended".into()).into()))?;
@@ -80,9 +84,12 @@ impl Shared {
     /// Whether the broker serves its share, and its view shows that.
     fn has_its_shards(&self) -> bool {
         let (view, me) = (self.view.borrow().clone(), self.options.node.id);
+        let Some(incarnation) = self.state.lock().incarnation.clone() else { return false };
+        let roster = incarnation.roster.borrow().clone();
+        let wanted = incarnation.wanted.lock().of(&roster, me);
         let served = self.state.lock().served;
-        served.iter().filter(|shard| view.leader(*shard).node == Some(me)).count()
-            >= ottla_storage::SHARDS / view.nodes.len().max(1)
+        !wanted.is_empty()
+            && wanted.iter().all(|shard| served.contains(shard) && view.leader(shard).node == Some(me))
     }
 
     /// Whether every shard has an owner, or no broker wants any.
@@ -130,6 +137,10 @@ impl Cluster for Shared {
         self.state.lock().served(shard)?.tenure.clone()
     }
 
+    fn has_its_shards(&self) -> bool {
+        Shared::has_its_shards(self)
+    }
+
     fn versions(&self) -> ClusterCall<Versions> {
         self.call(async |incarnation| {
             Ok(Versions {
@@ -137,6 +148,15 @@ impl Cluster for Shared {
                 ..incarnation.meta.versions().await?
             })
         })
+    }
+
+    fn offer_together(&self, shards: &[Shard]) {
+        self.together.send_replace(shards.iter().copied().collect());
+    }
+
+    fn owner_of_together(&self) -> Option<i32> {
+        let incarnation = self.state.lock().incarnation.clone()?;
+        incarnation.roster.borrow().together().map(|(node, _)| node)
     }
 
     fn has_pending_markers(&self, transaction: &str) -> ClusterCall<bool> {
@@ -154,6 +174,48 @@ impl Cluster for Shared {
         self.state.lock().intake.refusals.note_early(log, header);
     }
 
+    fn ask(
+        &self,
+        node: i32,
+        service: PeerService,
+        body: Bytes,
+        patience: Duration,
+    ) -> BoxFuture<Result<Bytes, PeerError>> {
+        Shared::ask(self, node, service, body, patience)
+    }
+
+    fn serve(&self, service: PeerService) -> mpsc::Receiver<PeerCall> {
+        Shared::serve(self, service)
+    }
+
+    fn answers_calls(&self, node: i32) -> bool {
+        Shared::answers_calls(self, node)
+    }
+
+    fn delete_records_at_leader(
+        &self,
+        log: LogId,
+        before: Option<Offset>,
+    ) -> BoxFuture<Result<Offset, AppendError>> {
+        self.relay_deletion(log, before)
+    }
+
+    fn producers_at_leader(&self, log: LogId) -> BoxFuture<Result<LogProducers, AppendError>> {
+        self.ask_for_producers(log)
+    }
+
+    fn follow(&self, log: LogId) -> ClusterCall<Following> {
+        self.follow_log(log)
+    }
+
+    fn following(&self, log: LogId) -> Option<Following> {
+        self.followed_log(log)
+    }
+
+    fn takes_readers(&self, node: i32) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+        Box::pin(self.ask_for_consent(node))
+    }
+
     fn fail(&self, reason: &str) {
         (self.environment.faults)(reason);
     }
@@ -163,7 +225,8 @@ impl Cluster for Shared {
             if self.stop_phase.send_if_modified(|stop_phase| advance(stop_phase, StopPhase::Leaving)) {
                 self.heartbeat_now.notify_one();
                 let released = self.wait_for(|state| {
-                    state.incarnation.is_none() || state.shards.iter().all(Option::is_none)
+                    state.incarnation.is_none()
+                        || (state.shards.iter().all(Option::is_none) && state.intake.relay.is_empty())
                 });
                 let _ = timeout(HANDOVER_MAX, released).await;
                 let _ = timeout(SUCCESSORS_MAX, self.poll_until(Self::has_successors)).await;
@@ -242,7 +305,7 @@ impl Storage for ClusterStorage {
         StorageMetrics {
             bucket: Some(Box::new(bucket)),
             memory: StorageMemory {
-                records: state.intake.pending_bytes + cached + state.runs * RUN_BYTES,
+                records: state.intake.memory() + cached + state.runs * RUN_BYTES,
                 producers: state.producers.bytes(),
                 ..cleaning.memory
             },
@@ -346,11 +409,13 @@ impl Appender for ClusterAppender {
     async fn ready(&self, bytes: usize) {
         let Shared { limits, bucket, .. } = &*self.shared;
         let has_room = |state: &crate::shared::StorageState| {
-            let pending = state.intake.pending_bytes;
-            ((pending == 0 || pending + bytes <= limits.pending) && state.runs < limits.runs)
-                || bucket.is_failing()
+            (state.intake.has_room(bytes, limits.pending) && state.runs < limits.runs) || bucket.is_failing()
         };
         self.shared.wait_for(has_room).await;
+    }
+
+    fn append_anywhere(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
+        self.shared.append_anywhere(self.number, &log.downcast::<ClusterLog>().opened, &batch)
     }
 
     fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {

@@ -1,4 +1,5 @@
 //! The tests of the cluster's storage: with Postgres and S3, and in a simulation.
 
+mod clouds;
 mod servers;
 mod simulation;

@@ -47,7 +47,10 @@ impl SimHost {
         let failed = || ObjectError::Failed("503 Service Unavailable".into());
         let objects = self.cluster.objects.clone();
         let apply = move || call(&mut objects.lock());
-        let is_cut_off = self.state.lock().lacks_bucket;
+        let is_cut_off = {
+            let state = self.state.lock();
+            state.lacks_bucket || (state.lacks_database && self.cluster.is_without_bucket)
+        };
         let outcome = if is_cut_off {
             CallOutcome::Refused
         } else {
@@ -78,6 +81,10 @@ impl SimHost {
 
 #[async_trait]
 impl Objects for SimHost {
+    fn is_database(&self) -> bool {
+        self.cluster.is_without_bucket
+    }
+
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
         self.stall(key).await;
         let (key, mut bytes) = (key.to_owned(), pieces.concat());

@@ -34,7 +34,10 @@ pub struct SimHost {
 #[derive(Debug, Default)]
 pub(crate) struct HostState {
     is_dead: bool,
-    is_frozen: bool,
+    pub(crate) is_frozen: bool,
+    is_busy: bool,
+    pub(crate) lacks_calls: bool,
+    pub(crate) loses_calls: bool,
     pub(crate) lacks_database: bool,
     pub(crate) lacks_bucket: bool,
     pub(crate) stalled_prefix: Option<String>,
@@ -83,14 +86,18 @@ impl SimHost {
     }
 
     /// Starts a task that freezes and dies with the process.
-    pub fn spawn(&self, mut task: BoxFuture<'static, ()>) {
+    pub fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.spawn_unless(task, |state| state.is_frozen || state.is_busy);
+    }
+
+    pub(crate) fn spawn_unless(&self, mut task: BoxFuture<'static, ()>, is_stopped: fn(&HostState) -> bool) {
         if self.state.lock().is_dead {
             return;
         }
         let state = self.state.clone();
         let task = self.runtime.spawn(poll_fn(move |context| {
             let mut state = state.lock();
-            if state.is_frozen {
+            if is_stopped(&state) {
                 state.frozen.push(context.waker().clone());
                 return Poll::Pending;
             }
@@ -125,11 +132,29 @@ impl SimHost {
 
     /// Stops or continues all tasks. The connections stay open.
     pub fn set_frozen(&self, is_frozen: bool) {
-        let mut state = self.state.lock();
-        state.is_frozen = is_frozen;
-        let frozen = mem::take(&mut state.frozen);
-        drop(state);
+        self.state.lock().is_frozen = is_frozen;
+        self.wake_tasks();
+    }
+
+    /// Stops or continues all tasks but that of the thread for heartbeats, as long work on the storage's thread does.
+    pub fn set_busy(&self, is_busy: bool) {
+        self.state.lock().is_busy = is_busy;
+        self.wake_tasks();
+    }
+
+    fn wake_tasks(&self) {
+        let frozen = mem::take(&mut self.state.lock().frozen);
         frozen.into_iter().for_each(Waker::wake);
+    }
+
+    /// With `false`, later incarnations look like those of version 0.2.0 to the other brokers.
+    pub fn set_answers_calls(&self, answers: bool) {
+        self.state.lock().lacks_calls = !answers;
+    }
+
+    /// Loses the calls and answers that other brokers send to this one.
+    pub fn set_loses_calls(&self, loses: bool) {
+        self.state.lock().loses_calls = loses;
     }
 
     /// Whether calls reach the database. Otherwise they get no answer.

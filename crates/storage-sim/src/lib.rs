@@ -32,7 +32,7 @@ pub use self::{
     faults::{Faults, Flaw},
     host::SimHost,
     stores::SimStores,
-    tables::RowCounts,
+    tables::{DatabaseWork, RowCounts},
 };
 
 /// A database and a bucket. Clones share them.
@@ -42,6 +42,8 @@ pub struct SimCluster {
     objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
     chance: Arc<Chance>,
     began: Instant,
+    /// Whether the objects count as a part of the database.
+    is_without_bucket: bool,
 }
 
 /// The rows of brokers, logs and objects at one moment.
@@ -58,7 +60,13 @@ impl SimCluster {
     /// An empty cluster. The seed decides the faults, and the numbers of incarnations.
     pub fn new(seed: u64) -> Self {
         let chance = Arc::new(Chance::new(SeededRandom::new(seed)));
-        Self { tables: Arc::default(), objects: Arc::default(), chance, began: Instant::now() }
+        Self {
+            tables: Arc::default(),
+            objects: Arc::default(),
+            chance,
+            began: Instant::now(),
+            is_without_bucket: false,
+        }
     }
 
     /// Starts a broker's storage with the default options.
@@ -84,6 +92,16 @@ impl SimCluster {
     /// How many calls have met a random fault.
     pub fn faulty_calls(&self) -> u64 {
         self.chance.faulty_calls.get()
+    }
+
+    /// The size of all calls and answers between brokers so far.
+    pub fn call_bytes(&self) -> usize {
+        self.tables.lock().call_bytes
+    }
+
+    /// The work of the database since the last call.
+    pub fn take_work(&self) -> DatabaseWork {
+        std::mem::take(&mut self.tables.lock().work)
     }
 
     /// Breaks the database on purpose.
@@ -132,6 +150,17 @@ impl SimCluster {
     #[must_use]
     pub fn with_bucket_of(&self, other: &Self) -> Self {
         Self { objects: other.objects.clone(), ..self.clone() }
+    }
+
+    /// The same cluster for brokers that have no bucket. A [`Backup`] still leaves the objects out.
+    #[must_use]
+    pub fn without_bucket(&self) -> Self {
+        Self { is_without_bucket: true, ..self.clone() }
+    }
+
+    /// Whether its brokers have a bucket.
+    pub fn has_bucket(&self) -> bool {
+        !self.is_without_bucket
     }
 
     /// The number of rows in some tables.

@@ -3,6 +3,7 @@
 //! Calls that overlap may take effect in any order, which is less than Postgres promises.
 
 use std::{
+    collections::BTreeMap,
     future::{pending, ready},
     sync::{
         Arc,
@@ -15,15 +16,17 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, ProducerInstance};
 use ottla_storage::{
-    Admission, ClusterCall, Node, PendingOffsets, Shard, TransactionChange, TransactionStore, Versions,
+    Admission, BoxFuture, ClusterCall, Node, PendingOffsets, Shard, TransactionChange, TransactionStore,
+    Versions,
 };
 use ottla_storage_cluster::{
     meta::{
-        Change, Condition, Database, LogRow, Lost, MarkerRow, Meta, ObjectRow, Roster, SegmentQuery,
+        Change, Condition, Database, LogRow, Lost, MarkerRow, Meta, ObjectRow, Parcel, Roster, SegmentQuery,
         SegmentRow, ShardSet,
     },
     objects::{IncarnationId, ObjectId},
 };
+use parking_lot::Mutex;
 use tokio::{sync::Notify, time::sleep};
 
 use crate::{
@@ -45,6 +48,9 @@ const EARLINESS: Duration = Duration::from_millis(300);
 pub(crate) struct Connections {
     pub(crate) incarnation: IncarnationId,
     pub(crate) hints: Notify,
+    /// The parcels on their way to the broker.
+    parcels: Mutex<Vec<Parcel>>,
+    arrivals: Notify,
     /// Whether the broker has closed them. Calls on their way may still take effect.
     is_closed: AtomicBool,
     /// Whether the server knows that they are closed.
@@ -55,6 +61,11 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
+    pub(crate) fn deliver(&self, parcel: Parcel) {
+        self.parcels.lock().push(parcel);
+        self.arrivals.notify_one();
+    }
+
     pub(crate) fn close(&self, is_noticed: bool) {
         if !self.is_closed.swap(true, Ordering::SeqCst) {
             self.is_noticed.store(is_noticed, Ordering::SeqCst);
@@ -136,6 +147,7 @@ impl Session {
         let (tables, connections) = (self.host.cluster.tables.clone(), self.connections.clone());
         move || {
             let mut tables = tables.lock();
+            tables.work.calls += 1;
             if connections.is_terminated.load(Ordering::SeqCst) { Err(closed()) } else { call(&mut tables) }
         }
     }
@@ -202,7 +214,9 @@ impl Session {
 impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
         let (incarnation, node) = (self.connections.incarnation, node.clone());
-        let is_added = self.read(move |tables| tables.join(incarnation, node, condition)).await?;
+        let answers_calls = !self.host.state.lock().lacks_calls;
+        let is_added =
+            self.read(move |tables| tables.join(incarnation, node, condition, answers_calls)).await?;
         if is_added {
             self.host.state.lock().joined = Some(self.connections.clone());
         }
@@ -214,7 +228,47 @@ impl Meta for Session {
     }
 
     async fn roster(&self) -> Result<Roster, Lost> {
-        self.read(|tables| tables.roster()).await
+        self.read(|tables| {
+            tables.work.rosters += 1;
+            tables.roster()
+        })
+        .await
+    }
+
+    async fn offer_together(&self, shards: ShardSet) -> Result<(), Lost> {
+        self.write(move |tables, incarnation| tables.offer_together(incarnation, shards)).await
+    }
+
+    async fn keep_alive(&self) -> Result<(), Lost> {
+        self.write(Tables::keep_alive).await
+    }
+
+    fn spawn_on_heartbeat_thread(&self, task: BoxFuture<()>) {
+        self.host.spawn_unless(task, |state| state.is_frozen);
+    }
+
+    async fn send_parcels(&self, parcels: BTreeMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
+        self.write(|tables, incarnation| tables.send_parcels(incarnation, parcels)).await
+    }
+
+    async fn receive_parcels(&self) -> Result<Vec<Parcel>, Lost> {
+        self.connections.arrivals.notified().await;
+        let parcels = std::mem::take(&mut *self.connections.parcels.lock());
+        let delay = match self.host.cluster.chance.outcome(|faults| faults.database) {
+            CallOutcome::Answered(before, after) => before + after,
+            CallOutcome::Late(delay) | CallOutcome::Repeated(delay) | CallOutcome::Unanswered(delay) => delay,
+            CallOutcome::Refused => return Err(closed()),
+            CallOutcome::Dropped => return Ok(Vec::new()),
+        };
+        let delay = delay + self.host.state.lock().answer_delay;
+        pause(delay).await;
+        while self.is_cut_off() {
+            sleep(CONNECT_MAX).await;
+        }
+        if !self.connections.is_open() {
+            return Err(closed());
+        }
+        Ok(if self.host.state.lock().loses_calls { Vec::new() } else { parcels })
     }
 
     async fn hint(&self) -> Result<(), Lost> {
@@ -264,6 +318,22 @@ impl Meta for Session {
 
     async fn release(&self, shards: ShardSet) -> Result<(), Lost> {
         self.write(move |tables, incarnation| tables.release(incarnation, shards)).await
+    }
+
+    async fn store_plan(&self, version: i64, plan: Bytes) -> Result<bool, Lost> {
+        self.write(move |tables, _| tables.store_plan(version, plan)).await
+    }
+
+    async fn partitions(&self) -> Result<Vec<u32>, Lost> {
+        self.read(|tables| tables.partitions()).await
+    }
+
+    async fn report_traffic(&self, report: Bytes) -> Result<(), Lost> {
+        self.write(|tables, incarnation| drop(tables.traffic.insert(incarnation, report))).await
+    }
+
+    async fn traffic(&self) -> Result<Vec<Bytes>, Lost> {
+        self.read(|tables| tables.traffic()).await
     }
 
     async fn logs(&self, shards: ShardSet, after: LogId) -> Result<Vec<LogRow>, Lost> {

@@ -12,8 +12,8 @@ use ottla_records::{LeaderEpoch, LogId, Marker, Offset, Outcome, PartitionIndex,
 use ottla_storage::{Admission, Node, OffsetKey, SHARDS, Shard, TransactionRow, Versions};
 use ottla_storage_cluster::{
     meta::{
-        BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, ObjectRow, Roster, SegmentQuery, SegmentRow,
-        ShardSet,
+        BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, ObjectRow, Parcel, Roster, SegmentQuery,
+        SegmentRow, ShardSet, StoredPlan,
     },
     objects::{IncarnationId, ObjectId},
 };
@@ -41,6 +41,21 @@ pub struct RowCounts {
     pub markers: usize,
 }
 
+/// The work that brokers have given to the database for their membership and their logs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DatabaseWork {
+    /// All calls. Each is one statement, or one transaction of a few.
+    pub calls: usize,
+    /// The calls that read the roster.
+    pub rosters: usize,
+    /// The calls that commit fresh objects.
+    pub commits: usize,
+    /// The new rows of objects.
+    pub objects: usize,
+    /// The updates of the rows of logs.
+    pub log_updates: usize,
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IncarnationRow {
     pub(crate) commits: i64,
@@ -55,6 +70,11 @@ pub(crate) struct Tables {
     pub(crate) is_down: bool,
     /// The connections that the server knows.
     pub(crate) connections: BTreeMap<IncarnationId, Arc<Connections>>,
+    /// The size of all parcels so far.
+    pub(crate) call_bytes: usize,
+    pub(crate) work: DatabaseWork,
+    plan: StoredPlan,
+    pub(crate) traffic: BTreeMap<IncarnationId, Bytes>,
     pub(crate) bucket_token: Option<(String, bool)>,
     pub(crate) versions: Versions,
     pub(crate) incarnations: BTreeMap<IncarnationId, IncarnationRow>,
@@ -105,13 +125,29 @@ impl Tables {
         if is_member || self.flaw == Some(Flaw::NoFence) { Ok(()) } else { Err(Lost::fenced()) }
     }
 
-    pub(crate) fn join(&mut self, incarnation: IncarnationId, node: Node, condition: Condition) -> bool {
+    pub(crate) fn join(
+        &mut self,
+        incarnation: IncarnationId,
+        node: Node,
+        condition: Condition,
+        answers_calls: bool,
+    ) -> bool {
         if self.brokers.contains_key(&node.id) {
             return false;
         }
         self.shards.resize(SHARDS, (None, LeaderEpoch(-1)));
-        self.brokers
-            .insert(node.id, BrokerRow { incarnation, node, heartbeat: 0, condition, is_connected: true });
+        self.brokers.insert(
+            node.id,
+            BrokerRow {
+                incarnation,
+                node,
+                heartbeat: 0,
+                condition,
+                is_connected: true,
+                together: ShardSet::EMPTY,
+                answers_calls,
+            },
+        );
         self.incarnations.insert(incarnation, IncarnationRow::default());
         self.hint();
         true
@@ -125,6 +161,32 @@ impl Tables {
         }
     }
 
+    pub(crate) fn offer_together(&mut self, incarnation: IncarnationId, shards: ShardSet) {
+        self.brokers
+            .values_mut()
+            .filter(|row| row.incarnation == incarnation)
+            .for_each(|row| row.together = shards);
+        self.hint();
+    }
+
+    pub(crate) fn keep_alive(&mut self, incarnation: IncarnationId) {
+        self.brokers
+            .values_mut()
+            .filter(|row| row.incarnation == incarnation)
+            .for_each(|row| row.heartbeat += 1);
+    }
+
+    pub(crate) fn send_parcels(&mut self, sender: IncarnationId, parcels: BTreeMap<IncarnationId, Vec<u8>>) {
+        let node_of = |id| self.brokers.values().find(|row| row.incarnation == id).map(|row| row.node.id);
+        let Some(node) = node_of(sender) else { return };
+        for (receiver, bytes) in parcels {
+            self.call_bytes += bytes.len();
+            if let Some(connections) = node_of(receiver).and(self.connections.get(&receiver)) {
+                connections.deliver(Parcel { sender, node, bytes });
+            }
+        }
+    }
+
     pub(crate) fn roster(&self) -> Roster {
         if self.brokers.is_empty() {
             return Roster::default();
@@ -133,7 +195,7 @@ impl Tables {
         let broker =
             |row: &BrokerRow| BrokerRow { is_connected: is_connected(row.incarnation), ..row.clone() };
         let brokers = self.brokers.values().map(broker).collect();
-        Roster { brokers, shards: self.shards.clone(), versions: self.versions }
+        Roster { brokers, shards: self.shards.clone(), versions: self.versions, plan: self.plan.clone() }
     }
 
     pub(crate) fn fence(&mut self, me: IncarnationId, incarnation: IncarnationId, heartbeat: i64) -> bool {
@@ -189,6 +251,25 @@ impl Tables {
         self.hint();
     }
 
+    pub(crate) fn store_plan(&mut self, version: i64, bytes: Bytes) -> bool {
+        let is_current = self.plan.version == version;
+        if is_current {
+            self.plan = StoredPlan { version: version + 1, bytes };
+        }
+        self.hint();
+        is_current
+    }
+
+    pub(crate) fn partitions(&self) -> Vec<u32> {
+        let mut partitions = vec![0; SHARDS];
+        self.logs.keys().for_each(|log| partitions[Shard::of_log(*log).index()] += 1);
+        partitions
+    }
+
+    pub(crate) fn traffic(&self) -> Vec<Bytes> {
+        self.brokers.values().filter_map(|row| self.traffic.get(&row.incarnation).cloned()).collect()
+    }
+
     pub(crate) fn add_logs(&mut self, topic: TopicId, logs: &[LogId]) {
         let first = self.logs.values().filter(|(key, _)| key.topic == topic).count() as i32;
         for (partition, &id) in (first..).zip(logs) {
@@ -223,6 +304,7 @@ impl Tables {
     }
 
     pub(crate) fn commit(&mut self, incarnation: IncarnationId, objects: Vec<ObjectRow>) -> u64 {
+        self.work.commits += 1;
         self.incarnations.entry(incarnation).or_default().commits += 1;
         objects.into_iter().for_each(|row| self.add_object(row));
         self.versions.topics
@@ -233,6 +315,7 @@ impl Tables {
     }
 
     pub(crate) fn change(&mut self, Change { logs, object, segments }: Change) -> Vec<(LogId, u64)> {
+        self.work.log_updates += logs.len();
         for new in &logs {
             let Some((_, row)) = self.logs.get_mut(&new.id) else { continue };
             (row.start, row.cut) = (row.start.max(new.start), row.cut.max(new.cut));
@@ -359,6 +442,7 @@ impl Tables {
     }
 
     fn add_object(&mut self, row: ObjectRow) {
+        self.work.objects += 1;
         assert!(self.objects.insert(row.id, row).is_none(), "an object got a second row");
     }
 

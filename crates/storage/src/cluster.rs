@@ -9,12 +9,17 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
-use ottla_records::{BatchHeader, LeaderEpoch, LogId, ProducerInstance, crc::crc32c};
-use tokio::sync::watch;
+use bytes::Bytes;
+use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, ProducerInstance, crc::crc32c};
+use tokio::sync::{mpsc, watch};
 
-use crate::{Admission, OffsetKey, OffsetRow, StateStoreError};
+use crate::{
+    Admission, AppendError, BoxFuture, OffsetKey, OffsetRow, OpenTransaction, PeerCall, PeerError,
+    PeerService, ProducerEntry, StateStoreError,
+};
 
 /// The number of shards. Stored data depends on it.
 pub const SHARDS: usize = 1024;
@@ -153,6 +158,28 @@ impl Tenure {
     }
 }
 
+/// Keeps a log readable on this broker, although another one may lead it.
+#[derive(Clone, Debug)]
+pub struct Following {
+    /// The leader's epoch.
+    pub epoch: LeaderEpoch,
+    /// The length of the log's records when this value was made.
+    pub size: u64,
+    tenure: Tenure,
+}
+
+impl Following {
+    /// The storage follows the log while the tenure has clones, and ends the tenure when it cannot.
+    pub fn new(epoch: LeaderEpoch, size: u64, tenure: Tenure) -> Self {
+        Self { epoch, size, tenure }
+    }
+
+    /// Whether the other broker has stopped leading or answering.
+    pub fn is_over(&self) -> bool {
+        self.tenure.is_over()
+    }
+}
+
 /// Offsets for a transaction that another broker may coordinate.
 #[derive(Clone, Debug)]
 pub struct PendingOffsets {
@@ -165,6 +192,9 @@ pub struct PendingOffsets {
     pub group: Arc<str>,
     pub rows: Vec<OffsetRow>,
 }
+
+/// The idempotent producers of a log, and its open transactions.
+pub type LogProducers = (Vec<ProducerEntry>, Vec<OpenTransaction>);
 
 /// The future result of a call to a [`Cluster`].
 pub type ClusterCall<T> = Pin<Box<dyn Future<Output = Result<T, StateStoreError>> + Send>>;
@@ -186,6 +216,9 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// The tenure of a shard, if this broker serves it now.
     fn tenure(&self, shard: Shard) -> Option<Tenure>;
 
+    /// Whether this broker serves all shards that it should have, and its view shows that.
+    fn has_its_shards(&self) -> bool;
+
     /// Reads the current versions. They include every change that any broker has completed before this call.
     fn versions(&self) -> ClusterCall<Versions>;
 
@@ -197,6 +230,51 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
 
     /// Records that the broker has refused a batch before it reached its log. The batches behind it cannot overtake it then.
     fn note_refused(&self, log: LogId, header: &BatchHeader);
+
+    /// Calls a service of a broker. The call is queued at once, and is sent even if the future is dropped. It fails when
+    /// the incarnation of either broker ends.
+    fn ask(
+        &self,
+        node: i32,
+        service: PeerService,
+        body: Bytes,
+        patience: Duration,
+    ) -> BoxFuture<Result<Bytes, PeerError>>;
+
+    /// The calls to a service of this broker, until the storage closes. Without a receiver, they are refused.
+    fn serve(&self, service: PeerService) -> mpsc::Receiver<PeerCall>;
+
+    /// Whether a broker is a member, and its release knows calls. Version 0.2.0 does not.
+    fn answers_calls(&self, node: i32) -> bool;
+
+    /// Asks the leader of a log to delete its records before an offset, or all. Returns the new log start. An offset
+    /// beyond the end is [`AppendError::Misplaced`].
+    fn delete_records_at_leader(
+        &self,
+        log: LogId,
+        before: Option<Offset>,
+    ) -> BoxFuture<Result<Offset, AppendError>>;
+
+    /// Asks the leader of a log for its producers.
+    fn producers_at_leader(&self, log: LogId) -> BoxFuture<Result<LogProducers, AppendError>>;
+
+    /// Asks the leader for the current state of a log. While the result is held and not over, this broker's
+    /// [`Log`](crate::Log) has bounds, and serves reads, searches and watches. Its size stays 0.
+    ///
+    /// The question is queued at once, and shares a call with those about other logs.
+    fn follow(&self, log: LogId) -> ClusterCall<Following>;
+
+    /// The same without a call, if this broker already follows the log. It may be a moment behind the leader.
+    fn following(&self, log: LogId) -> Option<Following>;
+
+    /// Asks another broker whether it can serve the readers of this broker's logs now.
+    fn takes_readers(&self, node: i32) -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
+
+    /// Offers to lead all logs of these shards, and replaces the earlier offer. The cluster accepts the offer of one broker.
+    fn offer_together(&self, shards: &[Shard]);
+
+    /// The broker whose offer is accepted. The shards may still be moving to it. `None` while a broker has version 0.2.0.
+    fn owner_of_together(&self) -> Option<i32>;
 
     /// Stops the broker, because it cannot follow the others.
     fn fail(&self, reason: &str);

@@ -22,6 +22,7 @@ mod log;
 mod log_transactions;
 mod metrics;
 mod offsets;
+mod peers;
 mod producers;
 mod queues;
 mod random;
@@ -38,8 +39,8 @@ pub use budget::{Budget, LONG_WAIT, Reservation, Waiter, as_own_holder, report_l
 pub use capabilities::Capabilities;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use cluster::{
-    Cluster, ClusterCall, ClusterView, Endpoint, Leader, Node, PendingOffsets, SHARDS, Shard, Tenure,
-    Versions,
+    Cluster, ClusterCall, ClusterView, Endpoint, Following, Leader, LogProducers, Node, PendingOffsets,
+    SHARDS, Shard, Tenure, Versions,
 };
 pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;
@@ -59,6 +60,7 @@ pub use offsets::{
     Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,
     OffsetTopic,
 };
+pub use peers::{PEER_BYTES_MAX, PeerCall, PeerError, PeerService};
 pub use producers::{
     PRODUCER_BYTES, PRODUCER_ENTRY_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES,
     Refusals, Sender, Sequenced, UndoProducer, follows,

@@ -415,7 +415,7 @@ pub trait Log: Any + fmt::Debug + Send + Sync {
     /// Its topic and partition, for messages. Before its topic is opened, it is named by its id.
     fn name(&self) -> Arc<str>;
 
-    /// Its current bounds. All offsets are -1 if this broker does not lead it.
+    /// Its current bounds. All offsets are -1 if this broker neither leads nor [follows](Cluster::follow) it.
     fn bounds(&self) -> LogBounds;
 
     /// The length of its records in bytes.
@@ -569,6 +569,11 @@ pub trait Appender: Send + Sync {
 
     /// Appends a batch without waiting. The returned ticket completes when the batch is durable.
     fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket;
+
+    /// Like [`append`](Self::append), but relays the batch if another broker leads the log.
+    fn append_anywhere(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
+        self.append(log, batch)
+    }
 }
 
 /// The reasons why an operation of the store failed.

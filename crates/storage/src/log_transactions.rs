@@ -105,6 +105,16 @@ impl AbortedSearch {
         self.range.clone()
     }
 
+    /// The most transactions that it looks for.
+    pub fn limit(&self) -> usize {
+        self.max
+    }
+
+    /// Takes the result of the same search on another broker.
+    pub fn complete(&mut self, end: Offset, found: Vec<(Offset, ProducerId)>) {
+        (self.range.end, self.found) = (end, found.into());
+    }
+
     /// Considers these transactions, which are sorted by their markers. Breaks if no later one can matter.
     pub fn consider(&mut self, aborted: impl IntoIterator<Item = Aborted>) -> ControlFlow<()> {
         for it in aborted {

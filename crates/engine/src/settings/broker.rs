@@ -517,6 +517,7 @@ mod tests {
                 Valid::OneOf(_)
                 | Valid::ThrottledReplicas
                 | Valid::CountByAddress
+                | Valid::ZoneNetworks
                 | Valid::TopicName
                 | Valid::Start => continue,
             };

@@ -2,17 +2,25 @@
 
 use std::time::Duration;
 
-use super::value::Values;
+use super::{value::Values, zone_networks::ZoneNetworks};
 
 /// `broker.rack`, and the settings that begin with `cluster.`, except the secret `cluster.database`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterSettings {
+    /// `cluster.balance.interval.ms`.
+    pub balance_interval: Duration,
     /// `cluster.bucket`.
     pub bucket: Option<String>,
     /// `cluster.bucket.instance.role`.
     pub uses_instance_role: bool,
     /// `broker.rack`.
     pub zone: Option<String>,
+    /// `cluster.zone.networks`.
+    pub zone_networks: ZoneNetworks,
+    /// `cluster.zone.reads`.
+    pub reads_in_zone: bool,
+    /// `cluster.zone.replicas`.
+    pub has_replica_in_each_zone: bool,
     /// `cluster.upload.interval.ms`.
     pub upload_interval: Duration,
     /// `cluster.inline.bytes.per.second`.
@@ -25,9 +33,15 @@ impl ClusterSettings {
     pub(super) fn of(values: &impl Values) -> Self {
         let text = |name| values.value(name).map(|value| value.to_string()).filter(|text| !text.is_empty());
         Self {
+            balance_interval: Duration::from_millis(values.number("cluster.balance.interval.ms")),
             bucket: text("cluster.bucket"),
             uses_instance_role: values.boolean("cluster.bucket.instance.role"),
             zone: text("broker.rack"),
+            zone_networks: text("cluster.zone.networks")
+                .and_then(|it| ZoneNetworks::parse(&it))
+                .unwrap_or_default(),
+            reads_in_zone: values.boolean("cluster.zone.reads"),
+            has_replica_in_each_zone: values.boolean("cluster.zone.replicas"),
             upload_interval: Duration::from_millis(values.number("cluster.upload.interval.ms")),
             inline_bytes_per_second: values.number("cluster.inline.bytes.per.second"),
             deletion_delay: Duration::from_millis(values.number("cluster.deletion.delay.ms")),

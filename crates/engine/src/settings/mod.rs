@@ -28,6 +28,7 @@ mod table;
 mod topic;
 mod validation;
 mod value;
+mod zone_networks;
 
 pub use broker::{BrokerSettings, Brokers, Durability, QuotaWindows, Reduced};
 pub use change::{SettingChange, SettingChanges, schedule_target};

@@ -10,7 +10,7 @@ use std::{
     num::IntErrorKind,
 };
 
-use super::StartRule;
+use super::{StartRule, zone_networks::ZoneNetworks};
 use crate::validate;
 
 const MIB: i64 = 1 << 20;
@@ -104,6 +104,8 @@ pub enum Valid {
     ThrottledReplicas,
     /// `address:number` pairs, separated by commas.
     CountByAddress,
+    /// `network=zone` pairs, separated by commas.
+    ZoneNetworks,
     /// The name of a topic that is not internal, or nothing.
     TopicName,
     /// Where a share group starts.
@@ -127,6 +129,7 @@ impl Valid {
             (Self::TopicName, Value::Text(name)) => {
                 name.is_empty() || validate(name).is_ok() && !name.starts_with("__")
             }
+            (Self::ZoneNetworks, Value::Text(text)) => ZoneNetworks::parse(text).is_some(),
             (Self::Start, Value::Text(text)) => StartRule::parse(text).is_some(),
             (_, Value::Number(number)) => self.has(|bound| *number >= bound, |bound| *number <= bound),
             (_, Value::Double(number)) => {
@@ -149,6 +152,7 @@ impl Valid {
             Self::OneOf(_)
             | Self::ThrottledReplicas
             | Self::CountByAddress
+            | Self::ZoneNetworks
             | Self::TopicName
             | Self::Start => false,
         }
@@ -174,6 +178,7 @@ impl Valid {
             }
             Self::TopicName => "must be the name of a topic, and not begin with two underscores".into(),
             Self::Start => "must be latest, earliest, or a time such as by_duration:PT1H".into(),
+            Self::ZoneNetworks => "must be a list of networks with zones: 10.0.0.0/20=a,...".into(),
             Self::CountByAddress => {
                 "must be a list of IP addresses with numbers: 10.0.0.1:100,::1:5,...".into()
             }
@@ -193,6 +198,7 @@ impl fmt::Display for Valid {
             Self::ThrottledReplicas => f.write_str("[partitionId]:[brokerId],[partitionId]:[brokerId],..."),
             Self::TopicName => Ok(()),
             Self::Start => f.write_str("[latest, earliest, by_duration:PnDTnHnMn.nS]"),
+            Self::ZoneNetworks => f.write_str("network=zone,network=zone,..."),
             Self::CountByAddress => f.write_str("address:number,address:number,..."),
         }
     }

@@ -2,7 +2,9 @@
 //! unless it starts the command line.
 
 mod changes;
+mod followers;
 mod http;
+mod http_view;
 mod http_admin;
 mod kafka;
 mod registry;

@@ -7,12 +7,17 @@
 //! | `mark` | the object that tells copies of the database apart |
 //! | `restore` | taking over after a restore |
 //! | `heartbeats` | showing that this broker is alive, and fencing those that are not |
+//! | `busy` | heartbeats while the storage's thread is busy |
 //! | `health` | tests of the bucket |
-//! | `assignment` | which broker should have which shard |
+//! | `balance` | which broker should have which shard |
+//! | `assignment` | the same without a plan, and the shards of new logs |
+//! | `together` | the shards that one broker must own together |
 //! | `shards` | taking shards and handing them over |
 //! | `load` | reading the logs of a shard |
 
 mod assignment;
+mod balance;
+mod busy;
 mod health;
 mod heartbeats;
 mod join;
@@ -21,6 +26,7 @@ pub(crate) mod mark;
 mod restore;
 mod server;
 mod shards;
+mod together;
 
 use std::{
     convert::Infallible,
@@ -34,13 +40,17 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-pub(crate) use self::assignment::{assign, log_shards};
 use self::health::Health;
 pub use self::join::JoinError;
 pub(crate) use self::join::{TOKEN_KEY, check_bucket};
+pub(crate) use self::{
+    assignment::log_shards,
+    balance::{Targets, Wanted},
+};
 use crate::{
     meta::{Condition, Lost, ShardSet},
     objects::IncarnationId,
+    peers,
     shared::{Incarnation, Shared, StopPhase},
     upkeep, write,
 };
@@ -99,6 +109,7 @@ pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<()
         let _ = timeout(FAREWELL_MAX, heartbeats::fence_itself(&incarnation)).await;
         end(&shared, &incarnation);
     }
+    shared.peers.close();
     shared.stop_phase.send_replace(StopPhase::Closed);
     shared.progress.notify_waiters();
 }
@@ -107,17 +118,23 @@ pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<()
 async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) -> Previous {
     let incarnation = Arc::new(incarnation);
     shared.state.lock().incarnation = Some(incarnation.clone());
+    shared.peers.set_incarnation(Some(incarnation.clone()));
     let mut last_heartbeat = Instant::now();
     // Boxes keep the future of the task small.
     let Err(lost): Result<Infallible, Lost> = tokio::select! {
         biased;
         lost = Box::pin(heartbeats::heartbeat(shared, &incarnation, health, &mut last_heartbeat)) => lost,
+        lost = Box::pin(busy::answer_probes(&incarnation.meta)) => lost,
         lost = Box::pin(mark::keep(shared, &incarnation)) => lost,
         lost = Box::pin(write::commit_objects(shared, &incarnation)) => lost,
         never = Box::pin(write::upload_objects(shared, &incarnation)) => Ok(never),
         lost = Box::pin(write::follow_transactions(shared, &incarnation)) => lost,
+        lost = Box::pin(write::relay_batches(shared, &incarnation)) => lost,
+        lost = Box::pin(together::offer(shared, &incarnation)) => lost,
         lost = Box::pin(shards::take(shared, &incarnation)) => lost,
         lost = Box::pin(shards::hand_over(shared, &incarnation)) => lost,
+        lost = Box::pin(peers::run(shared, &incarnation)) => lost,
+        lost = Box::pin(balance::run(shared, &incarnation)) => lost,
         lost = Box::pin(upkeep::run(shared, &incarnation)) => lost,
     };
     tracing::warn!("this broker has left the cluster, and will join again: {lost}");
@@ -135,6 +152,7 @@ async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) ->
 fn end(shared: &Shared, incarnation: &Incarnation) {
     incarnation.meta.close();
     shared.state.lock().incarnation = None;
+    shared.peers.set_incarnation(None);
     shared.end_tenures(&ShardSet::ALL);
     shared.unload(&ShardSet::ALL);
     let mut state = shared.state.lock();

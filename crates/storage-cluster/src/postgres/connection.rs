@@ -6,14 +6,17 @@ use bytes::{BufMut, Bytes, BytesMut};
 use ottla_records::TopicId;
 use ottla_storage::SHARDS;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{oneshot, watch};
 use tokio_postgres::{
     AsyncMessage, Client, Error, Row, SimpleQueryMessage, Statement,
     types::{FromSql, IsNull, ToSql, Type, to_sql_checked},
 };
 
-use super::url::Address;
-use crate::meta::{Lost, ShardSet};
+use super::{calls::Inbox, url::Address};
+use crate::{
+    meta::{Lost, ShardSet},
+    options::Spawn,
+};
 
 /// A statement with its parameters.
 pub(super) struct Sql {
@@ -48,21 +51,24 @@ pub(super) fn end(ending: &Ending, lost: Lost) -> Lost {
 }
 
 /// A connection. Its calls are pipelined in the order in which they are first polled.
+#[derive(Clone)]
 pub(super) struct Connection {
-    pub(super) client: Client,
-    prepared: Mutex<HashMap<&'static str, Statement>>,
+    pub(super) client: Arc<Client>,
+    prepared: Arc<Mutex<HashMap<&'static str, Statement>>>,
+    /// The thread that does its I/O, unless that is the storage's.
+    thread: Option<Spawn>,
 }
 
 impl Connection {
-    /// Connects. The connection ends with the others of its incarnation, and signals notifications to `hints`.
-    pub(super) async fn open(address: &Address, ending: &Ending, hints: &Arc<Notify>) -> Result<Self, Error> {
+    /// Connects. The connection ends with the others of its incarnation, and puts notifications into `inbox`.
+    pub(super) async fn open(address: &Address, ending: &Ending, inbox: &Arc<Inbox>) -> Result<Self, Error> {
         let (client, mut connection) = address.config.connect(address.tls.clone()).await?;
-        let (ending, hints) = (ending.clone(), hints.clone());
+        let (ending, inbox) = (ending.clone(), inbox.clone());
         tokio::spawn(async move {
             let messages = async {
                 loop {
                     match poll_fn(|context| connection.poll_message(context)).await {
-                        Some(Ok(AsyncMessage::Notification(_))) => hints.notify_one(),
+                        Some(Ok(AsyncMessage::Notification(it))) => inbox.add(&it),
                         Some(Ok(_)) => {}
                         Some(Err(error)) => return error.into(),
                         None => return Lost("the connection is closed".into()),
@@ -75,7 +81,24 @@ impl Connection {
                 _ = ended.wait_for(Option::is_some) => {}
             }
         });
-        Ok(Self { client, prepared: Mutex::default() })
+        Ok(Self { client: client.into(), prepared: Arc::default(), thread: None })
+    }
+
+    /// Connects on another thread, if there is one.
+    pub(super) async fn open_on(
+        thread: Option<&Spawn>,
+        address: &Address,
+        ending: &Ending,
+    ) -> Result<Self, Lost> {
+        let (address, ending) = (address.clone(), ending.clone());
+        let opened = run_on(thread, async move { Self::open(&address, &ending, &Arc::default()).await });
+        Ok(Self { thread: thread.cloned(), ..opened.await? })
+    }
+
+    /// Runs a statement on the connection's thread. Rows that a busy caller does not take would hold up later statements.
+    pub(super) async fn run(&self, sql: Sql) -> Result<Vec<Row>, Lost> {
+        let this = self.clone();
+        run_on(self.thread.as_ref(), async move { this.query(&sql).await }).await
     }
 
     /// The first value of a statement. This leaves nothing in the session, so it is safe behind any pooler.
@@ -101,6 +124,23 @@ impl Connection {
         let parameters = Vec::from_iter(sql.parameters.iter().map(|it| &**it as &(dyn ToSql + Sync)));
         self.client.query(&statement, &parameters).await
     }
+}
+
+/// Does work on another thread, if there is one. Dropping the future ends the work.
+async fn run_on<T: Send + 'static>(
+    thread: Option<&Spawn>,
+    work: impl Future<Output = Result<T, Error>> + Send + 'static,
+) -> Result<T, Lost> {
+    let Some(spawn) = thread else { return Ok(work.await?) };
+    let (mut sender, result) = oneshot::channel();
+    spawn(Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            result = work => drop(sender.send(result)),
+        }
+    }));
+    Ok(result.await.map_err(|_| Lost("the connection is closed".into()))??)
 }
 
 impl From<Error> for Lost {

@@ -1,11 +1,11 @@
 //! The statements for brokers, shards, logs and objects.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, ProducerInstance, TimestampMs};
-use ottla_storage::{Admission, ClusterCall, Endpoint, Node, PendingOffsets, Shard, Versions};
+use ottla_storage::{Admission, BoxFuture, ClusterCall, Endpoint, Node, PendingOffsets, Shard, Versions};
 use tokio_postgres::{
     Row,
     error::{DbError, Severity},
@@ -17,9 +17,10 @@ use super::{
     transactions,
 };
 use crate::{
+    membership::Targets,
     meta::{
-        BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, Meta, ObjectRow, Roster, SegmentQuery,
-        SegmentRow, ShardSet,
+        BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, Meta, ObjectRow, Parcel, Roster, SegmentQuery,
+        SegmentRow, ShardSet, StoredPlan,
     },
     objects::{IncarnationId, ObjectId},
 };
@@ -32,13 +33,17 @@ pub(super) fn hint() -> Sql {
 #[async_trait]
 impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
-        // The row in `counter` tells `create_ordered` that this incarnation writes twins.
+        // The rows in `counter` tell the others that this incarnation writes twins, and answers calls.
         let insert = sql!(
             "WITH added AS (
                  INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
                  ON CONFLICT (node) DO NOTHING RETURNING life, node),
              marked AS (
-                 INSERT INTO counter SELECT 'format 2:' || node, life FROM added ON CONFLICT (name) DO UPDATE SET value = excluded.value)
+                 INSERT INTO counter SELECT ability || node, life FROM added, unnest(ARRAY['format 2:', 'calls:']) ability
+                 ON CONFLICT (name) DO UPDATE SET value = excluded.value),
+             listed AS (
+                 INSERT INTO peer SELECT node, life, $8, $9 FROM added
+                 ON CONFLICT (node) DO UPDATE SET life = excluded.life, backend = excluded.backend, channel = excluded.channel)
              INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify('ottla', '')::text",
             self.incarnation.0,
             node.id,
@@ -47,6 +52,8 @@ impl Meta for Session {
             column(&node.endpoints, |it| it.host.clone()),
             column(&node.endpoints, |it| i32::from(it.port)),
             condition.name(),
+            self.calls.backend,
+            self.calls.channel.clone(),
         );
         let is_added = !self.call(&self.commits, insert).await?.is_empty();
         if is_added {
@@ -70,14 +77,24 @@ impl Meta for Session {
     }
 
     async fn roster(&self) -> Result<Roster, Lost> {
+        let known = self.balance.lock().plan.clone();
         // One statement, so that all parts show the same moment. Only the first row has the shards.
+        // A subquery for each broker would scan its small table each time.
         let query = sql!(
             "SELECT versions.*, shards.*, life, node, zone, listeners, hosts, ports, beat, condition,
-                    NOT pg_try_advisory_xact_lock(life)
+                    NOT pg_try_advisory_xact_lock(life),
+                    life IN (SELECT value FROM counter WHERE name LIKE 'calls:%') AS answers_calls,
+                    (SELECT value FROM counter WHERE name = 'plan') AS plan_version,
+                    CASE WHEN place = 1 THEN (
+                        SELECT fact.value FROM fact JOIN counter USING (name) WHERE name = 'plan' AND counter.value <> $1) END AS plan,
+                    substr(offers.value, 9) AS together
              FROM (SELECT array_agg(value ORDER BY name DESC) FROM counter WHERE name IN ('topics', 'settings', 'security', 'schemas')) versions
              CROSS JOIN (SELECT *, row_number() OVER (ORDER BY node) AS place FROM broker) brokers
              LEFT JOIN (SELECT array_agg(owner ORDER BY id), array_agg(epoch ORDER BY id) AS epochs FROM shard) shards ON place = 1
-             ORDER BY node"
+             LEFT JOIN fact offers ON offers.name LIKE 'together:%' AND offers.name = 'together:' || node
+                 AND substr(offers.value, 1, 8) = int8send(life)
+             ORDER BY node",
+            known.version,
         );
         let rows = self.call(&self.heartbeats, query).await?;
         let Some(first) = rows.first() else { return Ok(Roster::default()) };
@@ -87,9 +104,45 @@ impl Meta for Session {
             .zip(epochs)
             .map(|(owner, epoch)| (owner.map(IncarnationId), LeaderEpoch(epoch)))
             .collect();
-        let brokers: Vec<_> = rows.iter().map(broker).collect();
-        *self.nodes.lock() = column(&brokers, |row| row.node.id);
-        Ok(Roster { brokers, shards, versions: versions(first) })
+        let changed = |bytes: Vec<u8>| StoredPlan { version: first.get("plan_version"), bytes: bytes.into() };
+        let plan = first.get::<_, Option<Vec<u8>>>("plan").map_or(known, changed);
+        let roster = Roster { brokers: column(&rows, broker), shards, versions: versions(first), plan };
+        let mut balance = self.balance.lock();
+        (balance.plan, balance.targets) = (roster.plan.clone(), Targets::of(&roster));
+        Ok(roster)
+    }
+
+    async fn offer_together(&self, shards: ShardSet) -> Result<(), Lost> {
+        let store = sql!(
+            "INSERT INTO fact SELECT 'together:' || node, int8send(life) || $2::bytea FROM broker WHERE life = $1
+             ON CONFLICT (name) DO UPDATE SET value = excluded.value",
+            self.incarnation.0,
+            shards.0.to_vec(),
+        );
+        self.write_or_end(vec![hint(), store]).await.map(drop)
+    }
+
+    async fn keep_alive(&self) -> Result<(), Lost> {
+        let raise = sql!(
+            "UPDATE broker SET beat = beat + 1 WHERE life = $1 RETURNING set_config('synchronous_commit', 'off', true)",
+            self.incarnation.0,
+        );
+        self.call(&self.heartbeats, raise).await.map(drop)
+    }
+
+    fn spawn_on_heartbeat_thread(&self, task: BoxFuture<()>) {
+        match self.link.heartbeat_thread.get() {
+            Some(spawn) => spawn(task),
+            None => drop(tokio::spawn(task)),
+        }
+    }
+
+    async fn send_parcels(&self, parcels: BTreeMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
+        self.calls.send(self, parcels).await
+    }
+
+    async fn receive_parcels(&self) -> Result<Vec<Parcel>, Lost> {
+        self.calls.receive(self).await
     }
 
     async fn hint(&self) -> Result<(), Lost> {
@@ -97,7 +150,7 @@ impl Meta for Session {
         tokio::select! {
             biased;
             Ok(reason) = ending.wait_for(Option::is_some) => reason.clone().map_or(Ok(()), Err),
-            () = self.hints.notified() => Ok(()),
+            () = self.inbox.hints.notified() => Ok(()),
         }
     }
 
@@ -194,6 +247,22 @@ impl Meta for Session {
             shards
         );
         self.write_or_end(vec![free, hint()]).await.map(drop)
+    }
+
+    async fn store_plan(&self, version: i64, plan: Bytes) -> Result<bool, Lost> {
+        self.replace_plan(version, plan).await
+    }
+
+    async fn partitions(&self) -> Result<Vec<u32>, Lost> {
+        self.count_partitions().await
+    }
+
+    async fn report_traffic(&self, report: Bytes) -> Result<(), Lost> {
+        self.replace_traffic(report).await
+    }
+
+    async fn traffic(&self) -> Result<Vec<Bytes>, Lost> {
+        self.read_traffic().await
     }
 
     async fn logs(&self, shards: ShardSet, after: LogId) -> Result<Vec<LogRow>, Lost> {
@@ -537,6 +606,11 @@ fn broker(row: &Row) -> BrokerRow {
         heartbeat: row.get(9),
         condition: condition.unwrap_or(Condition::Normal),
         is_connected: row.get(11),
+        together: row
+            .get::<_, Option<&[u8]>>("together")
+            .and_then(|it| it.try_into().ok())
+            .map_or(ShardSet::EMPTY, ShardSet),
+        answers_calls: row.get("answers_calls"),
     }
 }
 

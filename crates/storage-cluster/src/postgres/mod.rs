@@ -4,13 +4,19 @@
 //! |---|---|
 //! | `url`, `password_file` | the connection settings, and TLS |
 //! | `connection` | one connection, and the statements for it |
-//! | `session` | the four connections of an incarnation |
+//! | `session` | the connections of an incarnation |
 //! | `writer` | the ordered, fenced changes of an incarnation |
 //! | `meta` | brokers, shards, logs and objects |
+//! | `balance` | the plan, the reports of traffic, and the shards of new logs |
+//! | `calls` | the parcels between brokers |
+//! | `blobs` | the objects of a cluster without a bucket |
 //! | `turns` | the order of brokers that change settings at the same time |
 //! | `import` | the first and the last change of an import |
 //! | `topics`, `groups`, `offsets`, `transactions`, `queues`, `settings`, `security`, `registry` | the stores |
 
+mod balance;
+mod blobs;
+mod calls;
 mod connection;
 mod groups;
 mod import;
@@ -30,7 +36,7 @@ mod writer;
 
 use std::{
     fmt,
-    sync::{Arc, Weak, atomic::AtomicU64},
+    sync::{Arc, OnceLock, Weak, atomic::AtomicU64},
     time::Duration,
 };
 
@@ -40,11 +46,15 @@ use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
 use tokio_postgres::Row;
 
-pub use self::url::PostgresUrlError;
+pub use self::{
+    blobs::{Blobs, Move},
+    url::PostgresUrlError,
+};
 use self::{connection::Sql, session::Session, url::Target};
 use crate::{
     meta::{Database, Lost, Meta, first_primary},
     objects::IncarnationId,
+    options::Spawn,
 };
 
 /// A cluster's database, as one broker uses it. Clones share the connections.
@@ -76,6 +86,7 @@ struct Link {
     created_logs: AtomicU64,
     /// Whether the tables are created if they are missing.
     may_create: bool,
+    heartbeat_thread: OnceLock<Spawn>,
 }
 
 impl Postgres {
@@ -89,6 +100,11 @@ impl Postgres {
         Self::with(url, password, None)
     }
 
+    /// Lets another thread than the storage's do the I/O of heartbeats. Call this once, before connecting.
+    pub fn set_heartbeat_thread(&self, thread: Spawn) {
+        let _ = self.0.heartbeat_thread.set(thread);
+    }
+
     fn with(url: &str, password: Option<&str>, node_id: Option<i32>) -> Result<Self, PostgresUrlError> {
         let (may_create, node_id) = (node_id.is_some(), node_id.unwrap_or(-1));
         let created_logs = AtomicU64::new(node_id.unsigned_abs().into());
@@ -98,6 +114,7 @@ impl Postgres {
             session: Mutex::default(),
             created_logs,
             may_create,
+            heartbeat_thread: OnceLock::new(),
         })))
     }
 

@@ -10,17 +10,19 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::{BoxFuture, TryFutureExt, try_join_all};
 use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, mpsc, oneshot},
+    sync::{mpsc, oneshot},
     time::timeout,
 };
 use tokio_postgres::Row;
 
 use super::{
     Link,
+    balance::KnownBalance,
+    calls::{Calls, Inbox},
     connection::{Connection, Ending, Sql, end, sql},
     url::Address,
     writer::{self, Job},
@@ -45,11 +47,11 @@ pub(super) struct Session {
     /// For the acknowledgement of batches.
     pub(super) commits: Connection,
     reads: Connection,
+    pub(super) calls: Calls,
     writes: mpsc::UnboundedSender<Job>,
     pub(super) ending: Ending,
-    pub(super) hints: Arc<Notify>,
-    /// The node ids in the last roster.
-    pub(super) nodes: Mutex<Vec<i32>>,
+    pub(super) inbox: Arc<Inbox>,
+    pub(super) balance: Mutex<KnownBalance>,
 }
 
 impl Session {
@@ -61,10 +63,10 @@ impl Session {
     ) -> Result<Option<Arc<Self>>, Lost> {
         let mut outcome = Err(Lost("its name has no address".into()));
         for address in link.target.addresses(host).await.map_err(|why| Lost(why.into()))? {
-            let (ending, hints) = (Ending::default(), Arc::default());
-            match open_connections(&address, &ending, &hints, incarnation, link.may_create).await {
+            let (ending, inbox) = (Ending::default(), Arc::default());
+            match open_connections(&address, &ending, &inbox, incarnation, &link).await {
                 Ok(Some(connections)) => {
-                    return Ok(Some(Self::new(link, incarnation, connections, ending, hints)));
+                    return Ok(Some(Self::new(link, incarnation, connections, ending, inbox)));
                 }
                 Ok(None) => outcome = Ok(None),
                 Err(lost) => outcome = outcome.or(Err(lost)),
@@ -77,14 +79,13 @@ impl Session {
     fn new(
         link: Arc<Link>,
         incarnation: IncarnationId,
-        connections: [Connection; 4],
+        connections: ([Connection; 4], Calls),
         ending: Ending,
-        hints: Arc<Notify>,
+        inbox: Arc<Inbox>,
     ) -> Arc<Self> {
-        let [reads, heartbeats, commits, writer] = connections;
+        let ([reads, heartbeats, commits, writer], calls) = connections;
         let (writes, jobs) = mpsc::unbounded_channel();
         tokio::spawn(writer::run(writer, incarnation, jobs, ending.clone()));
-        let nodes = Mutex::default();
         Arc::new_cyclic(|this| Self {
             incarnation,
             link,
@@ -92,17 +93,18 @@ impl Session {
             heartbeats,
             commits,
             reads,
+            calls,
             writes,
             ending,
-            hints,
-            nodes,
+            inbox,
+            balance: Mutex::default(),
         })
     }
 
     /// Runs a statement on one of the connections.
     pub(super) async fn call(&self, connection: &Connection, sql: Sql) -> Result<Vec<Row>, Lost> {
-        match timeout(CALL_MAX, connection.query(&sql)).await {
-            Ok(rows) => rows.map_err(|error| self.end(error.into())),
+        match timeout(CALL_MAX, connection.run(sql)).await {
+            Ok(rows) => rows.map_err(|lost| self.end(lost)),
             Err(_) => Err(self.end(too_slow(CALL_MAX))),
         }
     }
@@ -155,15 +157,15 @@ pub(super) fn too_slow(limit: Duration) -> Lost {
     Lost(format!("it did not answer within {} s", limit.as_secs()).into())
 }
 
-/// The connections for reads, heartbeats, commits and other changes. `None` if the server is a standby.
+/// The connections for reads, heartbeats, commits, other changes and calls. `None` if the server is a standby.
 async fn open_connections(
     address: &Address,
     ending: &Ending,
-    hints: &Arc<Notify>,
+    inbox: &Arc<Inbox>,
     incarnation: IncarnationId,
-    may_create: bool,
-) -> Result<Option<[Connection; 4]>, Lost> {
-    let connect = || Connection::open(address, ending, hints);
+    link: &Link,
+) -> Result<Option<([Connection; 4], Calls)>, Lost> {
+    let connect = || Connection::open(address, ending, inbox).map_err(Lost::from);
     let first = async {
         let reads = connect().await?;
         Ok::<_, Lost>((reads.value("SHOW transaction_read_only").await? == "off").then_some(reads))
@@ -178,14 +180,16 @@ async fn open_connections(
         incarnation.0
     );
     let rest = async {
-        let (heartbeats, commits, writes) = tokio::try_join!(connect(), connect(), connect())?;
-        let all = [reads, heartbeats, commits, writes];
+        let heartbeats = Connection::open_on(link.heartbeat_thread.get(), address, ending);
+        let (heartbeats, commits, writes, calls) =
+            tokio::try_join!(heartbeats, connect(), connect(), connect())?;
+        let all = [reads, heartbeats, commits, writes, calls];
         refuse_pooler(&all).await?;
         try_join_all(all.iter().map(|connection| connection.client.batch_execute(&setup))).await?;
-        let [reads, heartbeats, ..] = &all;
-        prepare_tables(reads, may_create).await?;
-        heartbeats.client.batch_execute("SET lock_timeout = '1s'; LISTEN ottla").await?;
-        Ok(Some(all))
+        let [reads, heartbeats, commits, writes, calls] = all;
+        prepare_tables(&reads, link.may_create).await?;
+        heartbeats.client.batch_execute("SET lock_timeout = '1s'").await?;
+        Ok(Some(([reads, heartbeats, commits, writes], Calls::listen(calls).await?)))
     };
     timeout(OPEN_MAX, rest).await.map_err(|_| too_slow(OPEN_MAX))?
 }
@@ -211,7 +215,8 @@ async fn refuse_pooler(connections: &[Connection]) -> Result<(), Lost> {
 async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(), Lost> {
     let facts = "SELECT to_regclass('ottla.counter') IS NOT NULL, current_setting('server_version_num')::int,
                         current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean,
-                        to_regclass('ottla.share') IS NOT NULL AND to_regclass('ottla.registry') IS NOT NULL";
+                        to_regclass('ottla.share') IS NOT NULL AND to_regclass('ottla.registry') IS NOT NULL
+                            AND to_regclass('ottla.parcel') IS NOT NULL";
     let facts = connection.client.query_one(facts, &[]).await?;
     if facts.get::<_, i32>(1) < POSTGRES_MIN {
         return Err(Lost("Ottla needs Postgres 14 or later".into()));
@@ -245,10 +250,14 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
                  IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'registry') THEN
                      {}
                  END IF;
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'parcel') THEN
+                     {}
+                 END IF;
              END $create$; COMMIT",
             include_str!("schema.sql"),
             include_str!("queues.sql"),
-            include_str!("registry.sql")
+            include_str!("registry.sql"),
+            include_str!("calls.sql")
         );
         connection.client.batch_execute(&create).await?;
     }

@@ -40,6 +40,7 @@ pub(super) struct Target {
 }
 
 /// One address of a host. All connections of an incarnation go to the same one.
+#[derive(Clone)]
 pub(super) struct Address {
     pub(super) config: Config,
     pub(super) tls: MakeRustlsConnect,

@@ -1,7 +1,10 @@
 //! Tests with a real Postgres and a real S3 server. `.ci/check-cluster` installs both, and runs the tests.
 
+mod balance;
+mod blobs;
 mod brokers;
 mod bucket;
+mod calls;
 mod compaction;
 mod conformance;
 mod connections;

@@ -7,7 +7,7 @@ use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{Endpoint, Node, SettingStore, SettingsOwner, TopicState, TopicStore, Versions};
 use ottla_storage_cluster::{
     Postgres,
-    meta::{BrokerRow, Change, Condition, Database, LogRow, ObjectRow, SegmentQuery, SegmentRow},
+    meta::{BrokerRow, Change, Condition, Database, LogRow, ObjectRow, SegmentQuery, SegmentRow, ShardSet},
     objects::{IncarnationId, ObjectId},
 };
 use ottla_storage_memory::conformance::topic;
@@ -91,6 +91,8 @@ async fn the_roster_shows_brokers_shards_and_versions() {
         heartbeat: 1,
         condition: Condition::Stopping,
         is_connected: true,
+        answers_calls: true,
+        together: ShardSet::EMPTY,
     };
     assert_eq!(roster.brokers[1..], [row]);
     assert!(roster.brokers[0].is_connected);

@@ -62,6 +62,14 @@ impl Site {
 
     pub async fn try_open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
         let postgres = Postgres::new(&self.url, None, options.node.id).unwrap();
+        self.try_open_with(postgres, options).await
+    }
+
+    pub async fn try_open_with(
+        &self,
+        postgres: Postgres,
+        options: Options,
+    ) -> Result<ClusterStorage, JoinError> {
         let environment = Environment {
             database: Arc::new(postgres.clone()),
             objects: Arc::new(self.s3()),

@@ -1,11 +1,17 @@
 //! The storage over a simulated database and bucket, on a paused runtime.
 
+mod balance;
 mod broker;
+mod calls;
 mod compaction;
 mod conformance;
 mod copies;
+mod followers;
 mod lanes;
 mod membership;
 mod races;
 mod random;
+mod relays;
+mod size;
 mod upkeep;
+mod without_bucket;

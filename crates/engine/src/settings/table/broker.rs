@@ -537,10 +537,13 @@ pub static BROKER: &[Setting] = &[
         "The first password of the user `admin`. The broker creates this user if it is missing, and never changes an \
          existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
     ),
+    broker("cluster.balance.interval.ms", Kind::Int, "60000").valid(Valid::AtLeast(100)).doc(
+        "How often brokers measure their traffic and check the [balance](../run/balance.md). Give all brokers the same value.",
+    ),
     Setting::new("cluster.bucket", Kind::String, None)
-        .doc("The bucket of a [cluster](../run/cluster.md), as `s3://BUCKET/PREFIX`. `--bucket` sets it too."),
+        .doc("The bucket of a [cluster](../run/cluster.md), as `s3://BUCKET/PREFIX`, `gs://…` or `az://…`. `--bucket` sets it too. Without it, the database keeps the records, and [three defaults differ](../run/postgres-alone.md#settings)."),
     broker("cluster.bucket.instance.role", Kind::Boolean, "false")
-        .doc("Whether the broker gets its credentials for the bucket from the metadata service of its EC2 machine."),
+        .doc("Whether the broker gets its credentials for the bucket from the metadata service of its machine in AWS, Google Cloud or Azure."),
     Setting::new("cluster.database", Kind::Password, None).doc(
         "The database of a [cluster](../run/cluster.md), as `postgres://USER:PASSWORD@HOST/DATABASE`. With it, the broker uses no \
          data directory. `--cluster` sets it too.",
@@ -555,6 +558,15 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("cluster.upload.interval.ms", Kind::Long, "250").valid(Valid::AtLeast(1)).doc(
         "How long a broker gathers batches for one object. A shorter time lowers the latency, and costs more requests.",
+    ),
+    Setting::new("cluster.zone.networks", Kind::String, None).valid(Valid::ZoneNetworks).doc(
+        "The [zones](../run/zones.md) of clients whose client ids name none, such as `10.0.0.0/20=a`. Give all brokers the same value.",
+    ),
+    broker("cluster.zone.reads", Kind::Boolean, "true").doc(
+        "Whether leaders send consumers with `client.rack` to a replica in [their zone](../run/zones.md). Give all brokers the same value.",
+    ),
+    broker("cluster.zone.replicas", Kind::Boolean, "false").doc(
+        "Whether each partition shows a replica in every zone, even if its replication factor is lower. Give all brokers the same value.",
     ),
     Setting::new("compaction.threads", Kind::Int, None).valid(Valid::Between(1, 64)).doc(
         "The number of threads that compact partitions. They share the memory for keys. The default is one for every four cores, \

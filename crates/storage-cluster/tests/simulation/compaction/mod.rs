@@ -1,6 +1,7 @@
 //! Compaction: when it happens, and what readers see meanwhile. `model` tests it against a map, and
 //! `retention` together with the deletion of old records.
 
+mod followers;
 mod model;
 mod retention;
 

@@ -1,0 +1,290 @@
+//! Calls between brokers. This module queues them, packs them into parcels, and matches the answers. [`Meta`](crate::meta::Meta)
+//! carries the parcels.
+//!
+//! Nothing is sent twice, and one statement sends at a time, which keeps the order. Receiving never waits for a service.
+
+mod message;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    convert::Infallible,
+    future::ready,
+    pin::pin,
+    sync::Arc,
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use ottla_storage::{BoxFuture, PEER_BYTES_MAX, PeerCall, PeerError, PeerService};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, mpsc, oneshot},
+    time::{Instant, timeout},
+};
+
+use self::message::{MESSAGE_BYTES, Message, MessageKind};
+use crate::{
+    meta::{Lost, Parcel},
+    objects::IncarnationId,
+    shared::{Incarnation, Shared},
+};
+
+/// A statement takes no further message when it has this size.
+const STATEMENT_BYTES: usize = 1 << 20;
+
+type Outcome = Result<Bytes, PeerError>;
+
+/// The calls of one broker. They have a lock of their own, so a caller may hold that of the storage.
+#[derive(Default)]
+pub(crate) struct Peers {
+    state: Arc<Mutex<PeersState>>,
+    to_send: Notify,
+}
+
+#[derive(Default)]
+struct PeersState {
+    incarnation: Option<Arc<Incarnation>>,
+    services: BTreeMap<u8, mpsc::Sender<PeerCall>>,
+    last_number: u64,
+    /// The calls of this broker that wait for answers, with their receivers.
+    pending: BTreeMap<u64, (IncarnationId, oneshot::Sender<Outcome>)>,
+    unsent: VecDeque<(IncarnationId, Message)>,
+    unsent_bytes: usize,
+}
+
+/// Forgets a call when its caller stops waiting.
+struct PendingCall {
+    state: Arc<Mutex<PeersState>>,
+    number: u64,
+}
+
+impl Drop for PendingCall {
+    fn drop(&mut self) {
+        self.state.lock().pending.remove(&self.number);
+    }
+}
+
+impl Shared {
+    /// See [`Cluster::ask`](ottla_storage::Cluster::ask).
+    pub(crate) fn ask(
+        &self,
+        node: i32,
+        service: PeerService,
+        body: Bytes,
+        patience: Duration,
+    ) -> BoxFuture<Outcome> {
+        let mut state = self.peers.state.lock();
+        let number = state.last_number + 1;
+        let call = Message { kind: MessageKind::Call(service as u8), number, body };
+        let receiver = if call.body.len() > PEER_BYTES_MAX {
+            Err("the call is too large")
+        } else if state.unsent_bytes + call.memory() > self.limits.calls {
+            Err("too many calls wait for the database")
+        } else {
+            state.receiver(node)
+        };
+        let receiver = match receiver {
+            Ok(receiver) => receiver,
+            Err(why) => return Box::pin(ready(Err(PeerError::Unreachable(why.into())))),
+        };
+        let (sender, outcome) = oneshot::channel();
+        state.last_number = number;
+        state.pending.insert(number, (receiver, sender));
+        state.queue(receiver, call);
+        drop(state);
+        self.peers.to_send.notify_one();
+        let (pending, began) = (PendingCall { state: self.peers.state.clone(), number }, Instant::now());
+        Box::pin(async move {
+            let _pending = pending;
+            match timeout(patience.saturating_sub(began.elapsed()), outcome).await {
+                Ok(Ok(outcome)) => outcome,
+                _ => Err(PeerError::Unanswered),
+            }
+        })
+    }
+
+    /// See [`Cluster::serve`](ottla_storage::Cluster::serve).
+    pub(crate) fn serve(&self, service: PeerService) -> mpsc::Receiver<PeerCall> {
+        let (sender, calls) = mpsc::channel(self.limits.calls / MESSAGE_BYTES);
+        self.peers.state.lock().services.insert(service as u8, sender);
+        calls
+    }
+
+    /// See [`Cluster::answers_calls`](ottla_storage::Cluster::answers_calls).
+    pub(crate) fn answers_calls(&self, node: i32) -> bool {
+        let state = self.peers.state.lock();
+        let answers = |it: &Arc<Incarnation>| {
+            it.roster.borrow().brokers.iter().any(|row| row.node.id == node && row.answers_calls)
+        };
+        state.incarnation.as_ref().is_some_and(answers)
+    }
+
+    /// Queues the reply to a call. Replies have more room than calls, because their work is done already.
+    fn reply(&self, caller: IncarnationId, mut reply: Message) {
+        let mut state = self.peers.state.lock();
+        if reply.body.len() > PEER_BYTES_MAX || state.unsent_bytes + reply.memory() > self.limits.calls * 2 {
+            (reply.kind, reply.body) = (MessageKind::Silence, Bytes::new());
+        }
+        if state.unsent_bytes <= self.limits.calls * 2 + STATEMENT_BYTES {
+            state.queue(caller, reply);
+            self.peers.to_send.notify_one();
+        }
+    }
+}
+
+impl Peers {
+    /// Fails all calls of the previous incarnation.
+    pub(crate) fn set_incarnation(&self, incarnation: Option<Arc<Incarnation>>) {
+        let mut state = self.state.lock();
+        state.pending.clear();
+        (state.incarnation, state.unsent, state.unsent_bytes) = (incarnation, VecDeque::new(), 0);
+    }
+
+    /// Ends the services.
+    pub(crate) fn close(&self) {
+        self.state.lock().services.clear();
+    }
+
+    fn hand_to_service(
+        &self,
+        service: u8,
+        from: i32,
+        body: Bytes,
+    ) -> Result<oneshot::Receiver<Bytes>, &'static str> {
+        let (answer, answered) = oneshot::channel();
+        match self.state.lock().services.get(&service).map(|it| it.try_send(PeerCall { from, body, answer }))
+        {
+            Some(Ok(())) => Ok(answered),
+            Some(Err(mpsc::error::TrySendError::Full(_))) => Err("it is busy"),
+            _ => Err("it does not serve such calls now"),
+        }
+    }
+
+    fn finish_call(&self, Message { kind, number, body }: Message) {
+        let Some((_, caller)) = self.state.lock().pending.remove(&number) else { return };
+        let _ = caller.send(match kind {
+            MessageKind::Answer => Ok(body),
+            MessageKind::Refusal => Err(PeerError::Unreachable(String::from_utf8_lossy(&body).into())),
+            MessageKind::Silence | MessageKind::Call(_) => Err(PeerError::Unanswered),
+        });
+    }
+}
+
+impl PeersState {
+    fn receiver(&self, node: i32) -> Result<IncarnationId, &'static str> {
+        let incarnation = self.incarnation.as_ref().ok_or("this broker has no connection to the database")?;
+        match incarnation.roster.borrow().brokers.iter().find(|row| row.node.id == node && row.is_connected) {
+            Some(row) if row.answers_calls => Ok(row.incarnation),
+            Some(_) => Err("its release is too old"),
+            None => Err("it is not running"),
+        }
+    }
+
+    fn queue(&mut self, receiver: IncarnationId, message: Message) {
+        self.unsent_bytes += message.memory();
+        self.unsent.push_back((receiver, message));
+    }
+
+    /// Takes the messages for one statement.
+    fn take_unsent(&mut self) -> Vec<(IncarnationId, Message)> {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while bytes < STATEMENT_BYTES
+            && let Some(next) = self.unsent.pop_front()
+        {
+            bytes += next.1.memory();
+            taken.push(next);
+        }
+        self.unsent_bytes -= bytes;
+        taken
+    }
+}
+
+/// Carries calls and answers until the incarnation ends.
+pub(crate) async fn run(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    tokio::select! {
+        biased;
+        lost = receive(shared, incarnation) => lost,
+        lost = send(&shared.peers, incarnation) => lost,
+        never = fail_calls_to_the_dead(&shared.peers, incarnation) => Ok(never),
+    }
+}
+
+async fn send(peers: &Peers, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    loop {
+        let (messages, mut parcels) = (peers.state.lock().take_unsent(), BTreeMap::new());
+        for (receiver, message) in messages {
+            message.encode(parcels.entry(receiver).or_default());
+        }
+        if parcels.is_empty() {
+            peers.to_send.notified().await;
+        } else {
+            incarnation.meta.send_parcels(parcels).await?;
+        }
+    }
+}
+
+async fn receive(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    let mut replies = FuturesUnordered::new();
+    // The memory of the calls that each service has not answered yet.
+    let mut held = BTreeMap::<u8, usize>::new();
+    loop {
+        let mut arriving = pin!(incarnation.meta.receive_parcels());
+        let parcels = loop {
+            tokio::select! {
+                biased;
+                Some((service, memory, caller, reply)) = replies.next() => {
+                    held.entry(service).and_modify(|held| *held = usize::saturating_sub(*held, memory));
+                    shared.reply(caller, reply);
+                }
+                parcels = &mut arriving => break parcels?,
+            }
+        };
+        for Parcel { sender, node, bytes } in parcels {
+            let mut rest = &bytes[..];
+            while let Some(message) = Message::decode(&mut rest) {
+                let MessageKind::Call(service) = message.kind else {
+                    shared.peers.finish_call(message);
+                    continue;
+                };
+                let (number, memory, held) =
+                    (message.number, message.memory(), held.entry(service).or_default());
+                let handed = if *held + memory > shared.limits.calls {
+                    Err("it is busy")
+                } else {
+                    shared.peers.hand_to_service(service, node, message.body)
+                };
+                match handed {
+                    Ok(answered) => {
+                        *held += memory;
+                        replies.push(async move {
+                            (service, memory, sender, await_reply(number, answered).await)
+                        });
+                    }
+                    Err(why) => {
+                        shared.reply(sender, Message { kind: MessageKind::Refusal, number, body: why.into() })
+                    }
+                }
+            }
+        }
+    }
+}
+
+async fn await_reply(number: u64, answered: oneshot::Receiver<Bytes>) -> Message {
+    match answered.await {
+        Ok(body) => Message { kind: MessageKind::Answer, number, body },
+        Err(_) => Message { kind: MessageKind::Silence, number, body: Bytes::new() },
+    }
+}
+
+async fn fail_calls_to_the_dead(peers: &Peers, incarnation: &Incarnation) -> Infallible {
+    let mut rosters = incarnation.roster.subscribe();
+    loop {
+        // The incarnation has the sender.
+        let _ = rosters.changed().await;
+        let mut state = peers.state.lock();
+        let roster = rosters.borrow_and_update();
+        let lives = |id| roster.brokers.iter().any(|row| row.incarnation == id && row.is_connected);
+        state.pending.retain(|_, (receiver, _)| lives(*receiver));
+    }
+}
