@@ -24,6 +24,8 @@ pub struct Broker {
     pub address: SocketAddr,
     pub to_postgres: Proxy,
     pub to_s3: Proxy,
+    /// Another binary for its next start.
+    pub binary: Option<PathBuf>,
     process: Option<Process>,
     output: PathBuf,
 }
@@ -64,6 +66,7 @@ impl Deployment {
             address: ([127, 0, 0, 1], 0).into(),
             to_postgres: Proxy::to(postgres.address()),
             to_s3: Proxy::to(s3.address()),
+            binary: None,
             process: None,
             output: logs.path().join(format!("broker-{id}")),
         };
@@ -77,7 +80,8 @@ impl Deployment {
         for broker in self.brokers.iter_mut().filter(|broker| broker.process.is_none()) {
             let url = PostgresServer::url_at(&[broker.to_postgres.address()], &self.database);
             let output = File::create(&broker.output).unwrap();
-            let mut command = ottla(&["serve", "--cluster", &url, "--bucket", &self.bucket]);
+            let mut command =
+                ottla_at(broker.binary.clone(), &["serve", "--cluster", &url, "--bucket", &self.bucket]);
             command.args(["--memory", self.memory]).args(self.arguments);
             command.args(["--node-id", &broker.id.to_string(), "--zone", &format!("zone-{}", broker.id)]);
             command.args(["--listen", &broker.address.to_string(), "--set", "http.listen=off"]);
@@ -149,7 +153,12 @@ impl Deployment {
 
 /// The binary, without the credentials of the machine.
 pub fn ottla(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env::var("OTTLA_BINARY").unwrap_or(env!("CARGO_BIN_EXE_ottla").into()));
+    ottla_at(None, arguments)
+}
+
+fn ottla_at(binary: Option<PathBuf>, arguments: &[&str]) -> Command {
+    let binary = binary.or(env::var_os("OTTLA_BINARY").map(PathBuf::from));
+    let mut command = Command::new(binary.unwrap_or(env!("CARGO_BIN_EXE_ottla").into()));
     command.args(arguments).env_clear().stdin(Stdio::null());
     command
 }

@@ -97,15 +97,18 @@ fn coordinator(deployment: &Deployment, group: &Str) -> Option<TestClient> {
 }
 
 /// A cluster under load, with groups on all brokers.
-struct Trial {
+pub(super) struct Trial {
     load: Load,
     members: Vec<Member>,
-    deployment: Deployment,
+    pub(super) deployment: Deployment,
 }
 
 impl Trial {
     fn start() -> Self {
-        let deployment = Deployment::start(3);
+        Self::on(Deployment::start(3))
+    }
+
+    pub(super) fn on(deployment: Deployment) -> Self {
         let load = Load::start(&deployment);
         let members =
             (0..9).map(|number| Member::join(&deployment, format!("group-{number}").into())).collect();
@@ -113,7 +116,11 @@ impl Trial {
     }
 
     /// Causes a fault, waits until all partitions work in spite of it, and mends it. Returns the stall of the fault.
-    fn survive(&mut self, cause: impl FnOnce(&mut Deployment), mend: impl FnOnce(&mut Deployment)) -> Stall {
+    pub(super) fn survive(
+        &mut self,
+        cause: impl FnOnce(&mut Deployment),
+        mend: impl FnOnce(&mut Deployment),
+    ) -> Stall {
         self.load.await_progress();
         cause(&mut self.deployment);
         let stall = self.load.await_progress();
@@ -139,7 +146,7 @@ impl Trial {
         report(what, (1..=rounds).map(stall).collect(), Duration::from_secs(5));
     }
 
-    fn finish(self) {
+    pub(super) fn finish(self) {
         println!("{} records were acknowledged and read", self.load.finish());
         self.deployment.check_storage();
     }

@@ -5,6 +5,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests wait for other processes")]
 
+mod balance;
 mod clients;
 mod costs;
 mod data_of_3d8350f;
@@ -13,3 +14,7 @@ mod faults;
 mod load;
 mod registry;
 mod start;
+mod upgrade;
+mod without_bucket;
+mod zone_reads;
+mod zone_writes;

@@ -1,0 +1,43 @@
+//! A cluster of an older release changes its binary broker by broker, under load. `.ci/long upgrade` runs this test.
+
+use std::{env, path::PathBuf};
+
+use rustix::process::Signal;
+
+use super::{deployment::Deployment, faults::Trial};
+
+const NEW_BROKERS: &str =
+    "SELECT count(*) FROM ottla.broker JOIN ottla.counter ON name = 'calls:' || node AND value = life";
+
+#[test]
+#[ignore = "needs an older binary: run .ci/long upgrade"]
+fn no_record_is_lost_and_no_group_rebalances() {
+    let old =
+        PathBuf::from(env::var_os("OTTLA_OLD_BINARY").expect("OTTLA_OLD_BINARY names the older release"));
+    let mut deployment = Deployment::prepare(3, "64MiB");
+    deployment.brokers.iter_mut().for_each(|broker| broker.binary = Some(old.clone()));
+    deployment.start_missing();
+    let mut trial = Trial::on(deployment);
+    // Each release takes over from the other after a stop and after a crash. One broker goes back on the way.
+    for (at, signal, is_new, new_brokers) in [
+        (0, Signal::TERM, true, "1"),
+        (0, Signal::KILL, false, "0"),
+        (0, Signal::TERM, true, "1"),
+        (1, Signal::KILL, true, "2"),
+        (0, Signal::TERM, true, "2"),
+        (2, Signal::TERM, true, "3"),
+        (1, Signal::KILL, true, "3"),
+    ] {
+        let stall = trial.survive(
+            |it| assert_eq!(it.brokers[at].end(signal), (signal == Signal::TERM).then_some(0)),
+            |it| it.brokers[at].binary = (!is_new).then(|| old.clone()),
+        );
+        assert_eq!(trial.deployment.sql(NEW_BROKERS).trim(), new_brokers);
+        println!(
+            "{signal:?} to broker {}: a stall of {:.2?}, then {new_brokers} new brokers",
+            at + 1,
+            stall.all
+        );
+    }
+    trial.finish();
+}
