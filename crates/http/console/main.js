@@ -4,6 +4,7 @@ import { SIGNED_OUT } from "./lib/api.js";
 import { usePoll } from "./lib/poll.js";
 import { h, html, render, useErrorBoundary, useLayoutEffect, useRef, useState } from "./lib/preact.js";
 import { useRoute } from "./lib/route.js";
+import { BrokerPage, BrokersPage } from "./pages/brokers.js";
 import { ConnectionsPage } from "./pages/connections.js";
 import { GroupPage } from "./pages/group.js";
 import { GroupsPage } from "./pages/groups.js";
@@ -28,6 +29,7 @@ const SECTIONS = {
   schemas: "Schemas",
   transactions: "Transactions",
   mqtt: "MQTT",
+  brokers: "Brokers",
   connections: "Connections",
   security: "Security",
   memory: "Memory",
@@ -45,19 +47,21 @@ function Page({ parts: [section, ...parts], query, broker }) {
     case "topics":
       return name ? h(TopicPage, { name, tab, query }) : h(TopicsPage, { broker });
     case "groups":
-      return name ? h(GroupPage, { id: name }) : h(GroupsPage, { broker });
+      return name ? h(GroupPage, { id: name }) : h(GroupsPage, {});
     case "schemas":
       return h(SchemasPage, { name, query, broker });
     case "transactions":
-      return h(TransactionsPage, { parts, broker });
+      return h(TransactionsPage, { parts });
     case "mqtt":
       return h(MqttPage, { parts, query, broker });
+    case "brokers":
+      return name ? h(BrokerPage, { id: name }) : h(BrokersPage, { broker });
     case "connections":
       return h(ConnectionsPage, { broker });
     case "security":
       return h(SecurityPage, { tab: name, query, broker });
     case "memory":
-      return h(MemoryPage, {});
+      return h(MemoryPage, { broker });
     case "settings":
       return h(SettingsPage, { broker });
     default:
@@ -69,13 +73,15 @@ function Page({ parts: [section, ...parts], query, broker }) {
 function Frame({ broker, error }) {
   const route = useRoute();
   const main = useRef(/** @type {HTMLElement | null} */ (null));
-  const page = route.parts.slice(0, 2).join("/");
+  // The data of one broker must not stay on the page of another.
+  const page = [...route.parts.slice(0, 2), route.query.broker].join("/");
   // Keyboards and screen readers continue at the start of the new page.
   useLayoutEffect(() => {
     main.current?.focus();
     scrollTo(0, 0);
   }, [page]);
-  const sections = Object.entries(SECTIONS).filter(([section]) => section !== "mqtt" || broker?.mqtt);
+  const hidden = [!broker?.mqtt && "mqtt", !broker?.node_ids && "brokers"];
+  const sections = Object.entries(SECTIONS).filter(([section]) => !hidden.includes(section));
   const links = sections.map(
     ([section, title]) => html`
       <a href="#/${section}" aria-current=${section === route.parts[0] && "page"}>${title}</a>`,

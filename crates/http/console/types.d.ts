@@ -1,7 +1,9 @@
 // The answers of the API, as far as the console uses them. Only the type checker reads this file.
 
 type Children = import("preact").ComponentChildren;
-type List<T> = { total: number; items: T[] };
+/** Why an answer of a cluster has gaps. */
+type Gaps = { missing?: { broker: number | null; reason: string }[] };
+type List<T> = Gaps & { total: number; items: T[] };
 
 type Broker = {
   version: string;
@@ -11,6 +13,7 @@ type Broker = {
   command_flags: string;
   /** Only in a cluster. */
   brokers?: number | null;
+  node_ids?: number[];
   user: string | null;
   topics: number;
   partitions: number;
@@ -46,7 +49,7 @@ type Topic = {
   groups: { id: string; lag: number | null }[];
   group_count: number;
 };
-type TopicDetail = Topic & { settings: Setting[] };
+type TopicDetail = Topic & Gaps & { settings: Setting[] };
 type Partition = {
   partition: number;
   leader?: number | null;
@@ -167,7 +170,13 @@ type MemoryReport = {
   topics: { name: string; bytes: number }[];
 };
 type MetricHistory = { step_ms: number; time: number[]; series: Record<string, (number | null)[]> };
-type Finding = { severity: "error" | "warning" | "note"; title: string; detail: string; command: string | null };
+type Finding = {
+  severity: "error" | "warning" | "note";
+  title: string;
+  detail: string;
+  command: string | null;
+  broker?: number;
+};
 type Connection = {
   id: number;
   peer: string;

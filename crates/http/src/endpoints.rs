@@ -20,12 +20,21 @@ type Handler = fn(Request) -> Pin<Box<dyn Future<Output = Answer>>>;
 
 /// A row of the table.
 pub(crate) struct Endpoint {
-    method: &'static str,
+    pub(crate) method: &'static str,
     /// A part in braces stands for any name.
     path: &'static str,
     #[cfg_attr(not(test), expect(dead_code, reason = "for the documentation"))]
     doc: &'static str,
     pub(crate) handler: Handler,
+}
+
+/// The broker that runs a handler.
+pub(crate) enum Owner {
+    Any,
+    /// That of the group or the transactional id in the path.
+    Coordinator,
+    /// The one in the path. The handler does not get that name.
+    Named,
 }
 
 macro_rules! endpoints {
@@ -43,6 +52,13 @@ impl Endpoint {
         GET "/api/v1/connections" => observe::connections, "lists the connections of Kafka and MQTT clients";
         DELETE "/api/v1/connections/{id}" => observe::close_connection, "closes a connection; its client may connect again";
         GET "/api/v1/broker" => status::broker, "the version, the cluster id and your user";
+        GET "/api/v1/brokers" => observe::brokers, "lists the brokers with their partitions, size, rates and memory";
+        GET "/api/v1/brokers/{broker}/history" => observe::history, "the history of one broker";
+        GET "/api/v1/brokers/{broker}/memory" => observe::memory, "its memory report";
+        GET "/api/v1/brokers/{broker}/connections" => observe::connections, "lists its connections";
+        DELETE "/api/v1/brokers/{broker}/connections/{id}" => observe::close_connection, "closes one of them";
+        GET "/api/v1/brokers/{broker}/settings" => settings::list, "its settings";
+        PATCH "/api/v1/brokers/{broker}/settings" => settings::change, "changes its settings";
         GET "/api/v1/topics" => topics::list, "lists topics with their size, rates and lag";
         POST "/api/v1/topics" => topics::create, "creates a topic";
         GET "/api/v1/topics/{topic}" => topics::get, "a topic with its settings";
@@ -74,7 +90,7 @@ impl Endpoint {
         POST "/api/v1/users" => users::add, "adds a user";
         PATCH "/api/v1/users/{user}" => users::change, "changes a password";
         DELETE "/api/v1/users/{user}" => users::remove, "removes a user";
-        DELETE "/api/v1/users/{user}/connections" => operator::disconnect_user, "closes a user's connections to this broker, and signs the user out";
+        DELETE "/api/v1/users/{user}/connections" => operator::disconnect_user, "closes a user's connections, and signs the user out";
         GET "/api/v1/permissions" => permissions::list, "lists [permissions](../use/http-admin.md#permissions)";
         POST "/api/v1/permissions" => permissions::add, "adds permissions";
         DELETE "/api/v1/permissions" => permissions::remove, "removes permissions";
@@ -98,6 +114,16 @@ impl Endpoint {
         self.path.contains("{topic}")
     }
 
+    pub(crate) fn owner(&self) -> Owner {
+        match self.path {
+            // The leaders of the dead-letter topic list and send the letters.
+            path if path.contains("/dead-letters") => Owner::Any,
+            path if path.contains("/groups/{") || path.contains("/transactions/{") => Owner::Coordinator,
+            path if path.contains("{broker}") => Owner::Named,
+            _ => Owner::Any,
+        }
+    }
+
     /// Whether it only reports on the broker itself. An operator needs these reports most during an outage.
     pub(crate) fn is_report(&self) -> bool {
         let shared = [
@@ -113,17 +139,17 @@ impl Endpoint {
         self.method == "GET" && !self.path.split('/').nth(3).is_some_and(|it| shared.contains(&it))
     }
 
-    /// The endpoint of a request, with the names in its path. `None` if no endpoint has the path.
-    pub(crate) fn find(method: &str, path: &str) -> Result<Option<(&'static Self, Vec<String>)>, Error> {
+    /// The endpoint of a request, with the names in its path.
+    pub(crate) fn find(method: &str, path: &str) -> Result<(&'static Self, Vec<String>), Error> {
         let mut methods = Vec::new();
         for (endpoint, names) in Self::TABLE.iter().filter_map(|it| Some((it, names(it.path, path)?))) {
             if endpoint.method == method {
-                return Ok(Some((endpoint, names)));
+                return Ok((endpoint, names));
             }
             methods.push(endpoint.method);
         }
         if methods.is_empty() {
-            return Ok(None);
+            return Err(Error::not_found("there is no such path"));
         }
         Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, format!("this path takes {}", methods.join(", "))))
     }

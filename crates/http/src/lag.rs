@@ -7,8 +7,8 @@
 //!
 //! Stored groups have no limit, so a snapshot ends at the group that would take it beyond its share of memory.
 //!
-//! In a cluster, a broker reads the offsets of all groups, but knows only the ends of its own partitions. So the lag that the
-//! brokers find adds up to the whole.
+//! In a cluster, a broker reads the offsets of all groups. Metrics use only the ends of its own partitions, so that they add up over
+//! the brokers. Lists use the snapshot of a [survey](crate::cluster::survey), which has all ends.
 
 use std::{
     cell::{Cell, RefCell},
@@ -22,26 +22,37 @@ use std::{
 use ottla_engine::{
     Broker, Topic, Topics,
     groups::{GroupDescription, GroupError, GroupOverview, Groups},
+    is_internal,
     queues::Progress,
 };
 use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{GroupKind, GroupListing, OffsetRow, ReadRequest};
+use ottla_storage::{GroupKind, GroupListing, Log, OffsetRow, ReadRequest};
+use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Mutex,
     task::spawn_local,
     time::{Instant, timeout, timeout_at},
 };
 
-use crate::services::Services;
+use crate::{
+    api::partitions::led_bounds,
+    cluster::{Missing, survey::Others},
+    services::Services,
+};
+
+/// The state of a group with members, if its coordinator has not reported it.
+pub(crate) const UNKNOWN_STATE: &str = "Unknown";
 
 /// Each group and each offset makes a snapshot last this much longer.
 const LIFETIME_PER_GROUP: Duration = Duration::from_millis(10);
 const LIFETIME_PER_OFFSET: Duration = Duration::from_micros(500);
 /// A snapshot of a few groups is cheap, so this much of the lifetime does not count.
-const LIFETIME_IGNORED: Duration = Duration::from_millis(50);
+pub(crate) const LIFETIME_IGNORED: Duration = Duration::from_millis(50);
 const LIFETIME_MAX: Duration = Duration::from_secs(30);
 /// If a new snapshot takes longer, the caller gets the previous one.
 const PATIENCE: Duration = Duration::from_millis(100);
+/// A snapshot that has expired this long ago is of no use for that. The sampler of an idle broker renews it sooner.
+const STALENESS_MAX: Duration = Duration::from_secs(90);
 /// How many offsets are read from the store at a time.
 const PAGE: usize = 1000;
 /// The same for groups, whose ids can have 32 KiB.
@@ -60,6 +71,8 @@ pub(crate) struct Lag {
     turn: Arc<Mutex<()>>,
     /// How many snapshots have been started.
     started: Cell<u64>,
+    /// Whether a change has happened since the last one was started.
+    is_outdated: Cell<bool>,
 }
 
 /// All groups with their lag.
@@ -71,6 +84,8 @@ pub(crate) struct LagSnapshot {
     pub(crate) is_incomplete: bool,
     /// Why there are no groups, if the store has failed.
     pub(crate) error: Option<GroupError>,
+    /// The gaps in the figures of other brokers.
+    pub(crate) missing: Missing,
     /// When it was begun, on the monotonic clock.
     pub(crate) taken: Duration,
     lifetime: Duration,
@@ -78,7 +93,7 @@ pub(crate) struct LagSnapshot {
 
 /// A group, and its lag in each topic for which it has offsets.
 pub(crate) struct GroupLag {
-    /// Of another broker's group, only the id and whether it has members are right.
+    /// With [`UNKNOWN_STATE`], the number of members is only a lower bound.
     pub(crate) overview: GroupOverview,
     /// Whether this broker coordinates it.
     pub(crate) is_own: bool,
@@ -93,7 +108,7 @@ pub(crate) struct TopicLag {
     /// The sum of the offsets in those partitions, and their number.
     pub(crate) committed: u64,
     pub(crate) own_partitions: u32,
-    /// The sum over all partitions, unless only other brokers know a part of it.
+    /// The sum over all partitions, unless the end of one is unknown.
     whole: Option<i64>,
 }
 
@@ -103,15 +118,17 @@ pub(crate) struct Position {
     pub(crate) partition: usize,
     pub(crate) offset: Offset,
     /// Earlier offsets are no lag. Each leader of `__consumer_offsets` skips many.
-    pub(crate) lag_start: Offset,
-    /// `None` if another broker leads the partition.
+    lag_start: Offset,
+    /// For another broker's partition, `None` until that broker has told it.
     pub(crate) end: Option<Offset>,
+    /// Whether this broker leads the partition.
+    pub(crate) is_led: bool,
     /// Only for a share group.
     pub(crate) backlog: Option<Backlog>,
 }
 
 /// The unfinished records of a share group in a partition. See [`Progress`].
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) struct Backlog {
     records: Option<i64>,
     pub(crate) in_flight: Option<i64>,
@@ -122,8 +139,13 @@ type Measuring = Pin<Box<dyn Future<Output = Result<LagSnapshot, GroupError>>>>;
 impl Lag {
     /// A recent snapshot. It ignores permissions.
     pub(crate) async fn snapshot(&self, services: &Services) -> Rc<LagSnapshot> {
-        self.renew_if_expired(Box::pin(measure(services.broker().clone(), services.groups.clone())));
-        let patience = if self.latest.borrow().is_some() { PATIENCE } else { Duration::MAX };
+        self.renew_if_expired(services, Rc::default());
+        self.latest(PATIENCE).await
+    }
+
+    /// Waits for the snapshot that is being taken, but only this long if there is an earlier one.
+    pub(crate) async fn latest(&self, patience: Duration) -> Rc<LagSnapshot> {
+        let patience = if self.latest.borrow().is_some() { patience } else { Duration::MAX };
         let _turn = timeout(patience, self.turn.lock()).await;
         self.latest.borrow().as_ref().map(|(snapshot, _)| snapshot.clone()).unwrap_or_default()
     }
@@ -136,16 +158,24 @@ impl Lag {
             return;
         }
         self.started.update(|it| it + 1);
-        let measuring: Measuring = Box::pin(measure(services.broker().clone(), services.groups.clone()));
+        let measuring = measuring(services, Rc::default());
         self.latest.replace(Some(with_expiry(measuring.await)));
     }
 
-    fn renew_if_expired(&self, measuring: Measuring) {
-        if self.latest.borrow().as_ref().is_none_or(|(_, expiry)| *expiry <= Instant::now())
+    pub(crate) fn outdate(&self) {
+        self.is_outdated.set(true);
+    }
+
+    pub(crate) fn renew_if_expired(&self, services: &Services, others: Rc<Others>) {
+        let now = Instant::now();
+        let is_current = |(it, expiry): &Expiring| now < *expiry && it.missing == others.missing;
+        if (self.is_outdated.get() || !self.latest.borrow().as_ref().is_some_and(is_current))
             && let Ok(turn) = self.turn.clone().try_lock_owned()
         {
             self.started.update(|it| it + 1);
-            let latest = self.latest.clone();
+            let is_outdated = self.is_outdated.take();
+            self.latest.borrow_mut().take_if(|(_, expiry)| is_outdated || *expiry + STALENESS_MAX < now);
+            let (latest, measuring) = (self.latest.clone(), measuring(services, others));
             spawn_local(async move {
                 latest.replace(Some(with_expiry(measuring.await)));
                 drop(turn);
@@ -173,9 +203,15 @@ impl LagSnapshot {
 }
 
 impl TopicLag {
-    /// The lag, unless other brokers know a part of it.
+    /// The lag, unless a part of it is unknown.
     pub(crate) fn whole(&self) -> Option<i64> {
         self.whole
+    }
+}
+
+impl Backlog {
+    pub(crate) fn of(progress: &Progress) -> Self {
+        Self { records: progress.lag, in_flight: progress.in_flight }
     }
 }
 
@@ -189,55 +225,56 @@ impl Position {
         self.backlog.map_or_else(behind, |it| it.records)
     }
 
-    /// The time of the next batch, from its header. A marker at the end is nothing that the group could read.
-    pub(crate) async fn first_unread_time(&self, topic: &Topic) -> Option<TimestampMs> {
-        let log = topic.partitions.get(self.partition).filter(|_| self.end.is_some())?;
-        let mut offset = self.offset.max(log.bounds().log_start);
-        // Consumers of transactions usually commit the offset of a marker.
-        for _ in 0..2 {
-            let read = log.read_now_or_later(ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
-            let header = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?).ok()?;
-            if !header.is_control() && header.max_timestamp.0 >= 0 {
-                return Some(header.max_timestamp);
-            }
-            offset = header.next_offset();
-        }
-        None
-    }
-
     /// How many offsets the group has dealt with. A share group also finishes records after its start.
     fn done(&self) -> i64 {
         let finished = self.backlog.and_then(|it| Some(self.end?.0 - it.records?));
         finished.unwrap_or(self.offset.0)
     }
 
-    fn of_queue(Progress { topic, partition, start, lag, in_flight }: Progress) -> Self {
-        let end = topic.partition(partition).map(|log| log.bounds().high_watermark).filter(|end| end.0 >= 0);
-        let backlog = Some(Backlog { records: lag, in_flight });
-        Self {
-            topic: topic.name.clone(),
-            partition: partition as usize,
-            offset: start,
-            lag_start: Offset::ZERO,
-            end,
-            backlog,
-        }
+    /// `None` if the topic has no such partition.
+    pub(crate) fn new(broker: &Broker, topic: &Topic, partition: i32, offset: Offset) -> Option<Self> {
+        let bounds = led_bounds(broker, topic.partition(partition)?);
+        let (topic, partition, is_led) = (topic.name.clone(), partition as usize, bounds.is_some());
+        let mut position =
+            Self { topic, partition, offset, lag_start: Offset::ZERO, end: None, is_led, backlog: None };
+        bounds.iter().for_each(|it| position.set_bounds(it.log_start.0, it.high_watermark.0));
+        Some(position)
+    }
+
+    pub(crate) fn set_bounds(&mut self, start: i64, end: i64) {
+        self.lag_start = if is_internal(&self.topic) { Offset(start) } else { Offset::ZERO };
+        self.end = Some(Offset(end));
+    }
+
+    fn of_queue(broker: &Broker, progress: &Progress) -> Option<Self> {
+        let position = Self::new(broker, &progress.topic, progress.partition, progress.start)?;
+        Some(Self { backlog: Some(Backlog::of(progress)), ..position })
     }
 
     /// A negative offset stands for none.
-    fn of(row: &OffsetRow, topics: &Topics) -> Option<Self> {
+    fn of(broker: &Broker, row: &OffsetRow, topics: &Topics) -> Option<Self> {
         let topic = topics.with_id(row.key.topic).filter(|_| row.offset.0 >= 0)?;
-        let bounds = topic.partition(row.key.partition.0)?.bounds();
-        let end = bounds.high_watermark;
-        Some(Self {
-            topic: topic.name.clone(),
-            partition: row.key.partition.0 as usize,
-            offset: row.offset,
-            lag_start: if topic.is_internal { bounds.log_start } else { Offset::ZERO },
-            end: (end.0 >= 0).then_some(end),
-            backlog: None,
-        })
+        Self::new(broker, topic, row.key.partition.0, row.offset)
     }
+
+    fn log<'a>(&self, topics: &'a Topics) -> Option<&'a Arc<dyn Log>> {
+        topics.named(&self.topic)?.partitions.get(self.partition)
+    }
+}
+
+/// The time of the next batch, from its header. A marker at the end is nothing that a group could read.
+pub(crate) async fn first_unread_time(log: &Arc<dyn Log>, offset: Offset) -> Option<TimestampMs> {
+    let mut offset = offset.max(log.bounds().log_start);
+    // Consumers of transactions usually commit the offset of a marker.
+    for _ in 0..2 {
+        let read = log.read_now_or_later(ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
+        let header = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?).ok()?;
+        if !header.is_control() && header.max_timestamp.0 >= 0 {
+            return Some(header.max_timestamp);
+        }
+        offset = header.next_offset();
+    }
+    None
 }
 
 /// The current offsets of a group. Those of a topic follow each other.
@@ -247,13 +284,18 @@ pub(crate) async fn positions(
     is_share_group: bool,
 ) -> Result<Vec<Position>, GroupError> {
     if is_share_group {
-        return Ok(broker.queue_progress(group).await?.into_iter().map(Position::of_queue).collect());
+        return Ok(broker
+            .queue_progress(group)
+            .await?
+            .iter()
+            .filter_map(|it| Position::of_queue(broker, it))
+            .collect());
     }
     let (mut positions, mut from) = (Vec::new(), None);
     loop {
         let page = broker.storage().groups().read_offset_page(group, from, PAGE).await?;
         let topics = broker.topics();
-        positions.extend(page.rows.iter().filter_map(|row| Position::of(row, &topics)));
+        positions.extend(page.rows.iter().filter_map(|row| Position::of(broker, row, &topics)));
         from = page.next;
         if from.is_none() {
             return Ok(positions);
@@ -269,9 +311,8 @@ pub(crate) async fn oldest_ms<'a>(
 ) -> Option<i64> {
     let (topics, now, mut oldest) = (broker.topics(), broker.clock().wall(), 0);
     for position in positions.filter(|it| it.lag() != Some(0)) {
-        let topic =
-            topics.named(&position.topic).filter(|_| position.end.is_some() && Instant::now() < deadline)?;
-        let time = timeout_at(deadline, position.first_unread_time(topic)).await.ok()?;
+        let log = position.log(&topics).filter(|_| position.is_led && Instant::now() < deadline)?;
+        let time = timeout_at(deadline, first_unread_time(log, position.offset)).await.ok()?;
         oldest = oldest.max(time.map_or(0, |time| now.0.saturating_sub(time.0)));
     }
     Some(oldest)
@@ -281,7 +322,7 @@ pub(crate) async fn oldest_ms<'a>(
 pub(crate) fn by_topic(positions: &[Position]) -> Vec<TopicLag> {
     let topics = positions.chunk_by(|one, other| one.topic == other.topic);
     let lag = |positions: &[Position]| {
-        let own = || positions.iter().filter(|it| it.end.is_some());
+        let own = || positions.iter().filter(|it| it.is_led);
         TopicLag {
             name: positions[0].topic.clone(),
             led: own().filter_map(Position::lag).sum(),
@@ -294,10 +335,14 @@ pub(crate) fn by_topic(positions: &[Position]) -> Vec<TopicLag> {
     topics.map(lag).collect()
 }
 
-async fn measure(broker: Arc<Broker>, groups: Groups) -> Result<LagSnapshot, GroupError> {
+fn measuring(services: &Services, others: Rc<Others>) -> Measuring {
+    Box::pin(measure(services.broker().clone(), services.groups.clone(), others))
+}
+
+async fn measure(broker: Arc<Broker>, groups: Groups, others: Rc<Others>) -> Result<LagSnapshot, GroupError> {
     let (mut room, taken) = (broker.settings().memory_shares().stored, broker.clock().monotonic());
     let (stored, is_incomplete) = first_stored(&broker, room).await?;
-    let (own, others): (Vec<_>, Vec<_>) = stored.into_iter().partition(|it| broker.coordinates(&it.id));
+    let (own, foreign): (Vec<_>, Vec<_>) = stored.into_iter().partition(|it| broker.coordinates(&it.id));
     let own = if is_incomplete {
         overviews_of(&groups, own).await?
     } else {
@@ -305,16 +350,27 @@ async fn measure(broker: Arc<Broker>, groups: Groups) -> Result<LagSnapshot, Gro
         groups.list().await?
     };
     let mut overviews = BTreeMap::new();
-    for GroupListing { id, kind, protocol_type, has_members } in others {
+    for GroupListing { id, kind, protocol_type, has_members } in foreign {
         let (kind, members) = (kind.unwrap_or(GroupKind::Classic), has_members.into());
-        overviews.insert(id.clone(), (GroupOverview { id, kind, protocol_type, state: "", members }, false));
+        let state = if has_members { UNKNOWN_STATE } else { "Empty" };
+        overviews.insert(id.clone(), (GroupOverview { id, kind, protocol_type, state, members }, false));
+    }
+    for overview in &others.groups {
+        overviews.insert(overview.id.clone(), (overview.clone(), false));
     }
     for overview in own {
         overviews.insert(overview.id.clone(), (overview, true));
     }
-    let mut snapshot = LagSnapshot { is_incomplete, taken, ..LagSnapshot::default() };
+    let mut snapshot =
+        LagSnapshot { is_incomplete, taken, missing: others.missing.clone(), ..LagSnapshot::default() };
     for (overview, is_own) in overviews.into_values() {
-        let positions = positions(&broker, &overview.id, overview.kind == GroupKind::Share).await?;
+        let mut positions = positions(&broker, &overview.id, overview.kind == GroupKind::Share).await?;
+        let known = broker.topics();
+        for position in positions.iter_mut().filter(|it| !it.is_led) {
+            if let Some(extent) = position.log(&known).and_then(|log| others.extent(&broker, log)) {
+                position.set_bounds(extent.start, extent.end);
+            }
+        }
         let topics = by_topic(&positions);
         let Some(rest) =
             room.checked_sub(group_bytes(&overview.id, &overview.protocol_type) + size_of_val(&*topics))
@@ -364,7 +420,7 @@ async fn overviews_of(groups: &Groups, stored: Vec<GroupListing>) -> Result<Vec<
 }
 
 /// The memory of a group in a snapshot, without its topics.
-fn group_bytes(id: &str, protocol_type: &str) -> usize {
+pub(crate) fn group_bytes(id: &str, protocol_type: &str) -> usize {
     size_of::<GroupLag>() + GROUP_OVERHEAD + id.len() + protocol_type.len()
 }
 

@@ -9,6 +9,7 @@
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `observe` | metrics, memory, history, findings and connections |
 //! | `api`, `lag` | topics, records, groups and settings; the lag of all groups |
+//! | `cluster` | the parts of an answer that other brokers have |
 //! | `registry` | the way to the schema registry |
 //! | `console`, `bootstrap` | the files of the console; the address in the commands that it suggests |
 //! | `front` | the address of a temporary server with faults, in front of its brokers |
@@ -18,6 +19,7 @@
 
 mod api;
 mod bootstrap;
+mod cluster;
 mod connection;
 mod console;
 mod endpoints;

@@ -13,6 +13,7 @@ use hyper::{
     header::{self, HeaderName, HeaderValue},
 };
 use ottla_storage::Reservation;
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -56,6 +57,11 @@ impl Reply {
 
     pub(crate) fn json(value: &Value) -> Self {
         Self::text("application/json", format!("{value}\n"))
+    }
+
+    /// The same without a [`Value`], which takes much more memory than its text.
+    pub(crate) fn of(value: &impl Serialize) -> Answer {
+        Ok(Self::text("application/json", serde_json::to_vec(value).map_err(Error::invalid)?))
     }
 
     /// JSON lines that `write` sends. It runs only while the client reads, and is dropped when the client leaves.
@@ -180,6 +186,10 @@ impl Error {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
+    pub(crate) fn to_json(&self) -> Value {
+        json!({ "error": self.message })
+    }
+
     /// The same request can succeed later.
     pub(crate) fn unavailable(message: impl Display) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
@@ -188,7 +198,7 @@ impl Error {
 
 impl From<Error> for Reply {
     fn from(error: Error) -> Self {
-        Self::json(&json!({ "error": error.message })).with_status(error.status)
+        Self::json(&error.to_json()).with_status(error.status)
     }
 }
 

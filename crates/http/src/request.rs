@@ -9,13 +9,10 @@ use ottla_engine::{
     rules::{ANONYMOUS, Client, Operation, ResourceKind},
     schemas::RegistryUser,
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::{
-    reply::{Answer, Error, Reply},
-    services::Services,
-};
+use crate::{endpoints::Endpoint, reply::Error, services::Services};
 
 /// The usual and the greatest number of items in a page of a list.
 const PAGE: (usize, usize) = (50, 1000);
@@ -26,7 +23,7 @@ pub(crate) struct Caller {
     pub(crate) user: Option<String>,
     /// Whether the user has signed in, instead of sending a password with the request.
     pub(crate) has_session: bool,
-    peer: SocketAddr,
+    pub(crate) peer: SocketAddr,
     principal: String,
     host: String,
 }
@@ -46,12 +43,27 @@ impl Caller {
     }
 }
 
+/// Which brokers a request is for.
+#[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
+pub(crate) enum Scope {
+    Cluster,
+    /// Only this one: the path names it, or another broker has passed the request on.
+    Broker,
+    /// Another broker joins the answers of this many.
+    Part {
+        brokers: usize,
+    },
+}
+
 /// A request to an endpoint.
 pub(crate) struct Request {
     pub(crate) services: Rc<Services>,
     pub(crate) caller: Caller,
     /// The flags with which the caller's `ottla` commands reach this broker.
     pub(crate) command_flags: String,
+    pub(crate) endpoint: &'static Endpoint,
+    pub(crate) path: String,
+    pub(crate) scope: Scope,
     /// The variable parts of the path, decoded.
     pub(crate) names: Vec<String>,
     pub(crate) query: Query,
@@ -63,6 +75,11 @@ pub(crate) struct Request {
 impl Request {
     pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.services.broker()
+    }
+
+    /// Whether another broker asks for this one's part of the answer.
+    pub(crate) fn is_part(&self) -> bool {
+        matches!(self.scope, Scope::Part { .. })
     }
 
     /// Whether the user may describe this.
@@ -123,6 +140,11 @@ impl Query {
         Self { search: query.text("search").map(str::to_lowercase), ..query }
     }
 
+    /// The reverse of [`parse`](Self::parse).
+    pub(crate) fn encoded(&self) -> String {
+        form_urlencoded::Serializer::new(String::new()).extend_pairs(&self.pairs).finish()
+    }
+
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(other, _)| other == name).map(|(_, value)| &**value)
     }
@@ -162,6 +184,11 @@ impl Query {
 
     /// The part of an ascending list that `order`, `offset` and `limit` select.
     pub(crate) fn page<'a, T>(&self, sorted: &'a mut [T]) -> Result<&'a [T], Error> {
+        Ok(self.first_pages(sorted)?.get(self.value("offset")?.unwrap_or(0)..).unwrap_or_default())
+    }
+
+    /// That page, with all items before it.
+    pub(crate) fn first_pages<'a, T>(&self, sorted: &'a mut [T]) -> Result<&'a [T], Error> {
         if self.choice("order", &["asc", "desc"])? == "desc" {
             sorted.reverse();
         }
@@ -169,13 +196,13 @@ impl Query {
         if limit > PAGE.1 {
             return Err(Error::invalid(format!("the parameter limit may be at most {}", PAGE.1)));
         }
-        let rest = sorted.get(self.value("offset")?.unwrap_or(0)..).unwrap_or_default();
-        Ok(&rest[..limit.min(rest.len())])
+        let end = limit.saturating_add(self.value("offset")?.unwrap_or(0));
+        Ok(&sorted[..end.min(sorted.len())])
     }
 
-    /// Answers with that page, and the length of the list.
-    pub(crate) fn list<T>(&self, sorted: &mut [T], item: impl FnMut(&T) -> Value) -> Answer {
+    /// The page, and the length of the list.
+    pub(crate) fn listing<T>(&self, sorted: &mut [T], item: impl FnMut(&T) -> Value) -> Result<Value, Error> {
         let (total, items) = (sorted.len(), Value::from_iter(self.page(sorted)?.iter().map(item)));
-        Ok(Reply::json(&json!({ "total": total, "items": items })))
+        Ok(json!({ "total": total, "items": items }))
     }
 }

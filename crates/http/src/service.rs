@@ -1,4 +1,4 @@
-//! Routes a request: the two health paths, admission, the files of the console, authentication, and then an endpoint.
+//! Routes a request: the health paths, admission, the files of the console, authentication, and then an endpoint.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use crate::{
     api::{UNCOUNTED_BYTES, try_reserve},
     bootstrap::Bootstrap,
+    cluster::forward,
     connection::Peer,
     console,
     endpoints::Endpoint,
@@ -26,7 +27,7 @@ use crate::{
     login::{self, User},
     registry,
     reply::{Answer, Error, Reply, holding},
-    request::{Caller, Query, Request},
+    request::{Caller, Query, Request, Scope},
     services::Services,
     status,
 };
@@ -70,6 +71,13 @@ impl Service {
             ("/healthz", Ok(services)) => return status::check_threads(services).await.map(|()| ok()),
             // A long recovery is no reason for a restart.
             ("/healthz", Err(_)) => return Ok(ok()),
+            ("/readyz/mqtt", _) => {
+                return services?
+                    .broker()
+                    .check_mqtt()
+                    .map(|()| ok())
+                    .map_err(|why| Error::unavailable(why.to_string()));
+            }
             ("/readyz", _) => return status::check_cluster(&*services?).map(|()| ok()),
             _ => {}
         }
@@ -109,8 +117,7 @@ impl Service {
             )
             .await;
         }
-        let (endpoint, names) =
-            Endpoint::find(method, path)?.ok_or_else(|| Error::not_found("there is no such path"))?;
+        let (endpoint, names) = Endpoint::find(method, path)?;
 
         // An ignored `?dry_run=true` would do harm.
         if method != "GET" && head.uri.query().is_some_and(|query| !query.is_empty()) {
@@ -124,8 +131,18 @@ impl Service {
             .to_ascii_lowercase();
         let query = Query::parse(head.uri.query().unwrap_or_default());
         let command_flags = self.bootstrap.flags(header(&head.headers, "host").unwrap_or_default());
-        let mut request =
-            Request { services, caller, command_flags, names, query, content_type, body: Bytes::new() };
+        let mut request = Request {
+            services,
+            caller,
+            command_flags,
+            endpoint,
+            path: path.into(),
+            scope: Scope::Cluster,
+            names,
+            query,
+            content_type,
+            body: Bytes::new(),
+        };
         // The handler refuses such a user in the format of its endpoint, before it looks at the body.
         let is_refused = endpoint.takes_records()
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
@@ -139,22 +156,28 @@ impl Service {
         if endpoint.names_topic() && request.broker().topics().named(&request.names[0]).is_none() {
             let _ = timeout(NEW_TOPIC_WAIT_MAX, request.broker().catch_up()).await;
         }
-        if method != "GET" {
-            // All work that goes on after its client has left keeps the body.
-            let place = request.services.changes.clone().try_acquire_owned();
-            let place = place.map_err(|_| Error::unavailable("too many changes are running; try again"))?;
-            request.body = holding(request.body, place);
-            // The client must learn of a change that has happened. So handlers count a long response before they make the change.
-            return (endpoint.handler)(request).await;
-        }
-        let reply = (endpoint.handler)(request).await?;
-        let held = try_reserve(&memory, reply.len().saturating_sub(UNCOUNTED_BYTES))?;
-        let reply = reply.holding(held);
+        let reply = run(request).await?;
         Ok(match user {
             Some(user) => reply.until(user.revoked()),
             None => reply,
         })
     }
+}
+
+/// Runs an admitted request, from a client or from another broker.
+pub(crate) async fn run(mut request: Request) -> Answer {
+    if request.endpoint.method != "GET" {
+        // All work that goes on after its client has left keeps the body.
+        let place = request.services.changes.clone().try_acquire_owned();
+        let place = place.map_err(|_| Error::unavailable("too many changes are running; try again"))?;
+        request.body = holding(request.body, place);
+        // The client must learn of a change that has happened. So handlers count a long response before they make the change.
+        return forward::dispatch(request).await;
+    }
+    let memory = request.broker().memory().clone();
+    let reply = forward::dispatch(request).await?;
+    let held = try_reserve(&memory, reply.len().saturating_sub(UNCOUNTED_BYTES))?;
+    Ok(reply.holding(held))
 }
 
 fn check_not_revoked(user: Option<&User>) -> Result<(), Error> {

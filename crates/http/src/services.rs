@@ -4,6 +4,7 @@ use std::{rc::Rc, sync::Arc};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_network::Passwords;
+use ottla_storage::PeerService;
 use tokio::{
     sync::{Mutex, Semaphore},
     task::spawn_local,
@@ -11,6 +12,10 @@ use tokio::{
 
 use crate::{
     api::records::Searches,
+    cluster::{
+        self,
+        survey::{Survey, Surveys},
+    },
     lag::Lag,
     login::Sessions,
     observe::{self, Observed, Rates},
@@ -31,7 +36,9 @@ pub(crate) struct Services {
     pub(crate) registrations: Arc<Semaphore>,
     /// Held while dead letters are sent again, so that two requests do not send the same ones.
     pub(crate) resending: Mutex<()>,
+    /// On this broker's partitions.
     pub(crate) lag: Lag,
+    pub(crate) surveys: Surveys,
     pub(crate) rates: Rates,
     pub(crate) observed: Observed,
     pub(crate) searches: Searches,
@@ -52,12 +59,27 @@ impl Services {
             registrations: Arc::new(Semaphore::new(CHANGES_MAX)),
             resending: Mutex::default(),
             lag: Lag::default(),
+            surveys: Surveys::default(),
             searches,
             rates: Rates::default(),
             observed: Observed::default(),
         });
         spawn_local(observe::sample(Rc::downgrade(&services)));
+        if let Some(cluster) = services.broker().cluster() {
+            spawn_local(cluster::serve(Rc::downgrade(&services), cluster.serve(PeerService::Http)));
+            spawn_local(observe::note_departures(Rc::downgrade(&services), cluster.changes()));
+        }
         services
+    }
+
+    pub(crate) async fn survey(&self) -> Survey {
+        self.surveys.get(self).await
+    }
+
+    /// Makes lists and metrics show a change of groups.
+    pub(crate) async fn renew_groups(&self) {
+        self.lag.renew(self).await;
+        self.surveys.outdate();
     }
 
     /// Completes when the changes and searches on other threads have ended.

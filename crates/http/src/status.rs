@@ -56,6 +56,7 @@ pub(crate) async fn broker(request: Request) -> Answer {
     });
     if broker.capabilities().moves_shards {
         item["brokers"] = broker.is_in_touch().then_some(broker.view().nodes.len()).into();
+        item["node_ids"] = broker.view().nodes.iter().map(|node| node.id).collect();
         item["durability"] = "cluster".into();
     }
     Ok(Reply::json(&item))

@@ -103,7 +103,9 @@ pub(crate) fn start(
             ),
         });
     }
-    if bound.is_empty() {
+    // In a cluster, the thread also answers the other brokers. A cluster in memory has only a bucket.
+    let is_in_cluster = config.settings.cluster.bucket.is_some() || crate::cluster::is_configured(config)?;
+    if bound.is_empty() && !is_in_cluster {
         return Ok((None, http));
     }
     // Browsers rarely have certificates, so a listener that requires none is the first choice.

@@ -63,6 +63,26 @@ impl Broker {
     pub async fn list_transactions(
         &self,
         pattern: Option<String>,
+        each: impl FnMut(TransactionOverview) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, TransactionError> {
+        self.list_ids(pattern, Self::coordinates, each).await
+    }
+
+    /// The same with the ids of all brokers. In a cluster, the store has each state that a client has been told.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn list_all_transactions(
+        &self,
+        each: impl FnMut(TransactionOverview) -> ControlFlow<()>,
+    ) -> Result<ControlFlow<()>, TransactionError> {
+        self.list_ids(None, |_, _| true, each).await
+    }
+
+    async fn list_ids(
+        &self,
+        pattern: Option<String>,
+        is_wanted: fn(&Self, &str) -> bool,
         mut each: impl FnMut(TransactionOverview) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, TransactionError> {
         let _one_at_a_time = self.transactions.listing.lock().await;
@@ -74,7 +94,7 @@ impl Broker {
         };
         let mut pages = Pages::default();
         while let Some(mut page) = pages.next(self.storage().groups()).await? {
-            page.retain(|(id, _)| self.coordinates(id));
+            page.retain(|(id, _)| is_wanted(self, id));
             if let Some(pattern) = pattern.clone() {
                 page =
                     off_thread(move || page.into_iter().filter(|(id, _)| pattern.is_match(&**id)).collect())
@@ -84,6 +104,7 @@ impl Broker {
                 let (record, state) = self
                     .look_at(&id, |it| (*it.record(), it.state()))
                     .await
+                    .filter(|_| self.coordinates(&id))
                     .unwrap_or((stored, stored.state()));
                 TransactionOverview { id, record, state }
             });

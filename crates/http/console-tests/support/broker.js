@@ -53,6 +53,19 @@ export class TestBroker {
     assert.fail(`the broker did not start: ${log}`);
   }
 
+  /**
+   * Starts a temporary cluster instead. The URL is that of its first broker.
+   * @param {number} brokers
+   */
+  async startCluster(brokers) {
+    const cluster = this.#spawn("serve", "--temporary", "--brokers", String(brokers));
+    cluster.stderr.resume();
+    const [line] = await once(createInterface(cluster.stdout), "line");
+    const { http, bootstrap, error } = JSON.parse(line);
+    assert.ifError(error);
+    [this.url, this.#kafka] = [http, bootstrap];
+  }
+
   get kafkaPort() {
     return Number(this.#kafka.split(":").at(-1));
   }
@@ -125,7 +138,7 @@ export class TestBroker {
 
   async remove() {
     await this.kill();
-    await rm(this.#data, { recursive: true, force: true });
+    if (this.#data) await rm(this.#data, { recursive: true, force: true });
   }
 
   /** @param {string[]} args */

@@ -15,13 +15,19 @@ const WINDOW = { width: 1280, height: 800 };
  * Gives the tests of a file one broker and one browser.
  * @param {string[]} settings
  */
-export function setUp(...settings) {
+export const setUp = (...settings) => setUpWith((broker) => broker.start(...settings));
+
+/**
+ * The same with another way to start.
+ * @param {(broker: TestBroker) => Promise<void>} start
+ */
+export function setUpWith(start) {
   const broker = new TestBroker();
   /** @type {import("puppeteer-core").Browser} */
   let browser;
   before(async () => {
     await mkdir(PICTURES, { recursive: true });
-    await broker.start(...settings);
+    await start(broker);
     browser = await puppeteer.launch({
       executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
       pipe: true,

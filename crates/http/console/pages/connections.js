@@ -4,6 +4,7 @@ import { call, path } from "../lib/api.js";
 import { count, dateTime, rate, size } from "../lib/format.js";
 import { refresh } from "../lib/poll.js";
 import { html } from "../lib/preact.js";
+import { useBrokerChoice } from "../widgets/broker-choice.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { command, Empty, Heading } from "../widgets/page.js";
 import { PagedTable } from "../widgets/table.js";
@@ -33,9 +34,10 @@ const COLUMNS = [
 /** @param {{broker?: Broker}} props */
 export function ConnectionsPage({ broker }) {
   const dialog = useDialog();
+  const { prefix, control } = useBrokerChoice(broker);
   /** @param {Connection} connection */
   function closer({ id, peer }) {
-    const close = () => call("DELETE", path`connections/${id}`).then(refresh);
+    const close = () => call("DELETE", prefix + path`connections/${id}`).then(refresh);
     const confirmation = html`
       <${DialogForm} submit="Close connection" danger action=${close}>
         <p>Its pending requests get no answer. Most clients connect again by themselves.</p>
@@ -51,7 +53,8 @@ export function ConnectionsPage({ broker }) {
   };
   return html`
     <${Heading} title="Connections" />
-    <${PagedTable} url="connections" layout=${layout} searchLabel="Search connections">
+    ${control}
+    <${PagedTable} url="${prefix}connections" layout=${layout} searchLabel="Search connections">
       <${Empty} title="No client is connected">
         <p>Producers and consumers appear here while they run. This command starts one:</p>
         ${broker && command(`ottla consume --include '.*' --from end ${broker.command_flags}`)}

@@ -66,8 +66,7 @@ const heldNotice = ({ records, topic, obstacle }) =>
 
 /** @param {number} number */
 const otherPartitions = (number) => html`
-  <p class="notice">Other brokers lead ${plural(number, "partition")} of the dead-letter topic. They list and send
-    the letters there through their HTTP API.</p>`;
+  <p class="notice">The letters in ${plural(number, "partition")} are missing, because no leader answers there.</p>`;
 
 /** @param {Resent} it */
 const resultNotice = ({ sent, skipped, more }) => html`

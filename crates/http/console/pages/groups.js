@@ -37,8 +37,7 @@ export const GROUPS = {
 /** @type {Record<string, import("../lib/api.js").Query>} */
 const FILTERS = { All: {}, Running: { has_members: "true" }, Stopped: { has_members: "false" } };
 
-/** @param {{broker?: Broker}} props */
-export function GroupsPage({ broker }) {
+export function GroupsPage() {
   const dialog = useDialog();
   const [show, setShow] = useQueryChoice("show", Object.keys(FILTERS));
   const [, setPage] = useQueryState("page", "1");
@@ -54,7 +53,6 @@ export function GroupsPage({ broker }) {
   const create = () => dialog.open("New group", h(CreateGroup, {}));
   return html`
     <${Heading} title="Groups"><button onClick=${create}>Create group</button><//>
-    ${broker?.brokers !== undefined && html`<p class="notice">Only the groups that this broker coordinates are listed.</p>`}
     ${topic && scope}
     <${PagedTable} url="groups" layout=${GROUPS} searchLabel="Search groups" filter=${filter}>
       <${Empty} title="No groups yet">

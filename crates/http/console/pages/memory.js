@@ -3,6 +3,7 @@
 import { size } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
+import { useBrokerChoice } from "../widgets/broker-choice.js";
 import { figures, Heading, loaded } from "../widgets/page.js";
 import { Plots } from "../widgets/plot.js";
 import { Table } from "../widgets/table.js";
@@ -49,12 +50,19 @@ const TOPICS = {
 
 const PLOT = { title: "Memory", lines: { resident: "Resident", memory_used: "Used" }, format: size, binary: true };
 
-export function MemoryPage() {
-  return html`<${Heading} title="Memory" />${loaded(usePoll("memory"), report)}`;
+/** @param {{broker?: Broker}} props */
+export function MemoryPage({ broker }) {
+  const { prefix, control } = useBrokerChoice(broker);
+  /** @type {import("../lib/poll.js").Polled<MemoryReport>} */
+  const polled = usePoll(`${prefix}memory`);
+  return html`<${Heading} title="Memory" />${control}${loaded(polled, (it) => report(it, prefix))}`;
 }
 
-/** @param {MemoryReport} memory */
-function report({ budget, resident, unaccounted, uses, connections, topics }) {
+/**
+ * @param {MemoryReport} memory
+ * @param {string} prefix
+ */
+function report({ budget, resident, unaccounted, uses, connections, topics }, prefix) {
   const rows = uses.map((it, i) => ({ ...it, tone: it.in_budget ? `tone-${i % TONES}` : "" }));
   const budgeted = rows.filter((it) => it.in_budget);
   const used = budgeted.reduce((sum, it) => sum + it.bytes, 0);
@@ -68,7 +76,7 @@ function report({ budget, resident, unaccounted, uses, connections, topics }) {
     <div class="budget" role="img" aria-label="${size(used)} of ${size(budget)} used">${parts}</div>
     <small>The bar is the budget. Unaccounted is the resident memory that none of these uses explains.</small>
     <${Table} layout=${USES} rows=${rows} />
-    ${h(Plots, { plots: [PLOT] })}
+    ${h(Plots, { plots: [PLOT], prefix })}
     <div class="columns">${holders(CONNECTIONS, connections)}${holders(TOPICS, topics)}</div>`;
 }
 

@@ -17,7 +17,7 @@ import { noTopics } from "./topics.js";
  */
 
 /** @type {import("../widgets/plot.js").PlotLayout[]} */
-const PLOTS = [
+export const PLOTS = [
   { title: "Throughput", lines: { bytes_in: "In", bytes_out: "Out" }, format: rate, binary: true },
   { title: "Produce latency", lines: { produce_p50_ms: "Median", produce_p99_ms: "p99" }, format: duration },
   { title: "Lag of all groups", lines: { lag: "Messages" }, format: short },
@@ -49,7 +49,6 @@ export function OverviewPage({ broker }) {
   const well = html`<p class="notice good"><b>All is well.</b> The broker has found no problems.</p>`;
   return html`
     <${Heading} title="Overview" />
-    ${broker?.brokers !== undefined && share(broker)}
     ${list(true)}
     ${running.data && runningGroups(running.data)}
     ${denial ? restricted(denial) : loaded(findings, ({ items }) => (items.length ? list(false) : !error && well))}
@@ -74,14 +73,10 @@ const summary = (broker) =>
   figures({
     Topics: count(broker.topics),
     Partitions: count(broker.partitions),
+    ...(broker.node_ids && { Brokers: count(broker.brokers) }),
     Durability: broker.durability,
     Cluster: broker.cluster_id,
   });
-
-/** @param {Broker} broker */
-const share = (broker) => html`
-  <p class="notice"><b>This is broker ${broker.node_id}, one of ${broker.brokers ?? "several"}.</b> Findings, plots,
-    groups and messages cover its share of the cluster. A dash stands for a figure that needs other brokers.</p>`;
 
 /**
  * A user without permissions on the cluster still gets an overview of topics and groups.

@@ -2,18 +2,25 @@
 
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
+import { useBrokerChoice } from "../widgets/broker-choice.js";
 import { Heading, loaded } from "../widgets/page.js";
 import { SettingsTable } from "../widgets/settings.js";
 
 /** @param {{broker?: Broker}} props */
 export function SettingsPage({ broker }) {
+  const { prefix, control } = useBrokerChoice(broker, "All brokers");
+  const [url, fields] = [`${prefix}settings`, control && { all_brokers: !prefix }];
   /** @type {import("../lib/poll.js").Polled<{items: Setting[]}>} */
-  const polled = usePoll("settings", 10_000);
+  const polled = usePoll(url, 10_000);
   return html`
     <${Heading} title="Settings" />
-    ${broker?.brokers !== undefined && scope()}
-    ${loaded(polled, ({ items }) => h(SettingsTable, { settings: items, url: "settings" }))}`;
+    ${control}
+    ${control && html`<p class="notice">${prefix ? FOR_ONE : forAll(broker)}</p>`}
+    ${loaded(polled, ({ items }) => h(SettingsTable, { settings: items, url, fields }))}`;
 }
 
-const scope = () => html`
-  <p class="notice">A new value applies to this broker only. A reset also removes the value for all brokers.</p>`;
+const FOR_ONE = "A new value applies to this broker only. A reset also removes the value for all brokers.";
+
+/** @param {Broker} [broker] */
+const forAll = (broker) =>
+  `A new value applies to each broker that was not given one of its own. The table shows broker ${broker?.node_id}.`;

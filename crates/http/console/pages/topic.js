@@ -1,13 +1,13 @@
 // One topic: its figures, its tabs, and the dialogs that empty and delete it.
 
 import { call, path } from "../lib/api.js";
-import { count, plural, rate, short, size } from "../lib/format.js";
+import { count, rate, short, size } from "../lib/format.js";
 import { refresh, usePoll } from "../lib/poll.js";
 import { h, html, useState } from "../lib/preact.js";
 import { go } from "../lib/route.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
 import { useFields } from "../widgets/form.js";
-import { figures, Heading, loaded, noSuchTab } from "../widgets/page.js";
+import { figures, gapNotice, Heading, loaded, noSuchTab } from "../widgets/page.js";
 import { Plots } from "../widgets/plot.js";
 import { SettingsTable } from "../widgets/settings.js";
 import { AnalysisTab } from "./analysis.js";
@@ -58,6 +58,7 @@ export function TopicPage({ name, tab = "messages", query }) {
     .map(([it, title]) => html`<a href="#/${url}/${it}" aria-current=${it === tab && "page"}>${title}</a>`);
   /** @param {TopicDetail} topic */
   const view = (topic) => html`
+    ${gapNotice(topic)}
     ${summary(topic, schemas)}
     <nav class="tabs" aria-label="Topic">${links}</nav>
     ${!Object.hasOwn(TABS, tab) && noSuchTab()}
@@ -88,11 +89,7 @@ const summary = (topic, schemas) =>
     ...(schemas.length > 0 && { Schemas: schemas }),
     ...(topic.view && { "Ordered view": topicLink(topic.view) }),
     ...(topic.view_of && { "Read-only view of": topicLink(topic.view_of) }),
-    ...(topic.led && { "On this broker": share(topic.led) }),
   });
-
-/** @param {NonNullable<Topic["led"]>} led */
-const share = (led) => `${plural(led.partitions, "partition")}, ${plural(led.records, "message")}, ${size(led.bytes)}`;
 
 /** @param {{name: string, view?: string}} props */
 function DeleteTopic({ name, view }) {

@@ -61,17 +61,17 @@ const TOPICS = {
   ],
 };
 
-/** @param {{parts: string[], broker?: Broker}} props */
-export function TransactionsPage({ parts: [view, id], broker }) {
+/** @param {{parts: string[]}} props */
+export function TransactionsPage({ parts: [view, id] }) {
   if (view === "id" && id) return h(OneId, { key: id, id });
   if (view && !Object.hasOwn(VIEWS, view)) {
     return html`<${Heading} title="Transactions" />${viewTabs("transactions", VIEWS, view)}${noSuchTab()}`;
   }
-  return h(Lists, { view: view === "partitions" || view === "all" ? view : "open", broker });
+  return h(Lists, { view: view === "partitions" || view === "all" ? view : "open" });
 }
 
-/** @param {{view: keyof VIEWS, broker?: Broker}} props */
-function Lists({ view, broker }) {
+/** @param {{view: keyof VIEWS}} props */
+function Lists({ view }) {
   const dialog = useDialog();
   /** @type {import("../lib/poll.js").Polled<List<OpenTransaction>>} */
   const { data: hanging } = usePoll("open-transactions?hanging=true&limit=1", HANGING_POLL_MS);
@@ -115,7 +115,6 @@ function Lists({ view, broker }) {
   return html`
     <${Heading} title="Transactions" />
     ${viewTabs("transactions", VIEWS, view)}
-    ${broker?.brokers !== undefined && html`<p class="notice">Only the ids and partitions of this broker are listed.</p>`}
     ${view !== "partitions" && Boolean(hanging?.total) && warning}
     ${lists[view]}
     ${dialog.view}`;

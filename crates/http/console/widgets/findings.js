@@ -28,15 +28,18 @@ export function Findings({ items, folds, more }) {
     }
     return html`
       <details key=${kind} class="notice ${first.severity}" open=${isOpen}>
-        <summary onClick=${toggle}>${headline({ ...first, title: fold.title })}</summary>
-        ${alike.map((it, i) => html`<div>${finding(it, html`<b>${sentence(it.title)}</b>`, alike[i - 1])}</div>`)}
+        <summary onClick=${toggle}>${headline({ ...first, title: fold.title, broker: undefined })}</summary>
+        ${alike.map((it, i) => html`<div>${finding(it, html`<b>${titleOf(it)}</b>`, alike[i - 1])}</div>`)}
         ${fold.more > 0 && html`<p>${more(kind, fold.more)}</p>`}
       </details>`;
   });
 }
 
 /** @param {Finding} it */
-const headline = (it) => html`<b><span class="severity">${it.severity}:</span> ${sentence(it.title)}</b>`;
+const titleOf = ({ title, broker }) => sentence(title) + (broker === undefined ? "" : ` (broker ${broker})`);
+
+/** @param {Finding} it */
+const headline = (it) => html`<b><span class="severity">${it.severity}:</span> ${titleOf(it)}</b>`;
 
 /**
  * @param {Finding} it

@@ -1,6 +1,6 @@
 // The small parts that most pages have.
 
-import { UNREACHABLE } from "../lib/api.js";
+import { sentence, UNREACHABLE } from "../lib/api.js";
 import { undisguised } from "../lib/format.js";
 import { html, useEffect, useState } from "../lib/preact.js";
 
@@ -20,6 +20,17 @@ export function Heading({ title, children }) {
  * @param {string | undefined} text
  */
 export const problem = (text) => (text ? html`<p class="notice error" role="alert">${text}</p>` : null);
+
+/**
+ * Says why figures are missing, if some are.
+ * @param {Gaps | undefined} answer
+ */
+export function gapNotice(answer, headline = "Some figures are missing.") {
+  const [first, ...others] = answer?.missing ?? [];
+  const more =
+    others.length > 0 && ` Further brokers without figures: ${others.map((it) => it.broker ?? "–").join(", ")}.`;
+  return first && html`<p class="notice warning"><b>${headline}</b> ${sentence(first.reason)}.${more}</p>`;
+}
 
 /**
  * Shows polled data and its error. The frame of the page reports an unreachable broker for all polls.

@@ -5,7 +5,7 @@ import { dateTime } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { html, useState } from "../lib/preact.js";
 import { useQueryChoice } from "../lib/route.js";
-import { loaded, switcher } from "./page.js";
+import { gapNotice, loaded, switcher } from "./page.js";
 
 /**
  * `lines` maps at most two series to their labels. `binary` ends the axis at a power of two.
@@ -17,13 +17,14 @@ import { loaded, switcher } from "./page.js";
 const RANGES = { "10m": "10 minutes", "24h": "24 hours" };
 
 /**
- * Plots with one choice of range. Without a `subject`, they show the whole broker.
- * @param {{plots: PlotLayout[], subject?: {topic: string} | {group: string}}} props
+ * Plots with one choice of range. Without a `subject`, they show all brokers, or the one in `prefix`.
+ * @param {{plots: PlotLayout[], subject?: {topic: string} | {group: string}, prefix?: string}} props
  */
-export function Plots({ plots, subject }) {
+export function Plots({ plots, subject, prefix = "" }) {
   const [range, setRange] = useQueryChoice("range", Object.keys(RANGES));
-  /** @type {import("../lib/poll.js").Polled<MetricHistory & {incomplete?: boolean}>} */
-  const history = usePoll(withQuery("history", { ...subject, range }), range === "24h" ? 30_000 : 2000);
+  /** @type {import("../lib/poll.js").Polled<MetricHistory & Gaps & {incomplete?: boolean, broker_left?: number}>} */
+  const history = usePoll(withQuery(`${prefix}history`, { ...subject, range }), range === "24h" ? 30_000 : 2000);
+  const left = history.data?.broker_left;
   const gaps = html`
     <p class="notice">These plots have gaps, because the broker cannot keep the history of all topics and groups.
       It prefers those that are active or on display.</p>`;
@@ -33,6 +34,8 @@ export function Plots({ plots, subject }) {
       ${switcher("Range", Object.keys(RANGES), range, setRange, RANGES)}
     </div>
     ${history.data?.incomplete && gaps}
+    ${gapNotice(history.data, "These plots need all brokers.")}
+    ${left && html`<p class="notice">A broker left at ${dateTime(left).slice(0, 19)}. Earlier values may lack its part.</p>`}
     <div class="columns">
       ${loaded(history, (data) => plots.map((plot) => html`<${Plot} ...${plot} history=${data} />`))}
     </div>`;

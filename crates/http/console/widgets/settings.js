@@ -14,10 +14,10 @@ import { searchBox, Table } from "./table.js";
 const FILTERS = { All: () => true, Changed: (it) => it.source !== "default", Editable: (it) => it.dynamic };
 
 /**
- * `url` takes the changes.
- * @param {{settings: Setting[], url: string}} props
+ * `url` takes the changes, with the further `fields`.
+ * @param {{settings: Setting[], url: string, fields?: object}} props
  */
-export function SettingsTable({ settings, url }) {
+export function SettingsTable({ settings, url, fields }) {
   const [search, setSearch] = useQueryState("search", "");
   const [filter, setFilter] = useQueryChoice("show", Object.keys(FILTERS));
   const dialog = useDialog();
@@ -26,7 +26,7 @@ export function SettingsTable({ settings, url }) {
   /** @param {Setting} setting */
   const edit = (setting) => html`
     <button class="small" aria-label="Edit ${setting.name}"
-      onClick=${() => dialog.open(setting.name, h(EditSetting, { setting, url }))}>Edit</button>`;
+      onClick=${() => dialog.open(setting.name, h(EditSetting, { setting, url, fields }))}>Edit</button>`;
   /** @type {import("./table.js").Layout<Setting>} */
   const layout = {
     label: "Settings",
@@ -54,13 +54,13 @@ export function SettingsTable({ settings, url }) {
     ${dialog.view}`;
 }
 
-/** @param {{setting: Setting, url: string}} props */
-function EditSetting({ setting, url }) {
+/** @param {{setting: Setting, url: string, fields?: object}} props */
+function EditSetting({ setting, url, fields }) {
   const { values, bind } = useFields({ value: setting.value ?? "" });
   const [remove, setRemove] = useState(false);
   const settings = { [setting.name]: remove ? null : values.value };
   return html`
-    <${DialogForm} submit="Save" action=${() => call("PATCH", url, { settings }).then(refresh)}>
+    <${DialogForm} submit="Save" action=${() => call("PATCH", url, { ...fields, settings }).then(refresh)}>
       <p class="muted">${meaning(setting)}</p>
       <label>Value<input type=${setting.secret ? "password" : "text"} disabled=${remove} ...${bind("value")} /></label>
       <small>${inUnits(setting, values.value)}</small>

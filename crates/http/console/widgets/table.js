@@ -5,7 +5,7 @@ import { count } from "../lib/format.js";
 import { usePoll } from "../lib/poll.js";
 import { html, useEffect, useLayoutEffect, useRef } from "../lib/preact.js";
 import { useQueryChoice, useQueryState } from "../lib/route.js";
-import { loaded } from "./page.js";
+import { gapNotice, loaded } from "./page.js";
 
 const PAGE_ROWS = 50;
 
@@ -116,9 +116,10 @@ export function PagedTable({ url, layout, searchLabel, prefix = "", filter, chil
     ${turn("Previous", offset - PAGE_ROWS)}
     ${turn("Next", offset + PAGE_ROWS)}`;
   return loaded(list, ({ items }) => {
-    if (!total && !narrowed.current) return children;
+    if (!total && !narrowed.current) return gapNotice(list.data) ?? children;
     const table = html`<${Table} layout=${layout} rows=${items} sorting=${{ sort, order }} onSort=${onSort} />`;
     return html`
+      ${gapNotice(list.data)}
       <div class="row">
         ${searchLabel && searchBox(searchLabel, search, onSearch)}
         ${filter?.control}

@@ -10,7 +10,6 @@ use ottla_engine::{
 };
 use ottla_records::Offset;
 
-use super::partitions;
 use crate::{lag::Position, request::Request};
 
 /// Adds those that the user sees, with the offset -1.
@@ -31,17 +30,8 @@ pub(super) fn add(request: &Request, group: &GroupDescription, positions: &mut V
     };
     for (name, numbers) in assigned.iter().filter(|(name, _)| request.sees(ResourceKind::Topic, name)) {
         let Some(topic) = topics.named(name) else { continue };
-        for partition in numbers.iter().map(|it| it.0 as usize).filter(|it| *it < topic.partitions.len()) {
-            let end = partitions::led_bounds(topic, partition).map(|it| it.high_watermark);
-            positions.push(Position {
-                topic: topic.name.clone(),
-                partition,
-                offset: Offset(-1),
-                end,
-                lag_start: Offset::ZERO,
-                backlog: None,
-            });
-        }
+        positions
+            .extend(numbers.iter().filter_map(|it| Position::new(request.broker(), topic, it.0, Offset(-1))));
     }
     // The sort is stable, so a committed offset stays.
     positions.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));

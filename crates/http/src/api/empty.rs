@@ -1,10 +1,12 @@
 //! Deletes all records of a topic, like DeleteRecords up to the end of each partition.
 
-use hyper::StatusCode;
 use ottla_engine::rules::Operation;
+use ottla_records::Offset;
+use ottla_storage::BoxFuture;
 
-use super::{complete, done, peers::Peers, topics::find};
+use super::{complete, done, topics::find};
 use crate::{
+    cluster::leaders::{self, Detail},
     reply::{Answer, Error},
     request::Request,
 };
@@ -16,25 +18,24 @@ pub(crate) async fn topic(request: Request) -> Answer {
         return Err(Error::invalid("this request takes no body: it empties all partitions"));
     }
     topic.check_trimmable()?;
-    let (peers, all) = (Peers::of(request.broker()), topic.partitions.len());
-    let advise = |error: Error| match error.status {
-        StatusCode::MISDIRECTED_REQUEST => Error::new(
+    let advise = |error: Error| {
+        let command = format!("ottla topic delete-records {} --before end", topic.name);
+        Error::new(
             error.status,
-            format!(
-                "nothing was deleted: {}. `ottla topic delete-records {} --before end` reaches all brokers",
-                error.message, topic.name
-            ),
-        ),
-        _ => error,
+            format!("nothing was deleted: {}. `{command}` connects to each leader", error.message),
+        )
     };
-    let bounds: Vec<_> =
-        (0..all).map(|it| peers.bounds(&topic, it)).collect::<Result<_, _>>().map_err(advise)?;
+    let found =
+        leaders::require(request.broker(), &leaders::places(&topic), &Detail::None).await.map_err(advise)?;
     complete(Box::pin(async move {
         // Begin all deletions before waiting for one, so that they share a commit.
-        let (storage, ends) = (request.broker().storage(), bounds.iter().map(|it| it.high_watermark));
-        let begun = Vec::from_iter(
-            topic.partitions.iter().zip(ends).map(|(log, end)| storage.delete_records(log, end)),
-        );
+        let (broker, all, mut begun) = (request.broker(), found.len(), Vec::<BoxFuture<_>>::new());
+        for (log, end) in topic.partitions.iter().zip(found.iter().map(|it| Offset(it.extent.end))) {
+            begun.push(match broker.cluster().filter(|_| !broker.leads(log)) {
+                Some(cluster) => cluster.delete_records_at_leader(log.id(), Some(end)),
+                None => broker.storage().delete_records(log, end),
+            });
+        }
         let (mut emptied, mut failure) = (0, None);
         for deletion in begun {
             match deletion.await {
@@ -42,7 +43,9 @@ pub(crate) async fn topic(request: Request) -> Answer {
                 Err(error) => failure = Some(Error::from(error)),
             }
         }
-        if emptied > 0 {
+        request.services.surveys.outdate();
+        // A leader that has not answered may have deleted its records.
+        if emptied > 0 || !broker.leads_all(&topic) {
             request.audit("deleted records of a topic", &topic.name);
         }
         let Some(Error { status, message }) = failure else { return done() };

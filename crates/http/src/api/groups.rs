@@ -10,31 +10,40 @@ use ottla_engine::{
 };
 use ottla_storage::GroupKind;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
-use super::{Sees, complete, done, offsets::TIMES_PATIENCE, peers::Peers, ranked_list};
+use super::{
+    Sees, complete, done,
+    peers::Peers,
+    positions::{add_ends, ages_ms},
+    ranked,
+};
 use crate::{
-    lag::{GroupLag, LagSnapshot, Position, TopicLag, by_topic, oldest_ms, positions},
-    reply::{Answer, Error, Reply},
+    lag::{GroupLag, LagSnapshot, Position, TopicLag, UNKNOWN_STATE, by_topic, positions},
+    reply::{Answer, Error},
     request::{CLUSTER, Query, Request},
 };
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let lag = request.services.lag.snapshot(&request.services).await;
-    list_groups(&lag, &|kind, name| request.sees(kind, name), &request.query)
+    let survey = request.services.survey().await;
+    Ok(survey.missing().reply(list_groups(
+        &survey.lag,
+        &|kind, name| request.sees(kind, name),
+        &request.query,
+    )?))
 }
 
 pub(crate) async fn get(request: Request) -> Answer {
-    let (group, positions) = find(&request).await?;
+    let (group, mut positions) = find(&request).await?;
     let (group, protocol) = (group.ok_or(GroupError::NotFound)?, request.services.groups.embedded_protocol());
+    let mut missing = add_ends(request.broker(), &request.names[0], &mut positions).await?;
     let mut item =
         describe(&request.names[0], &group, &positions, protocol, &|kind, name| request.sees(kind, name));
     if matches!(group, GroupDescription::Share(_)) {
-        let deadline = Instant::now() + TIMES_PATIENCE;
+        let ages = ages_ms(request.broker(), &Vec::from_iter(&positions), Some(0), &mut missing).await?;
         item["in_flight"] = positions.iter().map(|it| it.backlog?.in_flight).sum::<Option<i64>>().into();
-        item["oldest_ms"] = oldest_ms(request.broker(), positions.iter(), deadline).await.into();
+        item["oldest_ms"] = ages.into_iter().try_fold(0, |most: i64, age| Some(most.max(age?))).into();
     }
-    Ok(Reply::json(&item))
+    Ok(missing.reply(item))
 }
 
 pub(crate) async fn delete(request: Request) -> Answer {
@@ -44,7 +53,7 @@ pub(crate) async fn delete(request: Request) -> Answer {
         check_coordinates(&request, id)?;
         services.groups.delete(id).await?;
         request.audit("deleted a group", id);
-        services.lag.renew(services).await;
+        services.renew_groups().await;
         done()
     }))
     .await?
@@ -67,7 +76,7 @@ fn check_coordinates(request: &Request, id: &str) -> Result<(), Error> {
     if broker.coordinates(id) { Ok(()) } else { Err(Peers::of(broker).not_coordinator(id)) }
 }
 
-fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Answer {
+fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Result<Value, Error> {
     if let Some(error) = &snapshot.error {
         return Err(error.clone().into());
     }
@@ -84,7 +93,7 @@ fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Answer 
         .groups
         .iter()
         .enumerate()
-        .filter(|(_, it)| it.is_own && query.finds(&it.overview.id) && (sees_all || is_visible(it)))
+        .filter(|(_, it)| query.finds(&it.overview.id) && (sees_all || is_visible(it)))
         .filter(|(_, it)| {
             has_members.is_none_or(|wanted| is_visible(it) && wanted == (it.overview.members > 0))
         })
@@ -100,7 +109,7 @@ fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Answer 
         "lag" => (counts(group).lag.unwrap_or(-1), "", at),
         _ => (0, "", at),
     });
-    ranked_list(query, ranks.collect(), &|at| {
+    ranked(query, ranks.collect(), &|at| {
         let group @ GroupLag { overview, .. } = &snapshot.groups[at];
         item(&overview.id, overview.kind, overview.state, &counts(group))
     })
@@ -167,7 +176,7 @@ fn describe(
 struct Counts {
     members: usize,
     topics: usize,
-    /// `None` if other brokers know a part of it.
+    /// `None` if a part of it is unknown.
     lag: Option<i64>,
 }
 
@@ -180,5 +189,6 @@ impl Counts {
 }
 
 fn item(id: &str, kind: GroupKind, state: &str, Counts { members, topics, lag }: &Counts) -> Value {
+    let members = (state != UNKNOWN_STATE).then_some(members);
     json!({ "id": id, "type": kind.name(), "state": state, "members": members, "topics": topics, "lag": lag })
 }

@@ -9,9 +9,10 @@ pub(crate) mod groups;
 pub(crate) mod offsets;
 pub(crate) mod open_transactions;
 pub(crate) mod operator;
-mod partitions;
-mod peers;
+pub(crate) mod partitions;
+pub(crate) mod peers;
 pub(crate) mod permissions;
+mod positions;
 pub(crate) mod produce;
 pub(crate) mod quotas;
 pub(crate) mod records;
@@ -25,7 +26,7 @@ use std::{pin::Pin, time::Duration};
 
 use ottla_engine::rules::ResourceKind;
 use ottla_storage::{Budget, Reservation};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::{
     runtime::Handle,
     task::{JoinHandle, spawn_local},
@@ -61,9 +62,14 @@ fn done() -> Answer {
 type Rank<'a> = (i64, &'a str, usize);
 
 /// Sorts a list, and answers with a page of it. `item` gets the index.
-fn ranked_list(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> serde_json::Value) -> Answer {
+fn ranked_list(query: &Query, ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Value) -> Answer {
+    Ok(Reply::json(&ranked(query, ranks, item)?))
+}
+
+/// The body of that answer.
+fn ranked(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Value) -> Result<Value, Error> {
     ranks.sort_unstable();
-    query.list(&mut ranks, |rank| item(rank.2))
+    query.listing(&mut ranks, |rank| item(rank.2))
 }
 
 /// Takes memory from the budget, but leaves a quarter to Kafka clients.

@@ -1,31 +1,35 @@
 //! The committed offsets of a group, or the start offsets of a share group: their lag, and their reset.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{pin::Pin, sync::Arc};
 
 use hyper::StatusCode;
 use ottla_engine::{
-    Topic,
+    Broker, Topic,
     coordinator::consumer::CommitVia,
     groups::{CommitClaim, GroupDescription, GroupError},
     rules::{Operation, ResourceKind},
 };
-use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
-use ottla_storage::{LogBounds, OffsetKey, OffsetRow, Shard, TimeQuery};
+use ottla_records::{LeaderEpoch, Offset, PartitionIndex};
+use ottla_storage::{OffsetKey, OffsetRow, Shard};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
 use super::{
-    Rank, UNCOUNTED_BYTES, assigned, complete, groups, partitions, peers::Peers, topics, try_reserve,
+    Rank, UNCOUNTED_BYTES, assigned, complete, groups, partitions,
+    peers::Peers,
+    positions::{add_ends, ages_ms},
+    topics, try_reserve,
 };
 use crate::{
+    cluster::{
+        Missing,
+        leaders::{self, Detail, Led},
+    },
     lag::Position,
     reply::{Answer, Error, Reply},
     request::{Query, Request, parse_json},
 };
 
-/// After this time, a page stops reading the times of unread records, and leaves `lag_ms` empty.
-pub(super) const TIMES_PATIENCE: Duration = Duration::from_millis(150);
 /// The longest id that every version of Kafka's protocol can list.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
@@ -42,8 +46,8 @@ pub(crate) async fn list(request: Request) -> Answer {
         assigned::add(&request, &group, &mut positions);
     }
     let find: FindTopic<'_> = &|name| topics::find(&request, Operation::Describe, name);
-    page(&positions, &request.query, find, &Peers::of(request.broker()), request.broker().clock().wall())
-        .await
+    let missing = add_ends(request.broker(), &request.names[0], &mut positions).await?;
+    page(request.broker(), &positions, &request.query, find, missing).await
 }
 
 pub(crate) async fn reset(request: Request) -> Answer {
@@ -54,9 +58,7 @@ pub(crate) async fn reset(request: Request) -> Answer {
         let (group, positions) = groups::find(&request).await?;
         reset.check(id, group.as_ref())?;
         let find: FindTopic<'_> = &|name| topics::find(&request, operation, name);
-        let (rows, reply) = reset
-            .plan(&positions, find, &Peers::of(request.broker()), request.broker().clock().wall())
-            .await?;
+        let (rows, reply) = reset.plan(request.broker(), &positions, find).await?;
         let held = try_reserve(request.broker().memory(), reply.len().saturating_sub(UNCOUNTED_BYTES))?;
         if !reset.dry_run {
             // The group refuses either call if a member has joined in the meantime.
@@ -75,7 +77,7 @@ pub(crate) async fn reset(request: Request) -> Answer {
                 services.groups.commit(id, claim, rows).await?;
             }
             request.audit("reset the offsets of a group", id);
-            services.lag.renew(services).await;
+            services.renew_groups().await;
         }
         Ok(reply.holding(held))
     }))
@@ -83,11 +85,11 @@ pub(crate) async fn reset(request: Request) -> Answer {
 }
 
 fn page<'a>(
+    broker: &'a Broker,
     positions: &'a [Position],
     query: &'a Query,
     find: FindTopic<'a>,
-    peers: &'a Peers,
-    now: TimestampMs,
+    mut missing: Missing,
 ) -> Pending<'a, Reply> {
     Box::pin(async move {
         let by_lag = query.choice("sort", &["topic", "lag"])? == "lag";
@@ -95,20 +97,17 @@ fn page<'a>(
         let mut ranks: Vec<Rank<'_>> =
             found.map(|(at, it)| (if by_lag { it.lag().unwrap_or(-1) } else { 0 }, &*it.topic, at)).collect();
         ranks.sort_unstable();
-        let (mut items, deadline) = (Vec::new(), Instant::now() + TIMES_PATIENCE);
-        for position in query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]) {
-            let time = match (position.lag(), find(&position.topic)) {
-                (Some(0), _) => Some(now),
-                (Some(_), Ok(topic)) if Instant::now() < deadline => position.first_unread_time(&topic).await,
-                _ => None,
-            };
+        let shown = Vec::from_iter(query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]));
+        let ages = ages_ms(broker, &shown, None, &mut missing).await?;
+        let (mut items, peers) = (Vec::new(), Peers::of(broker));
+        for (position, age) in shown.into_iter().zip(ages) {
             let mut item = json!({
                 "topic": position.topic,
                 "partition": position.partition,
                 "offset": (position.offset.0 >= 0).then_some(position.offset.0),
                 "end": position.end.map(Offset::get),
                 "lag": position.lag(),
-                "lag_ms": time.map(|time| now.0.saturating_sub(time.0).max(0)),
+                "lag_ms": age,
             });
             if let Some(backlog) = position.backlog {
                 item["in_flight"] = backlog.in_flight.into();
@@ -121,7 +120,7 @@ fn page<'a>(
             }
             items.push(item);
         }
-        Ok(Reply::json(&json!({ "total": ranks.len(), "items": items })))
+        Ok(missing.reply(json!({ "total": ranks.len(), "items": items })))
     })
 }
 
@@ -169,24 +168,33 @@ impl Reset {
     /// The new offsets, and the answer that lists them.
     fn plan<'a>(
         &'a self,
+        broker: &'a Broker,
         positions: &'a [Position],
         find: FindTopic<'a>,
-        peers: &'a Peers,
-        now: TimestampMs,
     ) -> Pending<'a, (Vec<OffsetRow>, Reply)> {
         Box::pin(async move {
-            // The list can be long, so it is text from the start.
-            let (mut rows, mut changes) = (Vec::new(), Vec::new());
-            for (name, partition, old) in self.partitions(positions, find)? {
+            let (current, mut places) = (self.partitions(positions, find)?, Vec::new());
+            for (name, partition, _) in &current {
                 let topic = find(name)?;
-                partitions::select(&topic, Some(partition))?;
-                let bounds = peers.bounds(&topic, partition).map_err(|error| {
-                    Error::new(
-                        error.status,
-                        format!("{}. `ottla group reset-offsets` works across brokers", error.message),
-                    )
-                })?;
-                let new = self.to.resolve(&topic, partition, bounds, old).await?;
+                partitions::select(&topic, Some(*partition))?;
+                places.push((topic.name.clone(), *partition, 0));
+            }
+            let advise = |error: Error| {
+                let why = format!(
+                    "nothing was reset: {}. `ottla group reset-offsets` connects to each leader",
+                    error.message
+                );
+                Error::new(error.status, why)
+            };
+            // A search for a time may take long, so a leader that hangs must be found first.
+            let mut found = leaders::require(broker, &places, &Detail::None).await.map_err(advise)?;
+            if let Target::Time(time @ 0..) = self.to {
+                found = leaders::require(broker, &places, &Detail::OffsetAt(time)).await?;
+            }
+            // The list can be long, so it is text from the start.
+            let (mut rows, mut changes, now) = (Vec::new(), Vec::new(), broker.clock().wall());
+            for ((name, partition, old), led) in current.into_iter().zip(found) {
+                let (topic, new) = (find(name)?, self.to.resolve(partition, &led, old)?);
                 let old = Value::from(old.map(Offset::get));
                 changes.push(
                     json!({ "topic": name, "partition": partition, "old": old, "new": new.0 }).to_string(),
@@ -229,30 +237,27 @@ impl Reset {
 }
 
 impl Target {
-    async fn resolve(
+    fn resolve(
         self,
-        topic: &Topic,
         partition: usize,
-        bounds: LogBounds,
+        Led { extent, found, .. }: &Led,
         old: Option<Offset>,
     ) -> Result<Offset, Error> {
         let wanted = match (self, old) {
-            (Self::Earliest, _) => bounds.log_start,
-            (Self::Latest, _) => bounds.high_watermark,
+            (Self::Earliest, _) => extent.start,
+            (Self::Latest, _) => extent.end,
             (Self::Time(..0), _) => return Err(Error::invalid("a time cannot be negative")),
-            (Self::Time(time), _) => topic.partitions[partition]
-                .clone()
-                .find_by_time(TimeQuery::AtOrAfter(TimestampMs(time)))
-                .await?
-                .map_or(bounds.high_watermark, |it| it.offset),
-            (Self::Offset(offset), _) => Offset(offset),
-            (Self::Shift(by), Some(old)) => Offset(old.0.saturating_add(by)),
+            (Self::Time(_), _) => {
+                found.ok_or_else(|| Error::unavailable("a leader has not looked up the time"))?
+            }
+            (Self::Offset(offset), _) => offset,
+            (Self::Shift(by), Some(old)) => old.0.saturating_add(by),
             (Self::Shift(_), None) => {
                 return Err(Error::invalid(format!(
                     "the group has no offset to shift in partition {partition}"
                 )));
             }
         };
-        Ok(wanted.max(bounds.log_start).min(bounds.high_watermark))
+        Ok(Offset(wanted.max(extent.start).min(extent.end)))
     }
 }

@@ -1,18 +1,38 @@
 //! The transactions that hold back the readers of partitions, and the abort of those that hang.
 
+use std::sync::Arc;
+
 use hyper::StatusCode;
 use ottla_engine::{
     rules::{Operation, ResourceKind},
     transactions::OpenInPartition,
 };
 use ottla_records::{Marker, Outcome};
+use ottla_storage::Shard;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{complete, done, partitions, peers::Peers, ranked_list, topics::find};
+use super::{complete, done, partitions, peers::Peers, topics::find};
 use crate::{
-    reply::{Answer, Error},
+    cluster::{PATIENCE, forward},
+    reply::{Answer, Error, Reply},
     request::{CLUSTER, Request},
 };
+
+#[derive(Deserialize, Serialize)]
+struct Item {
+    topic: Arc<str>,
+    partition: usize,
+    first_offset: i64,
+    /// How many offsets readers of committed records cannot reach because of it.
+    held: Option<i64>,
+    producer_id: i64,
+    id: Option<Arc<str>>,
+    hanging: bool,
+}
+
+/// A leader's part of the list: the number of its partitions, that of its items, and the items up to the end of the page.
+type Part = (usize, usize, Vec<Item>);
 
 /// Like DescribeProducers, it needs the permission to read the topic.
 pub(crate) async fn list(request: Request) -> Answer {
@@ -26,22 +46,27 @@ pub(crate) async fn list(request: Request) -> Answer {
     };
     topics
         .retain(|it| query.finds(&it.name) && request.allows(Operation::Read, ResourceKind::Topic, &it.name));
-    let mut found = broker.open_transactions(&topics).await?;
-    found.retain(|it| hanging.is_none_or(|wanted| wanted == it.id.is_none()));
-    let ranks =
-        found.iter().enumerate().map(|(at, it)| (if by_held { held(it).unwrap_or(-1) } else { 0 }, "", at));
-    ranked_list(query, ranks.collect(), &|at| {
-        let OpenInPartition { topic, partition, transaction, id } = &found[at];
-        json!({
-            "topic": &*topic.name,
-            "partition": partition,
-            "first_offset": transaction.first.0,
-            "held": held(&found[at]),
-            "producer_id": transaction.producer.id.0,
-            "id": id.as_deref().filter(|id| request.sees(ResourceKind::TransactionalId, id)),
-            "hanging": id.is_none(),
-        })
-    })
+    let asking = forward::parts_of::<Part>(&request, &Peers::of(broker).other_leaders(&topics), PATIENCE);
+    let logs = || topics.iter().flat_map(|it| &it.partitions);
+    let mut covered = logs().filter(|log| broker.leads(log)).count();
+    let mut items =
+        Vec::from_iter(broker.open_transactions(&topics).await?.into_iter().map(|it| item(&request, it)));
+    items.retain(|it| hanging.is_none_or(|wanted| wanted == it.hanging));
+    let (mut others, mut total) = (asking.await, items.len());
+    for (_, (partitions, count, first)) in others.parts {
+        (covered, total) = (covered.saturating_add(partitions), total.saturating_add(count));
+        items.extend(first);
+    }
+    items.sort_unstable_by_key(|it| {
+        (it.held.filter(|_| by_held), it.topic.clone(), it.partition, it.first_offset)
+    });
+    if request.is_part() {
+        return Reply::of(&(covered, total, query.first_pages(&mut items)?));
+    }
+    if covered != logs().count() {
+        others.missing.add_leaderless();
+    }
+    Ok(others.missing.reply(json!({ "total": total, "items": query.page(&mut items)? })))
 }
 
 /// Writes a marker, like WriteTxnMarkers.
@@ -58,7 +83,11 @@ pub(crate) async fn abort(request: Request) -> Answer {
         let topic = broker.topics().named(name).cloned();
         let topic = topic.ok_or_else(|| Error::not_found(format!("there is no topic {name:?}")))?;
         partitions::select(&topic, Some(partition))?;
-        Peers::of(broker).bounds(&topic, partition)?;
+        let log = &topic.partitions[partition];
+        if let Some(leader) = forward::owner(&request, Shard::of_log(log.id())) {
+            return forward::work_at(&request, leader).await;
+        }
+        partitions::led_bounds(broker, log).ok_or_else(|| Peers::of(broker).not_leader(&topic, partition))?;
         let all = broker.open_transactions(std::slice::from_ref(&topic)).await?;
         let open = all.into_iter().find(|it| (it.partition, it.transaction.first.0) == (partition, offset));
         let open = open.ok_or_else(|| Error::not_found("no open transaction begins at this offset"))?;
@@ -67,15 +96,22 @@ pub(crate) async fn abort(request: Request) -> Answer {
             return Err(Error::new(StatusCode::CONFLICT, why));
         }
         let marker = Marker { producer: open.transaction.producer, outcome: Outcome::Abort };
-        broker.force_end(&topic, &topic.partitions[partition], marker).await?;
+        broker.force_end(&topic, log, marker).await?;
         request.audit("aborted a hanging transaction", &(name, partition, offset));
         done()
     }))
     .await?
 }
 
-/// How many offsets readers of committed records cannot reach because of it.
-fn held(open: &OpenInPartition) -> Option<i64> {
-    partitions::led_bounds(&open.topic, open.partition)
-        .map(|it| it.high_watermark.0 - open.transaction.first.0)
+fn item(request: &Request, OpenInPartition { topic, partition, transaction, id }: OpenInPartition) -> Item {
+    Item {
+        topic: topic.name.clone(),
+        partition,
+        first_offset: transaction.first.0,
+        held: partitions::readable_bounds(&topic, partition)
+            .map(|it| it.high_watermark.0 - transaction.first.0),
+        producer_id: transaction.producer.id.0,
+        hanging: id.is_none(),
+        id: id.filter(|id| request.sees(ResourceKind::TransactionalId, id)),
+    }
 }

@@ -1,8 +1,10 @@
 //! The sessions and retained messages of MQTT, and the connections of a user. The engine answers these calls.
 
 use ottla_engine::operator::{OperatorCall, Paging, SessionName, SessionQuery};
+use serde_json::{Value, json};
 
 use crate::{
+    cluster::forward,
     reply::{Answer, Error, Reply},
     request::{Query, Request},
 };
@@ -39,14 +41,28 @@ pub(crate) async fn retained(request: Request) -> Answer {
 }
 
 pub(crate) async fn disconnect_user(request: Request) -> Answer {
-    operate(&request, OperatorCall::DisconnectUser(request.names[0].clone())).await
+    let call = OperatorCall::DisconnectUser(request.names[0].clone());
+    admit(&request, &call)?;
+    let asking = forward::parts::<Value>(&request);
+    let (own, others) = (request.broker().operate(call).await?, asking.await);
+    let closed =
+        others.parts.iter().map(|(_, it)| it).chain([&own]).filter_map(|it| it["connections"].as_u64());
+    Ok(others.missing.reply(json!({ "connections": closed.fold(0, u64::saturating_add) })))
 }
 
 async fn operate(request: &Request, call: OperatorCall) -> Answer {
+    admit(request, &call)?;
+    Ok(Reply::json(&request.broker().operate(call).await?))
+}
+
+/// Checks the permission, and audits a change.
+fn admit(request: &Request, call: &OperatorCall) -> Result<(), Error> {
     let (operation, kind, name) = call.permission();
     request.check(operation, kind, name)?;
-    call.change().iter().for_each(|(change, name)| request.audit(change, name));
-    Ok(Reply::json(&request.broker().operate(call).await?))
+    if let Some((change, name)) = call.change().filter(|_| !request.is_part()) {
+        request.audit(change, &name);
+    }
+    Ok(())
 }
 
 fn name(request: &Request) -> SessionName {

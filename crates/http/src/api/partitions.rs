@@ -1,9 +1,9 @@
 //! The partitions of a topic that a request selects, and those that this broker leads.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
-use ottla_engine::Topic;
-use ottla_storage::LogBounds;
+use ottla_engine::{Broker, Topic};
+use ottla_storage::{Log, LogBounds};
 
 use crate::reply::Error;
 
@@ -16,12 +16,21 @@ pub(super) fn select(topic: &Topic, partition: Option<usize>) -> Result<Range<us
     }
 }
 
-/// The bounds of a partition that exists, unless another broker leads it.
-pub(super) fn led_bounds(topic: &Topic, partition: usize) -> Option<LogBounds> {
-    Some(topic.partitions[partition].bounds()).filter(|bounds| bounds.high_watermark.0 >= 0)
+/// The bounds of a partition that exists, if this broker leads or follows it.
+pub(super) fn readable_bounds(topic: &Topic, partition: usize) -> Option<LogBounds> {
+    known_bounds(&topic.partitions[partition])
+}
+
+/// The bounds of a log, if this broker leads it.
+pub(crate) fn led_bounds(broker: &Broker, log: &Arc<dyn Log>) -> Option<LogBounds> {
+    known_bounds(log).filter(|_| broker.leads(log))
 }
 
 /// The partitions that this broker leads.
-pub(super) fn led(topic: &Topic) -> Vec<usize> {
-    (0..topic.partitions.len()).filter(|partition| led_bounds(topic, *partition).is_some()).collect()
+pub(super) fn led(broker: &Broker, topic: &Topic) -> Vec<usize> {
+    (0..topic.partitions.len()).filter(|it| led_bounds(broker, &topic.partitions[*it]).is_some()).collect()
+}
+
+fn known_bounds(log: &Arc<dyn Log>) -> Option<LogBounds> {
+    Some(log.bounds()).filter(|bounds| bounds.high_watermark.0 >= 0)
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json, value::RawValue};
 
 use super::{complete, done};
 use crate::{
-    reply::{Answer, Error, Reply},
+    reply::{Answer, Reply},
     request::{CLUSTER, Request, parse_json},
 };
 
@@ -44,6 +44,15 @@ impl NewSettings {
     }
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Change {
+    settings: NewSettings,
+    /// The values apply to each broker that has none of its own.
+    #[serde(default)]
+    all_brokers: bool,
+}
+
 pub(crate) async fn list(request: Request) -> Answer {
     request.check(Operation::DescribeConfigs, ResourceKind::Cluster, CLUSTER)?;
     Ok(of_broker(&request.broker().settings()))
@@ -51,12 +60,13 @@ pub(crate) async fn list(request: Request) -> Answer {
 
 pub(crate) async fn change(request: Request) -> Answer {
     request.check(Operation::AlterConfigs, ResourceKind::Cluster, CLUSTER)?;
-    let settings = parse(&request.body)?;
+    let Change { settings, all_brokers } = parse_json(&request.body)?;
+    let whose = if all_brokers { Brokers::All } else { Brokers::This };
     complete(Box::pin(async move {
-        request.broker().alter_broker(Brokers::This, settings.changes(), false).await?;
-        request.audit("changed settings", &(format_args!("Broker(This)"), settings.names()));
+        request.broker().alter_broker(whose, settings.changes(), false).await?;
+        request.audit("changed settings", &(format_args!("Broker({whose:?})"), settings.names()));
         // Otherwise a value for all brokers would stay in effect.
-        if let Some(resets) = settings.only_resets() {
+        if let Some(resets) = settings.only_resets().filter(|_| !all_brokers) {
             request.broker().alter_broker(Brokers::All, resets, false).await?;
         }
         done()
@@ -87,13 +97,4 @@ pub(super) fn item(table: &'static [Setting], setting: &Described) -> Value {
 
 fn of_broker(settings: &BrokerSettings) -> Reply {
     Reply::json(&json!({ "items": Value::from_iter(describe_broker(settings).map(|it| item(BROKER, &it))) }))
-}
-
-fn parse(body: &[u8]) -> Result<NewSettings, Error> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct Change {
-        settings: NewSettings,
-    }
-    parse_json(body).map(|it: Change| it.settings)
 }

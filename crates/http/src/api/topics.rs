@@ -7,23 +7,25 @@ use ottla_engine::{
     CreateError, Topic, TopicRequest,
     rules::{Operation, ResourceKind},
     settings::schedule_target,
-    settings::{BrokerSettings, TOPIC, TopicSettings, describe_topic},
+    settings::{TOPIC, describe_topic},
 };
-use ottla_records::TopicId;
 use ottla_storage::Shard;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Sees, complete, done, partitions,
+    complete, done,
     peers::Peers,
-    ranked_list,
+    ranked,
     settings::{self, NewSettings},
 };
 use crate::{
-    lag::LagSnapshot,
+    cluster::{
+        leaders::{self, Detail, Extent},
+        survey::{Others, Survey},
+    },
     reply::{Answer, Error, Reply},
-    request::{CLUSTER, Query, Request, parse_json},
+    request::{CLUSTER, Request, parse_json},
 };
 
 /// The most partitions that one request may create, as in Kafka.
@@ -32,28 +34,38 @@ const NEW_PARTITIONS_MAX: i64 = 10_000;
 const GROUPS_SHOWN: usize = 5;
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let lag = request.services.lag.snapshot(&request.services).await;
-    let topics = request.broker().topics();
+    // The survey must cover each of these topics.
+    let (topics, survey) = (request.broker().topics(), request.services.survey().await);
     let all = Vec::from_iter(topics.all().map(|it| &**it));
-    let sees = |kind, name: &str| request.sees(kind, name);
-    Usage::new(&lag, &sees, &Peers::of(request.broker()), &|id| request.services.rates.of_topic(id)).list(
-        &all,
-        &sees,
-        &request.query,
-    )
+    Ok(survey.missing().reply(Usage::new(&request, &survey).list(&all)?))
 }
 
 pub(crate) async fn get(request: Request) -> Answer {
     let topic = find(&request, Operation::Describe, &request.names[0])?;
-    Ok(describe(&request, &topic, &*request.services.lag.snapshot(&request.services).await))
+    Ok(describe(&request, &topic, &request.services.survey().await))
 }
 
 pub(crate) async fn partitions(request: Request) -> Answer {
-    list_partitions(
-        &*find(&request, Operation::Describe, &request.names[0])?,
-        &Peers::of(request.broker()),
-        &request.query,
-    )
+    let (broker, topic) = (request.broker(), find(&request, Operation::Describe, &request.names[0])?);
+    let by_size = request.query.choice("sort", &["partition", "bytes"])? == "bytes";
+    let (found, missing) = leaders::ask(broker, &leaders::places(&topic), &Detail::None).await?;
+    let (extent, peers) = (|at: usize| found[at].map(|it| it.extent), Peers::of(broker));
+    let ranks = (0..found.len()).map(|at| (extent(at).filter(|_| by_size).map_or(-1, |it| it.bytes), "", at));
+    let listing = ranked(&request.query, ranks.collect(), &|partition| {
+        let extent = extent(partition);
+        let mut item = json!({
+            "partition": partition,
+            "start": extent.map(|it| it.start),
+            "end": extent.map(|it| it.end),
+            "stable": extent.map(|it| it.stable),
+            "bytes": extent.map(|it| it.bytes),
+        });
+        if peers.shows_leaders {
+            item["leader"] = peers.leader(Shard::of_log(topic.partitions[partition].id())).into();
+        }
+        item
+    });
+    Ok(missing.reply(listing?))
 }
 
 pub(crate) async fn create(request: Request) -> Answer {
@@ -67,7 +79,7 @@ pub(crate) async fn create(request: Request) -> Answer {
     complete(Box::pin(async move {
         let topic = request.broker().create(new).await.map_err(|error| not_created(&request, error))?;
         request.audit("created a topic", &topic.name);
-        Ok(describe(&request, &topic, &LagSnapshot::default()).with_status(StatusCode::CREATED))
+        Ok(describe(&request, &topic, &Survey::of_new(&topic)).with_status(StatusCode::CREATED))
     }))
     .await?
 }
@@ -144,13 +156,13 @@ pub(super) fn not_created(request: &Request, error: CreateError) -> Error {
     }
 }
 
-fn describe(request: &Request, topic: &Topic, lag: &LagSnapshot) -> Reply {
+fn describe(request: &Request, topic: &Topic, survey: &Survey) -> Reply {
     let given =
         request.allows(Operation::DescribeConfigs, ResourceKind::Topic, &topic.name).then_some(&topic.given);
-    Usage::new(lag, &|kind, name| request.sees(kind, name), &Peers::of(request.broker()), &|id| {
-        request.services.rates.of_topic(id)
-    })
-    .describe(topic, given, &request.broker().settings())
+    let (mut item, broker) = (Usage::new(request, survey).item(topic), request.broker().settings());
+    let described = given.into_iter().flat_map(|given| describe_topic(given, &broker));
+    item["settings"] = described.map(|it| settings::item(TOPIC, &it)).collect();
+    survey.missing().reply(item)
 }
 
 #[derive(Deserialize)]
@@ -175,53 +187,79 @@ type GroupOfTopic<'a> = (bool, Option<i64>, &'a str);
 struct Usage<'a> {
     /// The groups that the user sees, by topic.
     groups: HashMap<&'a str, Vec<GroupOfTopic<'a>>>,
-    shows_leaders: bool,
-    rates: &'a dyn Fn(TopicId) -> (f64, f64),
+    request: &'a Request,
+    others: &'a Others,
+}
+
+/// Sums over the partitions of a topic. `None` if a part is unknown.
+#[derive(Default)]
+struct Sums {
+    records: Option<i64>,
+    bytes: Option<i64>,
+    bytes_in_rate: Option<f64>,
+    bytes_out_rate: Option<f64>,
+}
+
+impl Sums {
+    fn of(extents: &[Extent], (bytes_in, bytes_out): (f64, f64)) -> Self {
+        Self {
+            records: Some(extents.iter().map(Extent::records).fold(0, i64::saturating_add)),
+            bytes: Some(extents.iter().map(|it| it.bytes).fold(0, i64::saturating_add)),
+            bytes_in_rate: Some(bytes_in),
+            bytes_out_rate: Some(bytes_out),
+        }
+    }
+
+    fn write(&self, item: &mut Value) {
+        (item["records"], item["bytes"]) = (self.records.into(), self.bytes.into());
+        (item["bytes_in_rate"], item["bytes_out_rate"]) =
+            (self.bytes_in_rate.into(), self.bytes_out_rate.into());
+    }
 }
 
 impl<'a> Usage<'a> {
-    fn new(
-        lag: &'a LagSnapshot,
-        sees: Sees<'_>,
-        peers: &Peers,
-        rates: &'a dyn Fn(TopicId) -> (f64, f64),
-    ) -> Self {
+    fn new(request: &'a Request, Survey { others, lag }: &'a Survey) -> Self {
         let mut groups = HashMap::<_, Vec<_>>::new();
-        for group in lag.groups.iter().filter(|it| sees(ResourceKind::Group, &it.overview.id)) {
+        for group in lag.groups.iter().filter(|it| request.sees(ResourceKind::Group, &it.overview.id)) {
             for topic in &group.topics {
                 let entry = (group.overview.members > 0, topic.whole(), &*group.overview.id);
                 groups.entry(&*topic.name).or_default().push(entry);
             }
         }
-        Self { groups, shows_leaders: peers.shows_leaders, rates }
+        Self { groups, request, others }
     }
 
-    fn list(&self, all: &[&Topic], sees: Sees<'_>, query: &Query) -> Answer {
+    fn list(&self, all: &[&Topic]) -> Result<Value, Error> {
+        let query = &self.request.query;
         let fields = ["name", "partitions", "records", "bytes", "bytes_in_rate", "bytes_out_rate", "lag"];
         let sort = query.choice("sort", &fields)?;
         let number = |topic: &Topic| match sort {
-            "partitions" => topic.partitions.len() as i64,
-            "records" => records(topic),
-            "bytes" => bytes(topic) as i64,
-            "bytes_in_rate" => (self.rates)(topic.id).0.ceil() as i64,
-            "bytes_out_rate" => (self.rates)(topic.id).1.ceil() as i64,
-            "lag" => self.lag(topic).unwrap_or(-1),
-            _ => 0,
+            "partitions" => Some(topic.partitions.len() as i64),
+            "records" => self.sums(topic).records,
+            "bytes" => self.sums(topic).bytes,
+            "bytes_in_rate" => self.sums(topic).bytes_in_rate.map(|it| it.ceil() as i64),
+            "bytes_out_rate" => self.sums(topic).bytes_out_rate.map(|it| it.ceil() as i64),
+            "lag" => self.lag(topic),
+            _ => None,
         };
         let found = all
             .iter()
             .enumerate()
-            .filter(|(_, it)| query.finds(&it.name) && sees(ResourceKind::Topic, &it.name));
-        ranked_list(query, found.map(|(at, topic)| (number(topic), "", at)).collect(), &|at| {
+            .filter(|(_, it)| query.finds(&it.name) && self.request.sees(ResourceKind::Topic, &it.name));
+        ranked(query, found.map(|(at, topic)| (number(topic).unwrap_or(-1), "", at)).collect(), &|at| {
             self.item(all[at])
         })
     }
 
-    fn describe(&self, topic: &Topic, given: Option<&TopicSettings>, broker: &BrokerSettings) -> Reply {
-        let mut item = self.item(topic);
-        let described = given.into_iter().flat_map(|given| describe_topic(given, broker));
-        item["settings"] = described.map(|it| settings::item(TOPIC, &it)).collect();
-        Reply::json(&item)
+    fn sums(&self, topic: &Topic) -> Sums {
+        let broker = self.request.broker();
+        let extents = topic.partitions.iter().map(|log| self.others.extent(broker, log));
+        let Some(extents) = extents.collect::<Option<Vec<_>>>() else { return Sums::default() };
+        let (own, others) = (self.request.services.rates.of_topic(topic.id), self.others.rates(topic));
+        let sums = Sums::of(&extents, (own.0 + others.0, own.1 + others.1));
+        // Any broker may serve the consumers of a partition.
+        let is_whole = self.others.missing.brokers().next().is_none();
+        Sums { bytes_out_rate: sums.bytes_out_rate.filter(|_| is_whole), ..sums }
     }
 
     fn item(&self, topic: &Topic) -> Value {
@@ -229,15 +267,10 @@ impl<'a> Usage<'a> {
         let mut groups = self.groups(topic).to_vec();
         groups.sort_unstable_by_key(|(is_running, lag, id)| (Reverse((*is_running, *lag)), *id));
         let shown = groups.iter().take(GROUPS_SHOWN).map(|(_, lag, id)| json!({ "id": id, "lag": lag }));
-        let (bytes_in, bytes_out) = (self.rates)(topic.id);
         let mut item = json!({
             "name": &*topic.name,
             "id": topic.id.to_string(),
             "partitions": topic.partitions.len(),
-            "records": records(topic),
-            "bytes": bytes(topic),
-            "bytes_in_rate": bytes_in,
-            "bytes_out_rate": bytes_out,
             "compacted": topic.settings.compaction.is_some(),
             "lag": self.lag(topic),
             "groups": Value::from_iter(shown),
@@ -248,13 +281,12 @@ impl<'a> Usage<'a> {
                 item[field] = name.into();
             }
         }
-        if self.shows_leaders {
-            let led = partitions::led(topic).len();
-            item["led"] = json!({ "partitions": led });
-            for name in ["records", "bytes", "bytes_in_rate", "bytes_out_rate"] {
-                let is_whole = led == topic.partitions.len();
-                item["led"][name] = if is_whole { item[name].clone() } else { item[name].take() };
-            }
+        self.sums(topic).write(&mut item);
+        let broker = self.request.broker();
+        if broker.capabilities().moves_shards {
+            let led = Vec::from_iter(topic.partitions.iter().filter_map(|log| Extent::of(broker, log)));
+            item["led"] = json!({ "partitions": led.len() });
+            Sums::of(&led, self.request.services.rates.of_topic(topic.id)).write(&mut item["led"]);
         }
         item
     }
@@ -266,38 +298,6 @@ impl<'a> Usage<'a> {
     fn lag(&self, topic: &Topic) -> Option<i64> {
         self.groups(topic).iter().map(|(_, lag, _)| *lag).sum()
     }
-}
-
-/// This and [`bytes`] count the partitions that this broker leads.
-fn records(topic: &Topic) -> i64 {
-    (0..topic.partitions.len())
-        .filter_map(|it| partitions::led_bounds(topic, it))
-        .map(|it| it.high_watermark.0 - it.log_start.0)
-        .sum()
-}
-
-fn bytes(topic: &Topic) -> u64 {
-    topic.partitions.iter().map(|log| log.size()).sum()
-}
-
-fn list_partitions(topic: &Topic, peers: &Peers, query: &Query) -> Answer {
-    let by_size = query.choice("sort", &["partition", "bytes"])? == "bytes";
-    let ranks = (0..topic.partitions.len())
-        .map(|at| (if by_size { topic.partitions[at].size() as i64 } else { 0 }, "", at));
-    ranked_list(query, ranks.collect(), &|partition| {
-        let (size, bounds) = (topic.partitions[partition].size(), partitions::led_bounds(topic, partition));
-        let mut item = json!({
-            "partition": partition,
-            "start": bounds.map(|it| it.log_start.0),
-            "end": bounds.map(|it| it.high_watermark.0),
-            "stable": bounds.map(|it| it.last_stable.0),
-            "bytes": bounds.map(|_| size),
-        });
-        if peers.shows_leaders {
-            item["leader"] = peers.leader(Shard::of_log(topic.partitions[partition].id())).into();
-        }
-        item
-    })
 }
 
 fn check_growth(present: usize, wanted: i32) -> Result<(), Error> {

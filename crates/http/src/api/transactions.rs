@@ -34,9 +34,6 @@ pub(crate) async fn list(request: Request) -> Answer {
     let sort = query.choice("sort", &["id", "state", "started", "open_ms"])?;
     let state =
         query.text("state").map(|_| query.choice("state", &State::ALL.map(State::name))).transpose()?;
-    if broker.is_loading() {
-        return Err(Error::unavailable("the broker is taking over transactions; try again"));
-    }
     let (mut found, mut bytes, mut held) = (Vec::new(), 0_usize, try_reserve(broker.memory(), 0)?);
     let add = |it: TransactionOverview| {
         if state.is_none_or(|state| state == it.state.name())
@@ -52,7 +49,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         }
         ControlFlow::Continue(())
     };
-    if broker.list_transactions(None, add).await?.is_break() {
+    if broker.list_all_transactions(add).await?.is_break() {
         return Err(Error::unavailable("the list is too long; give search or state, or raise memory.budget"));
     }
     let now = broker.clock().wall();

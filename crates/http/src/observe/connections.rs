@@ -42,11 +42,12 @@ pub(super) fn list(connections: &Connections, rates: &Rates, query: &Query) -> A
         let key = sort(it, rates);
         (key.as_f64().map(|number| number.ceil() as u64), key.as_str().map(String::from), it.id, at)
     });
-    query.list(&mut BinaryHeap::from_iter(keys).into_sorted_vec(), |&(.., at)| {
+    let listing = query.listing(&mut BinaryHeap::from_iter(keys).into_sorted_vec(), |&(.., at)| {
         let mut item = Value::Null;
         FIELDS.iter().for_each(|(name, field)| item[name] = field(&open[at], rates));
         item
-    })
+    });
+    Ok(Reply::json(&listing?))
 }
 
 /// Tells a connection to close, without answering its pending requests.

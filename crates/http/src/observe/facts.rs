@@ -3,7 +3,7 @@
 use std::{rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{
-    Topic,
+    Broker, Topic,
     metrics::{AdapterMemory, Connection, Metrics},
     settings::BrokerSettings,
     transactions::TransactionMetrics,
@@ -12,7 +12,7 @@ use ottla_records::TimestampMs;
 use ottla_storage::{DataDir, LogMemory, Shard, StorageMetrics};
 use tokio::time::timeout;
 
-use crate::{lag::LagSnapshot, services::Services};
+use crate::{api::partitions::led_bounds, lag::LagSnapshot, services::Services};
 
 /// About how much memory the name of a topic and its entries in the broker's tables take.
 const LISTED_BYTES: usize = 464;
@@ -73,7 +73,7 @@ impl<'a> Facts<'a> {
     pub(super) fn of(services: &'a Services) -> Self {
         let (broker, topics) = (services.broker(), services.broker().topics());
         Self {
-            topics: topics.all().map(|topic| TopicFacts::of(topic)).collect(),
+            topics: topics.all().map(|topic| TopicFacts::of(broker, topic)).collect(),
             share: Share {
                 moves: broker.capabilities().moves_shards,
                 brokers: broker.is_in_touch().then(|| broker.view().nodes.len()),
@@ -120,15 +120,15 @@ pub(super) struct TopicFacts {
 }
 
 impl TopicFacts {
-    fn of(topic: &Topic) -> Self {
+    fn of(broker: &Broker, topic: &Topic) -> Self {
         let memory = LogMemory { state: size_of_val(topic) + LISTED_BYTES, records: 0 };
         let mut sum = Self { name: topic.name.clone(), size: 0, memory, unstable: 0 };
         for log in &topic.partitions {
-            let (memory, bounds) = (log.memory(), log.bounds());
+            let (memory, bounds) = (log.memory(), led_bounds(broker, log));
             sum.size += log.size();
             sum.memory.state += memory.state;
             sum.memory.records += memory.records;
-            sum.unstable += bounds.high_watermark.0 - bounds.last_stable.0;
+            sum.unstable += bounds.map_or(0, |it| it.high_watermark.0 - it.last_stable.0);
         }
         sum
     }

@@ -16,15 +16,17 @@ use crate::{
     api::{dead_letters::MARK_PREFIX, waiting::Waiting},
     bootstrap::quoted,
     lag::LagSnapshot,
-    reply::Reply,
 };
 
 const LAG_MAX: i64 = 10_000;
 const TRANSACTION_SECONDS_MAX: f64 = 300.0;
 /// How many findings of one kind are listed. The report counts the rest.
-const KIND_ITEMS_MAX: usize = 5;
+pub(super) const KIND_ITEMS_MAX: usize = 5;
 
-/// The findings: errors, then the lag of running groups, then other warnings, then notes.
+/// The kinds that belong to no single broker.
+const SHARED_KINDS: [&str; 4] = ["live_lag", "stopped_lag", "held_records", "waiting_limit"];
+
+/// The findings of this broker, with the lag of running groups first. Only one broker must get `lag` and `waiting`.
 pub(super) fn report(
     facts: &Facts<'_>,
     history: &History,
@@ -32,11 +34,10 @@ pub(super) fn report(
     waiting: &[Waiting],
     visible: Visible<'_>,
     command_flags: &str,
-) -> Reply {
+) -> Value {
     let mut findings = Findings { items: Vec::new(), folds: Map::new(), visible, command_flags };
-    let scope = if facts.share.moves { " on this broker's partitions" } else { "" };
     if let Some(lag) = lag {
-        findings.lagging(lag, true, scope);
+        findings.lagging(lag, true);
     }
     match &facts.gauges.storage.bucket {
         _ if facts.share.brokers.is_none() => findings.add("out_of_touch", 
@@ -45,7 +46,7 @@ pub(super) fn report(
             "It serves no partitions and no groups until it has caught up with the database again. Its log has the reason.",
             None,
         ),
-        Some(bucket) => findings.bucket(bucket),
+        Some(bucket) => findings.bucket(bucket, facts.settings.cluster.bucket.is_some()),
         None => findings.disk(facts),
     }
     findings.certificates(facts);
@@ -56,14 +57,16 @@ pub(super) fn report(
     findings.waiting_limit(facts, waiting);
     if let Some(lag) = lag {
         findings.group_limit(lag);
-        findings.lagging(lag, false, scope);
+        findings.lagging(lag, false);
     }
     findings.full_windows(facts);
     findings.notes(facts, history);
-    findings.items.sort_by_key(|it| it["severity"] != "error");
-    Reply::json(
-        &json!({ "items": findings.items, "folds": findings.folds, "disk": disk::report(facts, history) }),
-    )
+    for item in findings.items.iter_mut().filter(|_| facts.share.moves) {
+        if !SHARED_KINDS.iter().any(|kind| item["kind"] == *kind) {
+            item["broker"] = facts.settings.node_id.into();
+        }
+    }
+    json!({ "items": findings.items, "folds": findings.folds, "disk": disk::report(facts, history) })
 }
 
 struct Findings<'a> {
@@ -116,13 +119,17 @@ impl Findings<'_> {
         }
     }
 
-    fn bucket(&mut self, bucket: &BucketMetrics) {
-        let command = Some(self.here("ottla doctor --cluster URL --bucket URL"));
+    fn bucket(&mut self, bucket: &BucketMetrics, has_bucket: bool) {
+        let (title, command) = match has_bucket {
+            true => ("The bucket fails", "ottla doctor --cluster URL --bucket URL"),
+            false => ("The database cannot store records", "ottla doctor --cluster URL"),
+        };
+        let command = Some(self.here(command));
         if bucket.is_failing {
             let detail = "Large batches are refused, and older records cannot be read. Small batches go on. The broker's log has the error.";
-            self.add("bucket_fails", "error", "The bucket fails", detail, command);
+            self.add("bucket_fails", "error", title, detail, command);
         } else if bucket.runs > bucket.runs_max / 10 * 9 {
-            let detail = "Producers wait when its index is full. Look for a slow bucket, or restart the broker with a larger budget.";
+            let detail = "Producers wait when its index is full. Look for a slow bucket or database, or restart the broker with a larger budget.";
             self.add("merging_behind", "warning", "Merging does not keep up", detail, command);
         }
     }
@@ -176,6 +183,10 @@ impl Findings<'_> {
         let storage = &facts.gauges.storage;
         let Some(failure) = &storage.compaction_failure else { return };
         let (advice, command) = match storage.bucket {
+            Some(_) if facts.settings.cluster.bucket.is_none() => (
+                "Look for damage in the database.",
+                Some("ottla cluster check --records --cluster URL".into()),
+            ),
             Some(_) => (
                 "Look for damage in the bucket.",
                 Some("ottla cluster check --records --cluster URL --bucket URL".into()),
@@ -357,7 +368,7 @@ impl Findings<'_> {
     }
 
     /// The groups with members, or those without, that are furthest behind.
-    fn lagging(&mut self, lag: &LagSnapshot, has_members: bool, scope: &str) {
+    fn lagging(&mut self, lag: &LagSnapshot, has_members: bool) {
         let (kind, state, detail, words) = match has_members {
             true => (
                 "live_lag",
@@ -377,14 +388,19 @@ impl Findings<'_> {
         let groups = lag.groups.iter().filter(|it| !it.overview.id.starts_with(MARK_PREFIX));
         let sums = groups.filter(|it| has_members == (it.overview.members > 0)).map(|group| {
             let topics = group.topics.iter().filter(|it| visible(ResourceKind::Topic, &it.name));
-            (topics.fold(0, |sum: i64, it| sum.saturating_add(it.led)), &*group.overview.id)
+            let bound = if topics.clone().all(|it| it.whole().is_some()) { "" } else { "at least " };
+            (
+                topics.map(|it| it.whole().unwrap_or(it.led)).fold(0, i64::saturating_add),
+                &*group.overview.id,
+                bound,
+            )
         });
         let mut behind = BinaryHeap::from_iter(
-            sums.filter(|(sum, group)| *sum > LAG_MAX && visible(ResourceKind::Group, group)),
+            sums.filter(|(sum, group, _)| *sum > LAG_MAX && visible(ResourceKind::Group, group)),
         );
-        self.fold(kind, behind.len(), &format!("{state} groups are behind{scope}"));
-        for (sum, group) in (0..KIND_ITEMS_MAX).map_while(|_| behind.pop()) {
-            let title = format!("Group {group:?} is {sum} records behind{scope}");
+        self.fold(kind, behind.len(), &format!("{state} groups are behind"));
+        for (sum, group, bound) in (0..KIND_ITEMS_MAX).map_while(|_| behind.pop()) {
+            let title = format!("Group {group:?} is {bound}{sum} records behind");
             self.add(kind, "warning", &title, detail, about(&self.here(words), group));
         }
     }

@@ -5,10 +5,16 @@
 use std::collections::VecDeque;
 
 use ottla_storage::{Clock, Histogram};
-use serde_json::{Map, Value, json};
 
-use super::{facts::Gauges, memory, process, rates::Traffic, tracks::Span};
-use crate::{lag::LagSnapshot, reply::Reply};
+use super::{
+    facts::Gauges,
+    memory,
+    plots::{Plots, rounded},
+    process,
+    rates::Traffic,
+    tracks::Span,
+};
+use crate::lag::LagSnapshot;
 
 /// The series that show the growth of a counter per second.
 const RATES: [&str; 9] = [
@@ -23,13 +29,13 @@ const RATES: [&str; 9] = [
     "long_memory_waits",
 ];
 /// The series that show the greatest value in a step.
-const LEVELS: [&str; 5] = ["lag", "connections", "resident", "memory_used", "stored_bytes"];
+pub(super) const LEVELS: [&str; 5] = ["lag", "connections", "resident", "memory_used", "stored_bytes"];
 /// The place of `stored_bytes` in a point.
 const STORED: usize = RATES.len() + LEVELS.len() - 1;
 /// The growth of the topics is unknown until it has been measured for this many seconds. One burst would dominate a shorter time.
 const GROWTH_SECONDS_MIN: u64 = 3600;
 /// The series of the time for a produce request.
-const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
+pub(super) const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
 
 /// The values of these series, in this order. NaN means unknown.
 type Point = [f64; RATES.len() + LEVELS.len() + QUANTILES.len()];
@@ -120,34 +126,24 @@ impl History {
         (self.seconds.points.capacity() + self.minutes.points.capacity()) * size_of::<Point>()
     }
 
-    pub(super) fn report(&mut self, span: Span, clock: &dyn Clock) -> Reply {
+    pub(super) fn report(&mut self, span: Span, clock: &dyn Clock) -> Plots {
         self.wake(clock.monotonic().as_secs());
         let (steps, step_ms) = match span {
             Span::Short => (&self.seconds, 1000),
             Span::Long => (&self.minutes, 60_000),
         };
         let end = date_of_start(clock) + steps.end as i64 * step_ms;
-        let time = Value::from_iter((0..steps.points.len() as i64).rev().map(|back| end - back * step_ms));
-        let values = |at: usize| Value::from_iter(steps.points.iter().map(|point| rounded(point[at])));
+        let time = Vec::from_iter((0..steps.points.len() as i64).rev().map(|back| end - back * step_ms));
+        let values = |at: usize| Vec::from_iter(steps.points.iter().map(|point| rounded(point[at])));
         let names = RATES.into_iter().chain(LEVELS).chain(QUANTILES.map(|(name, _)| name));
-        let mut report = json!({ "step_ms": step_ms, "time": time });
-        let mut series = Map::new();
-        for (at, name) in names.enumerate() {
-            series.insert(name.into(), values(at));
-        }
-        report["series"] = series.into();
-        Reply::json(&report)
+        let series = names.enumerate().map(|(at, name)| (name.into(), values(at))).collect();
+        Plots { step_ms, time, series, incomplete: None, broker_left: None }
     }
 }
 
 /// The date at which the monotonic clock was zero, in milliseconds.
 pub(super) fn date_of_start(clock: &dyn Clock) -> i64 {
     clock.wall().0 - clock.monotonic().as_millis() as i64
-}
-
-/// A value as a report has it.
-pub(super) fn rounded(value: f64) -> f64 {
-    (value * 1e3).round() / 1e3
 }
 
 /// Points at equal distances.

@@ -118,6 +118,7 @@ fn mqtt(out: &mut Exposition, mqtt: &MqttMetrics) {
         "Records of routed topics that are not valid MQTT messages.",
     )
     .value(&mqtt.skipped_records.get());
+    out.gauge("ottla_mqtt_active", "1 while this broker takes MQTT clients.").value(&mqtt.active.get());
     out.gauge("ottla_mqtt_sessions", "MQTT sessions, connected or not.").value(&mqtt.sessions.get());
     out.gauge("ottla_mqtt_subscriptions", "The filters of all MQTT sessions.")
         .value(&mqtt.subscriptions.get());

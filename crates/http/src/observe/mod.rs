@@ -1,4 +1,4 @@
-//! Reports about the broker: metrics, memory, history, findings and connections.
+//! Reports about the brokers: metrics, memory, history, findings and connections.
 //!
 //! | module | contents |
 //! |---|---|
@@ -9,8 +9,10 @@
 //! | `trends`, `tracks` | the history of each topic and group, and the table that limits its memory |
 //! | `metrics`, `exposition` | the list of metrics, and Prometheus's format |
 //! | `exporters` | the metrics under the names of exporters for Apache Kafka |
-//! | `memory`, `findings`, `disk`, `connections` | one report each |
+//! | `memory`, `findings`, `disk`, `connections`, `brokers` | one report each |
+//! | `plots`, `merged` | join the histories and the findings of all brokers |
 
+mod brokers;
 mod connections;
 mod disk;
 mod exporters;
@@ -19,7 +21,9 @@ mod facts;
 mod findings;
 mod history;
 mod memory;
+mod merged;
 mod metrics;
+mod plots;
 mod process;
 mod queues;
 mod rates;
@@ -27,24 +31,28 @@ mod sampler;
 mod tracks;
 mod trends;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 
 use ottla_engine::rules::{Operation, ResourceKind};
+use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use self::{
     exporters::{Exporters, jmx, kafka_exporter},
     facts::Facts,
     history::History,
     metrics::LagSeries,
+    plots::Plots,
     queues::QueueFacts,
     tracks::Span,
     trends::{Subject, Trends},
 };
-pub(crate) use self::{rates::Rates, sampler::sample};
+pub(crate) use self::{plots::note_departures, rates::Rates, sampler::sample};
 use crate::{
     api::topics,
+    cluster::{Missing, forward},
     reply::{Answer, Error, Reply},
-    request::{CLUSTER, Request},
+    request::{CLUSTER, Request, Scope},
     services::Services,
 };
 
@@ -55,6 +63,8 @@ pub(crate) struct Observed {
     trends: RefCell<Trends>,
     lag_series: RefCell<LagSeries>,
     exporters: Exporters,
+    /// When a broker last left the cluster.
+    broker_left: Cell<Option<i64>>,
 }
 
 pub(crate) async fn metrics(request: Request) -> Answer {
@@ -79,33 +89,73 @@ pub(crate) async fn memory(request: Request) -> Answer {
 
 pub(crate) async fn history(request: Request) -> Answer {
     let (services, broker, query) = (&request.services, request.broker(), &request.query);
-    let span = if query.choice("range", &["10m", "24h"])? == "10m" { Span::Short } else { Span::Long };
+    let (span, minutes) = if query.choice("range", &["10m", "24h"])? == "10m" {
+        (Span::Short, 10)
+    } else {
+        (Span::Long, 24 * 60)
+    };
     let (topic, group) = (query.text("topic"), query.text("group"));
-    if topic.is_none() && group.is_none() {
+    let has_subject = topic.is_some() || group.is_some();
+    if !has_subject {
         admit(&request, Operation::Describe)?;
-        return Ok(services.observed.history.borrow_mut().report(span, &**broker.clock()));
     }
     group.map_or(Ok(()), |id| request.check(Operation::Describe, ResourceKind::Group, id))?;
     let topic = topic.map(|name| topics::find(&request, Operation::Describe, name)).transpose()?;
-    broker.metrics().note_activity();
-    let lag = facts::lag(services).await;
-    let subject = Subject { topic: topic.as_deref(), group, visible: &|kind, name| request.sees(kind, name) };
-    let mut trends = services.observed.trends.borrow_mut();
-    Ok(trends.report(&subject, span, &broker.topics(), lag.as_deref(), &**broker.clock()))
+    let asking = forward::parts::<Plots>(&request);
+    let mut own = if has_subject {
+        broker.metrics().note_activity();
+        let lag = facts::lag(services).await;
+        let subject =
+            Subject { topic: topic.as_deref(), group, visible: &|kind, name| request.sees(kind, name) };
+        let mut trends = services.observed.trends.borrow_mut();
+        trends.report(&subject, span, &broker.topics(), lag.as_deref(), &**broker.clock())
+    } else {
+        services.observed.history.borrow_mut().report(span, &**broker.clock())
+    };
+    own.broker_left = services.observed.broker_left.get().filter(|_| request.scope != Scope::Broker);
+    if let Scope::Part { brokers } = request.scope {
+        own.coarsen(brokers, minutes * 60_000);
+        return Reply::of(&own);
+    }
+    let others = asking.await;
+    own.coarsen(others.parts.len() + 1, minutes * 60_000);
+    let sum = own.sum(&Vec::from_iter(others.parts.iter().map(|(_, it)| it)), others.missing.is_empty());
+    Ok(others.missing.reply(json!(sum)))
 }
 
 pub(crate) async fn findings(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
-    let (lag, waiting) = tokio::join!(facts::lag(services), queues::waiting(services.broker()));
-    let visible = |kind, name: &str| request.allows(Operation::Describe, kind, name);
-    Ok(findings::report(
-        &Facts::of(services),
-        &services.observed.history.borrow(),
-        lag.as_deref(),
-        &waiting.unwrap_or_default(),
-        &visible,
-        &request.command_flags,
-    ))
+    let report = |lag, waiting| {
+        let (facts, visible) = (Facts::of(services), |kind, name: &str| request.sees(kind, name));
+        findings::report(
+            &facts,
+            &services.observed.history.borrow(),
+            lag,
+            waiting,
+            &visible,
+            &request.command_flags,
+        )
+    };
+    if request.is_part() {
+        return Ok(Reply::json(&report(None, &[])));
+    }
+    let (survey, waiting, others) = tokio::join!(
+        timeout(facts::LAG_PATIENCE, services.survey()),
+        queues::waiting(services.broker()),
+        forward::parts::<Value>(&request),
+    );
+    let (lag, waiting) = (survey.ok().map(|it| it.lag), waiting.unwrap_or_default());
+    // One finding explains all gaps of a broker that is out of touch.
+    let silent = if services.broker().is_in_touch() { &others.missing } else { &Missing::default() };
+    Ok(Reply::json(&merged::findings(&report(lag.as_deref(), &waiting), &others.parts, silent)))
+}
+
+pub(crate) async fn brokers(request: Request) -> Answer {
+    let own = brokers::own(admit(&request, Operation::Describe)?);
+    if request.is_part() {
+        return Ok(Reply::json(&own));
+    }
+    brokers::list(&request, &own, &forward::parts(&request).await)
 }
 
 pub(crate) async fn connections(request: Request) -> Answer {

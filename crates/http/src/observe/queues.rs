@@ -50,7 +50,7 @@ impl QueueFacts {
                 facts.is_complete = false;
                 break;
             };
-            positions.retain(|it| it.end.is_some());
+            positions.retain(|it| it.is_led);
             for positions in positions.chunk_by(|one, other| one.topic == other.topic) {
                 facts.pairs.push(Pair {
                     group: group.id.clone(),

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_engine::Broker;
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -27,13 +28,29 @@ pub(crate) async fn sample(services: Weak<Services>) {
         sleep(Duration::from_millis((1005 - clock.monotonic().subsec_millis()).into())).await;
         let Some(running) = services.upgrade() else { return };
         if !take(running, &mut last).await {
-            let _ = timeout(IDLE_STEP, broker.metrics().activity()).await;
+            let _ = timeout(IDLE_STEP, activity(&broker)).await;
             last = Duration::from_secs(clock.monotonic().as_secs());
             if let Some(running) = services.upgrade() {
                 running.observed.history.borrow_mut().wake(last.as_secs());
                 running.observed.trends.borrow_mut().wake(last);
             }
         }
+    }
+}
+
+/// Waits until a client does something. Batches that another broker relays pass only through the storage, which wakes nobody.
+async fn activity(broker: &Broker) {
+    let relayed = async {
+        let commits = || broker.storage().metrics().wal_commits.counts;
+        let before = commits();
+        while commits() == before {
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = broker.metrics().activity() => {}
+        () = relayed, if broker.cluster().is_some() => {}
     }
 }
 

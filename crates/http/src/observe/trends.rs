@@ -10,15 +10,15 @@ use std::{
 
 use ottla_engine::{Topic, Topics, rules::ResourceKind};
 use ottla_storage::Clock;
-use serde_json::{Value, json};
 
 use super::{
     Visible,
-    history::{date_of_start, rounded},
+    history::date_of_start,
+    plots::{Plots, rounded},
     rates::{Rates, traffic},
     tracks::{Measure, Need, Reading, STEP_SECONDS, Span, Tracks},
 };
-use crate::{lag::LagSnapshot, reply::Reply};
+use crate::lag::LagSnapshot;
 
 /// How long a topic or group counts as watched after a request.
 const WATCH_TIME: Duration = Duration::from_secs(120);
@@ -111,11 +111,13 @@ impl Trends {
         topics: &Topics,
         lag: Option<&LagSnapshot>,
         clock: &dyn Clock,
-    ) -> Reply {
+    ) -> Plots {
         let (mut pair_keys, mut read) = (Vec::new(), Vec::from_iter(subject.topic));
-        for (group, topic) in lag.into_iter().flat_map(LagSnapshot::own_pairs) {
-            if subject.includes(&group.id, &topic.name) {
-                pair_keys.push(self.hasher.hash_one((&*group.id, &*topic.name)));
+        for group in lag.into_iter().flat_map(|it| &it.groups) {
+            let id = &*group.overview.id;
+            for topic in group.topics.iter().filter(|it| subject.includes(id, &it.name)) {
+                pair_keys
+                    .extend((topic.own_partitions > 0).then(|| self.hasher.hash_one((id, &*topic.name))));
                 read.extend(topics.named(&topic.name).filter(|_| subject.topic.is_none()).map(|it| &**it));
             }
         }
@@ -136,18 +138,20 @@ impl Trends {
             |at| sums(span, end, &topic_keys, 0.0, &|key, step| self.topics.value(key, at, span, step));
         let of_pairs =
             |at| sums(span, end, &pair_keys, f64::NAN, &|key, step| self.pairs.value(key, at, span, step));
-        Reply::json(&json!({
-            "step_ms": span.stride() * STEP_SECONDS * 1000,
-            "time": Value::from_iter(time),
-            "series": {
-                "bytes_in": of_topics(0),
-                "bytes_out": of_topics(1),
-                "records_in": of_topics(2),
-                "records_committed": of_pairs(0),
-                "lag": of_pairs(1),
-            },
-            "incomplete": is_incomplete,
-        }))
+        let series = [
+            ("bytes_in", of_topics(0)),
+            ("bytes_out", of_topics(1)),
+            ("records_in", of_topics(2)),
+            ("records_committed", of_pairs(0)),
+            ("lag", of_pairs(1)),
+        ];
+        Plots {
+            step_ms: (span.stride() * STEP_SECONDS * 1000) as i64,
+            time: time.collect(),
+            series: series.into_iter().map(|(name, values)| (name.into(), values)).collect(),
+            incomplete: Some(is_incomplete),
+            broker_left: None,
+        }
     }
 
     /// Gives these keys tracks from the next step on. A sum needs all of them, so it is all or none.
@@ -169,7 +173,13 @@ impl Subject<'_> {
 }
 
 /// The sum over the keys in each step. It is `empty` if none has a value, and null if one is unknown.
-fn sums(span: Span, end: u64, keys: &[u64], empty: f64, value: &dyn Fn(u64, u64) -> Option<f32>) -> Value {
+fn sums(
+    span: Span,
+    end: u64,
+    keys: &[u64],
+    empty: f64,
+    value: &dyn Fn(u64, u64) -> Option<f32>,
+) -> Vec<Option<f64>> {
     let sum = |step| {
         let mut sum = None;
         for value in keys.iter().filter_map(|key| value(*key, step)) {

@@ -1,16 +1,16 @@
-//! Each broker shows its own share, and names the broker that has the rest.
+//! Each broker's API shows the whole cluster, and its metrics show its share.
 
-use std::thread;
+use std::{fs, thread};
 
 use ottla_client::{Record, admin::NewTopic, block_on};
-use ottla_testing_internal::eventually;
+use ottla_testing_internal::{Signal, eventually};
 use serde_json::{Value, json};
 
 use super::site::{Site, connect, metric};
 
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-fn figures_add_up_over_the_brokers_and_errors_name_the_right_one() {
+fn metrics_add_up_and_each_broker_shows_the_whole() {
     let mut site = Site::new();
     let brokers = site.start::<2>();
     let kafka = connect(&brokers[0].broker);
@@ -28,61 +28,28 @@ fn figures_add_up_over_the_brokers_and_errors_name_the_right_one() {
     assert_eq!(["ottla_topics", "ottla_partitions", "ottla_cluster_brokers"].map(sum), [1, 2, 4]);
     assert_eq!(sum(r#"ottla_topic_size_bytes{topic="a"}"#), 6 * 69);
 
-    let mut groups = 0;
-    for (me, web) in (1..).zip(&brokers) {
+    for web in &brokers {
         assert_eq!((web.status("/readyz"), metric(web, "ottla_wal_bytes")), (200, None));
         assert_eq!(web.get("/api/v1/broker")["brokers"], 2);
         let topic = web.get("/api/v1/topics/a");
-        assert_eq!([&topic["records"], &topic["bytes"], &topic["lag"]], [&Value::Null; 3]);
+        assert_eq!([&topic["records"], &topic["bytes"], &topic["lag"]], [6, 6 * 69, 3]);
         assert_eq!([&topic["led"]["records"], &topic["group_count"]], [3, 1]);
-        let partitions = web.get("/api/v1/topics/a/partitions")["items"].take();
-        let (own, other) = if partitions[0]["leader"] == me { (0, 1) } else { (1, 0) };
-        assert_eq!(partitions[own]["end"], 3);
-        let unknown = json!({"partition": other, "leader": 3 - me, "start": null, "end": null, "stable": null, "bytes": null});
-        assert_eq!(partitions[other], unknown);
-
-        let check_misdirected = |method, path: &str, body: Value, does: &str| {
-            let error = format!("broker {} on 127.0.0.1 {does}, and this is broker {me}", 3 - me);
-            let (status, answer) = web.call(method, path, &body);
-            assert!(
-                status == 421 && answer["error"].as_str().unwrap().starts_with(&error),
-                "{status} {answer}"
-            );
-        };
-        let (records, leads) = ("/api/v1/topics/a/records", format!("leads partition {other} of \"a\""));
-        check_misdirected("GET", &format!("{records}?partition={other}"), Value::Null, &leads);
-        check_misdirected("POST", records, json!({"records": [{"partition": other, "value": "x"}]}), &leads);
-        // The hashes of this key choose both partitions.
-        check_misdirected("GET", "/api/v1/topics/a/last?key=foobar", Value::Null, &leads);
-        for query in ["", "?order=oldest&time=1"] {
-            let text = web
-                .request("GET", &format!("{records}{query}"), &[], &[])
-                .body_mut()
-                .read_to_string()
-                .unwrap();
-            assert_eq!(text.matches(r#""type":"record""#).count(), 3, "{text}");
-            assert!(
-                text.contains("leads 1 of the 2 partitions") && text.contains(r#""reason":"complete""#),
-                "{text}"
-            );
-        }
-
-        if web.get("/api/v1/groups")["total"] == 1 {
-            groups += 1;
-            assert_eq!(web.get("/api/v1/groups/g")["lag"], Value::Null);
-            let offsets = web.get("/api/v1/groups/g/offsets")["items"].take();
-            assert_eq!([&offsets[own]["lag"], &offsets[other]["lag"]], [&json!(2 - own), &Value::Null]);
-            check_misdirected("POST", "/api/v1/groups/g/offsets", json!({"to": "latest"}), &leads);
-        } else {
-            check_misdirected("GET", "/api/v1/groups/g", Value::Null, "coordinates the group \"g\"");
-        }
-        let (_, answer) = web.call("POST", records, &json!({"records": [{"value": "x"}, {"value": "y"}]}));
-        assert_eq!(
-            answer["offsets"],
-            json!([{"partition": own, "offset": 3}, {"partition": own, "offset": 4}])
-        );
+        assert_eq!(web.get("/api/v1/groups/g")["lag"], 3);
+        let text =
+            web.request("GET", "/api/v1/topics/a/records", &[], &[]).body_mut().read_to_string().unwrap();
+        assert_eq!(text.matches(r#""type":"record""#).count(), 6, "{text}");
     }
-    assert_eq!(groups, 1);
+    for (offset, web) in (3..).zip(&brokers) {
+        let records = [0, 1].map(|partition| json!({"partition": partition, "value": "x"}));
+        let (_, answer) = web.call("POST", "/api/v1/topics/a/records", &json!({"records": records}));
+        assert_eq!([0, 1].map(|at| &answer["offsets"][at]["offset"]), [offset; 2], "{answer}");
+    }
+
+    brokers[1].broker.signal(Signal::STOP);
+    let topic = brokers[0].get("/api/v1/topics/a");
+    brokers[1].broker.signal(Signal::CONT);
+    assert_eq!(topic["missing"][0]["broker"], 2, "{topic}");
+    assert!(eventually(|| brokers[0].get("/api/v1/topics/a")["records"] == 10));
 
     site.postgres.stop();
     assert!(eventually(|| brokers[0].status("/readyz") == 503));
@@ -111,4 +78,35 @@ fn two_brokers_change_one_topic_at_once() {
         let both = format!("SELECT setting_values = ARRAY['{value}', '{value}']::bytea[] FROM ottla.topic");
         assert_eq!(site.sql(&both), "t", "a change was lost in round {round}");
     }
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_change_through_either_broker_needs_the_permission_and_is_audited_once() {
+    let site = Site::new();
+    let brokers = site.start::<2>();
+    assert_eq!(brokers[0].call("POST", "/api/v1/topics", &json!({"name": "a", "partitions": 2})).0, 201);
+    let rule = json!({"principal": "User:ANONYMOUS", "host": "127.0.0.1", "operation": "READ", "resource_type": "GROUP", "name": "g"});
+    assert_eq!(brokers[0].call("POST", "/api/v1/permissions", &json!({"permissions": [rule]})).0, 200);
+    for web in &brokers {
+        assert_eq!(
+            web.call("POST", "/api/v1/groups/g/offsets", &json!({"topic": "a", "to": "latest"})).0,
+            200
+        );
+        assert_eq!(web.call("DELETE", "/api/v1/groups/g", &Value::Null).0, 403);
+        assert_eq!(web.call("DELETE", "/api/v1/topics/a/records", &Value::Null).0, 200);
+        assert_eq!(
+            web.call("DELETE", "/api/v1/users/ann/connections", &Value::Null),
+            (200, json!({"connections": 0}))
+        );
+    }
+    let log = brokers
+        .map(|web| {
+            web.broker.stop(Signal::TERM);
+            fs::read_to_string(web.dir.path().join("log")).unwrap()
+        })
+        .concat();
+    let lines =
+        ["reset the offsets of a group", "denied", "deleted records of a topic", "disconnected a user"];
+    assert_eq!(lines.map(|it| log.matches(it).count()), [2; 4], "{log}");
 }

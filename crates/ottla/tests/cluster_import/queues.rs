@@ -1,11 +1,9 @@
 //! A cluster continues the queues of a single broker, and sends dead letters to the partitions of other brokers.
 
-use std::process::Command;
-
 use ottla_testing_internal::{Signal, eventually};
 use serde_json::json;
 
-use super::site::{Site, metric};
+use super::site::{AUTHORIZER, Site, metric};
 use crate::http::{
     queues::{LETTERS, RESEND, check_continues, client, fill, post, records},
     web::Web,
@@ -24,7 +22,7 @@ fn an_import_carries_share_groups_schedules_and_waiting_records() {
     assert_eq!(post(&first, RESEND, json!({}))["sent"], 1);
     assert_eq!(records(&first, "t")[5..], ["b B"]);
 
-    let brokers = [first, site.start_one(&["--node-id", "2"])];
+    let brokers = [first, site.start_one(&[AUTHORIZER, &["--node-id", "2"]].concat())];
     assert!(eventually(|| brokers.iter().all(|web| metric(web, "ottla_cluster_shards") == Some(512))));
     let sum = |series| brokers.iter().filter_map(|web| metric(web, series)).sum::<i64>();
     assert!(eventually(|| sum(r#"ottla_group_lag_records{group="q",topic="t"}"#) == 3));
@@ -33,7 +31,8 @@ fn an_import_carries_share_groups_schedules_and_waiting_records() {
     // The broker that does not lead the source gets a letter with a copy, and one without.
     let leads = |web: &Web, topic: &str| {
         let partitions = web.get(&format!("/api/v1/topics/{topic}/partitions"))["items"].take();
-        partitions.as_array().unwrap().iter().position(|it| !it["end"].is_null())
+        let me = web.get("/api/v1/broker")["node_id"].take();
+        partitions.as_array().unwrap().iter().position(|it| it["leader"] == me)
     };
     let [leader, other] =
         if leads(&brokers[0], "t").is_some() { [0, 1] } else { [1, 0] }.map(|at| &brokers[at]);
@@ -48,21 +47,15 @@ fn an_import_carries_share_groups_schedules_and_waiting_records() {
     let letters = [Some("copy"), None]
         .map(|it| json!({"partition": leads(other, "dlq.wide"), "value": it, "headers": headers}));
     post(other, "/api/v1/topics/dlq.wide/records", json!({"records": letters}));
-    for has_sent in [true, false] {
-        let (status, answer) = other.call("POST", RESEND, &json!({}));
-        assert_eq!(
-            (status, answer["error"].as_str().unwrap().ends_with("before that: 1")),
-            (409, has_sent),
-            "{answer}"
-        );
+    for web in &brokers {
+        let (letters, group) = (web.get(LETTERS), web.get("/api/v1/groups/q"));
+        assert_eq!([&letters["items"][1]["offset"], &letters["other_partitions"]], [1, 0], "{letters}");
+        assert!(group["lag"] == 3 && group["in_flight"].is_i64() && group["oldest_ms"].is_i64(), "{group}");
     }
-    assert!(eventually(|| records(leader, "t")[6..] == ["copy"]));
-
-    let error = other.call("POST", RESEND, &json!({})).1["error"].take();
-    for command in error.as_str().unwrap().split('`').skip(1).step_by(2) {
-        let line = command.replace("ottla ", concat!("'", env!("CARGO_BIN_EXE_ottla"), "' "));
-        assert!(Command::new("sh").args(["-c", &line]).status().unwrap().success(), "{line}");
-    }
-    assert_eq!(records(leader, "t")[6..], ["copy", "a A"]);
+    assert_eq!(
+        post(leader, RESEND, json!({})),
+        json!({"sent": 2, "skipped": 0, "more": false, "other_partitions": 0})
+    );
+    assert!(eventually(|| records(other, "t")[6..] == ["copy", "a A"]));
     assert_eq!(post(other, RESEND, json!({}))["sent"], 0);
 }

@@ -70,7 +70,10 @@ impl Site {
     /// Starts one more broker, with these arguments.
     pub fn start_one(&self, more: &[&str]) -> Web {
         let (dir, args) = (dir(), ["--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0"]);
-        let broker = Ottla::spawn(dir.path(), self.aim(command(dir.path(), &args).args(more)));
+        let broker = Ottla::spawn(
+            dir.path(),
+            self.aim(command(dir.path(), &args).args(more)).env("OTTLA_LOG", "info,ottla_audit=info"),
+        );
         let url = broker.line("console").unwrap().split(' ').next().unwrap().to_owned();
         let agent = Agent::config_builder().http_status_as_error(false).proxy(None).build().into();
         Web { broker, dir, url, headers: Vec::new(), agent }

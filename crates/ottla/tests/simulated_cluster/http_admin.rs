@@ -9,30 +9,27 @@ use serde_json::{Value, json};
 use super::site::{Member, Site, until};
 use crate::cli::shell::Shell;
 
-fn get(member: &Member, path: &str) -> Value {
+pub fn get(member: &Member, path: &str) -> Value {
     let (status, text) = member.get(&format!("/api/v1/{path}"));
     assert_eq!(status, 200, "{path}: {text}");
     text.parse().unwrap()
 }
 
-fn create(member: &Member, partitions: usize) {
+pub fn create(member: &Member, partitions: usize) {
     assert_eq!(member.call("POST", "/api/v1/topics", &json!({"name": "a", "partitions": partitions})).0, 201);
 }
 
 #[test]
-fn a_broker_empties_no_topic_of_which_it_leads_only_a_part() {
+fn a_broker_empties_a_topic_of_which_it_leads_only_a_part() {
     simulate(1, |_| {
         let site = Site::new();
         let [one, _other] = site.start();
         create(&one, 32);
-        let records = json!({"records": [{"value": "v"}]});
+        let records = json!({"records": vec![json!({"value": "v"}); 32]});
         assert_eq!(one.call("POST", "/api/v1/topics/a/records", &records).0, 200);
-        let (status, text) = one.call("DELETE", "/api/v1/topics/a/records", &Value::Null);
-        assert!(
-            status == 421 && text.contains("ottla topic delete-records a --before end"),
-            "{status} {text}"
-        );
-        assert_eq!(get(&one, "topics/a")["led"]["records"], 1);
+        assert_eq!(get(&one, "topics/a")["records"], 32);
+        assert_eq!(one.call("DELETE", "/api/v1/topics/a/records", &Value::Null), (200, "{}\n".into()));
+        assert_eq!(get(&one, "topics/a")["records"], 0);
     });
 }
 
@@ -55,12 +52,13 @@ fn a_transaction_of_another_coordinator_does_not_hang() {
     command.args(["produce", "a", "--transactional-id", &id]).stdin(Stdio::piped()).stderr(Stdio::null());
     let mut producer = Process::spawn(&mut command).unwrap();
     producer.write_line("v").unwrap();
-    until(|| get(leader, "open-transactions")["total"] == 1);
+    until(|| get(coordinator, "open-transactions")["total"] == 1);
 
-    let open = get(leader, "open-transactions")["items"][0].take();
+    assert_eq!(get(leader, "transactions?state=Ongoing")["items"][0]["id"], id);
+    let open = get(coordinator, "open-transactions")["items"][0].take();
     assert_eq!(json!([open["id"], open["hanging"]]), json!([id, false]));
-    assert_eq!(leader.call("DELETE", "/api/v1/open-transactions/a/0/0", &Value::Null).0, 409);
+    assert_eq!(coordinator.call("DELETE", "/api/v1/open-transactions/a/0/0", &Value::Null).0, 409);
     let abort = format!("/api/v1/transactions/{id}/abort");
-    assert_eq!([leader, coordinator].map(|it| it.call("POST", &abort, &Value::Null).0), [421, 200]);
+    assert_eq!([leader, coordinator].map(|it| it.call("POST", &abort, &Value::Null).0), [200, 409]);
     until(|| get(leader, "open-transactions")["total"] == 0);
 }

@@ -1,7 +1,7 @@
 //! The offsets of a dead-letter topic up to which a group's letters were sent again. They are the committed offsets of a consumer
 //! group without members, so an operator can see and reset them.
 //!
-//! The leader of a partition reads and writes its mark in the store itself, because it cannot ask the coordinator of that group.
+//! The leader of a partition reads and writes its mark in the store itself, so no two brokers send the same letter.
 
 use std::ops::Range;
 
@@ -20,11 +20,11 @@ pub(super) async fn unsent(
     group: &str,
     topic: &Topic,
 ) -> Result<Vec<(usize, Range<i64>)>, Error> {
-    let led = partitions::led(topic);
+    let led = partitions::led(broker, topic);
     let keys = led.iter().map(|partition| topic.offset_key(*partition as i32)).collect();
     let marks = broker.storage().groups().read_offsets(&id(group), keys).await?;
     let offsets = |partition: usize| {
-        let bounds = partitions::led_bounds(topic, partition)?;
+        let bounds = partitions::led_bounds(broker, &topic.partitions[partition])?;
         let mark = marks.binary_search_by_key(&(partition as i32), |it| it.key.partition.0);
         let start = mark.map_or(bounds.log_start, |at| marks[at].offset.max(bounds.log_start));
         Some((partition, start.0..bounds.last_stable.0))

@@ -12,7 +12,7 @@ mod mark;
 mod original;
 mod resend;
 
-use std::{sync::Arc, time::Duration};
+use std::{slice, sync::Arc, time::Duration};
 
 use ottla_engine::{
     Topic,
@@ -22,8 +22,9 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 pub(crate) use self::{mark::MARK_PREFIX, resend::resend};
-use super::{partitions, waiting::Waiting};
+use super::{partitions, peers::Peers, waiting::Waiting};
 use crate::{
+    cluster::{PATIENCE, forward},
     reply::{Answer, Error, Reply},
     request::Request,
 };
@@ -33,6 +34,9 @@ const LISTED_MAX: usize = 50;
 /// How long a list searches among the letters of other groups.
 const LIST_PATIENCE: Duration = Duration::from_secs(1);
 
+/// A leader's part of the list: the number of its partitions, its first letters, and whether there may be more.
+type Part = (usize, Vec<Value>, bool);
+
 pub(crate) async fn list(request: Request) -> Answer {
     let (broker, group) = (request.broker(), &request.names[0]);
     request.check(Operation::Describe, ResourceKind::Group, group)?;
@@ -41,15 +45,29 @@ pub(crate) async fn list(request: Request) -> Answer {
         json!({ "topic": name, "waiting": null, "items": [], "more": false, "other_partitions": 0 });
     let Some(name) = name else { return Ok(Reply::json(&answer)) };
     request.check(Operation::Read, ResourceKind::Topic, &name)?;
-    let waiting = Waiting::all(broker).await?;
-    answer["waiting"] =
-        waiting.iter().find(|it| it.has_dead_letters && it.topic == name).map(Waiting::to_json).into();
-    if let Some(topic) = broker.topics().named(&name).cloned() {
-        let (items, has_more) = first_letters(&request, &topic).await?;
-        (answer["items"], answer["more"]) = (items.into(), has_more.into());
-        answer["other_partitions"] = other_partitions(&topic).into();
+    if !request.is_part() {
+        let waiting = Waiting::all(broker).await?;
+        answer["waiting"] =
+            waiting.iter().find(|it| it.has_dead_letters && it.topic == name).map(Waiting::to_json).into();
     }
-    Ok(Reply::json(&answer))
+    let Some(topic) = broker.topics().named(&name).cloned() else { return Ok(Reply::json(&answer)) };
+    let leaders = Peers::of(broker).other_leaders(slice::from_ref(&topic));
+    let asking = forward::parts_of::<Part>(&request, &leaders, PATIENCE);
+    let (mut covered, (mut items, mut has_more)) =
+        (partitions::led(broker, &topic).len(), first_letters(&request, &topic).await?);
+    if request.is_part() {
+        return Reply::of(&(covered, items, has_more));
+    }
+    let others = asking.await;
+    for (_, (partitions, first, may_have_more)) in others.parts {
+        (covered, has_more) = (covered.saturating_add(partitions), has_more || may_have_more);
+        items.extend(first);
+    }
+    items.sort_by_key(|it| it["partition"].as_u64());
+    answer["more"] = (has_more || items.len() > LISTED_MAX).into();
+    answer["items"] = items.into_iter().take(LISTED_MAX).collect();
+    answer["other_partitions"] = topic.partitions.len().saturating_sub(covered).into();
+    Ok(others.missing.reply(answer))
 }
 
 /// The first letters that were not sent again, and whether there may be more.
@@ -69,9 +87,4 @@ async fn first_letters(request: &Request, topic: &Arc<Topic>) -> Result<(Vec<Val
         }
     }
     Ok((items, false))
-}
-
-/// How many partitions other brokers lead.
-fn other_partitions(topic: &Topic) -> usize {
-    topic.partitions.len() - partitions::led(topic).len()
 }

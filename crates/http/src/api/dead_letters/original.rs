@@ -38,11 +38,8 @@ pub(super) fn batch(
         );
         return Ok(build(&NewRecord { timestamp, key, value, headers: &headers }, limits));
     }
-    let Some(bounds) = partitions::led_bounds(topic, *partition) else {
-        let error = peers.not_leader(topic, *partition);
-        let message = format!("a letter has no copy of its record, and {}", error.message);
-        return Err(Error::new(error.status, message));
-    };
+    let bounds =
+        partitions::readable_bounds(topic, *partition).ok_or_else(|| unreadable(peers, topic, *partition))?;
     let start = bounds.log_start.0;
     if !(start..bounds.high_watermark.0).contains(offset) {
         return Ok(None);
@@ -63,6 +60,12 @@ pub(super) fn batch(
             .read(*partition, first, &mut |record, _| predates_letter |= record.timestamp <= letter.time)?;
     }
     Ok(original.filter(|_| predates_letter))
+}
+
+/// The error for an original record whose leader gives no answer.
+pub(super) fn unreadable(peers: &Peers, topic: &Topic, partition: usize) -> Error {
+    let error = peers.not_leader(topic, partition);
+    Error::new(error.status, format!("a letter has no copy of its record, and {}", error.message))
 }
 
 /// Drops the result of [`batch`] if the topic refuses its schemas. This blocks.

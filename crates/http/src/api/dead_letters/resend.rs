@@ -1,7 +1,7 @@
 //! Sends dead letters again, in steps. Each step stores its records before it moves the mark. So a failure can repeat the records
-//! of one step, but loses none.
+//! of one step, but loses none. Each leader of the dead-letter topic sends its own letters.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, slice, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -10,7 +10,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_storage::{Forward, Lane, QueueChange, Reservation};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::{
     task::spawn_blocking,
@@ -21,11 +21,14 @@ use super::{
     letter::{self, Found, Letter, STEP_BYTES, Source},
     mark,
     original::{self, Destination},
-    other_partitions,
 };
 use crate::{
     api::{UNCOUNTED_BYTES, complete, partitions, peers::Peers, reserve, topics},
     bootstrap::quoted,
+    cluster::{
+        self, Followed, forward,
+        leaders::{self, Detail},
+    },
     reply::{Answer, Error, Reply},
     request::{Request, parse_json},
 };
@@ -46,30 +49,59 @@ pub(crate) async fn resend(request: Request) -> Answer {
         let name =
             name.ok_or_else(|| Error::new(StatusCode::CONFLICT, "the group has no dead-letter topic"))?;
         let topic = topics::find(&request, Operation::Read, &name)?;
-        let turn = timeout(2 * PATIENCE, services.resending.lock()).await;
-        let _turn =
-            turn.map_err(|_| Error::unavailable("other requests are sending dead letters; try again"))?;
-        let mut resend =
-            Resend { request: &request, topic, sources: sources(&request).await?, sent: 0, skipped: 0 };
-        let outcome = resend.run().await;
-        let Resend { sent, skipped, topic, .. } = resend;
-        if sent + skipped > 0 {
-            request.audit("sent the dead letters of a group again", group);
-            services.lag.renew(services).await;
+        let sources = sources(&request).await?;
+        let own = Resend { request: &request, topic: topic.clone(), sources, sent: 0, skipped: 0 };
+        if request.is_part() {
+            return Reply::of(&own.part().await);
         }
-        let has_more = outcome.map_err(|error| match sent {
-            0 => error,
-            _ => Error::new(
-                error.status,
-                format!("{}; letters that were sent before that: {sent}", error.message),
-            ),
-        })?;
-        let others = other_partitions(&topic);
-        Ok(Reply::json(
-            &json!({ "sent": sent, "skipped": skipped, "more": has_more, "other_partitions": others }),
-        ))
+        // A leader that hangs would delay the answer, and send its letters at some later time.
+        let (_, mut missing) =
+            leaders::ask(request.broker(), &leaders::places(&topic), &Detail::None).await?;
+        let mut nodes = Peers::of(request.broker()).other_leaders(slice::from_ref(&topic));
+        nodes.retain(|node| missing.brokers().all(|(silent, _)| silent != *node));
+        let asking = forward::parts_of::<Part>(&request, &nodes, forward::WORK_PATIENCE);
+        let (own, others) = (own.part().await, asking.await);
+        let Part { partitions, sent, skipped, has_more, error } =
+            others.parts.into_iter().map(|(_, part)| part).fold(own, Part::join);
+        if sent > 0 || skipped > 0 || !others.missing.is_empty() {
+            request.audit("sent the dead letters of a group again", group);
+            services.renew_groups().await;
+        }
+        if let Some((status, mut message)) = error {
+            if sent > 0 {
+                message += &format!("; letters that were sent before that: {sent}");
+            }
+            return Err(Error::new(StatusCode::from_u16(status).map_err(Error::unavailable)?, message));
+        }
+        missing.extend(&others.missing);
+        let others = topic.partitions.len().saturating_sub(partitions);
+        Ok(missing
+            .reply(json!({ "sent": sent, "skipped": skipped, "more": has_more, "other_partitions": others })))
     }))
     .await?
+}
+
+/// The outcome in the partitions of one leader, or of several.
+#[derive(Deserialize, Serialize)]
+struct Part {
+    partitions: usize,
+    sent: usize,
+    skipped: usize,
+    has_more: bool,
+    /// The status and the message.
+    error: Option<(u16, String)>,
+}
+
+impl Part {
+    fn join(self, other: Self) -> Self {
+        Self {
+            partitions: self.partitions.saturating_add(other.partitions),
+            sent: self.sent.saturating_add(other.sent),
+            skipped: self.skipped.saturating_add(other.skipped),
+            has_more: self.has_more || other.has_more,
+            error: self.error.or(other.error),
+        }
+    }
 }
 
 /// A body that asks for something, such as a dry run, must not send anything.
@@ -109,7 +141,7 @@ async fn sources(request: &Request) -> Result<BTreeMap<Arc<str>, Arc<Topic>>, Er
     Ok(progress.into_iter().map(|it| (it.topic.name.clone(), it.topic)).collect())
 }
 
-/// No broker can send a letter without a copy if the letter and its record have different leaders. The command line reaches both.
+/// A letter without a copy cannot be sent if a broker of version 0.2.0 has its record. The command line reaches that broker.
 /// `pass` is the start of the command that moves the mark.
 fn advise(error: Error, letter: &Letter, pass: &str, flags: &str) -> Error {
     if error.status != StatusCode::MISDIRECTED_REQUEST {
@@ -129,9 +161,21 @@ fn advise(error: Error, letter: &Letter, pass: &str, flags: &str) -> Error {
 }
 
 impl Resend<'_> {
+    async fn part(mut self) -> Part {
+        let partitions = partitions::led(self.request.broker(), &self.topic).len();
+        let outcome = self.run().await;
+        let has_more = matches!(outcome, Ok(true));
+        let error = outcome.err().map(|it| (it.status.as_u16(), it.message));
+        Part { partitions, sent: self.sent, skipped: self.skipped, has_more, error }
+    }
+
     /// Sends the letters that exist now. Returns whether some are left for another request.
     async fn run(&mut self) -> Result<bool, Error> {
-        let (request, deadline) = (self.request, Instant::now() + PATIENCE);
+        let request = self.request;
+        let turn = timeout(2 * PATIENCE, request.services.resending.lock()).await;
+        let _turn =
+            turn.map_err(|_| Error::unavailable("other requests are sending dead letters; try again"))?;
+        let deadline = Instant::now() + PATIENCE;
         let (broker, group) = (request.broker(), &request.names[0]);
         for (partition, mut offsets) in mark::unsent(broker, group, &self.topic).await? {
             if !offsets.is_empty() {
@@ -158,6 +202,7 @@ impl Resend<'_> {
             letter::find(broker, group, &self.topic, partition, offsets, STEP_LETTERS).await??;
         let destinations =
             found.letters.iter().map(|it| self.destination(it)).collect::<Result<Vec<_>, _>>()?;
+        let (_followed, unreadable) = self.follow_originals(&found.letters).await;
         let (peers, memory, now) = (Peers::of(broker), broker.memory().clone(), broker.clock().wall());
         let (flags, mark) = (self.request.command_flags.clone(), quoted(&mark::id(group)));
         let pass = format!("ottla group reset-offsets {mark} --topic={}:{partition} --yes", self.topic.name);
@@ -175,7 +220,10 @@ impl Resend<'_> {
                     skipped += 1;
                     continue;
                 };
-                let batch = original::batch(letter, &destination, now, &peers, &memory);
+                let batch = match unreadable.contains(&letter.offset) {
+                    true => Err(original::unreadable(&peers, &destination.topic, letter.source.partition)),
+                    false => original::batch(letter, &destination, now, &peers, &memory),
+                };
                 match batch.and_then(|batch| original::validated(&broker, letter, &destination.topic, batch))
                 {
                     Ok(Some(batch)) => {
@@ -193,6 +241,21 @@ impl Resend<'_> {
             Ok(Step { batches, skipped, next, error, _memory })
         };
         spawn_blocking(build).await?
+    }
+
+    /// Makes the records of the letters without a copy readable. Also returns the offsets of the letters for which that has failed.
+    async fn follow_originals(&self, letters: &[Letter]) -> (Followed, Vec<i64>) {
+        let (mut followed, mut unreadable) = (Followed::default(), Vec::new());
+        for topic in self.sources.values() {
+            let is_source = |it: &Source| *it.topic == *topic.name && it.partition < topic.partitions.len();
+            let bare = letters.iter().filter(|it| !it.has_copy() && is_source(&it.source));
+            let mut wanted = Vec::from_iter(bare.clone().map(|it| it.source.partition));
+            wanted.sort_unstable();
+            wanted.dedup();
+            let lacking = followed.reach(self.request.broker(), topic, &wanted, cluster::PATIENCE).await;
+            unreadable.extend(bare.filter(|it| lacking.contains(&it.source.partition)).map(|it| it.offset));
+        }
+        (followed, unreadable)
     }
 
     /// `None` if the group does not read the letter's source.
@@ -214,7 +277,7 @@ impl Resend<'_> {
         let (mut tickets, mut lanes, due) = (Vec::new(), BTreeMap::<_, Vec<_>>::new(), broker.clock().wall());
         for (Destination { topic, limits }, partition, batch) in batches {
             let index = *partition as i32;
-            if partitions::led_bounds(topic, *partition).is_some() {
+            if partitions::led_bounds(broker, &topic.partitions[*partition]).is_some() {
                 tickets.push(
                     handle.append_validated(topic, index, batch, limits, None).map_err(Error::invalid)?,
                 );

@@ -33,8 +33,8 @@ pub(super) struct Rules {
     pub(super) partitions: usize,
     /// Records without a key go to the partitions in turn. This one had the last turn.
     pub(super) keyless: usize,
-    /// If this broker leads only some of the partitions, records without a key go to these.
-    pub(super) led: Vec<usize>,
+    /// If this broker reaches only some of the partitions, records without a key go to these.
+    pub(super) reachable: Vec<usize>,
     pub(super) limits: ProduceLimits,
     pub(super) codec: Option<Level>,
     pub(super) now: TimestampMs,
@@ -144,9 +144,9 @@ impl Rules {
             (Some(index), _) if index < self.partitions => Ok(index),
             (Some(index), _) => Err(Error::not_found(format!("the topic has no partition {index}"))),
             (None, Some(key)) => Ok(ottla_engine::partition_for(key, self.partitions)),
-            (None, None) if !self.led.is_empty() => {
-                self.keyless = (self.keyless + 1) % self.led.len();
-                Ok(self.led[self.keyless])
+            (None, None) if !self.reachable.is_empty() => {
+                self.keyless = (self.keyless + 1) % self.reachable.len();
+                Ok(self.reachable[self.keyless])
             }
             (None, None) => {
                 self.keyless = (self.keyless + 1) % self.partitions;

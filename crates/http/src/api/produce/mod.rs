@@ -16,13 +16,13 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_records::Offset;
-use ottla_storage::AppendError;
+use ottla_storage::{AppendError, Shard};
 
 use self::{
     batches::{Batch, Rules},
     input::Parser,
 };
-use super::{complete, partitions, peers::Peers, topics};
+use super::{complete, peers::Peers, topics};
 use crate::{
     reply::{Answer, Error, Reply},
     request::Request,
@@ -57,10 +57,16 @@ async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[O
     let (handle, broker) = (&request.services.handle, request.broker());
     let now = broker.clock().wall();
     let limits = handle.limits(topic);
+    let (peers, all) = (Peers::of(broker), 0..topic.partitions.len());
+    let is_reachable = |partition: &usize| {
+        let log = &topic.partitions[*partition];
+        broker.leads(log) || peers.callable_leader(Shard::of_log(log.id())).is_some()
+    };
+    let reaches_all = broker.leads_all(topic) || all.clone().all(|it| is_reachable(&it));
     let rules = Rules {
         partitions: topic.partitions.len(),
         keyless: broker.random().next_u64() as usize % topic.partitions.len(),
-        led: if broker.leads_all(topic) { Vec::new() } else { partitions::led(topic) },
+        reachable: if reaches_all { Vec::new() } else { all.filter(is_reachable).collect() },
         limits,
         codec: topic.settings.compression,
         now: now.max(limits.earliest),
@@ -69,15 +75,24 @@ async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[O
     };
     let (batches, mut outcomes, held) = rules.prepare(request.body.clone(), parser).await??;
     handle.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
-    let start =
-        |batch: &Batch| handle.append_validated(topic, batch.partition as i32, &batch.bytes, &limits, None);
+    let start = |batch: &Batch| {
+        if !is_reachable(&batch.partition) {
+            return Err(peers.not_leader(topic, batch.partition));
+        }
+        handle
+            .append_anywhere(topic, batch.partition as i32, &batch.bytes, &limits, None)
+            .map_err(Error::invalid)
+    };
     for (ticket, batch) in Vec::from_iter(batches.iter().map(start)).into_iter().zip(batches) {
         let base = match ticket {
             Ok(ticket) => ticket.await.map(|it| it.base_offset).map_err(|error| match error {
-                AppendError::Moved => Peers::of(broker).not_leader(topic, batch.partition),
+                AppendError::Moved => Error::unavailable(format!(
+                    "the leader of partition {} has changed or does not answer; the records may be stored",
+                    batch.partition
+                )),
                 error => error.into(),
             }),
-            Err(error) => Err(Error::invalid(error)),
+            Err(error) => Err(error),
         };
         batch.report(&base, &mut outcomes);
     }

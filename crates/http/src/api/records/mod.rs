@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `options` | the parameters, and the cursor |
+//! | `source` | the topic, and the partitions of other brokers |
 //! | `search` | merges the matches of all partitions by time |
 //! | `scan` | finds the next matches in one partition, in either direction |
 //! | `reader` | the visible records in a range of offsets |
@@ -22,13 +23,14 @@ pub(super) mod reader;
 mod scan;
 mod search;
 mod sender;
+mod source;
 
 use std::{panic::resume_unwind, sync::Arc, thread, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{Topic, rules::Operation, settings::BrokerSettings};
 use ottla_search::Analysis;
-use ottla_storage::Budget;
+use ottla_storage::{Budget, Shard};
 use serde_json::Value;
 use tokio::{
     runtime::Handle,
@@ -44,9 +46,11 @@ use self::{
     own_schemas::OwnSchemas,
     search::{Search, Status},
     sender::Sender,
+    source::Source,
 };
-use super::{partitions, peers::Peers, topics};
+use super::topics;
 use crate::{
+    cluster::forward,
     reply::{Answer, Error, Reply},
     request::Request,
 };
@@ -62,9 +66,6 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A search gets about a tenth of a core that another thread wants too.
 const NICENESS: i32 = 10;
-
-/// Finds the topic again, and checks that the user may still read it.
-type FindTopic = Box<dyn Fn() -> Result<Arc<Topic>, Error>>;
 
 /// The state that all searches share.
 #[derive(Clone)]
@@ -96,49 +97,35 @@ async fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphore
     }
     let searches = request.services.searches.clone();
     let (mut options, query) = Options::parse(&request.query, &topic, purpose)?;
-    let selected = options.partitions(&topic)?;
-    let foreign = foreign_among(&topic, &selected);
-    // A file has no place for a warning. And any candidate for a key may have its newest record.
-    let needs_all = options.format.is_file() || purpose == Purpose::LastValue;
-    if let Some(partition) = foreign.first().filter(|_| needs_all || foreign.len() == selected.len()) {
-        let mut error = Peers::of(request.broker()).not_leader(&topic, *partition);
-        if options.candidates.is_some() {
-            error.message += &format!(
-                "; the key can be in the partitions {selected:?}, so name one, or run `ottla get`, which reads them all"
-            );
-        }
-        return Err(error);
+    if let Some(log) = topic.partition(0).filter(|log| request.broker().needs_refresh(log))
+        && let Some(leader) = forward::owner(&request, Shard::of_log(log.id()))
+    {
+        return search_at(&request, leader, &options).await;
     }
-    options.warning = (!foreign.is_empty()).then(|| {
-        let (led, all) = (selected.len() - foreign.len(), selected.len());
-        format!("this broker leads {led} of the {all} partitions, and searches only those")
-    });
-    let led = selected.iter().filter(|it| foreign.binary_search(it).is_err()).map(|it| *it as i32);
     let decoder = Decoder::new(
         searches.schemas.clone(),
         OwnSchemas::new(&request, &topic),
         options::encodings(&request.query)?,
         searches.memory.clone(),
     );
-    let judge = Judge::new(query, decoder, (purpose == Purpose::Analysis).then(|| Analysis::new(led)));
-    let find = move || {
-        let topic = topics::find(&request, Operation::Read, &request.names[0])?;
-        // A search that went on would silently miss records, or follow a partition from its start.
-        if foreign != foreign_among(&topic, &selected) {
-            return Err(Error::unavailable("a partition has moved to another broker; search again"));
-        }
-        if let Some(log) = topic.partition(0) {
-            request.broker().begin_refresh(log);
-        }
-        Ok(topic)
-    };
-    searches.start(options, judge, Box::new(find), place)
+    let source = Source::open(request, &topic, &mut options, purpose).await?;
+    let searched = source.partitions.iter().map(|it| *it as i32);
+    let judge = Judge::new(query, decoder, (purpose == Purpose::Analysis).then(|| Analysis::new(searched)));
+    searches.start(options, &topic, judge, source, place)
 }
 
-/// The selected partitions that other brokers lead.
-fn foreign_among(topic: &Topic, selected: &[usize]) -> Vec<usize> {
-    let existing = selected.iter().copied().filter(|partition| *partition < topic.partitions.len());
-    existing.filter(|partition| partitions::led_bounds(topic, *partition).is_none()).collect()
+/// For `__consumer_offsets`, whose records exist only in the memory of its leader.
+async fn search_at(request: &Request, leader: i32, options: &Options) -> Answer {
+    if options.follows {
+        let why = format!("only broker {leader} can follow this topic, which exists in its memory");
+        return Err(Error::new(StatusCode::MISDIRECTED_REQUEST, why));
+    }
+    let reply = forward::work_at(request, leader).await?;
+    Ok(if reply.status.is_success() { reply.with_type(content_type(options.format)) } else { reply })
+}
+
+fn content_type(format: Format) -> &'static str {
+    if format == Format::Csv { "text/csv; charset=utf-8" } else { "application/jsonl" }
 }
 
 /// Lets producers and consumers have the cores first. This needs a new thread, because a thread cannot raise its priority again.
@@ -171,8 +158,9 @@ impl Searches {
     fn start(
         self,
         options: Options,
+        topic: &Topic,
         judge: Judge,
-        find: FindTopic,
+        source: Source,
         place: Option<OwnedSemaphorePermit>,
     ) -> Answer {
         let place = place.or_else(|| self.places.clone().try_acquire_owned().ok()).ok_or_else(|| {
@@ -182,30 +170,31 @@ impl Searches {
             )
         })?;
         let format = options.format;
-        let search = Search::new(options, &*find()?, judge, self.memory.clone())?;
+        let search = Search::new(options, topic, judge, self.memory.clone())?;
         let reply = Reply::lines(async move |lines| {
             let (sender, mut last) = (Sender { lines, format }, search.progress());
             sender.begin().await;
-            if let Err(error) = self.run(search, &find, &sender, &mut last).await {
+            if let Err(error) = self.run(search, source, &sender, &mut last).await {
                 (last["reason"], last["error"]) = ("error".into(), error.message.into());
             }
             last["type"] = "end".into();
             drop(place);
             sender.end(&last).await;
         });
-        Ok(if format == Format::Csv { reply.with_type("text/csv; charset=utf-8") } else { reply })
+        Ok(reply.with_type(content_type(format)))
     }
 
     /// Runs steps until the search ends. `progress` always belongs to the records that were sent.
     async fn run(
         &self,
         mut search: Search,
-        find: &FindTopic,
+        mut source: Source,
         sender: &Sender,
         progress: &mut Value,
     ) -> Result<(), Error> {
         loop {
-            let (topic, turn) = (find()?, self.turn.clone());
+            let current = source.topic().await?;
+            let (topic, turn) = (current.clone(), self.turn.clone());
             // A task, because a client that does not read must not keep its turn. The set ends it if the client leaves.
             let mut step = JoinSet::new();
             step.spawn(async move {
@@ -228,6 +217,9 @@ impl Searches {
                 sender.lines.send_bytes(record).await;
             }
             *progress = search.progress();
+            if status.is_err() && source.has_moved(&current) {
+                continue;
+            }
             match status? {
                 Status::Searching => sender.progress(progress).await,
                 Status::Waiting => {

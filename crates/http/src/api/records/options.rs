@@ -24,7 +24,8 @@ pub(super) struct Options {
     pub(super) isolation: Isolation,
     pub(super) format: Format,
     pub(super) limit: usize,
-    /// Says which partitions are left out.
+    /// The sorted partitions whose leaders give no answer, and a sentence that says so.
+    pub(super) left_out: Vec<usize>,
     pub(super) warning: Option<String>,
 }
 
@@ -121,6 +122,7 @@ impl Options {
                 _ if follows => usize::MAX,
                 _ => query.value("limit")?.unwrap_or(if takes_all { usize::MAX } else { USUAL_LIMIT }),
             },
+            left_out: Vec::new(),
             warning: None,
         };
         // The record at the start belongs to the result in both orders.

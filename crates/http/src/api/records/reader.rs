@@ -15,6 +15,8 @@ use crate::{api::reserve, reply::Error};
 
 /// The least and the most bytes that one read asks for.
 const READ_BYTES: (u64, u64) = (16 << 10, 1 << 20);
+/// The assumed size of a record until one has been read.
+const RECORD_BYTES: u64 = 1024;
 /// The memory that the codecs get at first. It doubles when a batch needs more.
 const CODEC_BYTES: usize = 1 << 20;
 
@@ -25,6 +27,8 @@ pub(crate) struct Reader<'a> {
     memory: &'a Budget,
     codecs: BatchFilter,
     codec_memory: Reservation,
+    /// The size of a record in the last read. Only its leader knows the size of a log.
+    record_bytes: u64,
     /// The partition and the offsets of the first records that were too large to decompress.
     pub(super) skipped: Option<(usize, Range<i64>)>,
 }
@@ -45,6 +49,7 @@ impl<'a> Reader<'a> {
             memory,
             codecs: BatchFilter::new(CODEC_BYTES),
             codec_memory: reserve(memory, CODEC_BYTES)?,
+            record_bytes: RECORD_BYTES,
             skipped: None,
         })
     }
@@ -58,7 +63,10 @@ impl<'a> Reader<'a> {
     ) -> Result<Covered, Error> {
         let log = &self.topic.partitions[partition];
         let bounds = log.bounds();
-        let record_bytes = log.size() / (bounds.high_watermark.0 - bounds.log_start.0).max(1) as u64 + 1;
+        let record_bytes = match log.size() {
+            0 => self.record_bytes,
+            size => size / (bounds.high_watermark.0 - bounds.log_start.0).max(1) as u64 + 1,
+        };
         let max_bytes = (record_bytes + record_bytes / 8)
             .saturating_mul((wanted.end - wanted.start) as u64)
             .clamp(READ_BYTES.0, READ_BYTES.1);
@@ -71,7 +79,9 @@ impl<'a> Reader<'a> {
             let batch = batch.map_err(|error| unreadable(partition, batches.covered.end.0, &error.into()))?;
             self.records(partition, &batch, each)?;
         }
-        Ok(Covered { offsets: batches.covered.start.0..batches.covered.end.0, bytes: batches.stored_bytes })
+        let offsets = batches.covered.start.0..batches.covered.end.0;
+        self.record_bytes = batches.stored_bytes as u64 / (offsets.end - offsets.start).max(1) as u64 + 1;
+        Ok(Covered { offsets, bytes: batches.stored_bytes })
     }
 
     fn records(

@@ -66,7 +66,18 @@ impl Search {
     pub(super) fn new(options: Options, topic: &Topic, judge: Judge, memory: Budget) -> Result<Self, Error> {
         let (mut scans, mut offsets) = (Vec::new(), 0);
         for (at, partition) in options.partitions(topic)?.into_iter().enumerate() {
-            let all = readable(topic, partition, &options);
+            if options.left_out.binary_search(&partition).is_ok() {
+                // The cursor keeps the start, so that a later search can read this partition.
+                let start = match &options.start {
+                    Start::Offsets(starts) => starts.get(at).map_or(0, |it| 0.max(*it)),
+                    Start::Time(_) if !options.newest_first => 0,
+                    Start::Time(_) | Start::End => i64::MAX,
+                };
+                scans.push(Scan::new(partition, start..start));
+                continue;
+            }
+            let all = readable(topic, partition, &options)
+                .ok_or_else(|| Error::unavailable("a partition is moving to another broker; search again"))?;
             offsets += all.end - all.start;
             scans.push(Scan::new(
                 partition,
@@ -99,9 +110,6 @@ impl Search {
     /// Searches for a moment, and returns the lines of the next records. This blocks. After the outer error, the previous
     /// [`progress`](Self::progress) counts. The inner one follows the lines.
     pub(super) fn step(&mut self, topic: &Topic) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
-        if topic.id != self.options.topic {
-            return Err(Error::not_found("the topic has been deleted"));
-        }
         let deadline = Instant::now() + STEP_TIME;
         if !self.place(topic, deadline)? {
             return Ok((Vec::new(), Ok(Status::Searching)));
@@ -202,7 +210,7 @@ impl Search {
     fn count_hidden(&mut self, topic: &Topic) {
         self.hidden = (0, 0);
         for scan in self.scans.iter().rev() {
-            if let Some(bounds) = partitions::led_bounds(topic, scan.partition)
+            if let Some(bounds) = partitions::readable_bounds(topic, scan.partition)
                 && let hidden @ 1.. = bounds.high_watermark.0 - self.options.isolation.end(bounds).0
             {
                 self.hidden = (self.hidden.0 + hidden, scan.partition);
@@ -216,7 +224,7 @@ impl Search {
             && let Some(scan) = self.scans[..self.unplaced].last_mut()
             && Instant::now() < deadline
         {
-            // The range of another broker's partition is empty.
+            // The range of a partition that is left out is empty.
             if !scan.rest.is_empty() {
                 let start = if self.options.newest_first {
                     let segments =
@@ -239,7 +247,8 @@ impl Search {
             self.scans.extend(new.map(|partition| Scan::new(partition, 0..0)));
         }
         for scan in &mut self.scans {
-            let end = readable(topic, scan.partition, &self.options).end.max(scan.rest.end);
+            let end =
+                readable(topic, scan.partition, &self.options).map_or(0, |it| it.end).max(scan.rest.end);
             self.offsets += end - scan.rest.end;
             scan.rest.end = end;
         }
@@ -251,7 +260,8 @@ impl Search {
         let before = self.offsets;
         if self.judge.query.key.is_some() && self.sent == 0 && topic.settings.compaction.is_some() {
             for scan in self.scans.iter_mut().filter(|it| it.unsent(true).is_empty()) {
-                self.offsets += scan.renew(readable(topic, scan.partition, &self.options).end);
+                self.offsets +=
+                    scan.renew(readable(topic, scan.partition, &self.options).map_or(0, |it| it.end));
             }
         }
         self.offsets > before
@@ -361,9 +371,10 @@ impl Search {
     }
 }
 
-fn readable(topic: &Topic, partition: usize, options: &Options) -> Range<i64> {
-    let Some(bounds) = partitions::led_bounds(topic, partition) else { return 0..0 };
-    bounds.log_start.0..options.isolation.end(bounds).0
+fn readable(topic: &Topic, partition: usize, options: &Options) -> Option<Range<i64>> {
+    let is_searched = options.left_out.binary_search(&partition).is_err();
+    let bounds = partitions::readable_bounds(topic, partition).filter(|_| is_searched)?;
+    Some(bounds.log_start.0..options.isolation.end(bounds).0)
 }
 
 /// The first offset with this time or a later one, or else the greatest number.

@@ -62,7 +62,7 @@ impl Commits {
         let (mut topics, mut bytes, mut memory) = (Vec::new(), 0_usize, try_reserve(broker.memory(), 0)?);
         for group in shown(&snapshot).map(|it| &it.overview.id) {
             let mut positions = positions(broker, group, false).await.map_err(Error::unavailable)?;
-            positions.retain(|it| it.end.is_some());
+            positions.retain(|it| it.is_led);
             for of_topic in positions.chunk_by(|one, other| one.topic == other.topic) {
                 // The list of topics grows by doubling.
                 bytes += 2 * size_of::<TopicCommits>() + of_topic.len() * size_of::<Commit>();

@@ -1,0 +1,61 @@
+//! Adds to the positions of a group what only the leaders of their partitions know.
+
+use ottla_engine::Broker;
+use ottla_records::Offset;
+
+use crate::{
+    cluster::{
+        Missing,
+        leaders::{self, Detail, Place},
+    },
+    lag::Position,
+    reply::Error,
+};
+
+/// Adds the ends and backlogs of other brokers' partitions.
+pub(super) async fn add_ends(
+    broker: &Broker,
+    group: &str,
+    positions: &mut [Position],
+) -> Result<Missing, Error> {
+    let is_queue = positions.iter().any(|it| it.backlog.is_some());
+    let detail = if is_queue { Detail::Backlog(group.into()) } else { Detail::None };
+    let open = Vec::from_iter(positions.iter_mut().filter(|it| it.end.is_none()));
+    let (found, missing) =
+        leaders::ask(broker, &Vec::from_iter(open.iter().map(|it| place(it))), &detail).await?;
+    for (position, led) in open.into_iter().zip(found) {
+        let Some(led) = led else { continue };
+        position.set_bounds(led.extent.start, led.extent.end);
+        if let Some((start, backlog)) = led.queue {
+            (position.offset, position.backlog) = (Offset(start), Some(backlog));
+        }
+    }
+    Ok(missing)
+}
+
+/// The age of each position's first unread record in milliseconds, or 0 without lag. `untimed` stands for a record without a time.
+pub(super) async fn ages_ms(
+    broker: &Broker,
+    positions: &[&Position],
+    untimed: Option<i64>,
+    missing: &mut Missing,
+) -> Result<Vec<Option<i64>>, Error> {
+    // A leader that has not told the end gets no second chance to delay the request.
+    let is_behind = |it: &Position| it.end.is_some() && it.lag() > Some(0);
+    let places = Vec::from_iter(positions.iter().filter(|it| is_behind(it)).map(|it| place(it)));
+    let (found, gaps) = leaders::ask(broker, &places, &Detail::UnreadTime).await?;
+    missing.extend(&gaps);
+    let (mut found, now) = (found.into_iter(), broker.clock().wall());
+    let age = |position: &&Position| {
+        if !is_behind(position) {
+            return position.lag().filter(|lag| *lag == 0);
+        }
+        let time = found.next()??.found?;
+        if time < 0 { untimed } else { Some(now.0.saturating_sub(time).max(0)) }
+    };
+    Ok(positions.iter().map(age).collect())
+}
+
+fn place(position: &Position) -> Place {
+    (position.topic.clone(), position.partition, position.offset.0)
+}

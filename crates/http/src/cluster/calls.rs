@@ -1,0 +1,116 @@
+//! Asks the HTTP threads of other brokers. A question is JSON. An answer is an HTTP status in two bytes, and a body.
+//!
+//! Brokers of different versions exchange these messages. So add variants and optional fields, but change none.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use hyper::StatusCode;
+use ottla_engine::Broker;
+use ottla_storage::{BoxFuture, PeerError, PeerService, Reservation};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::Value;
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    Missing,
+    forward::Passed,
+    leaders::{Detail, Place},
+};
+use crate::{
+    api::{UNCOUNTED_BYTES, try_reserve},
+    reply::Error,
+};
+
+/// How long a broker waits for the figures of another.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(1500);
+
+#[derive(Deserialize, Serialize)]
+pub(super) enum Question {
+    Ping,
+    Survey,
+    Partitions(Vec<Place>, Detail),
+    Request(Passed),
+}
+
+/// The answers of several brokers.
+pub(crate) struct Answers<T> {
+    /// Each with its broker.
+    pub(crate) parts: Vec<(i32, T)>,
+    pub(crate) missing: Missing,
+    _memory: Vec<Reservation>,
+}
+
+/// The node ids of all other brokers.
+pub(crate) fn other_nodes(broker: &Broker) -> Vec<i32> {
+    let me = broker.settings().node_id;
+    broker.view().nodes.iter().map(|node| node.id).filter(|id| *id != me).collect()
+}
+
+/// Sends a question at once. The error says why there is no answer.
+pub(super) fn ask(
+    broker: &Broker,
+    node: i32,
+    question: &Question,
+    patience: Duration,
+) -> BoxFuture<Result<(StatusCode, Bytes), Error>> {
+    let failure = move |what: &str| Error::unavailable(format!("broker {node} {what}"));
+    let call = match broker.cluster().filter(|_| broker.is_in_touch()) {
+        None => Err(failure("cannot be asked, because this broker is out of touch with its cluster")),
+        Some(cluster) if cluster.view().node(node).is_none() => Err(failure("has left the cluster")),
+        Some(cluster) if !cluster.answers_calls(node) => {
+            Err(failure("runs an older version, which shares no figures"))
+        }
+        Some(cluster) => serde_json::to_vec(question)
+            .map(|body| cluster.ask(node, PeerService::Http, body.into(), patience))
+            .map_err(Error::invalid),
+    };
+    let deadline = Instant::now() + patience;
+    Box::pin(async move {
+        let mut body = match timeout_at(deadline, call?).await {
+            Ok(Ok(body)) => body,
+            Ok(Err(PeerError::Unreachable(why))) => return Err(failure(&format!("cannot be asked: {why}"))),
+            Ok(Err(PeerError::Unanswered)) | Err(_) => return Err(failure("does not answer")),
+        };
+        let status = body.try_get_u16().ok().and_then(|it| StatusCode::from_u16(it).ok());
+        Ok((status.ok_or_else(|| failure("has sent an unreadable answer"))?, body))
+    })
+}
+
+/// Sends all questions at once, so that the caller can work on its own part meanwhile.
+pub(super) fn ask_each<T: DeserializeOwned>(
+    broker: &Broker,
+    questions: &mut dyn Iterator<Item = (i32, Question)>,
+    patience: Duration,
+) -> impl Future<Output = Answers<T>> + use<T> {
+    let calls = Vec::from_iter(questions.map(|(node, it)| (node, ask(broker, node, &it, patience))));
+    let budget = broker.memory().clone();
+    async move {
+        let (mut parts, mut missing, mut held, mut bytes) = (Vec::new(), Missing::default(), Vec::new(), 0);
+        for (node, call) in calls {
+            let part = call.await.and_then(|(status, body)| {
+                check_status(node, status, &body)?;
+                let counted = UNCOUNTED_BYTES.max(bytes);
+                held.push(try_reserve(&budget, (bytes + body.len()).saturating_sub(counted))?);
+                bytes += body.len();
+                serde_json::from_slice(&body).map_err(|error| {
+                    Error::unavailable(format!("broker {node} has sent an unreadable answer: {error}"))
+                })
+            });
+            match part {
+                Ok(part) => parts.push((node, part)),
+                Err(error) => missing.add(Some(node), error.message),
+            }
+        }
+        Answers { parts, missing, _memory: held }
+    }
+}
+
+fn check_status(node: i32, status: StatusCode, body: &[u8]) -> Result<(), Error> {
+    if status.is_success() {
+        return Ok(());
+    }
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let why = body["error"].as_str().unwrap_or(status.as_str());
+    Err(Error::new(status, format!("broker {node} has answered: {why}")))
+}

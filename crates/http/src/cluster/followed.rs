@@ -1,0 +1,58 @@
+//! Keeps the partitions of other brokers readable on this one.
+
+use std::{collections::HashMap, time::Duration};
+
+use ottla_engine::{Broker, Topic};
+use ottla_records::LogId;
+use ottla_storage::{Following, Shard};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::api::peers::Peers;
+
+/// The pause before a leader that has refused is asked again. It may be taking the partition over.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Its logs are readable until it is dropped, or their leader changes.
+#[derive(Default)]
+pub(crate) struct Followed(HashMap<LogId, Following>);
+
+impl Followed {
+    /// Makes these partitions readable, with all records that were acknowledged before. Returns those for which that has failed.
+    pub(crate) async fn reach(
+        &mut self,
+        broker: &Broker,
+        topic: &Topic,
+        partitions: &[usize],
+        patience: Duration,
+    ) -> Vec<usize> {
+        let Some(cluster) = broker.cluster() else { return Vec::new() };
+        let (deadline, mut pause) = (Instant::now() + patience, Duration::ZERO);
+        loop {
+            let (peers, lacking) = (Peers::of(broker), self.lacking(broker, topic, partitions));
+            let logs = lacking.iter().map(|it| topic.partitions[*it].id());
+            let logs = Vec::from_iter(logs.filter(|log| !peers.has_older_leader(Shard::of_log(*log))));
+            if logs.is_empty() || Instant::now() + pause >= deadline {
+                return lacking;
+            }
+            sleep(pause).await;
+            // The following of a log that this broker leads would not end when the log moves away.
+            let foreign = logs.into_iter().filter(|log| cluster.epoch(Shard::of_log(*log)).is_none());
+            for (log, call) in Vec::from_iter(foreign.map(|log| (log, cluster.follow(log)))) {
+                if let Ok(Ok(following)) = timeout_at(deadline, call).await {
+                    self.0.insert(log, following);
+                }
+            }
+            pause = PAUSE;
+        }
+    }
+
+    /// The partitions that are not readable now.
+    pub(crate) fn lacking(&self, broker: &Broker, topic: &Topic, partitions: &[usize]) -> Vec<usize> {
+        let is_readable = |partition: usize| {
+            let log = &topic.partitions[partition];
+            let is_followed = || self.0.get(&log.id()).is_some_and(|it| !it.is_over());
+            (broker.leads(log) || is_followed()) && log.bounds().high_watermark.0 >= 0
+        };
+        partitions.iter().copied().filter(|it| !is_readable(*it)).collect()
+    }
+}

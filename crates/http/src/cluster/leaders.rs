@@ -1,0 +1,184 @@
+//! Asks the leaders of some partitions for their current figures. This broker answers for its own partitions in the same way.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_engine::{Broker, Topic};
+use ottla_records::{Offset, TimestampMs};
+use ottla_storage::{Log, Shard, TimeQuery};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use super::{
+    Missing, PATIENCE,
+    calls::{Question, ask_each},
+};
+use crate::{
+    api::{partitions::led_bounds, peers::Peers},
+    lag::{Backlog, first_unread_time},
+    reply::Error,
+};
+
+/// A leader begins to read no further time of a record after the first duration, and gives up on a read after the second.
+const TIMES_PATIENCE: (Duration, Duration) = (Duration::from_millis(150), Duration::from_secs(1));
+/// How long a leader may search its partitions for a time.
+const SEARCH_PATIENCE: Duration = Duration::from_secs(20);
+
+/// A topic, a partition, and the offset for [`Detail::UnreadTime`].
+pub(crate) type Place = (Arc<str>, usize, i64);
+
+/// What a leader looks up besides the [`Extent`].
+#[derive(Clone, Deserialize, Serialize)]
+pub(crate) enum Detail {
+    None,
+    /// The backlog of this share group.
+    Backlog(String),
+    /// The time of the first batch from the offset on, or -1 if it has none.
+    UnreadTime,
+    /// The first offset with this time or a later one, or else the end.
+    OffsetAt(i64),
+}
+
+/// The offsets and the size of a partition.
+#[derive(Clone, Copy, Default, Deserialize, Serialize)]
+#[serde(from = "[i64; 4]", into = "[i64; 4]")]
+pub(crate) struct Extent {
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+    pub(crate) stable: i64,
+    pub(crate) bytes: i64,
+}
+
+/// A leader's answer for one partition.
+#[derive(Clone, Copy, Deserialize, Serialize)]
+pub(crate) struct Led {
+    pub(crate) extent: Extent,
+    /// The start offset of a share group, and its backlog.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) queue: Option<(i64, Backlog)>,
+    /// The time or the offset that the [`Detail`] asks for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) found: Option<i64>,
+}
+
+impl Extent {
+    /// `None` unless this broker leads the log.
+    pub(crate) fn of(broker: &Broker, log: &Arc<dyn Log>) -> Option<Self> {
+        // A log that moves away has the size 0, so the size is read first.
+        let (bytes, bounds) = (log.size() as i64, led_bounds(broker, log)?);
+        Some(Self {
+            start: bounds.log_start.0,
+            end: bounds.high_watermark.0,
+            stable: bounds.last_stable.0,
+            bytes,
+        })
+    }
+
+    pub(crate) fn records(&self) -> i64 {
+        self.end.saturating_sub(self.start)
+    }
+}
+
+/// Differences have fewer digits than offsets.
+impl From<Extent> for [i64; 4] {
+    fn from(it: Extent) -> Self {
+        [it.end, it.records(), it.end.saturating_sub(it.stable), it.bytes]
+    }
+}
+
+impl From<[i64; 4]> for Extent {
+    fn from([end, records, unstable, bytes]: [i64; 4]) -> Self {
+        Self { start: end.saturating_sub(records), end, stable: end.saturating_sub(unstable), bytes }
+    }
+}
+
+/// All partitions of a topic.
+pub(crate) fn places(topic: &Topic) -> Vec<Place> {
+    (0..topic.partitions.len()).map(|partition| (topic.name.clone(), partition, 0)).collect()
+}
+
+/// An answer for each place, unless its leader gives none. Fails only if this broker's own storage does.
+pub(crate) async fn ask(
+    broker: &Broker,
+    places: &[Place],
+    detail: &Detail,
+) -> Result<(Vec<Option<Led>>, Missing), Error> {
+    let (topics, peers, mut by_leader) = (broker.topics(), Peers::of(broker), BTreeMap::<_, Vec<_>>::new());
+    let log = |(name, partition, _): &Place| topics.named(name)?.partitions.get(*partition);
+    for (at, place) in places.iter().enumerate() {
+        if let Some(node) = log(place).and_then(|log| peers.other_leader(Shard::of_log(log.id()))) {
+            by_leader.entry(node).or_default().push(at);
+        }
+    }
+    let patience = if matches!(detail, Detail::OffsetAt(_)) { SEARCH_PATIENCE } else { PATIENCE };
+    let mut questions = by_leader.iter().map(|(node, indexes)| {
+        (*node, Question::Partitions(indexes.iter().map(|at| places[*at].clone()).collect(), detail.clone()))
+    });
+    let asking = ask_each::<Vec<Option<Led>>>(broker, &mut questions, patience);
+    let (mut all, mut answers) = (look(broker, places, detail).await?, asking.await);
+    for (node, part) in answers.parts {
+        by_leader[&node].iter().zip(part).for_each(|(at, led)| all[*at] = all[*at].or(led));
+    }
+    if all.iter().zip(places).any(|(led, place)| led.is_none() && log(place).is_some()) {
+        answers.missing.add_leaderless();
+    }
+    Ok((all, answers.missing))
+}
+
+/// The same for a change, which needs all answers.
+pub(crate) async fn require(broker: &Broker, places: &[Place], detail: &Detail) -> Result<Vec<Led>, Error> {
+    let ((all, missing), topics) = (ask(broker, places, detail).await?, broker.topics());
+    let failure = |(name, partition, _): &Place| {
+        let Some(topic) = topics.named(name).filter(|it| *partition < it.partitions.len()) else {
+            return Error::not_found("the topic has been deleted");
+        };
+        let peers = Peers::of(broker);
+        let leader = peers.callable_leader(Shard::of_log(topic.partitions[*partition].id()));
+        match missing.brokers().find(|(node, _)| Some(*node) == leader) {
+            Some((_, why)) => Error::unavailable(why),
+            None => peers.not_leader(topic, *partition),
+        }
+    };
+    all.into_iter().zip(places).map(|(led, place)| led.ok_or_else(|| failure(place))).collect()
+}
+
+/// This broker's answers.
+pub(super) async fn look(
+    broker: &Broker,
+    places: &[Place],
+    detail: &Detail,
+) -> Result<Vec<Option<Led>>, Error> {
+    let mut queues = HashMap::new();
+    if let Detail::Backlog(group) = detail
+        && !places.is_empty()
+    {
+        for it in broker.queue_progress(group).await? {
+            queues.insert((it.topic.id, it.partition as usize), (it.start.0, Backlog::of(&it)));
+        }
+    }
+    let (topics, begun, mut all) = (broker.topics(), Instant::now(), Vec::new());
+    for (name, partition, offset) in places {
+        let log = topics.named(name).and_then(|topic| Some((topic.id, topic.partitions.get(*partition)?)));
+        let Some(((topic, log), extent)) = log.zip(log.and_then(|(_, log)| Extent::of(broker, log))) else {
+            all.push(None);
+            continue;
+        };
+        let found = match detail {
+            Detail::UnreadTime if begun.elapsed() < TIMES_PATIENCE.0 => {
+                let time =
+                    timeout_at(begun + TIMES_PATIENCE.1, first_unread_time(log, Offset(*offset))).await;
+                time.ok().map(|time| time.map_or(-1, |it| it.0))
+            }
+            Detail::OffsetAt(time) => {
+                let found = log.clone().find_by_time(TimeQuery::AtOrAfter(TimestampMs(*time))).await?;
+                Some(found.map_or(extent.end, |it| it.offset.0))
+            }
+            _ => None,
+        };
+        all.push(Some(Led { extent, queue: queues.get(&(topic, *partition)).copied(), found }));
+    }
+    Ok(all)
+}

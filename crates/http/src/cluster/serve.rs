@@ -1,0 +1,86 @@
+//! Answers the [questions](Question) of other brokers.
+
+use std::{
+    rc::{Rc, Weak},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Limited};
+use hyper::StatusCode;
+use ottla_storage::{PEER_BYTES_MAX, PeerCall};
+use tokio::{
+    sync::{Semaphore, mpsc},
+    task::spawn_local,
+    time::timeout,
+};
+
+use super::{PATIENCE, calls::Question, leaders, survey};
+use crate::{
+    api::{UNCOUNTED_BYTES, try_reserve},
+    reply::{Answer, Error, Reply, holding},
+    request::parse_json,
+    services::Services,
+    status,
+};
+
+/// How many questions are answered at a time.
+const RUNNING_MAX: usize = 256;
+
+/// Runs until the services are dropped.
+pub(crate) async fn serve(services: Weak<Services>, mut calls: mpsc::Receiver<PeerCall>) {
+    let places = Arc::new(Semaphore::new(RUNNING_MAX));
+    while let Some(PeerCall { body, answer: sender, .. }) = calls.recv().await {
+        let Some(services) = services.upgrade() else { return };
+        if sender.is_closed() {
+            continue;
+        }
+        let Ok(place) = places.clone().try_acquire_owned() else {
+            let _ = sender.send(refusal(&Error::unavailable("too many requests are running; try again")));
+            continue;
+        };
+        spawn_local(async move {
+            let answering = async { encode(&services, answer(&services, &body).await?).await };
+            let _ = sender.send(answering.await.unwrap_or_else(|error| refusal(&error)));
+            drop(place);
+        });
+    }
+}
+
+async fn answer(services: &Rc<Services>, body: &[u8]) -> Answer {
+    let (broker, question) = (services.broker(), parse_json(body)?);
+    // The caller may know a topic or a permission that has not arrived here yet.
+    let late = |_| Error::unavailable("the broker has not read the latest changes yet; try again");
+    timeout(PATIENCE, broker.catch_up()).await.map_err(late)??;
+    status::check_cluster(services)?;
+    match question {
+        Question::Ping => Reply::of(&()),
+        Question::Survey => Reply::of(&survey::Share::of(services).await),
+        Question::Partitions(places, detail) => Reply::of(&leaders::look(broker, &places, &detail).await?),
+        Question::Request(passed) => passed.answer(services).await,
+    }
+}
+
+async fn encode(services: &Services, reply: Reply) -> Result<Bytes, Error> {
+    let status = reply.status;
+    let body = Limited::new(reply.into_response().into_body(), PEER_BYTES_MAX - size_of::<u16>());
+    let body = body.collect().await.map_err(|_| {
+        let me = services.broker().settings().node_id;
+        let why = format!(
+            "broker {me} has run the request, but its answer is too long to pass on; ask it directly"
+        );
+        Error::new(StatusCode::MISDIRECTED_REQUEST, why)
+    })?;
+    let bytes = framed(status, &body.to_bytes());
+    // The client must learn of a change that has happened, even if memory is short.
+    let held = try_reserve(services.broker().memory(), bytes.len().saturating_sub(UNCOUNTED_BYTES)).ok();
+    Ok(holding(bytes, held))
+}
+
+fn refusal(error: &Error) -> Bytes {
+    framed(error.status, format!("{}\n", error.to_json()).as_bytes())
+}
+
+fn framed(status: StatusCode, body: &[u8]) -> Bytes {
+    [&status.as_u16().to_be_bytes(), body].concat().into()
+}

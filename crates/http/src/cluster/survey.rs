@@ -1,0 +1,209 @@
+//! The figures of all partitions and groups, which lists and findings share. They ignore permissions.
+//!
+//! Brokers report each partition by itself, so one that moves meanwhile cannot count twice. They report no lag: this broker reads
+//! the offsets from the store, and needs only the ends. So the size of a survey does not grow with groups times partitions.
+//!
+//! Like a snapshot of the lag, a survey lasts longer the more it costs.
+
+use std::{cell::Cell, collections::HashMap, rc::Rc, sync::Arc, time::Duration};
+
+use ottla_engine::{Broker, Topic, groups::GroupOverview};
+use ottla_storage::{GroupKind, Log};
+use serde::{Deserialize, Serialize};
+use tokio::{
+    sync::Mutex,
+    time::{Instant, timeout},
+};
+
+use super::{
+    Missing, PATIENCE,
+    calls::{Question, ask_each},
+    leaders::Extent,
+    other_nodes,
+};
+use crate::{
+    lag::{LIFETIME_IGNORED, Lag, LagSnapshot, UNKNOWN_STATE, group_bytes},
+    services::Services,
+};
+
+/// Each broker, and each partition or group, makes a survey last this much longer.
+const LIFETIME_PER_BROKER: Duration = Duration::from_millis(10);
+const LIFETIME_PER_ITEM: Duration = Duration::from_micros(40);
+/// The states of groups with members.
+const STATES: [&str; 6] =
+    ["Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "NotReady"];
+
+/// The latest survey.
+#[derive(Default)]
+pub(crate) struct Surveys {
+    /// Locked while the brokers are asked.
+    latest: Mutex<Option<Cached>>,
+    is_outdated: Cell<bool>,
+    /// The lag with the ends of all partitions. A broker that runs alone does not need it.
+    lag: Lag,
+}
+
+struct Cached {
+    others: Rc<Others>,
+    expiry: Instant,
+    /// The number of changes to topics before it.
+    topic_changes: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Survey {
+    pub(crate) others: Rc<Others>,
+    pub(crate) lag: Rc<LagSnapshot>,
+}
+
+/// The figures of the other brokers.
+#[derive(Default)]
+pub(crate) struct Others {
+    /// By the id of the log.
+    logs: HashMap<u64, Extent>,
+    /// By the id of a topic's first log.
+    rates: HashMap<u64, (f64, f64)>,
+    /// The groups with members.
+    pub(crate) groups: Vec<GroupOverview>,
+    pub(crate) missing: Missing,
+}
+
+/// One broker's part of [`Others`].
+#[derive(Default, Deserialize, Serialize)]
+pub(super) struct Share {
+    logs: Vec<(u64, Extent)>,
+    rates: Vec<(u64, f32, f32)>,
+    /// The id, the kind, the state and the number of members.
+    groups: Vec<(Arc<str>, String, String, usize)>,
+}
+
+impl Surveys {
+    /// A recent survey. Callers that wait at the same time share one.
+    pub(crate) async fn get(&self, services: &Services) -> Survey {
+        let (broker, asked) = (services.broker(), Instant::now());
+        if broker.cluster().is_none() {
+            return Survey { others: Rc::default(), lag: services.lag.snapshot(services).await };
+        }
+        let (topic_changes, needs_new) = (*broker.topic_changes().borrow(), self.is_outdated.get());
+        let mut latest = self.latest.lock().await;
+        let is_outdated = needs_new && self.is_outdated.take();
+        let others = match &*latest {
+            Some(it) if asked < it.expiry && it.topic_changes >= topic_changes && !is_outdated => {
+                it.others.clone()
+            }
+            _ => {
+                *latest = None;
+                let topic_changes = *broker.topic_changes().borrow();
+                let others = Rc::new(Others::ask(broker).await);
+                // Older ends would make the lag too small.
+                self.lag.renew_if_expired(services, others.clone());
+                let items = others.logs.len() + others.groups.len();
+                let lifetime =
+                    LIFETIME_PER_BROKER * broker.view().nodes.len() as u32 + LIFETIME_PER_ITEM * items as u32;
+                let expiry = Instant::now() + lifetime.saturating_sub(LIFETIME_IGNORED);
+                *latest = Some(Cached { others: others.clone(), expiry, topic_changes });
+                others
+            }
+        };
+        drop(latest);
+        Survey { others, lag: self.lag.latest(PATIENCE / 4).await }
+    }
+
+    /// Makes the next survey show a change.
+    pub(crate) fn outdate(&self) {
+        self.is_outdated.set(true);
+        self.lag.outdate();
+    }
+}
+
+impl Survey {
+    /// For a topic that has just been created.
+    pub(crate) fn of_new(topic: &Topic) -> Self {
+        let logs = topic.partitions.iter().map(|log| (log.id().0, Extent::default())).collect();
+        Self { others: Rc::new(Others { logs, ..Others::default() }), lag: Rc::default() }
+    }
+
+    pub(crate) fn missing(&self) -> Missing {
+        let mut missing = self.others.missing.clone();
+        missing.extend(&self.lag.missing);
+        missing
+    }
+}
+
+impl Others {
+    /// Of any partition, also one of this broker.
+    pub(crate) fn extent(&self, broker: &Broker, log: &Arc<dyn Log>) -> Option<Extent> {
+        Extent::of(broker, log).or_else(|| self.logs.get(&log.id().0).copied())
+    }
+
+    /// The bytes in and out per second.
+    pub(crate) fn rates(&self, topic: &Topic) -> (f64, f64) {
+        topic.partitions.first().and_then(|log| self.rates.get(&log.id().0)).copied().unwrap_or_default()
+    }
+
+    async fn ask(broker: &Broker) -> Self {
+        let mut questions = other_nodes(broker).into_iter().map(|node| (node, Question::Survey));
+        let (topics, answers) = (broker.topics(), ask_each::<Share>(broker, &mut questions, PATIENCE).await);
+        let mut all = Self { missing: answers.missing, ..Self::default() };
+        let mut room = broker.settings().memory_shares().stored;
+        for (_, Share { logs, rates, groups }) in answers.parts {
+            all.logs.extend(logs);
+            for (topic, bytes_in, bytes_out) in rates {
+                let sum = all.rates.entry(topic).or_default();
+                *sum = (sum.0 + f64::from(bytes_in), sum.1 + f64::from(bytes_out));
+            }
+            all.groups.extend(groups.into_iter().map_while(|(id, kind, state, members)| {
+                room = room.checked_sub(group_bytes(&id, ""))?;
+                let kind = GroupKind::named(&kind).unwrap_or(GroupKind::Classic);
+                let state = STATES.into_iter().find(|it| *it == state).unwrap_or(UNKNOWN_STATE);
+                Some(GroupOverview { id, kind, protocol_type: String::new(), state, members })
+            }));
+        }
+        if topics.all().flat_map(|it| &it.partitions).any(|log| all.extent(broker, log).is_none()) {
+            all.missing.add_leaderless();
+        }
+        all
+    }
+}
+
+impl Share {
+    pub(super) async fn of(services: &Services) -> Self {
+        let (broker, mut share) = (services.broker(), Self::default());
+        // Without a snapshot, the other figures still help.
+        let lag = timeout(PATIENCE / 2, services.lag.snapshot(services)).await.unwrap_or_default();
+        for it in lag.groups.iter().filter(|it| it.is_own).map(|it| &it.overview).filter(|it| it.members > 0)
+        {
+            share.groups.push((it.id.clone(), it.kind.name().into(), it.state.into(), it.members));
+        }
+        for topic in broker.topics().listed() {
+            share.logs.extend(
+                topic.partitions.iter().filter_map(|log| Some((log.id().0, Extent::of(broker, log)?))),
+            );
+            let (bytes_in, bytes_out) = services.rates.of_topic(topic.id);
+            if let Some(first) = topic.partitions.first().filter(|_| bytes_in + bytes_out > 0.0) {
+                share.rates.push((first.id().0, bytes_in as f32, bytes_out as f32));
+            }
+        }
+        share
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_partition_takes_50_bytes() {
+        let extent =
+            Extent { start: 9_000_000_000, end: 9_050_000_000, stable: 9_049_999_990, bytes: 50 << 30 };
+        let share =
+            Share { logs: (1_000_000..1_001_000).map(|id| (id, extent)).collect(), ..Share::default() };
+        let text = serde_json::to_string(&share).unwrap();
+        assert!(text.len() < 50_000, "{}", text.len());
+        let (_, read) = serde_json::from_str::<Share>(&text).unwrap().logs[0];
+        assert_eq!(
+            [read.start, read.end, read.stable, read.bytes],
+            [extent.start, extent.end, extent.stable, extent.bytes]
+        );
+    }
+}

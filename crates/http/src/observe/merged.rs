@@ -1,0 +1,60 @@
+//! Joins the findings of all brokers.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::findings::KIND_ITEMS_MAX;
+use crate::cluster::Missing;
+
+/// Adds the reports of other brokers to this one's, and a finding for each broker without a report.
+pub(super) fn findings(own: &Value, others: &[(i32, Value)], missing: &Missing) -> Value {
+    let silent = missing.brokers().map(|(id, why)| {
+        let detail = format!("The reason: {why}. Its findings are missing, and the figures that need it are unknown.");
+        let title = "Figures are missing";
+        json!({ "kind": "missing_broker", "severity": "warning", "title": title, "detail": detail, "command": null, "broker": id })
+    });
+    let silent = json!({ "items": Value::from_iter(silent) });
+    let reports = || [&silent, own].into_iter().chain(others.iter().map(|(_, report)| report));
+    let mut items = Vec::from_iter(reports().filter_map(|it| it["items"].as_array()).flatten());
+    items.sort_by_key(|it| (it["severity"] != "error", it["severity"] == "note"));
+
+    // The first finding of each kind, and their number.
+    let mut kinds = BTreeMap::new();
+    items.retain(|&item| {
+        let (_, count) = kinds.entry(item["kind"].as_str().unwrap_or_default()).or_insert((item, 0));
+        *count += 1;
+        *count <= KIND_ITEMS_MAX as u64
+    });
+    let fold = |(kind, (first, listed)): (&str, (&Value, u64))| {
+        let folds = || reports().map(|it| &it["folds"][kind]);
+        let count = folds().filter_map(|it| it["more"].as_u64()).fold(listed, u64::saturating_add);
+        // The title of a fold begins with its number.
+        let title = match folds().find_map(|it| it["title"].as_str()?.split_once(' ')) {
+            Some((_, words)) => format!("{count} {words}"),
+            None => format!("{} (and {} more like it)", first["title"].as_str()?, count - 1),
+        };
+        let more = count.saturating_sub(KIND_ITEMS_MAX as u64);
+        (count > 1).then(|| (kind.to_owned(), json!({ "title": title, "more": more })))
+    };
+    json!({ "items": items, "folds": Value::from_iter(kinds.into_iter().filter_map(fold)), "disk": own["disk"] })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hundred_brokers_list_five_findings_of_a_kind() {
+        let report =
+            |severity| json!({ "items": [{ "kind": "k", "severity": severity, "title": "It fails" }] });
+        let others =
+            Vec::from_iter((1..100).map(|id| (id, report(if id == 99 { "error" } else { "warning" }))));
+        let all = findings(&report("warning"), &others, &Missing::default());
+        assert_eq!(
+            (all["items"].as_array().unwrap().len(), &all["items"][0]["severity"]),
+            (5, &json!("error"))
+        );
+        assert_eq!(all["folds"], json!({ "k": { "title": "It fails (and 99 more like it)", "more": 95 } }));
+    }
+}
