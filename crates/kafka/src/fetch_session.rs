@@ -68,7 +68,7 @@ pub(crate) struct PartitionSummary {
     pub(crate) log_start: i64,
     /// Whether the response contains records.
     pub(crate) records: bool,
-    /// Whether the response contains an error or a diverging epoch.
+    /// Whether the response contains an error, a diverging epoch or a preferred replica.
     pub(crate) exception: bool,
 }
 

@@ -100,6 +100,8 @@ struct Blocks {
     readers: VecDeque<LogId>,
     bytes: usize,
     bytes_max: usize,
+    /// The part of `bytes_max` that followed logs take.
+    followed_bytes: usize,
 }
 
 impl Cache {
@@ -115,6 +117,12 @@ impl Cache {
     pub(crate) fn set_size(&self, bytes_max: usize) {
         let mut blocks = self.blocks.lock();
         blocks.bytes_max = bytes_max;
+        blocks.evict();
+    }
+
+    pub(crate) fn set_followed_bytes(&self, bytes: usize) {
+        let mut blocks = self.blocks.lock();
+        blocks.followed_bytes = bytes;
         blocks.evict();
     }
 
@@ -205,6 +213,12 @@ impl Cache {
         Swap(self)
     }
 
+    /// A number that rises when a swap of this log begins, and when any swap ends. It is odd during the log's swap.
+    pub(crate) fn swaps(&self, log: LogId) -> u64 {
+        let segments = self.segments.lock();
+        segments.generation * 2 + u64::from(segments.swapping == Some(log))
+    }
+
     pub(crate) fn is_swapping(&self, log: LogId) -> bool {
         self.segments.lock().swapping == Some(log)
     }
@@ -234,7 +248,7 @@ impl Blocks {
     }
 
     fn evict(&mut self) {
-        while self.bytes > self.bytes_max
+        while self.bytes + self.followed_bytes > self.bytes_max
             && let Some(oldest) = self.by_age.pop_front()
         {
             self.bytes -= oldest.range.len() + BLOCK_BYTES;

@@ -37,8 +37,9 @@ impl Broker {
     fn progress(&self, row: &ShareRow) -> Option<Progress> {
         let (topic, partition) =
             (self.topics().with_id(row.key.partition.topic)?.clone(), row.key.partition.partition.0);
-        let bounds = topic.partition(partition)?.bounds();
-        let is_led = bounds.high_watermark.0 >= 0;
+        let log = topic.partition(partition)?;
+        let bounds = log.bounds();
+        let is_led = bounds.high_watermark.0 >= 0 && self.leads(log);
         let (first, end) = if is_led { (bounds.log_start, bounds.high_watermark) } else { row.log };
         let queue = self.queues.table.lock().get(&row.key).cloned();
         let held = queue.and_then(|queue| queue.with(self, |it| it.window.held()).ok());
@@ -88,7 +89,8 @@ impl Broker {
     async fn note_logs(&self, ids: &[TopicId], noted: &mut BTreeMap<OffsetKey, (Offset, Offset)>) {
         let (topics, mut changes) = (self.topics(), Vec::new());
         for topic in ids.iter().filter_map(|id| topics.with_id(*id)) {
-            for (index, bounds) in (0..).zip(topic.partitions.iter().map(|log| log.bounds())) {
+            for (index, log) in (0..).zip(&topic.partitions).filter(|(_, log)| self.leads(log)) {
+                let bounds = log.bounds();
                 let (at, log) = (topic.offset_key(index), (bounds.log_start, bounds.high_watermark));
                 if log.1.0 >= 0 && noted.insert(at, log) != Some(log) {
                     changes.push(QueueChange::NoteLog(at, log));

@@ -28,7 +28,7 @@ use ottla_protocol::{
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{FoundRecord, Log, TimeQuery};
 
-use super::{check_epoch, check_still_leads, count, epoch_at, transactions::isolation};
+use super::{count, epoch_at, following::FollowedLogs, transactions::isolation};
 use crate::{
     context::{Call, Context},
     errors,
@@ -49,9 +49,11 @@ pub(crate) fn handle(context: &Context, call: Call, request: ListOffsetsRequest)
 
 async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Result<Frame, EncodeError> {
     let topics = context.broker().topics();
-    let times = count(request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index))
-    }));
+    let named = request
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index)));
+    let (times, followed) = (count(named.clone()), FollowedLogs::in_zone(&context, named).await);
     let mut answers = Vec::with_capacity(request.topics.len());
     let mut is_refreshed = false;
     for asked in &request.topics {
@@ -80,12 +82,16 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
                 is_refreshed = true;
             }
             partitions.push(if call.version == 0 {
-                respond_with_list(index, list(&context, log, partition).await)
+                respond_with_list(index, list(&context, &followed, log, partition).await)
             } else if times.get(&(&*asked.name, index)).is_some_and(|times| *times > 1) {
                 // It is unclear which of the requests for this partition counts.
                 respond(call, index, Err(ErrorCode::INVALID_REQUEST))
             } else {
-                respond(call, index, find(&context, call, log, partition, request.isolation_level).await)
+                respond(
+                    call,
+                    index,
+                    find(&context, &followed, call, log, partition, request.isolation_level).await,
+                )
             });
         }
         answers.push(ListOffsetsTopicResponse {
@@ -101,6 +107,7 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
 /// The offset for a timestamp; `None` if there is none.
 async fn find(
     context: &Context,
+    followed: &FollowedLogs,
     call: Call,
     log: Option<&Arc<dyn Log>>,
     asked: &ListOffsetsPartition,
@@ -117,15 +124,15 @@ async fn find(
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let current = check_epoch(context, log, asked.current_leader_epoch)?;
-    let bounds = log.bounds();
+    let role = followed.role(context, log, asked.current_leader_epoch)?;
+    let (current, bounds) = (role.epoch(), log.bounds());
     let end = if isolation(isolation_level) == Isolation::Committed {
         bounds.last_stable
     } else {
         Offset(i64::MAX)
     };
     let without_time = |offset, leader_epoch| {
-        check_still_leads(context, log, current)?;
+        role.check(context, log)?;
         Ok(Some(FoundRecord { offset, timestamp: TimestampMs::NONE, leader_epoch }))
     };
     let wanted = match asked.timestamp {
@@ -140,12 +147,14 @@ async fn find(
         time => TimeQuery::AtOrAfter(TimestampMs(time)),
     };
     let found = log.clone().find_by_time(wanted).await.map_err(|error| errors::read(&error))?;
+    role.check(context, log)?;
     Ok(found.filter(|found| found.offset < end))
 }
 
 /// The offsets for version 0, in descending order.
 async fn list(
     context: &Context,
+    followed: &FollowedLogs,
     log: Option<&Arc<dyn Log>>,
     asked: &ListOffsetsPartition,
 ) -> Result<Vec<i64>, ErrorCode> {
@@ -153,8 +162,8 @@ async fn list(
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let (current, bounds) = (check_epoch(context, log, -1)?, log.bounds());
-    check_still_leads(context, log, current)?;
+    let (role, bounds) = (followed.role(context, log, -1)?, log.bounds());
+    role.check(context, log)?;
     let mut offsets = vec![bounds.log_start.0];
     if asked.timestamp != EARLIEST {
         let segments = log.clone().segments().await.map_err(|error| errors::read(&error))?;

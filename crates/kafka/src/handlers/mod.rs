@@ -30,6 +30,7 @@ pub(crate) mod end_txn;
 mod features;
 pub(crate) mod fetch;
 pub(crate) mod find_coordinator;
+mod following;
 mod groups;
 pub(crate) mod heartbeat;
 pub(crate) mod init_producer_id;
@@ -66,7 +67,7 @@ use ottla_protocol::ErrorCode;
 use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{EpochEnd, Log};
 
-use crate::context::{Call, Context};
+use crate::context::Call;
 
 /// How often a request names each topic, partition or other thing.
 fn count<T: Eq + Hash>(named: impl Iterator<Item = T>) -> HashMap<T, usize> {
@@ -83,26 +84,6 @@ fn storage_error_known_from(known_from: i16, call: Call, error: ErrorCode) -> Er
     match error {
         ErrorCode::KAFKA_STORAGE_ERROR if call.version < known_from => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         error => error,
-    }
-}
-
-/// The leader epoch of a log that this broker leads. The client must claim the same one, or -1 (KIP-320).
-fn check_epoch(context: &Context, log: &Arc<dyn Log>, claimed: i32) -> Result<LeaderEpoch, ErrorCode> {
-    let current = context.broker().leader_epoch_of(log).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-    match claimed {
-        -1 => Ok(current),
-        older if older < current.0 => Err(ErrorCode::FENCED_LEADER_EPOCH),
-        newer if newer > current.0 => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
-        _ => Ok(current),
-    }
-}
-
-/// Checks that this broker has led a log ever since it had this epoch. If not, what the log has said meanwhile is wrong.
-fn check_still_leads(context: &Context, log: &Arc<dyn Log>, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
-    if context.broker().leader_epoch_of(log) == Some(epoch) {
-        Ok(())
-    } else {
-        Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 }
 

@@ -13,7 +13,7 @@ use ottla_protocol::{
 use ottla_records::LeaderEpoch;
 use ottla_storage::Log;
 
-use super::{check_epoch, check_still_leads, end_of_epoch};
+use super::{end_of_epoch, following::FollowedLogs};
 use crate::{
     context::{Call, Context},
     permissions::CLUSTER,
@@ -25,6 +25,26 @@ pub(crate) fn handle(
     call: Call,
     request: &OffsetForLeaderEpochRequest,
 ) -> Result<Reply, RequestError> {
+    if context.zone().is_none() {
+        let response = answer(context, &FollowedLogs::default(), request);
+        return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
+    }
+    let (context, request) = (context.clone(), request.clone());
+    Ok(Reply::Later(Box::pin(async move {
+        let named = request
+            .topics
+            .iter()
+            .flat_map(|asked| asked.partitions.iter().map(|it| (&*asked.topic, it.partition)));
+        let followed = FollowedLogs::in_zone(&context, named).await;
+        frame(call.correlation_id, call.version, &answer(&context, &followed, &request))
+    })))
+}
+
+fn answer(
+    context: &Context,
+    followed: &FollowedLogs,
+    request: &OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
     let topics = context.broker().topics();
     // Followers may see every topic.
     let is_broker = context.allows_silently(Operation::ClusterAction, ResourceKind::Cluster, CLUSTER);
@@ -38,7 +58,7 @@ pub(crate) fn handle(
             let log = topic.and_then(|topic| {
                 topic.partition(asked.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
             });
-            look_up(context, log, asked)
+            look_up(context, followed, log, asked)
         };
         OffsetForLeaderTopicResult {
             topic: asked.topic.clone(),
@@ -46,13 +66,12 @@ pub(crate) fn handle(
             ..OffsetForLeaderTopicResult::default()
         }
     });
-    let response =
-        OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() };
-    Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?))
+    OffsetForLeaderEpochResponse { topics: topics.collect(), ..OffsetForLeaderEpochResponse::default() }
 }
 
 fn look_up(
     context: &Context,
+    followed: &FollowedLogs,
     log: Result<&Arc<dyn Log>, ErrorCode>,
     asked: &OffsetForLeaderPartition,
 ) -> EpochEndOffset {
@@ -63,9 +82,9 @@ fn look_up(
         ..EpochEndOffset::default()
     };
     let end = log.and_then(|log| {
-        let current = check_epoch(context, log, asked.current_leader_epoch)?;
-        let end = end_of_epoch(log, current, LeaderEpoch(asked.leader_epoch));
-        check_still_leads(context, log, current).map(|()| end)
+        let role = followed.role(context, log, asked.current_leader_epoch)?;
+        let end = end_of_epoch(log, role.epoch(), LeaderEpoch(asked.leader_epoch));
+        role.check(context, log).map(|()| end)
     });
     match end {
         Ok(Some(end)) => EpochEndOffset { leader_epoch: end.epoch.0, end_offset: end.end_offset.0, ..answer },

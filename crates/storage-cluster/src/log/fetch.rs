@@ -13,11 +13,28 @@ use crate::{
     meta::{Lost, SegmentQuery, SegmentRow},
     objects::{ObjectError, ObjectId},
     rope::Rope,
-    shared::{Incarnation, Shared},
+    shared::{Incarnation, Shared, StorageState},
 };
 
 /// A download takes at least this much, if its object has it. Other logs' runs lie beside the wanted one.
 const DOWNLOAD_MIN: usize = 256 << 10;
+
+/// A run, with the facts about its object that a download needs.
+#[derive(Clone, Copy)]
+pub(super) struct Spot {
+    pub(super) placed: Placed,
+    pub(super) object_size: u32,
+    /// Whether the following bytes belong to the same log.
+    pub(super) is_in_segment: bool,
+}
+
+impl StorageState {
+    /// The spot of a run. If the object is unknown, a download takes nothing behind the run.
+    pub(super) fn spot(&self, placed: Placed) -> Spot {
+        let object_size = self.objects.get(&placed.object).map_or(0, |object| object.size);
+        Spot { placed, object_size, is_in_segment: false }
+    }
+}
 
 /// The reasons why bytes cannot be had.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -101,20 +118,31 @@ impl Shared {
         decode_directory(object, size, &bytes)
     }
 
-    /// Gets a run through the cache. A download also takes up to `ahead` bytes that follow it.
+    /// Gets a run through the cache.
     pub(crate) async fn fetch_run(
         &self,
         incarnation: &Incarnation,
         placed: &Placed,
+    ) -> Result<Bytes, FetchError> {
+        let spot = self.state.lock().spot(*placed);
+        self.fetch_spot(incarnation, &spot, 0).await
+    }
+
+    /// The same. A download from a segment also takes up to `ahead` bytes that follow the run.
+    pub(super) async fn fetch_spot(
+        &self,
+        incarnation: &Incarnation,
+        spot: &Spot,
         ahead: usize,
     ) -> Result<Bytes, FetchError> {
-        let Range { start, end } = placed.run.range();
-        // Only the directory knows the size of a segment. The caller has limited `ahead` to it.
-        let size = self.state.lock().objects.get(&placed.object).map(|object| object.size as usize);
-        let range = match size {
-            Some(size) if placed.is_inline => 0..size.max(end),
-            Some(size) => start..(end + ahead).max(start + DOWNLOAD_MIN).min(size).max(end),
-            None => start..end + ahead,
+        let (placed, Range { start, end }) = (&spot.placed, spot.placed.run.range());
+        let size = end.max(spot.object_size as usize);
+        let range = if placed.is_inline {
+            0..size
+        } else if spot.is_in_segment {
+            start..size.min(end + ahead)
+        } else {
+            start..(start + DOWNLOAD_MIN).clamp(end, size)
         };
         let block = self.cache.block(placed, range);
         let mut unfinished = Unfinished(&self.cache, Some(&block));

@@ -1,6 +1,8 @@
-//! A log as the engine sees it. Every broker opens every log, but only its leader has its content.
+//! A log as the engine sees it. Every broker opens every log, but only its leader has its content. Others can
+//! [`follow`] it.
 
 pub(crate) mod fetch;
+pub(crate) mod follow;
 mod read;
 mod search;
 
@@ -16,12 +18,13 @@ use ottla_storage::{
     OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
 };
 
+use self::follow::Question;
 use crate::{
     content::{Content, RUN_BYTES},
     shared::{Incarnation, Opened, Shared},
 };
 
-/// The bounds of a log that another broker leads.
+/// The bounds of a log that this broker neither leads nor follows.
 const UNKNOWN: LogBounds = LogBounds {
     log_start: Offset(-1),
     high_watermark: Offset(-1),
@@ -73,7 +76,7 @@ impl Log for ClusterLog {
     }
 
     fn bounds(&self) -> LogBounds {
-        self.look(Content::bounds).unwrap_or(UNKNOWN)
+        self.look(Content::bounds).or_else(|_| self.look_followed(|it| it.bounds)).unwrap_or(UNKNOWN)
     }
 
     fn size(&self) -> u64 {
@@ -116,35 +119,42 @@ impl Log for ClusterLog {
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
-        self.look(|content| content.end_of_epoch(epoch)).ok().flatten()
+        let own = self.look(|content| content.end_of_epoch(epoch));
+        own.or_else(|_| self.look_followed(|it| it.end_of_epoch(epoch))).ok().flatten()
     }
 
     fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {
         let log = self.clone();
-        Box::pin(self.run(async move { log.search_time(wanted).await }))
+        Box::pin(self.run(async move {
+            match wanted {
+                _ if !log.is_followed() => log.search_time(wanted).await,
+                TimeQuery::AtOrAfter(time) => log.ask_leader(Question::Time(Some(time))).await,
+                TimeQuery::Greatest => log.ask_leader(Question::Time(None)).await,
+            }
+        }))
     }
 
     fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>> {
         let log = self.clone();
-        Box::pin(self.run(async move { log.list_segments().await }))
+        Box::pin(self.run(async move {
+            if log.is_followed() {
+                log.ask_leader(Question::Segments).await
+            } else {
+                log.list_segments().await
+            }
+        }))
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
         self.look(|content| content.open.iter().collect()).unwrap_or_default()
     }
 
-    fn find_aborted(
-        self: Arc<Self>,
-        mut search: AbortedSearch,
-    ) -> BoxFuture<Result<AbortedSearch, ReadError>> {
+    fn find_aborted(self: Arc<Self>, search: AbortedSearch) -> BoxFuture<Result<AbortedSearch, ReadError>> {
         Box::pin(async move {
-            let in_memory = |content: &Content| {
-                let is_recent = search.range().start >= content.cut;
-                is_recent.then(|| search.consider(content.aborted.iter().copied()))
-            };
-            match self.look(in_memory)? {
-                Some(_) => Ok(search),
-                None => self.clone().run(async move { self.search_aborted(search).await }).await,
+            if self.is_followed() {
+                self.find_followed_aborted(search).await
+            } else {
+                self.find_own_aborted(search).await
             }
         })
     }

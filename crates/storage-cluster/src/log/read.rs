@@ -7,7 +7,10 @@ use futures_util::{StreamExt, stream};
 use ottla_records::{BatchHeader, Batches, Offset};
 use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, as_own_holder};
 
-use super::{ClusterLog, fetch::FetchError};
+use super::{
+    ClusterLog,
+    fetch::{FetchError, Spot},
+};
 use crate::{
     content::Placed,
     shared::{Incarnation, StorageState},
@@ -17,7 +20,7 @@ use crate::{
 const READ_BYTES_MAX: usize = 4 << 20;
 /// The most runs that one read takes from memory, and that it downloads.
 const CACHED_RUNS_MAX: usize = 1024;
-const DOWNLOADED_RUNS_MAX: usize = 32;
+pub(super) const DOWNLOADED_RUNS_MAX: usize = 32;
 
 /// The runs for a request.
 struct Located {
@@ -27,11 +30,19 @@ struct Located {
     place: Place,
 }
 
+/// The runs that a read downloads.
+pub(super) struct Plan {
+    pub(super) bounds: LogBounds,
+    /// The offset at which the read stops.
+    pub(super) end: Offset,
+    pub(super) runs: Vec<Spot>,
+}
+
 enum Place {
     /// These runs. None at the end of the log.
     Runs(Vec<Placed>),
-    /// A segment whose directory is not in memory.
-    Segment,
+    /// A segment whose directory is not in memory, or runs that only the leader knows.
+    Unknown,
     /// Behind the end, unless another broker leads the log by now.
     Beyond,
 }
@@ -71,7 +82,7 @@ impl ClusterLog {
     pub(super) fn would_wait(&self, request: ReadRequest) -> bool {
         match self.locate(request, 1).map(|located| located.place) {
             Ok(Place::Runs(runs)) => runs.first().is_some_and(|placed| !self.shared.cache.has(placed)),
-            Ok(Place::Segment) => true,
+            Ok(Place::Unknown) => true,
             Ok(Place::Beyond) | Err(_) => false,
         }
     }
@@ -90,6 +101,9 @@ impl ClusterLog {
     }
 
     async fn read_one_place(&self, request: ReadRequest) -> Result<Read, ReadError> {
+        if self.is_followed() {
+            return Box::pin(self.read_followed(request)).await;
+        }
         match self.try_read(request).await {
             // A merge or retention may have removed an object after the run was located.
             Err(ReadError::Damaged { .. }) => {
@@ -101,28 +115,50 @@ impl ClusterLog {
     }
 
     async fn try_read(&self, request: ReadRequest) -> Result<Read, ReadError> {
-        let (incarnation, offset) = (self.incarnation()?, request.offset);
-        let Located { bounds, end, place } = self.locate(request, DOWNLOADED_RUNS_MAX)?;
-        let (runs, segment_size) = match place {
-            Place::Beyond => return self.refuse_beyond(&incarnation, request).await,
+        let incarnation = self.incarnation()?;
+        self.collect(&incarnation, request, self.plan(&incarnation, request).await?).await
+    }
+
+    /// The runs of the largest read at this offset.
+    pub(super) async fn runs_for_follower(&self, offset: Offset) -> Result<Vec<Spot>, ReadError> {
+        Ok(self.plan(&*self.incarnation()?, ReadRequest::new(offset, READ_BYTES_MAX)).await?.runs)
+    }
+
+    async fn plan(&self, incarnation: &Incarnation, request: ReadRequest) -> Result<Plan, ReadError> {
+        let (Located { bounds, end, place }, offset) =
+            (self.locate_own(request, DOWNLOADED_RUNS_MAX)?, request.offset);
+        let runs = match place {
+            Place::Beyond => return self.refuse_beyond(incarnation, request).await,
             Place::Runs(runs) if offset >= self.look(|content| content.cut)? || runs.is_empty() => {
-                (runs, None)
+                let state = self.shared.state.lock();
+                runs.into_iter().map(|placed| state.spot(placed)).collect()
             }
-            Place::Runs(_) | Place::Segment => {
-                let segment = self.shared.segment_after(&incarnation, self.id(), offset).await;
+            Place::Runs(_) | Place::Unknown => {
+                let segment = self.shared.segment_after(incarnation, self.id(), offset).await;
                 let segment = segment.map_err(|error| error.at(offset))?.filter(|it| it.row.base <= offset);
                 let segment = segment.ok_or_else(|| missing(offset))?;
-                (
-                    select(segment.runs_after(offset), request, end, DOWNLOADED_RUNS_MAX),
-                    Some(segment.row.size as usize),
-                )
+                let spot = |placed| Spot { placed, object_size: segment.row.size, is_in_segment: true };
+                select(segment.runs_after(offset), request, end, DOWNLOADED_RUNS_MAX)
+                    .into_iter()
+                    .map(spot)
+                    .collect()
             }
         };
+        Ok(Plan { bounds, end, runs })
+    }
+
+    /// Downloads the runs of a plan, and cuts out the batches.
+    pub(super) async fn collect(
+        &self,
+        incarnation: &Incarnation,
+        request: ReadRequest,
+        Plan { bounds, end, runs }: Plan,
+    ) -> Result<Read, ReadError> {
         let ahead = self.shared.cache.read_ahead(self.id(), self.shared.limits.read_ahead);
-        let fetch = |placed: Placed| {
-            let ahead = segment_size.map_or(0, |size| ahead.min(size - placed.run.range().end));
-            let incarnation = &incarnation;
-            as_own_holder(async move { (placed, self.shared.fetch_run(incarnation, &placed, ahead).await) })
+        let fetch = |spot: Spot| {
+            as_own_holder(
+                async move { (spot.placed, self.shared.fetch_spot(incarnation, &spot, ahead).await) },
+            )
         };
         let mut collector = Collector::new(request, bounds, end);
         let mut fetched = stream::iter(runs).map(fetch).buffered(DOWNLOADED_RUNS_MAX);
@@ -131,7 +167,7 @@ impl ClusterLog {
         while let Some((placed, bytes)) = fetched.next().await {
             is_open = match bytes {
                 Ok(bytes) => is_open && collector.add(&placed, &bytes)?,
-                Err(error) if is_open && collector.bytes == 0 => return Err(error.at(offset)),
+                Err(error) if is_open && collector.bytes == 0 => return Err(error.at(request.offset)),
                 Err(_) => false,
             };
         }
@@ -144,7 +180,7 @@ impl ClusterLog {
         &self,
         incarnation: &Incarnation,
         request: ReadRequest,
-    ) -> Result<Read, ReadError> {
+    ) -> Result<Plan, ReadError> {
         let begun = incarnation.heartbeats_begun.load(Ordering::SeqCst);
         self.shared.heartbeat_now.notify_one();
         let is_over =
@@ -152,7 +188,7 @@ impl ClusterLog {
         self.shared
             .wait_for(|state| incarnation.heartbeats_done.load(Ordering::SeqCst) > begun || is_over(state))
             .await;
-        match self.locate(request, 0)? {
+        match self.locate_own(request, 0)? {
             Located { bounds, place: Place::Beyond, .. } if !is_over(&self.shared.state.lock()) => {
                 Err(ReadError::OutOfRange { offset: request.offset, bounds })
             }
@@ -190,7 +226,7 @@ impl ClusterLog {
         incarnation: &Incarnation,
         placed: &Placed,
     ) -> Result<Bytes, FetchError> {
-        let mut error = match self.shared.fetch_run(incarnation, placed, 0).await {
+        let mut error = match self.shared.fetch_run(incarnation, placed).await {
             Err(error @ FetchError::Invalid(..)) => error,
             result => return result,
         };
@@ -207,9 +243,12 @@ impl ClusterLog {
                 }
                 segment.and_then(|it| it.runs_after(base).next())
             }
+            Err(ReadError::Moved) => {
+                self.ask_for_runs(base).await.ok().and_then(|runs| Some(runs.first()?.placed))
+            }
             Err(_) => None,
         };
-        let bytes = self.shared.fetch_run(incarnation, &merged.ok_or_else(|| error.clone())?, 0).await?;
+        let bytes = self.shared.fetch_run(incarnation, &merged.ok_or_else(|| error.clone())?).await?;
         let mut at = 0;
         while let Some(header) = bytes.get(at..).and_then(|rest| BatchHeader::parse(rest).ok())
             && header.base_offset < base
@@ -222,6 +261,20 @@ impl ClusterLog {
     }
 
     fn locate(&self, request: ReadRequest, runs_max: usize) -> Result<Located, ReadError> {
+        match self.locate_own(request, runs_max) {
+            Err(ReadError::Moved) if self.is_followed() => {
+                Ok(match self.plan_followed(request, runs_max)? {
+                    Some(Plan { bounds, end, runs }) => {
+                        Located { bounds, end, place: Place::Runs(runs.iter().map(|it| it.placed).collect()) }
+                    }
+                    None => Located { bounds: self.bounds(), end: request.end, place: Place::Unknown },
+                })
+            }
+            own => own,
+        }
+    }
+
+    fn locate_own(&self, request: ReadRequest, runs_max: usize) -> Result<Located, ReadError> {
         let offset = request.offset;
         self.look(|content| {
             let (bounds, end) = (content.bounds(), request.end.min(content.end));
@@ -240,7 +293,7 @@ impl ClusterLog {
                 Place::Runs(has_offset.then_some(runs).ok_or_else(|| missing(offset))?)
             } else {
                 let segment = self.shared.cache.segment(self.id(), offset);
-                segment.map_or(Place::Segment, |it| {
+                segment.map_or(Place::Unknown, |it| {
                     Place::Runs(select(it.runs_after(offset), request, end, runs_max))
                 })
             };
@@ -266,7 +319,7 @@ fn missing(offset: Offset) -> ReadError {
 }
 
 /// The first consecutive runs that can satisfy a request. The first one may begin long before the offset.
-fn select(
+pub(super) fn select(
     runs: impl Iterator<Item = Placed>,
     request: ReadRequest,
     end: Offset,

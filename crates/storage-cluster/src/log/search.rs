@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 
 use super::ClusterLog;
 use crate::{
-    content::Placed,
+    content::{Content, Placed},
     meta::{SegmentQuery, SegmentRow},
     shared::Incarnation,
 };
@@ -61,7 +61,23 @@ impl ClusterLog {
         }
     }
 
-    pub(super) async fn search_aborted(&self, mut search: AbortedSearch) -> Result<AbortedSearch, ReadError> {
+    /// Searches a log that this broker leads.
+    pub(super) async fn find_own_aborted(
+        &self,
+        mut search: AbortedSearch,
+    ) -> Result<AbortedSearch, ReadError> {
+        let in_memory = |content: &Content| {
+            let is_recent = search.range().start >= content.cut;
+            is_recent.then(|| search.consider(content.aborted.iter().copied()))
+        };
+        if self.look(in_memory)?.is_some() {
+            return Ok(search);
+        }
+        let log = self.clone();
+        self.run(async move { log.search_aborted(search).await }).await
+    }
+
+    async fn search_aborted(&self, mut search: AbortedSearch) -> Result<AbortedSearch, ReadError> {
         let (incarnation, from) = (self.incarnation()?, search.range().start);
         let (cut, recent) = self.look(|content| (content.cut, content.aborted.clone()))?;
         let mut query = SegmentQuery { with_aborted: true, ..SegmentQuery::after(self.id(), from) };

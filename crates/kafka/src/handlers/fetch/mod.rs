@@ -6,6 +6,8 @@
 //! wake it up. Unknown partitions do not end the wait. Otherwise, a client that requests one of them would
 //! fetch in a busy loop.
 //!
+//! In a cluster, [a broker in the client's zone](super::following) may serve it in place of the leader.
+//!
 //! The path of a fetch: `answer` finds the logs, `read_when_ready` waits, `read` shares the room of the response among the
 //! partitions, and `read_one` calls the engine's [`read_stored`].
 
@@ -31,7 +33,10 @@ mod convert;
 
 use self::convert::Readable;
 use super::{
-    check_epoch, check_still_leads, end_of_epoch, storage_error_known_from, transactions::isolation,
+    end_of_epoch,
+    following::{FollowedLogs, Role, is_near, preferred_replicas},
+    storage_error_known_from,
+    transactions::isolation,
 };
 use crate::{
     context::{Call, Context},
@@ -56,13 +61,15 @@ const STORAGE_ERROR_FROM: i16 = 6;
 /// A requested partition, and the result of reading it.
 struct Slot {
     log: Result<Arc<dyn Log>, ErrorCode>,
-    /// The log's leader epoch when the request arrived.
-    epoch: LeaderEpoch,
+    /// This broker's role when the request arrived. `None` if it does not read the log.
+    role: Option<Role>,
     result: PartitionResult,
     /// Whether the partition must be read again, because its records were dropped or new ones have arrived.
     stale: bool,
     /// Whether its records may be converted for old clients (`message.downconversion.enable`).
     may_convert: bool,
+    /// The replication factor of its topic.
+    replicas: Option<i16>,
     /// Where to read instead of the requested offset, because an old client gets nothing of the batches before.
     skipped_to: Option<Offset>,
 }
@@ -79,6 +86,8 @@ struct PartitionResult {
     /// can fetch them.
     more: bool,
     diverging: Option<EpochEndOffset>,
+    /// The broker that the client should ask instead.
+    preferred: Option<i32>,
     /// Set for a consumer of committed records.
     aborted: Option<AbortedList>,
 }
@@ -105,6 +114,7 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
     };
     let readable = Readable::of(call.version);
     let mut slots = resolve(&context, &request, &fetching);
+    assign_roles(&context, &request.rack_id, &fetching, &mut slots).await;
     // A negative value from the client means 0.
     let mut wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let broker = context.broker();
@@ -214,24 +224,64 @@ fn resolve(context: &Context, request: &FetchRequest, fetching: &Fetching) -> Ve
         };
         last = Some((&wanted.topic, topic));
         let may_convert = topic.is_ok_and(|topic| topic.settings.downconversion);
-        let log = topic
-            .and_then(|topic| {
-                topic.partition(wanted.from.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-            })
-            .and_then(|log| Ok((log.clone(), check_epoch(context, log, wanted.from.current_leader_epoch)?)));
-        let (epoch, log) =
-            (log.as_ref().map_or(LeaderEpoch::NONE, |(_, epoch)| *epoch), log.map(|(log, _)| log));
+        let log = topic.and_then(|topic| {
+            topic.partition(wanted.from.partition).cloned().ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+        });
         let error = log.as_ref().err().copied().unwrap_or_default();
         slots.push(Slot {
             stale: log.is_ok(),
-            epoch,
+            role: None,
             log,
             result: PartitionResult { error, ..PartitionResult::default() },
             may_convert,
+            replicas: topic.ok().and_then(|topic| topic.replicas),
             skipped_to: None,
         });
     }
     slots
+}
+
+/// Decides for each log whether this broker reads it, refuses it, or names a broker in the client's rack.
+async fn assign_roles(context: &Context, rack: &str, fetching: &Fetching, slots: &mut [Slot]) {
+    let offsets = || fetching.partitions.iter().map(|wanted| Offset(wanted.from.fetch_offset));
+    let (is_near, mut followed) = (is_near(context, rack), FollowedLogs::default());
+    if is_near {
+        let logs = slots
+            .iter()
+            .zip(offsets())
+            .filter_map(|(slot, offset)| Some((slot.log.as_ref().ok()?, Some(offset))));
+        followed = Box::pin(FollowedLogs::of(context, logs)).await;
+    }
+    for (slot, Wanted { from, .. }) in slots.iter_mut().zip(&fetching.partitions) {
+        let Ok(log) = &slot.log else { continue };
+        let error = match followed.role(context, log, from.current_leader_epoch) {
+            // The client has read from a later leader than this broker follows.
+            Ok(Role::Follower(it)) if from.last_fetched_epoch > it.epoch.0 => {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            }
+            Ok(role) => {
+                slot.role = Some(role);
+                continue;
+            }
+            Err(error) => error,
+        };
+        (slot.log, slot.result.error, slot.stale) = (Err(error), error, false);
+    }
+    if is_near || rack.is_empty() {
+        return;
+    }
+    // Clients believe only the leader that an offset is out of range.
+    let movable = slots.iter().zip(offsets()).map(|(slot, offset)| {
+        let log = slot.log.as_ref().ok().filter(|log| !context.broker().needs_refresh(log))?;
+        let bounds = log.bounds();
+        (bounds.log_start..=bounds.high_watermark).contains(&offset).then(|| (log.id(), slot.replicas))
+    });
+    let preferred = Box::pin(preferred_replicas(context, rack, movable)).await;
+    for (slot, preferred) in slots.iter_mut().zip(preferred).filter(|(_, node)| node.is_some()) {
+        let bounds = slot.log.as_ref().ok().map(|log| log.bounds());
+        (slot.role, slot.stale) = (None, false);
+        slot.result = PartitionResult { bounds, preferred, ..PartitionResult::default() };
+    }
 }
 
 /// Finds a topic that the client may read.
@@ -285,8 +335,8 @@ async fn read(
             prepared += 1;
         }
         let slot = &mut slots[index];
-        if let (true, Ok(log)) = (slot.stale, &slot.log) {
-            let (from, epoch) = (&wanted.from, slot.epoch);
+        if let (true, Ok(log), Some(role)) = (slot.stale, &slot.log, &slot.role) {
+            let (from, epoch) = (&wanted.from, role.epoch());
             slot.result = match diverging(log, epoch, from) {
                 Ok(None) => {
                     let asked = read_request(from, room, at_least_one);
@@ -300,7 +350,11 @@ async fn read(
                     PartitionResult { error, bounds: Some(log.bounds()), ..PartitionResult::default() }
                 }
             };
-            if let Err(error) = check_still_leads(context, log, epoch) {
+            if let preferred @ Some(_) = role.way_back(context, log, slot.result.error) {
+                slot.result =
+                    PartitionResult { bounds: Some(log.bounds()), preferred, ..PartitionResult::default() };
+            }
+            if let Err(error) = role.check(context, log) {
                 slot.result = PartitionResult { error, ..PartitionResult::default() };
             }
             slot.stale = false;
@@ -493,7 +547,7 @@ impl PartitionResult {
             high_watermark: self.bounds.map_or(-1, |bounds| bounds.high_watermark.0),
             log_start: self.bounds.map_or(-1, |bounds| bounds.log_start.0),
             records: self.bytes > 0,
-            exception: self.error != ErrorCode::NONE || self.diverging.is_some(),
+            exception: self.error != ErrorCode::NONE || self.diverging.is_some() || self.preferred.is_some(),
         }
     }
 
@@ -514,6 +568,7 @@ impl PartitionResult {
             last_stable_offset: self.bounds.map_or(-1, |bounds| bounds.last_stable.0),
             log_start_offset: summary.log_start,
             diverging_epoch: self.diverging.unwrap_or_default(),
+            preferred_read_replica: self.preferred.unwrap_or(-1),
             aborted_transactions: self
                 .aborted
                 .map(|list| list.transactions.into_iter().map(aborted).collect()),

@@ -1,0 +1,90 @@
+//! Chooses the broker of each zone that serves a partition's readers there.
+//!
+//! Java's consumer accepts a preferred replica only if Metadata lists it, and would otherwise ask the leader for ever. So a
+//! partition has no more followers than it shows replicas.
+
+use std::collections::BTreeMap;
+
+use ottla_engine::Broker;
+use ottla_records::LogId;
+use ottla_storage::Shard;
+
+use crate::{placement::Reachable, zone::shown_leader};
+
+#[derive(Default)]
+pub(crate) struct Followers {
+    /// The brokers of each zone. Empty if only leaders serve readers.
+    by_zone: BTreeMap<String, Vec<i32>>,
+    least_replicas: usize,
+}
+
+impl Followers {
+    /// A broker of version 0.2.0 would show other replicas, so there are no followers while one runs.
+    pub(crate) fn among(broker: &Broker, brokers: &[Reachable]) -> Self {
+        let (mut by_zone, settings) = (BTreeMap::<String, Vec<i32>>::new(), broker.settings());
+        let Some(cluster) = broker.cluster().filter(|_| settings.cluster.reads_in_zone) else {
+            return Self::default();
+        };
+        for (zone, node) in brokers.iter().filter_map(|it| Some((it.rack.as_deref()?, it.node_id))) {
+            by_zone.entry(zone.into()).or_default().push(node);
+        }
+        let can_follow = |it: &Reachable| it.node_id == settings.node_id || cluster.answers_calls(it.node_id);
+        let least_replicas = if settings.cluster.has_replica_in_each_zone { by_zone.len() } else { 0 };
+        if by_zone.len() > 1 && brokers.iter().all(can_follow) {
+            Self { by_zone, least_replicas }
+        } else {
+            Self::default()
+        }
+    }
+
+    /// The number of zones in which each partition must show a replica.
+    pub(crate) fn zones(&self) -> usize {
+        self.least_replicas
+    }
+
+    /// The follower in a zone, if a log that shows this many replicas has one there.
+    pub(crate) fn in_zone(&self, zone: &str, log: LogId, leader: i32, replicas: usize) -> Option<i32> {
+        let near = self.by_zone.get(zone)?;
+        self.of(log, leader).take(replicas.saturating_sub(1)).find(|node| near.contains(node))
+    }
+
+    /// Puts the followers behind the leader, which is the first replica. The others stay as far as there is room.
+    pub(crate) fn add_to(&self, replicas: &mut Vec<i32>, log: LogId) {
+        let Some(&leader) = replicas.first().filter(|_| !self.by_zone.is_empty()) else { return };
+        let (followers, count) =
+            (Vec::from_iter(self.of(log, leader)), replicas.len().max(self.least_replicas));
+        replicas.retain(|node| !followers.contains(node));
+        replicas.splice(1..1, followers);
+        replicas.truncate(count);
+    }
+
+    /// One broker of each other zone, beginning behind the leader's zone.
+    fn of(&self, log: LogId, leader: i32) -> impl Iterator<Item = i32> {
+        let own = self.by_zone.values().position(|nodes| nodes.contains(&leader)).unwrap_or(0);
+        let zones = self.by_zone.values().cycle().skip(own).take(self.by_zone.len());
+        zones.filter(move |nodes| !nodes.contains(&leader)).map(move |nodes| choose(nodes, log))
+    }
+}
+
+/// Clients that name their zone use the same broker, so one download serves both.
+fn choose(nodes: &[i32], log: LogId) -> i32 {
+    shown_leader(nodes, Shard::of_log(log), -1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_is_named_exactly_if_it_is_a_replica() {
+        let by_zone = [("a".into(), vec![1, 2]), ("b".into(), vec![3, 4]), ("c".into(), vec![5])].into();
+        let followers = Followers { by_zone, least_replicas: 0 };
+        for (log, count) in (0..50).map(LogId).zip((1..=5).cycle()) {
+            let (mut replicas, far) = ([3, 5, 1, 4, 2][..count].to_vec(), choose(&[1, 2], log));
+            followers.add_to(&mut replicas, log);
+            assert_eq!((replicas.len(), &replicas[..count.min(3)]), (count, &[3, 5, far][..count.min(3)]));
+            let named = ["b", "c", "a"].map(|zone| followers.in_zone(zone, log, 3, count));
+            assert_eq!(named, [None, replicas.get(1).copied(), replicas.get(2).copied()]);
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Lets a broker read the logs that other brokers lead. Calls carry only offsets and places, and the follower gets the
+//! bytes itself. `docs/internals/zones.md` explains the design.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `followed` | a log as its follower has it in memory |
+//! | `link` | the follower's long poll to one leader |
+//! | `queries` | the follower's questions about older records |
+//! | `leader` | the answers to both |
+//! | `wire` | the bytes of the calls |
+//!
+//! Followed logs are not in [`StorageState`](crate::shared::StorageState), so appends and upkeep never see them.
+
+mod followed;
+mod leader;
+mod link;
+mod queries;
+mod wire;
+
+use std::{collections::BTreeMap, convert::Infallible, future::ready, sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use ottla_records::LogId;
+use ottla_storage::{ClusterCall, Following, PeerService, Shard, StateStoreError, Tenure};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore, oneshot},
+    time::{Instant, sleep_until, timeout},
+};
+
+pub(super) use self::wire::Question;
+use self::{followed::Followed, wire::Request};
+use crate::shared::{Shared, StopPhase};
+
+/// How often both sides look at all their logs. The leader answers a poll after this time at the latest.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a follower waits for the answer to a poll. By then, the cluster has fenced a dead leader.
+const POLL_PATIENCE: Duration = Duration::from_secs(4);
+/// The most runs and aborted transactions that a follower keeps from the end of a log.
+const TAIL_MAX: usize = 256;
+/// How many questions of a follower are pending at a time.
+const QUERIES_MAX: usize = 32;
+/// After a failure, a leader sends no readers to a follower for this long.
+const REFUSAL_TIME: Duration = Duration::from_secs(10);
+/// How long a leader relies on a follower's consent to take readers, and how long it waits for that.
+const CONSENT_TIME: Duration = Duration::from_millis(100);
+const CONSENT_PATIENCE: Duration = Duration::from_millis(500);
+
+/// The state of a broker as a follower. Nothing takes the storage's lock while it holds `table`.
+pub(crate) struct Follower {
+    table: Mutex<Table>,
+    /// Signals an entry in [`Table::new_links`].
+    to_link: Notify,
+    queries: Semaphore,
+}
+
+#[derive(Default)]
+struct Table {
+    logs: BTreeMap<LogId, Followed>,
+    /// One entry for each leader whose link runs or is about to.
+    queues: BTreeMap<i32, Queue>,
+    new_links: Vec<(i32, Arc<Notify>)>,
+    /// When this broker last failed to read a log of each leader.
+    failed_at: BTreeMap<i32, Instant>,
+    /// Whether each other broker takes this one's readers, and until when that counts.
+    consents: BTreeMap<i32, (bool, Instant)>,
+}
+
+/// The callers of [`Shared::follow_log`] whose poll has not been sent.
+#[derive(Default)]
+struct Queue {
+    waiters: Waiters,
+    wake: Arc<Notify>,
+}
+
+type Waiters = BTreeMap<LogId, Vec<oneshot::Sender<Following>>>;
+
+impl Default for Follower {
+    fn default() -> Self {
+        Self { table: Mutex::default(), to_link: Notify::new(), queries: Semaphore::new(QUERIES_MAX) }
+    }
+}
+
+/// Follows logs and answers followers until the storage closes.
+pub(crate) async fn run(shared: Arc<Shared>) {
+    let mut stop_phase = shared.stop_phase.subscribe();
+    tokio::select! {
+        biased;
+        _ = stop_phase.wait_for(|phase| *phase == StopPhase::Closed) => {}
+        () = leader::answer_followers(&shared) => {}
+        never = keep_links(&shared) => match never {},
+    }
+    shared.unfollow(|_, _| true);
+    shared.follower.table.lock().queues.clear();
+}
+
+/// Runs the links, and drops the logs that have moved or that nobody reads.
+async fn keep_links(shared: &Shared) -> Infallible {
+    let (mut links, mut views) = (FuturesUnordered::new(), shared.view.subscribe());
+    let (mut check_at, mut sessions) = (Instant::now(), 0);
+    loop {
+        tokio::select! {
+            biased;
+            () = shared.follower.to_link.notified() => {
+                for (leader, wake) in std::mem::take(&mut shared.follower.table.lock().new_links) {
+                    sessions += 1;
+                    links.push(link::run(shared, leader, sessions, wake));
+                }
+            }
+            Some(()) = links.next() => {}
+            _ = views.changed(), if !links.is_empty() => {}
+            () = sleep_until(check_at), if !links.is_empty() => check_at = Instant::now() + CHECK_INTERVAL,
+        }
+        let (view, mut bytes) = (views.borrow_and_update().clone(), 0);
+        let tail_max = shared.tail_max();
+        shared.unfollow(|log, followed| {
+            let stays = followed.tidy(tail_max) && view.leader(Shard::of_log(log)) == followed.leader;
+            bytes += if stays { followed.memory() } else { 0 };
+            !stays
+        });
+        shared.cache.set_followed_bytes(bytes);
+    }
+}
+
+impl Shared {
+    /// See [`Cluster::follow`](ottla_storage::Cluster::follow).
+    pub(crate) fn follow_log(&self, log: LogId) -> ClusterCall<Following> {
+        let refused = || StateStoreError::Refused("the leader of the partition is not available".into());
+        {
+            let state = self.state.lock();
+            if state.incarnation.is_none() || !state.opened.contains_key(&log) {
+                return Box::pin(ready(Err(refused())));
+            }
+            if let Some(epoch) = state.epoch(log) {
+                let size = state.logs.get(&log).map_or(0, |it| it.segment_bytes + it.run_bytes);
+                return Box::pin(ready(Ok(Following::new(epoch, size, Tenure::default()))));
+            }
+        }
+        let leader = self.view.borrow().leader(Shard::of_log(log)).node;
+        let Some(leader) = leader.filter(|node| *node != self.options.node.id) else {
+            return Box::pin(ready(Err(refused())));
+        };
+        let (sender, following) = oneshot::channel();
+        let Table { queues, new_links, .. } = &mut *self.follower.table.lock();
+        let queue = queues.entry(leader).or_insert_with(|| {
+            let queue = Queue::default();
+            new_links.push((leader, queue.wake.clone()));
+            self.follower.to_link.notify_one();
+            queue
+        });
+        queue.waiters.entry(log).or_default().push(sender);
+        queue.wake.notify_one();
+        Box::pin(async move {
+            timeout(POLL_PATIENCE * 2, following).await.ok().and_then(Result::ok).ok_or_else(refused)
+        })
+    }
+
+    /// See [`Cluster::following`](ottla_storage::Cluster::following).
+    pub(crate) fn followed_log(&self, log: LogId) -> Option<Following> {
+        self.follower.table.lock().logs.get_mut(&log).map(Followed::hold)
+    }
+
+    /// See [`Cluster::takes_readers`](ottla_storage::Cluster::takes_readers).
+    pub(crate) async fn ask_for_consent(&self, node: i32) -> bool {
+        let known = self.follower.table.lock().consents.get(&node).copied();
+        if let Some((consents, _)) = known.filter(|(_, until)| Instant::now() < *until) {
+            return consents;
+        }
+        let answer =
+            self.ask(node, PeerService::Reads, wire::encode(&Request::Consent), CONSENT_PATIENCE).await;
+        let answer = answer.ok().and_then(|bytes| wire::decode::<bool>(&bytes));
+        let time = match answer {
+            Some(true) => CONSENT_TIME,
+            Some(false) => CHECK_INTERVAL,
+            None => REFUSAL_TIME,
+        };
+        let (consents, now) = (&mut self.follower.table.lock().consents, Instant::now());
+        consents.retain(|_, (_, until)| now < *until);
+        consents.insert(node, (answer == Some(true), now + time));
+        answer == Some(true)
+    }
+
+    /// Whether this broker takes the readers of a leader.
+    fn consents(&self, leader: i32) -> bool {
+        let failed_at = self.follower.table.lock().failed_at.get(&leader).copied();
+        failed_at.is_none_or(|at| at.elapsed() >= REFUSAL_TIME)
+            && !self.bucket.is_failing()
+            && *self.stop_phase.borrow() == StopPhase::Serving
+    }
+
+    fn refuse_readers_of(&self, leader: i32) {
+        let failed_at = &mut self.follower.table.lock().failed_at;
+        failed_at.retain(|_, at| at.elapsed() < REFUSAL_TIME);
+        failed_at.insert(leader, Instant::now());
+    }
+
+    /// The limit for the tail of each log, and for its excerpt. Together, they take half as much as the index of own runs.
+    fn tail_max(&self) -> usize {
+        (self.limits.runs / 4 / self.follower.table.lock().logs.len().max(1)).clamp(2, TAIL_MAX)
+    }
+
+    /// Stops following the logs that match, and wakes their readers.
+    fn unfollow(&self, mut ends: impl FnMut(LogId, &mut Followed) -> bool) {
+        let mut table = self.follower.table.lock();
+        let ended = Vec::from_iter(table.logs.extract_if(.., |log, it| ends(*log, it)).map(|(log, _)| log));
+        drop(table);
+        self.wake_readers(&ended);
+    }
+
+    fn wake_readers(&self, logs: &[LogId]) {
+        if !logs.is_empty() {
+            let state = &mut *self.state.lock();
+            logs.iter().filter_map(|log| state.opened.get(log)).for_each(|it| state.outbox.wake_watchers(it));
+            state.outbox.send();
+        }
+    }
+}
