@@ -83,7 +83,7 @@ pub struct ServeArgs {
     /// Join a cluster, whose database this is: postgres://USER:PASSWORD@HOST/DATABASE. The broker then needs no disk
     #[arg(long, value_name = "URL", conflicts_with = "data")]
     pub cluster: Option<String>,
-    /// The cluster's bucket: s3://BUCKET/PREFIX. The variables of AWS give its server and credentials
+    /// The cluster's bucket: s3://BUCKET/PREFIX, gs://… or az://…. Without one, the database keeps the records
     #[arg(long, value_name = "URL")]
     pub bucket: Option<String>,
     /// Id of this broker. Each broker of a cluster needs its own [default: 0]
@@ -165,7 +165,7 @@ pub struct ClusterPlace {
     /// The cluster's database: postgres://USER:PASSWORD@HOST/DATABASE [default: from the variables and the file]
     #[arg(long, value_name = "URL")]
     cluster: Option<String>,
-    /// The cluster's bucket: s3://BUCKET/PREFIX
+    /// The cluster's bucket, if it has one: s3://BUCKET/PREFIX, gs://… or az://…
     #[arg(long, value_name = "URL")]
     bucket: Option<String>,
     /// A broker's configuration file

@@ -78,7 +78,8 @@ pub fn print(server: &Description, broker: &Broker) {
             let brokers = broker.cluster().map_or(1, |cluster| cluster.view().nodes.len());
             say!("  cluster      broker {}, one of {brokers}", config.settings.node_id);
             say!("  database     {database}");
-            say!("  bucket       {}", config.settings.cluster.bucket.as_deref().unwrap_or_default());
+            let bucket = config.settings.cluster.bucket.as_deref();
+            say!("  bucket       {}", bucket.unwrap_or("none: the records are in the database"));
         }
         Kept::Given => {}
     }

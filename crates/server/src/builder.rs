@@ -29,6 +29,8 @@ impl Builder {
 
     /// Joins a cluster, instead of using a data directory. The URLs are `postgres://…` and `s3://BUCKET/PREFIX`. Credentials
     /// come from `PGPASSWORD` and the variables of AWS.
+    ///
+    /// With an empty `bucket`, the database also keeps the records.
     pub fn cluster(mut self, database: impl Display, bucket: impl Display) -> Self {
         (self.flags.cluster, self.flags.bucket) = (Some(database.to_string()), Some(bucket.to_string()));
         self

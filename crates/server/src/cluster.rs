@@ -2,11 +2,14 @@
 
 use std::{env, net::SocketAddr, sync::Arc, time::Duration};
 
-use ottla_network::runtime::spawn;
+use ottla_engine::settings::BrokerSettings;
+use ottla_network::runtime::{RuntimeThread, spawn};
 use ottla_storage::{Clock, Endpoint, Node, Random};
 use ottla_storage_cluster::{
-    ClusterStorage, Environment, JoinError, Options, Postgres, S3, S3Options, meta::Database,
-    objects::IncarnationId,
+    ClusterStorage, Environment, JoinError, Options, Postgres, S3Options,
+    meta::Database,
+    objects::{IncarnationId, Objects},
+    open_bucket,
 };
 use ottla_storage_sim::SimHost;
 use tokio::runtime::Handle;
@@ -19,18 +22,35 @@ use crate::{
 
 /// The setting with the database's URL.
 pub const DATABASE: &str = "cluster.database";
-const BUCKET: &str = "cluster.bucket";
+/// The setting with the bucket's URL.
+pub const BUCKET: &str = "cluster.bucket";
 const NODE_ID: &str = "node.id";
+/// The defaults of a cluster without a bucket. Its requests cost nothing, its backups contain the objects, and its disk is small.
+const DEFAULTS_WITHOUT_BUCKET: [(&str, &str); 3] = [
+    ("cluster.upload.interval.ms", "20"),
+    ("cluster.deletion.delay.ms", "30000"),
+    ("log.retention.check.interval.ms", "15000"),
+];
+/// The largest segment in the database. Commits wait while Postgres writes one to its log.
+const SEGMENT_BYTES_WITHOUT_BUCKET: usize = 8 << 20;
+
+/// Applies the defaults of a cluster without a bucket, if the settings are for one.
+pub(crate) fn apply_defaults(settings: &mut BrokerSettings) {
+    if database_url(settings).is_some() && settings.cluster.bucket.is_none() {
+        for (name, value) in DEFAULTS_WITHOUT_BUCKET {
+            if settings.given(name).is_none() {
+                settings.apply(name, value).expect("the defaults are valid");
+            }
+        }
+    }
+}
 
 /// Whether the configuration is for a cluster.
 ///
 /// # Errors
-/// If it names only one of the database and the bucket.
+/// If it names a bucket, but no database.
 pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
-    match (database_url(config), &config.settings.cluster.bucket) {
-        (Some(_), None) => {
-            Err(config.fault("", DATABASE, "a cluster also needs a bucket: add --bucket s3://BUCKET/PREFIX"))
-        }
+    match (database_url(&config.settings), &config.settings.cluster.bucket) {
         (None, Some(_)) => {
             Err(config.fault("", BUCKET, "a cluster also needs a database: add --cluster postgres://…"))
         }
@@ -45,18 +65,18 @@ pub(crate) fn advice(error: &JoinError) -> &'static str {
         JoinError::Database(_) => {
             "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
         }
-        JoinError::Bucket(_) => "; check --bucket, AWS_ENDPOINT_URL and the credentials",
+        JoinError::Bucket(_) => "; check --bucket, the credentials, and an endpoint such as AWS_ENDPOINT_URL",
         _ => "",
     }
 }
 
-fn database_url(config: &Config) -> Option<String> {
-    config.settings.given(DATABASE).map(ToString::to_string).filter(|url| !url.is_empty())
+fn database_url(settings: &BrokerSettings) -> Option<String> {
+    settings.given(DATABASE).map(ToString::to_string).filter(|url| !url.is_empty())
 }
 
 /// The database, for a broker with this node id or only for reading.
 pub fn database(config: &Config, node_id: Option<i32>) -> Result<Postgres, ConfigError> {
-    let (url, password) = (database_url(config).unwrap_or_default(), env::var("PGPASSWORD").ok());
+    let (url, password) = (database_url(&config.settings).unwrap_or_default(), env::var("PGPASSWORD").ok());
     let database = match node_id {
         Some(node_id) => Postgres::new(&url, password.as_deref(), node_id),
         None => Postgres::read_only(&url, password.as_deref()),
@@ -64,17 +84,15 @@ pub fn database(config: &Config, node_id: Option<i32>) -> Result<Postgres, Confi
     database.map_err(|error| config.fault("", DATABASE, error))
 }
 
-/// The bucket. The variables of AWS give its server and credentials.
-pub fn bucket(config: &Config) -> Result<S3, ConfigError> {
+/// The bucket, if the cluster has one. Variables give its server and credentials.
+pub fn bucket(config: &Config) -> Result<Option<Arc<dyn Objects>>, ConfigError> {
     let settings = &config.settings.cluster;
+    let Some(url) = settings.bucket.clone() else { return Ok(None) };
     let texts = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let options = S3Options {
-        url: settings.bucket.clone().unwrap_or_default(),
-        variables: texts.collect(),
-        uses_instance_role: settings.uses_instance_role,
-    };
-    S3::new(&options).map_err(|error| config.fault("", BUCKET, error))
+    let options =
+        S3Options { url, variables: texts.collect(), uses_instance_role: settings.uses_instance_role };
+    open_bucket(&options).map(Some).map_err(|error| config.fault("", BUCKET, error))
 }
 
 /// This broker as the others describe it to clients. They cannot see which address a client has dialled.
@@ -108,18 +126,45 @@ pub(crate) async fn open(
     random: Arc<dyn Random>,
     faults: Arc<dyn Fn(&str) + Send + Sync>,
 ) -> Result<(ClusterStorage, String), Error> {
-    let (reader, objects) = (database(config, None)?, Arc::new(bucket(config)?));
+    let (reader, bucket) = (database(config, None)?, bucket(config)?);
     let mut options = options(config, node);
+    if bucket.is_none() {
+        reader.expect_one_primary().await?;
+        options.segment_bytes = SEGMENT_BYTES_WITHOUT_BUCKET;
+    }
+    let objects_of = |database: &Postgres| bucket.clone().unwrap_or_else(|| Arc::new(database.blobs()));
+    let heartbeats = RuntimeThread::start("heartbeats").map_err(Error::System)?;
+    let for_heartbeats = heartbeats.handle().clone();
+    let for_heartbeats = Arc::new(move |task| drop(spawn(&for_heartbeats, task)));
+    // The end of the storage's thread drops this task, and so ends the other thread.
+    spawn(
+        &thread,
+        Box::pin(async move {
+            let _heartbeats = heartbeats;
+            std::future::pending().await
+        }),
+    );
     let spawn = Arc::new(move |task| drop(spawn(&thread, task)));
-    let environment =
-        Environment { database: Arc::new(reader.clone()), objects, clock, random, spawn, faults };
+    let environment = Environment {
+        database: Arc::new(reader.clone()),
+        objects: objects_of(&reader),
+        clock,
+        random,
+        spawn,
+        faults,
+    };
     let needs_id = config.settings.given(NODE_ID).is_none();
     loop {
         if needs_id {
             options.node.id = free_node_id(&reader, options.node.id).await;
         }
         let database = database(config, Some(options.node.id))?;
-        let environment = Environment { database: Arc::new(database.clone()), ..environment.clone() };
+        database.set_heartbeat_thread(for_heartbeats.clone());
+        let environment = Environment {
+            database: Arc::new(database.clone()),
+            objects: objects_of(&database),
+            ..environment.clone()
+        };
         match ClusterStorage::open(environment, Box::new(database), options.clone()).await {
             // Another broker has taken it meanwhile.
             Err(JoinError::NodeId(taken)) if needs_id => options.node.id = taken + 1,
@@ -154,6 +199,7 @@ fn options(config: &Config, node: Node) -> Options {
         upload_interval: settings.cluster.upload_interval,
         inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
         deletion_delay: settings.cluster.deletion_delay,
+        balance_interval: settings.cluster.balance_interval,
         retention_interval: settings.retention_check_interval,
         // The stored settings may keep producers for longer than the configured ones.
         producer_expiration: Duration::MAX,

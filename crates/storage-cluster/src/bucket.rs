@@ -80,6 +80,16 @@ impl Bucket {
         }
     }
 
+    /// See [`Objects::is_database`].
+    pub(crate) fn is_database(&self) -> bool {
+        self.objects.is_database()
+    }
+
+    /// The word for it in messages.
+    pub(crate) fn name(&self) -> &'static str {
+        if self.is_database() { "database" } else { "bucket" }
+    }
+
     pub(crate) fn is_failing(&self) -> bool {
         self.is_failing.load(Ordering::Relaxed)
     }
@@ -155,7 +165,7 @@ impl Bucket {
                 Ok(Err(ObjectError::Failed(why))) => why,
                 Ok(result) => return result,
                 Err(_) => {
-                    let why = format!("the bucket did not answer within {} s", patience.as_secs());
+                    let why = format!("the {} did not answer within {} s", self.name(), patience.as_secs());
                     patience = (patience * 2).min(PATIENCE_MAX);
                     why.into()
                 }
@@ -193,7 +203,8 @@ impl Bucket {
             result
         };
         let others = async {
-            if !kind.moves_bytes() {
+            // A database is late because it is busy, and a second request would add to that.
+            if !kind.moves_bytes() || self.is_database() {
                 return pending().await;
             }
             let guess = GUESSED_TIME + Duration::from_secs_f64(bytes as f64 / GUESSED_BYTES_PER_SECOND);

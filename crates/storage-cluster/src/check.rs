@@ -197,7 +197,7 @@ impl Checker<'_> {
         match timeout(DOWNLOAD_MAX, self.objects.get(&id.key(), range)).await {
             Ok(Err(ObjectError::Missing(_))) => Ok(None),
             Ok(result) => result.map(Some),
-            Err(_) => Err(ObjectError::Failed("the bucket does not answer".into())),
+            Err(_) => Err(ObjectError::Failed("it does not answer".into())),
         }
     }
 }

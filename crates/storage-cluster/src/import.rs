@@ -112,6 +112,9 @@ impl Import {
     ) -> Result<Self, ImportError> {
         let incarnation = IncarnationId((random.next_u64() >> 1).cast_signed());
         let bucket = Arc::new(Bucket::new(objects, SEGMENT_BYTES));
+        if bucket.is_database() {
+            database.expect_one_primary().await?;
+        }
         // With the wrong bucket, the cluster must stay open.
         check_bucket(&bucket, random, &*database.connect(IncarnationId(0)).await?).await?;
         let meta = database.begin_import(incarnation).await?;
@@ -156,18 +159,22 @@ impl Import {
         log: &mut ImportedLog,
         marker: Marker,
     ) -> Result<(), ImportError> {
-        let mut batch = marker.to_batch(self.now, 0).to_vec();
-        let header = BatchHeader::parse(&batch).map_err(|error| ImportError::Refused(error.to_string()))?;
-        // The CRC covers neither field.
-        let header = BatchHeader { base_offset: log.end, leader_epoch: log.last_epoch(), ..header };
-        let head = header.to_bytes();
-        batch[..head.len()].copy_from_slice(&head);
         let is_fenced = |entry: &&mut ProducerEntry| {
             entry.producer_id == marker.producer.id && entry.producer_epoch < marker.producer.epoch
         };
         if let Some(entry) = log.producers.iter_mut().find(is_fenced) {
             (entry.producer_epoch, entry.batches) = (marker.producer.epoch, Vec::new());
         }
+        self.append_new(log, marker.to_batch(self.now, 0).to_vec()).await
+    }
+
+    /// Gives a batch the next offsets of a log, and appends it.
+    pub async fn append_new(&mut self, log: &mut ImportedLog, mut batch: Vec<u8>) -> Result<(), ImportError> {
+        let header = BatchHeader::parse(&batch).map_err(|error| ImportError::Refused(error.to_string()))?;
+        // The CRC covers neither field.
+        let header = BatchHeader { base_offset: log.end, leader_epoch: log.last_epoch(), ..header };
+        let head = header.to_bytes();
+        batch[..head.len()].copy_from_slice(&head);
         self.append(log, &header, &batch, false).await
     }
 
@@ -223,7 +230,8 @@ impl Import {
         self.spawn(batches.len(), async move {
             let (key, tail) = (row.object.key(), Directory::tail(&encoded));
             let pieces = vec![batches, encoded, tail];
-            bucket.try_put(&key, &pieces, ATTEMPTS).await.map_err(JoinError::from)?;
+            let stored = bucket.try_put(&key, &pieces, ATTEMPTS).await.map_err(JoinError::from);
+            stored.map_err(|error| if bucket.is_database() { error.without_bucket() } else { error })?;
             meta.change(Change { segments: vec![row], ..Change::default() }).await?;
             Ok(())
         })

@@ -4,7 +4,16 @@ use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ottla_storage::Random;
 use thiserror::Error;
+
+/// The token of a cluster that keeps its objects in its database. No bucket has it, so brokers of 0.2.0 refuse such a cluster.
+pub(crate) const NO_BUCKET_TOKEN: &str = "none";
+
+/// A token that ties a bucket to its database.
+pub(crate) fn new_token(random: &dyn Random) -> String {
+    format!("{:032x}", u128::from_le_bytes(random.next_16()))
+}
 
 /// One membership of a broker in the cluster, from joining to being fenced. The number is random, so it is not
 /// used again even if the database is restored to an earlier time.
@@ -31,6 +40,11 @@ impl ObjectId {
     /// Its key in the bucket.
     pub fn key(self) -> String {
         self.to_string()
+    }
+
+    /// The object that has this key.
+    pub(crate) fn parse(key: &str) -> Option<Self> {
+        Self::of_key(IncarnationId(i64::from_str_radix(key.split('/').nth(1)?, 16).ok()?), key)
     }
 
     /// The object of this incarnation that has this key.
@@ -71,6 +85,17 @@ pub struct Revision {
 /// A bucket. Keys are relative to the cluster's prefix. Callers set the time limits.
 #[async_trait]
 pub trait Objects: fmt::Debug + Send + Sync + 'static {
+    /// Whether the cluster has no real bucket, and its database keeps the objects. Calls then work only after joining, and
+    /// there are no revisions.
+    fn is_database(&self) -> bool {
+        false
+    }
+
+    /// Finds out whether uploads work. It may write to this key.
+    async fn test(&self, key: &str) -> Result<(), ObjectError> {
+        self.put(key, vec![Bytes::from_static(b"test")]).await
+    }
+
     /// Stores an object, which consists of these pieces. The store refuses it if it is damaged on the way.
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError>;
 

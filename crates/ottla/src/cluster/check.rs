@@ -18,7 +18,15 @@ pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, Serv
     let (database, bucket) = (super::database(config, None)?, super::bucket(config)?);
     let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
     let (report, topics) = runtime.block_on(async {
-        let report = check(&database, &bucket, reads_records).await?;
+        let _first = database.connect(IncarnationId(0)).await?;
+        let report = match (bucket, database.has_bucket().await?) {
+            (None, Some(true)) => return Err(JoinError::NeedsBucket),
+            (Some(_), Some(false)) => return Err(JoinError::HasNoBucket),
+            (Some(bucket), _) => check(&database, &*bucket, reads_records).await?,
+            (None, _) => {
+                check(&database, &database.blobs(), reads_records).await.map_err(JoinError::without_bucket)?
+            }
+        };
         let _connected = database.connect(IncarnationId(0)).await?;
         Ok::<_, JoinError>((report, database.load().await.map_err(|error| Lost(error.to_string().into()))?))
     })?;

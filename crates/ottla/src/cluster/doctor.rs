@@ -34,7 +34,7 @@ const TWO_PRIMARIES: Fault = Fault {
     code: "database-has-two-primaries",
     severity: Status::Problem,
     what: "Several hosts of the database take writes.",
-    why: "Brokers avoid the outdated one, but those of version 0.2.0 would split the cluster.",
+    why: "Brokers without a bucket, and those of version 0.2.0, could split the cluster.",
     fix: "Stop the former primary, and make it a standby.",
 };
 const NOT_DURABLE: Fault = Fault {
@@ -55,7 +55,7 @@ const DELETION_IS_LATE: Fault = Fault {
     code: "deletion-is-late",
     severity: Status::Warning,
     what: "Old objects are not deleted.",
-    why: "The bucket grows for ever.",
+    why: "The storage grows for ever.",
     fix: "Read the brokers' logs. If they have a longer delay, give it here in OTTLA_SET_CLUSTER_DELETION_DELAY_MS.",
 };
 const BUCKET_FAILS: Fault = Fault {
@@ -70,7 +70,7 @@ const CANNOT_CLEAN: Fault = Fault {
     severity: Status::Problem,
     what: "Objects cannot be listed or deleted.",
     why: "The bucket grows for ever.",
-    fix: "Allow s3:ListBucket and s3:DeleteObject for the prefix.",
+    fix: "Allow both for the prefix. In S3, that is s3:ListBucket and s3:DeleteObject.",
 };
 const SLOW_BUCKET: Fault = Fault {
     code: "bucket-is-slow",
@@ -98,7 +98,7 @@ pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
     }
     let config = config::load(&config::Flags { cluster, bucket, ..config::Flags::default() }, &Machine)?;
     let database = flags.cluster.as_ref().map(|_| super::database(&config, None)).transpose()?;
-    let bucket = flags.bucket.as_ref().map(|_| super::bucket(&config)).transpose()?;
+    let bucket = flags.bucket.as_ref().map(|_| super::bucket(&config)).transpose()?.flatten();
     let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
     runtime.block_on(async {
         let mut meta = None;
@@ -108,7 +108,7 @@ pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
                 .push(check_database(database, config.settings.cluster.deletion_delay, &mut meta).await);
         }
         if let Some((bucket, url)) = bucket.zip(flags.bucket.as_ref()) {
-            let facts = examine_bucket(Arc::new(bucket), meta.as_deref()).await;
+            let facts = examine_bucket(bucket, meta.as_deref()).await;
             flags.storage_checks.push(check_bucket(url, facts, meta.is_some()));
         }
     });
@@ -164,6 +164,9 @@ async fn check_database(
         .into_iter()
         .filter(|it| it.0)
         .for_each(|(_, fault, detail)| check.find(fault, &name, detail, String::new()));
+    if matches!(database.has_bucket().await, Ok(Some(false))) {
+        check.note("the records are in these tables; watch the free space of the server's disk");
+    }
     if database.servers() == 1 && !has_synchronous_standby {
         check.note(
             "Postgres shows no synchronous standby; a failover to another one can lose acknowledged records",

@@ -4,7 +4,7 @@
 //! decided gets its missing markers.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     error::Error,
     io::{self, Write},
     mem,
@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_engine::MQTT_STATE_TOPIC;
 use ottla_network::runtime::RuntimeThread;
 use ottla_records::{LogId, Marker, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
@@ -29,9 +30,9 @@ use tokio::runtime::Handle;
 use super::{Config, ServeError};
 
 /// The exit code if the directory or the cluster cannot be used, as for a broker.
-const UNUSABLE: u8 = 4;
+pub(super) const UNUSABLE: u8 = 4;
 /// The time between two lines about a long topic.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How many rows one change of the database has.
 const ROWS_AT_ONCE: usize = 1000;
 /// A change with waiting records or schemas ends with the one that exceeds this many bytes.
@@ -42,12 +43,13 @@ type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
 /// Imports the directory, and prints a line for each topic.
 pub(super) fn run(config: &Config, dir: &Path) -> Result<ExitCode, ServeError> {
     let (database, bucket) = (super::database(config, Some(Import::NODE_ID))?, super::bucket(config)?);
+    let objects = bucket.unwrap_or_else(|| Arc::new(database.blobs()));
     let thread = RuntimeThread::start("cluster").map_err(ServeError::System)?;
     let (runtime, clock) = (thread.handle().clone(), SystemClock::new());
     let (random, now) = (SystemRandom::open().map_err(ServeError::System)?, clock.wall());
     let copy = || -> Result {
         let source = &StoredData::open(dir)?;
-        let import = runtime.block_on(Import::begin(database, Arc::new(bucket), &random, now))?;
+        let import = runtime.block_on(Import::begin(database, objects, &random, now))?;
         let (decided, aborted, bytes, reported_at) = Default::default();
         let copy = Copier { source, import, runtime, clock, now, decided, aborted, bytes, reported_at };
         Ok(copy.run().map_err(|error| {
@@ -91,16 +93,22 @@ impl Copier<'_> {
             }
             Ok(())
         })?;
-        let mut created = HashMap::new();
-        for (done, topic) in source.topics.iter().enumerate() {
-            let before = self.bytes;
+        let (mut created, mut old_ids) = (HashMap::new(), BTreeMap::new());
+        for topic in &source.topics {
             if !created.contains_key(&topic.id) {
                 created.extend(self.create_topic(topic)?.into_iter().map(|row| (row.id, row.logs)));
             }
-            for (index, (from, to)) in
-                topic.logs.iter().zip(created.remove(&topic.id).unwrap_or_default()).enumerate()
-            {
-                self.copy_log(&format!("{}-{index}", topic.name), *from, to)?;
+            old_ids.extend(created[&topic.id].iter().copied().zip(topic.logs.iter().copied()));
+        }
+        for (done, topic) in source.topics.iter().enumerate() {
+            let before = self.bytes;
+            for (index, (from, to)) in topic.logs.iter().zip(&created[&topic.id]).enumerate() {
+                let mut log = self.copy_log(&format!("{}-{index}", topic.name), *from, *to)?;
+                if topic.name == MQTT_STATE_TOPIC {
+                    let batch = ottla_server::imported_logs(&old_ids, self.now)?;
+                    self.runtime.block_on(self.import.append_new(&mut log, batch.into()))?;
+                }
+                self.runtime.block_on(self.import.end_log(log))?;
             }
             let (name, partitions, bytes) = (&topic.name, topic.logs.len(), self.bytes - before);
             say(&format!(
@@ -157,7 +165,7 @@ impl Copier<'_> {
         Ok(self.runtime.block_on(stores.create_ordered(new(ordered), new(view)))?.into())
     }
 
-    fn copy_log(&mut self, partition: &str, from: LogId, to: LogId) -> Result {
+    fn copy_log(&mut self, partition: &str, from: LogId, to: LogId) -> Result<ImportedLog> {
         let source = self.source;
         let (start, producers) = (source.log_start(from), source.producers(from, self.now));
         let mut log = ImportedLog::new(to, start, source.epochs(from), producers);
@@ -194,7 +202,7 @@ impl Copier<'_> {
             };
             say(&format!("note: {partition}: {what} of producer {}", producer.id));
         }
-        Ok(self.runtime.block_on(self.import.end_log(log))?)
+        Ok(log)
     }
 
     /// Returns the number of groups.
@@ -367,11 +375,11 @@ fn key(producer: ProducerInstance) -> (i64, i16) {
     (producer.id.0, producer.epoch.0)
 }
 
-fn counted(count: usize, noun: &str) -> String {
+pub(super) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Prints a line. A closed pipe must not interrupt the work.
-fn say(line: &str) {
+pub(super) fn say(line: &str) {
     let _ = writeln!(io::stdout(), "{line}");
 }

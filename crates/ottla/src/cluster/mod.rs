@@ -3,13 +3,14 @@
 mod check;
 mod doctor;
 mod import;
+mod moving;
 
 use std::{path::PathBuf, process::ExitCode};
 
 use clap::{ArgMatches, FromArgMatches, Subcommand};
 use ottla_server::{
     Error as ServeError,
-    cluster::{DATABASE, bucket, database, is_configured},
+    cluster::{BUCKET, DATABASE, bucket, database, is_configured},
     config::{self, Config, Machine},
 };
 
@@ -19,7 +20,7 @@ use crate::args::ClusterPlace;
 /// The subcommands of `ottla cluster` that use the database and the bucket. The others work with any Kafka cluster.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Check that the bucket has every record that the database names. Brokers may be running.
+    /// Check that every record that the database names is stored. Brokers may be running.
     Check {
         #[command(flatten)]
         place: ClusterPlace,
@@ -31,6 +32,11 @@ pub enum ClusterCommand {
     Import {
         /// The data directory
         dir: PathBuf,
+        #[command(flatten)]
+        place: ClusterPlace,
+    },
+    /// Move the records of a cluster from its database into a bucket. Run it while the brokers run, and again when they have stopped.
+    Move {
         #[command(flatten)]
         place: ClusterPlace,
     },
@@ -55,6 +61,7 @@ pub fn run(command: ClusterCommand) -> ExitCode {
             load(place).and_then(|config| check::run(&config, records))
         }
         ClusterCommand::Import { dir, place } => load(place).and_then(|config| import::run(&config, &dir)),
+        ClusterCommand::Move { place } => load(place).and_then(|config| moving::run(&config)),
     };
     done.unwrap_or_else(|error| report(&error))
 }
@@ -69,7 +76,7 @@ fn load(place: ClusterPlace) -> Result<Config, ServeError> {
     let config = config::load(&place.into(), &Machine)?;
     if !is_configured(&config)? {
         return Err(config
-            .fault("", DATABASE, "name the cluster with --cluster URL and --bucket URL")
+            .fault("", DATABASE, "name the cluster with --cluster URL, and --bucket URL if it has one")
             .into());
     }
     Ok(config)

@@ -373,6 +373,7 @@ impl Layered {
                 overrides.entry(listener).or_default().push((name, given));
             }
         }
+        crate::cluster::apply_defaults(&mut settings);
         if data.starts_with("~") {
             notes.push(format!(
                 "the data directory is in a directory named ~, not in the home directory; to end that, stop the broker and move ./{}",

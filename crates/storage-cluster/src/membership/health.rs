@@ -4,7 +4,6 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,6 +35,7 @@ impl Health {
     /// Tests the bucket whenever there is a reason.
     pub(super) async fn watch(&self, shared: &Shared) -> Infallible {
         let key = format!("test/{}", shared.options.node.id);
+        let store = shared.bucket.name();
         let mut failing_since = None;
         loop {
             let has_doubts = timeout(TEST_INTERVAL, shared.bucket.doubts.notified()).await.is_ok();
@@ -46,7 +46,7 @@ impl Health {
             }
             // Only a proof from before this test shows that the failure is this broker's own.
             let (began, was_proven) = (Instant::now(), others_are(shared, Condition::Proven));
-            let test = shared.bucket.objects.put(&key, vec![Bytes::from_static(b"test")]);
+            let test = shared.bucket.objects.test(&key);
             let error = match timeout(TEST_MAX, test).await {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => Some(error.to_string()),
@@ -57,13 +57,13 @@ impl Health {
             match error {
                 None => {
                     if was_failing {
-                        tracing::info!("the bucket works again");
+                        tracing::info!("the {store} works again");
                     }
                     self.set(shared, Condition::Proven);
                 }
                 Some(error) if failing_since.is_some_and(|since| since.elapsed() >= FAILING_AFTER) => {
                     if !was_failing {
-                        tracing::warn!("the bucket fails, so large batches are refused: {error}");
+                        tracing::warn!("the {store} fails, so large batches are refused: {error}");
                     }
                     let is_alone = was_failing && was_proven && others_are(shared, Condition::Proven);
                     let is_withdrawn = is_alone || *self.0.lock() == Condition::Withdrawn;

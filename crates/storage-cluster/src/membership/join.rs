@@ -17,7 +17,7 @@ use super::{
 use crate::{
     bucket::Bucket,
     meta::{Condition, Lost, Meta},
-    objects::{IncarnationId, ObjectError},
+    objects::{IncarnationId, NO_BUCKET_TOKEN, ObjectError, new_token},
     shared::{Incarnation, Shared},
 };
 
@@ -38,6 +38,22 @@ pub enum JoinError {
     /// The database has had another bucket so far.
     #[error("this database belongs to another bucket or prefix; give all brokers the same --bucket")]
     OtherBucket,
+    /// The cluster has a bucket, but none was given.
+    #[error("this cluster keeps its records in a bucket; name it with --bucket")]
+    NeedsBucket,
+    /// The cluster has no bucket, but one was given.
+    #[error(
+        "this cluster keeps its records in its database; leave out --bucket, or finish `ottla cluster move` first"
+    )]
+    HasNoBucket,
+    /// Two moves to a bucket cannot run at once.
+    #[error("another `ottla cluster move` is running")]
+    OtherMove,
+    /// The cluster has no bucket, whose mark would tell the primaries apart.
+    #[error(
+        "several hosts of the database take writes, which would split the cluster; stop the former primary, or remove it from --cluster"
+    )]
+    SeveralPrimaries,
     /// The bucket has had another database so far.
     #[error("this bucket and prefix belong to another database; give each cluster a prefix of its own")]
     OtherDatabase,
@@ -57,6 +73,17 @@ pub enum JoinError {
     Rollback,
 }
 
+impl JoinError {
+    /// The same error for a cluster whose objects are in its database.
+    #[must_use]
+    pub fn without_bucket(self) -> Self {
+        match self {
+            Self::Bucket(error) => Lost(error.to_string().into()).into(),
+            other => other,
+        }
+    }
+}
+
 /// Joins with a new incarnation. At the start of the process, there is no previous one. `server` is the one to try first.
 pub(super) async fn join(
     shared: &Shared,
@@ -73,6 +100,10 @@ pub(super) async fn join(
         timeout(JOIN_MAX, take_node_id(shared, &*incarnation.meta, condition, earlier))
             .await
             .map_err(too_slow)??;
+        // The cluster may have moved to a bucket. From now on, this incarnation's row prevents that.
+        if shared.bucket.is_database() {
+            check_no_bucket(&*incarnation.meta).await?;
+        }
         if is_outdated {
             take_over(shared, &*incarnation.meta).await.map_err(|error| Lost(error.to_string().into()))?;
         }
@@ -146,8 +177,13 @@ pub(crate) async fn check_bucket(
     random: &dyn Random,
     meta: &dyn Meta,
 ) -> Result<(), JoinError> {
-    let proposed = format!("{:032x}", u128::from_le_bytes(random.next_16()));
-    let (token, is_confirmed) = meta.bucket_token(&proposed).await?;
+    if bucket.is_database() {
+        return check_no_bucket(meta).await;
+    }
+    let (token, is_confirmed) = meta.bucket_token(&new_token(random)).await?;
+    if token == NO_BUCKET_TOKEN {
+        return Err(JoinError::HasNoBucket);
+    }
     let objects = &bucket.objects;
     match bucket.call(BucketCall::Get, 0, 2, || objects.get(TOKEN_KEY, 0..64)).await {
         Ok(stored) if stored == token => {}
@@ -162,4 +198,13 @@ pub(crate) async fn check_bucket(
         meta.confirm_bucket().await?;
     }
     Ok(())
+}
+
+/// Checks that the cluster keeps its objects in its database. The first broker decides that.
+async fn check_no_bucket(meta: &dyn Meta) -> Result<(), JoinError> {
+    match meta.bucket_token(NO_BUCKET_TOKEN).await? {
+        (token, _) if token != NO_BUCKET_TOKEN => Err(JoinError::NeedsBucket),
+        (_, false) => Ok(meta.confirm_bucket().await?),
+        (_, true) => Ok(()),
+    }
 }

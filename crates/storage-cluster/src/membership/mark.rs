@@ -5,6 +5,7 @@
 //! it has that commit.
 //!
 //! Invariant: a broker deletes objects only after it has read a mark that its database has. Any other mark ends its incarnation.
+//! A cluster without a bucket needs no mark, because each copy of its database has its own objects.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -51,6 +52,11 @@ impl Mark {
             Some((IncarnationId(i64::from_str_radix(incarnation, 16).ok()?), number.parse().ok()?))
         };
         self.0.as_ref().map(|revision| parse(&revision.bytes).unwrap_or((IncarnationId(-1), i64::MAX)))
+    }
+
+    /// Whether a broker has written it.
+    pub(crate) fn exists(&self) -> bool {
+        self.0.is_some()
     }
 
     /// Whether the bucket keeps old versions of objects.
@@ -104,8 +110,11 @@ impl Mark {
     }
 }
 
-/// Reads the mark, and ends the incarnation if its database lacks it. `None` if the bucket does not answer.
+/// Reads the mark, and ends the incarnation if its database lacks it. `None` if no bucket answers.
 async fn read_own(shared: &Shared, incarnation: &Incarnation) -> Result<Option<Mark>, Lost> {
+    if shared.bucket.is_database() {
+        return Ok(None);
+    }
     let Ok(mark) = Mark::read(&shared.bucket, 1).await else { return Ok(None) };
     match mark.standing(&*incarnation.meta).await? {
         Standing::Current => Ok(Some(mark)),
@@ -115,7 +124,7 @@ async fn read_own(shared: &Shared, incarnation: &Incarnation) -> Result<Option<M
 
 /// Whether the bucket confirms that it belongs to this incarnation's database.
 pub(crate) async fn is_confirmed(shared: &Shared, incarnation: &Incarnation) -> Result<bool, Lost> {
-    Ok(read_own(shared, incarnation).await?.is_some_and(|mark| mark.0.is_some()))
+    Ok(shared.bucket.is_database() || read_own(shared, incarnation).await?.is_some_and(|mark| mark.exists()))
 }
 
 /// Renews the mark for the last time. A later start then recognises each copy that was made while this broker ran.

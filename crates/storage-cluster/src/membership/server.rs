@@ -28,7 +28,7 @@ const BUSY_ATTEMPTS: usize = 16;
 /// A server that an incarnation may join.
 pub(super) struct Chosen {
     pub(super) meta: Connected,
-    /// `None` if the bucket does not answer a running broker.
+    /// `None` if there is no bucket, or if it does not answer a running broker.
     pub(super) mark: Option<Mark>,
     /// Whether the database lacks the mark, because it was restored or has lost commits.
     pub(super) is_outdated: bool,
@@ -76,6 +76,7 @@ pub(super) async fn choose(
     first: &mut usize,
 ) -> Result<Chosen, JoinError> {
     let mut mark = match previous {
+        _ if shared.bucket.is_database() => None,
         // An error of the database is the more likely one, and is reported first.
         None => match read_at_start(shared).await {
             Ok(mark) => Some(mark),
@@ -95,8 +96,10 @@ pub(super) async fn choose(
             check_bucket(&shared.bucket, &*shared.environment.random, &*connected.get()).await?;
         }
         let (meta, is_outdated, still_for) = match found {
-            // A running broker still has the same URL, so it need not check for a fresh copy.
-            Found::Current(meta) if previous.is_some() || !is_deserted(&*meta.get()).await? => {
+            // A running broker still has the same URL, so it need not check for a fresh copy. Without a bucket, a copy does no harm.
+            Found::Current(meta)
+                if previous.is_some() || mark.is_none() || !is_deserted(&*meta.get()).await? =>
+            {
                 (meta, false, Duration::ZERO)
             }
             Found::Current(meta) => (meta, false, STILL_IF_DESERTED),
@@ -113,6 +116,7 @@ pub(super) async fn choose(
                 .into());
             }
             Found::Outdated { has_lost_records: true, .. } => return Err(JoinError::Rollback),
+            Found::Outdated { .. } if shared.bucket.is_database() => return Err(JoinError::Rollback),
             Found::Outdated { .. } if mark.is_none() => {
                 return Err(Lost(
                     "without the bucket, nothing tells whether this server is the right one".into(),
@@ -170,7 +174,7 @@ async fn find(
         let standing = match mark {
             Some(mark) => mark.standing(&*meta).await?,
             // Each incarnation makes a commit when it joins.
-            None if commits == 0 && database.servers() > 1 => Standing::Unaware,
+            None if previous.is_some() && commits == 0 && database.servers() > 1 => Standing::Unaware,
             None => Standing::Current,
         };
         Ok::<_, Lost>(Some((connected, standing, has_lost_records)))

@@ -27,6 +27,9 @@ const SORT_AGE: Duration = Duration::from_secs(600);
 const CUT_AGE: Duration = Duration::from_secs(6 * 3600);
 /// Rows are merged this early if they would leave the cache otherwise.
 const SETTLED_IF_MANY: Duration = Duration::from_millis(250);
+/// Without a bucket, a log is cut at this size. The database charges for bytes and not for requests, and an early cut saves
+/// a busy log the sorting and the joining.
+const EARLY_CUT_BYTES: u64 = 1 << 20;
 /// The most bytes of a row that joins other rows.
 const CONDENSED_BYTES: usize = 1 << 20;
 /// Objects in rows are merged when they have this size together, or are this many times as many as uploads would be.
@@ -106,6 +109,7 @@ impl Planner {
         {
             let Some(first) = content.runs.front() else { continue };
             let is_due = content.run_bytes >= size as u64
+                || input.is_cut_early(content)
                 || content.aborted.len() >= ABORTED_MAX
                 || input.is_older(first.object, input.cut_age(log))
                 || (is_forced && content.runs.len() >= average);
@@ -151,6 +155,10 @@ impl MergeInput<'_> {
         settings.filter(|it| it.retention_age.is_some()).map_or(CUT_AGE, |it| it.segment_age.min(CUT_AGE))
     }
 
+    fn is_cut_early(&self, content: &Content) -> bool {
+        content.run_bytes >= EARLY_CUT_BYTES && self.shared.bucket.is_database()
+    }
+
     /// The logs that this broker serves, from this one on.
     fn logs(&self, from: LogId) -> impl Iterator<Item = (LogId, &Content)> {
         let logs = self.state.logs.range(from..).map(|(log, content)| (*log, content));
@@ -167,7 +175,8 @@ impl MergeInput<'_> {
     }
 
     fn sort(&self) -> Vec<Job> {
-        let are_rows_many = self.state.inline_backlog() > self.shared.limits.cache as u64 / 3;
+        let are_rows_many = !self.shared.bucket.is_database()
+            && self.state.inline_backlog() > self.shared.limits.cache as u64 / 3;
         let is_settled = |object: &Stored| {
             self.is_tight
                 || self.has_age(
@@ -179,8 +188,9 @@ impl MergeInput<'_> {
             placed.is_inline || placed.run.len < SHORT || self.is_older(placed.object, SORT_AGE)
         };
         let fresh = || {
-            let runs =
-                self.logs(LogId(0)).flat_map(|(log, content)| content.runs.iter().map(move |it| (log, it)));
+            let logs =
+                self.logs(LogId(0)).filter(|(_, content)| self.is_tight || !self.is_cut_early(content));
+            let runs = logs.flat_map(|(log, content)| content.runs.iter().map(move |it| (log, it)));
             runs.filter(|(_, placed)| (placed.level == 0 || placed.is_inline) && needs_sort(placed))
         };
         let mut objects: BTreeMap<ObjectId, &Stored> = BTreeMap::new();

@@ -17,6 +17,8 @@ use crate::{
 /// How many logs one round looks at, and how many segments of each.
 const LOGS_AT_ONCE: usize = 250;
 const SEGMENTS_AT_ONCE: usize = 4;
+/// Segments in the database are smaller.
+const SMALL_SEGMENTS_AT_ONCE: usize = 32;
 
 /// Decides what a log may lose, from its oldest records on.
 struct Limit {
@@ -114,7 +116,8 @@ async fn expire(shared: &Arc<Shared>, incarnation: &Incarnation, logs: &[LogId])
     let segments = if queries.is_empty() {
         Vec::new()
     } else {
-        incarnation.meta.segments(&queries, SEGMENTS_AT_ONCE).await?
+        let most = if shared.bucket.is_database() { SMALL_SEGMENTS_AT_ONCE } else { SEGMENTS_AT_ONCE };
+        incarnation.meta.segments(&queries, most).await?
     };
     let mut moves = Vec::new();
     {

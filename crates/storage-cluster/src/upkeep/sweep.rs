@@ -20,6 +20,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const ATTEMPTS: usize = 2;
 /// Each deletion gets as much time as the upload of this many bytes. It may need a request of its own.
 const BYTES_PER_DELETION: usize = 4000;
+/// A database reads and writes each page of an object to delete it.
+const BYTES_PER_DELETION_IN_DATABASE: usize = 100_000;
 
 /// Deletes what is due, again and again.
 pub(super) async fn keep_sweeping(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
@@ -48,10 +50,9 @@ async fn delete_dead(shared: &Shared, incarnation: &Incarnation) -> Result<bool,
     if dead.is_empty() || !mark::is_confirmed(shared, incarnation).await? {
         return Ok(false);
     }
-    if let Err(error) =
-        shared.bucket.call(BucketCall::Delete, dead.len() * BYTES_PER_DELETION, ATTEMPTS, delete).await
-    {
-        tracing::warn!("old objects cannot be deleted from the bucket: {error}");
+    let each = if shared.bucket.is_database() { BYTES_PER_DELETION_IN_DATABASE } else { BYTES_PER_DELETION };
+    if let Err(error) = shared.bucket.call(BucketCall::Delete, dead.len() * each, ATTEMPTS, delete).await {
+        tracing::warn!("old objects cannot be deleted from the {}: {error}", shared.bucket.name());
         return Ok(false);
     }
     shared.state.lock().metrics.deleted_objects += dead.len() as u64;

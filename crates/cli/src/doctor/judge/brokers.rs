@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::ErrorKind;
 
-use super::{Commands, has_bucket, numbered};
+use super::{Commands, numbered, shared_storage};
 use crate::doctor::{
     facts::Cluster,
     report::{Check, Fault, Status, counted},
@@ -104,8 +104,8 @@ pub fn controller(cluster: &Cluster, ottla: Commands<'_>) -> Check {
 
 /// Checks that each data directory works and has space.
 pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
-    if has_bucket(cluster) {
-        return Check::new("disks", "none: the records are in a bucket");
+    if let Some(place) = shared_storage(cluster) {
+        return Check::new("disks", format!("none: the records are in {place}"));
     }
     let disks: Vec<_> =
         cluster.disks.known.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))).collect();

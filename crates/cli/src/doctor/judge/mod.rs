@@ -8,6 +8,8 @@ mod queues;
 mod topics;
 mod transactions;
 
+use ottla_client::admin::ConfigSource;
+
 use super::{
     Flags,
     facts::{Cluster, Facts},
@@ -72,10 +74,14 @@ impl Commands<'_> {
     }
 }
 
-/// Whether the brokers form an Ottla cluster. Only Ottla has the setting `cluster.bucket`.
-fn has_bucket(cluster: &Cluster) -> bool {
-    let mut buckets = cluster.settings.known.iter().filter_map(|(_, it)| it.get("cluster.bucket"));
-    buckets.any(|it| it.value.as_deref().is_some_and(|url| !url.is_empty()))
+/// Where the records are, if the brokers form an Ottla cluster. Only Ottla has these settings.
+fn shared_storage(cluster: &Cluster) -> Option<&'static str> {
+    let entries = |name: &'static str| cluster.settings.known.iter().filter_map(move |(_, it)| it.get(name));
+    if entries("cluster.bucket").any(|it| it.value.as_deref().is_some_and(|url| !url.is_empty())) {
+        return Some("a bucket");
+    }
+    // The URL is a secret, so only its source shows that it is set.
+    entries("cluster.database").any(|it| it.source == ConfigSource::StaticBrokerConfig).then_some("Postgres")
 }
 
 /// Names sorted numbers, and joins runs: `partitions 0-2, 5`.

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use ottla_client::admin::{ConfigResource, PartitionDescription, TopicDescription};
 
-use super::{Commands, has_bucket, numbered};
+use super::{Commands, numbered, shared_storage};
 use crate::doctor::{
     facts::{Cluster, number, probe::Probe},
     report::{Check, Fault, Status, counted},
@@ -100,8 +100,8 @@ pub fn replicas(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     let topics = &cluster.topics.known;
     let mut check = Check::new("replicas", format!("checked {}", counted(topics.len(), "topic")));
     check.skip(&cluster.topics.gaps);
-    if has_bucket(cluster) {
-        check.note("the records are in a bucket, so replicas have no meaning");
+    if let Some(place) = shared_storage(cluster) {
+        check.note(format!("the records are in {place}, so replicas have no meaning"));
         return check;
     }
     check.skip(&cluster.in_sync_min.gaps);

@@ -1,0 +1,257 @@
+#!/usr/bin/env python3
+"""Measures a cluster without a bucket. alone.md explains the cases.
+
+Needs Linux, Postgres's programs and confluent-kafka; the case patroni also needs patroni and etcd. All servers listen on loopback, and end
+with this script.
+"""
+
+import argparse
+import glob
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+from confluent_kafka import Producer
+
+POSTGRES = max(glob.glob("/usr/lib/postgresql/*/bin"), default="/usr/bin")
+POSTGRES_USER = "postgres" if os.getuid() == 0 else None
+# The settings that docs/run/postgres-alone.md recommends.
+SETTINGS = {"shared_buffers": "256MB", "max_wal_size": "4GB", "autovacuum_naptime": "15s", "unix_socket_directories": ""}
+
+
+def free_addresses(count: int) -> list[str]:
+    with ExitStack() as stack:
+        return [f"127.0.0.1:{stack.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}" for _ in range(count)]
+
+
+def until(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 240
+    while not condition():
+        assert time.monotonic() < deadline, f"waited in vain for {what}"
+        time.sleep(0.5)
+
+
+def sql(address: str, text: str) -> str:
+    command = [f"{POSTGRES}/psql", "-XAt", f"postgres://ottla@{address}/postgres?connect_timeout=5", "-c", text]
+    return subprocess.run(command, capture_output=True, text=True).stdout.strip()
+
+
+class Machine:
+    """The processes of one machine: those that it has started, the Postgres that Patroni has detached, and their children."""
+
+    def __init__(self, stack: ExitStack, options: argparse.Namespace) -> None:
+        self.options = options
+        self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True))).resolve()
+        self.directory.chmod(0o777)
+        self.children: list[subprocess.Popen[bytes]] = []
+        stack.callback(self.kill)
+
+    def start(self, command: list[str], user: str | None = POSTGRES_USER) -> subprocess.Popen[bytes]:
+        output = None if self.options.verbose else subprocess.DEVNULL
+        variables = {"HOME": str(self.directory), "PATH": os.environ["PATH"]}
+        self.children.append(subprocess.Popen(command, cwd=self.directory, env=variables, user=user, stdout=output, stderr=output))
+        return self.children[-1]
+
+    def start_broker(self, node: int, address: str, databases: list[str]) -> None:
+        command = [self.options.ottla, "serve", "--cluster", f"postgres://ottla@{','.join(databases)}/postgres", "--node-id", str(node)]
+        self.start([*command, "--listen", address, "--set", "http.listen=off"], None)
+        until("a broker", lambda: subprocess.run([self.options.ottla, "topic", "list", "-b", address], capture_output=True).returncode == 0)
+
+    def processes(self) -> list[int]:
+        found = [child.pid for child in self.children if child.poll() is None]
+        with suppress(OSError, ValueError):
+            postmaster = int((self.directory / "data/postmaster.pid").read_text().partition("\n")[0])
+            if postmaster not in found and str(self.directory) in Path(f"/proc/{postmaster}/cmdline").read_text():
+                found.append(postmaster)
+        for parent in found:
+            children = subprocess.run(["ps", "-o", "pid=", "--ppid", str(parent)], capture_output=True).stdout.split()
+            found.extend(set(map(int, children)) - set(found))
+        return found
+
+    def memory(self) -> int:
+        """The MB of all its processes. Shared pages count once."""
+        kib = 0
+        for process in self.processes():
+            with suppress(OSError, IndexError):
+                kib += int(Path(f"/proc/{process}/smaps_rollup").read_text().split("Pss:")[1].split()[0])
+        return kib * 1024 // 10**6
+
+    def kill(self) -> None:
+        # Stopped processes cannot react to the end of the others.
+        for number in [signal.SIGSTOP, signal.SIGKILL]:
+            for process in self.processes():
+                with suppress(ProcessLookupError):
+                    os.kill(process, number)
+        while self.children:
+            self.children.pop().wait()
+        (self.directory / "data/postmaster.pid").unlink(missing_ok=True)
+
+
+class Load(threading.Thread):
+    """An idempotent producer that sends numbered records of these sizes to twelve partitions."""
+
+    def __init__(self, stack: ExitStack, brokers: str, per_second: float, sizes: list[int], batch_bytes: int) -> None:
+        super().__init__()
+        settings = {"bootstrap.servers": brokers, "enable.idempotence": True, "batch.size": batch_bytes, "log_level": 0}
+        self.producer = Producer({**settings, "reconnect.backoff.max.ms": 1000, "linger.ms": 5 if batch_bytes < 100_000 else 100})
+        self.per_second, self.values = per_second, [os.urandom(size) for size in sizes]
+        self.acknowledged: list[int] = []
+        self.sent, self.failed, self.longest, self.is_over = 0, 0, 0.0, False
+        self.start()
+        stack.callback(setattr, self, "is_over", True)
+
+    def run(self) -> None:
+        began = time.monotonic()
+        while not self.is_over:
+            with suppress(BufferError):
+                while self.sent < (time.monotonic() - began) * self.per_second:
+                    value = self.values[self.sent % len(self.values)]
+                    self.producer.produce("load", value, str(self.sent), partition=self.sent % 12, on_delivery=self.note)
+                    self.sent += 1
+            self.producer.poll(0.005)
+
+    def note(self, error: object, message: Any) -> None:
+        if error:
+            self.failed += 1
+        else:
+            self.acknowledged.append(int(message.key()))
+            self.longest = max(self.longest, message.latency())
+
+    def take_longest(self) -> float:
+        longest, self.longest = self.longest, 0.0
+        return longest
+
+    def catch_up(self) -> None:
+        goal = self.sent + 24
+        until("acknowledgements", lambda: sum(number < goal for number in self.acknowledged) + self.failed >= goal)
+
+    def finish(self) -> None:
+        self.is_over = True
+        self.join()
+        self.failed += self.producer.flush(120)
+
+
+def ottla(options: argparse.Namespace, *arguments: str) -> str:
+    return subprocess.run([options.ottla, *arguments], stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def sustained(stack: ExitStack, options: argparse.Namespace) -> None:
+    postgres, broker = Machine(stack, options), Machine(stack, options)
+    database, address = free_addresses(2)
+    postgres.start([f"{POSTGRES}/initdb", "-N", "-U", "ottla", "-A", "trust", "data"]).wait()
+    settings = [f"--{name}={value}" for name, value in SETTINGS.items()]
+    postgres.start([f"{POSTGRES}/postgres", "-D", "data", "-h", "127.0.0.1", "-p", database.split(":")[1], *settings])
+    until("Postgres", lambda: sql(database, "SELECT 1"))
+    broker.start_broker(0, address, [database])
+    ottla(options, "topic", "create", "load", "--partitions", "12", "--set", f"retention.ms={options.retention * 1000}", "-b", address)
+    load = Load(stack, address, options.megabytes * 200, [5000], options.batch_bytes)
+    began, peak = time.monotonic(), 0
+    tables = "SELECT sum(pg_total_relation_size(oid)) FROM pg_class WHERE relnamespace = 'ottla'::regnamespace AND relkind = 'r'"
+    print("| s | MB acknowledged | longest wait, s | tables, MB | WAL written, MB | broker, MB | Postgres, MB |\n" + "|---" * 7 + "|")
+    for row in range(1, 11):
+        memory = [(broker.memory(), postgres.memory())]
+        while time.monotonic() < began + options.seconds * row / 10:
+            time.sleep(2)
+            memory.append((broker.memory(), postgres.memory()))
+        peak = max(peak, *map(sum, memory))
+        sizes = [int(sql(database, text)) // 10**6 for text in [tables, "SELECT pg_current_wal_lsn() - '0/0'"]]
+        cells = [round(time.monotonic() - began), len(load.acknowledged) // 200, round(load.take_longest(), 2), *sizes, *map(max, zip(*memory))]
+        print("|", " | ".join(map(str, cells)), "|", flush=True)
+    print(f"{len(load.acknowledged) / 200 / (time.monotonic() - began):.1f} MB/s; broker and Postgres together took at most {peak} MB")
+    load.finish()
+    broker.kill()
+    print(ottla(options, "cluster", "check", "--records", "--cluster", f"postgres://ottla@{database}/postgres"), end="")
+    assert load.failed == 0, f"{load.failed} records were not acknowledged"
+
+
+def patroni(stack: ExitStack, options: argparse.Namespace) -> None:
+    machines, addresses = [Machine(stack, options) for _ in range(3)], free_addresses(15)
+    peers, etcds, apis, databases, brokers = (addresses[at::5] for at in range(5))
+
+    def start_database(node: int) -> None:
+        members = ",".join(f"m{at}=http://{peer}" for at, peer in enumerate(peers))
+        urls = {"listen-peer": peers, "initial-advertise-peer": peers, "listen-client": etcds, "advertise-client": etcds}
+        machines[node].start(["etcd", f"--name=m{node}", f"--initial-cluster={members}", *(f"--{name}-urls=http://{it[node]}" for name, it in urls.items())])
+        shared = {"ttl": 20, "loop_wait": 2, "retry_timeout": 8, "synchronous_mode": True, "synchronous_mode_strict": True}
+        configuration = {
+            "scope": "ottla",
+            "name": f"m{node}",
+            "etcd3": {"hosts": etcds},
+            "restapi": {"listen": apis[node], "connect_address": apis[node]},
+            "watchdog": {"mode": "off"},
+            "bootstrap": {"dcs": {**shared, "postgresql": {"use_pg_rewind": True, "parameters": {**SETTINGS, "wal_keep_size": "4GB"}}}},
+            "postgresql": {
+                "listen": databases[node],
+                "connect_address": databases[node],
+                "data_dir": str(machines[node].directory / "data"),
+                "bin_dir": POSTGRES,
+                "basebackup": {"checkpoint": "fast"},
+                "authentication": {"superuser": {"username": "ottla"}, "replication": {"username": "standby"}},
+                "pg_hba": [f"host {database} all 127.0.0.1/32 trust" for database in ["all", "replication"]],
+            },
+        }
+        (machines[node].directory / "patroni.yml").write_text(json.dumps(configuration))
+        machines[node].start(["patroni", "patroni.yml"])
+
+    def roles() -> dict[str, int]:
+        """The machine of each role, or nothing while one is missing."""
+        for node, database in enumerate(databases):
+            rows = sql(database, "SELECT sync_state, application_name FROM pg_stat_replication WHERE state = 'streaming'").split()
+            if (found := dict(row.split("|m") for row in rows if "|m" in row)).keys() == {"sync", "async"}:
+                return {"other standby": int(found["async"]), "synchronous standby": int(found["sync"]), "primary": node}
+        return {}
+
+    for node in range(3):
+        start_database(node)
+    until("two standbys", roles)
+    for node in range(3):
+        machines[node].start_broker(node, brokers[node], databases)
+    ottla(options, "topic", "create", "load", "--partitions", "12", "-b", brokers[0])
+    load = Load(stack, ",".join(brokers), 50, [100] * 10 + [100_000], 16_384)
+    # In this order, each kill hits another machine.
+    for role in ["other standby", "synchronous standby", "primary"] * options.rounds:
+        load.catch_up()
+        load.take_longest()
+        machines[node := roles()[role]].kill()
+        load.catch_up()
+        time.sleep(3)
+        load.catch_up()
+        print(f"machine {node}, with the {role}: stall {load.take_longest():.1f} s", flush=True)
+        start_database(node)
+        until("two standbys", roles)
+        machines[node].start_broker(node, brokers[node], databases)
+    load.finish()
+    stored = list(map(int, ottla(options, "consume", "load", "--from", "beginning", "--until", "end", "--format", "%k\\n", "-b", brokers[0]).split()))
+    lost, doubled = len(set(load.acknowledged) - set(stored)), len(stored) - len(set(stored))
+    print(f"{len(load.acknowledged)} records acknowledged, {lost} lost, {doubled} doubled, {load.failed} not acknowledged")
+    print(ottla(options, "cluster", "check", "--records", "--cluster", f"postgres://ottla@{','.join(databases)}/postgres"), end="")
+    assert lost == doubled == load.failed == 0
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    parser.add_argument("case", choices=["sustained", "patroni"])
+    parser.add_argument("--ottla", required=True, type=os.path.abspath, help="the binary")
+    parser.add_argument("--megabytes", type=float, default=20, help="sustained: the rate for each second")
+    parser.add_argument("--seconds", type=int, default=600, help="sustained: the length of the run")
+    parser.add_argument("--retention", type=int, default=60, help="sustained: the topic's retention in seconds")
+    parser.add_argument("--batch-bytes", type=int, default=1_000_000, help="sustained: the producer's batch.size")
+    parser.add_argument("--rounds", type=int, default=1, help="patroni: how often each machine is killed")
+    parser.add_argument("--verbose", action="store_true", help="show the output of the servers")
+    options = parser.parse_args()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    with ExitStack() as stack:
+        (sustained if options.case == "sustained" else patroni)(stack, options)
+
+
+main()

@@ -1,0 +1,210 @@
+//! The objects of a cluster without a bucket, in tables of its database.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `pool` | their connections |
+//! | `chunks` | their statements |
+//! | `moving` | [`Move`]: copies them into a bucket, and switches the cluster to it |
+
+mod chunks;
+mod moving;
+mod pool;
+
+use std::{fmt, ops::Range, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use tokio_postgres::error::SqlState;
+
+pub use self::moving::Move;
+use self::pool::Pool;
+use super::{
+    Postgres,
+    connection::{Columns, sql},
+    session::Session,
+};
+use crate::{
+    membership::JoinError,
+    meta::{Database, Lost},
+    objects::{NO_BUCKET_TOKEN, ObjectError, Objects, Revision},
+};
+
+/// Reads have their own connections, so that consumers and producers do not wait for each other.
+const WRITE_CONNECTIONS: usize = 3;
+const READ_CONNECTIONS: usize = 2;
+/// How long a broker stores no object after it has found the disk full. Retention and deletion can run in this time.
+const FULL_PAUSE: Duration = Duration::from_secs(60);
+
+/// [`Objects`] in the database, for the incarnation that has joined last.
+pub struct Blobs {
+    database: Postgres,
+    writes: Pool,
+    reads: Pool,
+    /// When an upload last found the disk full.
+    full_at: Mutex<Option<Instant>>,
+}
+
+/// The reasons why a statement fails.
+#[derive(Clone, Debug, thiserror::Error)]
+enum Failure {
+    #[error("the disk of the database is full")]
+    DiskFull,
+    #[error(transparent)]
+    Other(#[from] Lost),
+}
+
+impl Postgres {
+    /// The store for the objects of a cluster without a bucket.
+    pub fn blobs(&self) -> Blobs {
+        let (writes, reads) = (Pool::new(WRITE_CONNECTIONS), Pool::new(READ_CONNECTIONS));
+        Blobs { database: self.clone(), writes, reads, full_at: Mutex::default() }
+    }
+
+    /// Whether the cluster on the server that was connected last has a bucket. `None` before its first broker.
+    ///
+    /// # Errors
+    /// If the server does not answer.
+    pub async fn has_bucket(&self) -> Result<Option<bool>, Lost> {
+        Ok(fact(&*self.open_session()?, "bucket_token").await?.map(|token| token != NO_BUCKET_TOKEN))
+    }
+
+    /// Checks that at most one host takes writes. Without a bucket, no mark tells a new process which one is the former primary.
+    ///
+    /// # Errors
+    /// If several do.
+    pub async fn expect_one_primary(&self) -> Result<(), JoinError> {
+        match self.servers() > 1 && pool::count_primaries(&self.0).await > 1 {
+            true => Err(JoinError::SeveralPrimaries),
+            false => Ok(()),
+        }
+    }
+
+    fn open_session(&self) -> Result<Arc<Session>, Lost> {
+        let session = self.session().ok().filter(|session| session.ending.borrow().is_none());
+        session.ok_or_else(|| Lost("there is no connection to the database".into()))
+    }
+}
+
+impl Blobs {
+    fn is_full(&self) -> bool {
+        self.full_at.lock().is_some_and(|at| at.elapsed() < FULL_PAUSE)
+    }
+
+    fn session(&self) -> Result<Arc<Session>, Failure> {
+        Ok(self.database.open_session()?)
+    }
+
+    async fn store(&self, session: &Arc<Session>, key: &str, pieces: Vec<Bytes>) -> Result<(), Failure> {
+        if self.is_full() {
+            return Err(Failure::DiskFull);
+        }
+        let (key, me, len) =
+            (key.to_owned(), session.incarnation, pieces.iter().map(|it| it.len() as u64).sum());
+        let stored =
+            self.writes.call(session, len, move |it| Box::pin(chunks::store(it, me, key, pieces))).await;
+        if matches!(stored, Err(Failure::DiskFull)) {
+            *self.full_at.lock() = Some(Instant::now());
+        }
+        stored
+    }
+}
+
+#[async_trait]
+impl Objects for Blobs {
+    fn is_database(&self) -> bool {
+        true
+    }
+
+    /// Heartbeats already show whether the database answers. So this tries only a kind of call that has failed: behind
+    /// a long queue, a test would take a busy database for a broken one.
+    async fn test(&self, key: &str) -> Result<(), ObjectError> {
+        if self.is_full() {
+            return Err(Failure::DiskFull.into());
+        }
+        let Ok(session) = self.session() else { return Ok(()) };
+        if self.writes.has_failed() {
+            self.store(&session, key, vec!["test".into()]).await?;
+        }
+        if self.reads.has_failed() {
+            self.list(key, None).await?;
+        }
+        Ok(())
+    }
+
+    async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        let session = self.session()?;
+        let stored = self.store(&session, key, pieces).await;
+        // Retention waits for the pending batches of a log, and these wait for space. Only the incarnation's end fails them.
+        if let Err(full @ Failure::DiskFull) = &stored {
+            session.end(Lost(full.to_string().into()));
+        }
+        Ok(stored?)
+    }
+
+    async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        let (session, own, len) = (self.session()?, key.to_owned(), range.end.saturating_sub(range.start));
+        let found = self.reads.call(&session, len, move |it| Box::pin(chunks::read(it, own, range))).await?;
+        found.ok_or_else(|| ObjectError::Missing(key.into()))
+    }
+
+    async fn revision(&self, _: &str) -> Result<Option<Revision>, ObjectError> {
+        Err(no_mark())
+    }
+
+    async fn replace(&self, _: &str, _: Bytes, _: Option<&Revision>) -> Result<bool, ObjectError> {
+        Err(no_mark())
+    }
+
+    async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
+        let session = self.session()?;
+        loop {
+            let (me, keys, bytes) = (session.incarnation, keys.clone(), chunks::DELETED_BYTES);
+            if !self
+                .writes
+                .call(&session, bytes, move |it| Box::pin(chunks::delete_some(it, me, keys)))
+                .await?
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
+        let (session, prefix, after) =
+            (self.session()?, prefix.to_owned(), after.unwrap_or_default().to_owned());
+        Ok(self.reads.call(&session, 0, move |it| Box::pin(chunks::list(it, prefix, after))).await?)
+    }
+}
+
+impl fmt::Debug for Blobs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Blobs({})", self.database)
+    }
+}
+
+impl From<tokio_postgres::Error> for Failure {
+    fn from(error: tokio_postgres::Error) -> Self {
+        if error.code() == Some(&SqlState::DISK_FULL) { Self::DiskFull } else { Self::Other(error.into()) }
+    }
+}
+
+impl From<Failure> for ObjectError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure.to_string().into())
+    }
+}
+
+/// A mark in the database would be copied with it, and so could not tell its copies apart.
+fn no_mark() -> ObjectError {
+    ObjectError::Failed("a cluster without a bucket has no mark".into())
+}
+
+async fn fact(session: &Session, name: &'static str) -> Result<Option<String>, Lost> {
+    Ok(session
+        .read(sql!("SELECT value FROM fact WHERE name = $1", name))
+        .await?
+        .first()
+        .map(|row| row.text(0)))
+}

@@ -1,0 +1,183 @@
+//! The connections that carry objects. They open when they are needed, and close with their incarnation.
+//!
+//! Invariant: they go to the same run of the same server as the incarnation's other connections. Otherwise a row could
+//! name an object that only another server has.
+
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures_util::future::{BoxFuture, join_all, select_ok};
+use parking_lot::Mutex;
+use tokio::{sync::Semaphore, time::timeout};
+
+use super::Failure;
+use crate::{
+    meta::Lost,
+    postgres::{
+        Link,
+        connection::{Connection, Ending, end, sql},
+        session::{CALL_MAX, Session, too_slow},
+    },
+};
+
+/// Tells the runs of primaries apart, whatever their addresses are. It is empty on a standby.
+const PRIMARY_RUN: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN '' ELSE extract(epoch FROM pg_postmaster_start_time())::text END";
+/// Besides [`CALL_MAX`], a call has time for this speed.
+const SLOW_BYTES_PER_SECOND: u64 = 200_000;
+
+/// A limited number of connections, each for one call at a time.
+pub(super) struct Pool {
+    turns: Arc<Semaphore>,
+    idle: Arc<Mutex<Vec<Pooled>>>,
+    has_failed: Arc<AtomicBool>,
+}
+
+/// A connection that closes when it is dropped.
+struct Pooled {
+    connection: Connection,
+    ending: Ending,
+    session: Weak<Session>,
+}
+
+impl Pool {
+    pub(super) fn new(connections: usize) -> Self {
+        Self {
+            turns: Arc::new(Semaphore::new(connections)),
+            idle: Arc::default(),
+            has_failed: Arc::default(),
+        }
+    }
+
+    /// Whether the latest call has failed, even if its caller had given up.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Makes a call that moves about this many bytes. An error closes its connection, which rolls its transaction back.
+    ///
+    /// Once a call has its turn, it goes on even if this future is dropped. A backend that waits for a standby does not notice a
+    /// closed connection, so abandoned calls would use up the server's connections.
+    pub(super) async fn call<T: Send + 'static>(
+        &self,
+        session: &Arc<Session>,
+        bytes: u64,
+        call: impl for<'a> FnOnce(&'a Connection) -> BoxFuture<'a, Result<T, Failure>> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let turn = self.turns.clone().acquire_owned().await;
+        let (idle, session) = (self.idle.clone(), session.clone());
+        let mut ending = session.ending.subscribe();
+        let work = async move {
+            let is_usable = |it: &Pooled| it.session.ptr_eq(&session.this) && it.ending.borrow().is_none();
+            let found = std::iter::from_fn(|| idle.lock().pop()).find(is_usable);
+            let pooled = match found {
+                Some(pooled) => pooled,
+                None => Pooled::open(&session).await?,
+            };
+            let result = call(&pooled.connection).await?;
+            idle.lock().push(pooled);
+            drop(turn);
+            Ok(result)
+        };
+        let patience = CALL_MAX + Duration::from_secs(bytes / SLOW_BYTES_PER_SECOND);
+        let has_failed = self.has_failed.clone();
+        let task = tokio::spawn(async move {
+            let result = tokio::select! {
+                biased;
+                _ = ending.wait_for(Option::is_some) => return Err(closed().into()),
+                result = timeout(patience, work) => result.unwrap_or_else(|_| Err(too_slow(patience).into())),
+            };
+            has_failed.store(result.is_err(), Ordering::Relaxed);
+            result
+        });
+        task.await.unwrap_or_else(|_| Err(closed().into()))
+    }
+}
+
+impl Pooled {
+    async fn open(session: &Session) -> Result<Self, Failure> {
+        let run: String =
+            session.read(sql!(PRIMARY_RUN)).await?.first().map(|row| row.get(0)).unwrap_or_default();
+        // A silent host must not delay the right one.
+        let attempt = |host| Box::pin(Self::to_primary(&session.link, host, Some(&run)));
+        let ((mut pooled, _), _) = select_ok((0..session.link.target.hosts()).map(attempt)).await?;
+        pooled.session = session.this.clone();
+        let (own, mut of_session) = (pooled.ending.clone(), session.ending.subscribe());
+        tokio::spawn(async move {
+            let mut of_own = own.subscribe();
+            tokio::select! {
+                _ = of_session.wait_for(Option::is_some) => {}
+                _ = of_own.wait_for(Option::is_some) => {}
+            }
+            end(&own, closed());
+        });
+        // The lock lets a fence end this backend. Plans that were made for empty tables must stay quick for large ones.
+        let setup = format!(
+            "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off;
+             SET enable_seqscan = off; SET enable_bitmapscan = off; SET max_parallel_workers_per_gather = 0;
+             SET idle_in_transaction_session_timeout = '20s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({})",
+            session.incarnation.0
+        );
+        pooled.connection.client.batch_execute(&setup).await?;
+        if session.link.may_create {
+            create_tables(&pooled.connection).await?;
+        }
+        Ok(pooled)
+    }
+
+    /// Connects to the first address of a host that is a primary, or the wanted run of one. Also returns that run.
+    async fn to_primary(link: &Link, host: usize, wanted: Option<&str>) -> Result<(Self, String), Lost> {
+        let mut failure =
+            Lost("a new connection does not reach the server that this broker has joined".into());
+        for address in link.target.addresses(host).await.map_err(|why| Lost(why.into()))? {
+            let attempt = async {
+                let ending = Ending::default();
+                let connection = Connection::open(&address, &ending, &Arc::default()).await?;
+                let pooled = Self { connection, ending, session: Weak::new() };
+                let run = pooled.connection.value(PRIMARY_RUN).await?;
+                Ok((pooled, run))
+            };
+            match timeout(address.patience, attempt).await.unwrap_or_else(|_| Err(too_slow(address.patience)))
+            {
+                Ok((_, run)) if run.is_empty() || wanted.is_some_and(|wanted| wanted != run) => {}
+                Ok(found) => return Ok(found),
+                Err(lost) => failure = lost,
+            }
+        }
+        Err(failure)
+    }
+}
+
+impl Drop for Pooled {
+    fn drop(&mut self) {
+        end(&self.ending, closed());
+    }
+}
+
+/// How many different servers of the URL answer as primaries.
+pub(super) async fn count_primaries(link: &Link) -> usize {
+    let found = join_all((0..link.target.hosts()).map(|host| Pooled::to_primary(link, host, None))).await;
+    BTreeSet::from_iter(found.into_iter().flatten().map(|(_, run)| run)).len()
+}
+
+/// Creates the tables if they are missing.
+pub(super) async fn create_tables(connection: &Connection) -> Result<(), Lost> {
+    let create = concat!(
+        "DO $create$ BEGIN
+             IF to_regclass('ottla.blob') IS NOT NULL THEN RETURN; END IF;
+             PERFORM pg_advisory_xact_lock(0, 0);
+             IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'blob') THEN\n",
+        include_str!("tables.sql"),
+        "END IF; END $create$"
+    );
+    Ok(connection.client.batch_execute(create).await?)
+}
+
+fn closed() -> Lost {
+    Lost("the connection is closed".into())
+}

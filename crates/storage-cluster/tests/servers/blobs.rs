@@ -1,0 +1,154 @@
+//! Objects in Postgres, and their move to a bucket.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use ottla_storage::SystemRandom;
+use ottla_storage_cluster::{
+    JoinError, Move, Postgres,
+    objects::{ObjectError, Objects},
+};
+use ottla_testing_internal::servers::PostgresServer;
+
+use super::site::{Member, POSTGRES, Site};
+
+const LOCKS: &str = "SELECT count(*) FROM pg_locks JOIN pg_database ON oid = database
+                     WHERE locktype = 'advisory' AND datname = current_database()";
+
+fn content(len: usize) -> Bytes {
+    (0..len).map(|at| (at % 251) as u8).collect()
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn every_range_has_the_bytes_of_the_last_upload() {
+    let site = Site::new();
+    let (member, observer) = (site.join(1).await, site.observer().await);
+    let blobs = member.stores.blobs();
+    for len in [300_001, 16_000, 7999, 0] {
+        let whole = content(len);
+        let put = |_| blobs.put("o/1/a", vec![whole.slice(..len / 3), Bytes::new(), whole.slice(len / 3..)]);
+        try_join_all((0..3).map(put)).await.unwrap();
+        for (start, end) in
+            [(0, 400_000), (7999, 8001), (8000, 16_000), (5, 5), (300_000, 300_001), (16_000, 16_001)]
+        {
+            let part = blobs.get("o/1/a", start as u64..end as u64).await.unwrap();
+            assert!(part == whole.slice(start.min(len)..end.min(len)), "{start}..{end} of {len}");
+        }
+    }
+    for key in ["o/1/b", "o/10/a"] {
+        blobs.put(key, vec![content(24_000)]).await.unwrap();
+    }
+    assert_eq!(blobs.list("o/1", None).await.unwrap(), ["o/1/a", "o/1/b"]);
+    assert_eq!(blobs.list("o/1", Some("o/1/a")).await.unwrap(), ["o/1/b"]);
+    observer.sql("DELETE FROM chunk WHERE number = 1").await;
+    assert!(blobs.get("o/1/b", 0..24_000).await.unwrap() == content(8000));
+
+    // Each now needs a transaction of its own.
+    observer.sql("UPDATE blob SET size = 1e9").await;
+    blobs.delete(["o/1/a", "o/1/b", "o/10/a", "never"].map(Into::into).into()).await.unwrap();
+    assert!(matches!(blobs.get("o/1/b", 0..1).await, Err(ObjectError::Missing(_))));
+    assert_eq!(observer.sql("SELECT count(*) FROM chunk").await, "0");
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn uploads_are_durable_and_fenced_and_a_full_disk_ends_the_incarnation() {
+    let site = Site::new();
+    let observer = site.observer().await;
+    observer.sql(&format!("ALTER DATABASE {} SET synchronous_commit = off", site.database)).await;
+    let (fenced, full) = (site.join(1).await, site.join(2).await);
+    let blobs = fenced.stores.blobs();
+    blobs.put("a", vec![content(9)]).await.unwrap();
+    observer.sql("ALTER TABLE blob ADD CHECK (current_setting('synchronous_commit') = 'on') NOT VALID").await;
+    blobs.put("b", vec![content(9)]).await.unwrap();
+    let limit = |count: i32| format!("ALTER DATABASE {} CONNECTION LIMIT {count}", site.database);
+    observer.sql(&limit(1)).await;
+    assert!(blobs.get("a", 0..9).await.is_err());
+    assert!(blobs.test("test/1").await.unwrap_err().to_string().contains("too many connections"));
+    observer.sql(&limit(-1)).await;
+    blobs.test("test/1").await.unwrap();
+    observer.sql("DELETE FROM broker WHERE node = 1").await;
+    assert!(blobs.put("c", vec![content(9)]).await.is_err() && blobs.delete(vec!["a".into()]).await.is_err());
+    assert_eq!(blobs.get("a", 0..9).await.unwrap(), content(9));
+    fenced.meta.close();
+
+    let refuse = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
+                  CREATE TRIGGER refuse BEFORE INSERT ON chunk FOR EACH ROW WHEN (NEW.number = 1) EXECUTE FUNCTION refuse()";
+    observer.sql(refuse).await;
+    let blobs = full.stores.blobs();
+    for result in [blobs.put("d", vec![content(9000)]).await, blobs.test("test/2").await] {
+        assert_eq!(result.unwrap_err().to_string(), "the disk of the database is full");
+    }
+    observer.until(LOCKS, "0").await;
+    assert_eq!(observer.sql("SELECT key FROM blob ORDER BY key").await, "a b");
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn objects_go_only_to_the_primary_of_their_incarnation() {
+    let first = PostgresServer::start();
+    let (database, second) = (first.create_database(), first.start_copy());
+    let url =
+        |hosts: [&PostgresServer; 2]| PostgresServer::url_at(&hosts.map(PostgresServer::address), &database);
+    let member = Member::join(&url([&second, &first]), 1).await;
+    for key in 0..4 {
+        member.stores.blobs().put(&key.to_string(), vec![content(9)]).await.unwrap();
+    }
+    assert_eq!(second.sql(&database, "SELECT count(*) FROM blob"), "4");
+    assert!(matches!(member.stores.expect_one_primary().await, Err(JoinError::SeveralPrimaries)));
+    Postgres::read_only(&url([&first, &first]), None).unwrap().expect_one_primary().await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_move_resumes_and_finishes_only_when_the_bucket_has_everything() {
+    let (site, random) = (Site::new(), SystemRandom::open().unwrap());
+    let (member, observer, s3) = (site.join(1).await, site.observer().await, site.s3());
+    member.meta.bucket_token("none").await.unwrap();
+    let (blobs, keys) = (member.stores.blobs(), [0, 1, 2, 3].map(|seq| member.id(seq).key()));
+    let begin = async |to: &Site| {
+        Move::begin(&Postgres::read_only(&site.url, None).unwrap(), Arc::new(to.s3()), &random).await
+    };
+    let copy = async |begun: &Move| {
+        let mut copied = 0;
+        begun.copy(&mut |_| copied += 1).await.unwrap();
+        copied
+    };
+    let await_its_end = async || observer.until(&format!("{LOCKS} AND objsubid = 2"), "0").await;
+    for key in &keys[..3] {
+        blobs.put(key, vec![content(20_000)]).await.unwrap();
+    }
+    // The copies in an abandoned bucket do not count for the next one.
+    let abandoned = Site::new();
+    for to in [&abandoned, &site] {
+        let begun = begin(to).await.unwrap().unwrap();
+        assert_eq!((copy(&begun).await, begun.finish().await.unwrap()), (3, false));
+        assert!(matches!(begin(to).await, Err(JoinError::OtherMove)));
+        drop(begun);
+        await_its_end().await;
+    }
+    assert!(matches!(begin(&abandoned).await, Err(JoinError::OtherDatabase)));
+    blobs.delete(vec![keys[0].clone()]).await.unwrap();
+    blobs.put(&keys[3], vec![content(20_000)]).await.unwrap();
+    member.meta.close();
+    observer.until(LOCKS, "0").await;
+
+    let backup =
+        Postgres::read_only(&POSTGRES.url(&POSTGRES.dump_and_restore(&site.database)), None).unwrap();
+    let rehearsal = Move::begin(&backup, Arc::new(site.s3()), &random).await.unwrap().unwrap();
+    let begun = begin(&site).await.unwrap().unwrap();
+    assert_eq!((begun.finish().await.unwrap(), copy(&begun).await), (false, 1));
+    s3.delete(vec![keys[1].clone()]).await.unwrap();
+    assert_eq!((begun.finish().await.unwrap(), copy(&begun).await), (false, 1));
+    assert!(begun.finish().await.unwrap());
+    assert!(matches!(rehearsal.finish().await, Err(JoinError::OtherDatabase)));
+    for key in &keys[1..] {
+        assert!(s3.get(key, 0..30_000).await.unwrap() == content(20_000));
+    }
+    assert_eq!(observer.sql("SELECT seq FROM dead; SELECT to_regclass('chunk') IS NULL").await, "0 t");
+    drop(begun);
+    await_its_end().await;
+    assert!(begin(&site).await.unwrap().is_none());
+}

@@ -1,0 +1,72 @@
+//! A cluster whose database keeps the objects.
+
+use ottla_storage::Storage;
+use ottla_storage_cluster::JoinError;
+use ottla_testing_internal::within;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    broker::{Broker, batch, cluster, millis, options, seconds, tiny},
+    upkeep::{assert_becomes_empty, fill},
+};
+
+#[tokio::test(start_paused = true)]
+async fn the_first_broker_decides_whether_there_is_a_bucket() {
+    let (with, topic) = cluster(1).await;
+    let _first = Broker::start(&with, &topic, options(1)).await;
+    assert!(matches!(with.without_bucket().host().open(options(2)).await, Err(JoinError::NeedsBucket)));
+
+    let (with, topic) = cluster(1).await;
+    let _first = Broker::start(&with.without_bucket(), &topic, options(1)).await;
+    assert!(matches!(with.host().open(options(2)).await, Err(JoinError::HasNoBucket)));
+    assert_eq!(with.replace_object("cluster", None), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_start_after_a_crash_nor_deletion_waits_for_a_mark() {
+    let (cluster, topic) = cluster(1).await;
+    let (cluster, log) = (cluster.without_bucket(), topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    fill(&broker, log).await;
+    broker.host.kill();
+    let (began, broker) = (Instant::now(), Broker::start(&cluster, &topic, tiny(1)).await);
+    assert!(began.elapsed() < seconds(3), "{:?}", began.elapsed());
+    assert_eq!(broker.numbers(log).await, Vec::from_iter(0..40));
+    let log = &broker.logs[&log];
+    broker.storage.delete_records(log, log.bounds().high_watermark).await.unwrap();
+    assert_becomes_empty(&cluster).await;
+    assert_eq!(cluster.replace_object("mark", None), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_broker_skips_a_former_primary_and_stops_on_a_restored_one() {
+    let (cluster, topic) = cluster(1).await;
+    let (cluster, log) = (cluster.without_bucket(), topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let (former, backup) = (cluster.with_database(cluster.backup()), cluster.backup());
+    broker.write(log, batch(0, 10)).await.unwrap();
+    broker.host.set_other_server(Some(former));
+    for _ in 0..2 {
+        cluster.fail_over();
+        sleep(seconds(5)).await;
+        assert_eq!(broker.numbers(log).await, [0]);
+    }
+    cluster.restore(backup);
+    assert!(within(seconds(10), async || broker.host.stop_reason().is_some()).await);
+    assert_eq!(broker.host.stop_reason(), Some(JoinError::Rollback.to_string()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_log_is_rewritten_once() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster.without_bucket(), &topic, options(1)).await, topic.logs[0]);
+    for number in 0..300 {
+        broker.write(log, batch(number, 50_000)).await.unwrap();
+        sleep(millis(20)).await;
+    }
+    sleep(seconds(5)).await;
+    let metrics = broker.storage.metrics().bucket.unwrap();
+    assert_eq!(metrics.merged_bytes + metrics.inline_backlog, metrics.inline_bytes);
+    assert!(metrics.inline_backlog < 1 << 20 && cluster.rows().merged == 0, "{:?}", cluster.rows());
+    assert_eq!(broker.numbers(log).await, Vec::from_iter(0..300));
+}
