@@ -17,6 +17,8 @@ use crate::{
 };
 
 const TEST_KEY: &str = "test/doctor";
+/// Google delays a second upload to the same key.
+const FIRST_KEY: &str = "test/checksum";
 const TEST_BYTES: usize = 64 << 10;
 const ATTEMPTS: usize = 2;
 
@@ -49,7 +51,7 @@ pub async fn examine_bucket(
         bucket.call(BucketCall::Get, 0, ATTEMPTS, || objects.revision(TOKEN_KEY)).await?.is_some();
     let bytes = Bytes::from_iter((0..TEST_BYTES).map(|at| at as u8));
     // The first upload also finds out whether the store takes checksums.
-    bucket.try_put(TEST_KEY, std::slice::from_ref(&bytes), ATTEMPTS).await?;
+    bucket.call(BucketCall::Put, 0, ATTEMPTS, || objects.test(FIRST_KEY)).await?;
     let began = Instant::now();
     bucket.try_put(TEST_KEY, std::slice::from_ref(&bytes), ATTEMPTS).await?;
     let upload_time = began.elapsed();

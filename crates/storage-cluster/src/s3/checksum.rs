@@ -11,25 +11,28 @@ use ottla_records::crc::crc32c_append;
 pub(super) enum Checksum {
     Crc32c,
     Md5,
+    GoogleCrc32c,
 }
 
 impl Checksum {
-    /// The cheapest first.
+    /// Those of S3, the cheapest first.
     pub(super) const ALL: [Self; 2] = [Self::Crc32c, Self::Md5];
 
     /// The header for an object with these pieces.
     pub(super) fn header(self, pieces: &[Bytes]) -> HeaderMap {
-        let (name, digest) = match self {
-            Self::Crc32c => (
-                "x-amz-checksum-crc32c",
-                pieces.iter().fold(0, |crc, piece| crc32c_append(crc, piece)).to_be_bytes().to_vec(),
-            ),
-            Self::Md5 => {
-                ("content-md5", pieces.iter().fold(Md5::new(), Md5::chain_update).finalize().to_vec())
-            }
+        let crc = || {
+            BASE64_STANDARD
+                .encode(pieces.iter().fold(0, |crc, piece| crc32c_append(crc, piece)).to_be_bytes())
         };
-        let value =
-            HeaderValue::try_from(BASE64_STANDARD.encode(digest)).expect("Base64 is valid in a header");
+        let (name, value) = match self {
+            Self::Crc32c => ("x-amz-checksum-crc32c", crc()),
+            Self::GoogleCrc32c => ("x-goog-hash", format!("crc32c={}", crc())),
+            Self::Md5 => (
+                "content-md5",
+                BASE64_STANDARD.encode(pieces.iter().fold(Md5::new(), Md5::chain_update).finalize()),
+            ),
+        };
+        let value = HeaderValue::try_from(value).expect("Base64 is valid in a header");
         HeaderMap::from_iter([(HeaderName::from_static(name), value)])
     }
 }

@@ -1,12 +1,16 @@
 //! A bucket of S3 or a compatible server. `object_store` signs the requests and finds the credentials.
+//! `clouds` has the stores of Google and Azure.
 
 mod checksum;
+mod clouds;
+mod logins;
+mod prefix;
 mod transport;
 
 use std::{
     ops::Range,
     sync::{
-        OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -17,8 +21,8 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, Request};
 use object_store::{
-    BackoffConfig, ClientOptions, Error as StoreError, GetOptions, GetResult, ObjectStore, ObjectStoreExt,
-    PutMode, RetryConfig, UpdateVersion,
+    BackoffConfig, ClientOptions, Error as StoreError, ObjectStore, ObjectStoreExt, PutMode, RetryConfig,
+    UpdateVersion,
     aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey},
     client::{HttpRequestBody, HttpService},
     path::Path,
@@ -26,13 +30,14 @@ use object_store::{
 };
 use thiserror::Error;
 
-use self::{checksum::Checksum, transport::Transport};
+use self::{
+    checksum::Checksum,
+    clouds::CloudBucket,
+    prefix::{Prefix, failed},
+    transport::Transport,
+};
 use crate::objects::{ObjectError, Objects, Revision};
 
-/// The most keys that S3 lists or deletes in one request.
-const PAGE: usize = 1000;
-/// How much of a [`Revision`] is read.
-const REVISION_BYTES_MAX: u64 = 1024;
 /// The object with which checksums are tried.
 const CHECKSUM_KEY: &str = "test/checksum";
 /// The statuses with which a store refuses a wrong or unknown checksum.
@@ -51,11 +56,11 @@ const IN_HEADERS: [&str; 4] = ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_RE
 /// Where a bucket is, and how to log in.
 #[derive(Clone, Default)]
 pub struct S3Options {
-    /// `s3://BUCKET` or `s3://BUCKET/PREFIX`.
+    /// `s3://BUCKET` or `s3://BUCKET/PREFIX`. [`open_bucket`] also takes `gs://` and `az://`.
     pub url: String,
-    /// AWS's environment variables, such as `AWS_ENDPOINT_URL` and `AWS_ACCESS_KEY_ID`, and those for proxies.
+    /// The store's environment variables, such as `AWS_ENDPOINT_URL` and `AWS_ACCESS_KEY_ID`, and those for proxies.
     pub variables: Vec<(String, String)>,
-    /// Whether to ask the metadata service of an EC2 machine if the variables have no credentials.
+    /// Whether to ask the metadata service of the machine if the variables have no credentials.
     pub uses_instance_role: bool,
 }
 
@@ -64,7 +69,7 @@ pub struct S3Options {
 pub enum S3Error {
     /// The URL is wrong.
     #[error(
-        "write it as s3://BUCKET/PREFIX. The variable AWS_ENDPOINT_URL names a server other than Amazon's"
+        "write it as s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. The variable AWS_ENDPOINT_URL names a server other than Amazon's"
     )]
     Url,
     /// There are no credentials.
@@ -81,6 +86,18 @@ pub enum S3Error {
     Variable(String),
 }
 
+/// Prepares the client for the store that the URL names. This sends no request.
+///
+/// # Errors
+/// If the URL or a variable is wrong, or if there are no credentials.
+pub fn open_bucket(options: &S3Options) -> Result<Arc<dyn Objects>, S3Error> {
+    Ok(match options.url.split_once("://") {
+        Some(("gs", place)) => Arc::new(CloudBucket::google(options, place)?),
+        Some(("az", place)) => Arc::new(CloudBucket::azure(options, place)?),
+        _ => Arc::new(S3::new(options)?),
+    })
+}
+
 /// A bucket with a prefix.
 pub struct S3 {
     store: AmazonS3,
@@ -91,7 +108,7 @@ pub struct S3 {
     /// The checksum that the store checks. Without one, the signature has the SHA-256 of the payload.
     checksum: OnceLock<Option<Checksum>>,
     transport: Transport,
-    prefix: Path,
+    prefix: Prefix,
     lacks_bulk_delete: AtomicBool,
     lacks_conditions: AtomicBool,
     /// Whether the store has refused to delete an old version.
@@ -102,29 +119,20 @@ impl S3 {
     /// Prepares the client. This sends no request.
     pub fn new(options: &S3Options) -> Result<Self, S3Error> {
         let place = options.url.strip_prefix("s3://").ok_or(S3Error::Url)?;
-        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-        let is_plain =
-            |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte));
-        let prefix =
-            Path::parse(prefix).ok().filter(|_| !bucket.is_empty() && is_plain(place)).ok_or(S3Error::Url)?;
+        let (bucket, prefix) = Prefix::split(place)?;
         let variables =
             || options.variables.iter().filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty());
         let is_set = |wanted: &&str| variables().any(|(name, _)| name == wanted);
         if !options.uses_instance_role && !CREDENTIALS.iter().any(|names| names.iter().all(is_set)) {
             return Err(S3Error::Credentials);
         }
-        let backoff = BackoffConfig { init_backoff: Duration::from_millis(25), ..BackoffConfig::default() };
         let transport = Transport::new(&options.variables);
         let mut builder = AmazonS3Builder::new()
             .with_allow_http(true)
-            // The callers make further attempts.
-            .with_retry(RetryConfig { max_retries: 1, backoff, ..RetryConfig::default() })
+            .with_retry(retries())
             .with_http_connector(transport.clone());
         for (name, value) in variables() {
-            let is_url = || {
-                value.parse::<http::Uri>().is_ok_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
-            };
-            if name.starts_with("AWS_ENDPOINT") && !is_url() {
+            if name.starts_with("AWS_ENDPOINT") && !is_url(value) {
                 return Err(S3Error::Endpoint);
             }
             // `object_store` panics if it cannot put one of these into a header.
@@ -163,7 +171,7 @@ impl S3 {
     async fn put_with(&self, key: &str, pieces: Vec<Bytes>, headers: HeaderMap) -> Result<(), StoreError> {
         let options = ClientOptions::new().with_allow_http(true).with_default_headers(headers);
         let store = self.builder.clone().with_unsigned_payload(true).with_client_options(options).build()?;
-        store.put(&self.path(key), pieces.into_iter().collect()).await.map(drop)
+        store.put(&self.prefix.path(key), pieces.into_iter().collect()).await.map(drop)
     }
 
     /// Finds the first checksum with which the store takes a test object, and refuses a damaged one.
@@ -188,15 +196,6 @@ impl S3 {
         Ok(None)
     }
 
-    /// Begins a download. `None` if the object ends before the range.
-    async fn open(&self, key: &str, range: Range<u64>) -> Result<Option<GetResult>, ObjectError> {
-        match self.store.get_opts(&self.path(key), GetOptions::new().with_range(Some(range))).await {
-            Err(error) if is_missing(&error) => Err(ObjectError::Missing(key.into())),
-            Err(error) if error.to_string().contains("InvalidRange") => Ok(None),
-            result => result.map(Some).map_err(failed),
-        }
-    }
-
     /// Deletes a replaced version. A bucket with versioning would otherwise gather millions under one key.
     async fn delete_version(&self, path: &Path, version: &str) -> Option<()> {
         let options = SignedUrlOptions::new().with_query([("versionId", version)]);
@@ -214,15 +213,11 @@ impl S3 {
         }
         Some(())
     }
-
-    fn path(&self, key: &str) -> Path {
-        self.prefix.parts().chain(Path::from(key).parts()).collect()
-    }
 }
 
 impl std::fmt::Debug for S3 {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "S3({}, {})", self.store, self.prefix)
+        write!(f, "S3({}, {:?})", self.store, self.prefix)
     }
 }
 
@@ -245,33 +240,17 @@ impl Objects for S3 {
         };
         let stored = match checksum.map(|checksum| checksum.header(&pieces)) {
             Some(headers) => self.put_with(key, pieces, headers).await,
-            None => self.store.put(&self.path(key), pieces.into_iter().collect()).await.map(drop),
+            None => self.store.put(&self.prefix.path(key), pieces.into_iter().collect()).await.map(drop),
         };
         stored.map_err(failed)
     }
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let len = (range.end - range.start) as usize;
-        // HTTP has no empty range.
-        if len == 0 {
-            return Ok(Bytes::new());
-        }
-        match self.open(key, range).await? {
-            Some(download) => receive(download, len).await,
-            None => Ok(Bytes::new()),
-        }
+        self.prefix.get(&self.store, key, range).await
     }
 
     async fn revision(&self, key: &str) -> Result<Option<Revision>, ObjectError> {
-        let download = match self.open(key, 0..REVISION_BYTES_MAX).await {
-            Ok(Some(download)) => download,
-            Ok(None) => return Ok(Some(Revision::default())),
-            Err(ObjectError::Missing(_)) => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let (tag, version) =
-            (download.meta.e_tag.clone(), download.meta.version.clone().filter(|it| it != "null"));
-        Ok(Some(Revision { bytes: receive(download, REVISION_BYTES_MAX as usize).await?, tag, version }))
+        self.prefix.revision(&self.store, key).await
     }
 
     async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError> {
@@ -281,7 +260,7 @@ impl Objects for S3 {
             Some(None) => PutMode::Overwrite,
             Some(e_tag) => PutMode::Update(UpdateVersion { e_tag, version: None }),
         };
-        let path = self.path(key);
+        let path = self.prefix.path(key);
         match self.store.put_opts(&path, bytes.clone().into(), mode.into()).await {
             Ok(_) => {}
             // Some stores never match a tag that they have given out.
@@ -307,19 +286,14 @@ impl Objects for S3 {
     }
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
-        let paths = || stream::iter(Vec::from_iter(keys.iter().map(|key| Ok(self.path(key))))).boxed();
+        let paths = stream::iter(Vec::from_iter(keys.iter().map(|key| Ok(self.prefix.path(key))))).boxed();
         // Stores without DeleteObjects refuse it with all sorts of errors.
         if !self.lacks_bulk_delete.load(Ordering::Relaxed)
-            && self.store.delete_stream(paths()).try_all(async |_| true).await.is_ok()
+            && self.store.delete_stream(paths).try_all(async |_| true).await.is_ok()
         {
             return Ok(());
         }
-        let mut results = self.without_bulk.delete_stream(paths());
-        while let Some(result) = results.next().await {
-            if let Some(error) = result.err().filter(|error| !is_missing(error)) {
-                return Err(failed(error));
-            }
-        }
+        self.prefix.delete(&self.without_bulk, &keys).await?;
         if !self.lacks_bulk_delete.swap(true, Ordering::Relaxed) {
             tracing::info!(
                 "the bucket has refused to delete several objects at once, so each gets a request of its own"
@@ -329,41 +303,16 @@ impl Objects for S3 {
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
-        let directory = self.path(prefix);
-        let found = match after {
-            Some(after) => self.store.list_with_offset(Some(&directory), &self.path(after)),
-            None => self.store.list(Some(&directory)),
-        };
-        let key = |path: Path| {
-            format!("{prefix}{}", &path.as_ref()[directory.as_ref().len().min(path.as_ref().len())..])
-        };
-        found.take(PAGE).map_ok(|object| key(object.location)).try_collect().await.map_err(failed)
+        self.prefix.list(&self.store, prefix, after).await
     }
 }
 
-/// Reads a download of at most this length.
-async fn receive(download: GetResult, len: usize) -> Result<Bytes, ObjectError> {
-    let (mut bytes, mut pieces) = (Vec::with_capacity(len), download.into_stream());
-    while let Some(piece) = pieces.try_next().await.map_err(failed)? {
-        if bytes.len() + piece.len() > len {
-            return Err(ObjectError::Failed("the server has sent more than was asked for".into()));
-        }
-        bytes.extend_from_slice(&piece);
-    }
-    Ok(bytes.into())
+/// The callers make further attempts.
+fn retries() -> RetryConfig {
+    let backoff = BackoffConfig { init_backoff: Duration::from_millis(25), ..BackoffConfig::default() };
+    RetryConfig { max_retries: 1, backoff, ..RetryConfig::default() }
 }
 
-fn is_missing(error: &StoreError) -> bool {
-    matches!(error, StoreError::NotFound { source, .. } if !source.to_string().contains("NoSuchBucket"))
-}
-
-/// The error with its innermost cause, and without the XML of a response.
-fn failed(error: StoreError) -> ObjectError {
-    let text = error.to_string();
-    let between = |open: &str, close: &str| Some(text.split_once(open)?.1.split_once(close)?.0);
-    let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source()).last();
-    ObjectError::Failed(match between("<Code>", "</Code>").zip(between("<Message>", "</Message>")) {
-        Some((code, message)) => format!("{code}: {message}").into(),
-        None => cause.map_or(text.clone(), ToString::to_string).into(),
-    })
+fn is_url(text: &str) -> bool {
+    text.parse::<http::Uri>().is_ok_and(|it| matches!(it.scheme_str(), Some("http" | "https")))
 }

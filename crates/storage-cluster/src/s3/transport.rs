@@ -85,8 +85,8 @@ impl Routes {
     /// The route through a proxy, if the variables ask for one.
     fn tunnel(&self, uri: &Uri) -> Option<(&Route, &Pool<Tunnel<TcpConnector>>)> {
         // The services that give a machine or a container its credentials have such addresses.
-        let is_link_local =
-            uri.host()?.parse().is_ok_and(|ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local()));
+        let is_link_local = uri.host()? == "metadata.google.internal"
+            || uri.host()?.parse().is_ok_and(|ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local()));
         let proxy = self
             .proxies
             .intercept(uri)

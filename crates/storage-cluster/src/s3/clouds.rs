@@ -1,0 +1,157 @@
+//! A bucket of Google Cloud Storage, or a container of Azure Blob Storage. Both have checksums and conditional writes, so
+//! nothing is probed.
+
+use std::{fmt, ops::Range, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use http::{HeaderMap, header::AUTHORIZATION};
+use object_store::{
+    ClientOptions, Error as StoreError, ObjectStore, PutMode, PutOptions, PutPayload, UpdateVersion,
+    azure::{AzureAuthorizer, AzureCredential, AzureCredentialProvider},
+    client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
+    path::Path,
+};
+use tokio::time::sleep;
+
+use super::{
+    S3Error, S3Options,
+    checksum::Checksum,
+    logins,
+    prefix::{Prefix, failed},
+    transport::Transport,
+};
+use crate::objects::{ObjectError, Objects, Revision};
+
+/// Google allows one change of an object each second. Brokers that start together all write the token and the mark.
+const THROTTLED: &str = "429 Too Many Requests";
+const THROTTLED_PAUSE: Duration = Duration::from_millis(1100);
+const THROTTLED_REPEATS: usize = 3;
+
+/// A bucket with a prefix.
+pub(super) struct CloudBucket {
+    store: Box<dyn ObjectStore>,
+    prefix: Prefix,
+    cloud: Cloud,
+}
+
+enum Cloud {
+    Google,
+    Azure { credentials: AzureCredentialProvider, account: String },
+}
+
+/// The extension of an upload's request that carries its checksum. `object_store` sends none to these stores.
+#[derive(Clone)]
+struct Checked {
+    headers: HeaderMap,
+    /// Azure's key and account, if the request has a signature. That must cover the checksum.
+    signer: Option<(Arc<AzureCredential>, String)>,
+}
+
+/// A transport that applies [`Checked`].
+#[derive(Clone, Debug)]
+struct Checking(Transport);
+
+impl CloudBucket {
+    pub(super) fn google(options: &S3Options, place: &str) -> Result<Self, S3Error> {
+        let (bucket, prefix) = Prefix::split(place)?;
+        let store = logins::google(options, bucket, Checking(Transport::new(&options.variables)))?;
+        Ok(Self { store: Box::new(store), prefix, cloud: Cloud::Google })
+    }
+
+    pub(super) fn azure(options: &S3Options, place: &str) -> Result<Self, S3Error> {
+        let (container, prefix) = Prefix::split(place)?;
+        let (store, account) =
+            logins::azure(options, container, Checking(Transport::new(&options.variables)))?;
+        let cloud = Cloud::Azure { credentials: store.credentials().clone(), account };
+        Ok(Self { store: Box::new(store), prefix, cloud })
+    }
+
+    async fn upload(&self, path: Path, pieces: Vec<Bytes>, mode: PutMode) -> Result<(), StoreError> {
+        let checked = match &self.cloud {
+            Cloud::Google => Checked { headers: Checksum::GoogleCrc32c.header(&pieces), signer: None },
+            Cloud::Azure { credentials, account } => {
+                let key = credentials.get_credential().await?;
+                let signer = matches!(*key, AzureCredential::AccessKey(_)).then(|| (key, account.clone()));
+                Checked { headers: Checksum::Md5.header(&pieces), signer }
+            }
+        };
+        let (payload, mut options) = (PutPayload::from_iter(pieces), PutOptions::from(mode));
+        options.extensions.insert(checked);
+        for _ in 0..THROTTLED_REPEATS {
+            match self.store.put_opts(&path, payload.clone(), options.clone()).await {
+                Err(error) if error.to_string().contains(THROTTLED) => sleep(THROTTLED_PAUSE).await,
+                result => return result.map(drop),
+            }
+        }
+        self.store.put_opts(&path, payload, options).await.map(drop)
+    }
+}
+
+#[async_trait]
+impl Objects for CloudBucket {
+    async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        self.upload(self.prefix.path(key), pieces, PutMode::Overwrite).await.map_err(failed)
+    }
+
+    async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
+        self.prefix.get(&*self.store, key, range).await
+    }
+
+    async fn revision(&self, key: &str) -> Result<Option<Revision>, ObjectError> {
+        Ok(self.prefix.revision(&*self.store, key).await?.map(|found| match self.cloud {
+            // Google's conditions name the generation, which each object has even if the bucket keeps no old ones.
+            Cloud::Google => Revision { bytes: found.bytes, tag: found.version, version: None },
+            Cloud::Azure { .. } => found,
+        }))
+    }
+
+    async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError> {
+        let mode = match seen.map(|it| it.tag.clone()) {
+            None => PutMode::Create,
+            Some(None) => PutMode::Overwrite,
+            Some(tag) => PutMode::Update(UpdateVersion { e_tag: tag.clone(), version: tag }),
+        };
+        match self.upload(self.prefix.path(key), vec![bytes], mode).await {
+            Ok(()) => Ok(true),
+            Err(StoreError::Precondition { .. } | StoreError::AlreadyExists { .. }) => Ok(false),
+            Err(error) => Err(failed(error)),
+        }
+    }
+
+    /// Azure takes 256 keys in a request. Google needs a request for each.
+    async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
+        self.prefix.delete(&*self.store, &keys).await
+    }
+
+    async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
+        self.prefix.list(&*self.store, prefix, after).await
+    }
+}
+
+impl fmt::Debug for CloudBucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "CloudBucket({}, {:?})", self.store, self.prefix)
+    }
+}
+
+impl HttpConnector for Checking {
+    fn connect(&self, _options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait]
+impl HttpService for Checking {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if let Some(Checked { headers, signer }) = request.extensions_mut().remove() {
+            request.headers_mut().extend(headers);
+            if let Some((key, account)) = signer {
+                request.headers_mut().remove(AUTHORIZATION);
+                let signed = AzureAuthorizer::new(&key, &account).try_authorize(&mut request);
+                signed.map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?;
+            }
+        }
+        self.0.call(request).await
+    }
+}
