@@ -51,6 +51,15 @@ pub enum ProduceError {
     Transaction(#[from] Refusal),
 }
 
+/// The partitions that an append can reach.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Reach {
+    /// Those that this broker leads.
+    Led,
+    /// All of them: the broker relays a batch to its leader.
+    Anywhere,
+}
+
 impl BrokerHandle {
     /// Waits until this many more bytes can be appended.
     pub async fn ready(&self, bytes: usize) {
@@ -82,11 +91,12 @@ impl BrokerHandle {
         bytes: &Bytes,
         limits: &ProduceLimits,
         lock: Option<&mut TransactionLock>,
+        reach: Reach,
     ) -> Result<Ticket, ProduceError> {
-        self.append_with(topic, partition, bytes, limits, lock, self.broker.validator(topic))
+        self.append_with((topic, partition), bytes, limits, lock, self.broker.validator(topic), reach)
     }
 
-    /// Like [`append`](Self::append), for records that a [`Validator`] has accepted.
+    /// Like [`append`](Self::append), with [`Reach::Led`], for records that a [`Validator`] has accepted.
     pub fn append_validated(
         &self,
         topic: &Topic,
@@ -95,17 +105,36 @@ impl BrokerHandle {
         limits: &ProduceLimits,
         lock: Option<&mut TransactionLock>,
     ) -> Result<Ticket, ProduceError> {
-        self.append_with(topic, partition, bytes, limits, lock, None)
+        self.append_with((topic, partition), bytes, limits, lock, None, Reach::Led)
     }
 
-    fn append_with(
+    /// Like [`append_validated`](Self::append_validated), with [`Reach::Anywhere`].
+    pub fn append_anywhere(
         &self,
         topic: &Topic,
         partition: i32,
         bytes: &Bytes,
         limits: &ProduceLimits,
+        lock: Option<&mut TransactionLock>,
+    ) -> Result<Ticket, ProduceError> {
+        self.append_with((topic, partition), bytes, limits, lock, None, Reach::Anywhere)
+    }
+
+    fn store(&self, reach: Reach, log: Arc<dyn Log>, batch: Produced) -> Ticket {
+        match reach {
+            Reach::Led => self.appender.append(log, batch),
+            Reach::Anywhere => self.appender.append_anywhere(log, batch),
+        }
+    }
+
+    fn append_with(
+        &self,
+        (topic, partition): (&Topic, i32),
+        bytes: &Bytes,
+        limits: &ProduceLimits,
         mut lock: Option<&mut TransactionLock>,
         validator: Option<Validator>,
+        reach: Reach,
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
         if topic.settings.schedule_target.is_some() && self.broker.queues.are_lanes_full() {
@@ -133,7 +162,7 @@ impl BrokerHandle {
         let batch =
             Produced { bytes: bytes.clone(), header: checked.header, stamp, order_view: topic.order_view() };
         self.broker.metrics().note_activity();
-        let ticket = self.appender.append(log.clone(), batch);
+        let ticket = self.store(reach, log.clone(), batch);
         Ok(match lock {
             Some(lock) => lock.track(ticket),
             None => ticket,
@@ -193,6 +222,7 @@ impl BrokerHandle {
         topic: &Topic,
         partition: i32,
         batches: Vec<RecordBatch>,
+        reach: Reach,
     ) -> Result<Vec<Ticket>, ProduceError> {
         let log = writable(topic, partition)?;
         if topic.order_view().is_some() {
@@ -202,7 +232,8 @@ impl BrokerHandle {
         self.broker.metrics().note_activity();
         let append = |(index, batch): (usize, RecordBatch)| {
             let stamp = Stamp::Copy { is_first: index == 0 };
-            self.appender.append(
+            self.store(
+                reach,
                 log.clone(),
                 Produced { header: *batch.header(), bytes: batch.into_bytes(), stamp, order_view: None },
             )

@@ -14,6 +14,7 @@ mod conversion;
 mod dispatch;
 mod errors;
 mod fetch_session;
+mod followers;
 mod handlers;
 mod memory;
 mod metrics;
@@ -28,6 +29,7 @@ mod session;
 mod share_session;
 mod subscription;
 mod throttle;
+mod zone;
 
 pub use connection::Patience;
 pub use context::Identity;

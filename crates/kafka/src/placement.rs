@@ -2,7 +2,7 @@
 //!
 //! A broker that runs alone has everything. In a cluster, the records are in a bucket, so replicas have no meaning. Each
 //! partition still lists as many replicas as its topic was created with, all in sync, because tools compare that number
-//! with the one they requested.
+//! with the one they requested. The replicas in other zones [serve the readers there](crate::followers).
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use ottla_protocol::{ErrorCode, Str};
 use ottla_records::LeaderEpoch;
 use ottla_storage::{ClusterView, Leader, Log, Node, Shard};
 
-use crate::context::Context;
+use crate::{context::Context, followers::Followers, zone::shown_leader};
 
 /// A broker, as the clients of one listener reach it.
 #[derive(Clone, Debug)]
@@ -37,6 +37,9 @@ pub(crate) struct Place {
 pub(crate) struct Placement {
     /// The brokers that have the client's listener, sorted by id.
     pub(crate) brokers: Vec<Reachable>,
+    /// The brokers of the client's zone, which it takes for the leaders of all partitions.
+    stand_ins: Vec<i32>,
+    pub(crate) followers: Followers,
     view: Arc<ClusterView>,
 }
 
@@ -47,7 +50,8 @@ impl Context {
         for at in 0..brokers.len() {
             brokers[at].replicas = replicas(&brokers, at);
         }
-        Placement { brokers, view }
+        let followers = Followers::among(self.broker(), &brokers);
+        Placement { followers, stand_ins: self.stand_ins(&view, &brokers), brokers, view }
     }
 
     /// `None` if the broker lacks the client's listener.
@@ -71,19 +75,33 @@ impl Placement {
 
     /// The number of replicas to show for a topic that was created with this replication factor.
     pub(crate) fn replication_factor(&self, asked: Option<i16>) -> usize {
-        ClusterView::shown_replicas(asked, self.brokers.len())
+        ClusterView::shown_replicas(asked, self.brokers.len()).max(self.followers.zones())
     }
 
     pub(crate) fn partition(&self, topic: &Topic, log: &Arc<dyn Log>) -> Place {
-        let Leader { node, epoch } = self.view.leader(Shard::of_log(log.id()));
-        let shown = |leader: &Reachable| leader.replicas[..self.replication_factor(topic.replicas)].to_vec();
-        match node.and_then(|node| self.broker(node)) {
+        let shard = Shard::of_log(log.id());
+        let Leader { node, epoch } = self.view.leader(shard);
+        let shown = |leader: &Reachable| {
+            let mut replicas =
+                leader.replicas[..ClusterView::shown_replicas(topic.replicas, self.brokers.len())].to_vec();
+            self.followers.add_to(&mut replicas, log.id());
+            replicas
+        };
+        // Only its leader has the records of an internal topic.
+        let stand_ins = if topic.is_internal { &[][..] } else { &self.stand_ins };
+        match node.and_then(|node| self.broker(shown_leader(stand_ins, shard, node))) {
             Some(it) => Place { error_code: ErrorCode::NONE, leader: it.node_id, epoch, replicas: shown(it) },
             None => {
                 let replicas = self.brokers.first().map(shown).unwrap_or_default();
                 Place { error_code: ErrorCode::LEADER_NOT_AVAILABLE, leader: -1, epoch, replicas }
             }
         }
+    }
+
+    /// Whether the client sees a stand-in in place of a log's leader.
+    pub(crate) fn hides_leader(&self, log: &Arc<dyn Log>) -> bool {
+        let shard = Shard::of_log(log.id());
+        self.view.leader(shard).node.is_some_and(|node| shown_leader(&self.stand_ins, shard, node) != node)
     }
 
     /// The coordinator of a group or a transactional id.

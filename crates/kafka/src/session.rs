@@ -91,6 +91,8 @@ pub(crate) struct Session {
     probation: Option<Arc<Probation>>,
     /// Whether the connection may have opened a session of a share group.
     pub(crate) has_share_sessions: Cell<bool>,
+    /// The zone in the latest client id, or else that of the client's network.
+    pub(crate) named_zone: RefCell<Option<Rc<str>>>,
 }
 
 /// The outcome of a message of the client.
@@ -139,6 +141,7 @@ impl Session {
             mechanism: Cell::new(None),
             ends_at: Cell::new(None),
             has_share_sessions: Cell::new(false),
+            named_zone: RefCell::new(None),
             early_requests: Cell::new(0),
             probation: probation.map(Arc::new),
         }

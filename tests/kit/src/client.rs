@@ -12,6 +12,8 @@ use ottla_protocol::{Encoder, Piece, Request, Str, decode_correlation_id, decode
 
 use crate::PATIENCE;
 
+const CLIENT_ID: &str = "test";
+
 /// A connection to a broker.
 ///
 /// Its functions panic if anything fails. Those whose names start with `try_` return the errors of the connection.
@@ -21,6 +23,7 @@ pub struct TestClient {
     /// TLS over a second descriptor of the socket.
     pub(crate) tls: Option<Box<dyn Stream>>,
     next_correlation_id: i32,
+    client_id: &'static str,
 }
 
 pub(crate) trait Stream: Read + Write + Debug + Send + Sync {}
@@ -46,7 +49,13 @@ impl TestClient {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         socket.set_write_timeout(Some(PATIENCE))?;
-        Ok(Self { socket, tls: None, next_correlation_id: 1 })
+        Ok(Self { socket, tls: None, next_correlation_id: 1, client_id: CLIENT_ID })
+    }
+
+    /// Sets the client id of its requests.
+    #[must_use]
+    pub fn named(self, client_id: &'static str) -> Self {
+        Self { client_id, ..self }
     }
 
     /// The socket, for things that a normal Kafka client does not do.
@@ -81,7 +90,8 @@ impl TestClient {
     pub fn try_send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<Sent<R>> {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id += 1;
-        self.transport().write_all(&request_frame(correlation_id, version, request))?;
+        let frame = named_frame(self.client_id, correlation_id, version, request);
+        self.transport().write_all(&frame)?;
         Ok(Sent { correlation_id, version, request: PhantomData })
     }
 
@@ -169,8 +179,12 @@ fn fail(request: &str, error: &io::Error) -> ! {
 
 /// The frame of a request, preceded by its length.
 pub fn request_frame<R: Request>(correlation_id: i32, version: i16, request: &R) -> Vec<u8> {
+    named_frame(CLIENT_ID, correlation_id, version, request)
+}
+
+fn named_frame<R: Request>(client_id: &str, correlation_id: i32, version: i16, request: &R) -> Vec<u8> {
     let mut out = Encoder::new();
-    encode_request(&mut out, correlation_id, Some(&Str::from("test")), version, request)
+    encode_request(&mut out, correlation_id, Some(&Str::from(client_id)), version, request)
         .unwrap_or_else(|error| panic!("{} version {version}: {error}", R::NAME));
     flatten(out)
 }

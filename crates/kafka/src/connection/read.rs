@@ -220,6 +220,7 @@ pub(super) fn admit(context: &Context, header: &RequestHeader) -> Result<(), End
         let api = header.api_key.name().unwrap_or("an unknown API");
         return Err(Ended::misbehaved(why, format!("the client sent {api}, but {why}")));
     }
+    context.note_zone(header.client_id.as_deref());
     metrics::request(&context.session.connection, header);
     context.broker().metrics().note_activity();
     Ok(())

@@ -1,7 +1,5 @@
 //! DeleteRecords (21), versions 0 to 2: deletes the oldest records of partitions (KIP-107).
 
-use std::sync::Arc;
-
 use ottla_engine::{
     Topic, TrimError,
     rules::{Operation, ResourceKind},
@@ -14,7 +12,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::Offset;
-use ottla_storage::Log;
+use ottla_storage::{AppendError, BoxFuture};
 
 use super::count;
 use crate::{
@@ -44,12 +42,11 @@ async fn answer(context: Context, call: Call, request: DeleteRecordsRequest) -> 
             .and_then(|()| topics.named(&asked.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         for partition in &asked.partitions {
             let is_repeated = times.get(&(&*asked.name, partition.partition_index)).is_some_and(|it| *it > 1);
-            let checked = match topic {
+            begun.push(match topic {
                 Ok(_) if is_repeated => Err(ErrorCode::INVALID_REQUEST),
-                Ok(topic) => log_and_offset(topic, partition),
+                Ok(topic) => begin(&context, topic, partition),
                 Err(error) => Err(error),
-            };
-            begun.push(checked.map(|(log, offset)| context.broker().storage().delete_records(log, offset)));
+            });
         }
     }
     let mut begun = begun.into_iter();
@@ -81,21 +78,27 @@ async fn answer(context: Context, call: Call, request: DeleteRecordsRequest) -> 
     frame(call.correlation_id, call.version, &response)
 }
 
-/// Checks what a client wants to delete.
-fn log_and_offset<'a>(
-    topic: &'a Arc<Topic>,
+/// Checks what a client wants to delete, and begins to delete it.
+fn begin(
+    context: &Context,
+    topic: &Topic,
     asked: &DeleteRecordsPartition,
-) -> Result<(&'a Arc<dyn Log>, Offset), ErrorCode> {
+) -> Result<BoxFuture<Result<Offset, AppendError>>, ErrorCode> {
     let log = topic.partition(asked.partition_index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     topic.check_trimmable().map_err(|error| match error {
         TrimError::Internal => ErrorCode::INVALID_TOPIC_EXCEPTION,
         TrimError::OnlyCompacted => ErrorCode::POLICY_VIOLATION,
     })?;
+    let broker = context.broker();
+    if let Some(cluster) = broker.cluster().filter(|_| context.stands_in(log)) {
+        let before = (asked.offset != HIGH_WATERMARK).then_some(Offset(asked.offset));
+        return Ok(cluster.delete_records_at_leader(log.id(), before));
+    }
     let high_watermark = log.bounds().high_watermark;
     match asked.offset {
-        _ if high_watermark < Offset::ZERO => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-        HIGH_WATERMARK => Ok((log, high_watermark)),
+        _ if high_watermark < Offset::ZERO || !broker.leads(log) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        HIGH_WATERMARK => Ok(broker.storage().delete_records(log, high_watermark)),
         offset if offset < 0 || offset > high_watermark.0 => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
-        offset => Ok((log, Offset(offset))),
+        offset => Ok(broker.storage().delete_records(log, Offset(offset))),
     }
 }

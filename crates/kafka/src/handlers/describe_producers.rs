@@ -53,10 +53,10 @@ async fn answer(
                     partition.error_code = ErrorCode::INVALID_REQUEST;
                     partition.error_message = Some("the partition is named more than once".into());
                 }
-                Ok(log) if !context.broker().leads(log) => {
-                    partition.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER
-                }
-                Ok(log) => partition.active_producers = producers(&context, log).await,
+                Ok(log) => match producers(&context, log).await {
+                    Some(producers) => partition.active_producers = producers,
+                    None => partition.error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                },
                 Err(error_code) => partition.error_code = error_code,
             }
             partitions.push(partition);
@@ -66,11 +66,17 @@ async fn answer(
     frame(call.correlation_id, call.version, &response)
 }
 
-async fn producers(context: &Context, log: &Arc<dyn Log>) -> Vec<ProducerState> {
-    let known = context.broker().storage().producers(log).await;
+/// `None` if the client must look for the leader again.
+async fn producers(context: &Context, log: &Arc<dyn Log>) -> Option<Vec<ProducerState>> {
+    let broker = context.broker();
+    let (known, open) = if broker.leads(log) {
+        (broker.storage().producers(log).await, log.open_transactions())
+    } else {
+        context.zone().and(broker.cluster())?.producers_at_leader(log.id()).await.ok()?
+    };
     let mut states =
         BTreeMap::from_iter(known.iter().map(|producer| (producer.producer_id, state(producer))));
-    for OpenTransaction { producer, first } in log.open_transactions() {
+    for OpenTransaction { producer, first } in open {
         // A repair forgets producers, but not their transactions.
         let forgotten = ProducerState {
             producer_id: producer.id.0,
@@ -81,7 +87,7 @@ async fn producers(context: &Context, log: &Arc<dyn Log>) -> Vec<ProducerState> 
         (state.current_txn_start_offset, state.coordinator_epoch) =
             (first.0, context.broker().leader_epoch().0);
     }
-    states.into_values().collect()
+    Some(states.into_values().collect())
 }
 
 fn state(producer: &ProducerEntry) -> ProducerState {

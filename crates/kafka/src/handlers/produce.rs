@@ -18,7 +18,7 @@ use std::{iter, sync::Arc, vec};
 
 use bytes::Bytes;
 use ottla_engine::{
-    ProduceError, Topic, Topics, holds_back_later_batches,
+    BrokerHandle, ProduceError, Reach, Topic, Topics, holds_back_later_batches,
     rules::{Operation, ResourceKind},
     transactions::TransactionLock,
 };
@@ -266,8 +266,8 @@ impl Producing {
     ) -> Option<Outcome> {
         let outcome = match self.check(topic, partition) {
             Ok((topic, batch)) => {
-                let limits = context.broker_handle.limits(topic);
-                match context.broker_handle.append(topic, partition.index, batch, &limits, self.lock()) {
+                let (handle, limits) = (&context.broker_handle, context.broker_handle.limits(topic));
+                match handle.append(topic, partition.index, batch, &limits, self.lock(), reach(context)) {
                     Err(ProduceError::Unvalidated) => return None,
                     appended => appended.map_err(|error| self.refuse(batch, &limits, &error)),
                 }
@@ -335,8 +335,11 @@ impl Producing {
         if batch.len() > records.len() {
             context.broker_handle.ready(batch.len()).await;
         }
-        let appended =
-            context.broker_handle.append_validated(topic, partition.index, &batch, &limits, self.lock());
+        let append = match reach(context) {
+            Reach::Led => BrokerHandle::append_validated,
+            Reach::Anywhere => BrokerHandle::append_anywhere,
+        };
+        let appended = append(&context.broker_handle, topic, partition.index, &batch, &limits, self.lock());
         Ok(appended.map_err(|error| self.refuse(&batch, &limits, &error)))
     }
 
@@ -381,6 +384,11 @@ impl Producing {
         self.to_name -= refusal.records.len();
         refusal
     }
+}
+
+/// Only a client of this broker's zone has its batches relayed. Any other one must look for the leader.
+fn reach(context: &Context) -> Reach {
+    if context.zone().is_some() { Reach::Anywhere } else { Reach::Led }
 }
 
 fn reply(call: Call, acks: i16, started: Vec<Started>) -> Result<Reply, RequestError> {

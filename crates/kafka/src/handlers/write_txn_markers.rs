@@ -39,6 +39,7 @@ pub(crate) async fn answer(
             for partition_index in topic.partition_indexes {
                 let error_code =
                     match allowed.map(|()| found.zip(found.and_then(|it| it.partition(partition_index)))) {
+                        Ok(Some((_, log))) if let Err((code, _)) = context.check_finds_leader(log) => code,
                         Ok(Some((topic, log))) => context
                             .broker()
                             .force_end(topic, log, marker)

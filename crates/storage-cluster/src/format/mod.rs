@@ -4,6 +4,8 @@
 
 mod directory;
 mod log_state;
+pub(crate) mod plan;
+pub(crate) mod relayed;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use ottla_records::{Offset, ProducerId, crc::crc32c};

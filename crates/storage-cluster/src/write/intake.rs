@@ -13,13 +13,13 @@ use ottla_records::{BatchHeader, LogId};
 use ottla_storage::{REMEMBERED_BATCHES, Refusals, Shard};
 use tokio::time::Instant;
 
-use super::{allowance::Allowance, writer::Sealed};
+use super::{allowance::Allowance, relay::RelayQueue, writer::Sealed};
 use crate::{content::Content, shared::Shared};
 
 /// The memory for a pending batch, besides its bytes.
 pub(super) const APPEND_BYTES: usize = 320;
 /// The most bytes of a small batch.
-const SMALL_BYTES_MAX: usize = 64 << 10;
+pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
 /// A producer that has waited for an upload has gathered records meanwhile. For this long, its batches count as small up to this
 /// size. Otherwise each upload would cause the next.
 const CATCH_UP_TIME: Duration = Duration::from_millis(100);
@@ -72,7 +72,7 @@ impl Lane {
 /// The batches that are not acknowledged yet.
 #[derive(Debug)]
 pub(crate) struct Intake {
-    /// The memory of all of them.
+    /// The memory of those that this broker has appended to its own logs.
     pub(crate) pending_bytes: usize,
     /// The length of those that have their offsets, for each shard that has any. Their logs may be deleted.
     pub(crate) placed_bytes: BTreeMap<Shard, usize>,
@@ -89,6 +89,10 @@ pub(crate) struct Intake {
     pub(super) parked: BTreeSet<LogId>,
     pub(crate) allowance: Allowance,
     pub(crate) refusals: Refusals,
+    /// The batches for the logs of other brokers.
+    pub(crate) relay: RelayQueue,
+    /// The memory of the batches that other brokers have relayed, until they are appended.
+    pub(crate) received_bytes: usize,
 }
 
 impl Intake {
@@ -105,13 +109,28 @@ impl Intake {
             parked: BTreeSet::new(),
             allowance: Allowance::new(inline_bytes_per_second),
             refusals: Refusals::default(),
+            relay: RelayQueue::default(),
+            received_bytes: 0,
         }
     }
 
     /// Drops all batches, at the end of an incarnation.
     pub(crate) fn clear(&mut self) {
+        self.fail_relayed();
         let old = std::mem::replace(self, Self::new(0));
         (self.allowance, self.refusals) = (old.allowance, old.refusals);
+        self.received_bytes = old.received_bytes;
+    }
+
+    /// The memory of all its batches.
+    pub(crate) fn memory(&self) -> usize {
+        self.pending_bytes + self.relay.memory() + self.received_bytes
+    }
+
+    /// Whether a producer may add this many bytes. Staged batches need no memory here, but their owners must keep up.
+    pub(crate) fn has_room(&self, bytes: usize, limit: usize) -> bool {
+        let memory = self.memory();
+        (memory == 0 || memory + bytes <= limit) && self.relay.staged_bytes < limit.saturating_mul(2)
     }
 
     /// Chooses the way of a log's next batch, and takes from the allowance for it. With a twin, there are two `copies`.

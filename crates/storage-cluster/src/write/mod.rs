@@ -5,13 +5,15 @@
 //! 2. `writer` makes objects of the lanes. A small object travels inside its row, and a large one goes to the bucket.
 //! 3. `writer` commits the rows. The high watermark rises, and `outbox` sends the answers.
 //!
-//! `transactions` verifies the first batch of a transaction in a log, and writes the markers.
+//! `transactions` verifies the first batch of a transaction in a log, and writes the markers. `relay` brings batches
+//! from other brokers to step 1.
 //!
 //! Invariant: a batch that has its offsets is committed, unless the incarnation ends. So nothing is ever undone.
 
 mod allowance;
 mod intake;
 mod outbox;
+mod relay;
 mod sequencer;
 mod transactions;
 mod writer;
@@ -19,6 +21,7 @@ mod writer;
 pub(crate) use self::{
     intake::Intake,
     outbox::Outbox,
+    relay::{relay_batches, serve_relays},
     sequencer::{Answer, Append},
     transactions::follow_transactions,
     writer::{commit_objects, upload_objects},

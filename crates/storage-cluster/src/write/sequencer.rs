@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
-use ottla_records::{BatchHeader, BatchMut, LogId, Offset, ProducerInstance};
+use ottla_records::{BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, ProducerInstance};
 use ottla_storage::{AppendError, Appended, Produced, Sender, Sequenced, Stamp, Ticket};
 
 use super::{
@@ -24,6 +24,18 @@ pub(crate) struct Append {
     stamp: Stamp,
     reply: Reply,
     twin: Option<Box<Twin>>,
+    terms: Terms,
+}
+
+/// Further conditions for the batch of a producer that keeps to its zone.
+#[derive(Debug, Default)]
+pub(super) struct Terms {
+    /// The leader epoch that the relay has seen. In a later one, another owner may have appended the batches behind this one.
+    pub(super) epoch: Option<LeaderEpoch>,
+    /// The answer if the log lacks the producer's previous batch.
+    pub(super) gap_error: Option<AppendError>,
+    /// Whether it must stay out of the database, which may be in another zone.
+    pub(super) must_upload: bool,
 }
 
 /// The copy of a batch for the view of its ordered topic.
@@ -42,6 +54,7 @@ impl Append {
         order_view: Option<LogId>,
         batch: &[u8],
         stamp: Stamp,
+        terms: Terms,
     ) -> Option<(Self, Ticket)> {
         let mut bytes = BytesMut::from(batch);
         let mut copy = BatchMut::parse(&mut bytes).ok()?;
@@ -53,7 +66,7 @@ impl Append {
             twin.remove_sequence();
             Box::new(Twin { log, header: *twin.header(), bytes })
         });
-        Some((Self { log, header, bytes, stamp, reply: Reply { appender, ticket }, twin }, answer))
+        Some((Self { log, header, bytes, stamp, reply: Reply { appender, ticket }, twin, terms }, answer))
     }
 
     fn copies(&self) -> usize {
@@ -76,30 +89,61 @@ pub(crate) struct Answer {
 impl Shared {
     /// Appends a batch for the engine.
     pub(crate) fn append(&self, appender: Option<usize>, log: &Opened, batch: &Produced) -> Ticket {
+        self.append_on_terms(appender, log, batch, Terms::default())
+    }
+
+    pub(super) fn append_on_terms(
+        &self,
+        appender: Option<usize>,
+        log: &Opened,
+        batch: &Produced,
+        terms: Terms,
+    ) -> Ticket {
         if let Err(error) = batch.check_size(self.limits.pending) {
             return Ticket::done(Err(error));
         }
         let view = batch.order_view.as_ref();
-        let is_deleted =
-            || log.is_deleted.load(Ordering::SeqCst) || view.is_some_and(|view| view.is_deleted());
-        self.admit(
-            Append::new(appender, log.id, view.map(|view| view.id()), &batch.bytes, batch.stamp),
-            is_deleted,
-        )
+        let obstacle = |_: &StorageState| {
+            let is_deleted =
+                log.is_deleted.load(Ordering::SeqCst) || view.is_some_and(|view| view.is_deleted());
+            is_deleted.then_some(AppendError::Deleted)
+        };
+        let view = view.map(|view| view.id());
+        self.admit(Append::new(appender, log.id, view, &batch.bytes, batch.stamp, terms), obstacle)
+    }
+
+    /// Appends a batch that another broker has checked. A log that is not open may be new or deleted, so the producer must retry.
+    pub(super) fn append_relayed(
+        &self,
+        log: LogId,
+        order_view: Option<LogId>,
+        batch: &[u8],
+        stamp: Stamp,
+        terms: Terms,
+    ) -> Ticket {
+        let obstacle = |state: &StorageState| {
+            let are_open = order_view.iter().chain([&log]).all(|log| state.opened.contains_key(log));
+            (!are_open).then_some(AppendError::Moved)
+        };
+        self.admit(Append::new(None, log, order_view, batch, stamp, terms), obstacle)
     }
 
     /// Appends a marker to a log that the engine may not have opened yet.
     pub(super) fn append_marker(&self, log: LogId, order_view: Option<LogId>, marker: &[u8]) -> Ticket {
-        self.admit(Append::new(None, log, order_view, marker, Stamp::Keep), || false)
+        self.admit(Append::new(None, log, order_view, marker, Stamp::Keep, Terms::default()), |_| None)
     }
 
-    fn admit(&self, append: Option<(Append, Ticket)>, is_deleted: impl FnOnce() -> bool) -> Ticket {
+    fn admit(
+        &self,
+        append: Option<(Append, Ticket)>,
+        obstacle: impl FnOnce(&StorageState) -> Option<AppendError>,
+    ) -> Ticket {
         let Some((append, answer)) = append else {
             return Ticket::done(Err(AppendError::Failed("the appended bytes are no record batch".into())));
         };
         let (id, header, mut state) = (append.log, append.header, self.state.lock());
-        if is_deleted() {
-            state.refuse(append, AppendError::Deleted);
+        if let Some(error) = obstacle(&state) {
+            state.refuse(append, error);
         } else if !header.is_control() && state.must_park(id, &header) {
             state.intake.pending_bytes += append.memory();
             state.intake.parked.insert(id);
@@ -137,6 +181,12 @@ impl Shared {
             StopPhase::Serving | StopPhase::Leaving => AppendError::Moved,
             StopPhase::Closing | StopPhase::Closed => AppendError::Failed("it was shut down".into()),
         })?;
+        if append.terms.epoch.is_some_and(|seen| seen != epoch) {
+            return Err(AppendError::Moved);
+        }
+        if let Some(error) = append.terms.gap_error.take().filter(|_| state.lacks_previous(log, &header)) {
+            return Err(error);
+        }
         let content = state.logs.entry(log).or_insert_with(Content::empty);
         let (base_offset, log_start) = (content.next, content.start);
         let sender = Sender::of(&header);
@@ -150,7 +200,11 @@ impl Shared {
         let (queue, answers) = (append.twin.as_ref().map_or(log, |twin| twin.log), content.answers.len());
         let queued =
             if queue == log { content } else { state.logs.entry(queue).or_insert_with(Content::empty) };
-        let way = state.intake.choose_way(self, queued, &header, append.copies());
+        let way = if append.terms.must_upload {
+            Way::Large
+        } else {
+            state.intake.choose_way(self, queued, &header, append.copies())
+        };
         if self.bucket.is_failing() && (way != Way::Small || state.runs >= self.limits.runs) {
             return Err(AppendError::Unavailable);
         }
@@ -194,6 +248,14 @@ impl StorageState {
         }
         self.producers.follow_transaction(log, &header);
         Pending { log, header, bytes: bytes.freeze(), is_twin: false }
+    }
+
+    /// Whether a batch is neither a duplicate nor the next one of a producer that its log knows.
+    fn lacks_previous(&self, log: LogId, header: &BatchHeader) -> bool {
+        match self.producers.check(log, header) {
+            Ok(Sequenced::New) => self.producers.epoch(log, header.producer_id).is_none(),
+            checked => matches!(checked, Err(AppendError::OutOfOrderSequence { .. })),
+        }
     }
 
     /// Whether a batch begins a transaction in its log, or would overtake such a batch.

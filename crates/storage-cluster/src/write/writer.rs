@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// How many uploads run at a time.
-const UPLOADS_MAX: usize = 8;
+pub(super) const UPLOADS_MAX: usize = 8;
 /// The least time from one commit to the next, so that a broker sends at most 100 a second.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
 /// Producers only wait if they have sent nothing for this fraction of the upload interval.
@@ -71,14 +71,25 @@ pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -
 fn next_upload(shared: &Shared, is_idle: bool) -> Option<Instant> {
     let intake = &shared.state.lock().intake;
     let lane = intake.large.front()?;
-    let ((first, last), interval) = (lane.times?, shared.options.upload_interval);
-    Some(if intake.is_hurried || lane.memory() >= shared.limits.upload {
+    let is_urgent = intake.is_hurried || lane.memory() >= shared.limits.upload;
+    Some(upload_time(shared, lane.times?, is_urgent, is_idle && lane.has_full_window))
+}
+
+/// When batches are uploaded, of which the first and the last came at these times.
+pub(super) fn upload_time(
+    shared: &Shared,
+    (first, last): (Instant, Instant),
+    is_urgent: bool,
+    may_go_early: bool,
+) -> Instant {
+    let interval = shared.options.upload_interval;
+    if is_urgent {
         first
-    } else if is_idle && lane.has_full_window {
+    } else if may_go_early {
         (first + interval).min(last + interval / QUIET_FRACTION)
     } else {
         first + interval
-    })
+    }
 }
 
 async fn upload(shared: &Shared, mut sealed: Sealed) -> Sealed {

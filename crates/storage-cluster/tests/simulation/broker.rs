@@ -66,6 +66,10 @@ impl Broker {
         self.appender.append(self.logs[&log].clone(), batch)
     }
 
+    pub fn append_anywhere(&self, log: LogId, batch: Produced) -> Ticket {
+        self.appender.append_anywhere(self.logs[&log].clone(), batch)
+    }
+
     /// Waits for room, and for the answer.
     pub async fn write(&self, log: LogId, batch: Produced) -> Result<Appended, AppendError> {
         self.appender.ready(batch.bytes.len()).await;

@@ -15,7 +15,7 @@ use ottla_records::{
 };
 use ottla_storage::Ticket;
 
-use super::{Outcome, Producing, Refusal, Started, answer, find, refusal};
+use super::{Outcome, Producing, Refusal, Started, answer, find, reach, refusal};
 use crate::{
     context::{Call, Context},
     reply::{Reply, RequestError},
@@ -38,7 +38,7 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
             let batches = split(Batches::new(records.clone()), &mut batches_left)?;
             context
                 .broker_handle
-                .append_copies(topic, partition.index, batches)
+                .append_copies(topic, partition.index, batches, reach(context))
                 .map_err(|error| refusal(&error))
         };
         let tickets: Vec<_> = data.partition_data.iter().map(|it| (it.index, start(it))).collect();

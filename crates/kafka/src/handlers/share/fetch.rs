@@ -155,6 +155,7 @@ async fn fetch(
         .await;
     let open = async |key| {
         let topic = context.shared_topic(key)?;
+        topic.partition(key.partition.0).map_or(Ok(()), |log| context.check_finds_leader(log))?;
         session.queue(&topic, key).await.map_err(|error| context.refusal_of(&error))
     };
     let mut queues = Vec::new();

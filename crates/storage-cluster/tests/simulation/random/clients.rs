@@ -61,10 +61,14 @@ impl Producer {
         let mut batches = Vec::from_iter((0..=run.below(3)).map(|_| self.new_batch(log, transaction)));
         for _ in 0..attempts {
             let epoch = self.epochs.entry(log).or_insert(LeaderEpoch::NONE);
-            if let Some(broker) = run.leader(log, *epoch) {
-                *epoch = broker.epoch(log).unwrap();
+            // A producer with a zone sends each attempt to any broker.
+            let has_zone = self.instance.id.0 % 2 == 1;
+            let broker = if has_zone { run.pick(&*run.brokers.lock()) } else { run.leader(log, *epoch) };
+            if let Some(broker) = broker {
+                *epoch = broker.epoch(log).unwrap_or(*epoch);
                 let sent = batches.clone();
-                let answers = run.request(broker, |run, broker| append(run, broker, log, sent)).await;
+                let answers =
+                    run.request(broker, |run, broker| append(run, broker, log, sent, has_zone)).await;
                 let answers = answers.unwrap_or_default();
                 let done = answers.iter().take_while(|answer| answer.is_ok()).count();
                 batches.drain(..done);
@@ -99,6 +103,7 @@ async fn append(
     broker: Arc<Broker>,
     log: LogId,
     batches: Vec<(usize, Produced)>,
+    has_zone: bool,
 ) -> Vec<Result<(), AppendError>> {
     let (mut tickets, mut answers) = (Vec::new(), Vec::new());
     for (number, batch) in batches {
@@ -106,7 +111,10 @@ async fn append(
             run.pause(40).await;
         }
         broker.appender.ready(batch.bytes.len()).await;
-        tickets.push((number, broker.append(log, batch)));
+        tickets.push((
+            number,
+            if has_zone { broker.append_anywhere(log, batch) } else { broker.append(log, batch) },
+        ));
     }
     for (number, ticket) in tickets {
         answers
@@ -157,17 +165,22 @@ async fn has_pending_markers(run: &Arc<Run>, id: i64) -> bool {
     !matches!(run.request(broker, ask).await, Some(Ok(false)))
 }
 
-/// Reads all logs, sometimes from an earlier position. It also asks brokers that lead no longer.
+/// Reads all logs, sometimes from an earlier position. It also asks followers, and brokers that lead no longer.
 pub(super) async fn consume(run: Arc<Run>, is_committed: bool) {
     let mut positions: BTreeMap<LogId, Vec<Offset>> = BTreeMap::new();
     while run.goes_on() {
         run.pause(80).await;
         let log = run.pick(&run.topic.logs);
-        let Some(broker) = run.leader(log, LeaderEpoch::NONE) else { continue };
+        let any = (run.below(2) == 0).then(|| run.pick(&*run.brokers.lock())).flatten();
+        let Some(broker) = any.or_else(|| run.leader(log, LeaderEpoch::NONE)) else { continue };
         let positions = positions.entry(log).or_insert_with(|| vec![Offset::ZERO]);
         let offset = if run.below(3) == 0 { run.pick(positions) } else { *positions.iter().max().unwrap() };
         let request = ReadRequest::new(offset, run.pick(&[1, 500, 1 << 20]));
         let work = async move |run: Arc<Run>, broker: Arc<Broker>| {
+            let _following = match broker.cluster().following(log) {
+                Some(following) => following,
+                None => broker.cluster().follow(log).await.ok()?,
+            };
             fetch(&run, &broker, log, request, is_committed).await
         };
         positions.extend(run.request(broker, work).await.flatten());

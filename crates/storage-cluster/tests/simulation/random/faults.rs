@@ -19,7 +19,8 @@ pub(super) async fn start(run: &Run, place: usize) -> Arc<Broker> {
     let options = Options { node: Node { id: place as i32, ..Node::default() }, ..run.options.clone() };
     loop {
         let (host, (former, has_returned)) = (run.cluster.host(), run.former_primary.lock().clone());
-        host.set_other_server(has_returned.then_some(former));
+        // Without a bucket, the server does not start beside two primaries.
+        host.set_other_server((has_returned && run.cluster.has_bucket()).then_some(former));
         match Broker::on(host, &run.topic, options.clone()).await {
             Ok(broker) => return run.brokers.lock()[place].insert(Arc::new(broker)).clone(),
             Err(JoinError::Database(_) | JoinError::Bucket(_)) => {}
@@ -81,7 +82,7 @@ pub(super) async fn try_copy(run: Arc<Run>) {
     run.pause(4000).await;
     let copy = run.cluster.with_database(run.cluster.backup());
     // Without a broker's row, this is a cluster that has stopped and moved.
-    if copy.has_brokers() {
+    if copy.has_brokers() && copy.has_bucket() {
         run.pause(3000).await;
         run.history.lock().faults += 1;
         let host = copy.host();

@@ -84,6 +84,7 @@ fn run(seed: u64, flaw: Option<Flaw>) -> History {
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let (cluster, random) = (SimCluster::new(seed), SeededRandom::new(!seed));
+        let cluster = if seed % 5 == 3 && flaw.is_none() { cluster.without_bucket() } else { cluster };
         let pick = |choices: [usize; 3]| choices[random.next_u64() as usize % 3];
         let options = Options {
             // With less, the logs would forget producers.
@@ -92,6 +93,11 @@ fn run(seed: u64, flaw: Option<Flaw>) -> History {
             inline_bytes_per_second: pick([0, 1000, 1 << 20]),
             segment_bytes: pick([500, 1500, 5000]),
             merge_objects: pick([1, 2, 4]),
+            balance_interval: if seed.is_multiple_of(2) && flaw.is_none() {
+                millis(700)
+            } else {
+                seconds(60)
+            },
             ..tiny(0)
         };
         let faults = Faults {
@@ -194,7 +200,7 @@ fn the_checker_catches_a_broken_database() {
     };
     // The search begins at a seed that is known to show the flaw soon. If a change moves it, the test only takes longer.
     let expected: [(_, u64, &[_]); _] = [
-        (Flaw::NoFence, 49, &[LostWrite]),
+        (Flaw::NoFence, 195, &[LostWrite]),
         (Flaw::EarlyAnswer, 14, &[LostWrite, Disagreement, Unwritten, FalseOutOfRange]),
         (Flaw::EarlyDeletion, 0, &[Damage]),
         (Flaw::MarkerTwice, 1, &[AbortedRead, OpenRead]),
@@ -206,9 +212,9 @@ fn the_checker_catches_a_broken_database() {
         let mut found = BTreeSet::new();
         let is_caught = (first..first + 300).any(|seed| {
             found.extend(run(seed, Some(flaw)).anomalies.into_keys());
+            println!("{flaw:?} up to seed {seed}: {found:?}");
             anomalies.iter().all(|anomaly| found.contains(anomaly))
         });
-        println!("{flaw:?}: {found:?}");
         assert!(is_caught, "{flaw:?} showed only {found:?}");
     }
 }

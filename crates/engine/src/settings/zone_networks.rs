@@ -1,0 +1,65 @@
+//! The setting `cluster.zone.networks`, which tells the zones of clients from their addresses.
+
+use std::net::IpAddr;
+
+/// Networks with their zones.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ZoneNetworks(Vec<Network>);
+
+#[derive(Clone, Debug, PartialEq)]
+struct Network {
+    address: IpAddr,
+    prefix_bits: u32,
+    zone: String,
+}
+
+impl ZoneNetworks {
+    /// Reads a list such as `10.0.0.0/20=a,fd00::/64=b`.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let network = |entry: &str| {
+            let (network, zone) = entry.split_once('=')?;
+            let (address, bits) = network.trim().split_once('/')?;
+            let it = Network {
+                address: address.parse().ok()?,
+                prefix_bits: bits.parse().ok()?,
+                zone: zone.trim().into(),
+            };
+            // This fails for a prefix that is longer than the address.
+            (it.contains(it.address) && !it.zone.is_empty()).then_some(it)
+        };
+        text.split(',').filter(|entry| !entry.trim().is_empty()).map(network).collect::<Option<_>>().map(Self)
+    }
+
+    /// The zone of the smallest network that contains an address.
+    pub fn zone_of(&self, address: IpAddr) -> Option<&str> {
+        let networks = self.0.iter().filter(|network| network.contains(address.to_canonical()));
+        networks.max_by_key(|network| network.prefix_bits).map(|network| &*network.zone)
+    }
+}
+
+impl Network {
+    fn contains(&self, address: IpAddr) -> bool {
+        let equal_bits = match (self.address, address) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        equal_bits >= self.prefix_bits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_smallest_network_decides() {
+        let networks = ZoneNetworks::parse("10.0.16.0/20=b, 10.0.0.0/8 = a,fd00::/64=c").unwrap();
+        let addresses = ["10.0.31.255", "10.0.32.0", "::ffff:10.0.16.1", "fd00::1", "11.0.0.0"];
+        let zones = addresses.map(|address| networks.zone_of(address.parse().unwrap()));
+        assert_eq!(zones, [Some("b"), Some("a"), Some("b"), Some("c"), None]);
+        for text in ["10.0.0.0=a", "10.0.0.0/33=a", "10.0.0.0/8=", "a=10.0.0.0/8"] {
+            assert_eq!(ZoneNetworks::parse(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The zone of a client, and the brokers that stand in for the leaders in other zones.
+//!
+//! A client names its zone in its client id, or `cluster.zone.networks` has its address. Metadata then names a broker of that
+//! zone as the leader of each partition, with the epoch of the true leader. That broker relays the client's batches.
+
+use std::{rc::Rc, sync::Arc};
+
+use ottla_protocol::{ErrorCode, Str};
+use ottla_storage::{ClusterView, Log, Shard};
+
+use crate::{context::Context, placement::Reachable};
+
+/// The keys for a zone in a client id: those of Bufstream, WarpStream, AutoMQ and Aiven.
+const KEYS: [&str; 5] = ["zone", "ws_az", "warpstream_az", "automq_az", "diskless_az"];
+/// A connection remembers this many bytes of a zone.
+const ZONE_BYTES_MAX: usize = 255;
+const NEEDS_LEADER: &str = "this request needs the partition's true leader, but the client's zone hides it: \
+    use a client.id that ends in ,zone=none";
+
+impl Context {
+    /// Notes the zone of a request's client. Without a bucket, all records cross zones on their way to the database anyway.
+    pub(crate) fn note_zone(&self, client_id: Option<&str>) {
+        if self.broker().cluster().is_none() {
+            return;
+        }
+        let settings = self.broker().settings();
+        let named =
+            client_id.and_then(named_zone).or_else(|| settings.cluster.zone_networks.zone_of(self.peer.ip()));
+        let named = named.filter(|_| settings.cluster.bucket.is_some());
+        let mut known = self.session.named_zone.borrow_mut();
+        if known.as_deref() != named {
+            *known = named.map(Rc::from);
+        }
+    }
+
+    /// The zone that the client has named, if this broker is in it. The client may then take it for the leader of any partition.
+    pub(crate) fn zone(&self) -> Option<Rc<str>> {
+        let named = self.session.named_zone.borrow().clone()?;
+        names(&named, self.broker().settings().cluster.zone.as_deref()?).then_some(named)
+    }
+
+    /// Whether the client may take this broker for the leader of a log that it does not lead.
+    pub(crate) fn stands_in(&self, log: &Arc<dyn Log>) -> bool {
+        self.zone().is_some() && !self.broker().leads(log)
+    }
+
+    /// Refuses a request that only the true leader can serve, if Metadata would send the client here again and again.
+    pub(crate) fn check_finds_leader(&self, log: &Arc<dyn Log>) -> Result<(), (ErrorCode, Option<Str>)> {
+        if self.stands_in(log) && self.placement().hides_leader(log) {
+            self.broker().notices().failed("serving a client with a zone", &NEEDS_LEADER);
+            return Err((ErrorCode::INVALID_REQUEST, Some(NEEDS_LEADER.into())));
+        }
+        Ok(())
+    }
+
+    /// The brokers that can stand in for leaders in the client's zone.
+    pub(crate) fn stand_ins(&self, view: &ClusterView, brokers: &[Reachable]) -> Vec<i32> {
+        let named = self.session.named_zone.borrow();
+        let Some((named, cluster)) = named.as_deref().zip(self.broker().cluster()) else { return Vec::new() };
+        // A broker of 0.2.0 would name other leaders, so the client would change back and forth.
+        if !view.nodes.iter().all(|node| node.id == self.identity.node_id || cluster.answers_calls(node.id)) {
+            return Vec::new();
+        }
+        let zones = brokers.iter().filter_map(|broker| broker.rack.as_deref());
+        let zone = zones.filter(|zone| names(named, zone)).max_by_key(|zone| zone.len());
+        let near =
+            brokers.iter().filter(|it| zone.is_some() && it.rack.as_deref() == zone).map(|it| it.node_id);
+        // A broker without shards is starting, is stopping, or cannot reach the bucket.
+        near.filter(|node| view.leaders.iter().any(|leader| leader.node == Some(*node))).collect()
+    }
+}
+
+/// The broker that a client with these stand-ins takes for the leader of a shard. All brokers choose the same one, and a
+/// stand-in that comes or goes moves no shard between the others.
+pub(crate) fn shown_leader(stand_ins: &[i32], shard: Shard, leader: i32) -> i32 {
+    let rank = |node: &i32| {
+        let mix = |bits: u64| (bits ^ bits >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        (*node == leader, mix(mix(mix(u64::from(node.cast_unsigned()) << 16 | shard.index() as u64))))
+    };
+    stand_ins.iter().copied().max_by_key(rank).unwrap_or(leader)
+}
+
+/// The zone in a client id such as `shop,zone=eu-west-1a`. The last one counts.
+fn named_zone(client_id: &str) -> Option<&str> {
+    let mut pairs = client_id.rsplit([',', ';', '&']).filter_map(|pair| pair.split_once('='));
+    let zone = pairs.find(|(key, _)| KEYS.contains(&key.trim()))?.1.trim();
+    Some(&zone[..zone.floor_char_boundary(ZONE_BYTES_MAX)])
+}
+
+/// Whether a client means this zone. Kafka Streams and Spring add a hyphen and more to the client id that they were given.
+fn names(named: &str, zone: &str) -> bool {
+    named.strip_prefix(zone).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn client_ids_name_their_zones() {
+        let is_in_zone = |id| named_zone(id).is_some_and(|named| names(named, "az-1"));
+        for id in
+            ["zone=az-1", "shop;zone=az-1;x=y", "a=b&automq_az=az-1&shop", "shop,ws_az=az-1-StreamThread-1"]
+        {
+            assert!(is_in_zone(id), "{id}");
+        }
+        for id in ["", "az-1", "ozone=az-1", "zone=az-10", "zone=az-1,zone=none"] {
+            assert!(!is_in_zone(id), "{id}");
+        }
+    }
+
+    #[test]
+    fn stand_ins_share_the_shards_of_other_zones() {
+        let shown = |stand_ins: &[i32]| Vec::from_iter(Shard::all().map(|it| shown_leader(stand_ins, it, 9)));
+        let (two, three) = (shown(&[1, 4]), shown(&[1, 4, 7]));
+        assert!([1, 4, 7].iter().all(|node| three.iter().filter(|it| *it == node).count() > 290));
+        assert!(two.iter().zip(&three).all(|(before, after)| before == after || *after == 7));
+        assert!([shown(&[]), shown(&[1, 9])].concat().iter().all(|node| *node == 9));
+    }
+}

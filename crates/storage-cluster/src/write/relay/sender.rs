@@ -1,0 +1,191 @@
+//! Uploads the stages, calls the owners, and has the staged objects deleted.
+//!
+//! A staged object has a key of its incarnation. So if that ends first, the sweep finds the object like any upload without a row.
+
+use std::{convert::Infallible, mem, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{
+    StreamExt,
+    stream::{FuturesOrdered, FuturesUnordered},
+};
+use ottla_storage::AppendError;
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, sleep_until, timeout},
+};
+
+use super::queue::{BatchKey, Unsent};
+use crate::{
+    format::relayed::{Shipment, WriteAnswer, WriteCall},
+    meta::Lost,
+    objects::ObjectId,
+    rope::Rope,
+    shared::{Incarnation, Shared},
+    write::writer::{UPLOADS_MAX, upload_time},
+};
+
+/// The least time between two rounds of calls with small batches.
+const CALL_INTERVAL: Duration = Duration::from_millis(5);
+/// The most batches in a call. It keeps the call and its answer within their limit.
+const CALL_BATCHES_MAX: usize = 8192;
+/// The batches of a stage are refused if its upload takes longer.
+const UPLOAD_MAX: Duration = Duration::from_secs(30);
+/// How long used objects are gathered for one statement.
+const DISCARD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The staged objects that no call needs any more.
+#[derive(Default)]
+struct UsedObjects {
+    ids: Mutex<Vec<ObjectId>>,
+    added: Notify,
+}
+
+/// A staged object. Dropping this has it deleted.
+struct StagedObject {
+    id: ObjectId,
+    used: Arc<UsedObjects>,
+}
+
+impl Drop for StagedObject {
+    fn drop(&mut self) {
+        self.used.ids.lock().push(self.id);
+        self.used.added.notify_one();
+    }
+}
+
+/// A call that is not sent yet.
+struct Outgoing {
+    owner: i32,
+    keys: Vec<BatchKey>,
+    shipment: Shipment,
+}
+
+/// Relays batches until the incarnation ends.
+pub(crate) async fn relay_batches(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    let used = Arc::default();
+    tokio::select! {
+        biased;
+        never = keep_sending(shared, incarnation, &used) => Ok(never),
+        lost = keep_discarding(incarnation, &used) => lost,
+    }
+}
+
+async fn keep_discarding(incarnation: &Incarnation, used: &UsedObjects) -> Result<Infallible, Lost> {
+    loop {
+        used.added.notified().await;
+        sleep(DISCARD_INTERVAL).await;
+        let objects = mem::take(&mut *used.ids.lock());
+        if !objects.is_empty() {
+            incarnation.meta.mark_dead(objects).await?;
+        }
+    }
+}
+
+async fn keep_sending(shared: &Shared, incarnation: &Incarnation, used: &Arc<UsedObjects>) -> Infallible {
+    let changed = shared.state.lock().intake.relay.changed.clone();
+    // The uploads belong to the first stages, in order.
+    let (mut uploads, mut calls) = (FuturesOrdered::new(), FuturesUnordered::new());
+    let mut next_round = Instant::now();
+    loop {
+        let has_ready = !shared.state.lock().intake.relay.ready.is_empty();
+        let due = next_upload(shared, uploads.len());
+        tokio::select! {
+            biased;
+            Some(()) = calls.next() => {}
+            Some(uploaded) = uploads.next() => {
+                let object: Option<Arc<StagedObject>> = uploaded;
+                // The small batches in `ready` are older than those of their logs in the stage.
+                calls.extend(take_ready(shared).into_iter().map(|call| send(shared, call, None)));
+                let staged = take_stage(shared, object.as_ref().map(|object| object.id));
+                calls.extend(staged.into_iter().map(|call| send(shared, call, object.clone())));
+                shared.progress.notify_waiters();
+            }
+            () = sleep_until(due.unwrap_or(next_round)), if due.is_some() => {
+                let object = StagedObject { id: incarnation.new_object(), used: used.clone() };
+                uploads.push_back(upload(shared, object, seal(shared, uploads.len())));
+            }
+            () = sleep_until(next_round), if has_ready => {
+                calls.extend(take_ready(shared).into_iter().map(|call| send(shared, call, None)));
+                next_round = Instant::now() + CALL_INTERVAL;
+            }
+            () = changed.notified() => {}
+        }
+    }
+}
+
+/// When the stage behind this many running uploads is due.
+fn next_upload(shared: &Shared, running: usize) -> Option<Instant> {
+    let state = shared.state.lock();
+    let stage = state.intake.relay.stages.get(running).filter(|_| running < UPLOADS_MAX)?;
+    Some(upload_time(shared, stage.times?, stage.is_full(shared), running == 0 && stage.has_full_window))
+}
+
+/// Closes a stage for large batches. Returns their bytes, sorted by owner, so that each owner needs one download.
+fn seal(shared: &Shared, index: usize) -> Vec<Bytes> {
+    let mut state = shared.state.lock();
+    let Some(stage) = state.intake.relay.stages.get_mut(index) else { return Vec::new() };
+    stage.times = None;
+    mem::take(&mut stage.pieces).into_values().flatten().collect()
+}
+
+async fn upload(shared: &Shared, object: StagedObject, batches: Vec<Bytes>) -> Option<Arc<StagedObject>> {
+    let (key, pieces) = (object.id.key(), Vec::from_iter(Rope::from_iter(batches).pieces()));
+    let put = timeout(UPLOAD_MAX, shared.bucket.try_put(&key, &pieces, usize::MAX));
+    matches!(shared.unless_bucket_fails(put).await, Some(Ok(Ok(())))).then(|| Arc::new(object))
+}
+
+/// The calls for the small batches. A call has one answer, so batches behind staged ones get calls of their own.
+fn take_ready(shared: &Shared) -> Vec<Outgoing> {
+    let (slow, quick) = {
+        let relay = &mut shared.state.lock().intake.relay;
+        mem::take(&mut relay.ready).into_iter().partition(|unsent| relay.has_staged(unsent.key.queue))
+    };
+    [quick, slow].into_iter().flat_map(|batches| into_calls(batches, None)).collect()
+}
+
+/// The calls for the first stage. Without an object, its upload has failed, and its batches are refused.
+fn take_stage(shared: &Shared, object: Option<ObjectId>) -> Vec<Outgoing> {
+    let mut state = shared.state.lock();
+    let mut batches = state.intake.relay.stages.pop_front().unwrap_or_default().batches;
+    if object.is_none() {
+        batches.drain(..).for_each(|it| state.intake.answer_relayed(it.key, Err(AppendError::Unavailable)));
+    }
+    drop(state);
+    into_calls(batches, object)
+}
+
+/// Divides batches by their owners, in the order of [`seal`].
+fn into_calls(mut batches: Vec<Unsent>, object: Option<ObjectId>) -> Vec<Outgoing> {
+    batches.sort_by_key(|unsent| unsent.owner);
+    let (mut calls, mut at) = (Vec::<Outgoing>::new(), 0);
+    for Unsent { key, owner, batch } in batches {
+        let filling = calls.pop_if(|call| call.owner == owner && call.keys.len() < CALL_BATCHES_MAX);
+        let mut call = filling.unwrap_or_else(|| {
+            let shipment = Shipment { staged_at: object.map(|object| (object, at)), batches: Vec::new() };
+            Outgoing { owner, keys: Vec::new(), shipment }
+        });
+        at += batch.payload.staged_len() as u64;
+        call.keys.push(key);
+        call.shipment.batches.push(batch);
+        calls.push(call);
+    }
+    calls
+}
+
+/// Queues a call at once. The result answers the producers, and keeps the object until then.
+fn send(shared: &Shared, call: Outgoing, object: Option<Arc<StagedObject>>) -> impl Future<Output = ()> {
+    let Outgoing { owner, keys, shipment } = call;
+    let answer = shared.call_owner(owner, &WriteCall::Append(shipment));
+    async move {
+        let results = match answer.await {
+            Ok(WriteAnswer::Appended(results)) if results.len() == keys.len() => results,
+            other => vec![Err(other.err().unwrap_or(AppendError::Moved)); keys.len()],
+        };
+        let mut state = shared.state.lock();
+        keys.into_iter().zip(results).for_each(|(key, result)| state.intake.answer_relayed(key, result));
+        drop((state, object));
+        shared.progress.notify_waiters();
+    }
+}
