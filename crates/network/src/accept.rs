@@ -14,7 +14,9 @@ use tokio::{
 
 use crate::{
     connection_limits::{ConnectionLimits, OpenConnection},
+    gate::Gate,
     sockets::next_connection,
+    threads::Task,
     tls::Tls,
 };
 
@@ -95,31 +97,49 @@ impl<A> Handed<A> {
     }
 }
 
-pub(crate) async fn accept<A>(
-    broker: Arc<Broker>,
-    listener: Listener<A>,
-    threads: Vec<mpsc::UnboundedSender<Handed<A>>>,
-    limits: ConnectionLimits,
-    waiting: Arc<Semaphore>,
-) {
-    let Listener { socket, tls, security } = listener;
-    let listener = match TcpListener::from_std(socket) {
-        Ok(listener) => listener,
-        Err(error) => {
-            tracing::error!("a listener cannot be used: {error}");
-            return;
+/// The parts that the listeners of one protocol share.
+pub(crate) struct Acceptor<A> {
+    pub(crate) broker: Arc<Broker>,
+    pub(crate) threads: Vec<mpsc::UnboundedSender<Handed<A>>>,
+    pub(crate) limits: ConnectionLimits,
+    pub(crate) waiting: Arc<Semaphore>,
+}
+
+impl<A: Send + Sync + 'static> Acceptor<A> {
+    /// The task for one listener. Behind a gate, the listener closes at once.
+    pub(crate) fn task(self: Arc<Self>, listener: Listener<A>, gate: Option<&Gate>) -> io::Result<Task> {
+        let Listener { socket, tls, security } = listener;
+        let broker = self.broker.clone();
+        let accept = async move |listener: &TcpListener| self.accept(listener, tls.as_ref(), &security).await;
+        if let Some(gate) = gate {
+            let (gated, report) =
+                (gate.add(socket)?, move |why: &str| broker.notices().failed("listening", &why));
+            return Ok(Box::new(|_| Box::pin(gated.run(accept, report))));
         }
-    };
-    let mut turn = 0;
-    while let Ok(waiting) = waiting.clone().acquire_owned().await {
-        let report = |error: &io::Error| broker.notices().failed("accepting a connection", error);
-        let (socket, peer) = next_connection(&listener, report).await;
-        let Ok(socket) = socket.into_std().inspect_err(report) else { continue };
-        let Some((socket, open)) = limits.admit(socket, peer).await else { continue };
-        turn = (turn + 1) % threads.len();
-        let handed = Handed { socket, tls: tls.clone(), security: security.clone(), open, waiting };
-        if threads[turn].send(handed).is_err() {
-            return;
+        socket.set_nonblocking(true)?;
+        Ok(Box::new(|_| {
+            Box::pin(async move {
+                match TcpListener::from_std(socket) {
+                    Ok(listener) => accept(&listener).await,
+                    Err(error) => tracing::error!("a listener cannot be used: {error}"),
+                }
+            })
+        }))
+    }
+
+    async fn accept(&self, listener: &TcpListener, tls: Option<&Arc<Tls>>, security: &Arc<A>) {
+        let Self { broker, threads, limits, waiting } = self;
+        let mut turn = 0;
+        while let Ok(waiting) = waiting.clone().acquire_owned().await {
+            let report = |error: &io::Error| broker.notices().failed("accepting a connection", error);
+            let (socket, peer) = next_connection(listener, report).await;
+            let Ok(socket) = socket.into_std().inspect_err(report) else { continue };
+            let Some((socket, open)) = limits.admit(socket, peer).await else { continue };
+            turn = (turn + 1) % threads.len();
+            let handed = Handed { socket, tls: tls.cloned(), security: security.clone(), open, waiting };
+            if threads[turn].send(handed).is_err() {
+                return;
+            }
         }
     }
 }

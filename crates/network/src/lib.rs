@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `threads` | [`Network`]: starts the threads, and runs each protocol on them |
 //! | `accept`, `sockets`, `connection_limits` | accept connections, within the limits |
+//! | `gate` | listeners that refuse connections for a while |
 //! | `stream`, `tls` | a connection's bytes, with or without TLS |
 //! | `frame_memory`, `spare_buffers`, `read_size` | the memory for the bytes that arrive |
 //! | `spool` | keeps frames that arrive slowly in a file instead |
@@ -15,6 +16,7 @@
 mod accept;
 mod connection_limits;
 mod frame_memory;
+mod gate;
 mod passwords;
 mod probation;
 mod read_size;
@@ -31,6 +33,7 @@ pub use connection_limits::OpenConnection;
 pub use frame_memory::{
     Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, SLOW_ARRIVAL, TINY_BYTES,
 };
+pub use gate::Gate;
 pub use passwords::{Attempt, Login, PasswordHash, Passwords};
 pub use probation::{HANDSHAKE_TIME_MAX, Probation, Probations};
 pub use read_size::ReadSize;

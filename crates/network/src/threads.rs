@@ -21,9 +21,10 @@ use tokio::{
 };
 
 use crate::{
-    accept::{Incoming, Listener, accept},
+    accept::{Acceptor, Incoming, Listener},
     connection_limits::ConnectionLimits,
     frame_memory::FrameMemory,
+    gate::Gate,
     passwords::Passwords,
     probation::Probations,
     spool::Spool,
@@ -74,7 +75,7 @@ pub struct NetworkThread {
     pub stopping: watch::Receiver<bool>,
 }
 
-type Task = Box<dyn FnOnce(NetworkThread) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
+pub(crate) type Task = Box<dyn FnOnce(NetworkThread) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// The tasks of one thread.
 struct Tasks {
@@ -142,6 +143,17 @@ impl Network {
         threads: Threads,
         serve: impl FnOnce(NetworkThread, Incoming<A>) -> F + Clone + Send + 'static,
     ) -> io::Result<()> {
+        self.add_behind(None, listeners, threads, serve)
+    }
+
+    /// Like [`add`](Self::add). With a gate, the listeners take connections only while it is open.
+    pub fn add_behind<A: Send + Sync + 'static, F: Future<Output = ()> + 'static>(
+        &mut self,
+        gate: Option<&Gate>,
+        listeners: Vec<Listener<A>>,
+        threads: Threads,
+        serve: impl FnOnce(NetworkThread, Incoming<A>) -> F + Clone + Send + 'static,
+    ) -> io::Result<()> {
         let first = if threads == Threads::One { self.threads.len() - 1 } else { 0 };
         let mut senders = Vec::new();
         for tasks in &mut self.threads[first..] {
@@ -154,13 +166,10 @@ impl Network {
         }
         let waiting_max = (self.broker.settings().memory_budget / BUDGET_BYTES_PER_WAITING).min(1 << 20);
         let waiting = Arc::new(Semaphore::new(waiting_max as usize));
+        let (broker, limits) = (self.broker.clone(), self.limits.clone());
+        let acceptor = Arc::new(Acceptor { broker, threads: senders, limits, waiting });
         for listener in listeners {
-            listener.socket.set_nonblocking(true)?;
-            let (broker, senders, limits) = (self.broker.clone(), senders.clone(), self.limits.clone());
-            let waiting = waiting.clone();
-            self.threads[0]
-                .listeners
-                .push(Box::new(|_| Box::pin(accept(broker, listener, senders, limits, waiting))));
+            self.threads[0].listeners.push(acceptor.clone().task(listener, gate)?);
         }
         Ok(())
     }
