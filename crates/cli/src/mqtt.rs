@@ -104,7 +104,7 @@ struct Retained {
     payload: String,
 }
 
-/// The broker that serves MQTT. A cluster has no MQTT, so there is only one.
+/// Any broker. In a cluster, it passes the calls to the one that serves MQTT.
 struct Server {
     admin: Admin,
     broker: i32,

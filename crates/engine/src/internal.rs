@@ -56,27 +56,42 @@ impl Broker {
         name: &str,
         settings: &[(&str, &str)],
     ) -> Result<Arc<Topic>, OwnTopicError> {
-        let settings =
-            settings.iter().map(|(name, value)| (String::from(*name), Some(String::from(*value)))).collect();
-        if self.topics().named(name).is_some() {
-            self.alter_topic(name, SettingChanges::All(settings), false).await?;
+        let settings = Vec::from_iter(
+            settings.iter().map(|(name, value)| (String::from(*name), Some(String::from(*value)))),
+        );
+        let find = || self.topics().named(name).cloned().ok_or(AlterError::Unknown);
+        if let Ok(topic) = find() {
+            let altered = self.alter_topic(name, SettingChanges::All(settings), false).await;
+            // A protected topic has the settings already.
+            if !self.is_protected(topic.id) {
+                altered?;
+            }
         } else {
-            self.create(TopicRequest {
+            let request = TopicRequest {
                 name: name.into(),
                 partitions: Some(1),
                 replication_factor: Some(1),
                 settings,
-            })
-            .await?;
+            };
+            match self.create(request).await {
+                // Another broker was quicker.
+                Err(CreateError::Exists(_)) => self.catch_up().await.map_err(CreateError::from)?,
+                created => drop(created?),
+            }
         }
-        let topic = self.topics().named(name).cloned().ok_or(AlterError::Unknown)?;
-        self.own_topics.lock().push(topic.id);
+        let (topic, mut own) = (find()?, self.own_topics.lock());
+        if !own.contains(&topic.id) {
+            own.push(topic.id);
+        }
         Ok(topic)
     }
 
     /// Whether clients must leave this topic as it is.
     pub(crate) fn is_protected(&self, topic: TopicId) -> bool {
-        self.topics().built_in(topic).is_some() || self.own_topics.lock().contains(&topic)
+        self.topics().built_in(topic).is_some()
+            || self.own_topics.lock().contains(&topic)
+            || (self.topics().named(MQTT_STATE_TOPIC).is_some_and(|it| it.id == topic)
+                && self.mqtt_node().is_some())
     }
 }
 

@@ -1,10 +1,11 @@
 //! The calls of an operator that Kafka's protocol has no request for. HTTP and the command line make the same calls.
 //!
-//! The MQTT server answers most of them, on its own thread.
+//! The MQTT server answers most of them, on its own thread. In a cluster, a broker passes those to the one that runs the server.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use ottla_security::{CLUSTER, Operation, ResourceKind};
+use ottla_storage::{PeerCall, PeerService};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -19,6 +20,7 @@ use crate::{Broker, MQTT_STATE_TOPIC};
 pub const PAGE_ITEMS_MAX: usize = 1000;
 /// How long the MQTT server may take for an answer.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
+const NOT_RUNNING: &str = "the MQTT server is starting or stopping; try again";
 
 /// A call. Its JSON is a part of the protocol between the command line and the broker.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -117,34 +119,92 @@ impl Broker {
         calls
     }
 
-    /// Whether an MQTT server answers calls.
+    /// Whether an MQTT server answers calls, here or elsewhere in the cluster.
     pub fn serves_mqtt(&self) -> bool {
-        self.mqtt_calls.get().is_some()
+        self.mqtt_calls.get().is_some() || self.mqtt_node().is_some()
+    }
+
+    /// The broker that the cluster has chosen for MQTT.
+    pub(crate) fn mqtt_node(&self) -> Option<i32> {
+        self.cluster()?.owner_of_together()
+    }
+
+    /// Checks that this broker takes MQTT clients now.
+    pub fn check_mqtt(&self) -> Result<(), OperatorError> {
+        if self.metrics().mqtt.active.get() > 0 {
+            return Ok(());
+        }
+        if !self.serves_mqtt() {
+            return Err(mqtt_is_off());
+        }
+        let older = self.cluster().and_then(|cluster| {
+            cluster.view().nodes.iter().map(|it| it.id).find(|id| !cluster.answers_calls(*id))
+        });
+        Err(OperatorError::Unavailable(match (self.mqtt_node(), older) {
+            (Some(node), _) if node != self.settings().node_id => format!("broker {node} serves MQTT"),
+            // A broker that is no member knows of nobody who answers calls.
+            (_, Some(node)) if self.cluster().is_some_and(|it| it.answers_calls(self.settings().node_id)) => {
+                format!("MQTT needs an upgrade of broker {node}")
+            }
+            _ => NOT_RUNNING.into(),
+        }))
+    }
+
+    /// Answers the calls that other brokers pass on, until the storage closes. They have checked the permissions.
+    pub async fn answer_mqtt_calls_of_peers(self: Arc<Self>) {
+        let Some(mut calls) = self.cluster().map(|it| it.serve(PeerService::Engine)) else { return };
+        while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
+            let broker = self.clone();
+            tokio::spawn(async move {
+                let result = match serde_json::from_slice(&body) {
+                    Ok(call) => broker.ask_own_mqtt(call).await,
+                    Err(_) => Err(OperatorError::Invalid(
+                        "the broker that serves MQTT does not know this call".into(),
+                    )),
+                };
+                let _ = answer.send(json!(result).to_string().into());
+            });
+        }
     }
 
     /// Makes a call. The caller must check its [permission](OperatorCall::permission).
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
-        match &call {
-            OperatorCall::DisconnectUser(user) => {
-                return Ok(json!({ "connections": self.disconnect_users(std::slice::from_ref(user)) }));
-            }
-            OperatorCall::Sessions(_, paging)
-            | OperatorCall::Session(_, paging)
-            | OperatorCall::Retained(_, paging)
-                if !(1..=PAGE_ITEMS_MAX).contains(&paging.limit) =>
-            {
-                return Err(OperatorError::Invalid(format!("the limit must be from 1 to {PAGE_ITEMS_MAX}")));
-            }
-            _ => {}
+        if let OperatorCall::DisconnectUser(user) = &call {
+            return Ok(json!({ "connections": self.disconnect_users(std::slice::from_ref(user)) }));
         }
-        let off = || OperatorError::NotFound("this broker does not serve MQTT; start it with --mqtt".into());
-        let (server, (sender, answer)) = (self.mqtt_calls.get().ok_or_else(off)?, oneshot::channel());
+        let other = self.mqtt_node().filter(|node| *node != self.settings().node_id);
+        let Some((cluster, node)) = self.cluster().zip(other) else { return self.ask_own_mqtt(call).await };
+        let answer =
+            cluster.ask(node, PeerService::Engine, json!(call).to_string().into(), ANSWER_TIME).await;
+        answer.ok().and_then(|answer| serde_json::from_slice(&answer).ok()).unwrap_or_else(|| {
+            Err(OperatorError::Unavailable(format!(
+                "broker {node} serves MQTT, but does not answer; try again"
+            )))
+        })
+    }
+
+    async fn ask_own_mqtt(&self, call: OperatorCall) -> Result<Value, OperatorError> {
+        if let OperatorCall::Sessions(_, paging)
+        | OperatorCall::Session(_, paging)
+        | OperatorCall::Retained(_, paging) = &call
+            && !(1..=PAGE_ITEMS_MAX).contains(&paging.limit)
+        {
+            return Err(OperatorError::Invalid(format!("the limit must be from 1 to {PAGE_ITEMS_MAX}")));
+        }
+        // Only a server that is about to start is worth the wait.
+        if self.cluster().is_some() && self.mqtt_node() != Some(self.settings().node_id) {
+            self.check_mqtt()?;
+        }
+        let (server, (sender, answer)) = (self.mqtt_calls.get().ok_or_else(mqtt_is_off)?, oneshot::channel());
         let asking = async {
             server.send((call, sender)).await.ok()?;
             answer.await.ok()
         };
-        let silent =
-            || Err(OperatorError::Unavailable("the MQTT server is starting or stopping; try again".into()));
+        let silent = || Err(OperatorError::Unavailable(NOT_RUNNING.into()));
         timeout(ANSWER_TIME, asking).await.ok().flatten().unwrap_or_else(silent)
     }
+}
+
+fn mqtt_is_off() -> OperatorError {
+    OperatorError::NotFound("this broker does not serve MQTT; start it with --mqtt".into())
 }

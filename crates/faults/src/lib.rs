@@ -18,6 +18,6 @@ mod relay;
 mod rule;
 mod rules;
 
-pub use port::{Port, Upstream};
+pub use port::{Port, Upstream, balance};
 pub use rule::{InvalidRule, Rule};
 pub use rules::{KafkaBroker, RuleState, Rules};

@@ -94,6 +94,29 @@ impl Port {
     }
 }
 
+/// Plays a load balancer: relays each connection to the address that `choose` has for it, or closes it.
+pub fn balance<F: Future<Output = Option<SocketAddr>> + Send + 'static>(
+    listener: net::TcpListener,
+    choose: impl Fn() -> F + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    listener.set_nonblocking(true)?;
+    let listener = TcpListener::from_std(listener)?;
+    Ok(tokio::spawn(async move {
+        loop {
+            let Ok((client, _)) = listener.accept().await else {
+                sleep(FAILURE_PAUSE).await;
+                continue;
+            };
+            let choice = choose();
+            tokio::spawn(async move {
+                if let Some(address) = choice.await {
+                    serve(client, Upstream { address, kafka: None }).await;
+                }
+            });
+        }
+    }))
+}
+
 fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;

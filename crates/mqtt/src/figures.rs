@@ -34,6 +34,8 @@ impl Server {
     /// Sends the figures to their subscribers, for ever.
     pub(crate) async fn keep_figures(&self) {
         let started = self.broker().clock().monotonic();
+        // The counters include earlier terms of this broker.
+        self.figures.borrow_mut().loads = self.traffic().map(|count| (count, [0.0; 3]));
         loop {
             sleep(INTERVAL).await;
             let figures = &mut *self.figures.borrow_mut();

@@ -74,7 +74,7 @@ impl Server {
                 tokio::select! {
                     biased;
                     _ = changes.changed() => break,
-                    advanced = watch.advanced() => due.extend(advanced),
+                    advanced = watch.advanced() => due.extend(advanced.into_iter().map(|log| self.ids.of(log))),
                     () = self.outbox.finished.notified() => {}
                     () = sleep_until(retry_at), if !failed.is_empty() => {
                         due.append(&mut failed);
@@ -96,8 +96,10 @@ impl Server {
         logs.clear();
         for topic in self.config.routes.topics().into_iter().filter_map(|name| topics.named(name)) {
             for log in &topic.partitions {
-                logs.insert(log.id(), log.clone());
-                if let Entry::Vacant(vacant) = hub.positions.entry(log.id()) {
+                self.term.require(log.id());
+                let id = self.ids.of(log.id());
+                logs.insert(id, log.clone());
+                if let Entry::Vacant(vacant) = hub.positions.entry(id) {
                     let bounds = log.bounds();
                     let next = if is_known(&topic.name) { bounds.log_start } else { bounds.last_stable };
                     vacant.insert(Position {

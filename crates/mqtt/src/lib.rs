@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `server` | the start, and the state that all tasks share |
+//! | `standby`, `term` | in a cluster: when this broker runs the server, and until when that may write |
 //! | `connection` | one client: from packets to calls of the hub, and back |
 //! | `access` | passwords and permissions |
 //! | `routes`, `record` | convert messages to records, and back |
@@ -40,7 +41,11 @@ mod record;
 mod refill;
 mod routes;
 mod server;
+mod standby;
+mod term;
 mod validation;
 
+pub use journal::imported_logs;
 pub use routes::{Route, RouteError, Routes};
 pub use server::{Listener, ListenerSecurity, Mqtt, MqttConfig, StartError};
+pub use standby::Handover;

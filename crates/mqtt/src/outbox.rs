@@ -21,7 +21,9 @@ use tokio::{sync::Notify, task::spawn_local};
 
 use crate::{
     commit::Commit,
+    journal::LogIds,
     record::{Origin, with_record},
+    term::{Appending, Term},
 };
 
 /// When the open batches have this many bytes together, they are appended at once.
@@ -34,6 +36,8 @@ const RUNS_MAX: usize = 1 << 15;
 /// The batches that are not durable yet.
 pub(crate) struct Outbox {
     handle: Rc<BrokerHandle>,
+    ids: LogIds,
+    term: Rc<Term>,
     open: RefCell<BTreeMap<LogId, OpenBatch>>,
     open_bytes: Cell<usize>,
     /// The commits of open and appended batches, the oldest first.
@@ -95,9 +99,9 @@ impl Unfit {
 }
 
 impl Outbox {
-    pub(crate) fn new(handle: Rc<BrokerHandle>) -> Self {
+    pub(crate) fn new(handle: Rc<BrokerHandle>, ids: LogIds, term: Rc<Term>) -> Self {
         let (open, open_bytes, pending, filled, order, finished) = Default::default();
-        Self { handle, open, open_bytes, pending, filled, order, finished }
+        Self { handle, ids, term, open, open_bytes, pending, filled, order, finished }
     }
 
     /// Adds a message. Messages with the same key keep their order.
@@ -124,7 +128,7 @@ impl Outbox {
             validator.check_ids(record).map_err(Unfit::Schema)?;
         }
         let partition = partition_for(record.key.unwrap_or_default(), topic.partitions.len());
-        let (log, mut open) = (topic.partitions[partition].id(), self.open.borrow_mut());
+        let (log, mut open) = (self.ids.of(topic.partitions[partition].id()), self.open.borrow_mut());
         // Compression can make a batch a little larger.
         let bytes_max = BATCH_BYTES.min(topic.settings.max_message_bytes as usize / 2);
         if open.get(&log).is_some_and(|batch| batch.builder.would_be_size(record) > bytes_max) {
@@ -190,7 +194,7 @@ impl Outbox {
         OpenBatch { topic: topic.clone(), partition, builder: BatchBuilder::new(), commit }
     }
 
-    fn flush(&self) {
+    pub(crate) fn flush(&self) {
         self.open_bytes.set(0);
         self.open.take().into_values().for_each(|batch| self.append(batch));
     }
@@ -200,7 +204,11 @@ impl Outbox {
             (builder.record_count() as i64, self.order.borrow().is_needed.then(|| self.finished.clone()));
         let (ticket, broker) = (self.submit(&topic, partition, builder), self.handle.broker().clone());
         spawn_local(async move {
-            match async { Ok::<_, Box<dyn Error>>(ticket?.await?.base_offset) }.await {
+            let appending = async {
+                let (_permit, ticket) = ticket?;
+                Ok::<_, Box<dyn Error>>(ticket.await?.base_offset)
+            };
+            match appending.await {
                 Ok(first) => commit.finish_at(first..first.plus(records)),
                 Err(error) => {
                     broker.notices().failed("storing MQTT messages", &error);
@@ -216,7 +224,7 @@ impl Outbox {
         topic: &Topic,
         partition: usize,
         builder: BatchBuilder,
-    ) -> Result<Ticket, Box<dyn Error>> {
+    ) -> Result<(Appending, Ticket), Box<dyn Error>> {
         let (mut batch, mut limits) = (builder.build()?, self.handle.limits(topic));
         limits.size_max = limits.size_max.max(batch.len());
         if let Some(level) = topic.settings.compression.filter(|it| it.compression() != Compression::None) {
@@ -225,6 +233,7 @@ impl Outbox {
             let compressed = recompress_produced(&batch, level, &limits, memory).ok();
             batch = compressed.filter(|it| it.len() <= limits.size_max).unwrap_or(batch);
         }
-        Ok(self.handle.append_validated(topic, i32::try_from(partition)?, &batch, &limits, None)?)
+        let permit = self.term.permit(topic.partitions[partition].id())?;
+        Ok((permit, self.handle.append_validated(topic, i32::try_from(partition)?, &batch, &limits, None)?))
     }
 }

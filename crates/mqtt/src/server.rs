@@ -1,12 +1,12 @@
 //! The start of the MQTT server, and the state that its tasks share.
 
-use std::{cell::RefCell, collections::BTreeMap, fmt, io, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, error, fmt, io, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic, operator::MqttCall};
 use ottla_mqtt_protocol::Reason;
-use ottla_network::{Incoming, Network, NetworkThread, Threads};
+use ottla_network::{Gate, Incoming, Network, NetworkThread, Threads};
 use ottla_records::LogId;
-use ottla_storage::{BoxFuture, Log, ReadError};
+use ottla_storage::{BoxFuture, Log, ReadError, StateStoreError};
 use thiserror::Error;
 use tokio::{
     sync::{Mutex, Notify, Semaphore, mpsc, oneshot},
@@ -20,11 +20,13 @@ use crate::{
     figures::Figures,
     hub::{Hub, Will, split_key},
     index::Index,
-    journal::{self, LogEnds},
+    journal::{self, LogEnds, LogIds},
     memory::{Memory, Use},
     outbox::Outbox,
     record::Origin,
     routes::Routes,
+    standby::{Handover, Standby},
+    term::Term,
     validation,
 };
 
@@ -68,6 +70,13 @@ impl MqttConfig {
     pub fn new(routes: Routes) -> Self {
         Self { routes: Arc::new(routes), checkpoint_interval: Duration::from_secs(10) }
     }
+
+    /// The routed topics, and the topic for events.
+    pub(crate) fn topics(&self, broker: &Broker) -> Vec<Arc<str>> {
+        let events =
+            Some(Arc::<str>::from(&*broker.settings().mqtt.events_topic)).filter(|name| !name.is_empty());
+        self.routes.topics().into_iter().cloned().chain(events).collect()
+    }
 }
 
 /// The reasons why the MQTT server cannot start.
@@ -88,51 +97,95 @@ pub enum StartError {
          without MQTT and delete the topic; that ends all sessions and retained messages"
     )]
     Unreadable(String),
+    /// The cluster's database does not answer.
+    #[error("cannot read the topics for MQTT: {0}")]
+    Cluster(#[from] StateStoreError),
+    /// A broker of a cluster has no place for the index.
+    #[error("cannot serve MQTT, because {0}; set TMPDIR to a writable directory")]
+    Index(String),
 }
+
+/// The calls of operators. Each run of the server takes its turn with them.
+pub(crate) type Calls = Arc<Mutex<mpsc::Receiver<MqttCall>>>;
 
 /// The MQTT server before its start.
 pub struct Mqtt {
     config: MqttConfig,
-    journal: Arc<Topic>,
-    ends: LogEnds,
-    calls: mpsc::Receiver<MqttCall>,
+    /// `None` in a cluster, where each takeover reads it.
+    stored: Option<Stored>,
+    calls: Calls,
+}
+
+/// The checked journal, and the routed logs at the same time.
+#[derive(Clone)]
+pub(crate) struct Stored {
+    pub(crate) journal: Arc<Topic>,
+    pub(crate) ids: LogIds,
+    pub(crate) ends: LogEnds,
 }
 
 impl Mqtt {
-    /// Creates the missing topics, and checks the stored sessions. The broker must not be part of a cluster.
+    /// Creates the missing topics. A single broker also checks the stored sessions.
     pub fn open(broker: &Arc<Broker>, config: MqttConfig) -> BoxFuture<Result<Self, StartError>> {
         Box::pin(Self::restore(broker.clone(), config))
     }
 
     async fn restore(broker: Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
-        let events = Arc::<str>::from(&*broker.settings().mqtt.events_topic);
-        for name in config.routes.topics().into_iter().chain(Some(&events).filter(|name| !name.is_empty())) {
-            if broker.topics().named(name).is_none() {
-                create_topic(&broker, name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
-            }
-        }
-        let journal = broker.own_topic(MQTT_STATE_TOPIC, &JOURNAL_SETTINGS).await?;
-        let topics = broker.topics();
-        let logs = config
-            .routes
-            .topics()
-            .into_iter()
-            .filter_map(|name| topics.named(name))
-            .flat_map(|it| &it.partitions);
-        let ends = LogEnds(Arc::new(logs.map(|log| (log.id(), log.bounds().high_watermark)).collect()));
-        journal::check(&journal.partitions[0]).await?;
-        Ok(Self { config, journal, ends, calls: broker.receive_mqtt_calls() })
+        let stored = if broker.cluster().is_some() {
+            // Otherwise this fault would show only when another broker has failed.
+            Index::check_directory(&broker).map_err(|error| StartError::Index(error.to_string()))?;
+            create_topics(&broker, &config).await?;
+            None
+        } else {
+            Some(Stored::read(&broker, &config).await?)
+        };
+        Ok(Self { config, stored, calls: Arc::new(Mutex::new(broker.receive_mqtt_calls())) })
     }
 
-    /// Serves these listeners, on one of the network's threads.
-    pub fn serve(self, network: &mut Network, listeners: Vec<Listener>) -> io::Result<()> {
-        let Self { config, journal, ends, calls } = self;
-        // The network wants a function that it can clone, although it runs only once.
-        let calls = Arc::new(Mutex::new(calls));
-        network.add(listeners, Threads::One, move |network, incoming| {
-            Rc::new(Server::new(network, config, journal)).run(ends, calls, incoming)
-        })
+    /// Serves these listeners, on one of the network's threads. In a cluster, dropping the result stops the server.
+    pub fn serve(self, network: &mut Network, listeners: Vec<Listener>) -> io::Result<Handover> {
+        let (Self { config, stored, calls }, handover) = (self, Handover::default());
+        if let Some(Stored { journal, ids, ends }) = stored {
+            network.add(listeners, Threads::One, move |network, mut incoming| async move {
+                let server = Rc::new(Server::new(network, config, journal, ids, Rc::default()));
+                // It fails only in a cluster.
+                let _ = server.run(ends, calls, &mut incoming).await;
+            })?;
+        } else {
+            let (gate, leaving) = (Gate::default(), handover.0.subscribe());
+            network.add_behind(Some(&gate.clone()), listeners, Threads::One, move |network, incoming| {
+                Standby { network, config, calls, gate, leaving }.run(incoming)
+            })?;
+        }
+        Ok(handover)
     }
+}
+
+impl Stored {
+    /// The broker must lead the logs.
+    pub(crate) async fn read(broker: &Arc<Broker>, config: &MqttConfig) -> Result<Self, StartError> {
+        let journal = create_topics(broker, config).await?;
+        let topics = broker.topics();
+        let routed = config.routes.topics().into_iter().filter_map(|name| topics.named(name));
+        let ends = Vec::from_iter(
+            routed.flat_map(|it| &it.partitions).map(|log| (log.id(), log.bounds().high_watermark)),
+        );
+        let ids = journal::check(&journal.partitions[0]).await?;
+        let ends = LogEnds(Arc::new(ends.into_iter().map(|(log, end)| (ids.of(log), end)).collect()));
+        Ok(Self { journal, ids, ends })
+    }
+}
+
+/// Creates the missing topics, and returns the journal.
+async fn create_topics(broker: &Arc<Broker>, config: &MqttConfig) -> Result<Arc<Topic>, StartError> {
+    // The former server may have known of newer partitions, permissions and schemas.
+    broker.catch_up().await?;
+    for name in config.topics(broker) {
+        if broker.topics().named(&name).is_none() {
+            create_topic(broker, &name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
+        }
+    }
+    Ok(broker.own_topic(MQTT_STATE_TOPIC, &JOURNAL_SETTINGS).await?)
 }
 
 /// Creates a topic of MQTT. With one partition, a session that is behind also gets all messages in their order.
@@ -151,6 +204,8 @@ pub(crate) struct Server {
     pub(crate) network: NetworkThread,
     pub(crate) config: MqttConfig,
     pub(crate) journal: Arc<Topic>,
+    pub(crate) ids: LogIds,
+    pub(crate) term: Rc<Term>,
     pub(crate) hub: RefCell<Hub>,
     pub(crate) index: Index,
     /// Signals that the index has taken changes from the hub.
@@ -174,7 +229,13 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    fn new(network: NetworkThread, config: MqttConfig, journal: Arc<Topic>) -> Self {
+    pub(crate) fn new(
+        network: NetworkThread,
+        config: MqttConfig,
+        journal: Arc<Topic>,
+        ids: LogIds,
+        term: Rc<Term>,
+    ) -> Self {
         let (broker, settings) = (network.handle.broker(), network.handle.broker().settings());
         let memory_bytes = settings.memory_shares().mqtt;
         let memory = Memory::new(memory_bytes);
@@ -196,7 +257,9 @@ impl Server {
             indexed: Notify::new(),
             filter_permissions: FilterPermissions::new(broker, &memory).into(),
             figures: RefCell::default(),
-            outbox: Outbox::new(network.handle.clone()),
+            outbox: Outbox::new(network.handle.clone(), ids.clone(), term.clone()),
+            ids,
+            term,
             validating: Arc::new(Semaphore::new(validation::WORKERS)),
             logs: RefCell::default(),
             progress: Notify::new(),
@@ -219,20 +282,20 @@ impl Server {
     }
 
     /// If one of the server's own tasks panics, this ends too. The broker's health check then fails.
-    async fn run(
+    pub(crate) async fn run(
         self: Rc<Self>,
         ends: LogEnds,
-        calls: Arc<Mutex<mpsc::Receiver<MqttCall>>>,
-        incoming: Incoming<ListenerSecurity>,
-    ) {
+        calls: Calls,
+        incoming: &mut Incoming<ListenerSecurity>,
+    ) -> Result<(), Box<dyn error::Error>> {
         let mut tasks = JoinSet::new();
         self.spawn(&mut tasks, async |server| server.outbox.run().await);
         let _cache = self.memory.charge(Use::Index, self.memory.sixteenth() / 2);
         let mut stopping = self.network.stopping.clone();
         let publishers = tokio::select! {
             biased;
-            publishers = self.restore(&ends) => publishers,
-            _ = stopping.wait_for(|stop| *stop) => return,
+            publishers = self.restore(&ends) => publishers?,
+            _ = stopping.wait_for(|stop| *stop) => return Ok(()),
         };
         self.spawn(&mut tasks, async |server| server.keep_index().await);
         self.replay(publishers, &ends).await;
@@ -257,18 +320,27 @@ impl Server {
         });
         tokio::select! {
             () = self.serve_clients(incoming) => drop(stop),
-            _ = tasks.join_next() => return,
+            _ = tasks.join_next() => return Ok(()),
         }
         // Only the journal ends by itself.
         tasks.join_next().await;
+        Ok(())
     }
 
-    async fn serve_clients(self: &Rc<Self>, mut incoming: Incoming<ListenerSecurity>) {
+    async fn serve_clients(self: &Rc<Self>, incoming: &mut Incoming<ListenerSecurity>) {
         // Each connection holds a sender: the channel closes when the last connection has ended.
         let (alive, mut ended) = mpsc::channel::<()>(1);
-        while let Some(accepted) = incoming.next().await {
+        let (active, mut stopping) = (&self.broker().metrics().mqtt.active, self.network.stopping.clone());
+        active.set(1);
+        loop {
+            let accepted = tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stop| *stop) => break,
+                Some(accepted) = incoming.next() => accepted,
+            };
             spawn_local(connection::serve(self.clone(), Box::new(accepted), alive.clone()));
         }
+        active.set(0);
         self.hub.borrow().dismiss_all(Reason::SERVER_SHUTTING_DOWN, "the broker is stopping");
         drop(alive);
         ended.recv().await;
@@ -282,6 +354,10 @@ impl Server {
     /// Publishes the wills and events that are due. Call it after each change that can end a connection or a session, so that a will
     /// comes before the messages of the client's next connection.
     pub(crate) fn publish_wills(&self) {
+        // The next server finds the wills in the journal.
+        if self.term.is_over() {
+            return;
+        }
         let hub = &mut *self.hub.borrow_mut();
         hub.events
             .iter_mut()
@@ -320,7 +396,7 @@ impl Server {
 
     /// The same as [`publish_wills`](Self::publish_wills), but first creates their topics again if those were deleted. It fails only if the storage does.
     pub(crate) async fn publish_all_wills(&self) -> Result<(), CreateError> {
-        loop {
+        while !self.term.is_over() {
             self.publish_wills();
             let topic_of = |will: &Will| self.config.routes.topic_of(&will.topic);
             let Some(name) = self.hub.borrow().due_wills.first().map(topic_of) else { return Ok(()) };
@@ -333,5 +409,6 @@ impl Server {
                 }
             }
         }
+        Ok(())
     }
 }

@@ -71,6 +71,8 @@ pub use mqtt::MqttAddress;
 #[doc(hidden)]
 pub use ottla_engine::credentials;
 pub use ottla_faults::{InvalidRule, Rule, RuleState};
+#[doc(hidden)]
+pub use ottla_mqtt::imported_logs;
 pub use ottla_storage_local::handle_bus_errors;
 pub use parts::{Listeners, Parts};
 pub use running::Description;

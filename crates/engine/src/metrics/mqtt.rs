@@ -7,6 +7,8 @@ use ottla_storage::Counter;
 /// The counters of the MQTT server.
 #[derive(Debug, Default)]
 pub struct MqttMetrics {
+    /// 1 while this broker serves MQTT clients.
+    pub active: Gauge,
     /// The messages that clients have published.
     pub received: Counter,
     /// The messages that were sent to subscribers.

@@ -11,11 +11,12 @@ use ottla_network::{Accepted, HANDSHAKE_TIME_MAX, HandshakeError, Probation, Str
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
-    ALIASES_MAX, ANSWERS_MAX, CLOSE_TIMEOUT, Client, Connection, explanation, input::Input, output::Output,
-    publish::check_name, upgrade::upgrade,
+    ALIASES_MAX, ANSWERS_MAX, CLOSE_TIMEOUT, Client, Connection, Pause, explanation, input::Input,
+    output::Output, publish::check_name, upgrade::upgrade,
 };
 use crate::{
     access::Identity,
+    commit::Commit,
     hub::{Arrival, Ending, Link, Will},
     memory::Use,
     server::{ListenerSecurity, Server},
@@ -364,6 +365,7 @@ fn admit(
     };
     server.publish_wills();
 
+    let pause = saved.clone().filter(|_| expiry > 0).map(|saved| until_saved(saved, link.clone()));
     encode::connack(output.after(saved), version, existed, Reason::SUCCESS, &told);
     Ok(Client {
         server: server.clone(),
@@ -381,11 +383,22 @@ fn admit(
         has_identifiers: false,
         answers: VecDeque::new(),
         aliases: Vec::new(),
-        pause: None,
+        pause,
         has_paused: false,
         verdict: None,
         connection_bytes,
         charge: server.memory.charge(Use::Clients, connection_bytes),
         listed,
+    })
+}
+
+/// Holds back the packets that a client sends before CONNACK. Their records could become durable before the session does, and
+/// a replay recovers receipts only for sessions that are saved as connected.
+fn until_saved(saved: Commit, link: Rc<Link>) -> Pause {
+    Box::pin(async move {
+        if !poll_fn(|context| saved.poll(context)).await {
+            link.dismiss(Reason::SERVER_BUSY, "its session cannot be saved");
+            std::future::pending().await
+        }
     })
 }

@@ -202,13 +202,20 @@ impl Client {
         let packet = (has_receipt && session.is_persistent()).then_some((session.receipts.next, message.id));
         let origin =
             Origin { session: (packet.is_some() || self.has_no_local).then_some(session.token), packet };
-        let commit = verdict
-            .unwrap_or(Ok(()))
-            .and_then(|()| server.outbox.publish(topic, &key, message, origin))
-            .map_err(|error| match error {
-                Unfit::Schema(_) => (error.reason(), error.why(&format!("a message to {:?}", message.topic))),
-                Unfit::TooLarge(_) => (error.reason(), error.why("a message")),
-            })?;
+        // Another broker may have just registered the schema. A worker asks the database.
+        let may_be_new = verdict.is_none() && server.broker().cluster().is_some();
+        let published =
+            verdict.unwrap_or(Ok(())).and_then(|()| server.outbox.publish(topic, &key, message, origin));
+        if may_be_new
+            && matches!(published, Err(Unfit::Schema(_)))
+            && let Some(validator) = server.broker().validator(topic)
+        {
+            return Ok(Stored::NeedsVerdict(Box::pin(server.validate(validator, &key, message))));
+        }
+        let commit = published.map_err(|error| match error {
+            Unfit::Schema(_) => (error.reason(), error.why(&format!("a message to {:?}", message.topic))),
+            Unfit::TooLarge(_) => (error.reason(), error.why("a message")),
+        })?;
         if has_receipt {
             session.receipts.add(message.id, commit.clone());
             session.recount();

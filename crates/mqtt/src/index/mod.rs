@@ -15,8 +15,9 @@ mod scan;
 mod sessions;
 mod state;
 
-use std::{cell::Cell, io, path::PathBuf, sync::Arc};
+use std::{cell::Cell, io, sync::Arc};
 
+use ottla_engine::Broker;
 use thiserror::Error;
 use tokio::{
     sync::{Mutex, OwnedMutexGuard},
@@ -54,6 +55,11 @@ pub(crate) struct IndexGuard<'a> {
 }
 
 impl Index {
+    /// Checks that a database can be created. This blocks.
+    pub(crate) fn check_directory(broker: &Arc<Broker>) -> Result<(), IndexError> {
+        creator(broker)().map(drop)
+    }
+
     pub(crate) async fn lock(&self) -> IndexGuard<'_> {
         IndexGuard { index: self, database: Some(self.database.clone().lock_owned().await) }
     }
@@ -65,13 +71,12 @@ impl Index {
 }
 
 impl IndexGuard<'_> {
-    /// Begins an empty database, in the first of these directories that takes it.
-    pub(crate) async fn create(&mut self, dirs: Vec<PathBuf>, name: String) -> Result<(), IndexError> {
+    /// Begins an empty database.
+    pub(crate) async fn create(&mut self, broker: &Arc<Broker>) -> Result<(), IndexError> {
+        let create = creator(broker);
         self.on_thread(move |database| {
             *database = None;
-            let none = Err(io::Error::from(io::ErrorKind::NotFound).into());
-            let create = |dir: &PathBuf| Database::create(&dir.join(&name));
-            *database = Some(dirs.iter().fold(none, |created, dir| created.or_else(|_| create(dir)))?);
+            *database = Some(create()?);
             Ok(())
         })
         .await
@@ -108,5 +113,18 @@ impl IndexGuard<'_> {
         let done = spawn_blocking(move || (work(&mut database), database)).await.map_err(io::Error::from)?;
         self.database = Some(done.1);
         done.0
+    }
+}
+
+/// A function that creates a database in the data directory, or else in the temporary one.
+fn creator(broker: &Arc<Broker>) -> impl FnOnce() -> Result<Database, IndexError> + use<> {
+    let data = broker.storage().data_dir().map(|dir| dir.path);
+    let dirs = Vec::from_iter(data.into_iter().chain([std::env::temp_dir()]));
+    // Several brokers of one process can have the same seed.
+    let (process, now) = (std::process::id(), broker.clock().wall().0);
+    let name = format!("ottla-mqtt-index-{process}-{:x}-{now:x}", Arc::as_ptr(broker).addr());
+    move || {
+        let none = Err(io::Error::from(io::ErrorKind::NotFound).into());
+        dirs.iter().fold(none, |created, dir| created.or_else(|_| Database::create(&dir.join(&name))))
     }
 }

@@ -6,7 +6,10 @@ use ottla_engine::read::Isolation;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::Log;
 
-use super::format::{self, CHECKPOINT, Followed, RETAINED, SESSION};
+use super::{
+    LogIds,
+    format::{self, CHECKPOINT, Followed, IMPORTED, RETAINED, SESSION},
+};
 use crate::{
     hub::{SavedSession, Stage, deadline},
     index::{Database, ParkedSession, Row},
@@ -36,24 +39,31 @@ struct Loader {
     moved: BTreeMap<String, Option<Vec<u8>>>,
 }
 
-/// Checks that this version can read all records of the journal.
-pub(crate) async fn check(journal: &Arc<dyn Log>) -> Result<(), StartError> {
-    let mut offsets = all_offsets(journal);
+/// Checks that this version can read all records of the journal. Returns the ids that its places use.
+pub(crate) async fn check(journal: &Arc<dyn Log>) -> Result<LogIds, StartError> {
+    let (mut offsets, mut ids) = (all_offsets(journal), LogIds::default());
     while !offsets.is_empty() {
         let page = read_page(journal, request(&offsets), |record| {
             let key = str::from_utf8(record.key?).ok()?;
-            Some(record.value.is_some_and(|value| !format::is_valid(key, value)).then(|| key.to_owned()))
+            Some(match record.value {
+                Some(value) if !format::is_valid(key, value) => Err(key.to_owned()),
+                value => Ok(value.filter(|_| key == IMPORTED).and_then(format::decode_imported)),
+            })
         });
         let page = page.await?;
         if page.skipped > 0 {
             return Err(StartError::Unreadable(format!("after offset {}", offsets.start)));
         }
-        if let Some(key) = page.items.into_iter().flatten().next() {
-            return Err(StartError::Unreadable(format!("with the key {key:?}")));
+        for item in page.items {
+            if let Some(imported) =
+                item.map_err(|key| StartError::Unreadable(format!("with the key {key:?}")))?
+            {
+                ids = LogIds(Arc::new(imported));
+            }
         }
         offsets.start = page.next;
     }
-    Ok(())
+    Ok(ids)
 }
 
 impl Server {
@@ -61,10 +71,7 @@ impl Server {
     pub(super) async fn load(&self, ends: &LogEnds) -> Result<Vec<Followed>, Box<dyn Error>> {
         let (broker, journal, mut index) =
             (self.broker(), &self.journal.partitions[0], self.index.lock().await);
-        let dirs = broker.storage().data_dir().map(|dir| dir.path).into_iter().chain([std::env::temp_dir()]);
-        // Several brokers of one process can have the same seed.
-        let name = format!("ottla-mqtt-index-{}-{:x}", std::process::id(), Arc::as_ptr(broker).addr());
-        index.create(dirs.collect(), format!("{name}-{:x}", broker.clock().wall().0)).await?;
+        index.create(broker).await?;
         // No client needs memory yet.
         let cache_bytes = self.memory.sixteenth() / 2;
         index.run(move |db| db.set_cache_bytes(8 * cache_bytes)).await?;
@@ -101,6 +108,8 @@ impl Loader {
             }
         } else if let Some((session, part)) = format::split_subscriptions_key(&key) {
             db.put_part(session, Some(part), value.as_deref())
+        } else if key == IMPORTED {
+            Ok(())
         } else if key == CHECKPOINT {
             self.checkpoint = value.and_then(|value| format::decode_checkpoint(&value)).unwrap_or_default();
             Ok(())

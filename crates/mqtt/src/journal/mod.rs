@@ -5,6 +5,7 @@
 //! after it.
 
 pub(crate) mod format;
+mod imported;
 mod load;
 mod restore;
 
@@ -17,10 +18,17 @@ use std::{
 use ottla_engine::CreateError;
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
-use tokio::time::{Instant, sleep_until};
+use tokio::{
+    task::spawn_local,
+    time::{Instant, sleep_until},
+};
 
 use self::format::{CHECKPOINT, Followed, SESSION};
-pub(crate) use self::load::{LogEnds, check};
+pub use self::imported::imported_logs;
+pub(crate) use self::{
+    imported::LogIds,
+    load::{LogEnds, check},
+};
 use crate::{
     backlog::Positions,
     commit::Commit,
@@ -152,7 +160,14 @@ impl Server {
         if batch.builder.record_count() > 0 {
             let bytes = mem::take(&mut batch.builder).build()?;
             self.network.handle.ready(bytes.len()).await;
-            self.network.handle.append_own(&self.journal, bytes)?.await?;
+            let permit = self.term.permit(self.journal.partitions[0].id())?;
+            let ticket = self.network.handle.append_own(&self.journal, bytes)?;
+            // The end of the term cancels this task, but not the append.
+            let appending = spawn_local(async move {
+                let _permit = permit;
+                ticket.await
+            });
+            appending.await??;
         }
         Ok(())
     }

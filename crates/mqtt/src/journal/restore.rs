@@ -20,18 +20,19 @@ use crate::{
     server::Server,
 };
 
-/// The pause before another attempt to build the index.
+/// The pause before another attempt to build the index, or to read the records.
 const LOAD_PAUSE: Duration = Duration::from_secs(5);
 
 /// The clients by their tokens, each with the next number of its receipts.
 type Publishers = HashMap<u64, (SessionId, u64)>;
 
 impl Server {
-    /// Fills index and hub from the journal. Most likely a failure means a full disk, so it tries until there is room.
-    pub(crate) async fn restore(&self, ends: &LogEnds) -> Publishers {
+    /// Fills index and hub from the journal. Most likely a failure means a full disk, so a single broker tries until there is room.
+    pub(crate) async fn restore(&self, ends: &LogEnds) -> Result<Publishers, Box<dyn Error>> {
         loop {
             match self.try_restore(ends).await {
-                Ok(publishers) => return publishers,
+                Ok(publishers) => return Ok(publishers),
+                Err(error) if self.broker().cluster().is_some() => return Err(error),
                 Err(error) => self
                     .broker()
                     .notices()
@@ -47,7 +48,7 @@ impl Server {
         let mut work = WorkSinceYield::default();
         self.hub.borrow_mut().retained.replayed = (self.all_logs().len() > 1).then(HashMap::new);
         for log in self.all_logs() {
-            let replayed = async {
+            let mut replay = async || {
                 self.recover_receipts(log, &publishers).await?;
                 // Kafka's clients may be writing already.
                 let end = self.log(log).map_or(Offset::ZERO, |(log, _)| log.bounds().last_stable);
@@ -56,10 +57,18 @@ impl Server {
                 {}
                 Ok::<_, ReadError>(())
             };
-            if let Err(error) = replayed.await {
-                tracing::error!(
-                    "MQTT may repeat or miss messages, because their records cannot be read: {error}"
-                );
+            while let Err(error) = replay().await {
+                // Unlike a disk, a bucket fails for a while and then works again.
+                if self.broker().cluster().is_none()
+                    || !matches!(error, ReadError::Failed(_) | ReadError::Moved)
+                {
+                    tracing::error!(
+                        "MQTT may repeat or miss messages, because their records cannot be read: {error}"
+                    );
+                    break;
+                }
+                self.broker().notices().failed("starting MQTT", &format_args!("{error}; clients must wait"));
+                sleep(LOAD_PAUSE).await;
             }
         }
         self.hub.borrow_mut().finish_replay();

@@ -23,7 +23,7 @@ fn options() -> Options {
 }
 
 /// Completes a device's work. Each topic then gets one more number, which shows that no earlier one is missing or comes again.
-fn finish(device: &mut Device, broker: &TestBroker) -> Result<(), String> {
+pub fn finish(device: &mut Device, broker: &TestBroker) -> Result<(), String> {
     let total = device.published + TOPICS;
     assert!(device.run(broker.mqtt_address(), total, |_| true)?);
     let stored = Vec::from_iter(

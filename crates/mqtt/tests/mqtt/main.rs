@@ -1,6 +1,7 @@
 //! The MQTT server in a broker of this process, with clients on loopback.
 
 mod bridge;
+mod cluster;
 mod conformance;
 mod faults;
 mod from_kafka;

@@ -13,7 +13,7 @@ use crate::{
 
 const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
 
-fn validate(broker: &TestBroker, settings: &[(&str, &str)]) {
+pub fn validate(broker: &TestBroker, settings: &[(&str, &str)]) {
     broker.register("mqtt-value", "AVRO", ORDER);
     let configs = settings
         .iter()

@@ -2,6 +2,7 @@
 
 mod http;
 mod import;
+mod mqtt;
 mod operators;
 mod queues;
 mod schema_rows;

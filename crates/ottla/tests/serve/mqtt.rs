@@ -55,8 +55,6 @@ fn mistakes_in_the_configuration_are_named() {
     {
         check_refused(dir.path(), &["--listen", "127.0.0.1:0", "--mqtt", given], 2, &["--mqtt", text]);
     }
-    let cluster = ["--mqtt", "--cluster", "postgres://127.0.0.1:1/none", "--bucket", "s3://none"];
-    check_refused(dir.path(), &cluster, 2, &["--mqtt", "single broker"]);
     let running = Ottla::start(dir.path(), &MQTT);
     assert_eq!(Client::dial(running.addresses[0], &Hello::new("c")).receive(), Got::Closed);
     let taken = address(&running).to_string();

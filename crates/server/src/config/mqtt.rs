@@ -79,14 +79,6 @@ impl MqttConfig {
             .iter()
             .map(|address| Placed { value: address.clone(), place: place(LISTEN) });
         let listeners = listeners::listeners(&Vec::from_iter(addresses), settings, machine)?;
-        if !listeners.is_empty()
-            && settings.given("cluster.database").is_some_and(|url| !url.to_string().is_empty())
-        {
-            return Err(ConfigError::new(
-                place(LISTEN),
-                "MQTT needs a single broker, and does not work in a cluster",
-            ));
-        }
         if let Some(excess) = declared.get(ROUTES_MAX) {
             return Err(ConfigError::new(
                 excess.place.clone(),

@@ -104,8 +104,8 @@ fn check(config: &Config, shape: Shape) -> Result<(), ConfigError> {
         refuse("advertise", &format!("with {needs_loopback}, each broker advertises its own address"))
     } else if shape.brokers > 1 && config.listeners.iter().any(|it| it.address.port() != 0) {
         refuse("listen", "each of the brokers needs a port of its own, so write port 0")
-    } else if shape.brokers > 1 && !config.mqtt.listeners.is_empty() {
-        refuse(mqtt::LISTEN, "MQTT needs a single broker, and does not work in a cluster")
+    } else if shape.brokers > 1 && config.mqtt.listeners.iter().filter(|it| !it.optional).count() > 1 {
+        refuse(mqtt::LISTEN, "a temporary cluster has only one address for MQTT")
     } else if shape.has_faults && config.listeners.iter().any(|it| it.protocol.tls) {
         refuse(
             "listen",

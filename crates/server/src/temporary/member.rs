@@ -14,6 +14,7 @@ pub(super) struct Member {
     pub id: i32,
     /// `None` without faults. Clients then connect to the server itself.
     ports: Option<Ports>,
+    mqtt: Option<SocketAddr>,
     /// `None` while it is killed.
     instance: Option<Instance>,
     /// The shutdowns of killed instances. In a cluster, each takes about a second.
@@ -33,7 +34,7 @@ struct Instance {
 impl Member {
     pub(super) fn new(id: i32, site: &Site) -> Result<Self, Error> {
         let ports = site.rules.clone().map(|rules| Ports::bind(&site.config(id)?, rules)).transpose()?;
-        Ok(Self { id, ports, instance: None, endings: Vec::new() })
+        Ok(Self { id, ports, mqtt: None, instance: None, endings: Vec::new() })
     }
 
     /// Its server, unless it is killed.
@@ -63,7 +64,8 @@ impl Member {
             Some(ports) => ports.open(server)?,
             None => (server.address(), server.mqtt_address()),
         };
-        self.update_console(site);
+        self.mqtt = addresses.1;
+        self.update_addresses(site);
         Ok(addresses)
     }
 
@@ -71,7 +73,7 @@ impl Member {
     pub(super) async fn kill(&mut self, site: &Site) {
         let Some(Instance { server, host, watcher, .. }) = self.instance.take() else { return };
         watcher.abort();
-        self.update_console(site);
+        self.update_addresses(site);
         if let Some(ports) = &mut self.ports {
             ports.close().await;
         }
@@ -92,11 +94,12 @@ impl Member {
         instance.is_frozen = is_frozen;
         instance.host.iter().for_each(|host| host.set_frozen(is_frozen));
         self.ports.iter().for_each(|ports| ports.set_frozen(is_frozen));
-        self.update_console(site);
+        self.update_addresses(site);
         true
     }
 
-    fn update_console(&self, site: &Site) {
+    fn update_addresses(&self, site: &Site) {
+        site.mqtt.set(self.id, self.running().map(Server::broker).zip(self.mqtt));
         let mut consoles = site.consoles.lock();
         consoles.retain(|(id, _)| *id != self.id);
         consoles.extend(self.running().and_then(Server::http_address).map(|address| (self.id, address)));

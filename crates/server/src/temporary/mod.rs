@@ -5,6 +5,7 @@
 //! | `site` | all brokers: their start, their end, and what they share |
 //! | `member` | one broker, which can die and start again |
 //! | `ports` | its addresses for clients, if there are faults |
+//! | `mqtt` | the one address for the MQTT clients of a cluster |
 //! | `faults`, `routes` | the faults as functions, and over HTTP |
 //! | `directory` | the data directory, and the removal of those that killed servers have left |
 //!
@@ -13,6 +14,7 @@
 mod directory;
 mod faults;
 mod member;
+mod mqtt;
 mod ports;
 mod routes;
 mod site;
@@ -127,7 +129,7 @@ impl Temporary {
         self.addresses.http
     }
 
-    /// The address for MQTT clients, if there is one.
+    /// The address for MQTT clients, if there is one. In a cluster, it leads to the active broker.
     pub fn mqtt_address(&self) -> Option<SocketAddr> {
         self.addresses.mqtt
     }

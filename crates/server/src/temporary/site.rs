@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{directory::Directory, member::Member};
+use super::{directory::Directory, member::Member, mqtt::MqttBrokers};
 use crate::{
     Error,
     config::{
@@ -54,6 +54,7 @@ pub(super) struct Site {
     pub members: Mutex<Vec<Member>>,
     /// The HTTP address of each broker that runs, by its id.
     pub consoles: parking_lot::Mutex<Vec<(i32, SocketAddr)>>,
+    pub mqtt: MqttBrokers,
     pub is_disk_full: AtomicBool,
     pub has_failed: watch::Sender<bool>,
 }
@@ -72,6 +73,7 @@ impl Site {
             rules: shape.has_faults.then(|| Rules::new(ids.clone())),
             members: Mutex::default(),
             consoles: parking_lot::Mutex::default(),
+            mqtt: MqttBrokers::default(),
             is_disk_full: AtomicBool::new(false),
             has_failed: watch::Sender::new(false),
             flags,
@@ -93,6 +95,10 @@ impl Site {
     pub(super) fn config(&self, id: i32) -> Result<Config, Error> {
         let mut config = temporary::load(&self.flags, self.shape)?;
         config.data = self.directory.lock().as_ref().map_or_else(PathBuf::new, Directory::data);
+        if self.cluster.is_some() {
+            // The configured port is in front of all brokers.
+            config.mqtt.listeners.iter_mut().for_each(|it| it.address.set_port(0));
+        }
         let id_text = id.to_string();
         let own = [
             (self.cluster.is_some(), "node.id", &*id_text),
@@ -117,6 +123,9 @@ impl Site {
         }
         addresses.http = self.consoles.lock().iter().find(|(id, _)| *id == self.ids[0]).map(|it| it.1);
         self.settle(&members).await?;
+        if self.cluster.is_some() && addresses.mqtt.is_some() {
+            addresses.mqtt = self.mqtt.serve(&temporary::load(&self.flags, self.shape)?).await?;
+        }
         Ok(addresses)
     }
 
@@ -162,7 +171,7 @@ fn is_settled(brokers: &[Arc<Broker>]) -> bool {
             && !broker.is_loading()
             && broker.view().nodes.len() == brokers.len()
             && leaders(broker) == first
-            && share(broker) >= SHARDS / brokers.len()
+            && broker.cluster().is_some_and(|cluster| cluster.has_its_shards())
     };
     brokers.iter().all(is_ready) && brokers.iter().map(share).sum::<usize>() == SHARDS
 }

@@ -3,11 +3,11 @@
 mod session;
 mod values;
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::{Buf, BufMut};
 use ottla_mqtt_protocol::names;
-use ottla_records::{Offset, TimestampMs};
+use ottla_records::{LogId, Offset, TimestampMs};
 
 pub(crate) use self::session::{decode_session, decode_subscriptions, encode_session, encode_subscriptions};
 use self::values::{
@@ -29,6 +29,7 @@ pub(crate) const SUBSCRIPTIONS: &str = "subscriptions:";
 pub(crate) const RETAINED: &str = "retained:";
 pub(crate) const MATCHES: &str = "matches:";
 pub(crate) const CHECKPOINT: &str = "checkpoint";
+pub(crate) const IMPORTED: &str = "imported";
 
 /// The follower's position in one log, as a checkpoint has it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -49,6 +50,8 @@ pub(crate) fn is_valid(key: &str, value: &[u8]) -> bool {
         decode_subscriptions(value).is_some()
     } else if hash_of_key(key).is_some() {
         decode_matches(value).is_some()
+    } else if key == IMPORTED {
+        decode_imported(value).is_some()
     } else {
         key == CHECKPOINT && decode_checkpoint(value).is_some()
     }
@@ -138,6 +141,21 @@ pub(crate) fn decode_checkpoint(value: &[u8]) -> Option<Vec<Followed>> {
     rest.is_empty().then(|| topics.concat())
 }
 
+pub(crate) fn encode_imported(old_ids: &BTreeMap<LogId, LogId>) -> Vec<u8> {
+    let mut out = vec![VERSION];
+    put_list(&mut out, old_ids, |out, (new, old)| {
+        put_varint(out, new.0);
+        put_varint(out, old.0);
+    });
+    out
+}
+
+pub(crate) fn decode_imported(value: &[u8]) -> Option<BTreeMap<LogId, LogId>> {
+    let rest = &mut value.strip_prefix(&[VERSION])?;
+    let pairs = list(rest, |rest| Some((LogId(varint(rest)?), LogId(varint(rest)?))))?;
+    rest.is_empty().then(|| pairs.into_iter().collect())
+}
+
 /// The version of a value that has more than one, and the rest.
 fn version(value: &[u8]) -> Option<(u8, &[u8])> {
     value
@@ -149,7 +167,6 @@ fn version(value: &[u8]) -> Option<(u8, &[u8])> {
 #[cfg(test)]
 mod tests {
     use ottla_mqtt_protocol::QoS;
-    use ottla_records::LogId;
 
     use super::*;
     use crate::hub::{SavedSession, Stage};

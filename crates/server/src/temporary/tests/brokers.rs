@@ -131,3 +131,18 @@ fn a_full_disk_refuses_records_also_after_a_restart() {
         assert_eq!(end_offset(&mut connect(), "a", 0), 2);
     }
 }
+
+#[test]
+fn a_cluster_has_one_address_for_mqtt() {
+    use mqtt::client::{Client, Hello, Message};
+    let temporary =
+        Server::builder().mqtt("127.0.0.1:0").temporary().brokers(3).faults(true).start_blocking().unwrap();
+    let resume = || Client::resume(temporary.mqtt_address().unwrap(), &Hello::persistent("sensor"));
+    resume().0.publish(&Message::retained("heat", "21", 1));
+    for id in 0..3 {
+        fault(&temporary, &format!("brokers/{id}/kill"));
+        assert!(resume().1);
+        fault(&temporary, &format!("brokers/{id}/restart"));
+    }
+    assert_eq!(http(&temporary, "GET", "mqtt/retained", &[], "").1["items"][0]["payload"], "21");
+}

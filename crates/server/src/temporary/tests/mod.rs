@@ -155,7 +155,10 @@ fn a_configuration_that_cannot_work_is_refused() {
         (builder().http("off").temporary().faults(true), "that cannot be off"),
         (builder().listen("SSL://127.0.0.1:0").temporary().faults(true), "does not work with TLS"),
         (builder().listen(taken).temporary().brokers(3), "write port 0"),
-        (builder().mqtt("127.0.0.1:0").temporary().brokers(3), "MQTT needs a single broker"),
+        (
+            builder().mqtt("127.0.0.1:0").mqtt("SASL_PLAINTEXT://127.0.0.1:0").temporary().brokers(3),
+            "one address for MQTT",
+        ),
         (builder().advertise("kafka.example:9092").temporary().brokers(3), "advertises its own address"),
         (builder().listen(taken).temporary().faults(true), "cannot listen on"),
         (builder().http(taken).temporary(), "cannot listen for HTTP"),

@@ -1,0 +1,203 @@
+//! In a cluster, runs the server whenever this broker leads all of MQTT's logs.
+//!
+//! Each run begins like a start after a crash, and shares no state with the run before it.
+
+use std::{collections::BTreeSet, error::Error, pin::pin, rc::Rc, sync::Arc, time::Duration};
+
+use ottla_engine::{Broker, MQTT_STATE_TOPIC};
+use ottla_mqtt_protocol::Reason;
+use ottla_network::{Gate, Incoming, NetworkThread};
+use ottla_records::LogId;
+use ottla_storage::{Cluster, Shard};
+use tokio::{sync::watch, task::spawn_local, time::timeout};
+
+use crate::{
+    server::{Calls, ListenerSecurity, MqttConfig, Server, Stored},
+    term::Term,
+};
+
+/// How long a broker that stops may take for its last checkpoint.
+const LAST_CHECKPOINT_MAX: Duration = Duration::from_secs(3);
+/// After a takeover has failed, the broker leaves MQTT to the others for this long.
+const FAILURE_PAUSE: Duration = Duration::from_secs(5);
+/// How long the listeners may take to open.
+const OPENING_MAX: Duration = Duration::from_secs(5);
+
+/// Stops the MQTT server of a cluster while its broker still has the shards.
+#[derive(Debug, Default)]
+pub struct Handover(pub(crate) watch::Sender<bool>);
+
+impl Handover {
+    /// Closes the connections and writes a checkpoint, so that the next broker repeats no message.
+    pub async fn prepare(self) {
+        self.0.send_replace(true);
+        let _ = timeout(LAST_CHECKPOINT_MAX, self.0.closed()).await;
+    }
+}
+
+pub(crate) struct Standby {
+    pub(crate) network: NetworkThread,
+    pub(crate) config: MqttConfig,
+    pub(crate) calls: Calls,
+    pub(crate) gate: Gate,
+    /// Becomes true before the broker leaves the cluster.
+    pub(crate) leaving: watch::Receiver<bool>,
+}
+
+/// Why a run has ended.
+enum End {
+    TermOver,
+    Leaving,
+    Panicked,
+}
+
+impl Standby {
+    /// Returns when the network stops, or if a task of the server has panicked.
+    pub(crate) async fn run(self, mut incoming: Incoming<ListenerSecurity>) {
+        let (broker, mut stopping) = (self.broker().clone(), self.network.stopping.clone());
+        let Some(cluster) = broker.cluster() else { return };
+        spawn_local(broker.clone().answer_mqtt_calls_of_peers());
+        loop {
+            let (term, mut appends) = tokio::select! {
+                biased;
+                () = self.leaves() => break,
+                begun = self.until(cluster, || Term::begin(cluster, &self.offer(cluster)?)) => begun,
+                // The gate has closed behind this connection.
+                Some(_) = incoming.next() => continue,
+            };
+            let term = Rc::new(term);
+            let end = self.serve(cluster, &term, &mut incoming).await;
+            // A log that has just moved is no fault of this broker.
+            let end = end.or_else(|error| if term.is_over() { Ok(End::TermOver) } else { Err(error) });
+            term.end();
+            match end {
+                Ok(End::TermOver) => {}
+                Ok(End::Leaving) => break,
+                Ok(End::Panicked) => return cluster.offer_together(&[]),
+                Err(error) => {
+                    broker.notices().failed("taking over MQTT", &error);
+                    cluster.offer_together(&[]);
+                    let refusing = async { while incoming.next().await.is_some() {} };
+                    tokio::select! {
+                        biased;
+                        () = self.leaves() => break,
+                        _ = timeout(FAILURE_PAUSE, refusing) => {}
+                    }
+                }
+            }
+            // The next run may have the same tenures, and must see all records of this one.
+            appends.recv().await;
+        }
+        drop(self);
+        let _ = stopping.wait_for(|stop| *stop).await;
+    }
+
+    /// Runs the server for one term.
+    async fn serve(
+        &self,
+        cluster: &dyn Cluster,
+        term: &Rc<Term>,
+        incoming: &mut Incoming<ListenerSecurity>,
+    ) -> Result<End, Box<dyn Error>> {
+        let broker = self.broker();
+        let mut over = pin!(self.until(cluster, || {
+            self.logs().into_iter().for_each(|log| term.require(log));
+            term.is_over().then_some(())
+        }));
+        let preparing = async {
+            let stored = Stored::read(broker, &self.config).await?;
+            timeout(OPENING_MAX, self.gate.open()).await.map_err(|_| "a listener does not open")?;
+            Ok::<_, Box<dyn Error>>(stored)
+        };
+        let _closing = Closing(self);
+        let Stored { journal, ids, ends } = tokio::select! {
+            biased;
+            () = &mut over => return Ok(End::TermOver),
+            () = self.leaves() => return Ok(End::Leaving),
+            stored = preparing => stored?,
+        };
+        tracing::info!("this broker takes over MQTT");
+        let (stop, stopping) = watch::channel(false);
+        let network = NetworkThread { stopping, ..self.network.clone() };
+        let server = Rc::new(Server::new(network, self.config.clone(), journal, ids, term.clone()));
+        let stop_when_leaving = async {
+            self.leaves().await;
+            self.gate.close();
+            stop.send_replace(true);
+            std::future::pending().await
+        };
+        let end = tokio::select! {
+            biased;
+            () = over => End::TermOver,
+            // Another broker can delete it at a moment when no offer is accepted.
+            () = self.until(cluster, || broker.topics().with_id(server.journal.id).is_none().then_some(())) => End::TermOver,
+            never = stop_when_leaving => never,
+            outcome = server.clone().run(ends, self.calls.clone(), incoming) => {
+                outcome?;
+                if *stop.borrow() { End::Leaving } else { End::Panicked }
+            }
+        };
+        tracing::info!("this broker no longer serves MQTT");
+        term.end();
+        stop.send_replace(true);
+        server.outbox.flush();
+        server.hub.borrow().dismiss_all(Reason::SERVER_SHUTTING_DOWN, "the MQTT server moves; connect again");
+        Ok(end)
+    }
+
+    /// Offers to lead MQTT's logs. Returns their shards if the cluster has chosen this broker.
+    fn offer(&self, cluster: &dyn Cluster) -> Option<BTreeSet<Shard>> {
+        let mut shards = BTreeSet::from_iter(self.logs().into_iter().map(Shard::of_log));
+        if shards.is_empty() {
+            // Some broker must be chosen to create the topics again.
+            shards.insert(Shard::of_name(MQTT_STATE_TOPIC));
+        }
+        cluster.offer_together(&Vec::from_iter(shards.iter().copied()));
+        let is_chosen = cluster.owner_of_together() == Some(self.broker().settings().node_id);
+        (is_chosen && self.broker().is_in_touch()).then_some(shards)
+    }
+
+    /// The logs that the server writes to.
+    fn logs(&self) -> Vec<LogId> {
+        let (topics, names) = (self.broker().topics(), self.config.topics(self.broker()));
+        let found =
+            names.iter().map(|name| &**name).chain([MQTT_STATE_TOPIC]).filter_map(|name| topics.named(name));
+        found.flat_map(|topic| &topic.partitions).map(|log| log.id()).collect()
+    }
+
+    /// Calls `find` after each change of the cluster or the topics, until it has a result.
+    async fn until<T>(&self, cluster: &dyn Cluster, find: impl Fn() -> Option<T>) -> T {
+        let (mut views, mut topics) = (cluster.changes(), self.broker().topic_changes());
+        loop {
+            if let Some(found) = find() {
+                return found;
+            }
+            tokio::select! {
+                biased;
+                _ = views.changed() => {}
+                _ = topics.changed() => {}
+            }
+        }
+    }
+
+    async fn leaves(&self) {
+        let _ = self.leaving.clone().wait_for(|leaves| *leaves).await;
+    }
+
+    fn broker(&self) -> &Arc<Broker> {
+        self.network.handle.broker()
+    }
+}
+
+/// Dropping it closes the listeners, and resets the gauges.
+struct Closing<'a>(&'a Standby);
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        self.0.gate.close();
+        let it = &self.0.broker().metrics().mqtt;
+        for gauge in [&it.active, &it.sessions, &it.subscriptions, &it.retained, &it.memory_bytes] {
+            gauge.set(0);
+        }
+    }
+}

@@ -1,0 +1,358 @@
+//! MQTT in a simulated cluster. `OTTLA_SEEDS` makes the tests longer.
+
+use std::{collections::BTreeSet, io::ErrorKind, net::TcpStream, sync::Arc, thread, time::Duration};
+
+use ottla_engine::{
+    MQTT_STATE_TOPIC,
+    operator::{OperatorCall, Paging, SessionName},
+};
+use ottla_mqtt::MqttConfig;
+use ottla_network::runtime::RuntimeThread;
+use ottla_simulator::simulate;
+use ottla_storage::{ManualClock, Node, Random, SeededRandom};
+use ottla_storage_cluster::Options;
+use ottla_storage_sim::{SimCluster, SimHost};
+use ottla_testing_internal::{
+    Setup, TestBroker, eventually,
+    schemas::{IDS, OTHER},
+};
+
+use crate::{
+    client::{Client, Got, Hello, Message, PUBREC},
+    device::Device,
+    faults::finish,
+    schemas::validate,
+    support::{add_partitions, config, connect, publish, records, subscriber},
+};
+
+struct Site {
+    members: Vec<Member>,
+    cluster: SimCluster,
+    checkpoint_interval: Duration,
+    last_id: i32,
+    thread: RuntimeThread,
+}
+
+struct Member {
+    broker: TestBroker,
+    host: SimHost,
+}
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Kind {
+    Mqtt,
+    Plain,
+    Old,
+    /// With MQTT, and with a clock that stands still.
+    Timeless,
+}
+
+impl Site {
+    fn start(kinds: &[Kind]) -> Self {
+        let (cluster, thread) = (SimCluster::default(), RuntimeThread::start("cluster").unwrap());
+        let mut site = Self {
+            members: Vec::new(),
+            cluster,
+            checkpoint_interval: Duration::from_secs(600),
+            last_id: 0,
+            thread,
+        };
+        kinds.iter().for_each(|kind| site.join(*kind));
+        site
+    }
+
+    fn join(&mut self, kind: Kind) {
+        self.last_id += 1;
+        let id = self.last_id;
+        let (host, storage) = self.run(async {
+            let host = self.cluster.host();
+            host.set_answers_calls(kind != Kind::Old);
+            let storage = host.open(Options::new(Node { id, ..Node::default() })).await.unwrap();
+            (host, storage)
+        });
+        let mqtt = matches!(kind, Kind::Mqtt | Kind::Timeless)
+            .then(|| MqttConfig { checkpoint_interval: self.checkpoint_interval, ..config() });
+        let settings = &[&format!("node.id={id}"), "cluster.bucket=s3://events/test"];
+        let mut setup = Setup { settings, mqtt, seed: id as u64, ..Setup::default() };
+        if kind == Kind::Timeless {
+            setup.clock = Arc::new(ManualClock::at(1));
+        }
+        let broker = TestBroker::over(storage, &setup);
+        self.members.push(Member { broker, host });
+    }
+
+    fn run<T>(&self, work: impl Future<Output = T>) -> T {
+        self.thread.handle().block_on(work)
+    }
+
+    /// Waits until exactly one broker has been active for a second.
+    fn active_index(&self) -> usize {
+        let find = || {
+            Vec::from_iter(
+                (0..self.members.len()).filter(|at| self.members[*at].broker.broker().check_mqtt().is_ok()),
+            )
+        };
+        assert!(eventually(|| {
+            let before = find();
+            pause(1000);
+            before.len() == 1 && before == find()
+        }));
+        find()[0]
+    }
+
+    fn active(&self) -> &TestBroker {
+        &self.members[self.active_index()].broker
+    }
+
+    fn remove_active(&mut self) -> Member {
+        self.members.remove(self.active_index())
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.host.set_frozen(false);
+    }
+}
+
+/// The time is simulated.
+fn pause(millis: u64) {
+    let (_sender, nothing) = std::sync::mpsc::channel::<()>();
+    assert!(nothing.recv_timeout(Duration::from_millis(millis)).is_err());
+}
+
+fn refuses(broker: &TestBroker) -> bool {
+    TcpStream::connect(broker.mqtt_address()).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+}
+
+fn resume(broker: &TestBroker) -> Client {
+    Client::connect(broker.mqtt_address(), &Hello::persistent("lamp"))
+}
+
+/// Publishes retained messages that need uploads, so that the journal needs them too. Returns the keys of the acknowledged ones.
+fn flood(mut client: Client, round: u64) -> Vec<String> {
+    let is_acknowledged = |key: &String| {
+        client.send_message(&Message::retained(&format!("plants/p/machines/{key}"), vec![b'f'; 70_000], 1));
+        matches!(client.receive(), Got::Ack(_, _, 0))
+    };
+    (0..6).map(|number| format!("{round}-{number}")).take_while(is_acknowledged).collect()
+}
+
+#[test]
+fn takeovers_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
+    simulate(2, |seed| {
+        let (random, mut site) = (SeededRandom::new(seed), Site::start(&[Kind::Plain]));
+        site.checkpoint_interval = Duration::from_millis([50, 60_000][seed as usize % 2]);
+        (0..2).for_each(|_| site.join(Kind::Mqtt));
+        add_partitions(site.active(), 3);
+        let mut device = Device::new(
+            5,
+            if seed % 3 == 1 { "$share/g/n/#" } else { "n/#" },
+            if seed % 5 == 4 { 1 } else { 2 },
+        );
+        let mut flooded = BTreeSet::new();
+        for round in 0..4 {
+            let member = site.remove_active();
+            let (address, host, flooder) =
+                (member.broker.mqtt_address(), member.host.clone(), connect(&member.broker, "flood"));
+            host.set_answer_delay(Duration::from_millis(30));
+            let (flooding, mut member) = (thread::spawn(move || flood(flooder, round)), Some(member));
+            let mut packets_left = 20 + random.next_u64() % 100;
+            let persist = |_: &Device| {
+                packets_left = packets_left.wrapping_sub(1);
+                if packets_left == 0 {
+                    pause(random.next_u64() % 40);
+                    match round {
+                        0 => host.disconnect(),
+                        1 => site.cluster.fail_over(),
+                        2 => host.set_reaches_database(false),
+                        _ => member = None,
+                    }
+                }
+                true
+            };
+            assert_eq!(device.run(address, u32::MAX, persist), Ok(false));
+            flooded.extend(flooding.join().unwrap());
+            if let Some(member) = member.filter(|_| round > 0) {
+                host.set_reaches_database(true);
+                site.members.push(member);
+            } else {
+                site.join(Kind::Mqtt);
+            }
+            pause(2000);
+        }
+        let active = site.active();
+        assert_eq!(finish(&mut device, active), Ok(()));
+        let stored = BTreeSet::from_iter(records(active, "machines").into_iter().map(|it| it.key));
+        assert!(!flooded.is_empty() && flooded.is_subset(&stored));
+        let mut late = subscriber(active, "late", "plants/#", 1);
+        assert_eq!(
+            BTreeSet::from_iter(stored.iter().map(|_| late.take().topic.replace("plants/p/machines/", ""))),
+            stored
+        );
+    });
+}
+
+#[test]
+fn a_frozen_broker_acknowledges_nothing_and_its_successor_publishes_the_wills() {
+    simulate(1, |_| {
+        let mut site = Site::start(&[Kind::Mqtt; 2]);
+        let frozen = site.remove_active();
+        assert!(refuses(&site.members[0].broker));
+        let hello = Hello { will: Some(Message::retained("will", "gone", 1)), ..Hello::new("sensor") };
+        let mut sensor = Client::connect(frozen.broker.mqtt_address(), &hello);
+        frozen.host.set_frozen(true);
+        subscriber(site.active(), "observer", "will", 1).expect(&["gone"]);
+        sensor.send_message(&Message::new("late", "", 1));
+        pause(100);
+        frozen.host.set_frozen(false);
+        assert!(matches!(sensor.receive(), Got::Disconnect(_) | Got::Closed));
+        pause(5000);
+        assert!(refuses(&frozen.broker));
+        assert_eq!(Vec::from_iter(records(site.active(), "mqtt").into_iter().map(|it| it.key)), ["will"]);
+    });
+}
+
+#[test]
+fn other_brokers_come_and_go_unnoticed_and_a_stop_repeats_nothing() {
+    simulate(1, |_| {
+        let mut site = Site::start(&[Kind::Mqtt]);
+        let mut lamp = resume(site.active());
+        lamp.subscribe("a", 1);
+        (0..3).for_each(|_| site.join(Kind::Mqtt));
+        site.members.remove(1);
+        publish(site.active(), "a", "first");
+        lamp.expect(&["first"]);
+        lamp.ping();
+        site.remove_active();
+        publish(site.active(), "a", "second");
+        resume(site.active()).expect(&["second"]);
+    });
+}
+
+#[test]
+fn routed_topics_may_exist_already_grow_and_be_created_again() {
+    simulate(1, |_| {
+        let mut site = Site::start(&[Kind::Plain; 2]);
+        let plain = site.members[0].broker.broker().clone();
+        let first = site.run(plain.get_or_create_with("mqtt", Some(4))).unwrap();
+        site.join(Kind::Mqtt);
+        resume(site.active()).subscribe("n/#", 1);
+        let check = |round: &str| {
+            let (active, names) =
+                (site.active(), BTreeSet::from_iter((0..20).map(|it| format!("n/{round}/{it}"))));
+            names.iter().for_each(|name| publish(active, name, ""));
+            let mut lamp = resume(active);
+            assert_eq!(BTreeSet::from_iter(names.iter().map(|_| lamp.take().topic)), names);
+            lamp.disconnect();
+            pause(100);
+        };
+        check("existing");
+        add_partitions(&site.members[1].broker, 9);
+        check("grown");
+        site.run(plain.delete(first.id)).unwrap();
+        pause(1000);
+        assert_eq!(site.run(plain.get_or_create_with("mqtt", Some(3))).unwrap().partitions.len(), 3);
+        check("new");
+    });
+}
+
+#[test]
+fn any_broker_answers_operators_after_the_upgrade() {
+    simulate(1, |_| {
+        let mut site = Site::start(&[Kind::Old, Kind::Plain, Kind::Mqtt]);
+        pause(2000);
+        let why = |member: &Member| member.broker.broker().check_mqtt().unwrap_err().to_string();
+        assert_eq!(why(&site.members[2]), "MQTT needs an upgrade of broker 1");
+        assert!(refuses(&site.members[2].broker));
+        site.members.remove(0);
+        let mut lamp = resume(site.active());
+        assert_eq!(why(&site.members[0]), "broker 3 serves MQTT");
+        lamp.publish(&Message::retained("state", "on", 1));
+        let plain = site.members[0].broker.broker();
+        let retained = OperatorCall::Retained("#".into(), Paging { after: None, limit: 5 });
+        assert_eq!(site.run(plain.operate(retained)).unwrap()["items"][0]["payload"], "on");
+        let kick = OperatorCall::Kick(SessionName { user: "ANONYMOUS".into(), client_id: "lamp".into() });
+        site.run(plain.operate(kick.clone())).unwrap();
+        assert_eq!(lamp.receive(), Got::Disconnect(0x98));
+        assert_eq!(site.run(plain.operate(kick)).unwrap_err().to_string(), "\"lamp\" is not connected");
+        assert!(site.run(plain.delete(plain.topics().named(MQTT_STATE_TOPIC).unwrap().id)).is_err());
+    });
+}
+
+#[test]
+fn a_schema_counts_as_soon_as_any_broker_has_registered_it() {
+    simulate(1, |_| {
+        let site = Site::start(&[Kind::Mqtt, Kind::Plain]);
+        validate(site.active(), &[IDS]);
+        let mut client = connect(site.active(), "c");
+        assert_eq!(client.try_publish(&Message::new("a", OTHER, 1)), 0x99);
+        let other = &site.members[1].broker;
+        other.call_registry("PUT", "/config", r#"{"compatibility":"NONE"}"#.into());
+        site.members[0].host.set_answer_delay(Duration::from_millis(150));
+        other.register("mqtt-value", "AVRO", r#""string""#);
+        assert_eq!(client.try_publish(&Message::new("a", OTHER, 1)), 0);
+    });
+}
+
+#[test]
+fn a_message_before_connack_does_not_overtake_its_session() {
+    simulate(1, |_| {
+        let mut site = Site::start(&[Kind::Mqtt; 2]);
+        resume(site.active()).disconnect();
+        let first = site.remove_active();
+        // With these wills, the journal needs an upload.
+        first.host.set_object_delay(Duration::from_secs(2));
+        first.host.set_answer_delay(Duration::from_millis(50));
+        let will = Some(Message::new("plants/p/machines/1", vec![b'w'; 50_000], 1));
+        let dial = |hello: Hello| Client::dial(first.broker.mqtt_address(), &hello);
+        let _others = ["a", "b", "c"].map(|id| dial(Hello { will: will.clone(), ..Hello::new(id) }));
+        pause(150);
+        let (mut early, message) = (dial(Hello::persistent("lamp")), Message::new("once", "", 2));
+        early.send_message(&message);
+        pause(300);
+        first.host.disconnect();
+        let mut lamp = resume(site.active());
+        lamp.send_message(&Message { is_duplicate: true, ..message });
+        assert_eq!(lamp.receive(), Got::Ack(PUBREC, 1, 0));
+        assert_eq!(records(site.active(), "mqtt").len(), 1);
+    });
+}
+
+#[test]
+fn a_takeover_waits_for_the_bucket() {
+    simulate(1, |_| {
+        let mut site = Site::start(&[Kind::Mqtt; 2]);
+        let (first, message) = (site.remove_active(), Message::new("once", vec![b'x'; 70_000], 2));
+        let mut lamp = resume(&first.broker);
+        lamp.send_message(&message);
+        assert_eq!(lamp.receive(), Got::Ack(PUBREC, 1, 0));
+        site.members[0].host.set_reaches_bucket(false);
+        first.host.disconnect();
+        pause(40_000);
+        assert!(site.members[0].broker.broker().check_mqtt().is_err());
+        site.members[0].host.set_reaches_bucket(true);
+        resume(site.active()).publish(&Message { is_duplicate: true, ..message });
+        assert_eq!(records(site.active(), "mqtt").len(), 1);
+    });
+}
+
+#[test]
+fn a_broker_that_cannot_build_its_index_leaves_mqtt_to_another() {
+    simulate(1, |_| {
+        let mut site = Site::start(&[Kind::Mqtt]);
+        resume(site.active()).publish(&Message::retained("state", "on", 1));
+        site.join(Kind::Timeless);
+        let broken = Arc::as_ptr(site.members[1].broker.broker()).addr();
+        let name = format!("ottla-mqtt-index-{}-{broken:x}-1", std::process::id());
+        let _obstacle = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempfile().unwrap();
+        site.remove_active();
+        pause(2000);
+        assert!(refuses(&site.members[0].broker));
+        site.join(Kind::Mqtt);
+        let mut client = subscriber(site.active(), "c", "state", 1);
+        client.expect(&["on"]);
+        pause(12_000);
+        client.ping();
+    });
+}

@@ -1,0 +1,52 @@
+//! The shards that one broker must own together, because its MQTT server needs all their logs.
+//!
+//! Each broker with MQTT stores an offer: the shards that it would need. All brokers choose the same offer from the roster.
+//! The choice only steers the shards. Their tenures decide who may write.
+
+use std::convert::Infallible;
+
+use ottla_storage::Shard;
+
+use crate::{
+    meta::{BrokerRow, Condition, Lost, Roster, ShardSet},
+    shared::{Incarnation, Shared},
+};
+
+impl Roster {
+    /// The broker that should own the shards of its offer, whatever the balance says. It is the one that lacks the fewest. So the
+    /// choice holds while they move, and a broker that has them all keeps them.
+    pub(crate) fn together(&self) -> Option<(i32, ShardSet)> {
+        // Version 0.2.0 would not hand its shards over.
+        if !self.brokers.iter().all(|row| row.answers_calls) {
+            return None;
+        }
+        let owner = |shard: &Shard| self.shards.get(shard.index()).and_then(|it| it.0);
+        let lacking =
+            |row: &&BrokerRow| row.together.iter().filter(|it| owner(it) != Some(row.incarnation)).count();
+        let is_candidate = |row: &&BrokerRow| {
+            !row.together.is_empty() && !matches!(row.condition, Condition::Withdrawn | Condition::Stopping)
+        };
+        self.brokers.iter().filter(is_candidate).min_by_key(lacking).map(|row| (row.node.id, row.together))
+    }
+}
+
+/// Stores this broker's offer, and tells the engine when the choice changes.
+pub(super) async fn offer(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    let (mut offers, mut rosters) = (shared.together.subscribe(), incarnation.roster.subscribe());
+    let (mut stored, mut chosen) = (ShardSet::EMPTY, None);
+    loop {
+        let offered = *offers.borrow_and_update();
+        if std::mem::replace(&mut stored, offered) != offered {
+            incarnation.meta.offer_together(offered).await?;
+        }
+        let choice = rosters.borrow_and_update().together();
+        if std::mem::replace(&mut chosen, choice) != choice {
+            shared.view.send_modify(|_| ());
+        }
+        tokio::select! {
+            biased;
+            _ = offers.changed() => {}
+            _ = rosters.changed() => {}
+        }
+    }
+}
