@@ -24,8 +24,9 @@ impl Context {
             return;
         }
         let settings = self.broker().settings();
-        let named =
-            client_id.and_then(named_zone).or_else(|| settings.cluster.zone_networks.zone_of(self.peer.ip()));
+        let of_network = settings.cluster.zone_networks.zone_of(self.peer.ip());
+        let counts = settings.cluster.reads_zones_in_client_ids || of_network.is_some();
+        let named = client_id.filter(|_| counts).and_then(named_zone).or(of_network);
         let named = named.filter(|_| settings.cluster.bucket.is_some());
         let mut known = self.session.named_zone.borrow_mut();
         if known.as_deref() != named {

@@ -200,6 +200,10 @@ impl Cluster for Shared {
         self.relay_deletion(log, before)
     }
 
+    fn lacks_first_batch(&self, log: LogId, header: &BatchHeader) -> bool {
+        write::lacks_first_batch(self, &self.state.lock(), log, header)
+    }
+
     fn producers_at_leader(&self, log: LogId) -> BoxFuture<Result<LogProducers, AppendError>> {
         self.ask_for_producers(log)
     }

@@ -14,7 +14,10 @@ use std::{
 
 use bytes::Bytes;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, ProducerInstance, crc::crc32c};
-use tokio::sync::{mpsc, watch};
+use tokio::{
+    sync::{mpsc, watch},
+    time::{Instant, sleep},
+};
 
 use crate::{
     Admission, AppendError, BoxFuture, OffsetKey, OffsetRow, OpenTransaction, PeerCall, PeerError,
@@ -193,6 +196,14 @@ pub struct PendingOffsets {
     pub rows: Vec<OffsetRow>,
 }
 
+/// Waits up to 2 s while a batch [is early](Cluster::lacks_first_batch). A relay usually needs less than one.
+pub async fn wait_while_early(mut is_early: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(2);
+    while is_early() && Instant::now() < deadline {
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
 /// The idempotent producers of a log, and its open transactions.
 pub type LogProducers = (Vec<ProducerEntry>, Vec<OpenTransaction>);
 
@@ -254,6 +265,9 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
         log: LogId,
         before: Option<Offset>,
     ) -> BoxFuture<Result<Offset, AppendError>>;
+
+    /// Whether this broker leads a log, and would accept this batch although a relay may still bring its producer's first one.
+    fn lacks_first_batch(&self, log: LogId, header: &BatchHeader) -> bool;
 
     /// Asks the leader of a log for its producers.
     fn producers_at_leader(&self, log: LogId) -> BoxFuture<Result<LogProducers, AppendError>>;

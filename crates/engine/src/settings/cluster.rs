@@ -15,6 +15,8 @@ pub struct ClusterSettings {
     pub uses_instance_role: bool,
     /// `broker.rack`.
     pub zone: Option<String>,
+    /// `cluster.zone.client.ids`.
+    pub reads_zones_in_client_ids: bool,
     /// `cluster.zone.networks`.
     pub zone_networks: ZoneNetworks,
     /// `cluster.zone.reads`.
@@ -37,6 +39,7 @@ impl ClusterSettings {
             bucket: text("cluster.bucket"),
             uses_instance_role: values.boolean("cluster.bucket.instance.role"),
             zone: text("broker.rack"),
+            reads_zones_in_client_ids: values.boolean("cluster.zone.client.ids"),
             zone_networks: text("cluster.zone.networks")
                 .and_then(|it| ZoneNetworks::parse(&it))
                 .unwrap_or_default(),

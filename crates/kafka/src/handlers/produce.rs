@@ -33,7 +33,7 @@ use ottla_records::{
     BatchError, BatchHeader, Compression, ProduceLimits, RecordBatch, RecordFault, TopicId,
     convert::ConvertError, invalid_records,
 };
-use ottla_storage::{AppendError, Appended, Ticket};
+use ottla_storage::{AppendError, Appended, Ticket, wait_while_early};
 
 use self::convert::Conversion;
 pub(crate) use self::parts::Parts;
@@ -85,12 +85,15 @@ struct Started {
 }
 
 pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
-    if !context.broker().may_lack_topics(|topics| has_unknown(topics, call, &request)) {
+    if !context.broker().may_lack_topics(|topics| has_unknown(topics, call, &request))
+        && !is_early(context, call, &request)
+    {
         return handle_known(context, call, request);
     }
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
         context.broker().look_for_topics(|topics| has_unknown(topics, call, &request)).await;
+        wait_while_early(|| is_early(&context, call, &request)).await;
         match handle_known(&context, call, request)? {
             Reply::First(reply) => reply.await,
             reply => Ok(reply),
@@ -101,13 +104,33 @@ pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> 
 /// Whether the request has a partition that these topics lack.
 fn has_unknown(topics: &Topics, call: Call, request: &ProduceRequest) -> bool {
     let is_unknown = |data: &TopicProduceData| {
-        let topic = match call.version {
-            BY_ID_FROM.. => topics.with_id(TopicId(data.topic_id.into())),
-            _ => topics.named(&data.name),
-        };
-        topic.is_none_or(|topic| data.partition_data.iter().any(|it| topic.partition(it.index).is_none()))
+        topic_of(topics, call, data)
+            .is_none_or(|topic| data.partition_data.iter().any(|it| topic.partition(it.index).is_none()))
     };
     request.topic_data.iter().any(is_unknown)
+}
+
+fn topic_of<'a>(topics: &'a Topics, call: Call, data: &TopicProduceData) -> Option<&'a Arc<Topic>> {
+    match call.version {
+        BY_ID_FROM.. => topics.with_id(TopicId(data.topic_id.into())),
+        _ => topics.named(&data.name),
+    }
+}
+
+/// Whether a batch of a client with a zone could overtake its producer's first one, which another broker is relaying.
+fn is_early(context: &Context, call: Call, request: &ProduceRequest) -> bool {
+    let cluster = context.session.named_zone.borrow().as_ref().and_then(|_| context.broker().cluster());
+    let Some(cluster) = cluster else { return false };
+    let topics = context.broker().topics();
+    let is_early = |data: &TopicProduceData, partition: &PartitionProduceData| {
+        let Records::Bytes(records) = &partition.records else { return None };
+        let log = topic_of(&topics, call, data)?.partition(partition.index)?;
+        Some(cluster.lacks_first_batch(log.id(), &BatchHeader::parse(records).ok()?))
+    };
+    request
+        .topic_data
+        .iter()
+        .any(|data| data.partition_data.iter().any(|it| is_early(data, it) == Some(true)))
 }
 
 fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {

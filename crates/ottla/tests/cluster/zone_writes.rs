@@ -90,6 +90,13 @@ fn large_batches_stay_in_their_zones() {
     let refused = connect(0, "zone=none").call(9, &request(3, far, 0));
     assert_eq!(refused.responses[0].partition_responses[0].error_code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     check_stand_in(connect(0, CLIENT_IDS[0]), far, batches.into());
+
+    // A new producer changes from a relay to the leader while its first batch is pending.
+    let [mut relay, mut leader] =
+        [0, leaders(0)[far as usize] as usize - 1].map(|it| connect(it, CLIENT_IDS[0]));
+    let first = relay.send(9, &request(4, far, 0));
+    let answers = [leader.call(9, &request(4, far, 1)), relay.receive(first)];
+    assert_eq!(answers.map(|it| it.responses[0].partition_responses[0].error_code), [ErrorCode::NONE; 2]);
 }
 
 /// Sends the other requests for a leader to the broker that stands in for it. The partition ends at `end`.

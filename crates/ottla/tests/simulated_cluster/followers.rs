@@ -106,6 +106,9 @@ fn a_consumer_reads_in_its_rack_while_the_follower_can_serve_it() {
             assert_eq!(fetch(leader, other, 0), (NONE, -1, 1));
             assert_eq!(fetch(follower, other, 0), (ErrorCode::NOT_LEADER_OR_FOLLOWER, -1, 0));
         }
+        // By default, a zone in the client id means nothing.
+        let mut named = follower.kafka.client().named(["zone=a", "zone=b"][id(follower) as usize - 1]);
+        assert_eq!(outcome(named.call(12, &request("", 0))).0, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         for member in [leader, follower] {
             assert_eq!(fetch(member, rack, 2), (ErrorCode::OFFSET_OUT_OF_RANGE, -1, 0));
         }
@@ -127,7 +130,7 @@ fn a_consumer_reads_in_its_rack_while_the_follower_can_serve_it() {
 fn a_client_that_names_its_zone_needs_no_leader_and_no_preferred_replica() {
     simulate(1, |_| {
         let site = Site::new();
-        let [leader, follower] = &start(&site, "cluster.zone.replicas=false");
+        let [leader, follower] = &start(&site, "cluster.zone.client.ids=true");
         produce(leader, 10, 10);
         let MetadataResponsePartition { leader_epoch, replica_nodes, .. } = partition(leader);
         assert_eq!((replica_nodes, fetch(leader, zone(follower), 0)), (vec![id(leader)], (NONE, -1, 1)));

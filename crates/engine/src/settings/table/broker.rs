@@ -559,6 +559,8 @@ pub static BROKER: &[Setting] = &[
     broker("cluster.upload.interval.ms", Kind::Long, "250").valid(Valid::AtLeast(1)).doc(
         "How long a broker gathers batches for one object. A shorter time lowers the latency, and costs more requests.",
     ),
+    broker("cluster.zone.client.ids", Kind::Boolean, "false")
+        .doc("Whether a client can name its [zone](../run/zones.md) in its client id. Give all brokers the same value."),
     Setting::new("cluster.zone.networks", Kind::String, None).valid(Valid::ZoneNetworks).doc(
         "The [zones](../run/zones.md) of clients whose client ids name none, such as `10.0.0.0/20=a`. Give all brokers the same value.",
     ),

@@ -240,6 +240,7 @@ mod tests {
             "cluster.deletion.delay.ms",
             "cluster.inline.bytes.per.second",
             "cluster.upload.interval.ms",
+            "cluster.zone.client.ids",
             "cluster.zone.networks",
             "cluster.zone.reads",
             "cluster.zone.replicas",

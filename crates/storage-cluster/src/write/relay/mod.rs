@@ -21,7 +21,10 @@ use std::time::Duration;
 use ottla_storage::{AppendError, PeerService};
 
 pub(super) use self::queue::RelayQueue;
-pub(crate) use self::{receiver::serve_relays, sender::relay_batches};
+pub(crate) use self::{
+    receiver::{lacks_first_batch, serve_relays},
+    sender::relay_batches,
+};
 use crate::{
     format::relayed::{WriteAnswer, WriteCall},
     shared::Shared,

@@ -3,20 +3,15 @@
 //! Calls proceed side by side, with two exceptions. A call appends after the earlier calls of its relay that share a log with
 //! it. And downloads get their memory in the order of their calls, so no call waits for memory that a later one holds.
 
-use std::{
-    collections::{BTreeSet, HashSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use ottla_records::{BatchHeader, LogId, Sequence, crc::crc32c};
-use ottla_storage::{AppendError, Budget, PeerCall, PeerService, Reservation, Stamp, Ticket, as_own_holder};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, timeout},
+use ottla_storage::{
+    AppendError, Budget, PeerCall, PeerService, Reservation, Stamp, Ticket, as_own_holder, wait_while_early,
 };
+use tokio::{sync::watch, time::timeout};
 
 use super::{ANSWER_MAX, admin};
 use crate::{
@@ -27,9 +22,6 @@ use crate::{
 
 /// A call is refused if its batches are not appended after this time.
 const ADMISSION_MAX: Duration = Duration::from_secs(15);
-/// How long a call waits for a new topic, or for a new producer's first batch. It checks at the interval.
-const EARLY_WAIT_MAX: Duration = Duration::from_secs(2);
-const EARLY_INTERVAL: Duration = Duration::from_millis(10);
 /// More calls than this are refused while the earlier ones are not appended.
 const WAITING_CALLS_MAX: usize = 4096;
 /// A relay with more memory than this broker may add this many bytes to its largest batch.
@@ -186,10 +178,7 @@ async fn admit(
     to_append.wait().await;
     // The bytes are in memory already. But the relay's producers must wait too while this broker is behind.
     shared.wait_for(|state| memory.is_some() || has_room(shared, state, true)).await;
-    let deadline = Instant::now() + EARLY_WAIT_MAX;
-    while is_early(shared, &batches) && Instant::now() < deadline {
-        sleep(EARLY_INTERVAL).await;
-    }
+    wait_while_early(|| is_early(shared, &batches)).await;
     Some((batches.into_iter().map(|(batch, bytes)| append(shared, batch, &bytes)).collect(), memory))
 }
 
@@ -216,19 +205,28 @@ fn with_bytes(batches: Vec<RelayedBatch>, mut download: Bytes) -> Option<Vec<(Re
     batches.into_iter().map(with_bytes).collect()
 }
 
-/// Whether a batch may have come before its topic, or before its producer's first batch. That can be with another relay, if
-/// the client has just changed brokers. A full table of producers is the likelier reason for an unknown one.
+/// Whether a log would accept a later batch of a producer that it does not know. If the client has just changed brokers, the
+/// first one can be with a relay. A full table of producers is the likelier reason, though.
+pub(crate) fn lacks_first_batch(
+    shared: &Shared,
+    state: &StorageState,
+    log: LogId,
+    header: &BatchHeader,
+) -> bool {
+    header.has_sequence()
+        && header.base_sequence != Sequence(0)
+        && state.epoch(log).is_some()
+        && state.producers.epoch(log, header.producer_id).is_none()
+        && state.producers.len() < shared.limits.producers
+        && state.intake.refusals.check(&state.producers, log, header).is_ok()
+}
+
+/// Whether a batch may have come before its topic, or before its producer's first batch.
 fn is_early(shared: &Shared, batches: &[(RelayedBatch, Bytes)]) -> bool {
-    let (state, mut seen) = (shared.state.lock(), HashSet::new());
+    let state = shared.state.lock();
     batches.iter().filter(|(batch, _)| state.epoch(batch.log) == Some(batch.epoch)).any(|(batch, bytes)| {
-        let lacks_first = |header: BatchHeader| {
-            header.has_sequence()
-                && state.producers.epoch(batch.log, header.producer_id).is_none()
-                && seen.insert((batch.log, header.producer_id))
-                && header.base_sequence != Sequence(0)
-                && batch.gap_error.is_none()
-                && state.producers.len() < shared.limits.producers
-        };
+        let lacks_first =
+            |header| batch.gap_error.is_none() && lacks_first_batch(shared, &state, batch.log, &header);
         !state.opened.contains_key(&batch.order_view.unwrap_or(batch.log))
             || BatchHeader::parse(bytes).is_ok_and(lacks_first)
     })
