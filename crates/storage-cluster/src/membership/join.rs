@@ -162,7 +162,10 @@ async fn take_node_id(
         if !is_over && other.heartbeat > heartbeat + 1 {
             return Err(JoinError::NodeId(node.id));
         } else if is_over || since.elapsed() >= DEAD_AFTER {
-            meta.fence(other.incarnation, other.heartbeat).await?;
+            // A full disk refuses each attempt at once.
+            if !meta.fence(other.incarnation, other.heartbeat).await? {
+                sleep(Duration::from_millis(250)).await;
+            }
         } else {
             sleep(Duration::from_millis(100)).await;
         }

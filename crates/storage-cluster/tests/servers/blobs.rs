@@ -54,7 +54,7 @@ async fn every_range_has_the_bytes_of_the_last_upload() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn uploads_are_durable_and_fenced_and_a_full_disk_ends_the_incarnation() {
+async fn uploads_are_durable_and_fenced_and_a_full_disk_fails_only_them() {
     let site = Site::new();
     let observer = site.observer().await;
     observer.sql(&format!("ALTER DATABASE {} SET synchronous_commit = off", site.database)).await;
@@ -81,6 +81,8 @@ async fn uploads_are_durable_and_fenced_and_a_full_disk_ends_the_incarnation() {
     for result in [blobs.put("d", vec![content(9000)]).await, blobs.test("test/2").await] {
         assert_eq!(result.unwrap_err().to_string(), "the disk of the database is full");
     }
+    assert_eq!(blobs.get("a", 0..9).await.unwrap(), content(9));
+    full.meta.close();
     observer.until(LOCKS, "0").await;
     assert_eq!(observer.sql("SELECT key FROM blob ORDER BY key").await, "a b");
 }

@@ -34,8 +34,8 @@ use crate::{
 /// Reads have their own connections, so that consumers and producers do not wait for each other.
 const WRITE_CONNECTIONS: usize = 3;
 const READ_CONNECTIONS: usize = 2;
-/// How long a broker stores no object after it has found the disk full. Retention and deletion can run in this time.
-const FULL_PAUSE: Duration = Duration::from_secs(60);
+/// How long a broker stores no object after it has found the disk full. Each failed attempt leaves dead rows.
+const FULL_PAUSE: Duration = Duration::from_secs(15);
 
 /// [`Objects`] in the database, for the incarnation that has joined last.
 pub struct Blobs {
@@ -135,12 +135,7 @@ impl Objects for Blobs {
 
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
         let session = self.session()?;
-        let stored = self.store(&session, key, pieces).await;
-        // Retention waits for the pending batches of a log, and these wait for space. Only the incarnation's end fails them.
-        if let Err(full @ Failure::DiskFull) = &stored {
-            session.end(Lost(full.to_string().into()));
-        }
-        Ok(stored?)
+        Ok(self.store(&session, key, pieces).await?)
     }
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
