@@ -86,7 +86,11 @@ fn a_queued_message_survives_a_new_route() {
         &Setup { mqtt: Some(MqttConfig { routes, ..config() }), seed: 2, ..setup(&[]) },
     );
     publish(&broker, "d/1", "new");
-    Client::connect(broker.mqtt_address(), &Hello::persistent("s")).expect(&["old", "new"]);
+    // A session that is behind gets no order between partitions.
+    let mut client = Client::connect(broker.mqtt_address(), &Hello::persistent("s"));
+    let mut payloads = [client.take().payload, client.take().payload];
+    payloads.sort();
+    assert_eq!(payloads, [b"new", b"old"]);
 }
 
 #[test]
