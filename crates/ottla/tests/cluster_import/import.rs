@@ -134,8 +134,10 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
     full.set_nonblocking(false).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
     site.await_no_connections();
+    let failed = site.sql("SELECT life FROM broker");
     let mut stuck = site.aim(command.args(import)).stdout(OwnedFd::from(full)).spawn().unwrap();
-    assert!(eventually(|| site.sql("SELECT name FROM topic") == "compacted"));
+    let new_topics = format!("SELECT count(*) FROM topic, broker WHERE life <> {failed}");
+    assert!(eventually(|| site.sql(&new_topics) == "3"));
     let output = site.run(&import, 4);
     stuck.kill().and_then(|()| stuck.wait()).unwrap();
     assert!(output.contains("another import into this cluster is running"), "{output}");
