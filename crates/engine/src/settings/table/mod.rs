@@ -234,6 +234,7 @@ mod tests {
         let own = [
             "admin.password",
             "ssl.key.location",
+            "cluster.balance.interval.ms",
             "cluster.bucket",
             "cluster.bucket.instance.role",
             "cluster.database",
@@ -259,6 +260,7 @@ mod tests {
             "mqtt.topic",
             "mqtt.websocket.origins",
             "queue.waiting.bytes",
+            "registry.listen",
             "schema.registry.url",
             "strict.replication",
             "wal.bypass.bytes",
