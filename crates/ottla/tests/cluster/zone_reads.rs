@@ -13,7 +13,9 @@ const VALUE_BYTES: usize = 200_000;
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_consumer_reads_through_the_broker_of_its_rack() {
-    let mut deployment = Deployment::start_with(3, "128MiB");
+    let mut deployment = Deployment::prepare(3, "128MiB");
+    deployment.arguments = &["--set", "cluster.zone.reads=true"];
+    deployment.start_missing();
     deployment.ask(0, "topic create orders --partitions 3");
     Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let builder = Kafka::builder(deployment.addresses().iter().map(ToString::to_string));

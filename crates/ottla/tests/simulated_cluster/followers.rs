@@ -29,7 +29,11 @@ const NONE: ErrorCode = ErrorCode::NONE;
 fn start(site: &Site, setting: &str) -> [Member; 2] {
     let mut members = [0, 1].map(|at| {
         let options = |node| Options::new(Node { zone: Some(ZONES[at].into()), ..node });
-        site.join(at as i32 + 1, &[&format!("broker.rack={}", ZONES[at]), setting], options)
+        site.join(
+            at as i32 + 1,
+            &[&format!("broker.rack={}", ZONES[at]), "cluster.zone.reads=true", setting],
+            options,
+        )
     });
     thread::park_timeout(Duration::from_secs(2));
     let topic = CreatableTopic {

@@ -4,8 +4,8 @@
 mod changes;
 mod followers;
 mod http;
-mod http_view;
 mod http_admin;
+mod http_view;
 mod kafka;
 mod registry;
 mod site;

@@ -56,8 +56,7 @@ async fn batches_keep_their_order_across_both_ways_and_large_ones_avoid_the_data
     }
     assert_eq!(offsets(tickets).await, Vec::from_iter((0..60).map(Ok)));
     assert_eq!(owner.numbers(log).await, Vec::from_iter(0..60));
-    let in_database =
-        cluster.call_bytes() as usize + owner.storage.metrics().bucket.unwrap().inline_bytes as usize;
+    let in_database = cluster.call_bytes() + owner.storage.metrics().bucket.unwrap().inline_bytes as usize;
     assert!(in_database < LARGE / 2, "{in_database}");
 }
 

@@ -564,7 +564,7 @@ pub static BROKER: &[Setting] = &[
     Setting::new("cluster.zone.networks", Kind::String, None).valid(Valid::ZoneNetworks).doc(
         "The [zones](../run/zones.md) of clients whose client ids name none, such as `10.0.0.0/20=a`. Give all brokers the same value.",
     ),
-    broker("cluster.zone.reads", Kind::Boolean, "true").doc(
+    broker("cluster.zone.reads", Kind::Boolean, "false").doc(
         "Whether leaders send consumers with `client.rack` to a replica in [their zone](../run/zones.md). Give all brokers the same value.",
     ),
     broker("cluster.zone.replicas", Kind::Boolean, "false").doc(
