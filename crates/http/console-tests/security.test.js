@@ -126,7 +126,7 @@ scenario("a reader of one topic can open every page, and sees no other topic", a
   await user.signsIn("guest", "topics/menu");
   await user.sees("green tea");
   const tabs = ["produce", "partitions", "analysis", "history", "settings"].map((it) => `topics/menu/${it}`);
-  for (const route of [...tabs, "topics", "groups", "connections", "memory", "settings", ""]) {
+  for (const route of [...tabs, "topics", "groups", "schemas", "connections", "memory", "settings", ""]) {
     await user.opens(route);
     await user.page.waitForSelector(`[aria-current=page][href="#/${route}"]`);
     await user.sees("Loading…", false);

@@ -15,7 +15,8 @@ use crate::{
     status,
 };
 
-const PREFIX: &str = "/registry";
+/// The console uses the second, because browsers send its cookie only to the API.
+const PREFIXES: [&str; 2] = ["/registry", "/api/v1/registry"];
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// How long a request waits for a broker that is out of touch, and how often it looks. Go's client gives up after ten seconds.
 const CLUSTER_WAIT_MAX: Duration = Duration::from_secs(8);
@@ -24,7 +25,8 @@ const CLUSTER_PAUSE: Duration = Duration::from_millis(100);
 /// The path and the parameters within the registry, if the request is for it.
 pub(crate) fn target<'a>(head: &'a Parts, peer: &Peer) -> Option<&'a str> {
     let whole = head.uri.path_and_query()?.as_str();
-    let below = whole.strip_prefix(PREFIX).filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
+    let below = PREFIXES.iter().find_map(|prefix| whole.strip_prefix(prefix));
+    let below = below.filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
     below.or(peer.is_on_registry_port.then_some(whole))
 }
 

@@ -98,7 +98,7 @@ async function send(url, options) {
     throw new Error("A browser cannot put this name into a URL. Use the command line.");
   }
   // The page's own URL may contain a password, which fetch refuses.
-  const address = new URL(url.startsWith("registry/") ? url : `api/v1/${url}`, location.origin + location.pathname);
+  const address = new URL(`api/v1/${url}`, location.origin + location.pathname);
   // With this header, status 401 does not make the browser ask for a password itself.
   const headers = { ...options.headers, "Ottla-Console": "1" };
   const response = await fetch(address, { ...options, headers }).catch(unreachable);
