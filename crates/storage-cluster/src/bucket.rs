@@ -15,6 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_records::crc::crc32c_append;
 use ottla_storage::{BucketCall, BucketCalls, Budget, Counter, LONG_WAIT, Reservation, report_long_wait};
 use parking_lot::Mutex;
 use tokio::{
@@ -116,14 +117,24 @@ impl Bucket {
     }
 
     /// Uploads batches with their directory, and tries until that succeeds. The same key always gets the same bytes.
+    /// `crc` is the CRC-32C of the batches, if it is known.
     pub(crate) async fn put(
         &self,
         object: ObjectId,
         batches: impl Iterator<Item = Bytes>,
+        crc: Option<u32>,
         directory: &Bytes,
     ) {
-        let pieces: Vec<_> = batches.chain([directory.clone(), Directory::tail(directory)]).collect();
-        while self.try_put(&object.key(), &pieces, usize::MAX).await.is_err() {}
+        let (key, end) = (object.key(), [directory.clone(), Directory::tail(directory)]);
+        // Only the first request has the known CRC. If it were wrong, the store would refuse the object for ever.
+        let known = Mutex::new(crc.map(|crc| end.iter().fold(crc, |crc, piece| crc32c_append(crc, piece))));
+        let pieces: Vec<_> = batches.chain(end).collect();
+        let bytes = pieces.iter().map(Bytes::len).sum();
+        let request = || match known.lock().take() {
+            Some(crc) => self.objects.put_with_crc(&key, pieces.clone(), crc),
+            None => self.objects.put(&key, pieces.clone()),
+        };
+        while self.call(BucketCall::Put, bytes, usize::MAX, request).await.is_err() {}
     }
 
     /// Uploads an object with up to this many attempts.

@@ -99,6 +99,11 @@ pub trait Objects: fmt::Debug + Send + Sync + 'static {
     /// Stores an object, which consists of these pieces. The store refuses it if it is damaged on the way.
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError>;
 
+    /// The same for an object whose CRC-32C is known. A store that takes this checksum need not read the pieces for it.
+    async fn put_with_crc(&self, key: &str, pieces: Vec<Bytes>, _crc: u32) -> Result<(), ObjectError> {
+        self.put(key, pieces).await
+    }
+
     /// Reads a part of an object. The result is shorter if the object ends earlier.
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError>;
 

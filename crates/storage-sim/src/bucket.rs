@@ -9,6 +9,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ottla_records::crc::crc32c_append;
 use ottla_storage::Random;
 use ottla_storage_cluster::objects::{ObjectError, Objects, Revision};
 
@@ -99,6 +100,15 @@ impl Objects for SimHost {
         }
         let bytes = Bytes::from(bytes);
         self.call_bucket(move |objects| drop(objects.insert(key.clone(), bytes.clone()))).await
+    }
+
+    async fn put_with_crc(&self, key: &str, pieces: Vec<Bytes>, crc: u32) -> Result<(), ObjectError> {
+        debug_assert_eq!(
+            crc,
+            pieces.iter().fold(0, |crc, piece| crc32c_append(crc, piece)),
+            "the CRC of {key}"
+        );
+        self.put(key, pieces).await
     }
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {

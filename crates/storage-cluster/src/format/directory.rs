@@ -74,6 +74,12 @@ impl Directory {
         self.runs.last().map_or(0, |(_, run)| run.at + run.len)
     }
 
+    /// The CRC-32C of all runs. `None` if they are so short that reading them is faster.
+    pub(crate) fn crc(&self) -> Option<u32> {
+        (self.size() as usize >= self.runs.len() * JOINED_CRC_MIN)
+            .then(|| self.runs.iter().fold(0, |crc, (_, run)| crc32c_join(crc, run.crc, run.len as usize)))
+    }
+
     /// Adds a run behind the others. Its `at` and `crc` are ignored. It joins the previous run if it continues it.
     pub fn push(&mut self, log: LogId, run: Run, bytes: &[u8]) {
         self.add(log, run, |before| crc32c_append(before, bytes));

@@ -20,10 +20,12 @@ impl Checksum {
 
     /// The header for an object with these pieces.
     pub(super) fn header(self, pieces: &[Bytes]) -> HeaderMap {
-        let crc = || {
-            BASE64_STANDARD
-                .encode(pieces.iter().fold(0, |crc, piece| crc32c_append(crc, piece)).to_be_bytes())
-        };
+        self.header_with_crc(pieces, || pieces.iter().fold(0, |crc, piece| crc32c_append(crc, piece)))
+    }
+
+    /// The same with another source for the CRC-32C of the pieces.
+    pub(super) fn header_with_crc(self, pieces: &[Bytes], crc: impl FnOnce() -> u32) -> HeaderMap {
+        let crc = || BASE64_STANDARD.encode(crc().to_be_bytes());
         let (name, value) = match self {
             Self::Crc32c => ("x-amz-checksum-crc32c", crc()),
             Self::GoogleCrc32c => ("x-goog-hash", format!("crc32c={}", crc())),

@@ -245,6 +245,16 @@ impl Objects for S3 {
         stored.map_err(failed)
     }
 
+    async fn put_with_crc(&self, key: &str, pieces: Vec<Bytes>, crc: u32) -> Result<(), ObjectError> {
+        match self.checksum.get() {
+            Some(Some(checksum)) => {
+                let headers = checksum.header_with_crc(&pieces, || crc);
+                self.put_with(key, pieces, headers).await.map_err(failed)
+            }
+            _ => self.put(key, pieces).await,
+        }
+    }
+
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         self.prefix.get(&self.store, key, range).await
     }

@@ -171,7 +171,7 @@ async fn merge(
         directory.push_checked(*log, placed.run, &bytes[at..at + placed.run.len as usize]);
     }
     let (id, encoded, size) = (incarnation.new_object(), directory.encode(), directory.size());
-    let upload = || shared.bucket.put(id, [bytes.clone()].into_iter(), &encoded);
+    let upload = || shared.bucket.put(id, [bytes.clone()].into_iter(), directory.crc(), &encoded);
     if !job.is_inline && shared.unless_bucket_fails(upload()).await.is_none() {
         incarnation.meta.mark_dead(vec![id]).await?;
         return Ok(false);

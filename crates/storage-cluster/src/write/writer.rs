@@ -94,7 +94,7 @@ pub(super) fn upload_time(
 
 async fn upload(shared: &Shared, mut sealed: Sealed) -> Sealed {
     let directory = sealed.row.directory.clone().unwrap_or_default();
-    shared.bucket.put(sealed.row.id, sealed.batches.pieces(), &directory).await;
+    shared.bucket.put(sealed.row.id, sealed.batches.pieces(), sealed.directory.crc(), &directory).await;
     sealed.row.directory.take_if(|directory| directory.len() > DIRECTORY_COPY_MAX);
     sealed
 }

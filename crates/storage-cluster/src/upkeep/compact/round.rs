@@ -268,7 +268,8 @@ impl Rewrite<'_> {
             horizon: output.horizon,
             ..*last
         };
-        round.shared.bucket.put(row.object, output.into_batches().into_iter(), &directory).await;
+        let crc = output.directory.crc();
+        round.shared.bucket.put(row.object, output.into_batches().into_iter(), crc, &directory).await;
         self.new.push(row);
         Ok(())
     }
