@@ -23,6 +23,7 @@ use crate::{
         unserved, update_features, users, write_txn_markers,
     },
     memory::{ResponseRoom, own_bytes},
+    out_of_touch,
     reply::{Answer, Frame, Reply, RequestError, frame},
     throttle,
 };
@@ -291,6 +292,7 @@ pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Repl
         // Clients send this request first, and may be newer than the broker.
         Err(_) if key == ApiKey::API_VERSIONS => return api_versions::refuse(call),
         Err(RequestError::UnknownApi) => return unserved::refuse(request, call),
+        Err(RequestError::OutOfTouch) => return out_of_touch::answer(context, request),
         Err(error) => return Err(error),
     };
     throttle::start(context, &request.header, request.body.len(), |context| {

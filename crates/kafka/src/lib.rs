@@ -16,8 +16,10 @@ mod errors;
 mod fetch_session;
 mod followers;
 mod handlers;
+mod libraries;
 mod memory;
 mod metrics;
+mod out_of_touch;
 #[cfg(test)]
 mod page;
 mod permissions;

@@ -100,7 +100,15 @@ impl Placement {
 
     /// Whether the client sees a stand-in in place of a log's leader.
     pub(crate) fn hides_leader(&self, log: &Arc<dyn Log>) -> bool {
-        let shard = Shard::of_log(log.id());
+        self.hides_owner(Shard::of_log(log.id()))
+    }
+
+    /// Whether that can be so for any log.
+    pub(crate) fn hides_leaders(&self) -> bool {
+        Shard::all().any(|shard| self.hides_owner(shard))
+    }
+
+    fn hides_owner(&self, shard: Shard) -> bool {
         self.view.leader(shard).node.is_some_and(|node| shown_leader(&self.stand_ins, shard, node) != node)
     }
 

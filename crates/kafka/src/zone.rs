@@ -14,7 +14,7 @@ use crate::{context::Context, placement::Reachable};
 const KEYS: [&str; 5] = ["zone", "ws_az", "warpstream_az", "automq_az", "diskless_az"];
 /// A connection remembers this many bytes of a zone.
 const ZONE_BYTES_MAX: usize = 255;
-const NEEDS_LEADER: &str = "this request needs the partition's true leader, but the client's zone hides it: \
+const NEEDS_LEADER: &str = "this client needs the true leaders of partitions, but its zone hides them: \
     use a client.id that ends in ,zone=none";
 
 impl Context {
@@ -34,6 +34,11 @@ impl Context {
         }
     }
 
+    /// Whether the client has a zone, with or without brokers.
+    pub(crate) fn has_zone(&self) -> bool {
+        self.session.named_zone.borrow().as_ref().is_some_and(|named| !names(named, "none"))
+    }
+
     /// The zone that the client has named, if this broker is in it. The client may then take it for the leader of any partition.
     pub(crate) fn zone(&self) -> Option<Rc<str>> {
         let named = self.session.named_zone.borrow().clone()?;
@@ -48,10 +53,19 @@ impl Context {
     /// Refuses a request that only the true leader can serve, if Metadata would send the client here again and again.
     pub(crate) fn check_finds_leader(&self, log: &Arc<dyn Log>) -> Result<(), (ErrorCode, Option<Str>)> {
         if self.stands_in(log) && self.placement().hides_leader(log) {
-            self.broker().notices().failed("serving a client with a zone", &NEEDS_LEADER);
-            return Err((ErrorCode::INVALID_REQUEST, Some(NEEDS_LEADER.into())));
+            return Err(self.refuse_zone());
         }
         Ok(())
+    }
+
+    /// The same for a client that needs the true leaders of any partitions.
+    pub(crate) fn check_finds_leaders(&self) -> Result<(), (ErrorCode, Option<Str>)> {
+        if self.has_zone() && self.placement().hides_leaders() { Err(self.refuse_zone()) } else { Ok(()) }
+    }
+
+    fn refuse_zone(&self) -> (ErrorCode, Option<Str>) {
+        self.broker().notices().failed("serving a client with a zone", &NEEDS_LEADER);
+        (ErrorCode::INVALID_REQUEST, Some(NEEDS_LEADER.into()))
     }
 
     /// The brokers that can stand in for leaders in the client's zone.

@@ -200,10 +200,6 @@ impl Cluster for Shared {
         self.relay_deletion(log, before)
     }
 
-    fn lacks_first_batch(&self, log: LogId, header: &BatchHeader) -> bool {
-        write::lacks_first_batch(self, &self.state.lock(), log, header)
-    }
-
     fn producers_at_leader(&self, log: LogId) -> BoxFuture<Result<LogProducers, AppendError>> {
         self.ask_for_producers(log)
     }
@@ -214,6 +210,10 @@ impl Cluster for Shared {
 
     fn following(&self, log: LogId) -> Option<Following> {
         self.followed_log(log)
+    }
+
+    fn recall_readers_after(&self, follower: i32, log: LogId) -> bool {
+        self.plan_recall(follower, log)
     }
 
     fn takes_readers(&self, node: i32) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {

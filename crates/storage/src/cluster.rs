@@ -14,10 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, ProducerInstance, crc::crc32c};
-use tokio::{
-    sync::{mpsc, watch},
-    time::{Instant, sleep},
-};
+use tokio::sync::{mpsc, watch};
 
 use crate::{
     Admission, AppendError, BoxFuture, OffsetKey, OffsetRow, OpenTransaction, PeerCall, PeerError,
@@ -196,14 +193,6 @@ pub struct PendingOffsets {
     pub rows: Vec<OffsetRow>,
 }
 
-/// Waits up to 2 s while a batch [is early](Cluster::lacks_first_batch). A relay usually needs less than one.
-pub async fn wait_while_early(mut is_early: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(2);
-    while is_early() && Instant::now() < deadline {
-        sleep(Duration::from_millis(10)).await;
-    }
-}
-
 /// The idempotent producers of a log, and its open transactions.
 pub type LogProducers = (Vec<ProducerEntry>, Vec<OpenTransaction>);
 
@@ -266,9 +255,6 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
         before: Option<Offset>,
     ) -> BoxFuture<Result<Offset, AppendError>>;
 
-    /// Whether this broker leads a log, and would accept this batch although a relay may still bring its producer's first one.
-    fn lacks_first_batch(&self, log: LogId, header: &BatchHeader) -> bool;
-
     /// Asks the leader of a log for its producers.
     fn producers_at_leader(&self, log: LogId) -> BoxFuture<Result<LogProducers, AppendError>>;
 
@@ -283,6 +269,10 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
 
     /// Asks another broker whether it can serve the readers of this broker's logs now.
     fn takes_readers(&self, node: i32) -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
+
+    /// Has this broker's log begin a new leader epoch when the follower leaves the cluster, which brings its readers back.
+    /// Returns false if it has left already.
+    fn recall_readers_after(&self, follower: i32, log: LogId) -> bool;
 
     /// Offers to lead all logs of these shards, and replaces the earlier offer. The cluster accepts the offer of one broker.
     fn offer_together(&self, shards: &[Shard]);

@@ -40,7 +40,7 @@ pub use capabilities::Capabilities;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use cluster::{
     Cluster, ClusterCall, ClusterView, Endpoint, Following, Leader, LogProducers, Node, PendingOffsets,
-    SHARDS, Shard, Tenure, Versions, wait_while_early,
+    SHARDS, Shard, Tenure, Versions,
 };
 pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;

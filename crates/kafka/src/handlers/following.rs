@@ -136,15 +136,19 @@ pub(super) async fn preferred_replicas(
     let placement = context.placement();
     let followers = Vec::from_iter(logs.map(|log| {
         let (log, replicas) = log?;
-        placement.followers.in_zone(
-            rack,
-            log,
-            context.identity.node_id,
-            placement.replication_factor(replicas),
-        )
+        placement
+            .followers
+            .in_zone(rack, log, context.identity.node_id, placement.replication_factor(replicas))
+            .map(|node| (node, log))
     }));
-    let nodes = BTreeSet::from_iter(followers.iter().flatten().copied());
+    let nodes = BTreeSet::from_iter(followers.iter().flatten().map(|(node, _)| *node));
     let willing =
         join_all(nodes.into_iter().map(async |node| cluster.takes_readers(node).await.then_some(node))).await;
-    followers.into_iter().map(|node| node.filter(|_| willing.contains(&node))).collect()
+    // A recall interrupts the partition's other clients for a moment, so it is only for readers that may need it.
+    let returns = context.returns_to_leader();
+    let name = |(node, log)| {
+        (willing.contains(&Some(node)) && (returns || cluster.recall_readers_after(node, log)))
+            .then_some(node)
+    };
+    followers.into_iter().map(|follower| follower.and_then(name)).collect()
 }

@@ -33,7 +33,7 @@ use ottla_records::{
     BatchError, BatchHeader, Compression, ProduceLimits, RecordBatch, RecordFault, TopicId,
     convert::ConvertError, invalid_records,
 };
-use ottla_storage::{AppendError, Appended, Ticket, wait_while_early};
+use ottla_storage::{AppendError, Appended, Ticket};
 
 use self::convert::Conversion;
 pub(crate) use self::parts::Parts;
@@ -85,15 +85,12 @@ struct Started {
 }
 
 pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
-    if !context.broker().may_lack_topics(|topics| has_unknown(topics, call, &request))
-        && !is_early(context, call, &request)
-    {
+    if !context.broker().may_lack_topics(|topics| has_unknown(topics, call, &request)) {
         return handle_known(context, call, request);
     }
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
         context.broker().look_for_topics(|topics| has_unknown(topics, call, &request)).await;
-        wait_while_early(|| is_early(&context, call, &request)).await;
         match handle_known(&context, call, request)? {
             Reply::First(reply) => reply.await,
             reply => Ok(reply),
@@ -115,22 +112,6 @@ fn topic_of<'a>(topics: &'a Topics, call: Call, data: &TopicProduceData) -> Opti
         BY_ID_FROM.. => topics.with_id(TopicId(data.topic_id.into())),
         _ => topics.named(&data.name),
     }
-}
-
-/// Whether a batch of a client with a zone could overtake its producer's first one, which another broker is relaying.
-fn is_early(context: &Context, call: Call, request: &ProduceRequest) -> bool {
-    let cluster = context.session.named_zone.borrow().as_ref().and_then(|_| context.broker().cluster());
-    let Some(cluster) = cluster else { return false };
-    let topics = context.broker().topics();
-    let is_early = |data: &TopicProduceData, partition: &PartitionProduceData| {
-        let Records::Bytes(records) = &partition.records else { return None };
-        let log = topic_of(&topics, call, data)?.partition(partition.index)?;
-        Some(cluster.lacks_first_batch(log.id(), &BatchHeader::parse(records).ok()?))
-    };
-    request
-        .topic_data
-        .iter()
-        .any(|data| data.partition_data.iter().any(|it| is_early(data, it) == Some(true)))
 }
 
 fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
@@ -290,7 +271,14 @@ impl Producing {
         let outcome = match self.check(topic, partition) {
             Ok((topic, batch)) => {
                 let (handle, limits) = (&context.broker_handle, context.broker_handle.limits(topic));
-                match handle.append(topic, partition.index, batch, &limits, self.lock(), reach(context)) {
+                match handle.append(
+                    topic,
+                    partition.index,
+                    batch,
+                    &limits,
+                    self.lock(),
+                    reach(context, topic, partition.index),
+                ) {
                     Err(ProduceError::Unvalidated) => return None,
                     appended => appended.map_err(|error| self.refuse(batch, &limits, &error)),
                 }
@@ -358,7 +346,7 @@ impl Producing {
         if batch.len() > records.len() {
             context.broker_handle.ready(batch.len()).await;
         }
-        let append = match reach(context) {
+        let append = match reach(context, topic, partition.index) {
             Reach::Led => BrokerHandle::append_validated,
             Reach::Anywhere => BrokerHandle::append_anywhere,
         };
@@ -410,8 +398,11 @@ impl Producing {
 }
 
 /// Only a client of this broker's zone has its batches relayed. Any other one must look for the leader.
-fn reach(context: &Context) -> Reach {
-    if context.zone().is_some() { Reach::Anywhere } else { Reach::Led }
+///
+/// A client whose zone has just lost its brokers comes to the leader, but must not overtake its relayed batches either.
+fn reach(context: &Context, topic: &Topic, partition: i32) -> Reach {
+    let leads = || topic.partition(partition).is_some_and(|log| context.broker().leads(log));
+    if context.zone().is_some() || (context.has_zone() && leads()) { Reach::Anywhere } else { Reach::Led }
 }
 
 fn reply(call: Call, acks: i16, started: Vec<Started>) -> Result<Reply, RequestError> {

@@ -5,6 +5,7 @@ use std::{thread, time::Duration};
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{
+        api_versions::ApiVersionsRequest,
         create_topics::{CreatableTopic, CreateTopicsRequest},
         fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic},
         list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
@@ -26,7 +27,7 @@ const ZONES: [&str; 2] = ["a", "b"];
 const NONE: ErrorCode = ErrorCode::NONE;
 
 /// Starts a broker in each zone. Returns the leader of the topic `orders`, and the other broker.
-fn start(site: &Site, setting: &str) -> [Member; 2] {
+pub(super) fn start(site: &Site, setting: &str) -> [Member; 2] {
     let mut members = [0, 1].map(|at| {
         let options = |node| Options::new(Node { zone: Some(ZONES[at].into()), ..node });
         site.join(
@@ -52,7 +53,7 @@ fn id(member: &Member) -> i32 {
     member.kafka.broker().settings().node_id
 }
 
-fn zone(member: &Member) -> &'static str {
+pub(super) fn zone(member: &Member) -> &'static str {
     ZONES[id(member) as usize - 1]
 }
 
@@ -165,4 +166,34 @@ fn a_client_that_names_its_zone_needs_no_leader_and_no_preferred_replica() {
         let ends = client.call(4, &OffsetForLeaderEpochRequest { topics, ..Default::default() });
         assert_eq!(ends.topics[0].partitions[0].end_offset, 3);
     });
+}
+
+#[test]
+fn a_consumer_gets_a_follower_only_with_a_way_back() {
+    for (software, version, is_sent, is_recalled) in
+        [("kgo", 12, true, true), ("sarama", 11, true, false), ("", 11, false, false)]
+    {
+        simulate(1, move |_| {
+            let site = Site::new();
+            let [leader, follower] = &start(&site, "cluster.zone.replicas=true");
+            produce(leader, 1, 10);
+            let (mut client, before) = (leader.kafka.client(), partition(leader).leader_epoch);
+            let hello = ApiVersionsRequest {
+                client_software_name: software.into(),
+                client_software_version: "1".into(),
+                ..Default::default()
+            };
+            if !software.is_empty() {
+                client.call(3, &hello);
+            }
+            let expected = if is_sent { (NONE, id(follower), 0) } else { (NONE, -1, 1) };
+            assert_eq!(outcome(client.call(version, &request(zone(follower), 0))), expected);
+
+            follower.host.set_reaches_database(false);
+            until(|| leader.cluster().view().nodes.len() == 1);
+            thread::park_timeout(Duration::from_secs(2));
+            assert_eq!(partition(leader).leader_epoch > before, is_recalled, "{software}");
+            assert_eq!(fetch(leader, zone(follower), 0), (NONE, -1, 1));
+        });
+    }
 }

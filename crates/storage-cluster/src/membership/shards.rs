@@ -70,10 +70,13 @@ pub(super) async fn take(shared: &Shared, incarnation: &Incarnation) -> Result<I
 /// Hands over shards after their pending batches are committed.
 pub(super) async fn hand_over(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let mut rosters = incarnation.roster.subscribe();
+    shared.forget_recalls(&ShardSet::ALL);
     loop {
         let roster = next_roster(&mut rosters).await;
         let wanted = incarnation.wanted.lock().of(&roster, shared.options.node.id);
-        let leaving = shared.state.lock().served.without(&wanted);
+        // `take` claims the recalled shards again, in a new epoch.
+        let staying = wanted.without(&shared.due_recalls(&roster));
+        let leaving = shared.state.lock().served.without(&staying);
         // Without the bucket, pending uploads would not end, and the next owner might not be able to load the shards.
         if leaving.is_empty()
             || (shared.bucket.is_failing() && *shared.stop_phase.borrow() == StopPhase::Serving)
@@ -105,6 +108,7 @@ pub(super) async fn hand_over(shared: &Shared, incarnation: &Incarnation) -> Res
 
 async fn release(shared: &Shared, incarnation: &Incarnation, shards: ShardSet) -> Result<(), Lost> {
     incarnation.meta.release(shards).await?;
+    shared.forget_recalls(&shards);
     let mut state = shared.state.lock();
     shards.iter().for_each(|shard| state.shards[shard.index()] = None);
     drop(state);

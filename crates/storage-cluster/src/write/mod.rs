@@ -21,7 +21,7 @@ mod writer;
 pub(crate) use self::{
     intake::Intake,
     outbox::Outbox,
-    relay::{lacks_first_batch, relay_batches, serve_relays},
+    relay::{relay_batches, serve_relays},
     sequencer::{Answer, Append},
     transactions::follow_transactions,
     writer::{commit_objects, upload_objects},

@@ -34,6 +34,8 @@ pub(super) struct Terms {
     pub(super) epoch: Option<LeaderEpoch>,
     /// The answer if the log lacks the producer's previous batch.
     pub(super) gap_error: Option<AppendError>,
+    /// Whether earlier batches of its producer can be with another relay.
+    pub(super) may_overtake: bool,
     /// Whether it must stay out of the database, which may be in another zone.
     pub(super) must_upload: bool,
 }
@@ -195,6 +197,13 @@ impl Shared {
                 state.intake.refusals.check(&state.producers, log, &header)?
         {
             return Ok((Appended { base_offset, log_start, append_time, duplicate: true }, content.next));
+        }
+        if append.terms.may_overtake
+            && sender.is_some()
+            && state.producers.epoch(log, header.producer_id).is_none()
+            && !state.intake.relay.first_batches.admit(log, &header)
+        {
+            return Err(AppendError::Moved);
         }
         // The batches of an ordered topic must commit in the order of its view. Otherwise the view would have a hole.
         let (queue, answers) = (append.twin.as_ref().map_or(log, |twin| twin.log), content.answers.len());

@@ -173,3 +173,29 @@ async fn a_follower_that_cannot_read_takes_no_readers_for_a_while() {
     sleep(seconds(11)).await;
     assert!(leader.cluster().takes_readers(follower_id).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_a_log_with_readers_at_a_follower_gets_a_new_epoch_when_that_leaves() {
+    for is_killed in [false, true] {
+        let Pair { topic, log, leader, follower, follower_id, .. } = pair(6, options).await;
+        let other = *topic.logs[1..].iter().find(|it| leader.epoch(**it).is_some()).unwrap();
+        let epochs = || [log, other].map(|it| leader.epoch(it));
+        let before = epochs();
+        assert!(leader.cluster().recall_readers_after(follower_id, log));
+        leader.write(log, batch(1, LARGE)).await.unwrap();
+        sleep(seconds(5)).await;
+        assert_eq!(epochs(), before);
+
+        if is_killed {
+            follower.host.kill();
+        } else {
+            follower.storage.close().await.unwrap();
+        }
+        assert!(within(seconds(2), async || leader.epoch(log) > before[0]).await);
+        let renewed = leader.epoch(log);
+        assert!(!leader.cluster().recall_readers_after(follower_id, log));
+        sleep(seconds(5)).await;
+        assert_eq!(epochs(), [renewed, before[1]]);
+        assert_eq!(leader.numbers(log).await, [1]);
+    }
+}

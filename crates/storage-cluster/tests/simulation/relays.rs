@@ -88,10 +88,29 @@ async fn no_batch_overtakes_a_lost_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_second_batch_waits_for_the_first_one_from_another_relay() {
-    let (_, _, [_owner, old, new], log) = brokers().await;
-    let tickets = [old.append_anywhere(log, sequenced(0, LARGE)), new.append_anywhere(log, sequenced(1, 8))];
-    assert_eq!(offsets(tickets).await, [Ok(0), Ok(1)]);
+async fn no_batch_overtakes_the_first_one_at_another_relay() {
+    for is_direct in [false, true] {
+        let (_, _, [owner, old, new], log) = brokers().await;
+        let next = if is_direct { &owner } else { &new };
+        let send = |sequence| next.append_anywhere(log, sequenced(sequence, 8));
+        old.host.set_object_delay(seconds(3));
+        let first = old.append_anywhere(log, sequenced(0, LARGE));
+        assert_eq!(offsets([1, 2].map(send)).await, vec![Err(AppendError::Moved); 2]);
+        assert_eq!(offsets([first]).await, [Ok(0)]);
+        assert_eq!(offsets([1, 2].map(send)).await, [Ok(1), Ok(2)]);
+        assert_eq!(owner.numbers(log).await, [0, 1, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_forgotten_producer_goes_on_after_one_retry() {
+    for pause in [millis(100), seconds(60)] {
+        let (_, _, [_owner, relay], log) = brokers().await;
+        let send = |sequence| relay.append_anywhere(log, sequenced(sequence, 8));
+        assert_eq!(offsets([40, 41].map(send)).await, vec![Err(AppendError::Moved); 2]);
+        sleep(pause).await;
+        assert_eq!(offsets([40, 41].map(send)).await, [Ok(0), Ok(1)]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

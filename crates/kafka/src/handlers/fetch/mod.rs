@@ -19,7 +19,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
-    EncodeError, ErrorCode, Records,
+    ApiKey, EncodeError, ErrorCode, Records,
     messages::fetch::{
         AbortedTransaction, EpochEndOffset, FetchPartition, FetchRequest, FetchResponse,
         FetchableTopicResponse, PartitionData,
@@ -114,7 +114,7 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
     };
     let readable = Readable::of(call.version);
     let mut slots = resolve(&context, &request, &fetching);
-    assign_roles(&context, &request.rack_id, &fetching, &mut slots).await;
+    assign_roles(&context, call, &request.rack_id, &fetching, &mut slots).await;
     // A negative value from the client means 0.
     let mut wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let broker = context.broker();
@@ -242,7 +242,7 @@ fn resolve(context: &Context, request: &FetchRequest, fetching: &Fetching) -> Ve
 }
 
 /// Decides for each log whether this broker reads it, refuses it, or names a broker in the client's rack.
-async fn assign_roles(context: &Context, rack: &str, fetching: &Fetching, slots: &mut [Slot]) {
+async fn assign_roles(context: &Context, call: Call, rack: &str, fetching: &Fetching, slots: &mut [Slot]) {
     let offsets = || fetching.partitions.iter().map(|wanted| Offset(wanted.from.fetch_offset));
     let (is_near, mut followed) = (is_near(context, rack), FollowedLogs::default());
     if is_near {
@@ -267,7 +267,8 @@ async fn assign_roles(context: &Context, rack: &str, fetching: &Fetching, slots:
         };
         (slot.log, slot.result.error, slot.stale) = (Err(error), error, false);
     }
-    if is_near || rack.is_empty() {
+    // KafkaJS would wait minutes for a follower that has left, even in a new leader epoch.
+    if is_near || rack.is_empty() || context.may_be_kafkajs(ApiKey::FETCH, call.version) {
         return;
     }
     // Clients believe only the leader that an offset is out of range.

@@ -38,7 +38,7 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
             let batches = split(Batches::new(records.clone()), &mut batches_left)?;
             context
                 .broker_handle
-                .append_copies(topic, partition.index, batches, reach(context))
+                .append_copies(topic, partition.index, batches, reach(context, topic, partition.index))
                 .map_err(|error| refusal(&error))
         };
         let tickets: Vec<_> = data.partition_data.iter().map(|it| (it.index, start(it))).collect();

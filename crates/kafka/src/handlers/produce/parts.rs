@@ -1,11 +1,9 @@
 //! Appends a request in parts while it arrives, and answers for all of them together.
 
 use ottla_protocol::{ErrorCode, messages::produce::ProduceRequest};
-use ottla_storage::wait_while_early;
 
 use super::{
-    NAMED_RECORDS_MAX, Producing, Refusal, Started, convert_and_append, copy, has_unknown, is_early, reply,
-    transaction,
+    NAMED_RECORDS_MAX, Producing, Refusal, Started, convert_and_append, copy, has_unknown, reply, transaction,
 };
 use crate::{
     context::{Call, Context},
@@ -33,7 +31,6 @@ impl Parts {
     ) -> Result<(), RequestError> {
         let Self { call, to_name, .. } = *self;
         context.broker().look_for_topics(|topics| has_unknown(topics, call, &part)).await;
-        wait_while_early(|| is_early(context, call, &part)).await;
         let lock = match transaction::first_sender(&part) {
             Some(sender) => transaction::lock(context, call, &part, sender).await?,
             None => Ok(None),

@@ -64,6 +64,10 @@ async fn try_heartbeat(
     if request.group_id.is_empty() {
         return Err(refusal(ErrorCode::INVALID_REQUEST, "the group id must not be empty"));
     }
+    // Clients report the message of this error to their users, unlike that of a fetch. A member may still leave.
+    if request.member_epoch >= 0 {
+        context.check_finds_leaders()?;
+    }
     let heartbeat = Heartbeat {
         member_id: request.member_id.as_str().into(),
         member_epoch: MemberEpoch(request.member_epoch),

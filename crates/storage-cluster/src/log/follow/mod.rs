@@ -7,6 +7,7 @@
 //! | `link` | the follower's long poll to one leader |
 //! | `queries` | the follower's questions about older records |
 //! | `leader` | the answers to both |
+//! | `recall` | the shards whose readers wait for a follower that has left |
 //! | `wire` | the bytes of the calls |
 //!
 //! Followed logs are not in [`StorageState`](crate::shared::StorageState), so appends and upkeep never see them.
@@ -15,6 +16,7 @@ mod followed;
 mod leader;
 mod link;
 mod queries;
+mod recall;
 mod wire;
 
 use std::{collections::BTreeMap, convert::Infallible, future::ready, sync::Arc, time::Duration};
@@ -30,7 +32,11 @@ use tokio::{
 
 pub(super) use self::wire::Question;
 use self::{followed::Followed, wire::Request};
-use crate::shared::{Shared, StopPhase};
+use crate::{
+    meta::ShardSet,
+    objects::IncarnationId,
+    shared::{Shared, StopPhase},
+};
 
 /// How often both sides look at all their logs. The leader answers a poll after this time at the latest.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,6 +70,8 @@ struct Table {
     failed_at: BTreeMap<i32, Instant>,
     /// Whether each other broker takes this one's readers, and until when that counts.
     consents: BTreeMap<i32, (bool, Instant)>,
+    /// The shards that need a new epoch when each follower leaves.
+    recalls: BTreeMap<IncarnationId, ShardSet>,
 }
 
 /// The callers of [`Shared::follow_log`] whose poll has not been sent.

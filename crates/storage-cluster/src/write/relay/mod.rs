@@ -4,7 +4,8 @@
 //! 2. `sender` *stages* large batches: it uploads them as they are. It then calls their owners. Small batches travel in the call.
 //! 3. `receiver` downloads the staged batches on the owner, and appends them like any others.
 //!
-//! `admin` passes on the other requests that clients send to a leader.
+//! `admin` passes on the other requests that clients send to a leader. `first_batches` keeps the order of a producer that
+//! changes relays before its log knows it.
 //!
 //! Invariants:
 //! - Only the owner's answer acknowledges a batch. No row names a staged object, so its loss costs only a retry.
@@ -12,6 +13,7 @@
 //! - An owner never waits for memory that only another broker can free.
 
 mod admin;
+mod first_batches;
 mod queue;
 mod receiver;
 mod sender;
@@ -21,10 +23,7 @@ use std::time::Duration;
 use ottla_storage::{AppendError, PeerService};
 
 pub(super) use self::queue::RelayQueue;
-pub(crate) use self::{
-    receiver::{lacks_first_batch, serve_relays},
-    sender::relay_batches,
-};
+pub(crate) use self::{receiver::serve_relays, sender::relay_batches};
 use crate::{
     format::relayed::{WriteAnswer, WriteCall},
     shared::Shared,

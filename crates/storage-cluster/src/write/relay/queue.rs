@@ -16,6 +16,7 @@ use ottla_storage::{
 };
 use tokio::{sync::Notify, time::Instant};
 
+use super::first_batches::FirstBatches;
 use crate::{
     format::relayed::{Payload, RelayedBatch},
     shared::{Opened, Shared, StopPhase, StorageState},
@@ -91,6 +92,7 @@ pub(crate) struct RelayQueue {
     inline_bytes: usize,
     pub(crate) staged_bytes: usize,
     next_number: u64,
+    pub(in crate::write) first_batches: FirstBatches,
     /// Wakes the sender.
     pub(super) changed: Arc<Notify>,
 }
@@ -194,7 +196,11 @@ impl Shared {
                 && state.intake.relay.of_queue(order_view.unwrap_or(log.id)).next().is_none()
         };
         if is_own || log.is_deleted.load(Ordering::SeqCst) {
-            let terms = Terms { must_upload: batch.bytes.len() > SMALL_BYTES_MAX, ..Terms::default() };
+            let terms = Terms {
+                may_overtake: true,
+                must_upload: batch.bytes.len() > SMALL_BYTES_MAX,
+                ..Terms::default()
+            };
             return self.append_on_terms(Some(appender), log, batch, terms);
         }
         self.relay(log.id, order_view, batch).unwrap_or_else(|error| {

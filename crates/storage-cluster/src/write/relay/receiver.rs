@@ -7,11 +7,12 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use ottla_records::{BatchHeader, LogId, Sequence, crc::crc32c};
-use ottla_storage::{
-    AppendError, Budget, PeerCall, PeerService, Reservation, Stamp, Ticket, as_own_holder, wait_while_early,
+use ottla_records::{LogId, crc::crc32c};
+use ottla_storage::{AppendError, Budget, PeerCall, PeerService, Reservation, Stamp, Ticket, as_own_holder};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
 };
-use tokio::{sync::watch, time::timeout};
 
 use super::{ANSWER_MAX, admin};
 use crate::{
@@ -22,6 +23,8 @@ use crate::{
 
 /// A call is refused if its batches are not appended after this time.
 const ADMISSION_MAX: Duration = Duration::from_secs(15);
+/// How long a batch waits for its topic, which the relay may know before this broker does.
+const NEW_TOPIC_MAX: Duration = Duration::from_secs(2);
 /// More calls than this are refused while the earlier ones are not appended.
 const WAITING_CALLS_MAX: usize = 4096;
 /// A relay with more memory than this broker may add this many bytes to its largest batch.
@@ -178,7 +181,7 @@ async fn admit(
     to_append.wait().await;
     // The bytes are in memory already. But the relay's producers must wait too while this broker is behind.
     shared.wait_for(|state| memory.is_some() || has_room(shared, state, true)).await;
-    wait_while_early(|| is_early(shared, &batches)).await;
+    let _ = timeout(NEW_TOPIC_MAX, wait_for_topics(shared, &batches)).await;
     Some((batches.into_iter().map(|(batch, bytes)| append(shared, batch, &bytes)).collect(), memory))
 }
 
@@ -205,37 +208,22 @@ fn with_bytes(batches: Vec<RelayedBatch>, mut download: Bytes) -> Option<Vec<(Re
     batches.into_iter().map(with_bytes).collect()
 }
 
-/// Whether a log would accept a later batch of a producer that it does not know. If the client has just changed brokers, the
-/// first one can be with a relay. A full table of producers is the likelier reason, though.
-pub(crate) fn lacks_first_batch(
-    shared: &Shared,
-    state: &StorageState,
-    log: LogId,
-    header: &BatchHeader,
-) -> bool {
-    header.has_sequence()
-        && header.base_sequence != Sequence(0)
-        && state.epoch(log).is_some()
-        && state.producers.epoch(log, header.producer_id).is_none()
-        && state.producers.len() < shared.limits.producers
-        && state.intake.refusals.check(&state.producers, log, header).is_ok()
-}
-
-/// Whether a batch may have come before its topic, or before its producer's first batch.
-fn is_early(shared: &Shared, batches: &[(RelayedBatch, Bytes)]) -> bool {
-    let state = shared.state.lock();
-    batches.iter().filter(|(batch, _)| state.epoch(batch.log) == Some(batch.epoch)).any(|(batch, bytes)| {
-        let lacks_first =
-            |header| batch.gap_error.is_none() && lacks_first_batch(shared, &state, batch.log, &header);
-        !state.opened.contains_key(&batch.order_view.unwrap_or(batch.log))
-            || BatchHeader::parse(bytes).is_ok_and(lacks_first)
-    })
+async fn wait_for_topics(shared: &Shared, batches: &[(RelayedBatch, Bytes)]) {
+    let is_early = |batch: &RelayedBatch| {
+        let state = shared.state.lock();
+        state.epoch(batch.log) == Some(batch.epoch)
+            && !state.opened.contains_key(&batch.order_view.unwrap_or(batch.log))
+    };
+    while batches.iter().any(|(batch, _)| is_early(batch)) {
+        sleep(Duration::from_millis(10)).await;
+    }
 }
 
 fn append(shared: &Shared, batch: RelayedBatch, bytes: &[u8]) -> Ticket {
     let RelayedBatch { log, order_view, epoch, stamp, gap_error, payload } = batch;
     // With the clocks of several relays, the times in a log would go back and forth.
     let stamp = stamp.append_time().map_or(stamp, |_| Stamp::AppendTime(shared.environment.clock.wall()));
-    let terms = Terms { epoch: Some(epoch), gap_error, must_upload: payload.staged_len() > 0 };
+    let terms =
+        Terms { epoch: Some(epoch), gap_error, may_overtake: true, must_upload: payload.staged_len() > 0 };
     shared.append_relayed(log, order_view, bytes, stamp, terms)
 }
