@@ -19,8 +19,36 @@ impl Context {
         names.software.as_ref().is_some_and(|name| RETURNING.iter().any(|it| name.starts_with(it)))
     }
 
+    /// Whether the client ignores another leader in the same leader epoch.
+    pub(crate) fn needs_epoch_for_new_leader(&self) -> bool {
+        let names = self.session.connection.names.lock();
+        names.software.as_deref().zip(names.version.as_deref()).is_some_and(is_librdkafka_2_4_to_2_6)
+    }
+
     /// Whether a request looks like one of KafkaJS, which does not announce its name.
     pub(crate) fn may_be_kafkajs(&self, api: ApiKey, version: i16) -> bool {
         KAFKAJS.contains(&(api, version)) && self.session.connection.names.lock().software.is_none()
+    }
+}
+
+/// Confluent's bindings have the version of their librdkafka, or append it to their own.
+fn is_librdkafka_2_4_to_2_6((software, version): (&str, &str)) -> bool {
+    let version = version.rsplit_once("rdkafka-").map_or(version, |(_, inner)| inner).trim_start_matches('v');
+    (software.contains("rdkafka") || software.starts_with("confluent-kafka-"))
+        && ["2.4.", "2.5.", "2.6."].iter().any(|it| version.starts_with(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_of_librdkafka_counts_and_not_that_of_its_binding() {
+        let python = "confluent-kafka-python";
+        let old = [("librdkafka", "2.4.0"), (python, "2.3.0-rdkafka-2.6.1")];
+        let others =
+            [("librdkafka", "2.40.0"), (python, "2.5.3-rdkafka-2.8.0"), ("apache-kafka-java", "2.5.0")];
+        assert!(old.into_iter().all(is_librdkafka_2_4_to_2_6));
+        assert!(!others.into_iter().any(is_librdkafka_2_4_to_2_6));
     }
 }

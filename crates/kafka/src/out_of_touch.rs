@@ -25,8 +25,10 @@ use crate::{
     reply::{Reply, RequestError, frame},
 };
 
-/// How long a request waits for the database. KafkaJS asks a broker that knows no coordinator for about as long.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+/// How long FindCoordinator waits for the database. KafkaJS asks a broker that knows no coordinator for about as long.
+const FIND_WAIT_MAX: Duration = Duration::from_secs(10);
+/// The same for LeaveGroup, which KafkaJS sends to no other broker. Its requests time out after 30 s.
+const LEAVE_WAIT_MAX: Duration = Duration::from_secs(25);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn answer(context: &Context, request: &RequestFrame) -> Result<Reply, RequestError> {
@@ -41,7 +43,8 @@ pub(crate) fn answer(context: &Context, request: &RequestFrame) -> Result<Reply,
 }
 
 async fn wait_for_database(context: Context, request: RequestFrame) -> Result<Reply, RequestError> {
-    let (broker, deadline) = (context.broker(), Instant::now() + WAIT_MAX);
+    let wait = if request.header.api_key == ApiKey::LEAVE_GROUP { LEAVE_WAIT_MAX } else { FIND_WAIT_MAX };
+    let (broker, deadline) = (context.broker(), Instant::now() + wait);
     let is_ready = || {
         broker.is_in_touch()
             && broker.view().leaders.iter().all(|it| it.node.is_some())

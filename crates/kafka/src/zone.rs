@@ -28,6 +28,8 @@ impl Context {
         let counts = settings.cluster.reads_zones_in_client_ids || of_network.is_some();
         let named = client_id.filter(|_| counts).and_then(named_zone).or(of_network);
         let named = named.filter(|_| settings.cluster.bucket.is_some());
+        // Such a client would wait for a stand-in that has left.
+        let named = named.filter(|_| !self.needs_epoch_for_new_leader());
         let mut known = self.session.named_zone.borrow_mut();
         if known.as_deref() != named {
             *known = named.map(Rc::from);

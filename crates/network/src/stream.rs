@@ -233,6 +233,14 @@ impl Writer {
         }
     }
 
+    /// Has the connection end with a reset when both halves are dropped. Unsent bytes are lost.
+    pub fn reset(self) -> io::Result<()> {
+        match self.0 {
+            Half::Plain(writer) => writer.as_ref().set_zero_linger().map(|()| writer.forget()),
+            Half::Tls(stream) => stream.borrow().get_ref().0.stream.set_zero_linger(),
+        }
+    }
+
     /// Tells the client that nothing follows.
     pub async fn finish(&mut self) {
         if let Half::Tls(stream) = &self.0 {

@@ -34,6 +34,9 @@ use crate::{context::Context, conversion::Conversions, memory::Memory, reply::An
 /// How long the remaining responses may take after the connection has stopped reading.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
 
+/// The kind of [`Fault`] of a request to a broker that has lost its database.
+const OUT_OF_TOUCH: &str = "no database";
+
 /// How long the server waits for slow clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
@@ -137,23 +140,31 @@ async fn exchange(
     let Stream { reader, writer } = stream;
     let queue = Queue::default();
     let mut answers = Answers::new(writer, &queue, limits, context);
-    let mut writing = pin!(as_own_holder(answers.write()));
-    let read = tokio::select! {
-        ended = Requests::new(reader, context, limits).read(&queue) => ended,
-        ended = &mut writing => return ended,
-        () = stopping => Ok(()),
-    };
-    queue.close();
-    if context.session.has_share_sessions.get() {
-        context.share_sessions.end_fetches_of(context.peer);
-    }
-    match read {
-        // Requests that were read before are still answered.
-        Ok(()) | Err(Ended::Misbehaved(_)) => {
-            read.and(timeout(LAST_ANSWERS, writing).await.unwrap_or(Ok(())))
+    let refusal = {
+        let mut writing = pin!(as_own_holder(answers.write()));
+        let read = tokio::select! {
+            ended = Requests::new(reader, context, limits).read(&queue) => ended,
+            ended = &mut writing => return ended,
+            () = stopping => Ok(()),
+        };
+        queue.close();
+        if context.session.has_share_sessions.get() {
+            context.share_sessions.end_fetches_of(context.peer);
         }
-        Err(Ended::Io(_) | Ended::Idle) => read,
-    }
+        // The first request is usually ApiVersions.
+        let is_new = context.session.connection.usage.requests.get() <= 2;
+        match read {
+            Err(refusal @ Ended::Misbehaved(Fault { kind: OUT_OF_TOUCH, .. })) if is_new => refusal,
+            // Requests that were read before are still answered.
+            Ok(()) | Err(Ended::Misbehaved(_)) => {
+                return read.and(timeout(LAST_ANSWERS, writing).await.unwrap_or(Ok(())));
+            }
+            Err(Ended::Io(_) | Ended::Idle) => return read,
+        }
+    };
+    // franz-go takes an orderly close of a new connection for missing SASL, and fails its records. It retries after a reset.
+    answers.into_stream().reset()?;
+    Err(refusal)
 }
 
 /// Why a connection ended.

@@ -8,7 +8,7 @@ use ottla_protocol::{
 use tokio::{task::yield_now, time::Instant};
 
 use super::{
-    Ended, Limits, Pending,
+    Ended, Limits, OUT_OF_TOUCH, Pending,
     input::{Input, TURN_BYTES},
     queue::Queue,
     wide_produce::{self, WHOLE_BYTES_MAX},
@@ -232,6 +232,7 @@ pub(super) fn refused(header: &RequestHeader, error: &RequestError) -> Ended {
     let api = header.api_key.name().unwrap_or("an unknown API");
     let kind = match error {
         RequestError::Unanswered(_) => "a request without an answer",
+        RequestError::OutOfTouch => OUT_OF_TOUCH,
         _ => api,
     };
     let version = header.api_version;

@@ -66,6 +66,10 @@ impl<'a> Answers<'a> {
         }
     }
 
+    pub(super) fn into_stream(self) -> Writer {
+        self.stream
+    }
+
     /// Writes the responses to all requests from the queue.
     pub(super) async fn write(&mut self) -> Result<(), Ended> {
         let requests = self.requests;

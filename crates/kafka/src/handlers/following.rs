@@ -111,6 +111,15 @@ impl Role {
         }
     }
 
+    /// The error for the client. A follower without shards stands in for no leader, and KafkaJS would not look for the next
+    /// one after a storage error.
+    pub(super) fn shown_error(&self, context: &Context, error: ErrorCode) -> ErrorCode {
+        let has_withdrawn = error == ErrorCode::KAFKA_STORAGE_ERROR
+            && matches!(self, Self::Follower(_))
+            && context.broker().view().leaders.iter().all(|it| it.node != Some(context.identity.node_id));
+        if has_withdrawn { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { error }
+    }
+
     /// The leader, if a follower should send its client there after this error. An error would not do, because franz-go
     /// and KafkaJS would stay with the follower.
     pub(super) fn way_back(&self, context: &Context, log: &Arc<dyn Log>, error: ErrorCode) -> Option<i32> {

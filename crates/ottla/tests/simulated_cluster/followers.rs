@@ -165,6 +165,13 @@ fn a_client_that_names_its_zone_needs_no_leader_and_no_preferred_replica() {
         let topics = vec![OffsetForLeaderTopic { topic: "orders".into(), partitions, ..Default::default() }];
         let ends = client.call(4, &OffsetForLeaderEpochRequest { topics, ..Default::default() });
         assert_eq!(ends.topics[0].partitions[0].end_offset, 3);
+
+        follower.host.set_reaches_bucket(false);
+        produce(leader, 40, 100_000);
+        until(|| outcome(client.call(11, &request("", 3))).0 != NONE && follower.shards() == 0);
+        thread::park_timeout(Duration::from_secs(3));
+        assert_eq!(outcome(client.call(11, &request("", 3))).0, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        follower.host.set_reaches_bucket(true);
     });
 }
 

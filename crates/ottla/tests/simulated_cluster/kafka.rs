@@ -198,6 +198,19 @@ fn the_doctor_judges_neither_replicas_nor_disks() {
     shell.check("ottla doctor | tail -1", "All is well.");
 }
 
+/// After an orderly close, franz-go would fail its records. This needs real sockets.
+#[test]
+fn a_broker_that_is_out_of_touch_resets_new_connections() {
+    let site = Site::new();
+    let [member] = site.start();
+    let _behind = site.rejoin_slowly(&member);
+    let mut client = member.kafka.client();
+    client.call(2, &ApiVersionsRequest::default());
+    let _ = client.send(12, &MetadataRequest::default());
+    let ended = std::io::Read::read(&mut client.stream(), &mut [0]);
+    assert_eq!(ended.map_err(|error| error.kind()), Err(std::io::ErrorKind::ConnectionReset));
+}
+
 fn check_refuses(member: &Member) {
     let mut client = member.kafka.client();
     assert_eq!(client.call(2, &ApiVersionsRequest::default()).error_code, ErrorCode::NONE);

@@ -1,5 +1,5 @@
 //! Whole brokers in this process, over the simulated database and bucket of a cluster. A test runs in a simulation,
-//! unless it starts the command line.
+//! unless it starts the command line or needs real sockets.
 
 mod changes;
 mod followers;
@@ -7,5 +7,7 @@ mod http;
 mod http_admin;
 mod http_view;
 mod kafka;
+mod kafkajs;
 mod registry;
+mod relays;
 mod site;

@@ -355,6 +355,7 @@ async fn read(
                 slot.result =
                     PartitionResult { bounds: Some(log.bounds()), preferred, ..PartitionResult::default() };
             }
+            slot.result.error = role.shown_error(context, slot.result.error);
             if let Err(error) = role.check(context, log) {
                 slot.result = PartitionResult { error, ..PartitionResult::default() };
             }
