@@ -559,15 +559,15 @@ pub static BROKER: &[Setting] = &[
     broker("cluster.upload.interval.ms", Kind::Long, "250").valid(Valid::AtLeast(1)).doc(
         "How long a broker gathers batches for one object. A shorter time lowers the latency, and costs more requests.",
     ),
-    broker("cluster.zone.client.ids", Kind::Boolean, "false")
+    broker("cluster.zone.client.ids", Kind::Boolean, "false").dynamic()
         .doc("Whether a client can name its [zone](../run/zones.md) in its client id. Give all brokers the same value."),
-    Setting::new("cluster.zone.networks", Kind::String, None).valid(Valid::ZoneNetworks).doc(
+    Setting::new("cluster.zone.networks", Kind::String, None).valid(Valid::ZoneNetworks).dynamic().doc(
         "The [zones](../run/zones.md) of clients whose client ids name none, such as `10.0.0.0/20=a`. Give all brokers the same value.",
     ),
-    broker("cluster.zone.reads", Kind::Boolean, "false").doc(
+    broker("cluster.zone.reads", Kind::Boolean, "false").dynamic().doc(
         "Whether leaders send consumers with `client.rack` to a replica in [their zone](../run/zones.md). Give all brokers the same value.",
     ),
-    broker("cluster.zone.replicas", Kind::Boolean, "false").doc(
+    broker("cluster.zone.replicas", Kind::Boolean, "false").dynamic().doc(
         "Whether each partition shows a replica in every zone, even if its replication factor is lower. Give all brokers the same value.",
     ),
     Setting::new("compaction.threads", Kind::Int, None).valid(Valid::Between(1, 64)).doc(
