@@ -9,6 +9,7 @@ use std::{
     error::Error,
     rc::Rc,
     sync::Arc,
+    task::{Context, Waker},
 };
 
 use ottla_engine::{BrokerHandle, Topic, partition_for, schemas::ValidationError};
@@ -17,7 +18,10 @@ use ottla_records::{
     BatchBuilder, Compression, LogId, NewRecord, convert::usual_recompression_memory, recompress_produced,
 };
 use ottla_storage::Ticket;
-use tokio::{sync::Notify, task::spawn_local};
+use tokio::{
+    sync::Notify,
+    task::{coop::unconstrained, spawn_local},
+};
 
 use crate::{
     commit::Commit,
@@ -43,6 +47,8 @@ pub(crate) struct Outbox {
     /// The commits of open and appended batches, the oldest first.
     pending: RefCell<VecDeque<Commit>>,
     filled: Notify,
+    /// How many batches have failed.
+    pub(crate) failures: Rc<Cell<u32>>,
     pub(crate) order: RefCell<Order>,
     /// Signals that the batch of a run has its outcome.
     pub(crate) finished: Rc<Notify>,
@@ -100,8 +106,8 @@ impl Unfit {
 
 impl Outbox {
     pub(crate) fn new(handle: Rc<BrokerHandle>, ids: LogIds, term: Rc<Term>) -> Self {
-        let (open, open_bytes, pending, filled, order, finished) = Default::default();
-        Self { handle, ids, term, open, open_bytes, pending, filled, order, finished }
+        let (open, open_bytes, pending, filled, failures, order, finished) = Default::default();
+        Self { handle, ids, term, open, open_bytes, pending, filled, failures, order, finished }
     }
 
     /// Adds a message. Messages with the same key keep their order.
@@ -131,8 +137,15 @@ impl Outbox {
         let (log, mut open) = (self.ids.of(topic.partitions[partition].id()), self.open.borrow_mut());
         // Compression can make a batch a little larger.
         let bytes_max = BATCH_BYTES.min(topic.settings.max_message_bytes as usize / 2);
-        if open.get(&log).is_some_and(|batch| batch.builder.would_be_size(record) > bytes_max) {
-            open.remove(&log).into_iter().for_each(|batch| self.append(batch));
+        if open.get(&log).is_some_and(|batch| batch.builder.would_be_size(record) > bytes_max)
+            && let Some(full) = open.remove(&log)
+        {
+            let commit = full.commit.clone();
+            self.append(full);
+            // That batch may have an earlier message of the same client.
+            if commit.outcome() == Some(false) {
+                return Ok(Run { log, commit, end: 0 });
+            }
         }
         if !open.contains_key(&log) {
             self.check_record(topic, record)?;
@@ -142,6 +155,10 @@ impl Outbox {
         batch.builder.push(record).map_err(|_| Unfit::TooLarge(topic.name.clone()))?;
         self.open_bytes.update(|bytes| bytes + batch.builder.size() - before);
         let run = Run { log, commit: batch.commit.clone(), end: batch.builder.record_count() as i64 };
+        // If the storage refuses a large message, the next one of another client must not fail with it.
+        if batch.builder.size() > bytes_max {
+            open.remove(&log).into_iter().for_each(|batch| self.append(batch));
+        }
         drop(open);
         if self.open_bytes.get() >= OPEN_BYTES_MAX {
             self.flush();
@@ -203,7 +220,8 @@ impl Outbox {
         let (records, finished) =
             (builder.record_count() as i64, self.order.borrow().is_needed.then(|| self.finished.clone()));
         let (ticket, broker) = (self.submit(&topic, partition, builder), self.handle.broker().clone());
-        spawn_local(async move {
+        let failures = self.failures.clone();
+        let mut finishing = Box::pin(unconstrained(async move {
             let appending = async {
                 let (_permit, ticket) = ticket?;
                 Ok::<_, Box<dyn Error>>(ticket.await?.base_offset)
@@ -212,11 +230,16 @@ impl Outbox {
                 Ok(first) => commit.finish_at(first..first.plus(records)),
                 Err(error) => {
                     broker.notices().failed("storing MQTT messages", &error);
+                    failures.update(|count| count.wrapping_add(1));
                     commit.finish(false);
                 }
             }
             finished.inspect(|finished| finished.notify_one());
-        });
+        }));
+        // A refusal must be known before the next message is added.
+        if finishing.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            spawn_local(finishing);
+        }
     }
 
     fn submit(

@@ -382,6 +382,7 @@ fn admit(
         throttle: None,
         has_identifiers: false,
         answers: VecDeque::new(),
+        seen_failures: 0,
         aliases: Vec::new(),
         pause,
         has_paused: false,

@@ -94,6 +94,8 @@ struct Client {
     has_no_local: bool,
     has_identifiers: bool,
     answers: VecDeque<Answer>,
+    /// The failures of the outbox, when it last looked for one among its answers.
+    seen_failures: u32,
     /// The topic of each alias; empty if it has none.
     aliases: Vec<Box<str>>,
     /// The next packet waits for this.

@@ -58,6 +58,10 @@ pub(super) fn check_name(name: &str) -> Result<(), Ending> {
     })
 }
 
+fn not_stored() -> Ending {
+    Ending::Refused(Reason::SERVER_BUSY, "a message cannot be stored".into())
+}
+
 impl Server {
     pub(super) fn check_publish(&self, client: &Identity, name: &str) -> Result<(), Refusal> {
         if (name.starts_with(SYS) && !names::matches(BRIDGE_STATE, name)) || name.starts_with(names::SHARED) {
@@ -75,6 +79,7 @@ impl Server {
 
 impl Client {
     pub(super) fn publish(&mut self, message: &Publish<'_>, packet_len: usize) -> Result<Flow, Ending> {
+        self.check_earlier_messages()?;
         let alias = self.follow_alias(message)?;
         let topic = alias.map_or(message.topic, |at| &self.aliases[at]);
         check_name(topic)?;
@@ -159,16 +164,21 @@ impl Client {
                 && !std::task::ready!(commit.poll(context))
             {
                 self.answers.clear();
-                return Poll::Ready(Err(Ending::Refused(
-                    Reason::SERVER_BUSY,
-                    "a message cannot be stored".into(),
-                )));
+                return Poll::Ready(Err(not_stored()));
             }
             encode::ack(output.after(None), self.version, *kind, *id, *reason);
             self.answers.pop_front();
         }
         self.answers.shrink_to(4);
         Poll::Ready(Ok(()))
+    }
+
+    /// Fails if an earlier message has failed. The client will send that one again, so no later one may be stored before it.
+    fn check_earlier_messages(&mut self) -> Result<(), Ending> {
+        let failures = self.server.outbox.failures.get();
+        let has_failed = std::mem::replace(&mut self.seen_failures, failures) != failures
+            && self.answers.iter().flat_map(|it| &it.after).any(|commit| commit.outcome() == Some(false));
+        if has_failed { Err(not_stored()) } else { Ok(()) }
     }
 
     /// Puts a message into the outbox.
