@@ -88,6 +88,8 @@ pub struct Broker {
     log_levels: OnceLock<Arc<dyn LogLevels>>,
     /// Reaches the MQTT server, if there is one.
     pub(crate) mqtt_calls: OnceLock<mpsc::Sender<MqttCall>>,
+    /// The MQTT routes of this broker, in words.
+    pub(crate) mqtt_routes: OnceLock<String>,
 }
 
 impl Broker {
@@ -161,6 +163,7 @@ impl Broker {
             metrics: Metrics::default(),
             log_levels: OnceLock::new(),
             mqtt_calls: OnceLock::new(),
+            mqtt_routes: OnceLock::new(),
             threads: Mutex::default(),
         })
     }

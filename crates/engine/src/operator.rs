@@ -38,6 +38,8 @@ pub enum OperatorCall {
     DeleteSession(SessionName),
     /// Lists the retained messages that match a filter.
     Retained(String, Paging),
+    /// Describes the MQTT routes of the broker that gets the call, whether or not it is the active one.
+    MqttRoutes,
 }
 
 /// Selects MQTT sessions. The default selects all.
@@ -95,6 +97,7 @@ impl OperatorCall {
         match self {
             Self::Sessions(..) | Self::Session(..) => on_cluster(Operation::Describe),
             Self::DisconnectUser(_) | Self::Kick(_) | Self::DeleteSession(_) => on_cluster(Operation::Alter),
+            Self::MqttRoutes => on_cluster(Operation::DescribeConfigs),
             Self::Retained(..) => (Operation::Read, ResourceKind::Topic, MQTT_STATE_TOPIC),
         }
     }
@@ -106,14 +109,15 @@ impl OperatorCall {
             Self::DisconnectUser(user) => Some(("disconnected a user", vec![user.clone()])),
             Self::Kick(name) => Some(("disconnected an MQTT client", parts(name))),
             Self::DeleteSession(name) => Some(("deleted an MQTT session", parts(name))),
-            Self::Sessions(..) | Self::Session(..) | Self::Retained(..) => None,
+            Self::Sessions(..) | Self::Session(..) | Self::Retained(..) | Self::MqttRoutes => None,
         }
     }
 }
 
 impl Broker {
-    /// Makes the caller the MQTT server that answers calls. Only the first caller gets any.
-    pub fn receive_mqtt_calls(&self) -> mpsc::Receiver<MqttCall> {
+    /// Makes the caller the MQTT server that answers calls. Only the first caller gets any. `routes` describes its routes.
+    pub fn receive_mqtt_calls(&self, routes: String) -> mpsc::Receiver<MqttCall> {
+        let _ = self.mqtt_routes.set(routes);
         let (sender, calls) = mpsc::channel(1);
         let _ = self.mqtt_calls.set(sender);
         calls
@@ -171,6 +175,9 @@ impl Broker {
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
         if let OperatorCall::DisconnectUser(user) = &call {
             return Ok(json!({ "connections": self.disconnect_users(std::slice::from_ref(user)) }));
+        }
+        if let OperatorCall::MqttRoutes = call {
+            return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);
         }
         let other = self.mqtt_node().filter(|node| *node != self.settings().node_id);
         let Some((cluster, node)) = self.cluster().zip(other) else { return self.ask_own_mqtt(call).await };

@@ -21,7 +21,7 @@ use crate::{
     memory::Use,
     outbox::Run,
     page::{Page, PageRequest, read_page},
-    record::Message,
+    record::{Message, Place},
     server::Server,
 };
 
@@ -94,7 +94,7 @@ impl Server {
         let (topics, mut logs, mut hub) =
             (self.broker().topics(), self.logs.borrow_mut(), self.hub.borrow_mut());
         logs.clear();
-        for topic in self.config.routes.topics().into_iter().filter_map(|name| topics.named(name)) {
+        for topic in self.route_history.topics().into_iter().filter_map(|name| topics.named(name)) {
             for log in &topic.partitions {
                 self.term.require(log.id());
                 let id = self.ids.of(log.id());
@@ -126,6 +126,14 @@ impl Server {
         let Some((log, next)) = self.log(id).filter(|(log, next)| *next < log.bounds().last_stable) else {
             return Ok(false);
         };
+        if let Some(position) = self.hub.borrow_mut().positions.get_mut(&id)
+            && !self.route_history.at(Place { log: id, offset: next }).any(|it| it.has_topic(&position.topic))
+        {
+            // The topic has lost its route, so its newer records are not for devices.
+            position.next = log.bounds().last_stable;
+            position.checked_from = position.next;
+            return Ok(false);
+        }
         let page = self.read_new(id, next..log.bounds().last_stable).await?;
         for message in page.items {
             self.dispatch(message, work).await;
@@ -207,7 +215,7 @@ impl Server {
         purpose: Purpose,
     ) -> Result<Page<Message>, ReadError> {
         let (log, _) = self.log(id).ok_or(ReadError::Deleted)?;
-        let (routes, topic) = (self.config.routes.clone(), self.hub.borrow().positions[&id].topic.clone());
+        let (routes, topic) = (self.route_history.clone(), self.hub.borrow().positions[&id].topic.clone());
         let unchecked = match purpose {
             Purpose::Following => Offset(i64::MAX),
             Purpose::Backlog => self.hub.borrow().positions[&id].checked_from,
@@ -224,7 +232,8 @@ impl Server {
         };
         // Otherwise, a permission for one Kafka topic would reach the subscribers of another.
         let is_routed_here = move |message: &Message| {
-            message.place.offset >= unchecked || *routes.topic_of(&message.topic) == topic
+            message.place.offset >= unchecked
+                || routes.at(message.place).any(|it| *it.topic_of(&message.topic) == topic)
         };
         read_page(&log, request, move |record| Message::of(id, record).filter(&is_routed_here)).await
     }

@@ -7,6 +7,7 @@
 //! | `connection` | one client: from packets to calls of the hub, and back |
 //! | `access` | passwords and permissions |
 //! | `routes`, `record` | convert messages to records, and back |
+//! | `route_history` | keeps the records of former routes readable |
 //! | `validation` | checks payloads against their schemas |
 //! | `outbox`, `commit` | gather the messages of all clients into batches, and report when those are durable |
 //! | `follower`, `refill`, `page` | read new records for everybody, and old ones for sessions that are behind |
@@ -39,6 +40,7 @@ mod page;
 mod parking;
 mod record;
 mod refill;
+mod route_history;
 mod routes;
 mod server;
 mod standby;

@@ -52,8 +52,8 @@ impl Server {
                     OperatorCall::Retained(filter, paging) => {
                         self.list_retained(filter, cursor(&paging)?, paging.limit).await
                     }
-                    OperatorCall::DisconnectUser(_) => {
-                        Err(OperatorError::Invalid("this call is not about MQTT".into()))
+                    OperatorCall::DisconnectUser(_) | OperatorCall::MqttRoutes => {
+                        Err(OperatorError::Invalid("this call is not for the MQTT server".into()))
                     }
                 }
             };

@@ -1,20 +1,23 @@
 //! Routes decide the Kafka topic and the key for each MQTT topic.
 
-use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc};
 
 use ottla_mqtt_protocol::names;
 use thiserror::Error;
 
 /// Sends the messages that match a filter to a Kafka topic.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Route {
+    pub(crate) given_filter: String,
+    pub(crate) given_key: Option<String>,
+    /// It has `+` for each named level.
     filter: String,
-    topic: Arc<str>,
+    pub(crate) topic: Arc<str>,
     /// `None` means the whole MQTT topic.
     key: Option<Vec<KeyPart>>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 enum KeyPart {
     Text(String),
     Level(usize),
@@ -41,6 +44,7 @@ pub enum RouteError {
 impl Route {
     /// A route. A level of the filter may be `{NAME}`. That matches like `+`, and the key can use it.
     pub fn new(filter: &str, topic: &str, key: Option<&str>) -> Result<Self, RouteError> {
+        let (given_filter, given_key) = (filter.to_owned(), key.map(str::to_owned));
         let levels = Vec::from_iter(filter.split('/'));
         let names = Vec::from_iter(levels.iter().map(|level| level.strip_prefix('{')?.strip_suffix('}')));
         let filter =
@@ -54,6 +58,8 @@ impl Route {
             return Err(RouteError::Twice(String::from(*twice)));
         }
         Ok(Self {
+            given_filter,
+            given_key,
             filter,
             topic: kafka_topic(topic)?,
             key: key.map(|key| key_parts(key, &names)).transpose()?,
@@ -74,10 +80,10 @@ impl Route {
 }
 
 /// All routes. The first one that matches counts.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Routes {
-    routes: Vec<Route>,
-    default_topic: Arc<str>,
+    pub(crate) routes: Vec<Route>,
+    pub(crate) default_topic: Arc<str>,
 }
 
 impl Routes {
@@ -92,6 +98,10 @@ impl Routes {
     /// The Kafka topics.
     pub fn topics(&self) -> BTreeSet<&Arc<str>> {
         self.routes.iter().map(|route| &route.topic).chain([&self.default_topic]).collect()
+    }
+
+    pub(crate) fn has_topic(&self, topic: &str) -> bool {
+        *self.default_topic == *topic || self.routes.iter().any(|route| *route.topic == *topic)
     }
 
     /// Checks the topic for connects and disconnects. An empty name means none.
@@ -130,6 +140,23 @@ impl Routes {
 
     fn find(&self, name: &str) -> Option<&Route> {
         self.routes.iter().find(|route| names::matches(&route.filter, name))
+    }
+}
+
+impl fmt::Display for Routes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Route { given_filter, given_key, topic, .. } in &self.routes {
+            match given_key {
+                Some(key) => write!(f, "{given_filter:?} to {topic} with the key {key:?}, ")?,
+                None => write!(f, "{given_filter:?} to {topic}, ")?,
+            }
+        }
+        write!(
+            f,
+            "{} to {}",
+            if self.routes.is_empty() { "everything" } else { "the rest" },
+            self.default_topic
+        )
     }
 }
 

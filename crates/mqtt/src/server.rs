@@ -24,6 +24,7 @@ use crate::{
     memory::{Memory, Use},
     outbox::Outbox,
     record::Origin,
+    route_history::RouteHistory,
     routes::Routes,
     standby::{Handover, Standby},
     term::Term,
@@ -122,6 +123,9 @@ pub(crate) struct Stored {
     pub(crate) journal: Arc<Topic>,
     pub(crate) ids: LogIds,
     pub(crate) ends: LogEnds,
+    /// The routes in the journal, and those of this run.
+    pub(crate) saved_routes: Option<RouteHistory>,
+    pub(crate) routes: Arc<RouteHistory>,
 }
 
 impl Mqtt {
@@ -139,22 +143,24 @@ impl Mqtt {
         } else {
             Some(Stored::read(&broker, &config).await?)
         };
-        Ok(Self { config, stored, calls: Arc::new(Mutex::new(broker.receive_mqtt_calls())) })
+        let calls = Arc::new(Mutex::new(broker.receive_mqtt_calls(config.routes.to_string())));
+        Ok(Self { config, stored, calls })
     }
 
     /// Serves these listeners, on one of the network's threads. In a cluster, dropping the result stops the server.
     pub fn serve(self, network: &mut Network, listeners: Vec<Listener>) -> io::Result<Handover> {
         let (Self { config, stored, calls }, handover) = (self, Handover::default());
-        if let Some(Stored { journal, ids, ends }) = stored {
+        if let Some(stored) = stored {
             network.add(listeners, Threads::One, move |network, mut incoming| async move {
-                let server = Rc::new(Server::new(network, config, journal, ids, Rc::default()));
+                let server = Rc::new(Server::new(network, config, &stored, Rc::default()));
                 // It fails only in a cluster.
-                let _ = server.run(ends, calls, &mut incoming).await;
+                let _ = server.run(stored, calls, &mut incoming).await;
             })?;
         } else {
             let (gate, leaving) = (Gate::default(), handover.0.subscribe());
             network.add_behind(Some(&gate.clone()), listeners, Threads::One, move |network, incoming| {
-                Standby { network, config, calls, gate, leaving }.run(incoming)
+                Standby { network, config, calls, gate, leaving, saved_topics: RefCell::default() }
+                    .run(incoming)
             })?;
         }
         Ok(handover)
@@ -162,17 +168,20 @@ impl Mqtt {
 }
 
 impl Stored {
-    /// The broker must lead the logs.
+    /// The result is valid only if the broker leads the logs, also those of the saved routes.
     pub(crate) async fn read(broker: &Arc<Broker>, config: &MqttConfig) -> Result<Self, StartError> {
         let journal = create_topics(broker, config).await?;
+        let (ids, saved_routes) = journal::check(&journal.partitions[0]).await?;
+        let routes = Arc::new(match saved_routes.clone() {
+            Some(saved) => saved.continued_with(&config.routes, broker, &ids),
+            None => RouteHistory::new((*config.routes).clone()),
+        });
         let topics = broker.topics();
-        let routed = config.routes.topics().into_iter().filter_map(|name| topics.named(name));
-        let ends = Vec::from_iter(
-            routed.flat_map(|it| &it.partitions).map(|log| (log.id(), log.bounds().high_watermark)),
-        );
-        let ids = journal::check(&journal.partitions[0]).await?;
-        let ends = LogEnds(Arc::new(ends.into_iter().map(|(log, end)| (ids.of(log), end)).collect()));
-        Ok(Self { journal, ids, ends })
+        let logs =
+            routes.topics().into_iter().filter_map(|name| topics.named(name)).flat_map(|it| &it.partitions);
+        let ends =
+            LogEnds(Arc::new(logs.map(|log| (ids.of(log.id()), log.bounds().high_watermark)).collect()));
+        Ok(Self { journal, ids, ends, saved_routes, routes })
     }
 }
 
@@ -205,6 +214,7 @@ pub(crate) struct Server {
     pub(crate) config: MqttConfig,
     pub(crate) journal: Arc<Topic>,
     pub(crate) ids: LogIds,
+    pub(crate) route_history: Arc<RouteHistory>,
     pub(crate) term: Rc<Term>,
     pub(crate) hub: RefCell<Hub>,
     pub(crate) index: Index,
@@ -213,7 +223,7 @@ pub(crate) struct Server {
     pub(crate) outbox: Outbox,
     /// A permit for each worker that validates a message.
     pub(crate) validating: Arc<Semaphore>,
-    /// The partitions of the routed topics.
+    /// The partitions of the topics of the current and the former routes.
     pub(crate) logs: RefCell<BTreeMap<LogId, Arc<dyn Log>>>,
     /// Signals that the follower has moved.
     pub(crate) progress: Notify,
@@ -232,8 +242,7 @@ impl Server {
     pub(crate) fn new(
         network: NetworkThread,
         config: MqttConfig,
-        journal: Arc<Topic>,
-        ids: LogIds,
+        Stored { journal, ids, routes, .. }: &Stored,
         term: Rc<Term>,
     ) -> Self {
         let (broker, settings) = (network.handle.broker(), network.handle.broker().settings());
@@ -251,14 +260,15 @@ impl Server {
         }
         Self {
             config,
-            journal,
+            journal: journal.clone(),
+            route_history: routes.clone(),
             hub: Self::new_hub(broker, &memory).into(),
             index: Index::default(),
             indexed: Notify::new(),
             filter_permissions: FilterPermissions::new(broker, &memory).into(),
             figures: RefCell::default(),
             outbox: Outbox::new(network.handle.clone(), ids.clone(), term.clone()),
-            ids,
+            ids: ids.clone(),
             term,
             validating: Arc::new(Semaphore::new(validation::WORKERS)),
             logs: RefCell::default(),
@@ -284,7 +294,7 @@ impl Server {
     /// If one of the server's own tasks panics, this ends too. The broker's health check then fails.
     pub(crate) async fn run(
         self: Rc<Self>,
-        ends: LogEnds,
+        Stored { ends, saved_routes, .. }: Stored,
         calls: Calls,
         incoming: &mut Incoming<ListenerSecurity>,
     ) -> Result<(), Box<dyn error::Error>> {
@@ -298,7 +308,14 @@ impl Server {
             _ = stopping.wait_for(|stop| *stop) => return Ok(()),
         };
         self.spawn(&mut tasks, async |server| server.keep_index().await);
+        self.hub.borrow_mut().unsaved_routes = (saved_routes.as_ref() != Some(&self.route_history))
+            .then(|| journal::format::encode_routes(&self.route_history));
         self.replay(publishers, &ends).await;
+        tokio::select! {
+            biased;
+            () = self.confirm_routes(saved_routes.as_ref()) => {}
+            _ = stopping.wait_for(|stop| *stop) => return Ok(()),
+        }
         let (stop, stopped) = oneshot::channel::<()>();
         self.spawn(&mut tasks, async |server| server.keep_journal(async { drop(stopped.await) }).await);
         self.spawn(&mut tasks, async |server| server.follow().await);

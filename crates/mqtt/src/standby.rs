@@ -2,7 +2,7 @@
 //!
 //! Each run begins like a start after a crash, and shares no state with the run before it.
 
-use std::{collections::BTreeSet, error::Error, pin::pin, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, error::Error, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, MQTT_STATE_TOPIC};
 use ottla_mqtt_protocol::Reason;
@@ -42,6 +42,8 @@ pub(crate) struct Standby {
     pub(crate) gate: Gate,
     /// Becomes true before the broker leaves the cluster.
     pub(crate) leaving: watch::Receiver<bool>,
+    /// The topics of the routes in the journal, when this broker last read it.
+    pub(crate) saved_topics: RefCell<Vec<Arc<str>>>,
 }
 
 /// Why a run has ended.
@@ -106,11 +108,17 @@ impl Standby {
         }));
         let preparing = async {
             let stored = Stored::read(broker, &self.config).await?;
+            self.saved_topics
+                .replace(stored.saved_routes.iter().flat_map(|it| it.topics()).cloned().collect());
+            self.logs().into_iter().for_each(|log| term.require(log));
+            if term.is_over() {
+                return Err("the next offer must include more logs".into());
+            }
             timeout(OPENING_MAX, self.gate.open()).await.map_err(|_| "a listener does not open")?;
             Ok::<_, Box<dyn Error>>(stored)
         };
         let _closing = Closing(self);
-        let Stored { journal, ids, ends } = tokio::select! {
+        let stored = tokio::select! {
             biased;
             () = &mut over => return Ok(End::TermOver),
             () = self.leaves() => return Ok(End::Leaving),
@@ -119,7 +127,7 @@ impl Standby {
         tracing::info!("this broker takes over MQTT");
         let (stop, stopping) = watch::channel(false);
         let network = NetworkThread { stopping, ..self.network.clone() };
-        let server = Rc::new(Server::new(network, self.config.clone(), journal, ids, term.clone()));
+        let server = Rc::new(Server::new(network, self.config.clone(), &stored, term.clone()));
         let stop_when_leaving = async {
             self.leaves().await;
             self.gate.close();
@@ -132,7 +140,7 @@ impl Standby {
             // Another broker can delete it at a moment when no offer is accepted.
             () = self.until(cluster, || broker.topics().with_id(server.journal.id).is_none().then_some(())) => End::TermOver,
             never = stop_when_leaving => never,
-            outcome = server.clone().run(ends, self.calls.clone(), incoming) => {
+            outcome = server.clone().run(stored, self.calls.clone(), incoming) => {
                 outcome?;
                 if *stop.borrow() { End::Leaving } else { End::Panicked }
             }
@@ -157,9 +165,10 @@ impl Standby {
         (is_chosen && self.broker().is_in_touch()).then_some(shards)
     }
 
-    /// The logs that the server writes to.
+    /// The logs that the server reads or writes.
     fn logs(&self) -> Vec<LogId> {
-        let (topics, names) = (self.broker().topics(), self.config.topics(self.broker()));
+        let (topics, mut names) = (self.broker().topics(), self.config.topics(self.broker()));
+        names.extend_from_slice(&self.saved_topics.borrow());
         let found =
             names.iter().map(|name| &**name).chain([MQTT_STATE_TOPIC]).filter_map(|name| topics.named(name));
         found.flat_map(|topic| &topic.partitions).map(|log| log.id()).collect()

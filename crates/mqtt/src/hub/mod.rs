@@ -78,6 +78,8 @@ pub(crate) struct Hub {
     pub(crate) crowded: Rc<Notify>,
     /// How far the follower has read each routed log.
     pub(crate) positions: BTreeMap<LogId, Position>,
+    /// The journal's record of the routes, until a checkpoint has saved it.
+    pub(crate) unsaved_routes: Option<Vec<u8>>,
     /// During the replay at a start: how far the follower was when each session was saved.
     pub(crate) saved_at: HashMap<SessionId, Positions>,
     /// When absent sessions end, or their wills are due.
@@ -120,6 +122,7 @@ impl Hub {
             crowded: Rc::default(),
             events: None,
             positions: BTreeMap::new(),
+            unsaved_routes: None,
             saved_at: HashMap::new(),
             deadlines: BTreeSet::new(),
             due_wills: Vec::new(),

@@ -8,7 +8,7 @@ use ottla_storage::Log;
 
 use super::{
     LogIds,
-    format::{self, CHECKPOINT, Followed, IMPORTED, RETAINED, SESSION},
+    format::{self, CHECKPOINT, Followed, IMPORTED, RETAINED, ROUTES, SESSION},
 };
 use crate::{
     hub::{SavedSession, Stage, deadline},
@@ -16,6 +16,7 @@ use crate::{
     memory::Memory,
     page::{PageRequest, read_page},
     record::{Message, Place},
+    route_history::RouteHistory,
     server::{Server, StartError},
 };
 
@@ -39,15 +40,28 @@ struct Loader {
     moved: BTreeMap<String, Option<Vec<u8>>>,
 }
 
-/// Checks that this version can read all records of the journal. Returns the ids that its places use.
-pub(crate) async fn check(journal: &Arc<dyn Log>) -> Result<LogIds, StartError> {
-    let (mut offsets, mut ids) = (all_offsets(journal), LogIds::default());
+/// A record of the journal, as the check sees it.
+enum Checked {
+    /// It has this key.
+    Unknown(String),
+    Ids(LogIds),
+    Routes(RouteHistory),
+    Other,
+}
+
+/// Checks that this version can read all records of the journal. Returns the ids that its places use, and its routes.
+pub(crate) async fn check(journal: &Arc<dyn Log>) -> Result<(LogIds, Option<RouteHistory>), StartError> {
+    let (mut offsets, mut ids, mut routes) = (all_offsets(journal), LogIds::default(), None);
     while !offsets.is_empty() {
         let page = read_page(journal, request(&offsets), |record| {
             let key = str::from_utf8(record.key?).ok()?;
             Some(match record.value {
-                Some(value) if !format::is_valid(key, value) => Err(key.to_owned()),
-                value => Ok(value.filter(|_| key == IMPORTED).and_then(format::decode_imported)),
+                Some(value) if !format::is_valid(key, value) => Checked::Unknown(key.to_owned()),
+                Some(value) if key == IMPORTED => {
+                    Checked::Ids(LogIds(Arc::new(format::decode_imported(value)?)))
+                }
+                Some(value) if key == ROUTES => Checked::Routes(format::decode_routes(value)?),
+                _ => Checked::Other,
             })
         });
         let page = page.await?;
@@ -55,15 +69,16 @@ pub(crate) async fn check(journal: &Arc<dyn Log>) -> Result<LogIds, StartError> 
             return Err(StartError::Unreadable(format!("after offset {}", offsets.start)));
         }
         for item in page.items {
-            if let Some(imported) =
-                item.map_err(|key| StartError::Unreadable(format!("with the key {key:?}")))?
-            {
-                ids = LogIds(Arc::new(imported));
+            match item {
+                Checked::Unknown(key) => return Err(StartError::Unreadable(format!("with the key {key:?}"))),
+                Checked::Ids(imported) => ids = imported,
+                Checked::Routes(saved) => routes = Some(saved),
+                Checked::Other => {}
             }
         }
         offsets.start = page.next;
     }
-    Ok(ids)
+    Ok((ids, routes))
 }
 
 impl Server {
@@ -108,7 +123,7 @@ impl Loader {
             }
         } else if let Some((session, part)) = format::split_subscriptions_key(&key) {
             db.put_part(session, Some(part), value.as_deref())
-        } else if key == IMPORTED {
+        } else if key == IMPORTED || key == ROUTES {
             Ok(())
         } else if key == CHECKPOINT {
             self.checkpoint = value.and_then(|value| format::decode_checkpoint(&value)).unwrap_or_default();

@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use self::format::{CHECKPOINT, Followed, SESSION};
+use self::format::{CHECKPOINT, Followed, ROUTES, SESSION};
 pub use self::imported::imported_logs;
 pub(crate) use self::{
     imported::LogIds,
@@ -225,8 +225,10 @@ impl Hub {
             } else if rest.last_row.is_some() {
                 break;
             } else if let Some(Unfinished { positions, .. }) = unfinished.take()
-                && self.positions.values().any(|position| position.saved != Some(position.next))
+                && (self.unsaved_routes.is_some()
+                    || self.positions.values().any(|position| position.saved != Some(position.next)))
             {
+                self.unsaved_routes.iter().for_each(|routes| batch.push(ROUTES, Some(routes)));
                 batch.push(CHECKPOINT, Some(&format::encode_checkpoint(&positions)));
                 batch.positions = Some(positions);
             }
@@ -288,6 +290,7 @@ impl Hub {
     }
 
     fn note_saved(&mut self, batch: &Batch) {
+        self.unsaved_routes.take_if(|_| batch.positions.is_some());
         for Followed { next, .. } in batch.positions.iter().flatten() {
             self.positions.entry(next.log).and_modify(|position| position.saved = Some(next.offset));
         }

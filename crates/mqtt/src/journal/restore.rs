@@ -17,10 +17,11 @@ use crate::{
     index::IndexError,
     parking::{SESSIONS_AT_ONCE, decode, read_due, read_without_matches},
     record::Origin,
+    route_history::RouteHistory,
     server::Server,
 };
 
-/// The pause before another attempt to build the index, or to read the records.
+/// The pause before another attempt to build the index, to read the records, or to save the routes.
 const LOAD_PAUSE: Duration = Duration::from_secs(5);
 
 /// The clients by their tokens, each with the next number of its receipts.
@@ -82,6 +83,29 @@ impl Server {
             }
         }
         self.checkpoint().await;
+    }
+
+    /// After a change of routes, waits until a checkpoint has saved them. Otherwise the next start could skip the messages that
+    /// clients publish now.
+    pub(crate) async fn confirm_routes(&self, saved: Option<&RouteHistory>) {
+        let current = &self.route_history.current;
+        let Some(former) = saved.map(|saved| &saved.current).filter(|former| *former != current) else {
+            return;
+        };
+        let advice = self
+            .broker()
+            .cluster()
+            .map_or("", |_| " All brokers need the same routes; `ottla doctor` compares them.");
+        tracing::warn!(
+            "the MQTT routes change. Until now: {former}. From now on: {current}. Sessions keep their messages.{advice}"
+        );
+        while self.hub.borrow().unsaved_routes.is_some() {
+            self.broker()
+                .notices()
+                .failed("starting MQTT", &"the new routes cannot be saved; clients must wait");
+            sleep(LOAD_PAUSE).await;
+            self.checkpoint().await;
+        }
     }
 
     async fn try_restore(&self, ends: &LogEnds) -> Result<Publishers, Box<dyn Error>> {

@@ -11,7 +11,10 @@ use ottla_testing_internal::{
 };
 
 use super::site::Site;
-use crate::http::{queues::client, web::Web};
+use crate::{
+    cli::shell::Shell,
+    http::{queues::client, web::Web},
+};
 
 const MQTT: [&str; 2] = ["--mqtt", "127.0.0.1:0"];
 
@@ -65,4 +68,18 @@ fn sessions_and_retained_messages_survive_an_import_and_kills() {
     let (last, total) = (remove_active(&mut brokers), device.published + TOPICS);
     assert_eq!(device.run(address(&last), total, |_| true), Ok(true));
     connect(&last, "lamp").expect(&["imported", "first", "second"]);
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn the_doctor_finds_brokers_with_other_routes() {
+    let site = Site::new();
+    let start = |id, topic| site.start_one(&[MQTT, ["--node-id", id], ["--set", topic]].concat());
+    let _brokers =
+        [start("1", "mqtt.topic=old"), start("2", "mqtt.topic=old"), site.start_one(&["--node-id", "3"])];
+    let other = start("4", "mqtt.topic=new");
+    Shell::new(other.broker.addresses[0]).check(
+        "ottla doctor -o json | grep -oE 'mixed-mqtt-routes|routes of 3 brokers|brokers 1-2|everything to [a-z]+'",
+        "routes of 3 brokers\nmixed-mqtt-routes\neverything to new\nbrokers 1-2\neverything to old\n[exit [..]]",
+    );
 }

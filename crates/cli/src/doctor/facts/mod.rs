@@ -1,6 +1,7 @@
 //! Asks the cluster. A failed request is a fact like any other, and nothing here decides what is a fault.
 
 pub mod certificates;
+pub mod mqtt;
 pub mod network;
 pub mod probe;
 pub mod queues;
@@ -68,6 +69,8 @@ pub struct Cluster {
     pub share_groups: Partial<Group>,
     /// The topics for dead letters and for scheduled records.
     pub routes: Partial<Route>,
+    /// The MQTT routes of each broker, in words.
+    pub mqtt_routes: Partial<(i32, String)>,
     /// The open transactions of each partition.
     pub transactions: Partial<OpenTransaction>,
     /// The time after they were found, in milliseconds since 1970.
@@ -133,12 +136,14 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         topics.gaps.extend(topics.known.is_empty().then(|| "topics that this user may not describe".into()));
         groups.gaps.extend(groups.known.is_empty().then(|| "groups that this user may not describe".into()));
     }
+    let settings = Partial::of(settings);
     let mut cluster = Cluster {
         description: description.clone(),
         is_all_reached,
         versions: Partial::of(versions),
         quorum: quorum.ok(),
-        settings: Partial::of(settings),
+        mqtt_routes: mqtt::routes(&admin, &settings.known).await,
+        settings,
         disks: Partial::of(disks),
         transactions: transactions(&admin, &topics, &Vec::from_iter(reached.iter().map(|it| it.id))).await,
         now_ms: jiff::Timestamp::now().as_millisecond(),

@@ -3,6 +3,7 @@
 mod brokers;
 mod certificates;
 mod groups;
+mod mqtt;
 mod network;
 mod queues;
 mod topics;
@@ -42,6 +43,7 @@ pub fn all(facts: &Facts, flags: &Flags, cluster_flags: &str) -> Report {
         transactions::open(cluster, flags.max_transaction_age, ottla),
     ]);
     checks.extend(queues::all(cluster, flags.max_lag, ottla));
+    checks.extend(mqtt::routes(cluster, ottla));
     checks.extend(flags.probe.as_ref().map(|topic| topics::probe(cluster, topic, ottla)));
     checks.extend(cluster.watch.as_ref().map(|watch| groups::rebalances(watch, ottla)));
     Report::new(checks)

@@ -1,5 +1,6 @@
 //! The records of the journal. `docs/internals/formats/mqtt-state.md` describes them.
 
+mod routes;
 mod session;
 mod values;
 
@@ -9,6 +10,7 @@ use bytes::{Buf, BufMut};
 use ottla_mqtt_protocol::names;
 use ottla_records::{LogId, Offset, TimestampMs};
 
+pub(crate) use self::routes::{decode_routes, encode_routes};
 pub(crate) use self::session::{decode_session, decode_subscriptions, encode_session, encode_subscriptions};
 use self::values::{
     backlog, list, offset_after, place, put_backlog, put_bytes, put_list, put_place, put_varint, qos, text,
@@ -30,6 +32,7 @@ pub(crate) const RETAINED: &str = "retained:";
 pub(crate) const MATCHES: &str = "matches:";
 pub(crate) const CHECKPOINT: &str = "checkpoint";
 pub(crate) const IMPORTED: &str = "imported";
+pub(crate) const ROUTES: &str = "routes";
 
 /// The follower's position in one log, as a checkpoint has it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -50,6 +53,8 @@ pub(crate) fn is_valid(key: &str, value: &[u8]) -> bool {
         decode_subscriptions(value).is_some()
     } else if hash_of_key(key).is_some() {
         decode_matches(value).is_some()
+    } else if key == ROUTES {
+        decode_routes(value).is_some()
     } else if key == IMPORTED {
         decode_imported(value).is_some()
     } else {
@@ -187,6 +192,8 @@ mod tests {
     const SUBSCRIPTIONS_V2: &str = "02 00000000000000aa 00000001 00000003 612f23 06 00000009 00000011 01 00000001 00000001 5102 00000001 01 00000001 5302";
     const MATCHES_V2: &str = "02 00000002 1102 03 02  d00f 01 01";
     const CHECKPOINT_V2: &str = "02 00000001 00000001 74 00000001 0000000000000002 0000000000000005 03";
+    const ROUTES_V2: &str = "02 00000000 00000001 6d
+        00000001 00000001 00000001 23 00000001 74 00000001 00000001 6b  00000001 6d  00000001 0000000000000002 0000000000000005";
 
     fn unhex(text: &str) -> Vec<u8> {
         let digits = Vec::from_iter(text.chars().filter_map(|char| char.to_digit(16)));
@@ -253,6 +260,11 @@ mod tests {
         assert_eq!(decode_checkpoint(&unhex(CHECKPOINT_V1)), Some(checkpoint(5)));
         assert_eq!(decode_checkpoint(&unhex(CHECKPOINT_V2)), Some(checkpoint(3)));
         assert_eq!(encode_checkpoint(&checkpoint(3)), unhex(CHECKPOINT_V2));
+        let history = decode_routes(&unhex(ROUTES_V2)).unwrap();
+        let routes_at = |offset| Vec::from_iter(history.at(at(offset)).map(ToString::to_string));
+        assert_eq!(routes_at(4), ["everything to m", "\"#\" to t with the key \"k\", the rest to m"]);
+        assert_eq!(routes_at(5), ["everything to m"]);
+        assert_eq!(encode_routes(&history), unhex(ROUTES_V2));
         let matches = decode_matches(&unhex(MATCHES_V2)).unwrap();
         assert_eq!(
             Vec::from_iter(matches.spans().iter().map(|it| (it.start.0, it.end.0))),
@@ -270,6 +282,7 @@ mod tests {
             ("matches:00000000000000ff", MATCHES_V2),
             ("checkpoint", CHECKPOINT_V1),
             ("checkpoint", CHECKPOINT_V2),
+            ("routes", ROUTES_V2),
             ("retained:a", RETAINED_V1),
         ] {
             let value = unhex(value);
