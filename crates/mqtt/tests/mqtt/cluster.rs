@@ -6,14 +6,11 @@ use ottla_engine::{
     MQTT_STATE_TOPIC,
     operator::{OperatorCall, Paging, SessionName},
 };
-use ottla_mqtt::MqttConfig;
-use ottla_network::runtime::RuntimeThread;
+use ottla_mqtt::{Route, Routes};
 use ottla_simulator::simulate;
-use ottla_storage::{ManualClock, Node, Random, SeededRandom};
-use ottla_storage_cluster::Options;
-use ottla_storage_sim::{SimCluster, SimHost};
+use ottla_storage::{Random, SeededRandom};
 use ottla_testing_internal::{
-    Setup, TestBroker, eventually,
+    TestBroker,
     schemas::{IDS, OTHER},
 };
 
@@ -21,105 +18,11 @@ use crate::{
     client::{Client, Got, Hello, Message, PUBREC},
     device::Device,
     faults::finish,
+    from_kafka::{produce, record},
     schemas::validate,
+    site::{Kind, Member, Site, pause},
     support::{add_partitions, config, connect, publish, records, subscriber},
 };
-
-struct Site {
-    members: Vec<Member>,
-    cluster: SimCluster,
-    checkpoint_interval: Duration,
-    last_id: i32,
-    thread: RuntimeThread,
-}
-
-struct Member {
-    broker: TestBroker,
-    host: SimHost,
-}
-
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum Kind {
-    Mqtt,
-    Plain,
-    Old,
-    /// With MQTT, and with a clock that stands still.
-    Timeless,
-}
-
-impl Site {
-    fn start(kinds: &[Kind]) -> Self {
-        let (cluster, thread) = (SimCluster::default(), RuntimeThread::start("cluster").unwrap());
-        let mut site = Self {
-            members: Vec::new(),
-            cluster,
-            checkpoint_interval: Duration::from_secs(600),
-            last_id: 0,
-            thread,
-        };
-        kinds.iter().for_each(|kind| site.join(*kind));
-        site
-    }
-
-    fn join(&mut self, kind: Kind) {
-        self.last_id += 1;
-        let id = self.last_id;
-        let (host, storage) = self.run(async {
-            let host = self.cluster.host();
-            host.set_answers_calls(kind != Kind::Old);
-            let storage = host.open(Options::new(Node { id, ..Node::default() })).await.unwrap();
-            (host, storage)
-        });
-        let mqtt = matches!(kind, Kind::Mqtt | Kind::Timeless)
-            .then(|| MqttConfig { checkpoint_interval: self.checkpoint_interval, ..config() });
-        let settings = &[&format!("node.id={id}"), "cluster.bucket=s3://events/test"];
-        let mut setup = Setup { settings, mqtt, seed: id as u64, ..Setup::default() };
-        if kind == Kind::Timeless {
-            setup.clock = Arc::new(ManualClock::at(1));
-        }
-        let broker = TestBroker::over(storage, &setup);
-        self.members.push(Member { broker, host });
-    }
-
-    fn run<T>(&self, work: impl Future<Output = T>) -> T {
-        self.thread.handle().block_on(work)
-    }
-
-    /// Waits until exactly one broker has been active for a second.
-    fn active_index(&self) -> usize {
-        let find = || {
-            Vec::from_iter(
-                (0..self.members.len()).filter(|at| self.members[*at].broker.broker().check_mqtt().is_ok()),
-            )
-        };
-        assert!(eventually(|| {
-            let before = find();
-            pause(1000);
-            before.len() == 1 && before == find()
-        }));
-        find()[0]
-    }
-
-    fn active(&self) -> &TestBroker {
-        &self.members[self.active_index()].broker
-    }
-
-    fn remove_active(&mut self) -> Member {
-        self.members.remove(self.active_index())
-    }
-}
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        self.host.set_frozen(false);
-    }
-}
-
-/// The time is simulated.
-fn pause(millis: u64) {
-    let (_sender, nothing) = std::sync::mpsc::channel::<()>();
-    assert!(nothing.recv_timeout(Duration::from_millis(millis)).is_err());
-}
 
 fn refuses(broker: &TestBroker) -> bool {
     TcpStream::connect(broker.mqtt_address()).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
@@ -142,7 +45,7 @@ fn flood(mut client: Client, round: u64) -> Vec<String> {
 fn takeovers_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
     simulate(2, |seed| {
         let (random, mut site) = (SeededRandom::new(seed), Site::start(&[Kind::Plain]));
-        site.checkpoint_interval = Duration::from_millis([50, 60_000][seed as usize % 2]);
+        site.config.checkpoint_interval = Duration::from_millis([50, 60_000][seed as usize % 2]);
         (0..2).for_each(|_| site.join(Kind::Mqtt));
         add_partitions(site.active(), 3);
         let mut device = Device::new(
@@ -354,5 +257,81 @@ fn a_broker_that_cannot_build_its_index_leaves_mqtt_to_another() {
         client.expect(&["on"]);
         pause(12_000);
         client.ping();
+    });
+}
+
+#[test]
+fn takeovers_with_other_routes_keep_backlogs_receipts_and_retained_messages() {
+    const MACHINE: &str = "plants/p/machines/1";
+    simulate(2, |seed| {
+        let mut site = Site::start(&[Kind::Plain]);
+        site.run(site.members[0].broker.broker().get_or_create_with("machines", Some(6))).unwrap();
+        site.join(Kind::Mqtt);
+        let mut lamp = resume(site.active());
+        lamp.subscribe("#", 1);
+        lamp.disconnect();
+        let send_once = |broker: &TestBroker| {
+            let mut sensor = Client::connect(broker.mqtt_address(), &Hello::persistent("sensor"));
+            sensor.send_message(&Message::retained(MACHINE, "loses its route", 2));
+            assert_eq!(sensor.receive(), Got::Ack(PUBREC, 1, 0));
+            sensor
+        };
+        publish(site.active(), "d/1", "gets a route");
+        let _sensor = send_once(site.active());
+        site.config.routes =
+            Arc::new(Routes::new(vec![Route::new("d/#", "d", None).unwrap()], "mqtt").unwrap());
+        (0..2).for_each(|_| site.join(Kind::Mqtt));
+        let routes = site.run(site.members[2].broker.broker().operate(OperatorCall::MqttRoutes));
+        assert_eq!(routes.unwrap(), "\"d/#\" to d, the rest to mqtt");
+        for payload in ["new 1", "new 2"] {
+            let former = site.remove_active();
+            if seed % 2 == 0 {
+                former.host.disconnect();
+            }
+            drop(former);
+            let active = site.active();
+            send_once(active);
+            produce(active, "machines", &[record(MACHINE, "too late")]);
+            produce(active, "mqtt", &[record("d/1", "too late")]);
+            publish(active, "d/1", payload);
+        }
+        let mut lamp = resume(site.active());
+        let mut payloads = [(); 4].map(|()| lamp.take().text().to_owned());
+        payloads.sort();
+        assert_eq!(payloads, ["gets a route", "loses its route", "new 1", "new 2"]);
+        subscriber(site.active(), "late", MACHINE, 1).expect(&["loses its route"]);
+        lamp.ping();
+
+        // The first routes return, and bring no old message back.
+        lamp.disconnect();
+        site.config = config();
+        site.join(Kind::Mqtt);
+        site.remove_active();
+        publish(site.active(), MACHINE, "has its route again");
+        let mut lamp = resume(site.active());
+        lamp.expect(&["has its route again"]);
+        pause(1000);
+        lamp.ping();
+    });
+}
+
+#[test]
+fn a_small_message_does_not_overtake_a_large_one_that_is_refused() {
+    simulate(1, |_| {
+        let site = Site::start(&[Kind::Mqtt]);
+        let (active, large) = (site.active(), vec![b'x'; 70_000]);
+        site.members[0].host.set_reaches_bucket(false);
+        let mut first = connect(active, "first");
+        first.send_message(&Message::new("plants/p/machines/1", &large, 1));
+        pause(15_000);
+        for _ in 0..5 {
+            let mut client = connect(active, "c");
+            client.send_message(&Message::new("a", &large, 1));
+            client.send_message(&Message { id: 2, ..Message::new("a", "small", 1) });
+            assert_eq!(client.receive(), Got::Disconnect(0x89));
+        }
+        publish(active, "other", "small");
+        site.members[0].host.set_reaches_bucket(true);
+        assert_eq!(Vec::from_iter(records(active, "mqtt").into_iter().map(|it| it.key)), ["other"]);
     });
 }

@@ -24,7 +24,7 @@ use crate::{
     support::{block_on, connect, publish, records, settle, setup, start, subscriber},
 };
 
-fn record<'a>(key: &'a str, value: &'a str) -> NewRecord<'a> {
+pub fn record<'a>(key: &'a str, value: &'a str) -> NewRecord<'a> {
     let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
     NewRecord { timestamp: TimestampMs(1_600_000_000_000), key, value, headers: &[] }
 }
@@ -51,7 +51,7 @@ fn send(broker: &TestBroker, topic: &str, index: i32, transaction: Option<&str>,
     broker.client().call(12, &request).responses[0].partition_responses[0].error_code
 }
 
-fn produce(broker: &TestBroker, topic: &str, records: &[NewRecord<'_>]) {
+pub fn produce(broker: &TestBroker, topic: &str, records: &[NewRecord<'_>]) {
     assert_eq!(send(broker, topic, 0, None, builder(records).build().unwrap()), ErrorCode::NONE);
 }
 

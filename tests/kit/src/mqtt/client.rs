@@ -274,21 +274,24 @@ impl Client {
         self.try_receive().expect("the server sends something")
     }
 
-    /// Fails if no packet begins in time.
+    /// Fails if no packet arrives in time.
     pub fn try_receive(&mut self) -> std::io::Result<Got> {
         let mut first = [0];
-        match self.stream.read_exact(&mut first) {
+        match self.stream.read_exact(&mut first).and_then(|()| self.read_body()) {
             Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
                 Ok(Got::Closed)
             }
-            read => read.map(|()| self.receive_rest(first[0])),
+            read => read.map(|body| self.decode(first[0], &body)),
         }
     }
 
-    fn receive_rest(&mut self, first: u8) -> Got {
-        let len = read_varint(&mut self.stream);
-        let body = take(&mut self.stream, len);
-        let rest = &mut &body[..];
+    fn read_body(&mut self) -> std::io::Result<Vec<u8>> {
+        let mut body = vec![0; read_varint(&mut self.stream)];
+        self.stream.read_exact(&mut body).map(|()| body)
+    }
+
+    fn decode(&self, first: u8, body: &[u8]) -> Got {
+        let rest = &mut &*body;
         match first {
             0x20 => Got::ConnAck {
                 has_session: take(rest, 1) == [1],

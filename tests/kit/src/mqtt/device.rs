@@ -14,7 +14,12 @@ pub const TOPICS: u32 = 4;
 pub struct Device {
     hello_version: u8,
     filter: &'static str,
-    qos: u8,
+    pub qos: u8,
+    /// Its client id, and the start of its topics.
+    pub name: &'static str,
+    pub retains: bool,
+    /// Every so many messages, one is so large that a cluster uploads it.
+    pub large_every: Option<u32>,
     is_subscribed: bool,
     /// How many numbers it has begun to publish.
     pub published: u32,
@@ -27,7 +32,11 @@ pub struct Device {
 
 impl Device {
     pub fn new(hello_version: u8, filter: &'static str, qos: u8) -> Self {
-        Self { hello_version, filter, qos, ..Self::default() }
+        Self { hello_version, filter, qos, name: "n", ..Self::default() }
+    }
+
+    pub fn hello(&self) -> Hello {
+        Hello { version: self.hello_version, ..Hello::persistent(self.name) }
     }
 
     /// Connects, and works until it has published and received `total` numbers. Before each packet that it sends, it calls
@@ -37,10 +46,18 @@ impl Device {
         &mut self,
         address: SocketAddr,
         total: u32,
+        persist: impl FnMut(&Self) -> bool,
+    ) -> Result<bool, String> {
+        self.run_on(Client::resume(address, &self.hello()), total, persist)
+    }
+
+    /// The same on a connection that has got its CONNACK.
+    pub fn run_on(
+        &mut self,
+        (mut client, has_session): (Client, bool),
+        total: u32,
         mut persist: impl FnMut(&Self) -> bool,
     ) -> Result<bool, String> {
-        let (mut client, has_session) =
-            Client::resume(address, &Hello { version: self.hello_version, ..Hello::persistent("d") });
         if self.is_subscribed && !has_session {
             return Err("the session is lost".into());
         }
@@ -101,7 +118,10 @@ impl Device {
     }
 
     fn message(&self, id: u16, number: u32) -> Message {
-        Message { id, ..Message::new(&format!("n/{}", number % TOPICS), number.to_string(), self.qos) }
+        let is_large = self.large_every.is_some_and(|every| number.is_multiple_of(every));
+        let payload = "0".repeat(if is_large { 70_000 } else { 0 }) + &number.to_string();
+        let topic = format!("{}/{}", self.name, number % TOPICS);
+        Message { id, retain: self.retains, ..Message::new(&topic, payload, self.qos) }
     }
 
     /// Returns the answer.
