@@ -30,7 +30,7 @@ pub(crate) fn assign(nodes: &[i32]) -> Vec<i32> {
 
 /// The shards for new logs, which are counted in `partitions`. The owners take turns, those with the fewest partitions first.
 ///
-/// Each owner uses its emptiest shard, because the logs of a shard can only move together. `first` is the number of logs
+/// Each owner uses its [emptiest](fullness) shard, because the logs of a shard can only move together. `first` is the number of logs
 /// that this broker has created. It breaks ties, together with `seed`, so that topics that are created at the same time spread too.
 pub(crate) fn log_shards<'a>(
     owners: &[i32],
@@ -42,7 +42,7 @@ pub(crate) fn log_shards<'a>(
     for (shard, count) in partitions.iter().enumerate() {
         let (total, shards) = nodes.entry(owners.get(shard)).or_default();
         *total += count;
-        shards.push(Reverse((*count, random.next_u64(), shard)));
+        shards.push(Reverse((fullness(shard, *count), random.next_u64(), shard)));
     }
     let mut nodes = Vec::from_iter(nodes.into_values());
     let count = nodes.len();
@@ -50,11 +50,17 @@ pub(crate) fn log_shards<'a>(
     nodes.sort_by_key(|(total, _)| *total);
     (0..count).cycle().map_while(move |node| {
         let mut emptiest = nodes[node].1.peek_mut()?;
-        let Reverse((count, _, shard)) = &mut *emptiest;
-        *count += 1;
-        partitions[*shard] = *count;
+        let Reverse((key, _, shard)) = &mut *emptiest;
+        partitions[*shard] += 1;
+        *key = fullness(*shard, partitions[*shard]);
         Some(*shard)
     })
+}
+
+/// Shards fill at different rates, from a third of the mean to five thirds. With equal shards, brokers could differ only by
+/// whole shards. With unequal ones, a swap can move a single partition's worth.
+fn fullness(shard: usize, partitions: u32) -> u64 {
+    (u64::from(partitions) << 24) / (64 + shard as u64 % 256)
 }
 
 #[cfg(test)]

@@ -32,8 +32,6 @@ async fn a_hundred_brokers() {
         let broker = &mut brokers[view.leader(Shard::of_log(log)).node.unwrap() as usize - 1];
         broker.logs.insert(log, broker.storage.open_log(log, LogSettings::default()));
     }
-    let led = || brokers.iter().map(|it| it.logs.len());
-    println!("a broker leads {} to {} partitions", led().min().unwrap(), led().max().unwrap());
     let all = join_all(brokers.iter().map(|it| produce(it, 110, 10, millis(100))));
     measure(&cluster, "each broker takes 10 requests a second", all).await;
     measure(&cluster, "one broker commits all the time", produce(&brokers[0], 4400, 1, Duration::ZERO)).await;

@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-/// A step must gain at least this fraction of the load that it moves.
+/// A step must gain at least this fraction of the load that it moves, except for a swap that evens out partitions.
 const GAIN_FRACTION: u64 = 32;
 
 /// The work that a shard gives its owner.
@@ -155,30 +155,65 @@ impl<'a> Spread<'a> {
                 Measure::Shards => false,
             };
             let find = |is_swap| {
-                let step = |to| self.best_step(measure, (from, to), is_swap, traffic_max, &may_move);
+                let step = |to| {
+                    let gap = self
+                        .total(measure, from)
+                        .checked_sub(self.total(measure, to))
+                        .filter(|gap| *gap > 1)?;
+                    self.best_step(measure, (from, to), gap, is_swap, traffic_max, &may_move)
+                };
                 brokers.iter().find_map(|to| Some((*to, step(*to)?)))
             };
             match find(false).or_else(|| may_swap.then(|| find(true))?) {
-                Some((to, (given, taken))) => {
-                    self.move_to(given, to);
-                    taken.into_iter().for_each(|taken| self.move_to(taken, from));
+                Some((to, step)) => {
+                    self.exchange((from, to), step);
                     has_moved = true;
+                }
+                None if may_swap
+                    && measure == Measure::Partitions
+                    && self.pass_on(from, brokers[0], traffic_max) =>
+                {
+                    has_moved = true
                 }
                 None => is_stuck[from] = true,
             }
         }
     }
 
-    /// The shard to give, and in a swap the one to take, that bring two brokers closest together.
+    fn exchange(&mut self, (from, to): (usize, usize), (given, taken): (usize, Option<usize>)) {
+        self.move_to(given, to);
+        taken.into_iter().for_each(|taken| self.move_to(taken, from));
+    }
+
+    /// Shifts one partition's worth through a third broker, for two whose shards do not match. Returns whether that was possible.
+    fn pass_on(&mut self, from: usize, to: usize, traffic_max: u64) -> bool {
+        let shift_one = |this: &Self, pair| {
+            [false, true].into_iter().find_map(|is_swap| {
+                this.best_step(Measure::Partitions, pair, 2, is_swap, traffic_max, &|_| true)
+            })
+        };
+        for third in (0..self.shards.len()).filter(|it| ![from, to].contains(it)) {
+            let Some(first) = shift_one(self, (third, to)) else { continue };
+            self.exchange((third, to), first);
+            if let Some(second) = shift_one(self, (from, third)) {
+                self.exchange((from, third), second);
+                return true;
+            }
+            self.exchange((to, third), first);
+        }
+        false
+    }
+
+    /// The shard to give, and in a swap the one to take, that best close this gap between two brokers.
     fn best_step(
         &self,
         measure: Measure,
         (from, to): (usize, usize),
+        gap: u64,
         is_swap: bool,
         traffic_max: u64,
         may_move: &impl Fn(&ShardLoad) -> bool,
     ) -> Option<(usize, Option<usize>)> {
-        let gap = self.total(measure, from).checked_sub(self.total(measure, to)).filter(|gap| *gap > 1)?;
         let movable = |broker: usize| {
             let shards = self.shards[broker].iter().map(|shard| (*shard, self.loads[*shard]));
             shards.filter(|(_, load)| !load.is_pinned && load.weight(measure) > 0 && may_move(load))
@@ -190,13 +225,14 @@ impl<'a> Spread<'a> {
         };
         let (traffic_from, traffic_to) =
             (self.total(Measure::Traffic, from), self.total(Measure::Traffic, to));
+        let takes_any_gain = is_swap && measure == Measure::Partitions;
         let mut best = None;
         for (given, out) in movable(from) {
             for &(taken, back) in &returns {
                 let returned = if is_swap { back.weight(measure) } else { 0 };
                 let shift = out.weight(measure).saturating_sub(returned);
                 let gain = shift.min(gap.saturating_sub(shift));
-                if gain * GAIN_FRACTION < out.weight(measure) + returned {
+                if gain == 0 || (!takes_any_gain && gain * GAIN_FRACTION < out.weight(measure) + returned) {
                     continue;
                 }
                 let busier =
@@ -293,6 +329,7 @@ mod tests {
     use ottla_storage::{Random, SHARDS, SeededRandom};
 
     use super::*;
+    use crate::membership::assignment::{assign, log_shards};
 
     fn cases(mut check: impl FnMut(&dyn Fn(usize) -> usize)) {
         for seed in 0..std::env::var("OTTLA_BALANCE_CASES").map_or(500, |it| it.parse().unwrap()) {
@@ -385,8 +422,43 @@ mod tests {
         });
     }
 
+    /// Creates topics on the first number of brokers, and scales to each of the others.
+    fn check_scaling(topics: &[usize], brokers: &[usize], traffic: usize) {
+        let (nodes, mut counts) = (assign(&Vec::from_iter(0..brokers[0] as i32)), [0; SHARDS]);
+        let total = topics
+            .iter()
+            .fold(0, |total, it| total + log_shards(&nodes, &mut counts, total as u64, 0).take(*it).count());
+        let loads = counts.map(|it| load(it as usize * traffic, it as usize));
+        let mut owners = Vec::from_iter(nodes.iter().map(|it| *it as usize));
+        for &count in brokers {
+            let staying = Vec::from_iter(owners.iter().map(|it| Some(*it).filter(|it| *it < count)));
+            let spread = improved(&loads, &staying, count);
+            let most = spread.most(Measure::Partitions) as usize;
+            assert!(most <= total / count + 1, "one of {count} brokers leads {most}: {topics:?} {brokers:?}");
+            owners = spread.owners;
+        }
+    }
+
     #[test]
-    fn full_shards_spread_to_within_one_shard() {
+    fn no_broker_leads_more_than_one_partition_above_its_share_after_scaling() {
+        for partitions in [2048, 3072, 4096, 5000] {
+            check_scaling(&[partitions], &[4, 12, 7, 3], 1000);
+        }
+        // Two brokers end up with shards of two partitions only.
+        check_scaling(&[156, 481, 670], &[7, 10, 12], 0);
+        check_scaling(&[100_000], &[90, 100, 101, 80], 1000);
+        cases(|below| {
+            // These cases are slower than the others.
+            if below(50) == 0 {
+                let count = 1 + below(8);
+                let topics = Vec::from_iter((0..count).map(|_| 1 + below(5000 / count)));
+                check_scaling(&topics, &[(); 3].map(|()| 3 + below(10)), below(2) * 1000);
+            }
+        });
+    }
+
+    #[test]
+    fn equal_shards_spread_to_within_one_shard() {
         for (partitions, old, new, excess) in [(1500, 3, 7, 1), (5000, 5, 6, 1), (100_000, 90, 100, 98)] {
             let loads = Vec::from_iter(
                 (0..SHARDS).map(|it| (partitions + it) / SHARDS).map(|it| load(it * 1000, it)),
