@@ -10,6 +10,7 @@ use ottla_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use ottla_simulator::simulate;
 use ottla_storage::{Clock, Node, SHARDS, SystemClock};
 use ottla_storage_cluster::Options;
+use ottla_storage_sim::Faults;
 use ottla_testing_internal::{Setup, TestBroker};
 use serde_json::{Value, json};
 
@@ -179,6 +180,26 @@ fn a_search_follows_its_partitions_to_their_next_leader() {
         until(|| get(&one, "history")["broker_left"].is_i64());
         let _next = join_without_port(&site, &one, true);
         check(2);
+    });
+}
+
+#[test]
+fn a_search_does_not_wait_for_each_partition_in_turn() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [one, _other] = site.start();
+        create(&one, 100);
+        change(&one, "POST", "topics/a/records", &json!({"records": vec![json!({"value": "x"}); 100]}));
+        site.cluster.set_faults(Faults { latency: Duration::from_millis(20), ..Faults::default() });
+        for path in ["records?limit=200", "records?limit=200&order=oldest&time=1"] {
+            let began = SystemClock::new();
+            let mut partitions =
+                Vec::from_iter(search(&one, path).0.iter().map(|it| it["partition"].as_u64().unwrap()));
+            partitions.sort_unstable();
+            assert_eq!(partitions, Vec::from_iter(0..100));
+            // In turn, the 150 or more calls would take over 3 s.
+            assert!(began.monotonic() < Duration::from_secs(2), "{path}: {:?}", began.monotonic());
+        }
     });
 }
 

@@ -170,7 +170,7 @@ impl Searches {
             )
         })?;
         let format = options.format;
-        let search = Search::new(options, topic, judge, self.memory.clone())?;
+        let search = Search::new(options, topic, judge, self.memory.clone(), source.reads_at_once())?;
         let reply = Reply::lines(async move |lines| {
             let (sender, mut last) = (Sender { lines, format }, search.progress());
             sender.begin().await;

@@ -1,17 +1,21 @@
 //! Decodes the records that a consumer would see, within the memory budget. All calls block.
 
-use std::ops::Range;
+use std::{cell::Cell, ops::Range};
 
+use futures_util::future::join_all;
 use hyper::StatusCode;
 use ottla_engine::{
     Topic,
-    read::{Isolation, is_aborted, read_visible},
+    read::{Isolation, VisibleRead, is_aborted, read_visible},
 };
 use ottla_records::{BatchHeader, ConvertError, Offset, Record, RecordBatch, convert::BatchFilter};
-use ottla_storage::{Budget, Reservation};
+use ottla_storage::{Budget, ReadError, Reservation, as_own_holder};
 use tokio::runtime::Handle;
 
-use crate::{api::reserve, reply::Error};
+use crate::{
+    api::{reserve, try_reserve},
+    reply::Error,
+};
 
 /// The least and the most bytes that one read asks for.
 const READ_BYTES: (u64, u64) = (16 << 10, 1 << 20);
@@ -19,6 +23,8 @@ const READ_BYTES: (u64, u64) = (16 << 10, 1 << 20);
 const RECORD_BYTES: u64 = 1024;
 /// The memory that the codecs get at first. It doubles when a batch needs more.
 const CODEC_BYTES: usize = 1 << 20;
+/// The most bytes that a read ahead asks for.
+const AHEAD_BYTES: usize = 128 << 10;
 
 /// Reads from the partitions of a topic.
 pub(crate) struct Reader<'a> {
@@ -31,6 +37,14 @@ pub(crate) struct Reader<'a> {
     record_bytes: u64,
     /// The partition and the offsets of the first records that were too large to decompress.
     pub(super) skipped: Option<(usize, Range<i64>)>,
+    ahead: Vec<ReadAhead>,
+}
+
+/// The result for a later call of [`Reader::read`].
+struct ReadAhead {
+    wanted: (usize, Range<i64>),
+    read: Result<VisibleRead, ReadError>,
+    _held: Reservation,
 }
 
 /// The offsets and bytes that a read has covered.
@@ -51,6 +65,7 @@ impl<'a> Reader<'a> {
             codec_memory: reserve(memory, CODEC_BYTES)?,
             record_bytes: RECORD_BYTES,
             skipped: None,
+            ahead: Vec::new(),
         })
     }
 
@@ -61,18 +76,10 @@ impl<'a> Reader<'a> {
         wanted: Range<i64>,
         each: &mut dyn FnMut(&Record<'_>, &RecordBatch),
     ) -> Result<Covered, Error> {
-        let log = &self.topic.partitions[partition];
-        let bounds = log.bounds();
-        let record_bytes = match log.size() {
-            0 => self.record_bytes,
-            size => size / (bounds.high_watermark.0 - bounds.log_start.0).max(1) as u64 + 1,
-        };
-        let max_bytes = (record_bytes + record_bytes / 8)
-            .saturating_mul((wanted.end - wanted.start) as u64)
-            .clamp(READ_BYTES.0, READ_BYTES.1);
-        let offsets = Offset(wanted.start)..Offset(wanted.end);
-        let read =
-            Handle::current().block_on(read_visible(log, offsets, max_bytes as usize, self.isolation))?;
+        let read = match self.ahead.iter().position(|it| it.wanted == (partition, wanted.clone())) {
+            Some(at) => self.ahead.swap_remove(at).read,
+            None => Handle::current().block_on(self.fetch(partition, &wanted, usize::MAX)),
+        }?;
         let _held = reserve(self.memory, read.bytes())?;
         let mut batches = read.load()?;
         while let Some(batch) = batches.next() {
@@ -82,6 +89,49 @@ impl<'a> Reader<'a> {
         let offsets = batches.covered.start.0..batches.covered.end.0;
         self.record_bytes = batches.stored_bytes as u64 / (offsets.end - offsets.start).max(1) as u64 + 1;
         Ok(Covered { offsets, bytes: batches.stored_bytes })
+    }
+
+    /// Makes the next reads at the same time, because each may wait for another broker and for the bucket. It keeps as many
+    /// results as fit into a small part of the memory.
+    pub(super) fn read_ahead(&mut self, wanted: Vec<(usize, Range<i64>)>) {
+        self.ahead.clear();
+        if wanted.len() < 2 {
+            return;
+        }
+        let room = Cell::new(self.memory.total() / 8);
+        let read = async |wanted: (usize, Range<i64>)| {
+            let read = self.fetch(wanted.0, &wanted.1, AHEAD_BYTES).await;
+            let bytes = read.as_ref().map_or(0, VisibleRead::bytes);
+            room.set(room.get().checked_sub(bytes)?);
+            Some(ReadAhead { wanted, read, _held: try_reserve(self.memory, bytes).ok()? })
+        };
+        let reads =
+            Handle::current().block_on(join_all(wanted.into_iter().map(|it| as_own_holder(read(it)))));
+        self.ahead.extend(reads.into_iter().flatten());
+    }
+
+    async fn fetch(
+        &self,
+        partition: usize,
+        wanted: &Range<i64>,
+        bytes_max: usize,
+    ) -> Result<VisibleRead, ReadError> {
+        let log = &self.topic.partitions[partition];
+        let bounds = log.bounds();
+        let record_bytes = match log.size() {
+            0 => self.record_bytes,
+            size => size / (bounds.high_watermark.0 - bounds.log_start.0).max(1) as u64 + 1,
+        };
+        let bytes = (record_bytes + record_bytes / 8)
+            .saturating_mul((wanted.end - wanted.start) as u64)
+            .clamp(READ_BYTES.0, READ_BYTES.1);
+        read_visible(
+            log,
+            Offset(wanted.start)..Offset(wanted.end),
+            bytes_max.min(bytes as usize),
+            self.isolation,
+        )
+        .await
     }
 
     fn records(

@@ -19,6 +19,8 @@ use crate::reply::Error;
 const WINDOW_BYTES: usize = 2 << 20;
 /// A window that turns out larger is given up for a smaller one.
 const WINDOW_BYTES_MAX: usize = 8 * WINDOW_BYTES;
+/// The window after one of this size still counts as small.
+const SMALL_WINDOW_BYTES: u64 = 64 << 10;
 /// How often a scan goes on with newer records. Without a limit, it would never end on a busy topic.
 const RENEWALS_MAX: u8 = 3;
 
@@ -129,6 +131,17 @@ impl Scan {
         (has_hit || !self.rest.is_empty()).then_some((urgency, has_hit))
     }
 
+    pub(super) fn next_window(&self, newest_first: bool) -> Range<i64> {
+        let Range { start, end } = self.rest;
+        let span = self.span.min(end - start);
+        if newest_first { end - span..end } else { start..start + span }
+    }
+
+    /// Whether it needs another window, and waiting for that takes longer than searching it.
+    pub(super) fn needs_small_window(&self) -> bool {
+        self.hits.is_empty() && self.last_window.1 <= SMALL_WINDOW_BYTES
+    }
+
     /// Searches the next window for at most `hits_max` matches. There must be none left. An error changes nothing.
     pub(super) fn advance(
         &mut self,
@@ -180,9 +193,7 @@ impl Scan {
         judge: &mut Judge,
         hits_max: usize,
     ) -> Result<Window, Error> {
-        let (Range { start, end }, span) =
-            (self.rest.clone(), self.span.min(self.rest.end - self.rest.start));
-        let wanted = if options.newest_first { end - span..end } else { start..start + span };
+        let (Range { start, end }, wanted) = (self.rest.clone(), self.next_window(options.newest_first));
         let (mut window, mut next) =
             (Window { offsets: wanted.start..wanted.start, ..Window::default() }, start);
         judge.begin_window();

@@ -6,6 +6,7 @@
 use std::{collections::BinaryHeap, ops::Range, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use ottla_engine::{Topic, read::Isolation};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Budget, Reservation, TimeQuery};
@@ -51,6 +52,7 @@ pub(super) struct Search {
     offsets: i64,
     sent: usize,
     memory: Budget,
+    reads_at_once: usize,
     /// The offsets that open transactions hide, and the first partition that has some.
     hidden: (i64, usize),
     /// See [`Reader::skipped`].
@@ -63,7 +65,13 @@ pub(super) struct Search {
 type Selected = (usize, i64, usize);
 
 impl Search {
-    pub(super) fn new(options: Options, topic: &Topic, judge: Judge, memory: Budget) -> Result<Self, Error> {
+    pub(super) fn new(
+        options: Options,
+        topic: &Topic,
+        judge: Judge,
+        memory: Budget,
+        reads_at_once: usize,
+    ) -> Result<Self, Error> {
         let (mut scans, mut offsets) = (Vec::new(), 0);
         for (at, partition) in options.partitions(topic)?.into_iter().enumerate() {
             if options.left_out.binary_search(&partition).is_ok() {
@@ -99,6 +107,7 @@ impl Search {
             offsets,
             sent: 0,
             memory,
+            reads_at_once,
             hidden: (0, 0),
             skipped: None,
             held: None,
@@ -221,21 +230,26 @@ impl Search {
     /// Looks up the start time in each partition. Returns whether that is complete.
     fn place(&mut self, topic: &Topic, deadline: Instant) -> Result<bool, Error> {
         while let Start::Time(time) = self.options.start
-            && let Some(scan) = self.scans[..self.unplaced].last_mut()
+            && self.unplaced > 0
             && Instant::now() < deadline
         {
-            // The range of a partition that is left out is empty.
-            if !scan.rest.is_empty() {
-                let start = if self.options.newest_first {
-                    let segments =
-                        Handle::current().block_on(topic.partitions[scan.partition].clone().segments())?;
-                    start_of_later_segments(&segments, time)
+            let (first, options) = (self.unplaced.saturating_sub(self.reads_at_once), &self.options);
+            let place = async |scan: &mut Scan| {
+                let start = if options.newest_first {
+                    start_of_later_segments(&topic.partitions[scan.partition].clone().segments().await?, time)
                 } else {
-                    first_since(topic, scan.partition, time)?
+                    first_since(topic, scan.partition, time).await?
                 };
-                scan.rest = starting_at(start, &scan.rest, &self.options);
-            }
-            self.unplaced -= 1;
+                scan.rest = starting_at(start, &scan.rest, options);
+                Ok(())
+            };
+            // The range of a partition that is left out is empty.
+            let scans = self.scans[first..self.unplaced].iter_mut().filter(|it| !it.rest.is_empty());
+            Handle::current()
+                .block_on(join_all(scans.map(&place)))
+                .into_iter()
+                .collect::<Result<(), Error>>()?;
+            self.unplaced = first;
         }
         Ok(self.unplaced == 0)
     }
@@ -299,16 +313,36 @@ impl Search {
                 selected.push((scan.partition, hit.offset, selected.len()));
                 (self.sent, bytes) = (self.sent + 1, bytes + hit.len);
             } else {
-                scan.advance(reader, &self.options, &mut self.judge, hits_max)?;
+                // The partitions whose turn comes soon share the wait.
+                let count = if scan.needs_small_window() { self.reads_at_once - 1 } else { 0 };
+                let next = Vec::from_iter(std::iter::from_fn(|| queue.pop()).take(count).map(|(_, at)| at));
+                let others = next.iter().copied().filter(|it| self.scans[*it].needs_small_window());
+                let together = Vec::from_iter([at].into_iter().chain(others));
+                self.advance(&together, reader, hits_max)?;
+                queue.extend(next.into_iter().filter_map(|at| entry((at, &self.scans[at]))));
                 is_late = Instant::now() >= deadline;
             }
-            queue.extend(entry((at, scan)));
+            queue.extend(entry((at, &self.scans[at])));
         }
         if !self.options.follows {
             return Ok(if self.renew_lookup(topic) { Status::Searching } else { Status::Complete });
         }
         self.judge.decoder.renew_patience();
         Ok(Status::Waiting)
+    }
+
+    /// Searches the next window of the first scan, and of as many others as the time of a step allows.
+    fn advance(&mut self, scans: &[usize], reader: &mut Reader<'_>, hits_max: usize) -> Result<(), Error> {
+        let window = |it: &Scan| (it.partition, it.next_window(self.options.newest_first));
+        reader.read_ahead(scans.iter().map(|at| window(&self.scans[*at])).collect());
+        let deadline = Instant::now() + STEP_TIME;
+        for at in scans {
+            self.scans[*at].advance(reader, &self.options, &mut self.judge, hits_max)?;
+            if Instant::now() >= deadline {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Another candidate that may still have a newer record of the key than this one has found. The merge can overlook it if
@@ -319,7 +353,9 @@ impl Search {
         let later = TimestampMs(hit.time.saturating_add(1).max(0));
         for (at, scan) in self.scans.iter().enumerate() {
             let is_open = scan.hits.is_empty() && !scan.rest.is_empty();
-            if is_open && first_since(topic, scan.partition, later)? < scan.rest.end {
+            if is_open
+                && Handle::current().block_on(first_since(topic, scan.partition, later))? < scan.rest.end
+            {
                 return Ok(Some(at));
             }
         }
@@ -333,15 +369,22 @@ impl Search {
         reader: &mut Reader<'_>,
         mut selected: Vec<Selected>,
     ) -> Result<Vec<Bytes>, Error> {
-        /// Records that are at most this many offsets apart are read together.
-        const NEAR: i64 = 16;
         let mut lines = Ok(vec![None; selected.len()]);
         selected.sort_unstable();
-        for mut rest in selected.chunk_by(|one, other| one.0 == other.0) {
-            while let Some(&(partition, first, _)) = rest.first() {
-                let near = rest.windows(2).take_while(|pair| pair[1].1 - pair[0].1 <= NEAR).count();
-                let mut next = first;
-                let covered = reader.read(partition, first..rest[near].1 + 1, &mut |record, batch| {
+        let partitions = Vec::from_iter(selected.chunk_by(|one, other| one.0 == other.0));
+        for (at, mut rest) in partitions.iter().copied().enumerate() {
+            if at % self.reads_at_once == 0 {
+                reader.read_ahead(
+                    partitions[at..]
+                        .iter()
+                        .take(self.reads_at_once)
+                        .filter_map(|it| first_read(it))
+                        .collect(),
+                );
+            }
+            while let Some((partition, offsets)) = first_read(rest) {
+                let mut next = offsets.start;
+                let covered = reader.read(partition, offsets, &mut |record, batch| {
                     next = record.offset.0 + 1;
                     if let (Ok(all), Ok(at)) =
                         (&mut lines, rest.binary_search_by_key(&record.offset.0, |it| it.1))
@@ -371,6 +414,14 @@ impl Search {
     }
 }
 
+/// The partition and the offsets of the first read for these sorted matches of one partition.
+fn first_read(selected: &[Selected]) -> Option<(usize, Range<i64>)> {
+    /// Records that are at most this many offsets apart are read together.
+    const NEAR: i64 = 16;
+    let near = selected.chunk_by(|one, next| next.1 - one.1 <= NEAR).next()?;
+    Some((near[0].0, near[0].1..near.last()?.1 + 1))
+}
+
 fn readable(topic: &Topic, partition: usize, options: &Options) -> Option<Range<i64>> {
     let is_searched = options.left_out.binary_search(&partition).is_err();
     let bounds = partitions::readable_bounds(topic, partition).filter(|_| is_searched)?;
@@ -378,9 +429,9 @@ fn readable(topic: &Topic, partition: usize, options: &Options) -> Option<Range<
 }
 
 /// The first offset with this time or a later one, or else the greatest number.
-fn first_since(topic: &Topic, partition: usize, time: TimestampMs) -> Result<i64, Error> {
+async fn first_since(topic: &Topic, partition: usize, time: TimestampMs) -> Result<i64, Error> {
     let found = topic.partitions[partition].clone().find_by_time(TimeQuery::AtOrAfter(time));
-    Ok(Handle::current().block_on(found)?.map_or(i64::MAX, |it| it.offset.0))
+    Ok(found.await?.map_or(i64::MAX, |it| it.offset.0))
 }
 
 /// The start of the last segments that seem to have only records after this time, or else the greatest number.

@@ -15,6 +15,8 @@ use crate::{
 
 /// How long a running search waits for the next leader of a partition.
 const TAKEOVER_PATIENCE: Duration = Duration::from_secs(15);
+/// A broker has at most this many questions to leaders pending.
+const CLUSTER_READS_AT_ONCE: usize = 32;
 
 pub(super) struct Source {
     request: Request,
@@ -74,6 +76,11 @@ impl Source {
             Some(partition) => Err(Peers::of(broker).not_leader(&topic, *partition)),
             None => Ok(topic),
         }
+    }
+
+    /// How many partitions a search reads at a time.
+    pub(super) fn reads_at_once(&self) -> usize {
+        if self.request.broker().cluster().is_some() { CLUSTER_READS_AT_ONCE } else { 1 }
     }
 
     /// Whether a partition has moved since [`topic`](Self::topic) returned this one.
