@@ -102,6 +102,8 @@ struct Blocks {
     bytes_max: usize,
     /// The part of `bytes_max` that followed logs take.
     followed_bytes: usize,
+    /// The part that calls between brokers take.
+    call_bytes: usize,
 }
 
 impl Cache {
@@ -123,6 +125,12 @@ impl Cache {
     pub(crate) fn set_followed_bytes(&self, bytes: usize) {
         let mut blocks = self.blocks.lock();
         blocks.followed_bytes = bytes;
+        blocks.evict();
+    }
+
+    pub(crate) fn set_call_bytes(&self, bytes: usize) {
+        let mut blocks = self.blocks.lock();
+        blocks.call_bytes = bytes;
         blocks.evict();
     }
 
@@ -248,7 +256,7 @@ impl Blocks {
     }
 
     fn evict(&mut self) {
-        while self.bytes + self.followed_bytes > self.bytes_max
+        while self.bytes + self.followed_bytes + self.call_bytes > self.bytes_max
             && let Some(oldest) = self.by_age.pop_front()
         {
             self.bytes -= oldest.range.len() + BLOCK_BYTES;

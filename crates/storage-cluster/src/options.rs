@@ -3,7 +3,7 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use ottla_storage::{Clock, Node, PEER_BYTES_MAX, PRODUCER_ENTRY_BYTES, Random};
+use ottla_storage::{Clock, Node, PRODUCER_ENTRY_BYTES, Random};
 
 use crate::{content::RUN_BYTES, meta::Database, objects::Objects};
 
@@ -84,7 +84,7 @@ impl Options {
         let merged = self.segment_bytes.min(third);
         Limits {
             pending: third,
-            calls: third.max(PEER_BYTES_MAX + MIB),
+            calls: (third / 2).max(MIB),
             upload: (third / 4).min(8 * MIB),
             inline: (third / 16).clamp(64 << 10, 4 * MIB),
             merging: third,
@@ -104,7 +104,7 @@ impl Options {
 pub(crate) struct Limits {
     /// For batches until they are acknowledged. No batch is larger.
     pub(crate) pending: usize,
-    /// For unsent calls to other brokers, again for unsent answers, and for the unanswered calls of each service.
+    /// For all waiting calls between brokers, and their replies. They take their memory from the cache.
     pub(crate) calls: usize,
     /// An object is uploaded when it has this size.
     pub(crate) upload: usize,

@@ -309,7 +309,7 @@ impl Storage for ClusterStorage {
         StorageMetrics {
             bucket: Some(Box::new(bucket)),
             memory: StorageMemory {
-                records: state.intake.memory() + cached + state.runs * RUN_BYTES,
+                records: state.intake.memory() + cached + self.shared.peers.bytes() + state.runs * RUN_BYTES,
                 producers: state.producers.bytes(),
                 ..cleaning.memory
             },

@@ -3,6 +3,7 @@
 //!
 //! Nothing is sent twice, and one statement sends at a time, which keeps the order. Receiving never waits for a service.
 
+mod memory;
 mod message;
 
 use std::{
@@ -23,7 +24,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use self::message::{MESSAGE_BYTES, Message, MessageKind};
+use self::{
+    memory::{CallMemory, Queue, Room},
+    message::{MESSAGE_BYTES, Message, MessageKind},
+};
 use crate::{
     meta::{Lost, Parcel},
     objects::IncarnationId,
@@ -40,6 +44,7 @@ type Outcome = Result<Bytes, PeerError>;
 pub(crate) struct Peers {
     state: Arc<Mutex<PeersState>>,
     to_send: Notify,
+    memory: CallMemory,
 }
 
 #[derive(Default)]
@@ -49,8 +54,7 @@ struct PeersState {
     last_number: u64,
     /// The calls of this broker that wait for answers, with their receivers.
     pending: BTreeMap<u64, (IncarnationId, oneshot::Sender<Outcome>)>,
-    unsent: VecDeque<(IncarnationId, Message)>,
-    unsent_bytes: usize,
+    unsent: VecDeque<(IncarnationId, Message, Room)>,
 }
 
 /// Forgets a call when its caller stops waiting.
@@ -79,19 +83,19 @@ impl Shared {
         let call = Message { kind: MessageKind::Call(service as u8), number, body };
         let receiver = if call.body.len() > PEER_BYTES_MAX {
             Err("the call is too large")
-        } else if state.unsent_bytes + call.memory() > self.limits.calls {
-            Err("too many calls wait for the database")
+        } else if let Some(room) = self.room_in(Queue::UnsentCalls, call.memory()) {
+            state.receiver(node).map(|receiver| (receiver, room))
         } else {
-            state.receiver(node)
+            Err("too many calls wait for the database")
         };
-        let receiver = match receiver {
-            Ok(receiver) => receiver,
+        let (receiver, room) = match receiver {
+            Ok(found) => found,
             Err(why) => return Box::pin(ready(Err(PeerError::Unreachable(why.into())))),
         };
         let (sender, outcome) = oneshot::channel();
         state.last_number = number;
         state.pending.insert(number, (receiver, sender));
-        state.queue(receiver, call);
+        state.unsent.push_back((receiver, call, room));
         drop(state);
         self.peers.to_send.notify_one();
         let (pending, began) = (PendingCall { state: self.peers.state.clone(), number }, Instant::now());
@@ -120,25 +124,33 @@ impl Shared {
         state.incarnation.as_ref().is_some_and(answers)
     }
 
-    /// Queues the reply to a call. Replies have more room than calls, because their work is done already.
+    /// Queues the reply to a call. If there is no room even to say so, the caller waits until its patience ends.
     fn reply(&self, caller: IncarnationId, mut reply: Message) {
-        let mut state = self.peers.state.lock();
-        if reply.body.len() > PEER_BYTES_MAX || state.unsent_bytes + reply.memory() > self.limits.calls * 2 {
+        let queue = if reply.kind == MessageKind::Answer { Queue::Answers } else { Queue::Failures };
+        let room =
+            (reply.body.len() <= PEER_BYTES_MAX).then(|| self.room_in(queue, reply.memory())).flatten();
+        let room = room.or_else(|| {
             (reply.kind, reply.body) = (MessageKind::Silence, Bytes::new());
-        }
-        if state.unsent_bytes <= self.limits.calls * 2 + STATEMENT_BYTES {
-            state.queue(caller, reply);
+            self.room_in(Queue::Failures, reply.memory())
+        });
+        if let Some(room) = room {
+            self.peers.state.lock().unsent.push_back((caller, reply, room));
             self.peers.to_send.notify_one();
         }
     }
 }
 
 impl Peers {
+    /// The memory of all waiting calls and replies.
+    pub(crate) fn bytes(&self) -> usize {
+        self.memory.bytes()
+    }
+
     /// Fails all calls of the previous incarnation.
     pub(crate) fn set_incarnation(&self, incarnation: Option<Arc<Incarnation>>) {
         let mut state = self.state.lock();
         state.pending.clear();
-        (state.incarnation, state.unsent, state.unsent_bytes) = (incarnation, VecDeque::new(), 0);
+        (state.incarnation, state.unsent) = (incarnation, VecDeque::new());
     }
 
     /// Ends the services.
@@ -181,13 +193,8 @@ impl PeersState {
         }
     }
 
-    fn queue(&mut self, receiver: IncarnationId, message: Message) {
-        self.unsent_bytes += message.memory();
-        self.unsent.push_back((receiver, message));
-    }
-
     /// Takes the messages for one statement.
-    fn take_unsent(&mut self) -> Vec<(IncarnationId, Message)> {
+    fn take_unsent(&mut self) -> Vec<(IncarnationId, Message, Room)> {
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while bytes < STATEMENT_BYTES
             && let Some(next) = self.unsent.pop_front()
@@ -195,7 +202,6 @@ impl PeersState {
             bytes += next.1.memory();
             taken.push(next);
         }
-        self.unsent_bytes -= bytes;
         taken
     }
 }
@@ -205,15 +211,17 @@ pub(crate) async fn run(shared: &Shared, incarnation: &Incarnation) -> Result<In
     tokio::select! {
         biased;
         lost = receive(shared, incarnation) => lost,
-        lost = send(&shared.peers, incarnation) => lost,
+        lost = send(shared, incarnation) => lost,
         never = fail_calls_to_the_dead(&shared.peers, incarnation) => Ok(never),
     }
 }
 
-async fn send(peers: &Peers, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+async fn send(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    let peers = &shared.peers;
     loop {
+        shared.cache.set_call_bytes(peers.bytes());
         let (messages, mut parcels) = (peers.state.lock().take_unsent(), BTreeMap::new());
-        for (receiver, message) in messages {
+        for (receiver, message, _room) in messages {
             message.encode(parcels.entry(receiver).or_default());
         }
         if parcels.is_empty() {
@@ -226,17 +234,12 @@ async fn send(peers: &Peers, incarnation: &Incarnation) -> Result<Infallible, Lo
 
 async fn receive(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let mut replies = FuturesUnordered::new();
-    // The memory of the calls that each service has not answered yet.
-    let mut held = BTreeMap::<u8, usize>::new();
     loop {
         let mut arriving = pin!(incarnation.meta.receive_parcels());
         let parcels = loop {
             tokio::select! {
                 biased;
-                Some((service, memory, caller, reply)) = replies.next() => {
-                    held.entry(service).and_modify(|held| *held = usize::saturating_sub(*held, memory));
-                    shared.reply(caller, reply);
-                }
+                Some((caller, reply)) = replies.next() => shared.reply(caller, reply),
                 parcels = &mut arriving => break parcels?,
             }
         };
@@ -247,20 +250,18 @@ async fn receive(shared: &Shared, incarnation: &Incarnation) -> Result<Infallibl
                     shared.peers.finish_call(message);
                     continue;
                 };
-                let (number, memory, held) =
-                    (message.number, message.memory(), held.entry(service).or_default());
-                let handed = if *held + memory > shared.limits.calls {
-                    Err("it is busy")
-                } else {
-                    shared.peers.hand_to_service(service, node, message.body)
+                let number = message.number;
+                let handed = match shared.room_in(Queue::Service(service), message.memory()) {
+                    Some(room) => {
+                        shared.peers.hand_to_service(service, node, message.body).map(|it| (it, room))
+                    }
+                    None => Err("it is busy"),
                 };
                 match handed {
-                    Ok(answered) => {
-                        *held += memory;
-                        replies.push(async move {
-                            (service, memory, sender, await_reply(number, answered).await)
-                        });
-                    }
+                    Ok((answered, room)) => replies.push(async move {
+                        let _room = room;
+                        (sender, await_reply(number, answered).await)
+                    }),
                     Err(why) => {
                         shared.reply(sender, Message { kind: MessageKind::Refusal, number, body: why.into() })
                     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use futures_util::future::join_all;
-use ottla_storage::{BoxFuture, PEER_BYTES_MAX, PeerError, PeerService};
+use ottla_storage::{BoxFuture, PEER_BYTES_MAX, PeerError, PeerService, Storage};
 use ottla_storage_sim::{Faults, SimCluster, SimHost};
 use tokio::time::{Instant, sleep};
 
@@ -69,7 +69,8 @@ async fn full_queues_refuse_calls_and_spare_other_services() {
     assert_eq!(ask(&first, vec![0; PEER_BYTES_MAX + 1]).await, refused("the call is too large"));
     let [mut stuck, mut other] =
         [PeerService::Engine, PeerService::Http].map(|it| second.cluster().serve(it));
-    let large = Bytes::from(vec![0; PEER_BYTES_MAX]);
+    // Two fit into a queue, and one more may exceed it.
+    let large = Bytes::from(vec![0; 3 << 20]);
     (0..3).for_each(|_| drop(ask(&first, large.clone())));
     assert_eq!(ask(&first, large.clone()).await, refused("too many calls wait for the database"));
     sleep(millis(1)).await;
@@ -79,6 +80,25 @@ async fn full_queues_refuse_calls_and_spare_other_services() {
     drop(ask(&first, large));
     sleep(millis(1)).await;
     assert_eq!(stuck.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_services_share_memory_that_the_cache_gives_up() {
+    let (_cluster, first, second) = pair().await;
+    let mebibytes = || second.storage.metrics().memory.records >> 20;
+    for number in 0..20 {
+        second.write(second.own_log(), batch(number, 1 << 20)).await.unwrap();
+    }
+    assert_eq!(mebibytes(), 20);
+    let stuck = [PeerService::Engine, PeerService::Http].map(|it| (it, second.cluster().serve(it)));
+    for (service, _) in stuck.iter().cycle().take(30) {
+        drop(first.cluster().ask(2, *service, vec![0; 1 << 20].into(), PATIENCE));
+        sleep(millis(1)).await;
+    }
+    assert_eq!((stuck[0].1.len() + stuck[1].1.len(), mebibytes()), (12, 23));
+    drop(stuck);
+    sleep(millis(1)).await;
+    assert_eq!(mebibytes(), 11);
 }
 
 #[tokio::test(start_paused = true)]
