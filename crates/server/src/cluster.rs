@@ -61,7 +61,11 @@ pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
 /// Advice for the operator of a broker that cannot join.
 pub(crate) fn advice(error: &JoinError) -> &'static str {
     match error {
-        JoinError::Database(lost) if ["pooler", "former primary"].iter().any(|it| lost.0.contains(it)) => "",
+        JoinError::Database(lost)
+            if ["pooler", "former primary", "a backup", "is full"].iter().any(|it| lost.0.contains(it)) =>
+        {
+            ""
+        }
         JoinError::Database(_) => {
             "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
         }

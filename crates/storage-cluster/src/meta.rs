@@ -13,7 +13,7 @@ use thiserror::Error;
 use crate::objects::{IncarnationId, ObjectId};
 
 /// A call to the database has failed. A change may have taken effect, so the incarnation must end.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error("{0}")]
 pub struct Lost(pub Arc<str>);
 
@@ -21,6 +21,11 @@ impl Lost {
     /// The broker's row is gone.
     pub fn fenced() -> Self {
         Self("another broker has declared this one dead".into())
+    }
+
+    /// A statement has found no space.
+    pub fn disk_full() -> Self {
+        Self("the disk of the database is full".into())
     }
 
     /// No server is the primary.
@@ -278,6 +283,16 @@ pub struct Parcel {
 pub trait Database: fmt::Debug + Send + Sync + 'static {
     /// How many servers may be the primary.
     fn servers(&self) -> usize;
+
+    /// Whether it keeps the cluster's objects, and has no room for more records.
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    /// Sets space aside for the time when it [is full](Self::is_full). During that time, checks whether there is room again.
+    async fn keep_reserve(&self) -> Result<(), Lost> {
+        Ok(())
+    }
 
     /// Opens the connections of a new incarnation, which is no member yet. `None` if this server is a standby.
     async fn connect_to(

@@ -122,6 +122,10 @@ impl Incarnation {
         Ok((*commits, topics_version))
     }
 
+    pub(crate) async fn last_commit(&self) -> i64 {
+        *self.commits.lock().await
+    }
+
     pub(crate) fn new_object(&self) -> ObjectId {
         ObjectId { incarnation: self.id, seq: self.next_seq.fetch_add(1, Ordering::Relaxed) }
     }

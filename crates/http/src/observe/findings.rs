@@ -126,7 +126,14 @@ impl Findings<'_> {
         };
         let command = Some(self.here(command));
         if bucket.is_failing {
-            let detail = "Large batches are refused, and older records cannot be read. Small batches go on. The broker's log has the error.";
+            let detail = match has_bucket {
+                true => {
+                    "Large batches are refused, and older records cannot be read. Small batches go on. The broker's log has the error."
+                }
+                false => {
+                    "The broker's log has the error. If the disk is full, lower a topic's retention.ms, delete a topic, or enlarge the disk."
+                }
+            };
             self.add("bucket_fails", "error", title, detail, command);
         } else if bucket.runs > bucket.runs_max / 10 * 9 {
             let detail = "Producers wait when its index is full. Look for a slow bucket or database, or restart the broker with a larger budget.";

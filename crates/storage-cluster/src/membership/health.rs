@@ -39,6 +39,10 @@ impl Health {
         let mut failing_since = None;
         loop {
             let has_doubts = timeout(TEST_INTERVAL, shared.bucket.doubts.notified()).await.is_ok();
+            if shared.environment.database.is_full() {
+                self.await_room(shared).await;
+                failing_since = None;
+            }
             let is_asked = others_are(shared, Condition::Failing) || others_are(shared, Condition::Withdrawn);
             if !(has_doubts || is_asked || failing_since.is_some()) {
                 self.set(shared, Condition::Normal);
@@ -75,6 +79,20 @@ impl Health {
                 sleep(TEST_INTERVAL).await;
             }
         }
+    }
+
+    /// A full database fails for all brokers, so none withdraws.
+    async fn await_room(&self, shared: &Shared) {
+        tracing::error!(
+            "the disk of the database is full, so records are refused until retention has made room. To end this sooner, lower \
+             a topic's retention.ms, delete a topic, or enlarge the disk"
+        );
+        self.set(shared, Condition::Failing);
+        while shared.environment.database.is_full() {
+            sleep(TEST_INTERVAL).await;
+        }
+        tracing::info!("the database has room again");
+        self.set(shared, Condition::Normal);
     }
 
     fn set(&self, shared: &Shared, condition: Condition) {

@@ -25,6 +25,8 @@ use crate::{
 pub(crate) const TOKEN_KEY: &str = "cluster";
 /// The time for one attempt. It includes the wait for a frozen predecessor.
 const JOIN_MAX: Duration = Duration::from_secs(15);
+/// A broker that has lost records stops after this many attempts to fence the clients, even if all have failed.
+const TAKEOVER_ATTEMPTS: usize = 3;
 
 /// The reasons why a broker cannot join its cluster.
 #[derive(Clone, Debug, Error)]
@@ -91,10 +93,10 @@ pub(super) async fn join(
     condition: Condition,
     server: &mut usize,
 ) -> Result<Incarnation, JoinError> {
-    let mut earlier = previous.map(|it| it.id);
+    let (mut earlier, mut failed_takeovers) = (previous.map(|it| it.id), 0);
     loop {
         let id = IncarnationId((shared.environment.random.next_u64() >> 1).cast_signed());
-        let Chosen { meta, mark, is_outdated } = choose(shared, id, previous, server).await?;
+        let Chosen { meta, mark, is_outdated, must_stop } = choose(shared, id, previous, server).await?;
         let incarnation = Incarnation::new(id, meta.get());
         let too_slow = |_| Lost(format!("it did not answer within {} s", JOIN_MAX.as_secs()).into());
         timeout(JOIN_MAX, take_node_id(shared, &*incarnation.meta, condition, earlier))
@@ -104,8 +106,18 @@ pub(super) async fn join(
         if shared.bucket.is_database() {
             check_no_bucket(&*incarnation.meta).await?;
         }
-        if is_outdated {
-            take_over(shared, &*incarnation.meta).await.map_err(|error| Lost(error.to_string().into()))?;
+        if is_outdated && let Err(error) = take_over(shared, &*incarnation.meta).await {
+            if !must_stop {
+                return Err(Lost(error.to_string().into()).into());
+            }
+            failed_takeovers += 1;
+            if failed_takeovers < TAKEOVER_ATTEMPTS {
+                continue;
+            }
+            tracing::error!("the open transactions cannot be aborted, so restart all clients: {error}");
+        }
+        if must_stop {
+            return Err(JoinError::Rollback);
         }
         match secure_mark(shared, &incarnation, mark, is_outdated).await? {
             Ok(false) => earlier = Some(id),

@@ -5,7 +5,8 @@
 //! it has that commit.
 //!
 //! Invariant: a broker deletes objects only after it has read a mark that its database has. Any other mark ends its incarnation.
-//! A cluster without a bucket needs no mark, because each copy of its database has its own objects.
+//! A cluster without a bucket needs no mark, because each copy of its database has its own objects. Each of its brokers
+//! makes such commits, and remembers the last one instead.
 
 use std::{convert::Infallible, time::Duration};
 
@@ -141,6 +142,9 @@ pub(super) async fn keep(shared: &Shared, incarnation: &Incarnation) -> Result<I
     loop {
         sleep_until(due).await;
         due = Instant::now() + INTERVAL;
+        if shared.bucket.is_database() {
+            incarnation.commit(&[]).await?;
+        }
         let Some(mark) = read_own(shared, incarnation).await? else { continue };
         unchanged = if mark.commit() == last { unchanged + 1 } else { 0 };
         last = mark.commit();

@@ -9,6 +9,7 @@
 //! | `heartbeats` | showing that this broker is alive, and fencing those that are not |
 //! | `busy` | heartbeats while the storage's thread is busy |
 //! | `health` | tests of the bucket |
+//! | `space` | a full database without a bucket |
 //! | `balance` | which broker should have which shard |
 //! | `assignment` | the same without a plan, and the shards of new logs |
 //! | `together` | the shards that one broker must own together |
@@ -26,6 +27,7 @@ pub(crate) mod mark;
 mod restore;
 mod server;
 mod shards;
+mod space;
 mod together;
 
 use std::{
@@ -70,6 +72,8 @@ struct Previous {
     id: IncarnationId,
     /// The number of its last commit with batches.
     commits: i64,
+    /// The number of its last commit of any kind.
+    last_commit: i64,
     last_heartbeat: Instant,
 }
 
@@ -135,6 +139,7 @@ async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) ->
         lost = Box::pin(shards::hand_over(shared, &incarnation)) => lost,
         lost = Box::pin(peers::run(shared, &incarnation)) => lost,
         lost = Box::pin(balance::run(shared, &incarnation)) => lost,
+        lost = Box::pin(space::watch(shared)) => lost,
         lost = Box::pin(upkeep::run(shared, &incarnation)) => lost,
     };
     tracing::warn!("this broker has left the cluster, and will join again: {lost}");
@@ -144,6 +149,7 @@ async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) ->
     Previous {
         id: incarnation.id,
         commits: incarnation.acknowledged_commits.load(Ordering::Relaxed),
+        last_commit: incarnation.last_commit().await,
         last_heartbeat,
     }
 }

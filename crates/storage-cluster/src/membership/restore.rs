@@ -1,27 +1,65 @@
-//! Takes over a database that is older than the bucket. Running clients may still rely on the changes that it has lost.
+//! Takes over a database that is older than the bucket, or than a broker remembers. Running clients may still rely on the
+//! changes that it has lost.
+
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ottla_records::{Outcome, ProducerInstance};
+use ottla_records::{LeaderEpoch, Outcome, ProducerInstance};
 use ottla_storage::{
-    SchemaChange, SchemaKey, SchemaStore, StateStoreError, TransactionChange, TransactionRow,
+    SHARDS, SchemaChange, SchemaKey, SchemaStore, StateStoreError, TransactionChange, TransactionRow,
     clock_numbers::lowest_producer_id,
 };
+use tokio::time::sleep;
 
-use crate::{meta::Meta, shared::Shared};
+use crate::{
+    meta::{Meta, ShardSet},
+    shared::Shared,
+};
 
 const PAGE: usize = 500;
+/// The longest pause after a failed attempt. It is random, so that two brokers do not keep fencing each other.
+const PAUSE_MS_MAX: u64 = 5000;
 
 /// Fences all brokers and all transactional producers. A transaction that is open here has lost records, or has ended since.
 pub(super) async fn take_over(shared: &Shared, meta: &dyn Meta) -> Result<(), StateStoreError> {
+    if shared.bucket.is_database() {
+        let taken = take_over_without_mark(shared, meta).await;
+        if taken.is_err() {
+            meta.close();
+            sleep(Duration::from_millis(shared.environment.random.next_u64() % PAUSE_MS_MAX)).await;
+        }
+        return taken;
+    }
     tracing::warn!(
         "the database is older than the bucket: it was restored, or has lost commits. The cluster continues from its state, and \
          aborts the open transactions"
     );
     meta.forget_other_incarnations().await?;
+    fence_clients(shared, meta).await
+}
+
+/// No mark keeps the other brokers out, so this one holds all shards meanwhile.
+async fn take_over_without_mark(shared: &Shared, meta: &dyn Meta) -> Result<(), StateStoreError> {
+    tracing::error!(
+        "the database has lost commits of this broker: it was restored, or has failed over to a standby that was behind. The \
+         cluster continues from its state, and aborts the open transactions"
+    );
+    // The lost offsets are used again. Consumers can tell only by the epoch, so it must rise even if a clock is behind.
+    let highest = shared.view.borrow().leaders.iter().map(|it| it.epoch.0).max().unwrap_or(0);
+    meta.forget_other_incarnations().await?;
+    if meta.claim(ShardSet::ALL, LeaderEpoch(highest.saturating_add(1))).await?.len() < SHARDS {
+        return Err(StateStoreError::Refused("another broker has joined during the takeover".into()));
+    }
+    fence_clients(shared, meta).await?;
+    Ok(meta.release(ShardSet::ALL).await?)
+}
+
+async fn fence_clients(shared: &Shared, meta: &dyn Meta) -> Result<(), StateStoreError> {
     skip_schema_ids(&*shared.stores).await?;
     let (stores, now) = (&shared.stores, shared.environment.clock.wall());
     let mut first = String::new();
     while let rows @ [.., last] = &stores.load_transactions(&first, PAGE).await?[..] {
+        meta.keep_alive().await?;
         first = format!("{}\0", last.id);
         let ids = stores.reserve_producer_ids(rows.len() as u32, lowest_producer_id(now)).await?;
         let fence = |(row, id): (&TransactionRow, i64)| {

@@ -32,6 +32,8 @@ pub(super) struct Chosen {
     pub(super) mark: Option<Mark>,
     /// Whether the database lacks the mark, because it was restored or has lost commits.
     pub(super) is_outdated: bool,
+    /// Whether it may lack records that this broker has acknowledged. The broker then stops after it has taken over.
+    pub(super) must_stop: bool,
 }
 
 /// The connections of an incarnation that has not joined yet. They close when this is dropped.
@@ -115,8 +117,12 @@ pub(super) async fn choose(
                 )
                 .into());
             }
+            // Without a mark, the next process would not know of the loss.
+            Found::Outdated { primary, standing, has_lost_records, .. } if shared.bucket.is_database() => {
+                let must_stop = has_lost_records || standing == Standing::Unaware;
+                return Ok(Chosen { meta: primary, mark, is_outdated: true, must_stop });
+            }
             Found::Outdated { has_lost_records: true, .. } => return Err(JoinError::Rollback),
-            Found::Outdated { .. } if shared.bucket.is_database() => return Err(JoinError::Rollback),
             Found::Outdated { .. } if mark.is_none() => {
                 return Err(Lost(
                     "without the bucket, nothing tells whether this server is the right one".into(),
@@ -131,10 +137,10 @@ pub(super) async fn choose(
                 "waiting up to {still_for:?}, to see whether brokers of another copy of the database use this bucket"
             );
         }
-        let Some(seen) = &mark else { return Ok(Chosen { meta, mark, is_outdated }) };
+        let Some(seen) = &mark else { return Ok(Chosen { meta, mark, is_outdated, must_stop: false }) };
         match seen.await_change(&shared.bucket, still_for).await? {
             Some(new) => (mark, has_changed) = (Some(new), true),
-            None => return Ok(Chosen { meta, mark, is_outdated }),
+            None => return Ok(Chosen { meta, mark, is_outdated, must_stop: false }),
         }
     }
 }
@@ -175,6 +181,13 @@ async fn find(
             Some(mark) => mark.standing(&*meta).await?,
             // Each incarnation makes a commit when it joins.
             None if previous.is_some() && commits == 0 && database.servers() > 1 => Standing::Unaware,
+            None if shared.bucket.is_database() && previous.is_some_and(|it| commits < it.last_commit) => {
+                if commits == 0 {
+                    Standing::Unaware
+                } else {
+                    Standing::Behind
+                }
+            }
             None => Standing::Current,
         };
         Ok::<_, Lost>(Some((connected, standing, has_lost_records)))

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 use tokio_postgres::{
     AsyncMessage, Client, Error, Row, SimpleQueryMessage, Statement,
+    error::SqlState,
     types::{FromSql, IsNull, ToSql, Type, to_sql_checked},
 };
 
@@ -69,6 +70,10 @@ impl Connection {
                 loop {
                     match poll_fn(|context| connection.poll_message(context)).await {
                         Some(Ok(AsyncMessage::Notification(it))) => inbox.add(&it),
+                        // Postgres then reports success for a commit that only it has. The warning's text depends on the locale.
+                        Some(Ok(AsyncMessage::Notice(it))) if it.file() == Some("syncrep.c") => {
+                            return Lost("a commit's wait for the synchronous standby was cancelled".into());
+                        }
                         Some(Ok(_)) => {}
                         Some(Err(error)) => return error.into(),
                         None => return Lost("the connection is closed".into()),
@@ -147,6 +152,7 @@ impl From<Error> for Lost {
     fn from(error: Error) -> Self {
         match (error.as_db_error(), error.source()) {
             (Some(refusal), _) if refusal.code().code() == "OT001" => Self::fenced(),
+            (Some(refusal), _) if *refusal.code() == SqlState::DISK_FULL => Self::disk_full(),
             (Some(refusal), _) if refusal.constraint() == Some("id_length") => {
                 Self("in a cluster, an id or a name has at most 2048 bytes".into())
             }

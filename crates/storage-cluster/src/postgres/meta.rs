@@ -8,10 +8,11 @@ use ottla_records::{LeaderEpoch, LogId, Offset, ProducerInstance, TimestampMs};
 use ottla_storage::{Admission, BoxFuture, ClusterCall, Endpoint, Node, PendingOffsets, Shard, Versions};
 use tokio_postgres::{
     Row,
-    error::{DbError, Severity},
+    error::{DbError, Severity, SqlState},
 };
 
 use super::{
+    blobs::reserve,
     connection::{Columns, Sql, bytea, column, durably, sql},
     session::Session,
     transactions,
@@ -87,7 +88,8 @@ impl Meta for Session {
                     (SELECT value FROM counter WHERE name = 'plan') AS plan_version,
                     CASE WHEN place = 1 THEN (
                         SELECT fact.value FROM fact JOIN counter USING (name) WHERE name = 'plan' AND counter.value <> $1) END AS plan,
-                    substr(offers.value, 9) AS together
+                    substr(offers.value, 9) AS together,
+                    (SELECT to_regclass('chunk') IS NOT NULL AND to_regclass('reserve') IS NULL) AS is_full
              FROM (SELECT array_agg(value ORDER BY name DESC) FROM counter WHERE name IN ('topics', 'settings', 'security', 'schemas')) versions
              CROSS JOIN (SELECT *, row_number() OVER (ORDER BY node) AS place FROM broker) brokers
              LEFT JOIN (SELECT array_agg(owner ORDER BY id), array_agg(epoch ORDER BY id) AS epochs FROM shard) shards ON place = 1
@@ -98,6 +100,7 @@ impl Meta for Session {
         );
         let rows = self.call(&self.heartbeats, query).await?;
         let Some(first) = rows.first() else { return Ok(Roster::default()) };
+        self.link.set_full(first.get("is_full"));
         let (owners, epochs): (Vec<Option<i64>>, Vec<i32>) = (first.get(1), first.get(2));
         let shards = owners
             .into_iter()
@@ -181,6 +184,9 @@ impl Meta for Session {
                 Err(error)
                     if error.as_db_error().and_then(DbError::parsed_severity) == Some(Severity::Error) =>
                 {
+                    if error.code() == Some(&SqlState::DISK_FULL) {
+                        reserve::release(&self.heartbeats).await;
+                    }
                     tracing::warn!("a broker cannot be fenced yet: {}", Lost::from(error));
                     false
                 }
@@ -198,8 +204,10 @@ impl Meta for Session {
     async fn forget_other_incarnations(&self) -> Result<(), Lost> {
         let statements = vec![
             sql!("DELETE FROM broker WHERE life <> $1", self.incarnation.0),
+            // Objects in the database belong to this copy alone, so their orphans may go.
             sql!(
-                "UPDATE life SET is_swept = true, ended_at = coalesce(ended_at, now()) WHERE life <> $1 AND NOT is_swept",
+                "UPDATE life SET is_swept = to_regclass('blob') IS NULL, ended_at = coalesce(ended_at, now())
+                 WHERE life <> $1 AND NOT is_swept",
                 self.incarnation.0
             ),
             hint(),

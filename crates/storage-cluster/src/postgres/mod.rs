@@ -44,6 +44,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_postgres::Row;
 
 pub use self::{
@@ -56,6 +57,9 @@ use crate::{
     objects::IncarnationId,
     options::Spawn,
 };
+
+/// How long the disk counts as full without a newer roster. An import reads none.
+const FULL_TIME: Duration = Duration::from_secs(15);
 
 /// A cluster's database, as one broker uses it. Clones share the connections.
 #[derive(Clone)]
@@ -87,6 +91,14 @@ struct Link {
     /// Whether the tables are created if they are missing.
     may_create: bool,
     heartbeat_thread: OnceLock<Spawn>,
+    /// When an upload or the roster last showed that the disk is full.
+    full_at: Mutex<Option<Instant>>,
+}
+
+impl Link {
+    fn set_full(&self, is_full: bool) {
+        *self.full_at.lock() = is_full.then(Instant::now);
+    }
 }
 
 impl Postgres {
@@ -115,6 +127,7 @@ impl Postgres {
             created_logs,
             may_create,
             heartbeat_thread: OnceLock::new(),
+            full_at: Mutex::default(),
         })))
     }
 
@@ -175,6 +188,14 @@ impl Postgres {
 impl Database for Postgres {
     fn servers(&self) -> usize {
         self.0.target.hosts()
+    }
+
+    fn is_full(&self) -> bool {
+        self.0.full_at.lock().is_some_and(|at| at.elapsed() < FULL_TIME)
+    }
+
+    async fn keep_reserve(&self) -> Result<(), Lost> {
+        self.tend_reserve().await
     }
 
     async fn connect_to(

@@ -22,6 +22,7 @@ use tokio_postgres::Row;
 use super::{
     Link,
     balance::KnownBalance,
+    blobs::reserve,
     calls::{Calls, Inbox},
     connection::{Connection, Ending, Sql, end, sql},
     url::Address,
@@ -104,6 +105,10 @@ impl Session {
     /// Runs a statement on one of the connections.
     pub(super) async fn call(&self, connection: &Connection, sql: Sql) -> Result<Vec<Row>, Lost> {
         match timeout(CALL_MAX, connection.run(sql)).await {
+            Ok(Err(lost)) if lost == Lost::disk_full() => {
+                let _ = timeout(CALL_MAX, reserve::release(connection)).await;
+                Err(self.end(lost))
+            }
             Ok(rows) => rows.map_err(|lost| self.end(lost)),
             Err(_) => Err(self.end(too_slow(CALL_MAX))),
         }
@@ -132,7 +137,7 @@ impl Session {
     pub(super) async fn write_or_end(&self, statements: Vec<Sql>) -> Result<Vec<Row>, Lost> {
         self.write(statements).await.map_err(|error| match error {
             StateStoreError::Refused(why) | StateStoreError::Failed(why) => self.end(Lost(why)),
-            StateStoreError::DiskFull => self.end(Lost("the disk of the database is full".into())),
+            StateStoreError::DiskFull => self.end(Lost::disk_full()),
         })
     }
 
@@ -175,7 +180,7 @@ async fn open_connections(
     };
     // The fence relies on a new snapshot for each statement.
     let setup = format!(
-        "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off;
+        "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off; SET client_min_messages = warning;
          SET idle_in_transaction_session_timeout = '2s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({})",
         incarnation.0
     );
@@ -261,6 +266,9 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
         );
         connection.client.batch_execute(&create).await?;
     }
+    if may_create {
+        set_replica_identities(connection).await?;
+    }
     let format = connection.query(&sql!("SELECT value FROM counter WHERE name = 'format'")).await?;
     match format.first().map(|row| row.get(0)) {
         Some(format) if FORMATS.contains(&format) => Ok(()),
@@ -268,4 +276,17 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
             format!("its tables have version {}, which needs a newer release", other.unwrap_or(0)).into(),
         )),
     }
+}
+
+/// Under a publication for all tables, Postgres refuses deletions from a table that has neither a primary key nor a replica identity.
+/// If a table is busy, a later incarnation tries again.
+async fn set_replica_identities(connection: &Connection) -> Result<(), Lost> {
+    let alter = "DO $$ DECLARE keyless regclass; BEGIN
+        SET LOCAL lock_timeout = '200ms';
+        FOR keyless IN SELECT oid FROM pg_class WHERE oid IN (to_regclass('member'), to_regclass('pending_offset')) AND relreplident = 'd' LOOP
+            EXECUTE format('ALTER TABLE %s REPLICA IDENTITY FULL', keyless);
+        END LOOP;
+    EXCEPTION WHEN lock_not_available OR insufficient_privilege OR disk_full THEN NULL;
+    END $$";
+    Ok(connection.client.batch_execute(alter).await?)
 }

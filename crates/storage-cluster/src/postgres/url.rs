@@ -23,6 +23,8 @@ use super::password_file;
 /// How long a login may take, unless the URL says otherwise: if there is one address, and if others wait for their turn.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 const CONNECT_MAX_OF_SEVERAL: Duration = Duration::from_secs(3);
+/// Firewalls and load balancers forget a silent connection long before the library's default of two hours.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
 /// A URL that cannot be used. The text never contains the password.
 #[derive(Debug, Error)]
@@ -177,7 +179,8 @@ impl Target {
             .ssl_mode(all.get_ssl_mode())
             .ssl_negotiation(all.get_ssl_negotiation())
             .channel_binding(all.get_channel_binding());
-        config.keepalives(all.get_keepalives()).keepalives_idle(all.get_keepalives_idle());
+        let given = Some(all.get_keepalives_idle()).filter(|it| *it != config.get_keepalives_idle());
+        config.keepalives(all.get_keepalives()).keepalives_idle(given.unwrap_or(KEEPALIVE_AFTER));
         all.get_password().map(|password| config.password(password));
         all.get_dbname().map(|name| config.dbname(name));
         all.get_options().map(|options| config.options(options));

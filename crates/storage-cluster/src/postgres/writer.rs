@@ -14,6 +14,7 @@ use tokio::{
 use tokio_postgres::{Error, Row, error::SqlState};
 
 use super::{
+    blobs::reserve,
     connection::{Connection, Ending, Sql, durably, end, sql},
     session::{CALL_MAX, too_slow},
 };
@@ -75,7 +76,10 @@ async fn write(connection: &Connection, incarnation: IncarnationId, jobs: &mut V
             Err(Failure::Lost(lost)) => return Err(lost),
             Err(Failure::Refused(error)) => match error.code() {
                 Some(&SqlState::T_R_DEADLOCK_DETECTED) if attempts < ATTEMPTS => continue,
-                Some(&SqlState::DISK_FULL) => Err(StateStoreError::DiskFull),
+                Some(&SqlState::DISK_FULL) => {
+                    reserve::release(connection).await;
+                    Err(StateStoreError::DiskFull)
+                }
                 _ => Err(StateStoreError::Refused(Lost::from(error).0)),
             },
         };

@@ -205,6 +205,10 @@ impl Shared {
         {
             return Err(AppendError::Moved);
         }
+        // Markers go on, because an open transaction hides acknowledged records.
+        if !header.is_control() && self.environment.database.is_full() {
+            return Err(AppendError::DiskFull);
+        }
         // The batches of an ordered topic must commit in the order of its view. Otherwise the view would have a hole.
         let (queue, answers) = (append.twin.as_ref().map_or(log, |twin| twin.log), content.answers.len());
         let queued =

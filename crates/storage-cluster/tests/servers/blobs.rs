@@ -7,6 +7,7 @@ use futures_util::future::try_join_all;
 use ottla_storage::SystemRandom;
 use ottla_storage_cluster::{
     JoinError, Move, Postgres,
+    meta::Database,
     objects::{ObjectError, Objects},
 };
 use ottla_testing_internal::servers::PostgresServer;
@@ -65,6 +66,8 @@ async fn uploads_are_durable_and_fenced_and_a_full_disk_fails_only_them() {
     blobs.put("b", vec![content(9)]).await.unwrap();
     let limit = |count: i32| format!("ALTER DATABASE {} CONNECTION LIMIT {count}", site.database);
     observer.sql(&limit(1)).await;
+    // The idle connection of the uploads closes.
+    observer.until(LOCKS, "10").await;
     assert!(blobs.get("a", 0..9).await.is_err());
     assert!(blobs.test("test/1").await.unwrap_err().to_string().contains("too many connections"));
     observer.sql(&limit(-1)).await;
@@ -144,6 +147,12 @@ async fn a_move_resumes_and_finishes_only_when_the_bucket_has_everything() {
     assert_eq!((begun.finish().await.unwrap(), copy(&begun).await), (false, 1));
     s3.delete(vec![keys[1].clone()]).await.unwrap();
     assert_eq!((begun.finish().await.unwrap(), copy(&begun).await), (false, 1));
+    observer.sql("BEGIN; LOCK TABLE chunk IN ACCESS SHARE MODE").await;
+    assert!(begun.finish().await.unwrap_err().to_string().contains("such as a backup"));
+    assert_eq!(observer.sql("COMMIT; SELECT count(*) FROM blob").await, "3");
+    drop(begun);
+    await_its_end().await;
+    let begun = begin(&site).await.unwrap().unwrap();
     assert!(begun.finish().await.unwrap());
     assert!(matches!(rehearsal.finish().await, Err(JoinError::OtherDatabase)));
     for key in &keys[1..] {
@@ -153,4 +162,65 @@ async fn a_move_resumes_and_finishes_only_when_the_bucket_has_everything() {
     drop(begun);
     await_its_end().await;
     assert!(begin(&site).await.unwrap().is_none());
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_full_disk_drops_the_reserve_and_gets_the_space_of_deleted_objects_back() {
+    // The transactions of other tests could keep vacuum from freeing rows.
+    let server = PostgresServer::start();
+    let site = Site::on(&server);
+    let (keeper, observer) = (site.join(1).await, site.observer().await);
+    let (blobs, keys, bytes) =
+        (keeper.stores.blobs(), Vec::from_iter((0..12).map(|it| it.to_string())), content(1_000_100));
+    for key in &keys {
+        blobs.put(key, vec![bytes.clone()]).await.unwrap();
+    }
+    blobs.delete(keys[..9].into()).await.unwrap();
+    let is_full = async || keeper.meta.roster().await.map(|_| keeper.stores.is_full()).unwrap();
+    let mebibytes =
+        async |table: &str| observer.sql(&format!("SELECT pg_relation_size('{table}') >> 20")).await;
+    keeper.stores.keep_reserve().await.unwrap();
+    assert_eq!([mebibytes("chunk").await, mebibytes("reserve").await], ["11", "4"]);
+    observer
+        .sql("CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'")
+        .await;
+    for (node, table) in (2..).zip(["chunk", "object", "dead"]) {
+        let other = site.join(node).await;
+        observer
+            .sql(&format!("CREATE TRIGGER refuse BEFORE INSERT ON {table} EXECUTE FUNCTION refuse()"))
+            .await;
+        let error = match table {
+            "chunk" => other.stores.blobs().put("new", vec![content(9)]).await.unwrap_err().to_string(),
+            "object" => other.meta.commit(&[other.object(1)]).await.unwrap_err().to_string(),
+            _ => other.meta.mark_dead(vec![other.id(1)]).await.unwrap_err().to_string(),
+        };
+        observer.sql(&format!("DROP TRIGGER refuse ON {table}")).await;
+        assert_eq!(error, "the disk of the database is full");
+        assert!(is_full().await && blobs.put("new", vec![content(9)]).await.is_err(), "{table}");
+        keeper.stores.keep_reserve().await.unwrap();
+        assert!(!is_full().await && mebibytes("reserve").await == "4");
+    }
+    assert!(mebibytes("chunk").await.parse::<u32>().unwrap() <= 5);
+    for key in &keys[9..] {
+        assert!(blobs.get(key, 0..2_000_000).await.unwrap() == bytes);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn an_upload_that_outlasts_its_incarnation_does_not_block_the_thread() {
+    let site = Site::new();
+    let (member, locker, observer) = (site.join(1).await, site.observer().await, site.observer().await);
+    let blobs = member.stores.blobs();
+    blobs.put("a", vec![content(9)]).await.unwrap();
+    locker.sql("BEGIN; LOCK TABLE blob").await;
+    tokio::select! {
+        result = blobs.put("b", vec![content(9)]) => panic!("{result:?}"),
+        () = observer.until_blocked(1) => {}
+    }
+    member.meta.close();
+    drop(member);
+    locker.sql("COMMIT").await;
+    observer.until(LOCKS, "0").await;
 }

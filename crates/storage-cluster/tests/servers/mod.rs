@@ -13,6 +13,7 @@ mod fence;
 mod refusals;
 mod registry;
 mod relay;
+mod replication;
 mod rows;
 mod site;
 mod transactions;

@@ -1,12 +1,14 @@
 //! A cluster whose database keeps the objects.
 
-use ottla_storage::Storage;
+use ottla_records::{Offset, Outcome, ProducerInstance};
+use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, Storage, TransactionStore};
 use ottla_storage_cluster::JoinError;
+use ottla_storage_memory::conformance::schema;
 use ottla_testing_internal::within;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    broker::{Broker, batch, cluster, millis, options, seconds, tiny},
+    broker::{Broker, Step, batch, cluster, coordinate, millis, options, seconds, tiny},
     upkeep::{assert_becomes_empty, fill},
 };
 
@@ -52,7 +54,7 @@ async fn a_running_broker_skips_a_former_primary_and_stops_on_a_restored_one() {
         assert_eq!(broker.numbers(log).await, [0]);
     }
     cluster.restore(backup);
-    assert!(within(seconds(10), async || broker.host.stop_reason().is_some()).await);
+    assert!(within(seconds(20), async || broker.host.stop_reason().is_some()).await);
     assert_eq!(broker.host.stop_reason(), Some(JoinError::Rollback.to_string()));
 }
 
@@ -69,4 +71,53 @@ async fn a_busy_log_is_rewritten_once() {
     assert_eq!(metrics.merged_bytes + metrics.inline_backlog, metrics.inline_bytes);
     assert!(metrics.inline_backlog < 1 << 20 && cluster.rows().merged == 0, "{:?}", cluster.rows());
     assert_eq!(broker.numbers(log).await, Vec::from_iter(0..300));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_has_lost_records_fences_clients_and_raises_epochs_before_it_stops() {
+    // With failovers, the backup knows neither the last incarnation nor its epoch.
+    for failovers in [0, 3] {
+        let (cluster, topic) = cluster(2).await;
+        let (cluster, log) = (cluster.without_bucket(), topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, options(1)).await;
+        coordinate(&cluster, &topic, ProducerInstance::new(7, 0), Step::Add(topic.logs[1])).await;
+        broker.write(log, batch(0, 10)).await.unwrap();
+        let backup = cluster.backup();
+        broker.write(log, batch(1, 10)).await.unwrap();
+        for _ in 0..failovers {
+            cluster.fail_over();
+            sleep(seconds(3)).await;
+        }
+        let seen = broker.epoch(log).unwrap();
+        cluster.restore(backup);
+        assert!(
+            within(seconds(10), async || broker.host.stop_reason() == Some(JoinError::Rollback.to_string()))
+                .await
+        );
+
+        let next = Broker::start(&cluster, &topic, options(1)).await;
+        next.write(log, batch(2, 10)).await.unwrap();
+        assert!(next.epoch(log).unwrap() > seen);
+        assert_eq!(next.logs[&log].end_of_epoch(seen).unwrap().end_offset, Offset(1));
+        let row = cluster.stores().load_transactions("", 1).await.unwrap().remove(0);
+        assert!(row.is_previous_fenced && row.outcome == Some(Outcome::Abort), "{row:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn brokers_without_lost_records_notice_a_restore_and_go_on() {
+    let (cluster, topic) = cluster(1).await;
+    let cluster = cluster.without_bucket();
+    let brokers = [
+        Broker::start(&cluster, &topic, options(1)).await,
+        Broker::start(&cluster, &topic, options(2)).await,
+    ];
+    let store = brokers[0].storage.schemas();
+    assert!(store.change_schemas(0, vec![schema(1)]).await.unwrap());
+    let backup = cluster.backup();
+    sleep(seconds(3)).await;
+    cluster.restore(backup);
+    sleep(seconds(15)).await;
+    assert!(brokers.iter().all(|it| it.shards() == SHARDS / 2 && it.host.stop_reason().is_none()));
+    assert_eq!(store.schema_rows(1, 1).await.unwrap()[0].key, SchemaKey::Schema(1 + SCHEMA_IDS_SKIPPED));
 }

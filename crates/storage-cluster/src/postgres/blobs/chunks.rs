@@ -133,7 +133,8 @@ pub(super) async fn list(
     Ok(column(&connection.query(&query).await?, |row| row.get(0)))
 }
 
-async fn begin(connection: &Connection, incarnation: IncarnationId) -> Result<(), Failure> {
+/// Begins a durable transaction behind the fence.
+pub(super) async fn begin(connection: &Connection, incarnation: IncarnationId) -> Result<(), Failure> {
     let begin = format!("BEGIN; SELECT hold({}), {}", incarnation.0, durably!());
     Ok(connection.client.batch_execute(&begin).await?)
 }

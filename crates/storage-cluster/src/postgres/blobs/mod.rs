@@ -4,18 +4,18 @@
 //! |---|---|
 //! | `pool` | their connections |
 //! | `chunks` | their statements |
+//! | `reserve` | the space that a full disk gets back |
 //! | `moving` | [`Move`]: copies them into a bucket, and switches the cluster to it |
 
 mod chunks;
 mod moving;
 mod pool;
+pub(super) mod reserve;
 
-use std::{fmt, ops::Range, sync::Arc, time::Duration};
+use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use parking_lot::Mutex;
-use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
 pub use self::moving::Move;
@@ -31,25 +31,21 @@ use crate::{
     objects::{NO_BUCKET_TOKEN, ObjectError, Objects, Revision},
 };
 
-/// Reads have their own connections, so that consumers and producers do not wait for each other.
+/// Reads have their own limit, so that consumers and producers do not wait for each other.
 const WRITE_CONNECTIONS: usize = 3;
 const READ_CONNECTIONS: usize = 2;
-/// How long a broker stores no object after it has found the disk full. Each failed attempt leaves dead rows.
-const FULL_PAUSE: Duration = Duration::from_secs(15);
 
 /// [`Objects`] in the database, for the incarnation that has joined last.
 pub struct Blobs {
     database: Postgres,
     writes: Pool,
     reads: Pool,
-    /// When an upload last found the disk full.
-    full_at: Mutex<Option<Instant>>,
 }
 
 /// The reasons why a statement fails.
 #[derive(Clone, Debug, thiserror::Error)]
 enum Failure {
-    #[error("the disk of the database is full")]
+    #[error("{}", Lost::disk_full())]
     DiskFull,
     #[error(transparent)]
     Other(#[from] Lost),
@@ -58,8 +54,8 @@ enum Failure {
 impl Postgres {
     /// The store for the objects of a cluster without a bucket.
     pub fn blobs(&self) -> Blobs {
-        let (writes, reads) = (Pool::new(WRITE_CONNECTIONS), Pool::new(READ_CONNECTIONS));
-        Blobs { database: self.clone(), writes, reads, full_at: Mutex::default() }
+        let writes = Pool::new(WRITE_CONNECTIONS);
+        Blobs { database: self.clone(), reads: writes.sibling(READ_CONNECTIONS), writes }
     }
 
     /// Whether the cluster on the server that was connected last has a bucket. `None` before its first broker.
@@ -81,6 +77,14 @@ impl Postgres {
         }
     }
 
+    /// See [`Database::keep_reserve`].
+    pub(super) async fn tend_reserve(&self) -> Result<(), Lost> {
+        match reserve::keep(&self.open_session()?).await {
+            Ok(()) | Err(Failure::DiskFull) => Ok(()),
+            Err(Failure::Other(lost)) => Err(lost),
+        }
+    }
+
     fn open_session(&self) -> Result<Arc<Session>, Lost> {
         let session = self.session().ok().filter(|session| session.ending.borrow().is_none());
         session.ok_or_else(|| Lost("there is no connection to the database".into()))
@@ -88,16 +92,12 @@ impl Postgres {
 }
 
 impl Blobs {
-    fn is_full(&self) -> bool {
-        self.full_at.lock().is_some_and(|at| at.elapsed() < FULL_PAUSE)
-    }
-
     fn session(&self) -> Result<Arc<Session>, Failure> {
         Ok(self.database.open_session()?)
     }
 
     async fn store(&self, session: &Arc<Session>, key: &str, pieces: Vec<Bytes>) -> Result<(), Failure> {
-        if self.is_full() {
+        if self.database.is_full() {
             return Err(Failure::DiskFull);
         }
         let (key, me, len) =
@@ -105,7 +105,7 @@ impl Blobs {
         let stored =
             self.writes.call(session, len, move |it| Box::pin(chunks::store(it, me, key, pieces))).await;
         if matches!(stored, Err(Failure::DiskFull)) {
-            *self.full_at.lock() = Some(Instant::now());
+            self.database.0.set_full(true);
         }
         stored
     }
@@ -120,7 +120,7 @@ impl Objects for Blobs {
     /// Heartbeats already show whether the database answers. So this tries only a kind of call that has failed: behind
     /// a long queue, a test would take a busy database for a broken one.
     async fn test(&self, key: &str) -> Result<(), ObjectError> {
-        if self.is_full() {
+        if self.database.is_full() {
             return Err(Failure::DiskFull.into());
         }
         let Ok(session) = self.session() else { return Ok(()) };

@@ -134,17 +134,21 @@ impl Move {
         self.compare_keys().await?;
         self.renew_token().await?;
         // The lock makes a joining broker wait. It checks the token again when it has its row.
+        // Without the time limit, the statement could outlast this process, and switch the cluster hours later.
         let switch = concat!(
             "DO $$ DECLARE token bytea = (SELECT value FROM fact WHERE name = 'next_bucket_token'); BEGIN PERFORM ",
             durably!(),
-            "; LOCK TABLE broker IN SHARE ROW EXCLUSIVE MODE;
+            "; SET LOCAL lock_timeout = '3s';
+                 LOCK TABLE broker IN SHARE ROW EXCLUSIVE MODE;
                  IF EXISTS (SELECT FROM broker WHERE NOT pg_try_advisory_xact_lock(life)) THEN RETURN; END IF;
                  DELETE FROM broker;
                  UPDATE life SET ended_at = now() WHERE ended_at IS NULL;
                  IF EXISTS (SELECT FROM blob WHERE key LIKE 'o/%' AND copied_to IS DISTINCT FROM token) THEN RETURN; END IF;
                  UPDATE fact SET value = convert_to(current_setting('ottla.token'), 'UTF8') WHERE name = 'bucket_token';
                  DELETE FROM fact WHERE name LIKE 'next_bucket_token%';
-                 DROP TABLE blob, chunk;
+                 DROP TABLE IF EXISTS blob, chunk, reserve;
+             EXCEPTION WHEN lock_not_available THEN
+                 RAISE 'another session, such as a backup, holds its tables. The cluster has not switched; run this command again later';
              END $$"
         );
         self.run(sql!("SELECT set_config('ottla.token', $1, false)", self.last_token.clone())).await?;

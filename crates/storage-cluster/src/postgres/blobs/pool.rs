@@ -1,4 +1,4 @@
-//! The connections that carry objects. They open when they are needed, and close with their incarnation.
+//! The connections that carry objects. They open when they are needed, and close when they are idle or their incarnation ends.
 //!
 //! Invariant: they go to the same run of the same server as the incarnation's other connections. Otherwise a row could
 //! name an object that only another server has.
@@ -14,9 +14,12 @@ use std::{
 
 use futures_util::future::{BoxFuture, join_all, select_ok};
 use parking_lot::Mutex;
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
 
-use super::Failure;
+use super::{Failure, reserve};
 use crate::{
     meta::Lost,
     postgres::{
@@ -30,11 +33,18 @@ use crate::{
 const PRIMARY_RUN: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN '' ELSE extract(epoch FROM pg_postmaster_start_time())::text END";
 /// Besides [`CALL_MAX`], a call has time for this speed.
 const SLOW_BYTES_PER_SECOND: u64 = 200_000;
+/// An idle connection closes after this time, because another broker may be waiting for its place in a pooler.
+const IDLE_MAX: Duration = Duration::from_secs(3);
+/// If a new connection takes longer than the first time, a call also looks for an idle one, at the second interval.
+const SLOW_OPEN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(10));
+
+/// Connections with the end of their last call, the latest last.
+type Idle = Mutex<Vec<(Pooled, Instant)>>;
 
 /// A limited number of connections, each for one call at a time.
 pub(super) struct Pool {
     turns: Arc<Semaphore>,
-    idle: Arc<Mutex<Vec<Pooled>>>,
+    idle: Arc<Idle>,
     has_failed: Arc<AtomicBool>,
 }
 
@@ -52,6 +62,11 @@ impl Pool {
             idle: Arc::default(),
             has_failed: Arc::default(),
         }
+    }
+
+    /// Another pool with its own limit, which shares the idle connections.
+    pub(super) fn sibling(&self, connections: usize) -> Self {
+        Self { idle: self.idle.clone(), ..Self::new(connections) }
     }
 
     /// Whether the latest call has failed, even if its caller had given up.
@@ -73,23 +88,25 @@ impl Pool {
         let (idle, session) = (self.idle.clone(), session.clone());
         let mut ending = session.ending.subscribe();
         let work = async move {
-            let is_usable = |it: &Pooled| it.session.ptr_eq(&session.this) && it.ending.borrow().is_none();
-            let found = std::iter::from_fn(|| idle.lock().pop()).find(is_usable);
-            let pooled = match found {
-                Some(pooled) => pooled,
-                None => Pooled::open(&session).await?,
-            };
-            let result = call(&pooled.connection).await?;
-            idle.lock().push(pooled);
+            let pooled = Pooled::take(&idle, &session).await?;
+            let result = call(&pooled.connection).await;
+            if matches!(result, Err(Failure::DiskFull)) {
+                pooled.connection.client.batch_execute("ROLLBACK").await?;
+                reserve::release(&pooled.connection).await;
+            }
+            let result = result?;
+            pooled.put_back(&idle);
             drop(turn);
             Ok(result)
         };
         let patience = CALL_MAX + Duration::from_secs(bytes / SLOW_BYTES_PER_SECOND);
         let has_failed = self.has_failed.clone();
         let task = tokio::spawn(async move {
+            // The result of the wait holds a lock. Dropping `work` may drop the session, which needs that lock.
+            let ended = async { drop(ending.wait_for(Option::is_some).await) };
             let result = tokio::select! {
                 biased;
-                _ = ending.wait_for(Option::is_some) => return Err(closed().into()),
+                () = ended => return Err(closed().into()),
                 result = timeout(patience, work) => result.unwrap_or_else(|_| Err(too_slow(patience).into())),
             };
             has_failed.store(result.is_err(), Ordering::Relaxed);
@@ -100,12 +117,50 @@ impl Pool {
 }
 
 impl Pooled {
+    /// An idle connection, or a new one.
+    async fn take(idle: &Idle, session: &Session) -> Result<Self, Failure> {
+        let is_usable = |it: &Self| it.session.ptr_eq(&session.this) && it.ending.borrow().is_none();
+        let reuse = async {
+            let mut pause = SLOW_OPEN.0;
+            loop {
+                let found = std::iter::from_fn(|| Some(idle.lock().pop()?.0)).find(is_usable);
+                match found {
+                    Some(found) => return found,
+                    None => sleep(std::mem::replace(&mut pause, SLOW_OPEN.1)).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            reused = reuse => Ok(reused),
+            opened = Self::open(session) => opened,
+        }
+    }
+
+    fn put_back(self, idle: &Arc<Idle>) {
+        idle.lock().push((self, Instant::now()));
+        let idle = Arc::downgrade(idle);
+        tokio::spawn(async move {
+            sleep(IDLE_MAX).await;
+            idle.upgrade().inspect(|idle| idle.lock().retain(|(_, since)| since.elapsed() < IDLE_MAX));
+        });
+    }
+
     async fn open(session: &Session) -> Result<Self, Failure> {
         let run: String =
             session.read(sql!(PRIMARY_RUN)).await?.first().map(|row| row.get(0)).unwrap_or_default();
         // A silent host must not delay the right one.
         let attempt = |host| Box::pin(Self::to_primary(&session.link, host, Some(&run)));
-        let ((mut pooled, _), _) = select_ok((0..session.link.target.hosts()).map(attempt)).await?;
+        let explain = |lost| {
+            Lost(
+                format!(
+                    "{lost}; max_connections and any pooler must allow eleven connections for each broker"
+                )
+                .into(),
+            )
+        };
+        let ((mut pooled, _), _) =
+            select_ok((0..session.link.target.hosts()).map(attempt)).await.map_err(explain)?;
         pooled.session = session.this.clone();
         let (own, mut of_session) = (pooled.ending.clone(), session.ending.subscribe());
         tokio::spawn(async move {
@@ -118,7 +173,7 @@ impl Pooled {
         });
         // The lock lets a fence end this backend. Plans that were made for empty tables must stay quick for large ones.
         let setup = format!(
-            "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off;
+            "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off; SET client_min_messages = warning;
              SET enable_seqscan = off; SET enable_bitmapscan = off; SET max_parallel_workers_per_gather = 0;
              SET idle_in_transaction_session_timeout = '20s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({})",
             session.incarnation.0
@@ -167,15 +222,14 @@ pub(super) async fn count_primaries(link: &Link) -> usize {
 
 /// Creates the tables if they are missing.
 pub(super) async fn create_tables(connection: &Connection) -> Result<(), Lost> {
-    let create = concat!(
+    let create = format!(
         "DO $create$ BEGIN
              IF to_regclass('ottla.blob') IS NOT NULL THEN RETURN; END IF;
              PERFORM pg_advisory_xact_lock(0, 0);
-             IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'blob') THEN\n",
-        include_str!("tables.sql"),
-        "END IF; END $create$"
-    );
-    Ok(connection.client.batch_execute(create).await?)
+             IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'blob') THEN\n{}{} END IF;
+         END $create$",
+include_str!("tables.sql"), reserve::create("reserve"));
+    Ok(connection.client.batch_execute(&create).await?)
 }
 
 fn closed() -> Lost {
