@@ -334,6 +334,11 @@ async fn remember_configured(
 ) -> Result<Option<StoredSettings>, StateStoreError> {
     let earlier = storage.settings().load_configured().await?;
     let kept = earlier.as_ref().map(|earlier| settings.keep_remembered(earlier));
+    for [before, now] in earlier.iter().flat_map(|earlier| settings.shortened(earlier)) {
+        tracing::warn!(
+            "this broker has {now}, so it deletes data that the previous start has kept with {before}"
+        );
+    }
     let configured = settings.to_remember();
     if earlier.as_ref() != Some(&configured) {
         match storage.settings().store_configured(configured).await {

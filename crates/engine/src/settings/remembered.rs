@@ -37,7 +37,9 @@ impl BrokerSettings {
         for names in SETTINGS {
             if names.iter().all(|name| self.configured(name).is_none())
                 && let Some((name, text)) = names.iter().find_map(|name| remembered.get_key_value(*name))
-                && keeps_more(names, name, text) == Some(true)
+                && parse(name, text)
+                    .zip(default(names))
+                    .is_some_and(|(earlier, default)| keeps_more(earlier, default))
                 && self.apply(name, text).is_ok()
             {
                 kept.insert(name.clone(), text.clone());
@@ -46,22 +48,46 @@ impl BrokerSettings {
         kept
     }
 
+    /// The values of an earlier start that kept data for longer than the configured ones do, each with the configured one.
+    pub fn shortened(&self, remembered: &StoredSettings) -> Vec<[String; 2]> {
+        let now = self.to_remember();
+        let change = |names: &[&str]| {
+            let [earlier, now] =
+                [remembered, &now].map(|it| names.iter().find_map(|name| it.get_key_value(*name)));
+            let pair = [earlier?, now?];
+            let [earlier, now] = pair.map(|(name, text)| parse(name, text));
+            keeps_more(earlier?, now?).then(|| pair.map(|(name, text)| format!("{name}={text}")))
+        };
+        SETTINGS.into_iter().filter_map(change).collect()
+    }
+
     fn configured(&self, name: &str) -> Option<&Value> {
         self.sources(name).find(|(source, _)| *source == Source::StaticBrokerConfig).map(|(_, value)| value)
     }
 }
 
-/// Whether a value keeps data for longer than the default of its synonyms. `None` if it is invalid.
-fn keeps_more(names: &[&str], name: &str, text: &str) -> Option<bool> {
-    let default = Setting::find(BROKER, names.last()?)?;
-    let value = in_topic_unit(name, &Setting::find(BROKER, name)?.parse(text).ok()?);
+/// A value in the unit that all its synonyms share. `None` if it is invalid.
+fn parse(name: &str, text: &str) -> Option<Value> {
+    Some(in_topic_unit(name, &Setting::find(BROKER, name)?.parse(text).ok()?))
+}
+
+/// The default of synonyms, in the same unit.
+fn default(names: &[&str]) -> Option<Value> {
+    let setting = Setting::find(BROKER, names.last()?)?;
+    Some(in_topic_unit(setting.name, &setting.default_value()?))
+}
+
+/// Whether a value keeps data for longer than another.
+fn keeps_more(value: Value, other: Value) -> bool {
     // A negative limit is no limit.
     let limit = |number: i64| u64::try_from(number).unwrap_or(u64::MAX);
-    Some(match (value, in_topic_unit(default.name, &default.default_value()?)) {
-        (Value::Number(value), Value::Number(default)) => limit(value) > limit(default),
-        (Value::List(policies), _) => !policies.iter().any(|policy| policy == "delete"),
+    match (value, other) {
+        (Value::Number(value), Value::Number(other)) => limit(value) > limit(other),
+        (Value::List(value), Value::List(other)) => {
+            [value, other].map(|policies| policies.iter().any(|it| it == "delete")) == [false, true]
+        }
         _ => false,
-    })
+    }
 }
 
 #[cfg(test)]
@@ -82,6 +108,17 @@ mod tests {
             "the next start keeps it too"
         );
         kept.iter().map(|(name, text)| format!("{name}={text}")).collect()
+    }
+
+    #[test]
+    fn only_a_shorter_retention_is_reported() {
+        let mut settings = BrokerSettings::default();
+        settings.apply("log.retention.hours", "1").unwrap();
+        let after = |text: &str| {
+            settings.shortened(&StoredSettings::from([("log.retention.ms".into(), text.into())]))
+        };
+        assert_eq!(after("-1"), [["log.retention.ms=-1", "log.retention.hours=1"]]);
+        assert!(after("3600000").is_empty());
     }
 
     #[test]
