@@ -69,7 +69,8 @@ pub struct S3Options {
 pub enum S3Error {
     /// The URL is wrong.
     #[error(
-        "write it as s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. The variable AWS_ENDPOINT_URL names a server other than Amazon's"
+        "write it as s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX, with only ASCII letters, digits and -._/ in the names. \
+         The variable AWS_ENDPOINT_URL names a server other than Amazon's"
     )]
     Url,
     /// There are no credentials.
