@@ -93,8 +93,8 @@ fn traffic_errors_and_lag_are_counted() {
     assert!(eventually(|| {
         let history = web.get("/api/v1/history");
         let rates = history["series"]["records_in"].as_array().unwrap().iter().filter_map(Value::as_f64);
-        // The checkpoint may come before the first sample.
-        [10_005.0, 10_006.0].contains(&rates.sum::<f64>().round())
+        // The checkpoint and its record of the routes may come before the first sample.
+        [10_005.0, 10_007.0].contains(&rates.sum::<f64>().round())
     }));
     web.call("POST", "/api/v1/topics/a/records", &json!({ "records": [{ "value": "v" }] }));
     check(&web, &[(r#"topic_records_total{topic="a"}"#, 10_006.0)]);
