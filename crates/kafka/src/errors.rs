@@ -90,7 +90,7 @@ pub(crate) fn append(error: &AppendError) -> ErrorCode {
         AppendError::DiskFull | AppendError::Unavailable | AppendError::Failed(_) => {
             ErrorCode::KAFKA_STORAGE_ERROR
         }
-        AppendError::Moved => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        AppendError::NotLeader | AppendError::Moved => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         AppendError::Misplaced { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
         AppendError::InTransaction | AppendError::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
         AppendError::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,

@@ -202,7 +202,10 @@ pub enum AppendError {
     /// The batch is transactional, but no open transaction of its producer has this log.
     #[error("the partition was not added to the transaction, or the transaction has ended")]
     NotInTransaction,
-    /// This broker does not lead the log, or no longer does.
+    /// The batch has not reached the log's leader. It can be sent again, even without idempotence.
+    #[error("this broker does not lead the partition")]
+    NotLeader,
+    /// The log's leader has changed, or does not answer.
     #[error("this broker does not lead the partition")]
     Moved,
     /// The batch would have to wait for a bucket that does not answer.

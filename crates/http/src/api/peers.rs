@@ -1,12 +1,15 @@
 //! The other brokers of a cluster, and the errors for partitions and groups that they serve.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{Broker, Topic};
 use ottla_storage::{ClusterView, Shard};
 
 use crate::reply::Error;
+
+/// How long a request waits for the next leader of a partition.
+pub(crate) const TAKEOVER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// The cluster at one moment.
 pub(crate) struct Peers {

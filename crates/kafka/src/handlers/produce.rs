@@ -454,7 +454,7 @@ fn unanswered(started: Vec<Started>) -> Result<Reply, RequestError> {
     let refusal = |(index, outcome): (i32, Outcome)| match outcome.map(Ticket::now) {
         Err(refusal) => Some((index, refusal)),
         // Otherwise the client would never look for the new leader.
-        Ok(Some(Err(error @ AppendError::Moved))) => {
+        Ok(Some(Err(error @ (AppendError::NotLeader | AppendError::Moved)))) => {
             Some((index, Refusal::new(errors::append(&error), error.to_string())))
         }
         Ok(_) => None,

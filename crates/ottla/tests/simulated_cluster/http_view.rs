@@ -155,6 +155,30 @@ fn an_older_broker_is_named_and_keeps_its_requests() {
 }
 
 #[test]
+fn appends_wait_for_the_next_leader_and_are_stored_once() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [one] = site.start();
+        create(&one, PARTITIONS);
+        let records = Vec::from_iter((0..PARTITIONS).map(|it| json!({"value": "x", "partition": it})));
+        let mut requests = 0;
+        thread::scope(|scope| {
+            let scaling = scope.spawn(|| {
+                for _ in 0..3 {
+                    drop(join_without_port(&site, &one, true));
+                    until(|| one.shards() == SHARDS);
+                }
+            });
+            while !scaling.is_finished() {
+                change(&one, "POST", "topics/a/records", &json!({"records": records}));
+                requests += 1;
+            }
+        });
+        assert_eq!(column(&one, "topics/a/partitions", "end"), [requests; PARTITIONS]);
+    });
+}
+
+#[test]
 fn a_search_follows_its_partitions_to_their_next_leader() {
     simulate(1, |_| {
         let site = Site::new();

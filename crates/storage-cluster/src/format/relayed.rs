@@ -240,6 +240,7 @@ fn put_error(out: &mut Vec<u8>, error: &AppendError) {
         }
         AppendError::Misplaced { offset, end } => (7, &[offset.0, end.0]),
         AppendError::TooLarge { bytes, limit } => (8, &[bytes as i64, limit as i64]),
+        AppendError::NotLeader => (9, &[]),
     };
     out.put_u8(kind);
     put_list(out, numbers, |out, number| out.put_i64(*number));
@@ -264,6 +265,7 @@ fn get_error(input: &mut &[u8]) -> Result<AppendError, FormatError> {
         },
         (7, &[offset, end]) => AppendError::Misplaced { offset: Offset(offset), end: Offset(end) },
         (8, &[bytes, limit]) => AppendError::TooLarge { bytes: bytes as usize, limit: limit as usize },
+        (9, []) => AppendError::NotLeader,
         _ => return Err(FormatError::Damaged),
     })
 }

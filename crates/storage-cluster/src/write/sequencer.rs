@@ -125,7 +125,7 @@ impl Shared {
     ) -> Ticket {
         let obstacle = |state: &StorageState| {
             let are_open = order_view.iter().chain([&log]).all(|log| state.opened.contains_key(log));
-            (!are_open).then_some(AppendError::Moved)
+            (!are_open).then_some(AppendError::NotLeader)
         };
         self.admit(Append::new(None, log, order_view, batch, stamp, terms), obstacle)
     }
@@ -180,11 +180,11 @@ impl Shared {
     ) -> Result<(Appended, Offset), AppendError> {
         let (log, header) = (append.log, append.header);
         let epoch = state.epoch(log).ok_or_else(|| match *self.stop_phase.borrow() {
-            StopPhase::Serving | StopPhase::Leaving => AppendError::Moved,
+            StopPhase::Serving | StopPhase::Leaving => AppendError::NotLeader,
             StopPhase::Closing | StopPhase::Closed => AppendError::Failed("it was shut down".into()),
         })?;
         if append.terms.epoch.is_some_and(|seen| seen != epoch) {
-            return Err(AppendError::Moved);
+            return Err(AppendError::NotLeader);
         }
         if let Some(error) = append.terms.gap_error.take().filter(|_| state.lacks_previous(log, &header)) {
             return Err(error);

@@ -26,7 +26,7 @@ async fn a_fenced_broker_cannot_write_and_its_successor_has_all_that_was_acknowl
     old.write(log, batch(7, LARGE)).await.unwrap();
     old.write(log, idempotent(1)).await.unwrap();
     let epoch = old.epoch(log);
-    assert_eq!(new.write(log, batch(8, 10)).await, Err(AppendError::Moved));
+    assert_eq!(new.write(log, batch(8, 10)).await, Err(AppendError::NotLeader));
 
     old.host.set_frozen(true);
     assert!(within(seconds(5), async || new.shards() == SHARDS).await);

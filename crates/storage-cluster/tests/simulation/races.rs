@@ -57,7 +57,7 @@ async fn a_later_batch_does_not_overtake_one_that_was_refused_before_its_shard_c
     let idempotent = |id, sequence| build(builder(ProducerInstance::new(id, 0), sequence), 0, 10, 1);
     // The refusal of the second batch must not hide that of the first.
     for (id, sequence) in [(1, 7), (1, 8), (2, 7)] {
-        assert_eq!(new.write(log, idempotent(id, sequence)).await, Err(AppendError::Moved));
+        assert_eq!(new.write(log, idempotent(id, sequence)).await, Err(AppendError::NotLeader));
     }
     // The handler of Produce can refuse a batch before it reaches its log.
     new.cluster().note_refused(log, &idempotent(3, 7).header);
@@ -70,7 +70,7 @@ async fn a_later_batch_does_not_overtake_one_that_was_refused_before_its_shard_c
         assert!(
             matches!(
                 (id, &early),
-                (1, Err(AppendError::Moved))
+                (1, Err(AppendError::NotLeader))
                     | (3, Err(AppendError::OutOfOrderSequence { expected: Sequence(7), .. }))
             ),
             "{early:?}"
@@ -126,7 +126,7 @@ async fn a_refused_marker_does_not_refuse_the_first_batch_of_its_producer() {
     let bytes = Marker { producer, outcome: Outcome::Abort }.to_batch(CREATED, 0);
     let marker =
         Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None };
-    assert_eq!(new.storage.append_marker(new.logs[&log].clone(), marker).await, Err(AppendError::Moved));
+    assert_eq!(new.storage.append_marker(new.logs[&log].clone(), marker).await, Err(AppendError::NotLeader));
     old.storage.close().await.unwrap();
     assert!(within(seconds(1), async || new.epoch(log).is_some()).await);
     coordinate(&cluster, &topic, producer, Step::Add(log)).await;

@@ -123,7 +123,7 @@ async fn a_relay_that_becomes_the_owner_does_not_overtake_itself() {
     assert!(within(seconds(10), async || relay.epoch(log).is_some()).await);
     let second = send(1);
     relay.host.set_stalled_keys(None);
-    assert_eq!(offsets([first, second]).await, vec![Err(AppendError::Moved); 2]);
+    assert_eq!(offsets([first, second]).await, vec![Err(AppendError::NotLeader); 2]);
     assert_eq!(offsets([0, 1].map(send)).await, [Ok(0), Ok(1)]);
 }
 
@@ -236,5 +236,8 @@ async fn an_owner_that_answers_no_calls_gets_no_batches() {
     host.set_answers_calls(false);
     let old = Broker::on(host, &topic, options(1)).await.unwrap();
     sleep(seconds(5)).await;
-    assert_eq!(relay.append_anywhere(old.own_log(), batch(0, LARGE)).now(), Some(Err(AppendError::Moved)));
+    assert_eq!(
+        relay.append_anywhere(old.own_log(), batch(0, LARGE)).now(),
+        Some(Err(AppendError::NotLeader))
+    );
 }

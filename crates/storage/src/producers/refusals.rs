@@ -53,7 +53,10 @@ impl Refusal {
 impl Refusals {
     /// Remembers a failed batch if its producer will send it again.
     pub fn note(&mut self, log: LogId, sender: Option<Sender>, error: &AppendError) {
-        if matches!(error, AppendError::Moved | AppendError::Unavailable | AppendError::DiskFull) {
+        if matches!(
+            error,
+            AppendError::NotLeader | AppendError::Moved | AppendError::Unavailable | AppendError::DiskFull
+        ) {
             self.insert(log, sender, Some(error.clone()), Some(AGE_MAX));
         }
     }

@@ -5,9 +5,11 @@
 //! | `native`, `confluent` | the two formats of requests and answers |
 //! | `input` | a record of either format |
 //! | `batches` | the partition of each record, the topic's rules, and the batches |
+//! | `delivery` | appends the batches, also while leaders change |
 
 mod batches;
 mod confluent;
+mod delivery;
 mod input;
 mod native;
 
@@ -16,10 +18,10 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_records::Offset;
-use ottla_storage::{AppendError, Shard};
 
 use self::{
-    batches::{Batch, Rules},
+    batches::Rules,
+    delivery::{deliver, is_reachable},
     input::Parser,
 };
 use super::{complete, peers::Peers, topics};
@@ -58,10 +60,7 @@ async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[O
     let now = broker.clock().wall();
     let limits = handle.limits(topic);
     let (peers, all) = (Peers::of(broker), 0..topic.partitions.len());
-    let is_reachable = |partition: &usize| {
-        let log = &topic.partitions[*partition];
-        broker.leads(log) || peers.callable_leader(Shard::of_log(log.id())).is_some()
-    };
+    let is_reachable = |partition: &usize| is_reachable(broker, &peers, topic, *partition);
     let reaches_all = broker.leads_all(topic) || all.clone().all(|it| is_reachable(&it));
     let rules = Rules {
         partitions: topic.partitions.len(),
@@ -74,27 +73,6 @@ async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[O
         validator: broker.validator(topic),
     };
     let (batches, mut outcomes, held) = rules.prepare(request.body.clone(), parser).await??;
-    handle.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
-    let start = |batch: &Batch| {
-        if !is_reachable(&batch.partition) {
-            return Err(peers.not_leader(topic, batch.partition));
-        }
-        handle
-            .append_anywhere(topic, batch.partition as i32, &batch.bytes, &limits, None)
-            .map_err(Error::invalid)
-    };
-    for (ticket, batch) in Vec::from_iter(batches.iter().map(start)).into_iter().zip(batches) {
-        let base = match ticket {
-            Ok(ticket) => ticket.await.map(|it| it.base_offset).map_err(|error| match error {
-                AppendError::Moved => Error::unavailable(format!(
-                    "the leader of partition {} has changed or does not answer; the records may be stored",
-                    batch.partition
-                )),
-                error => error.into(),
-            }),
-            Err(error) => Err(error),
-        };
-        batch.report(&base, &mut outcomes);
-    }
+    deliver(request, topic, &limits, batches, &mut outcomes).await;
     Ok(answer(&outcomes).holding(held))
 }

@@ -1,20 +1,21 @@
 //! Gives each step of a search its topic, with readable partitions.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use ottla_engine::{Topic, rules::Operation};
 use ottla_records::TopicId;
 
 use super::options::{Options, Purpose};
 use crate::{
-    api::{peers::Peers, topics},
+    api::{
+        peers::{Peers, TAKEOVER_PATIENCE},
+        topics,
+    },
     cluster::{Followed, PATIENCE},
     reply::Error,
     request::Request,
 };
 
-/// How long a running search waits for the next leader of a partition.
-const TAKEOVER_PATIENCE: Duration = Duration::from_secs(15);
 /// A broker has at most this many questions to leaders pending.
 const CLUSTER_READS_AT_ONCE: usize = 32;
 

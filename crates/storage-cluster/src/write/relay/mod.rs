@@ -20,7 +20,7 @@ mod sender;
 
 use std::time::Duration;
 
-use ottla_storage::{AppendError, PeerService};
+use ottla_storage::{AppendError, PeerError, PeerService};
 
 pub(super) use self::queue::RelayQueue;
 pub(crate) use self::{receiver::serve_relays, sender::relay_batches};
@@ -44,6 +44,7 @@ impl Shared {
             match answer.await.map(|bytes| WriteAnswer::decode(&bytes)) {
                 Ok(Ok(WriteAnswer::Refused(error))) => Err(error),
                 Ok(Ok(answer)) => Ok(answer),
+                Err(PeerError::Unreachable(_)) => Err(AppendError::NotLeader),
                 Ok(Err(_)) | Err(_) => Err(AppendError::Moved),
             }
         }

@@ -213,7 +213,7 @@ impl Shared {
         batch.check_size(self.limits.pending)?;
         let leader = self.view.borrow().leader(Shard::of_log(log));
         let is_peer = |node: &i32| *node != self.options.node.id && self.answers_calls(*node);
-        let owner = leader.node.filter(is_peer).ok_or(AppendError::Moved)?;
+        let owner = leader.node.filter(is_peer).ok_or(AppendError::NotLeader)?;
         // The copy frees the frame of the request.
         let (bytes, crc) = (Bytes::copy_from_slice(&batch.bytes), crc32c(&batch.bytes));
         let (queue, header) =
@@ -250,7 +250,7 @@ impl Shared {
         // While this broker holds the shard, earlier batches may be pending in its own lanes.
         let is_held = state.shards[Shard::of_log(log).index()].is_some();
         if is_held || state.incarnation.is_none() || *self.stop_phase.borrow() != StopPhase::Serving {
-            return Err(AppendError::Moved);
+            return Err(AppendError::NotLeader);
         }
         let (Intake { relay, allowance, .. }, is_failing) = (&mut state.intake, self.bucket.is_failing());
         let is_small = len <= SMALL_BYTES_MAX && relay.inline_bytes + len <= self.limits.inline;

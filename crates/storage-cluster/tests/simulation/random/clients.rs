@@ -75,7 +75,12 @@ impl Producer {
                 match answers.get(done) {
                     _ if batches.is_empty() => return true,
                     None
-                    | Some(Err(AppendError::Moved | AppendError::Unavailable | AppendError::Failed(_))) => {}
+                    | Some(Err(
+                        AppendError::NotLeader
+                        | AppendError::Moved
+                        | AppendError::Unavailable
+                        | AppendError::Failed(_),
+                    )) => {}
                     Some(answer) => {
                         run.report(Anomaly::FalseRefusal, format!("batch {}: {answer:?}", batches[0].0));
                         return false;

@@ -1,0 +1,79 @@
+//! Appends the batches of a request. They have no sequence numbers, so a batch is sent again only if it is certainly not stored.
+
+use std::{collections::HashSet, time::Duration};
+
+use ottla_engine::{Broker, Topic};
+use ottla_records::ProduceLimits;
+use ottla_storage::{AppendError, Shard, Ticket};
+use tokio::time::{Instant, sleep};
+
+use super::{Outcome, batches::Batch};
+use crate::{
+    api::peers::{Peers, TAKEOVER_PATIENCE},
+    reply::Error,
+    request::Request,
+};
+
+/// The pause before batches are offered to their next leader.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Whether this broker leads a partition, or can pass batches to its leader.
+pub(super) fn is_reachable(broker: &Broker, peers: &Peers, topic: &Topic, partition: usize) -> bool {
+    let log = &topic.partitions[partition];
+    broker.leads(log) || peers.callable_leader(Shard::of_log(log.id())).is_some()
+}
+
+/// Appends batches, and sets the outcomes of their records.
+pub(super) async fn deliver(
+    request: &Request,
+    topic: &Topic,
+    limits: &ProduceLimits,
+    mut batches: Vec<Batch>,
+    outcomes: &mut [Outcome],
+) {
+    let (handle, broker) = (&request.services.handle, request.broker());
+    let deadline = Instant::now() + TAKEOVER_PATIENCE;
+    loop {
+        handle.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
+        let peers = Peers::of(broker);
+        let start = |Batch { partition, bytes, .. }: &Batch| {
+            if is_reachable(broker, &peers, topic, *partition) {
+                handle.append_anywhere(topic, *partition as i32, bytes, limits, None).map_err(Error::invalid)
+            } else if peers.has_older_leader(Shard::of_log(topic.partitions[*partition].id())) {
+                Err(peers.not_leader(topic, *partition))
+            } else {
+                Ok(Ticket::done(Err(AppendError::NotLeader)))
+            }
+        };
+        let tickets = Vec::from_iter(batches.iter().map(start));
+        // A repeated batch must not follow a later one of its partition, so the last batches are examined first.
+        let (mut refused, mut finished) = (Vec::new(), HashSet::new());
+        for (ticket, batch) in tickets.into_iter().zip(batches).rev() {
+            let partition = batch.partition;
+            let base = match ticket {
+                Ok(ticket) => match ticket.await {
+                    Ok(appended) => Ok(appended.base_offset),
+                    Err(AppendError::NotLeader)
+                        if !finished.contains(&partition) && Instant::now() < deadline =>
+                    {
+                        refused.push(batch);
+                        continue;
+                    }
+                    Err(AppendError::NotLeader) => Err(peers.not_leader(topic, partition)),
+                    Err(AppendError::Moved) => Err(Error::unavailable(format!(
+                        "the leader of partition {partition} has changed or does not answer; the records may be stored"
+                    ))),
+                    Err(error) => Err(error.into()),
+                },
+                Err(error) => Err(error),
+            };
+            finished.insert(partition);
+            batch.report(&base, outcomes);
+        }
+        if refused.is_empty() {
+            return;
+        }
+        batches = refused.into_iter().rev().collect();
+        sleep(PAUSE).await;
+    }
+}
