@@ -14,6 +14,7 @@ pub struct MemorySchemas(Arc<Mutex<Rows>>);
 struct Rows {
     by_revision: BTreeMap<u64, SchemaChange>,
     revisions: BTreeMap<SchemaKey, u64>,
+    failure: Option<StateStoreError>,
 }
 
 impl MemorySchemas {
@@ -21,6 +22,11 @@ impl MemorySchemas {
     #[must_use]
     pub fn snapshot(&self) -> Self {
         Self(Arc::new(Mutex::new(self.0.lock().clone())))
+    }
+
+    /// Makes all changes fail with this error, or ends that.
+    pub fn fail_changes(&self, error: Option<StateStoreError>) {
+        self.0.lock().failure = error;
     }
 }
 
@@ -41,6 +47,7 @@ impl SchemaStore for MemorySchemas {
 
     async fn change_schemas(&self, seen: u64, changes: Vec<SchemaChange>) -> Result<bool, StateStoreError> {
         let mut rows = self.0.lock();
+        rows.failure.clone().map_or(Ok(()), Err)?;
         if rows.by_revision.last_key_value().map_or(0, |(revision, _)| *revision) != seen {
             return Ok(false);
         }

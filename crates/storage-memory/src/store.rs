@@ -114,6 +114,11 @@ impl MemoryStorage {
         &self.topics
     }
 
+    /// The store of schemas, with its faults.
+    pub fn schemas(&self) -> &MemorySchemas {
+        &self.schemas
+    }
+
     /// The store of groups, with its faults.
     pub fn groups(&self) -> &MemoryGroups {
         &self.groups

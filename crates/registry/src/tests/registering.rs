@@ -179,3 +179,22 @@ fn a_stated_version_does_not_hide_a_schema_and_stays_true() {
         [Err(42201), Ok((4, 3))]
     );
 }
+
+#[test]
+fn a_full_disk_refuses_only_changes() {
+    let api = Api::new();
+    let store = MemoryStorage::of(&*api.storage).schemas();
+    assert_eq!(api.add("s", &record("a")), Ok((1, 1)));
+    store.fail_changes(Some(ottla_storage::StateStoreError::DiskFull));
+    for api in [&api, &api.reopened()] {
+        let refused = api.send("POST /subjects/s/versions", &record("a b?"));
+        assert_eq!(refused["error_code"], 50001);
+        assert!(refused["message"].as_str().unwrap().contains("full"), "{refused}");
+        assert_eq!(api.ask("DELETE /subjects/s"), 50001);
+        assert_eq!(api.ask("GET /subjects/s/versions"), json!([1]));
+        assert_eq!(api.ask("GET /schemas/ids/2"), 40403);
+        assert_eq!(api.add("s", &record("a")), Ok((1, 1)), "a producer can still start");
+    }
+    store.fail_changes(None);
+    assert_eq!(api.add("s", &record("a c?")), Ok((2, 2)));
+}
