@@ -91,3 +91,37 @@ fn each_endpoint_needs_its_permission() {
         assert!(status().is_success(), "{permission}");
     }
 }
+
+#[test]
+fn a_schedule_and_a_view_need_the_permissions_of_their_second_topic() {
+    use crate::http::admin::{allow, secured};
+    let mut web = secured();
+    let new = |name, settings| json!({"name": name, "settings": settings});
+    for (method, path, body, needs) in [
+        ("POST", "", new("a", json!({"order.view": "all"})), &[("CREATE", "a"), ("CREATE", "all")][..]),
+        (
+            "POST",
+            "",
+            new("b", json!({"schedule.target": "x"})),
+            &[("CREATE", "b"), ("READ", "b"), ("WRITE", "x")],
+        ),
+        (
+            "PATCH",
+            "/a",
+            json!({"settings": {"schedule.target": "x"}}),
+            &[("ALTER_CONFIGS", "a"), ("READ", "a")],
+        ),
+    ] {
+        for need @ (operation, topic) in needs {
+            web.log_in("admin", "secret");
+            allow(&web, "DESCRIBE", "TOPIC", topic);
+            allow(&web, operation, "TOPIC", topic);
+            web.log_in("ann", "secret");
+            let (status, answer) = web.call(method, &format!("/api/v1/topics{path}"), &body);
+            assert!(
+                if needs.last() == Some(need) { status < 300 } else { status == 403 },
+                "{need:?}: {answer}"
+            );
+        }
+    }
+}
