@@ -485,6 +485,10 @@ impl Meta for Session {
         let statements = vec![
             // Each broker has seen these deletions long ago, or reads all topics in a new incarnation.
             sql!("DELETE FROM topic WHERE deleted_at < now() - interval '1 day'"),
+            sql!(
+                "DELETE FROM former_topic WHERE name IN (
+                     SELECT name FROM former_topic WHERE deleted_at < now() - interval '1 day' FOR UPDATE SKIP LOCKED)"
+            ),
             sql!("DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days'"),
             sql!("DELETE FROM marker WHERE NOT EXISTS (SELECT FROM log WHERE id = marker.log)"),
             sql!(

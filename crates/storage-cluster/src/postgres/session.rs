@@ -221,7 +221,7 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
     let facts = "SELECT to_regclass('ottla.counter') IS NOT NULL, current_setting('server_version_num')::int,
                         current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean,
                         to_regclass('ottla.share') IS NOT NULL AND to_regclass('ottla.registry') IS NOT NULL
-                            AND to_regclass('ottla.parcel') IS NOT NULL";
+                            AND to_regclass('ottla.parcel') IS NOT NULL AND to_regclass('ottla.former_topic') IS NOT NULL";
     let facts = connection.client.query_one(facts, &[]).await?;
     if facts.get::<_, i32>(1) < POSTGRES_MIN {
         return Err(Lost("Ottla needs Postgres 14 or later".into()));
@@ -242,6 +242,7 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
     }
     if may_create && !facts.get::<_, bool>(4) {
         // Several brokers may start at once. A lock with two keys is different from each incarnation's.
+        let former_topic = include_str!("former_topic.sql");
         let create = format!(
             "BEGIN; SELECT pg_advisory_xact_lock(0, 0);
              DO $create$ BEGIN
@@ -257,6 +258,9 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
                  END IF;
                  IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'parcel') THEN
                      {}
+                 END IF;
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'former_topic') THEN
+                     {former_topic}
                  END IF;
              END $create$; COMMIT",
             include_str!("schema.sql"),

@@ -2,6 +2,9 @@
 //!
 //! Each change first raises the version of topics, whose row stays locked until the commit. So changes follow each other,
 //! and a broker that has seen a version has missed no earlier change.
+//!
+//! A topic that is created again gets the shards of the deleted one. Another shard could have a lower leader epoch, and clients that
+//! do not compare topic ids would then ignore the new metadata.
 
 use std::collections::BTreeMap;
 
@@ -33,6 +36,17 @@ impl Postgres {
     /// The shards for new logs. Each belongs to the next broker.
     async fn next_shards(&self, count: u32) -> Result<Vec<i64>, StateStoreError> {
         Ok(self.session()?.next_shards(count).await?)
+    }
+
+    /// The one shard for an ordered topic and its view. Of the former shards of these names, it has the highest epoch.
+    async fn shard_of_ordered(&self, names: Vec<String>) -> Result<Vec<i64>, StateStoreError> {
+        let former = sql!(
+            "SELECT id::bigint FROM shard WHERE id IN (SELECT unnest(shards) FROM former_topic WHERE name = ANY($1))
+             ORDER BY epoch DESC LIMIT 1",
+            names,
+        );
+        let former = column(&self.read(former).await?, |row| row.get(0));
+        if former.is_empty() { self.next_shards(1).await } else { Ok(former) }
     }
 
     /// An older broker would validate nothing, and could not start again with such a setting.
@@ -135,7 +149,7 @@ impl TopicStore for Postgres {
             view.id.0.to_vec(),
             names,
         );
-        let shard = self.next_shards(1).await?;
+        let shard = self.shard_of_ordered(vec![topic.name.clone(), view.name.clone()]).await?;
         let [topic_logs, view_logs] =
             [&topic, &view].map(|new| add_logs(new.id, shard.repeat(new.partitions as usize)));
         let rows = self.change_topics(vec![insert, topic_logs, view_logs, raise_format, outcome]).await?;
@@ -181,6 +195,16 @@ impl TopicStore for Postgres {
     }
 
     async fn mark_all_deleting(&self, ids: Vec<TopicId>) -> Result<bool, StateStoreError> {
+        // An ordered topic has one shard, which must not get all partitions of a plain successor.
+        let remember = sql!(
+            "INSERT INTO former_topic AS former
+             SELECT name, ARRAY(SELECT (log.id % 1024)::smallint FROM log WHERE log.topic = topic.id
+                                AND (partition = 0 OR 'order.view' <> ALL(setting_names)) ORDER BY partition)
+             FROM topic WHERE id = ANY($1) AND deleted_at IS NULL
+             ON CONFLICT (name) DO UPDATE
+             SET shards = excluded.shards || former.shards[cardinality(excluded.shards) + 1:], deleted_at = now()",
+            column(&ids, |id| id.0.to_vec()),
+        );
         let delete = sql!(
             "WITH gone AS (DELETE FROM log WHERE topic = ANY($1) RETURNING id, cut),
              queued AS (INSERT INTO deleted_log SELECT id FROM gone WHERE cut > 0)
@@ -188,7 +212,7 @@ impl TopicStore for Postgres {
              WHERE id = ANY($1) AND deleted_at IS NULL RETURNING id",
             column(&ids, |id| id.0.to_vec()),
         );
-        Ok(!self.change_topics(vec![delete]).await?.is_empty())
+        Ok(!self.change_topics(vec![remember, delete]).await?.is_empty())
     }
 
     async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError> {
@@ -223,15 +247,16 @@ impl TopicStore for Postgres {
 }
 
 /// Gives a live topic logs in the first of these shards, until it has as many logs as the list is long.
-/// An ordered topic stays in the shard that it has.
+/// An ordered topic stays in the shard that it has, and a plain topic prefers its former shards.
 fn add_logs(id: TopicId, shards: Vec<i64>) -> Sql {
     sql!(
         "WITH added AS (
              INSERT INTO log (id, topic, partition)
-             SELECT nextval('log_number') * 1024 + coalesce(first.id % 1024, shard), topic.id, existing + place - 1
-             FROM topic LEFT JOIN log first ON first.topic = topic.id AND first.partition = 0 AND 'order.view' = ANY(setting_names),
+             SELECT nextval('log_number') * 1024 + coalesce(first.id % 1024, former.shards[existing + place], shard), topic.id, existing + place - 1
+             FROM topic LEFT JOIN log first ON first.topic = topic.id AND first.partition = 0 AND 'order.view' = ANY(setting_names)
+                        LEFT JOIN former_topic former ON former.name = topic.name AND NOT setting_names && '{order.view,order.topic}',
                   unnest($2::bigint[]) WITH ORDINALITY new(shard, place), (SELECT count(*) AS existing FROM log WHERE topic = $1) old
-             WHERE topic.id = $1 AND deleted_at IS NULL AND existing + place <= cardinality($2)
+             WHERE topic.id = $1 AND topic.deleted_at IS NULL AND existing + place <= cardinality($2)
              RETURNING id, partition)
          SELECT ARRAY(SELECT id FROM added ORDER BY partition) FROM topic WHERE id = $1 AND deleted_at IS NULL",
         id.0.to_vec(),
