@@ -26,6 +26,7 @@ use crate::{
     notices::Notices,
     offsets_topic::OffsetsLog,
     operator::MqttCall,
+    ordered::prepare_stored_views,
     queues::Queues,
     security::Security,
     settings::{BrokerSettings, SettingError, TopicSettings},
@@ -341,7 +342,13 @@ async fn remember_configured(
     }
     let configured = settings.to_remember();
     if earlier.as_ref() != Some(&configured) {
-        match storage.settings().store_configured(configured).await {
+        let storing = async {
+            if let Some(earlier) = &earlier {
+                while !prepare_stored_views(storage, earlier, settings).await? {}
+            }
+            storage.settings().store_configured(configured).await
+        };
+        match storing.await {
             // The broker must start, so that somebody can delete topics.
             Err(error @ StateStoreError::DiskFull) => {
                 tracing::warn!("the configured retention is not stored: {error}")
@@ -353,9 +360,8 @@ async fn remember_configured(
 }
 
 fn open(storage: &dyn Storage, settings: &BrokerSettings, row: TopicRow) -> Result<Topic, StartError> {
-    let stored = row.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
-    let given =
-        TopicSettings::validate(stored).map_err(|error| StartError::Setting(row.name.clone(), error))?;
+    let given = TopicSettings::of_stored(&row.settings)
+        .map_err(|error| StartError::Setting(row.name.clone(), error))?;
     Ok(Topic::open(storage, settings, row, given))
 }
 

@@ -155,7 +155,9 @@ impl Broker {
             Brokers::All => SettingsOwner::AllBrokers,
             Brokers::This => SettingsOwner::ThisBroker,
         };
-        if !self.store_settings(owner, settings.to_stored(whose)).await? {
+        if !self.prepare_views(&settings).await?
+            || !self.store_settings(owner, settings.to_stored(whose)).await?
+        {
             return Ok(false);
         }
         self.adopt_settings(settings);
@@ -407,5 +409,39 @@ mod tests {
         assert_eq!(next.groups_with_settings().len() + next.client_metrics_names().len(), 0);
         let long = next.alter_group(&"x".repeat(1001), set("share.session.timeout.ms", "50000"), false).await;
         assert!(matches!(long, Err(AlterError::Limit(_))));
+    }
+
+    #[tokio::test]
+    async fn a_view_keeps_as_much_as_its_topic_under_new_defaults() {
+        let name = "log.retention.bytes";
+        for restarts in [false, true] {
+            let mut broker = start(MemoryStorage::new(MemoryOptions::default())).await;
+            for view in ["all", "short"] {
+                let settings = vec![("order.view".into(), Some(view.into()))];
+                let name = format!("of-{view}");
+                broker
+                    .create(TopicRequest { name, partitions: Some(3), settings, ..TopicRequest::default() })
+                    .await
+                    .unwrap();
+            }
+            broker.alter_topic("short", set("retention.bytes", "5"), false).await.unwrap();
+            for (default, expected) in
+                [("100", Some(300)), ("200", Some(600)), ("50", Some(600)), ("-1", None)]
+            {
+                if restarts {
+                    let mut settings = BrokerSettings::default();
+                    settings.apply(name, default).unwrap();
+                    let storage = Arc::new(MemoryStorage::of(broker.storage()).restart());
+                    let next =
+                        Broker::start(storage, settings, broker.clock().clone(), broker.random().clone());
+                    broker = Arc::new(next.await.unwrap());
+                } else {
+                    broker.alter_broker(Brokers::All, set(name, default), false).await.unwrap();
+                }
+                let kept =
+                    ["all", "short"].map(|it| broker.topics().named(it).unwrap().settings.retention_bytes);
+                assert_eq!(kept, [expected, Some(5)], "{default} {restarts}");
+            }
+        }
     }
 }

@@ -5,13 +5,22 @@
 //!
 //! [`Produced::order_view`]: ottla_storage::Produced::order_view
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 use ottla_security::{Operation, ResourceKind};
-use ottla_storage::{CreateTopicError, Log, NewTopic, ORDER_TOPIC, ORDER_VIEW, StateStoreError, TopicRow};
+use ottla_storage::{
+    CreateTopicError, Log, NewTopic, ORDER_TOPIC, ORDER_VIEW, StateStoreError, Storage, StoredSettings,
+    TopicRow, TopicState,
+};
 
 use crate::{
-    Broker, CreateError, ProduceError, Topic, TopicRequest, Topics, internal, names, settings::TopicSettings,
+    Broker, CreateError, ProduceError, Topic, TopicRequest, Topics,
+    client_settings::ClientSettings,
+    internal, names,
+    settings::{BrokerSettings, TopicSettings},
     topics::fresh_id,
 };
 
@@ -125,9 +134,22 @@ impl Broker {
     ) -> Result<bool, StateStoreError> {
         let Some(view) = self.topics().view_of(topic).cloned() else { return Ok(true) };
         let old = self.first_view_settings(topic, &topic.given, topic.partitions.len());
-        let next =
-            view.given.following(&old, &self.first_view_settings(topic, given, partitions), &self.settings());
+        let (new, broker) = (self.first_view_settings(topic, given, partitions), self.settings());
+        let next = view.given.following((&old, &broker), (&new, &broker));
         Ok(next == view.given || self.replace_settings(&view, next).await?)
+    }
+
+    /// The same for all views, before the broker gets these settings.
+    pub(crate) async fn prepare_views(&self, new: &BrokerSettings) -> Result<bool, StateStoreError> {
+        let (topics, old) = (self.topics(), self.settings());
+        for topic in topics.all() {
+            let Some(view) = topics.view_of(topic) else { continue };
+            let next = view.given.following_defaults(&topic.given, topic.partitions.len(), [&old, new]);
+            if next != view.given && !self.replace_settings(view, next).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Stores an ordered topic and its view. Returns the topic's row, and the view with its log.
@@ -148,6 +170,45 @@ impl Broker {
         let [topic, view] = self.storage().topics().create_ordered(topic, view).await?;
         Ok((topic, Arc::new(Topic::open(self.storage(), &self.settings(), view, given))))
     }
+}
+
+/// Does the work of [`Broker::prepare_views`] at a start with other defaults than the `earlier` ones. It must precede the opening of
+/// the logs, which could delete records at once. Returns `false` if another broker has made a change in the meantime.
+pub(crate) async fn prepare_stored_views(
+    storage: &dyn Storage,
+    earlier: &StoredSettings,
+    configured: &BrokerSettings,
+) -> Result<bool, StateStoreError> {
+    let seen = match storage.cluster() {
+        Some(cluster) => cluster.versions().await?.topics,
+        None => 0,
+    };
+    let mut rows = storage.topics().load().await?;
+    let is_of_pair =
+        |row: &TopicRow| [ORDER_VIEW, ORDER_TOPIC].iter().any(|it| row.settings.contains_key(*it));
+    rows.retain(|row| row.state == TopicState::Live && is_of_pair(row));
+    if rows.is_empty() {
+        return Ok(true);
+    }
+    let mut old = BrokerSettings::default();
+    for (name, text) in earlier {
+        let _unknown_to_this_release = old.apply(name, text);
+    }
+    let old = ClientSettings::load(storage, old).await?.broker();
+    let new = ClientSettings::load(storage, configured.clone()).await?.broker();
+    let by_name = BTreeMap::from_iter(rows.iter().map(|row| (&row.name, row)));
+    for view in &rows {
+        if let Some(topic) = view.settings.get(ORDER_TOPIC).and_then(|name| by_name.get(name))
+            && let (Ok(given), Ok(of_topic)) =
+                (TopicSettings::of_stored(&view.settings), TopicSettings::of_stored(&topic.settings))
+            && let next = given.following_defaults(&of_topic, topic.logs.len(), [&old, &new])
+            && next != given
+            && !storage.topics().set_settings(view.id, next.to_stored(), seen).await?
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Checks `order.view` and `order.topic` for a new topic. Returns the name of its view, which may still be taken.

@@ -76,6 +76,10 @@ impl TopicSettings {
         Self::checked(check(Scope::Topic, settings)?)
     }
 
+    pub(crate) fn of_stored(stored: &BTreeMap<String, String>) -> Result<Self, SettingError> {
+        Self::validate(stored.iter().map(|(name, value)| (name, Some(value))))
+    }
+
     /// The settings after clients changed some of them.
     ///
     /// # Errors
@@ -198,21 +202,34 @@ impl TopicSettings {
         if self.view_name().is_some() { broker.batch_bytes_max / 2 } else { broker.batch_bytes_max }
     }
 
-    /// Raises this view's retention along with its topic's, unless the view already kept less than the topic. It never lowers
-    /// a limit. `old` and `new` are the results of [`of_view`](Self::of_view) before and after the topic's change.
-    pub(crate) fn following(&self, old: &Self, new: &Self, broker: &BrokerSettings) -> Self {
-        let limits = |settings: &Self| {
+    /// Makes this view keep as much as its topic after a change, unless it already kept less. `old` and `new` have the result of
+    /// [`of_view`](Self::of_view) and the broker's settings, before and after the change.
+    pub(crate) fn following(&self, old: (&Self, &BrokerSettings), new: (&Self, &BrokerSettings)) -> Self {
+        let limits = |(settings, broker): (&Self, &BrokerSettings)| {
             let effective = settings.resolve(broker);
             let age = effective.retention_age.map(|age| age.as_millis() as u64);
             [age, effective.retention_bytes].map(|limit| limit.unwrap_or(u64::MAX))
         };
-        let (own, before, after, mut given) = (limits(self), limits(old), limits(new), self.given.clone());
+        let [own_before, before, own_after, after] = [(self, old.1), old, (self, new.1), new].map(limits);
+        let mut given = self.given.clone();
         for (index, name) in ["retention.ms", "retention.bytes"].into_iter().enumerate() {
-            if (before[index]..after[index]).contains(&own[index]) {
+            if own_before[index] >= before[index] && own_after[index] < after[index] {
                 given.insert(name, Value::Number(i64::try_from(after[index]).unwrap_or(-1)));
             }
         }
         Self { given }
+    }
+
+    /// The same for a change of the broker's defaults, from the first to the second. `topic` has the settings of the view's topic.
+    pub(crate) fn following_defaults(
+        &self,
+        topic: &Self,
+        partitions: usize,
+        brokers: [&BrokerSettings; 2],
+    ) -> Self {
+        let name = self.viewed_name().unwrap_or_default();
+        let [old, new] = brokers.map(|broker| topic.of_view(name, partitions as u32, broker));
+        self.following((&old, brokers[0]), (&new, brokers[1]))
     }
 
     /// Takes each missing retention setting from `first`. Otherwise a reset would let the view delete more than its topic.
