@@ -299,7 +299,13 @@ impl Broker {
     /// Checks a request to create a topic. Returns the number of partitions and the settings that the topic
     /// would get.
     pub fn check_create(&self, request: &TopicRequest) -> Result<(u32, TopicSettings), CreateError> {
-        self.claim(request, &mut Claimed::default())
+        self.creation_checker()(request)
+    }
+
+    /// The same for several requests. Each is checked as if the earlier ones had created their topics.
+    pub fn creation_checker(&self) -> impl FnMut(&TopicRequest) -> Result<(u32, TopicSettings), CreateError> {
+        let mut claimed = Claimed::default();
+        move |request| self.claim(request, &mut claimed)
     }
 
     /// Checks everything but the name. `room` is the number of partitions that the broker can still have.

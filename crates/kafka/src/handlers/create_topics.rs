@@ -47,6 +47,7 @@ pub(super) async fn create(context: &Context, request: &CreateTopicsRequest) -> 
     let creates_any = context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER);
     let may_create = |name: &str| creates_any || context.allows(Operation::Create, ResourceKind::Topic, name);
     let mut topics: Vec<CreatableTopicResult> = Vec::with_capacity(times.len());
+    let mut validate = context.broker().creation_checker();
     for batch in request.topics.chunks(TOPICS_PER_BATCH) {
         // The admitted topics, and the places of their results.
         let (mut admitted, mut places) = (Vec::new(), Vec::new());
@@ -69,7 +70,11 @@ pub(super) async fn create(context: &Context, request: &CreateTopicsRequest) -> 
                 Ok(new) if !context.may_schedule(&new.name, schedule_target(&new.settings)) => {
                     failed(topic, ErrorCode::TOPIC_AUTHORIZATION_FAILED, MAY_NOT_SCHEDULE)
                 }
-                Ok(new) if request.validate_only => validate(context, topic, &new),
+                Ok(new) if request.validate_only => {
+                    let checked =
+                        validate(&new).map(|(count, given)| (Uuid::default(), count as usize, given));
+                    result(context, topic, checked)
+                }
                 Ok(new) if !is_in_quota(context, &new) => {
                     failed(topic, ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED)
                 }
@@ -102,11 +107,6 @@ fn partitions(context: &Context, request: &CreateTopicsRequest) -> u64 {
         given => u64::try_from(given).unwrap_or(0).max(1),
     };
     request.topics.iter().map(of).sum()
-}
-
-fn validate(context: &Context, topic: &CreatableTopic, request: &TopicRequest) -> CreatableTopicResult {
-    let checked = context.broker().check_create(request);
-    result(context, topic, checked.map(|(count, settings)| (Uuid::default(), count as usize, settings)))
 }
 
 /// The result for a topic. `created` has its id, the number of its partitions, and its settings.

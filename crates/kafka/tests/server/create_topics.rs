@@ -267,3 +267,16 @@ fn settings_without_effect_are_logged() {
     create_with(&mut broker.client(), "compacted", 1, &settings);
     log.lines(&["WARN", "compacted", "flush.messages=1 has no effect yet"]);
 }
+
+#[test]
+fn a_validation_counts_the_earlier_topics_of_its_request() {
+    let broker = TestBroker::start(&[]);
+    let topics = [("a.b", "order.view", "all"), ("c", "order.view", "all"), ("a_b", "retention.ms", "1")];
+    for validate_only in [true, false] {
+        let request = CreateTopicsRequest { validate_only, ..crate::ordered_topics::creating(&topics) };
+        assert_eq!(
+            Vec::from_iter(broker.client().call(7, &request).topics.iter().map(|it| it.error_code)),
+            [ErrorCode::NONE, ErrorCode::INVALID_CONFIG, ErrorCode::INVALID_TOPIC_EXCEPTION]
+        );
+    }
+}
