@@ -11,12 +11,15 @@ use crate::{
     failure::{Exit, Failure, Result},
     lookup,
     table::{Table, row},
+    terminal,
 };
 
 /// The columns of a table of changed settings. A setting without a value has returned to its default.
 pub const CHANGE_COLUMNS: &[&str] = &["setting", "value"];
 /// Stands for a password or a key.
 const HIDDEN: &str = "(hidden)";
+/// Ottla ends the description of a setting with this if it only stores the value.
+const NO_EFFECT: &str = " It has no effect in Ottla.";
 
 /// The subcommands of `ottla config`.
 #[derive(Debug, clap::Subcommand)]
@@ -110,20 +113,35 @@ pub async fn change(
     if let Some(name) = unset.iter().find(|name| !known.is_empty() && is_stranger(name)) {
         return Err(unknown(name, &known));
     }
-    let changes =
-        set.iter().fold(ConfigChanges::of(resource), |changes, (name, value)| changes.set(name, value));
+    let changes = set
+        .iter()
+        .fold(ConfigChanges::of(resource.clone()), |changes, (name, value)| changes.set(name, value));
     let changes = unset.iter().fold(changes, ConfigChanges::delete);
     if let Err(error) = admin.alter_configs([changes]).await?.remove(0).1 {
         let is_invalid = error.code_name() == Some("INVALID_CONFIG") && !known.is_empty();
         let stranger = set.iter().find(|(name, _)| is_invalid && is_stranger(name));
         return Err(stranger.map_or_else(|| error.into(), |(name, _)| unknown(name, &known)));
     }
+    warn_of_no_effect(admin, resource, set).await;
     let set = set.iter().map(|(name, value)| {
         let looks_secret = ["password", "secret", "jaas.config", ".key"].iter().any(|it| name.ends_with(it));
         let is_secret = looks_secret || entry(name).is_some_and(|it| it.is_sensitive);
         row![name, if is_secret { HIDDEN } else { value }]
     });
     Ok(Table::of(CHANGE_COLUMNS, set.chain(unset.iter().map(|name| row![name, None::<String>]))))
+}
+
+/// Names the settings that the broker has stored, but does not apply.
+pub async fn warn_of_no_effect(admin: &Admin, resource: ConfigResource, set: &[Pair]) {
+    let names = Vec::from_iter(set.iter().map(|(name, _)| name.as_str()));
+    if names.is_empty() {
+        return;
+    }
+    for (name, text) in admin.config_documentation(resource, &names).await.unwrap_or_default() {
+        if text.ends_with(NO_EFFECT) && names.contains(&name.as_str()) {
+            terminal::note(&format!("warning: {name} has no effect in Ottla. The broker only stores it."));
+        }
+    }
 }
 
 /// Prints the result of [`change`].

@@ -181,6 +181,9 @@ async fn create(admin: &Admin, flags: Create, context: &Context) -> Result {
         }
     }
     wait_until_known(admin, &created, 1).await;
+    if let Some(name) = created.first() {
+        config::warn_of_no_effect(admin, ConfigResource::topic(name), &flags.set).await;
+    }
     // By default, a single Ottla broker accepts any number of replicas.
     if let Some(wanted @ 2..) = flags.replicas
         && !created.is_empty()

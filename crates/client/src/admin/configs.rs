@@ -204,6 +204,54 @@ impl Admin {
         let asked = resources.into_iter().map(|resource| (resource, names.clone())).collect();
         ask_all::<DescribeConfigs>(&self.kafka, &[], asked).await
     }
+
+    /// The names and the broker's descriptions of these settings. It is for the command line, and no part of the stable API.
+    ///
+    /// # Errors
+    /// The same, or the broker is older than Kafka 2.6.
+    #[doc(hidden)]
+    pub async fn config_documentation(
+        &self,
+        resource: ConfigResource,
+        names: &[&str],
+    ) -> Result<Vec<(String, String)>, Error> {
+        let names = names.iter().map(|name| Str::from(*name)).collect();
+        ask_all::<Documentation>(&self.kafka, &[], vec![(resource, names)]).await?.remove(0).1
+    }
+}
+
+/// DescribeConfigs for the descriptions of one resource.
+struct Documentation;
+
+impl SplitRequest for Documentation {
+    type Key = ConfigResource;
+    type Question = Vec<Str>;
+    type Request = DescribeConfigsRequest;
+    type Answer = Vec<(String, String)>;
+
+    const VERSION_MIN: i16 = 3;
+
+    fn broker(cluster: &Cluster, resource: &ConfigResource, failures: u32) -> Result<i32, Error> {
+        resource.asked_of(cluster, failures)
+    }
+
+    fn request(part: &[(&ConfigResource, &Vec<Str>)]) -> DescribeConfigsRequest {
+        DescribeConfigsRequest { include_documentation: true, ..DescribeConfigs::request(part) }
+    }
+
+    fn name(resource: &ConfigResource) -> String {
+        resource.name()
+    }
+
+    fn answers(
+        response: DescribeConfigsResponse,
+        part: &[(&ConfigResource, &Vec<Str>)],
+    ) -> Result<Answers<Self>, Error> {
+        let settings = response.results.iter().flat_map(|told| &told.configs);
+        let texts =
+            settings.filter_map(|it| Some((it.name.to_string(), it.documentation.as_ref()?.to_string())));
+        Ok(part.iter().map(|(resource, _)| ((*resource).clone(), Ok(texts.clone().collect()))).collect())
+    }
 }
 
 struct DescribeConfigs;

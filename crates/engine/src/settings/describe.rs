@@ -3,6 +3,8 @@
 //! The list of a topic equals that of Apache Kafka 4.3.1, with one intended difference: if only `log.roll.hours`
 //! is given, Kafka reports the resulting `segment.ms` as a default, and Ottla reports the setting it comes from.
 
+use std::borrow::Cow;
+
 use super::{
     DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, VALIDATION_SETTINGS,
     broker::BrokerSettings,
@@ -45,8 +47,8 @@ pub struct Described {
     /// Whether the value is secret.
     pub sensitive: bool,
     pub kind: Kind,
-    /// Its description.
-    pub documentation: &'static str,
+    /// Its description. The last sentence says if the setting has no effect, and `ottla config set` looks for that.
+    pub documentation: Cow<'static, str>,
     /// All given and default values that apply, in order of precedence.
     pub synonyms: Vec<Synonym>,
 }
@@ -210,7 +212,10 @@ impl Described {
             read_only: false,
             sensitive: setting.kind.is_sensitive(),
             kind: setting.kind,
-            documentation: setting.doc,
+            documentation: match setting.acts {
+                true => setting.doc.into(),
+                false => format!("{} It has no effect in Ottla.", setting.doc).into(),
+            },
             synonyms,
         }
     }

@@ -206,7 +206,16 @@ fn read_only(
 ) -> Described {
     let source = Source::StaticBrokerConfig;
     let synonyms = vec![Synonym { name, value: value.clone(), source }];
-    Described { name, value, source, read_only: true, sensitive: false, kind, documentation, synonyms }
+    Described {
+        name,
+        value,
+        source,
+        read_only: true,
+        sensitive: false,
+        kind,
+        documentation: documentation.into(),
+        synonyms,
+    }
 }
 
 /// A logger as a setting. Kafka has no level at which nothing is logged.
@@ -244,7 +253,7 @@ fn entry(call: Call, request: &DescribeConfigsRequest, setting: Described) -> De
         is_sensitive: setting.sensitive,
         synonyms: if request.include_synonyms { synonyms.collect() } else { Vec::new() },
         config_type: kind_id(setting.kind),
-        documentation: request.include_documentation.then(|| setting.documentation.into()),
+        documentation: request.include_documentation.then(|| Str::from(&*setting.documentation)),
         ..DescribeConfigsResourceResult::default()
     }
 }

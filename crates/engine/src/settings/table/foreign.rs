@@ -37,7 +37,7 @@ pub(in crate::settings) static FOREIGN: LazyLock<Vec<Setting>> = LazyLock::new(|
         .lines()
         .filter(|name| !is_protection(name) && !is_of_binary(name) && Setting::find(BROKER, name).is_none());
     let setting = |name| Setting::new(name, Kind::String, None).dynamic().stored_only().internal();
-    names.map(|name| setting(name).doc("A setting of Apache Kafka. It has no effect in Ottla.")).collect()
+    names.map(|name| setting(name).doc("A setting of Apache Kafka.")).collect()
 });
 
 /// Whether a setting that Ottla lacks would protect a Kafka broker.
