@@ -125,6 +125,15 @@ impl Registry {
         self.index().uses(id, prefix).next().is_some_and(|(subject, _)| subject.starts_with(prefix))
     }
 
+    /// The same for a subject that consists of `prefix` and the name of the schema's record.
+    pub fn is_in_subject_of_record(&self, id: i32, prefix: &str, schema: &Definition) -> bool {
+        let index = self.index();
+        index
+            .uses(id, prefix)
+            .map_while(|(subject, _)| subject.strip_prefix(prefix))
+            .any(|it| schema.has_record(it))
+    }
+
     pub(crate) fn index(&self) -> RwLockReadGuard<'_, Index> {
         self.index.read()
     }

@@ -169,6 +169,11 @@ impl Definition {
         }
     }
 
+    /// Whether a record of this schema can have this full name. In JSON Schema, that is the title.
+    pub fn has_record(&self, name: &str) -> bool {
+        in_its_format!(self.has_record(name))
+    }
+
     /// The text for `normalize=true`.
     pub fn normalized(&self) -> String {
         in_its_format!(self.normalized())

@@ -1,8 +1,15 @@
 //! The metrics of the MQTT server.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
 
 use ottla_storage::Counter;
+use parking_lot::Mutex;
 
 /// The counters of the MQTT server.
 #[derive(Debug, Default)]
@@ -29,6 +36,18 @@ pub struct MqttMetrics {
     pub retained: Gauge,
     /// Its memory, without packets that are arriving.
     pub memory_bytes: Gauge,
+    pub last_stuck_device: Mutex<Option<StuckDevice>>,
+}
+
+/// A client of MQTT 3 whose message was refused. It cannot learn that, so it may send the message for ever.
+#[derive(Clone, Debug)]
+pub struct StuckDevice {
+    /// On the monotonic clock.
+    pub refused_at: Duration,
+    pub client_id: Box<str>,
+    /// The Kafka topic of the message.
+    pub topic: Arc<str>,
+    pub why: String,
 }
 
 /// A number that one thread sets and others read.

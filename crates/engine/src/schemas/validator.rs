@@ -3,7 +3,7 @@
 //! [`append`](crate::BrokerHandle::append) accepts known ids in uncompressed batches by itself. For all other records of such a
 //! topic, a protocol calls [`Validator::check`] on a worker, and then [`append_validated`](crate::BrokerHandle::append_validated).
 
-use std::{fmt::Display, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fmt::Display, sync::Arc, time::Duration};
 
 use ottla_records::Record;
 use ottla_registry::{Definition, Digest, Format, Framed, Part, Registry, SchemaName};
@@ -65,6 +65,8 @@ struct Rule {
     reads_payloads: bool,
     /// Accepted schemas with their ids.
     known: Vec<(SchemaName, i32)>,
+    /// The ids that are in the subject with the name of their record.
+    named: BTreeSet<i32>,
     /// The schemas of the last payloads. Large ones could push each other out of the registry's cache.
     parsed: Vec<(i32, Arc<Definition>)>,
 }
@@ -94,7 +96,12 @@ impl Validator {
         })
     }
 
-    pub fn reads_payloads(&self) -> bool {
+    /// Whether [`check`](Self::check) checks more than [`check_ids`](Self::check_ids).
+    pub fn reads_schemas(&self) -> bool {
+        self.rules.iter().any(|rule| rule.reads_payloads || rule.needs_names())
+    }
+
+    pub(crate) fn reads_payloads(&self) -> bool {
         self.rules.iter().any(|rule| rule.reads_payloads)
     }
 
@@ -103,11 +110,11 @@ impl Validator {
         let Self { broker, rules, has_caught_up, deadline, .. } = self;
         for rule in rules {
             let Some(reference) = rule.reference(record)? else { continue };
-            let mut id = rule.id(broker.registry(), reference.name);
+            let mut id = rule.named_id(broker.registry(), reference.name)?;
             if id.is_none() && !*has_caught_up && broker.cluster().is_some() {
                 let registry = broker.registry().clone();
                 wait("the registry", async move { registry.catch_up().await })?.map_err(unavailable)?;
-                (*has_caught_up, id) = (true, rule.id(broker.registry(), reference.name));
+                (*has_caught_up, id) = (true, rule.named_id(broker.registry(), reference.name)?);
             }
             let id = id.ok_or_else(|| rule.unknown(reference.name))?;
             if rule.reads_payloads {
@@ -156,9 +163,7 @@ impl Validator {
         for rule in &mut self.rules {
             match reference(record, rule.part) {
                 Ok(None) => {}
-                Ok(Some(it))
-                    if rule.known.len() < KNOWN_MAX && rule.id(self.broker.registry(), it.name).is_some() => {
-                }
+                Ok(Some(it)) if rule.knows(self.broker.registry(), it.name) => {}
                 _ => return false,
             }
         }
@@ -178,6 +183,7 @@ impl Rule {
                 strategy,
                 reads_payloads,
                 known: Vec::new(),
+                named: BTreeSet::new(),
                 parsed: Vec::new(),
             })
         })
@@ -194,7 +200,46 @@ impl Rule {
         })
     }
 
-    /// `None` if the topic does not take this schema.
+    fn needs_names(&self) -> bool {
+        !matches!(self.strategy, SubjectStrategy::Topic)
+    }
+
+    /// Whether the topic is sure to take this schema. This does not wait.
+    #[inline(always)]
+    fn knows(&mut self, registry: &Registry, schema: SchemaName) -> bool {
+        self.known.len() < KNOWN_MAX
+            && self.id(registry, schema).is_some_and(|id| {
+                self.is_named(id)
+                    || registry.cached_definition(id).is_some_and(|it| self.compare_name(registry, id, &it))
+            })
+    }
+
+    /// `None` if the topic does not take this schema. This may block.
+    fn named_id(
+        &mut self,
+        registry: &Arc<Registry>,
+        schema: SchemaName,
+    ) -> Result<Option<i32>, ValidationError> {
+        match self.id(registry, schema) {
+            Some(id) if !self.is_named(id) => {
+                let definition = self.load(registry, id)?;
+                Ok(self.compare_name(registry, id, &definition).then_some(id))
+            }
+            id => Ok(id),
+        }
+    }
+
+    fn is_named(&self, id: i32) -> bool {
+        !self.needs_names() || self.named.contains(&id)
+    }
+
+    fn compare_name(&mut self, registry: &Registry, id: i32, definition: &Definition) -> bool {
+        let fits = registry.is_in_subject_of_record(id, &self.subject(), definition);
+        self.named.extend(fits.then_some(id));
+        fits
+    }
+
+    /// `None` if the topic does not take this schema, whatever the name of its record is.
     #[inline(always)]
     fn id(&mut self, registry: &Registry, schema: SchemaName) -> Option<i32> {
         match self.known.iter().find(|(known, _)| *known == schema) {
@@ -273,10 +318,9 @@ impl Rule {
             SubjectStrategy::Topic => {
                 format!("schema {schema} is not in the subject {subject} of the broker's registry")
             }
-            SubjectStrategy::TopicAndRecord => {
-                format!("schema {schema} is in no subject {subject}* of the broker's registry")
-            }
-            SubjectStrategy::Record => format!("schema {schema} is not in the broker's registry"),
+            SubjectStrategy::TopicAndRecord | SubjectStrategy::Record => format!(
+                "schema {schema} is not in the subject {subject}NAME of the broker's registry, where NAME is the full name of its record"
+            ),
         })
     }
 

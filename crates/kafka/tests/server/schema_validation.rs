@@ -106,7 +106,7 @@ fn the_answer_and_the_log_name_the_record_and_the_reason() {
 }
 
 #[test]
-fn keys_nulls_strategies_and_deleted_versions() {
+fn keys_nulls_and_deleted_versions() {
     let (broker, ref mut client, ref topic) = start(&[IDS, ("confluent.key.schema.validation", "true")]);
     check(client, topic, single(None, None, &[]), Ok(()));
     check(client, topic, single(None, Some(TRUNCATED), &[]), Ok(()));
@@ -116,15 +116,28 @@ fn keys_nulls_strategies_and_deleted_versions() {
     check(client, topic, single(Some("k"), None, &[("__key_schema_id", b"\0\0\0\0\x02")]), Ok(()));
     check(client, topic, single(Some(OTHER), Some(OTHER), &[]), Err("t-value"));
 
-    for (name, class, wrong) in [("u", "TopicRecord", VALID), ("any", "Record", "\0\0\0\0\x09")] {
-        let class = format!("io.confluent.kafka.serializers.subject.{class}NameStrategy");
-        let topic = create_with(client, name, 1, &[IDS, ("confluent.value.subject.name.strategy", &class)]);
-        check(client, &topic, batch(&[OTHER]), Ok(()));
-        check(client, &topic, batch(&[wrong]), Err("the broker's registry"));
-    }
     for (query, expected) in [("", Ok(())), ("?permanent=true", Err("schema 1"))] {
         broker.call_registry("DELETE", &format!("/subjects/t-value{query}"), String::new());
         check(client, topic, batch(&[VALID]), expected);
+    }
+}
+
+#[test]
+fn the_record_strategies_need_the_subject_with_the_name_of_the_record() {
+    let (broker, ref mut client, _) = start(&[]);
+    for (name, class, prefix) in [("u", "TopicRecord", "u-"), ("any", "Record", "")] {
+        let class = format!("io.confluent.kafka.serializers.subject.{class}NameStrategy");
+        let topic = create_with(client, name, 1, &[IDS, ("confluent.value.subject.name.strategy", &class)]);
+        for (value, record, format, schema) in [
+            (VALID, "Order", "AVRO", ORDER),
+            ("\0\0\0\0\x03", "Bill", "JSON", r#"{"title":"Bill"}"#),
+            ("\0\0\0\0\x04\x02\x02", "shop.B", "PROTOBUF", "package shop; message A {} message B {}"),
+        ] {
+            broker.register(&format!("{prefix}eu-{record}"), format, schema);
+            check(client, &topic, batch(&[value]), Err(&format!("is not in the subject {prefix}NAME")));
+            broker.register(&format!("{prefix}{record}"), format, schema);
+            check(client, &topic, batch(&[value]), Ok(()));
+        }
     }
 }
 

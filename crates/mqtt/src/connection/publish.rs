@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_engine::metrics::{ClientNames, StuckDevice};
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
 
 use tokio::{sync::oneshot, time::timeout};
@@ -127,7 +128,12 @@ impl Client {
             // A bridge would send the message again after each reconnect, and never get to the next one.
             Err((Reason::NOT_AUTHORIZED, why)) if self.is_bridge => self.log_refusal("an MQTT message", &why),
             // The protocol has no other way to tell the client.
-            Err((reason, why)) => return Err(Ending::Refused(reason, why.into())),
+            Err((reason, why)) => {
+                if message.qos != QoS::AtMostOnce {
+                    self.report_stuck(topic, &why);
+                }
+                return Err(Ending::Refused(reason, why.into()));
+            }
         }
         if message.qos != QoS::AtMostOnce {
             self.answers.push_back(answer);
@@ -173,6 +179,17 @@ impl Client {
         Poll::Ready(Ok(()))
     }
 
+    /// Tells the operator that the client will send a refused message again.
+    fn report_stuck(&self, name: &str, why: &str) {
+        let broker = self.server.broker();
+        *broker.metrics().mqtt.last_stuck_device.lock() = Some(StuckDevice {
+            refused_at: broker.clock().monotonic(),
+            client_id: ClientNames::cut(self.identity.client_id()).unwrap_or_default(),
+            topic: self.server.config.routes.topic_of(name).clone(),
+            why: why.into(),
+        });
+    }
+
     /// Fails if an earlier message has failed. The client will send that one again, so no later one may be stored before it.
     fn check_earlier_messages(&mut self) -> Result<(), Ending> {
         let failures = self.server.outbox.failures.get();
@@ -205,7 +222,7 @@ impl Client {
         };
         topic.check_writable().map_err(|error| (Reason::NOT_AUTHORIZED, format!("{name}: {error}")))?;
         if verdict.is_none()
-            && let Some(validator) = server.broker().validator(topic).filter(|it| it.reads_payloads())
+            && let Some(validator) = server.broker().validator(topic).filter(|it| it.reads_schemas())
         {
             return Ok(Stored::NeedsVerdict(Box::pin(server.validate(validator, &key, message))));
         }

@@ -8,7 +8,10 @@ use std::{
     thread,
 };
 
-use ottla_testing_internal::eventually;
+use ottla_testing_internal::{
+    eventually,
+    mqtt::client::{Client, Got, Hello, Message},
+};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use ureq::Agent;
@@ -151,4 +154,17 @@ fn a_subject_has_the_permissions_of_its_topic() {
     }
     web.headers.clear();
     assert_eq!(web.call("GET", "/registry/subjects", &none).1["error_code"], 401);
+}
+
+#[test]
+fn a_finding_names_the_device_that_cannot_learn_of_its_invalid_message() {
+    let web = Web::start(&["--mqtt", "127.0.0.1:0"]);
+    let settings = json!({"settings": {"confluent.value.schema.validation": "true"}});
+    assert_eq!(web.call("PATCH", "/api/v1/topics/mqtt", &settings).0, 200);
+    let address = web.broker.line("mqtt").unwrap().split(' ').next().unwrap().parse().unwrap();
+    let mut device = Client::connect(address, &Hello { version: 4, ..Hello::new("pump-7") });
+    device.send_message(&Message::new("a", "plain", 1));
+    assert_eq!(device.receive(), Got::Closed);
+    let findings = web.get("/api/v1/findings").to_string();
+    assert!(["stuck_device", "pump-7", "no schema id"].iter().all(|it| findings.contains(it)), "{findings}");
 }

@@ -55,6 +55,10 @@ impl Definition {
         self.inlined.as_ref().unwrap_or(&self.canonical).as_bytes().into()
     }
 
+    pub fn has_record(&self, name: &str) -> bool {
+        self.schema.root.branches().iter().any(|it| self.schema.tag(it) == name)
+    }
+
     pub fn normalized(&self) -> String {
         self.normalized.to_string()
     }

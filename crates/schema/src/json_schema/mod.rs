@@ -31,6 +31,7 @@ const RECORD_COSTS: [usize; 3] = [40, 40, 24];
 
 pub(crate) struct Definition {
     text: String,
+    title: Option<String>,
     graph: node::Graph,
 }
 
@@ -45,7 +46,8 @@ impl Definition {
                 tree(text.as_bytes(), &mut memory).map_err(|why| format!("the reference {name}: {why}"))?,
             ));
         }
-        Ok(Self { graph: compile::compile(&documents)?, text: compact(text) })
+        let title = documents[0].1["title"].as_str().map(String::from);
+        Ok(Self { title, graph: compile::compile(&documents)?, text: compact(text) })
     }
 
     pub fn text(&self) -> &str {
@@ -59,6 +61,10 @@ impl Definition {
             _ => text.into(),
         };
         sorted(&self.text, literal).unwrap_or_else(|_| self.text.clone()).into()
+    }
+
+    pub fn has_record(&self, name: &str) -> bool {
+        self.title.as_deref() == Some(name)
     }
 
     pub fn normalized(&self) -> String {
@@ -98,7 +104,7 @@ impl Definition {
     }
 
     pub fn memory(&self) -> usize {
-        self.text.len() + self.graph.memory()
+        self.title.as_ref().map_or(0, String::len) + self.text.len() + self.graph.memory()
     }
 }
 

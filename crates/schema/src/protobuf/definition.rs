@@ -11,7 +11,7 @@ use prost_types::FileDescriptorProto;
 use super::{
     built_in, check, compare, descriptor, encode, indexes,
     print::{Style, print},
-    schema::{File, Schema},
+    schema::{File, Message, Schema},
     validate,
 };
 use crate::{
@@ -67,6 +67,10 @@ impl Definition {
         self.canonical.as_bytes().into()
     }
 
+    pub fn has_record(&self, name: &str) -> bool {
+        self.own_message(name).is_some()
+    }
+
     pub fn normalized(&self) -> String {
         self.normalized.to_string()
     }
@@ -99,10 +103,9 @@ impl Definition {
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, String> {
         let first = self.schema.messages.first().ok_or("the schema has no message")?;
         let name = message.unwrap_or(first).trim_start_matches('.');
-        let own = |name: &str| {
-            self.schema.message(name).filter(|it| !it.is_map_entry && self.schema.file_of(name) == Some(0))
-        };
-        let Some(message) = own(name).or_else(|| own(&format!("{}.{name}", self.package))) else {
+        let Some(message) =
+            self.own_message(name).or_else(|| self.own_message(&format!("{}.{name}", self.package)))
+        else {
             return Err(format!(
                 "the schema has no message {name}; it has {:.300}",
                 self.schema.messages.join(", ")
@@ -119,6 +122,10 @@ impl Definition {
             + self.canonical.len()
             + self.normalized.len()
             + self.descriptor.len()
+    }
+
+    fn own_message(&self, name: &str) -> Option<&Message> {
+        self.schema.message(name).filter(|it| !it.is_map_entry && self.schema.file_of(name) == Some(0))
     }
 }
 
