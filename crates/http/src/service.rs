@@ -3,12 +3,7 @@
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use http_body_util::BodyExt;
-use hyper::{
-    Method, StatusCode,
-    body::{Body, Incoming},
-    http::request::Parts,
-};
+use hyper::{Method, StatusCode, body::Incoming, http::request::Parts};
 use ottla_engine::{
     registry::Call,
     rules::{Operation, ResourceKind},
@@ -17,7 +12,7 @@ use ottla_storage::Budget;
 use tokio::time::timeout;
 
 use crate::{
-    api::{UNCOUNTED_BYTES, try_reserve},
+    api::{UNCOUNTED_BYTES, body::read, try_reserve},
     bootstrap::Bootstrap,
     cluster::forward,
     connection::Peer,
@@ -40,10 +35,6 @@ const LOGIN_BODY_BYTES: usize = 16 << 10;
 const BODY_SHARE: usize = 16;
 /// With a small budget, it may still hold a record of the default size, in Base64.
 const BODY_BYTES_MIN: usize = 1536 << 10;
-/// A body counts this many times, for its parsed form and the records made of it.
-const BODY_COPIES: usize = 3;
-/// How long a body may take to arrive.
-const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits to learn of a topic that another broker may have created.
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -93,7 +84,7 @@ impl Service {
             return Ok(file);
         }
         if path == login::SESSION_PATH && !peer.is_on_registry_port {
-            let body = read(body, LOGIN_BODY_BYTES, Some(services.broker().memory())).await?;
+            let body = read(body, LOGIN_BODY_BYTES, Some(&services.bodies)).await?;
             return match method {
                 "POST" if needs_user => login::sign_in(&services, head, &body, peer).await,
                 "POST" => Err(Error::invalid("this broker asks you for no user")),
@@ -107,7 +98,7 @@ impl Service {
         let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);
         let memory = services.broker().memory().clone();
         if let Some(target) = registry::target(head, peer) {
-            let body = read(body, body_bytes_max(&memory), Some(&memory)).await?;
+            let body = read(body, body_bytes_max(&memory), Some(&services.bodies)).await?;
             registry::await_cluster(&services).await?;
             check_not_revoked(user.as_ref())?;
             return registry::answer(
@@ -146,7 +137,7 @@ impl Service {
         // The handler refuses such a user in the format of its endpoint, before it looks at the body.
         let is_refused = endpoint.takes_records()
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
-        request.body = read(body, most, (!is_refused).then_some(&memory)).await?;
+        request.body = read(body, most, (!is_refused).then_some(&request.services.bodies)).await?;
         check_not_revoked(user.as_ref())?;
         // As in the Kafka protocol, outdated topics and permissions must not decide a request.
         if !endpoint.is_report() {
@@ -190,37 +181,4 @@ fn check_not_revoked(user: Option<&User>) -> Result<(), Error> {
 /// The maximum size of a body with records or a schema. Its copies must fit into the memory for responses.
 fn body_bytes_max(memory: &Budget) -> usize {
     (memory.total() / BODY_SHARE).max(BODY_BYTES_MIN.min(memory.total() / 5))
-}
-
-/// Reads a body. It takes memory as its bytes arrive, and holds it until it is dropped. Without `memory`, the bytes are discarded.
-async fn read(body: Incoming, most: usize, memory: Option<&Budget>) -> Result<Bytes, Error> {
-    let too_slow = |_| {
-        Error::new(StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {BODY_TIMEOUT:?}"))
-    };
-    timeout(BODY_TIMEOUT, read_frames(body, most, memory)).await.map_err(too_slow)?
-}
-
-async fn read_frames(mut body: Incoming, most: usize, memory: Option<&Budget>) -> Result<Bytes, Error> {
-    let (mut bytes, mut received) = (Vec::new(), 0);
-    let mut held = memory.map(|memory| try_reserve(memory, 0)).transpose()?;
-    loop {
-        if body.size_hint().lower().saturating_add(received as u64) > most as u64 {
-            return Err(Error::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                format!(
-                    "the body may have at most {most} bytes; for records, a larger memory.budget raises the limit"
-                ),
-            ));
-        }
-        let Some(frame) = body.frame().await else { return Ok(holding(bytes.into(), held)) };
-        let data = frame.map_err(Error::invalid)?.into_data().unwrap_or_default();
-        received += data.len();
-        if let Some((memory, held)) = memory.zip(held.as_mut()) {
-            held.merge(try_reserve(
-                memory,
-                (BODY_COPIES * received).saturating_sub(UNCOUNTED_BYTES + held.bytes()),
-            )?);
-            bytes.extend_from_slice(&data);
-        }
-    }
 }

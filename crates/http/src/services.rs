@@ -11,7 +11,7 @@ use tokio::{
 };
 
 use crate::{
-    api::records::Searches,
+    api::{body::BodyMemory, records::Searches},
     cluster::{
         self,
         survey::{Survey, Surveys},
@@ -30,6 +30,7 @@ pub(crate) struct Services {
     pub(crate) groups: Groups,
     pub(crate) passwords: Arc<Passwords>,
     pub(crate) sessions: Sessions,
+    pub(crate) bodies: BodyMemory,
     /// Each request other than GET holds a permit until its work is done.
     pub(crate) changes: Arc<Semaphore>,
     /// The same for the schema registry, whose requests must not take the places of an operator's.
@@ -51,6 +52,7 @@ impl Services {
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
         let services = Rc::new(Self {
+            bodies: BodyMemory::new(handle.broker().memory().clone()),
             handle,
             groups,
             passwords,

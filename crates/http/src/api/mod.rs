@@ -2,6 +2,7 @@
 //! writes the same audit lines, as the matching Kafka request.
 
 mod assigned;
+pub(crate) mod body;
 pub(crate) mod dead_letters;
 pub(crate) mod empty;
 mod errors;
@@ -42,7 +43,7 @@ use crate::{
 pub(crate) const UNCOUNTED_BYTES: usize = 256 << 10;
 /// How often a request asks for memory, and the pause in between.
 const MEMORY_ATTEMPTS: usize = 100;
-const MEMORY_PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const MEMORY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Whether the user may describe a topic or a group.
 type Sees<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
@@ -75,13 +76,14 @@ fn ranked(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Value
 /// Takes memory from the budget, but leaves a quarter to Kafka clients.
 pub(crate) fn try_reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
     let has_room = bytes == 0 || memory.free().saturating_sub(bytes) >= memory.total() / 4;
-    has_room
-        .then(|| memory.try_reserve(bytes))
-        .flatten()
-        .ok_or_else(|| Error::unavailable("the broker is short of memory; try again, or raise memory.budget"))
+    has_room.then(|| memory.try_reserve(bytes)).flatten().ok_or_else(short_of_memory)
 }
 
-/// The same, but it blocks for a while if memory is short. So the HTTP thread must not call it.
+pub(crate) fn short_of_memory() -> Error {
+    Error::unavailable("the broker is short of memory; try again, or raise memory.budget")
+}
+
+/// Like [`try_reserve`], but it blocks for a while if memory is short. So the HTTP thread must not call it.
 fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
     for _ in 1..MEMORY_ATTEMPTS {
         if let Ok(held) = try_reserve(memory, bytes) {

@@ -69,7 +69,7 @@ fn a_record_has_at_most_1000_headers() {
 }
 
 #[test]
-fn slow_uploads_leave_a_quarter_of_the_memory_for_responses() {
+fn slow_uploads_leave_memory_for_responses_and_others_do_not_wait_for_ever() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({}));
     let used = || scrape(&web)[r#"ottla_memory_bytes{use="responses"}"#] as usize;
@@ -84,17 +84,29 @@ fn slow_uploads_leave_a_quarter_of_the_memory_for_responses() {
         let _ = stream.write_all(&vec![b' '; 512_000]);
         stream
     };
-    // Each counts 1.2 MiB, and the share has 8 MiB.
-    let _held = [(); 4].map(|()| upload());
-    assert!(eventually(|| used() >= 4 * (3 * 512_000 - (256 << 10))));
+    // Each counts 1.2 MiB, and bodies may take 3 of the 8 MiB.
+    let _held = [(); 2].map(|()| upload());
+    assert!(eventually(|| used() >= 2 * (3 * 512_000 - (256 << 10))));
     let mut status = [0; 12];
     upload().read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 503");
 
-    // The outcomes of so many records count too.
-    let records = json!({"records": vec![json!({"value": null}); 10_000]});
-    assert_eq!(web.call("POST", "/api/v1/topics/t/records", &records).0, 503);
-    assert_eq!(send(&web, "t", json!([{"value": "v"}]))[0]["offset"], 0);
+    // The outcomes of the most records still fit.
+    assert_eq!(send(&web, "t", json!(vec![json!({"value": null}); 10_000]))[0]["offset"], 0);
+}
+
+#[test]
+fn simultaneous_appends_wait_for_memory() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({}));
+    let (agent, url) = (&web.agent, &format!("{}{TOPICS}/t/records", web.url));
+    let body = &json!({"records": [{"value": "v".repeat(500_000)}]}).to_string();
+    std::thread::scope(|scope| {
+        for _ in 0..16 {
+            scope.spawn(|| assert_eq!(agent.post(url).send(body).unwrap().status(), 200));
+        }
+    });
+    assert_eq!(web.get("/api/v1/topics/t")["records"], 16);
 }
 
 #[test]
