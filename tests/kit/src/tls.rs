@@ -38,14 +38,22 @@ impl Authority {
 
     /// A certificate for `localhost` and its key, in PEM. Its subject is `CN=NAME,O=Ottla\, Inc`.
     pub fn sign(&self, name: &str) -> String {
+        self.sign_until(name, &[4096])
+    }
+
+    /// The same, with a certificate of that key for each of these years of expiry.
+    pub fn sign_until(&self, name: &str, years: &[i32]) -> String {
         let key = KeyPair::generate().expect("a valid certificate");
         let mut params = CertificateParams::new(vec!["localhost".into()]).expect("a valid certificate");
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, "Ottla, Inc");
         params.distinguished_name.push(DnType::CommonName, name);
         let issuer = Issuer::from_params(&self.params, &self.key);
-        let certificate = params.signed_by(&key, &issuer).expect("a valid certificate");
-        certificate.pem() + &key.serialize_pem()
+        let certificates = years.iter().map(|year| {
+            params.not_after = rcgen::date_time_ymd(*year, 1, 1);
+            params.signed_by(&key, &issuer).expect("a valid certificate").pem()
+        });
+        String::from_iter(certificates) + &key.serialize_pem()
     }
 
     /// An authority's own certificate for `localhost` and its key, in PEM, as `openssl req -x509` makes them.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use ottla_testing_internal::Security;
+use ottla_testing_internal::{Authority, Security};
 
 use super::shell::Shell;
 use crate::serve::process::{Ottla, dir};
@@ -104,4 +104,20 @@ fn the_offsets_of_another_group_give_a_warning() {
           for group in a b; do ottla group reset-offsets $group --from-file file --dry-run; done 2>&1 | grep warning",
         "warning: file has the offsets of group a, not of group b.",
     );
+}
+
+#[test]
+fn a_renewed_certificate_counts_behind_the_expired_one() {
+    let (dir, authority) = (dir(), Authority::new());
+    let (own, trusted) = (dir.path().join("own.pem"), dir.path().join("ca.pem"));
+    fs::write(&own, authority.sign_until("shop", &[2000, 3000])).unwrap();
+    fs::write(&trusted, authority.pem()).unwrap();
+    let own = format!("ssl.keystore.location={}", own.display());
+    let trusted = format!("ssl.truststore.location={}", trusted.display());
+    let flags =
+        ["--listen", "SSL://127.0.0.1:0", "--set=ssl.client.auth=required", "--set", &own, "--set", &trusted];
+    let broker = Ottla::start(dir.path(), &flags);
+    let tls = "-X security.protocol=SSL -X ssl.endpoint.identification.algorithm=none";
+    Shell::new(broker.addresses[1])
+        .check(&format!("ottla topic list -o json {tls} -X {own} -X {trusted}"), "[]");
 }

@@ -2,7 +2,7 @@
 
 use std::{env, fmt, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
-use ottla_outbound::{Pem, tls_builder, trusted};
+use ottla_outbound::{Keystore, Pem, tls_builder, to_pem, trusted};
 use percent_encoding::percent_decode_str;
 use rustls::{
     ClientConfig, ConfigBuilder, DigitallySignedStruct, SignatureScheme,
@@ -10,6 +10,7 @@ use rustls::{
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
+    sign::SingleCertAndKey,
 };
 use thiserror::Error;
 use tokio_postgres::{
@@ -206,10 +207,10 @@ impl Target {
         let key = key.map_err(|error| {
             PostgresUrlError(format!("{key_file}: {error}; name the key's file with sslkey"))
         })?;
-        let tls = tls
-            .with_client_auth_cert(chain, key)
+        let certified = Keystore::from_text(&to_pem(&chain))
+            .certify(&key, None)
             .map_err(|error| PostgresUrlError(format!("sslcert and sslkey: {error}")))?;
-        Ok(MakeRustlsConnect::new(tls))
+        Ok(MakeRustlsConnect::new(tls.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))))
     }
 }
 

@@ -74,7 +74,7 @@ async fn each_incarnation_reads_the_password_and_the_certificate_again() {
             "expired".into(),
             format!("\u{feff}*:*:*:ottla:{}\r\n", PostgresServer::PASSWORD),
         ),
-        ("certified", "sslcert", AUTHORITY.sign("other"), AUTHORITY.sign("certified")),
+        ("certified", "sslcert", AUTHORITY.sign("other"), AUTHORITY.pem() + &AUTHORITY.sign("certified")),
     ] {
         std::fs::write(&file, wrong).unwrap();
         let url = format!(

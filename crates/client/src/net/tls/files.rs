@@ -19,7 +19,7 @@ pub(super) struct Contents {
 pub(super) struct Content {
     /// The name of the source in errors.
     pub(super) name: String,
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
 }
 
 impl Contents {

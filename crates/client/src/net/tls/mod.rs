@@ -198,7 +198,11 @@ fn identity(
     )?;
     let unusable = || format!("{} has no valid key for RSA (2048 bits or more), ECDSA or Ed25519", key.name);
     let signer = provider.key_provider.load_private_key(der).map_err(|_| unusable())?;
-    let mut certificates = chain.parse_or(pem::certificates, |bytes| extension?.chain(bytes, &*signer))?;
+    // Only an extension can tell a renewed certificate from the expired one of the same key.
+    let mut certificates = match extension.and_then(|it| it.chain(&chain.bytes, &*signer)) {
+        Some(Ok(best)) => best,
+        failed => chain.parse_or(pem::certificates, |_| failed)?,
+    };
     // A converted keystore often begins with the authority. A search for the public key also works in a certificate of
     // version 1, which Java accepts and rustls cannot parse.
     let public_key = signer.public_key().ok_or_else(unusable)?;
