@@ -40,6 +40,8 @@ use self::{
 
 /// The setting with the address of the keys.
 pub const ADDRESS: &str = "sasl.oauthbearer.jwks.endpoint.url";
+/// How long a start waits for the keys of a server. Java's clients do not try again after a refusal, so it must wait a little.
+const START_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Why tokens cannot be checked.
 #[derive(Debug, Error)]
@@ -55,18 +57,15 @@ pub enum TokenError {
     Thread(#[from] io::Error),
 }
 
-/// Starts to check tokens according to these settings. Reads the keys, and so may
-/// take some seconds. If a server does not answer, clients with tokens are refused until it does.
+/// Starts to check tokens according to these settings. If a server does not send the keys within
+/// [`START_WAIT_MAX`], clients with tokens are refused until it does.
 ///
 /// # Errors
 /// [`TokenError`]. An unusable file is an error too, because it does not become usable by itself.
 pub fn checker(settings: &BrokerSettings, clock: Arc<dyn Clock>) -> Result<Arc<dyn TokenCheck>, TokenError> {
     let address = text(settings, ADDRESS).ok_or(TokenError::Missing)?;
     let source = Source::new(&address)?;
-    let first = match source.read() {
-        Err(error) if matches!(source, Source::File(_)) => return Err(error.into()),
-        first => first,
-    };
+    let first = matches!(source, Source::File(_)).then(|| source.read()).transpose()?;
     Ok(Arc::new(Tokens::start(source, first, rules(settings), Pace::new(settings), clock)?))
 }
 
@@ -149,24 +148,28 @@ impl Drop for ReaderThread {
 }
 
 impl Tokens {
+    /// Without `first`, the thread reads the first keys.
     fn start(
         source: Source,
-        first: Result<Keys, SourceError>,
+        first: Option<Keys>,
         rules: Rules,
         pace: Pace,
         clock: Arc<dyn Clock>,
     ) -> io::Result<Self> {
         let (unknown_key, wanted) = sync_channel(1);
         let (end, ended) = channel();
-        let is_read = first.is_ok();
-        let keys = Arc::new(RwLock::new(Arc::new(first.unwrap_or_else(|error| {
-            tracing::warn!(
-                "clients with tokens are refused until the keys of {ADDRESS} can be read: {error}"
-            );
-            Keys::default()
-        }))));
+        let (attempt, attempted) = channel::<Infallible>();
+        let attempt = first.is_none().then_some(attempt);
+        let keys = Arc::new(RwLock::new(Arc::new(first.unwrap_or_default())));
         let reader = Reader { source: source.clone(), keys: keys.clone(), pace, wanted, ended };
-        let thread = thread::Builder::new().name("token-keys".into()).spawn(move || reader.run(is_read))?;
+        let thread = thread::Builder::new().name("token-keys".into()).spawn(move || {
+            let is_read = attempt.is_none() || reader.read_first();
+            drop(attempt);
+            reader.run(is_read);
+        })?;
+        if attempted.recv_timeout(START_WAIT_MAX) == Err(RecvTimeoutError::Timeout) {
+            tracing::warn!("clients with tokens are refused until the server of {ADDRESS} answers");
+        }
         Ok(Self { keys, rules, clock, unknown_key, _end: end, _thread: ReaderThread(source, Some(thread)) })
     }
 }
@@ -199,6 +202,17 @@ struct Reader {
 }
 
 impl Reader {
+    /// Returns whether it has got the keys.
+    fn read_first(&self) -> bool {
+        let read = self.source.read().map(|keys| *self.keys.write() = Arc::new(keys));
+        if let (Err(error), Err(TryRecvError::Empty)) = (&read, self.ended.try_recv()) {
+            tracing::warn!(
+                "clients with tokens are refused until the keys of {ADDRESS} can be read: {error}"
+            );
+        }
+        read.is_ok()
+    }
+
     fn run(self, mut is_read: bool) {
         let mut pause = self.pace.pause;
         while self.ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
@@ -236,8 +250,9 @@ fn read_again(source: &Source, keys: &RwLock<Arc<Keys>>) -> Result<bool, SourceE
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path, time::Instant};
+    use std::{fs, net::TcpListener, path::Path, time::Instant};
 
+    use ottla_outbound::{HttpClient, RootCertStore};
     use ottla_storage::ManualClock;
     use serde_json::json;
 
@@ -249,7 +264,7 @@ mod tests {
         pause_max: Duration::from_millis(8),
     };
 
-    fn start(path: &Path, first: Result<Keys, SourceError>) -> Tokens {
+    fn start(path: &Path, first: Option<Keys>) -> Tokens {
         let rules = Rules { user_claim: "sub".into(), scope_claim: "scope".into(), ..Rules::default() };
         Tokens::start(Source::File(path.into()), first, rules, PACE, Arc::new(ManualClock::at(5_000)))
             .unwrap()
@@ -275,7 +290,7 @@ mod tests {
         let path = dir.path().join("keys");
         let (old, new) = (Issuer::new("old"), Issuer::new("new"));
         fs::write(&path, old.document()).unwrap();
-        let tokens = start(&path, Source::File(path.clone()).read());
+        let tokens = start(&path, Source::File(path.clone()).read().ok());
         let user = TokenUser { name: "alice".into(), expires_in: Duration::from_secs(5) };
         assert_eq!(tokens.check(&token(&old)), Some(user));
         assert_eq!(tokens.check(&token(&new)), None);
@@ -297,7 +312,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keys");
         let issuer = Issuer::new("k1");
-        let tokens = start(&path, Source::File(path.clone()).read());
+        let tokens = start(&path, None);
         assert_eq!(tokens.check(&token(&issuer)), None);
         fs::write(&path, issuer.document()).unwrap();
         wait(&tokens, &token(&issuer));
@@ -335,5 +350,16 @@ mod tests {
         assert_eq!(tokens.check(&issuer.token(&claims)), Some(user));
         claims["exp"] = 5.into();
         assert_eq!(tokens.check(&issuer.token(&claims)), None);
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "a limit for the test")]
+    fn a_start_does_not_wait_for_a_silent_server() {
+        let (silent, timeout) = (TcpListener::bind("127.0.0.1:0").unwrap(), Duration::from_secs(60));
+        let client = HttpClient::new(RootCertStore::empty(), timeout, 1);
+        let source = Source::Https(format!("https://{}/keys", silent.local_addr().unwrap()), client);
+        let begun = Instant::now();
+        drop(Tokens::start(source, None, Rules::default(), PACE, Arc::new(ManualClock::at(0))).unwrap());
+        assert!((START_WAIT_MAX..timeout / 2).contains(&begun.elapsed()));
     }
 }
