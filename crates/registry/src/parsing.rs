@@ -1,8 +1,8 @@
 //! Parses schemas with their references, on a worker.
 
-use std::{collections::HashSet, sync::Arc};
+use std::sync::Arc;
 
-use ottla_schema::{Definition, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import};
+use ottla_schema::{Definition, Import, ReferenceWalk};
 use ottla_storage::BoxFuture;
 use tokio::{sync::OwnedSemaphorePermit, task::spawn_blocking};
 
@@ -115,31 +115,10 @@ impl Registry {
 
     /// The texts of all references, each after its own references.
     async fn imports(&self, schema: &Schema) -> Result<Vec<Import>, Error> {
-        let (mut imports, mut seen, mut bytes) = (Vec::new(), HashSet::new(), 0);
-        let mut path = vec![(None, schema.references.clone().into_iter())];
-        while let Some((_, unvisited)) = path.last_mut() {
-            let Some(reference) = unvisited.next() else {
-                imports.extend(path.pop().and_then(|(import, _)| import));
-                continue;
-            };
-            // If the schema and one of its references need different versions under one name, the schema decides.
-            let reference =
-                schema.references.iter().find(|it| it.name == reference.name).unwrap_or(&reference);
-            let id = self.referenced_id(reference)?;
-            if !seen.insert((reference.name.clone(), id)) {
-                continue;
-            }
+        let mut walk = ReferenceWalk::new(&schema.references);
+        while let Some(reference) = walk.next_missing() {
+            let id = self.referenced_id(&reference)?;
             let referenced = self.schema(id).await?;
-            let names = referenced
-                .references
-                .iter()
-                .map(|it| size_of::<Reference>() + it.name.len() + it.subject.len());
-            bytes += referenced.schema.len() + names.sum::<usize>();
-            if seen.len() > IMPORTS_MAX || bytes > IMPORTS_BYTES_MAX {
-                return Err(invalid(&format!(
-                    "it may refer to at most {IMPORTS_MAX} schemas with {IMPORTS_BYTES_MAX} bytes, directly or indirectly"
-                )));
-            }
             if referenced.schema_type != schema.schema_type {
                 let format = referenced.schema_type.name();
                 return Err(invalid(&format!(
@@ -147,10 +126,10 @@ impl Registry {
                     reference.name
                 )));
             }
-            let import = Import { name: reference.name.clone(), text: referenced.schema.clone() };
-            path.push((Some(import), referenced.references.clone().into_iter()));
+            let import = Import { name: reference.name, text: referenced.schema.clone() };
+            walk.enter(id, import, referenced.references.clone()).map_err(|why| invalid(&why))?;
         }
-        Ok(imports)
+        Ok(walk.finish())
     }
 }
 

@@ -1,6 +1,7 @@
 //! The JSON in the rows of the store. `docs/internals/formats/state.md` describes it.
 
 use ottla_schema::Format;
+pub use ottla_schema::Reference;
 use ottla_storage::{SchemaChange, SchemaKey};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -19,14 +20,6 @@ pub struct Schema {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Value>,
     pub schema: String,
-}
-
-/// Another schema, which a schema uses under `name`.
-#[derive(Clone, Debug, Deserialize, Eq, Hash, Ord, PartialEq, PartialOrd, Serialize)]
-pub struct Reference {
-    pub name: String,
-    pub subject: String,
-    pub version: i32,
 }
 
 /// The head of a [`SchemaKey::Schema`].

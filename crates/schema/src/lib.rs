@@ -31,6 +31,7 @@ mod json_schema;
 mod mismatch;
 mod protobuf;
 mod readable;
+mod references;
 mod shared;
 mod sources;
 
@@ -43,6 +44,7 @@ pub use definition::{
 pub use error::Error;
 pub use framing::{Framed, Part, SchemaName, with_id};
 pub use http::{Http, path_segment};
+pub use references::{Reference, ReferenceWalk};
 pub use shared::{Decoded, SharedRegistry};
 
 use crate::{cache::Cache, error::Invalid, json::Json, sources::Sources};

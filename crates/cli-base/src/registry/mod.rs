@@ -4,12 +4,12 @@ mod broker;
 mod version;
 
 use ottla_schema::Options;
-pub use ottla_schema::{Definition, Format, Http, SCHEMA_BYTES_MAX, path_segment};
+pub use ottla_schema::{Definition, Format, Http, Reference, SCHEMA_BYTES_MAX, path_segment};
 
 pub(crate) use self::version::{Versions, definition};
 pub use self::{
     broker::{BrokerRegistry, Refusal},
-    version::{Reference, Schema, Version, version_path},
+    version::{Schema, Version, version_path},
 };
 use crate::context::Context;
 

@@ -1,8 +1,8 @@
 //! Schemas and versions as the REST API describes them, and the parsing of a schema with its references.
 
-use std::{collections::HashSet, fmt::Display};
+use std::fmt::Display;
 
-use ottla_schema::{Definition, Format, Http, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import, path_segment};
+use ottla_schema::{Definition, Format, Http, Import, Reference, ReferenceWalk, path_segment};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
@@ -23,19 +23,6 @@ pub struct Schema {
     pub metadata: Option<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_set: Option<Value>,
-}
-
-/// Another schema, which a schema uses under `name`.
-#[derive(Clone, Debug, Deserialize, Eq, Hash, PartialEq, Serialize)]
-pub struct Reference {
-    pub name: String,
-    pub subject: String,
-    pub version: i32,
-}
-
-impl Reference {
-    /// As a version, it means the subject's latest one.
-    pub const LATEST: i32 = -1;
 }
 
 /// A version of a subject.
@@ -76,29 +63,18 @@ impl Versions for Http {
 
 /// Fetches the references of a schema, and parses it. The inner error says why the schema is unusable.
 pub(crate) fn definition(registry: &dyn Versions, schema: &Schema) -> Result<Result<Definition, String>> {
-    let (mut imports, mut seen, mut bytes) = (Vec::new(), HashSet::new(), 0);
-    let mut path = vec![(None, schema.references.clone().into_iter())];
-    while let Some((_, unvisited)) = path.last_mut() {
-        let Some(reference) = unvisited.next() else {
-            imports.extend(path.pop().and_then(|(import, _)| import));
-            continue;
-        };
-        // As in the registry, the schema decides which version a name means.
-        let reference = schema.references.iter().find(|it| it.name == reference.name).unwrap_or(&reference);
-        if !seen.insert(reference.clone()) {
-            continue;
-        }
-        let Reference { name, subject, version } = reference.clone();
+    let mut walk = ReferenceWalk::new(&schema.references);
+    while let Some(Reference { name, subject, version }) = walk.next_missing() {
         let Some(found) = registry.version(&(version_path(&subject, version) + "?deleted=true"))? else {
             return Ok(Err(format!("version {version} of the subject {subject} is missing")));
         };
-        bytes += found.schema.text.len() + found.schema.references.len() * size_of::<Reference>();
-        if seen.len() > IMPORTS_MAX || bytes > 2 * IMPORTS_BYTES_MAX {
-            return Ok(Err("its references are too many or too large".into()));
+        if let Err(why) =
+            walk.enter(found.id, Import { name, text: found.schema.text }, found.schema.references)
+        {
+            return Ok(Err(why));
         }
-        path.push((Some(Import { name, text: found.schema.text }), found.schema.references.into_iter()));
     }
-    Ok(Definition::parse(schema.format, &schema.text, &imports))
+    Ok(Definition::parse(schema.format, &schema.text, &walk.finish()))
 }
 
 /// Some registries write null for a missing value.
