@@ -5,7 +5,7 @@
 //! Every broker has all topics, settings, users and permissions in memory. Any broker may change them in the store. The
 //! others notice a new version, and read what has changed.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use ottla_records::LeaderEpoch;
 use ottla_storage::{
@@ -83,6 +83,26 @@ impl Broker {
     /// The brokers, and the leader of each shard.
     pub fn view(&self) -> Arc<ClusterView> {
         self.cluster().map_or_else(|| self.view_of_one.clone(), Cluster::view)
+    }
+
+    /// Groups the brokers that may serve readers by zone, from their ids and zones. Also returns how many replicas each partition
+    /// must show at least. A broker of version 0.2.0 would show other replicas, so only leaders serve readers while one runs.
+    pub fn reading_zones<'a>(
+        &self,
+        brokers: impl Iterator<Item = (i32, Option<&'a str>)>,
+    ) -> Option<(BTreeMap<String, Vec<i32>>, usize)> {
+        let (mut by_zone, settings) = (BTreeMap::<String, Vec<i32>>::new(), self.settings());
+        let cluster = self.cluster().filter(|_| settings.cluster.reads_in_zone)?;
+        for (node, zone) in brokers {
+            if node != settings.node_id && !cluster.answers_calls(node) {
+                return None;
+            }
+            if let Some(zone) = zone {
+                by_zone.entry(zone.into()).or_default().push(node);
+            }
+        }
+        let least_replicas = if settings.cluster.has_replica_in_each_zone { by_zone.len() } else { 0 };
+        (by_zone.len() > 1).then_some((by_zone, least_replicas))
     }
 
     /// The place of the records.

@@ -19,22 +19,10 @@ pub(crate) struct Followers {
 }
 
 impl Followers {
-    /// A broker of version 0.2.0 would show other replicas, so there are no followers while one runs.
     pub(crate) fn among(broker: &Broker, brokers: &[Reachable]) -> Self {
-        let (mut by_zone, settings) = (BTreeMap::<String, Vec<i32>>::new(), broker.settings());
-        let Some(cluster) = broker.cluster().filter(|_| settings.cluster.reads_in_zone) else {
-            return Self::default();
-        };
-        for (zone, node) in brokers.iter().filter_map(|it| Some((it.rack.as_deref()?, it.node_id))) {
-            by_zone.entry(zone.into()).or_default().push(node);
-        }
-        let can_follow = |it: &Reachable| it.node_id == settings.node_id || cluster.answers_calls(it.node_id);
-        let least_replicas = if settings.cluster.has_replica_in_each_zone { by_zone.len() } else { 0 };
-        if by_zone.len() > 1 && brokers.iter().all(can_follow) {
-            Self { by_zone, least_replicas }
-        } else {
-            Self::default()
-        }
+        let zones = broker.reading_zones(brokers.iter().map(|it| (it.node_id, it.rack.as_deref())));
+        let (by_zone, least_replicas) = zones.unwrap_or_default();
+        Self { by_zone, least_replicas }
     }
 
     /// The number of zones in which each partition must show a replica.

@@ -1,6 +1,6 @@
 //! A scrape that is sent while it is written.
 
-use std::{collections::BTreeSet, fmt::Display, mem, sync::Arc};
+use std::{fmt::Display, mem, sync::Arc};
 
 use ottla_engine::{Broker, Topics};
 use ottla_storage::{ClusterView, Log, LogBounds};
@@ -63,11 +63,13 @@ impl Scrape {
     pub(super) async fn partitions(&mut self, gauges: &[PartitionGauge]) {
         let (topics, brokers, leader) =
             (self.topics.clone(), self.view.nodes.len(), self.broker.settings().node_id);
-        let zones = self.zones_with_replicas();
+        let zones = self.broker.reading_zones(self.view.nodes.iter().map(|it| (it.id, it.zone.as_deref())));
+        let (_, least_replicas) = zones.unwrap_or_default();
         for (name, help, value) in gauges {
             self.out.gauge(name, help);
             for topic in topics.all() {
-                let replicas = ClusterView::shown_replicas(topic.replicas, brokers).max(zones) as i64;
+                let replicas =
+                    ClusterView::shown_replicas(topic.replicas, brokers).max(least_replicas) as i64;
                 for (index, log) in topic.partitions.iter().enumerate() {
                     let bounds = log.bounds();
                     if bounds.high_watermark.0 < 0 || !self.broker.leads(log) {
@@ -82,19 +84,6 @@ impl Scrape {
                     .await;
                 }
             }
-        }
-    }
-
-    /// With `cluster.zone.replicas`, Metadata shows a replica in each zone.
-    fn zones_with_replicas(&self) -> usize {
-        let (nodes, settings) = (&self.view.nodes, self.broker.settings());
-        let is_on = settings.cluster.reads_in_zone && settings.cluster.has_replica_in_each_zone;
-        let can_follow =
-            self.broker.cluster().is_some_and(|it| nodes.iter().all(|node| it.answers_calls(node.id)));
-        if is_on && can_follow {
-            BTreeSet::from_iter(nodes.iter().filter_map(|it| it.zone.as_ref())).len()
-        } else {
-            0
         }
     }
 
