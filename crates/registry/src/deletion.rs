@@ -25,7 +25,9 @@ pub(crate) fn of_subject(index: &Index, subject: &str, is_permanent: bool) -> Re
     }
     let versions = Vec::from_iter(index.versions(subject, is_permanent));
     let mut rows = rows(index, subject, &versions, is_permanent)?;
-    rows.extend(index.settings(subject).map(|_| removal(SchemaKey::Settings(subject.into()))));
+    if is_permanent && index.settings(subject).is_some() {
+        rows.push(removal(SchemaKey::Settings(subject.into())));
+    }
     Ok(Planned { rows, answer: to_json(&Vec::from_iter(versions.iter().map(|it| it.number))) })
 }
 

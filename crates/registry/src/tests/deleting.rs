@@ -8,6 +8,7 @@ fn a_deletion_is_soft_first_and_no_id_comes_back() {
     assert!(
         api.add("a", &record("x")).and(api.add("b", &record("x"))).and(api.add("a", &record(""))).is_ok()
     );
+    api.set("/config/a", "compatibility", "FULL");
     for (line, expected) in [
         ("DELETE /subjects/a?permanent=true", json!(40405)),
         ("DELETE /subjects/a/versions/2?permanent=true", json!(40407)),
@@ -17,10 +18,12 @@ fn a_deletion_is_soft_first_and_no_id_comes_back() {
         ("GET /subjects/a/versions?deletedOnly=true", json!([2])),
         ("DELETE /subjects/a", json!([1])),
         ("DELETE /subjects/a", json!(40404)),
+        ("GET /config/a", json!({"compatibilityLevel": "FULL"})),
         ("GET /subjects", json!(["b"])),
         ("GET /subjects?deleted=true", json!(["a", "b"])),
         ("GET /schemas/ids/2/subjects?deleted=true", json!(["a"])),
         ("DELETE /subjects/a?permanent=true", json!([1, 2])),
+        ("GET /config/a", json!(40408)),
         ("GET /schemas/ids/2", json!(40403)),
         ("GET /schemas/ids/1/subjects", json!(["b"])),
         ("DELETE /subjects/b", json!([1])),
