@@ -8,6 +8,7 @@
 //! | `copier`, `pack` | the records |
 //! | `groups`, `group_settings` | the offsets and settings of groups |
 //! | `permissions`, `transactions` | ACLs and users; transactional ids |
+//! | `left_behind` | warnings about the features that are not copied |
 //!
 //! The mirror stores nothing on its own machine, changes nothing in the source, and deletes no record.
 
@@ -18,6 +19,7 @@ mod conflicts;
 mod copier;
 mod group_settings;
 mod groups;
+mod left_behind;
 mod notes;
 mod offset_map;
 mod pack;

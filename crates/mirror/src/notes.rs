@@ -65,6 +65,10 @@ impl Notes {
         }
     }
 
+    pub fn has_warnings(&self) -> bool {
+        !self.0.borrow().warnings.is_empty()
+    }
+
     /// Whether the count of problems is above 0.
     pub fn has_problems(&self) -> bool {
         self.0.borrow().problem_count > 0

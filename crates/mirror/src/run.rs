@@ -22,7 +22,7 @@ use super::{
     conflicts::Conflicts,
     copier::{self, Assignment, Copied},
     groups::{self, CopiedOffsets, Occasion},
-    in_source,
+    in_source, left_behind,
     permissions::{self, CopiedAcls},
     progress::{self, Progresses},
     read::{self, Edge},
@@ -67,6 +67,7 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
     if !flags.no_acls {
         permissions::name_missing_users(mirror).await;
     }
+    left_behind::warn_of_registry(mirror);
     transactions::warn_in_advance(mirror).await;
     let (copied, (assignments, receiver)) = (Copied::default(), mpsc::channel(1));
     let rounds = Rounds {

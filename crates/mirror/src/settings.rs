@@ -12,7 +12,7 @@ use ottla_client::{
 };
 
 use super::{
-    Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
+    Mirror, OBJECTS_PER_REQUEST, in_source, in_target, left_behind,
     topics::{Topic, Topics},
 };
 
@@ -43,9 +43,7 @@ const OF_CLUSTER: [&str; 11] = [
     "message.format.version",
 ];
 /// With it, the target would deliver the records again that it also gets as copies.
-const SCHEDULE_TARGET: &str = "schedule.target";
-/// With these, the target would refuse all producers until its registry has their schemas.
-const VALIDATION: [&str; 2] = ["confluent.key.schema.validation", "confluent.value.schema.validation"];
+pub const SCHEDULE_TARGET: &str = "schedule.target";
 /// Kafka would refuse or replace old timestamps. So until the switch, it gets these values.
 const WHILE_COPYING: [(&str, &str); 4] = [
     ("message.timestamp.after.max.ms", UNLIMITED),
@@ -88,22 +86,7 @@ impl Reader {
         let resources = Vec::from_iter(topics.iter().copied().map(ConfigResource::topic));
         let described = mirror.source.admin().describe_configs(resources).await.map_err(in_source)?;
         for (topic, (_, settings)) in topics.iter().zip(&described) {
-            let mut entries = settings.iter().flat_map(|it| &it.entries);
-            if entries
-                .clone()
-                .any(|it| VALIDATION.contains(&&*it.name) && it.value.as_deref() == Some("true"))
-            {
-                mirror.notes.warn(format!(
-                    "{topic}: schema validation is not copied; switch it on when the target's registry has the schemas"
-                ));
-            }
-            if entries
-                .any(|it| it.name == SCHEDULE_TARGET && it.value.as_deref().is_some_and(|it| !it.is_empty()))
-            {
-                mirror.notes.warn(format!(
-                    "{topic}: {SCHEDULE_TARGET} is not copied, so only the source delivers the scheduled records"
-                ));
-            }
+            settings.iter().for_each(|it| left_behind::warn_of_topic(mirror, topic, it));
         }
         Ok(described.into_iter().map(|(_, it)| Ok(self.select(it.map_err(in_source)?))).collect())
     }

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::{
     Mirror, group_settings,
     groups::{self, Commits, CopiedOffsets, Occasion},
-    in_source, permissions,
+    in_source, left_behind, permissions,
     progress::{self, Progresses},
     read::{self, Edge},
     settings,
@@ -85,6 +85,7 @@ pub async fn switch(mirror: &Mirror, quiet_for: Duration, limit: Limit) -> Resul
     transactions::warn_in_advance(mirror).await;
     let (mut waiting, mut last_change) = (Waiting::new(limit), None);
     while waiting.goes_on(mirror, try_all(mirror, quiet_for, &mut last_change).await).await? {}
+    left_behind::warn_of_registry(mirror);
     permissions::name_missing_users(mirror).await;
     if mirror.source.admin().list_topics().await.is_ok_and(|all| all.iter().any(|it| &*it.name == "_schemas"))
     {
@@ -92,7 +93,10 @@ pub async fn switch(mirror: &Mirror, quiet_for: Duration, limit: Limit) -> Resul
             "The source has a topic _schemas. To use Ottla's own schema registry, run `ottla schema import --topic --from SOURCE` against the target.",
         );
     }
-    terminal::note("The target has everything. Stop the mirror, and start the clients in the target.");
+    let caveat = if mirror.notes.has_warnings() { ", but see the warnings above" } else { "" };
+    terminal::note(&format!(
+        "The target has everything{caveat}. Stop the mirror, and start the clients in the target."
+    ));
     Ok(())
 }
 

@@ -12,7 +12,7 @@ use ottla_client::{
 };
 
 use super::{
-    Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
+    Mirror, OBJECTS_PER_REQUEST, in_source, in_target, left_behind,
     settings::{self, Settings},
 };
 
@@ -115,6 +115,7 @@ pub async fn create(mirror: &Mirror, topics: &Topics, replicas: Option<i16>) -> 
 async fn select(mirror: &Mirror) -> Result<BTreeMap<String, String>> {
     let mut names = BTreeMap::new();
     for topic in mirror.source.admin().list_topics().await.map_err(in_source)? {
+        left_behind::warn_of_mqtt(mirror, &topic.name);
         let Some(target) = mirror.selection.target_of(&topic.name).filter(|_| !topic.is_internal) else {
             continue;
         };

@@ -335,7 +335,7 @@ warning: transactional ids cannot be copied (source: [..] Describe [..]
 warning: transactional ids cannot be copied (target: [..]TRANSACTIONAL_ID_AUTHORIZATION_FAILED[..]
 Transactional ids copied: 1
 warning: settings of groups may be missing in the target (source: [..]GROUP_AUTHORIZATION_FAILED[..]
-The target has everything.[..]",
+The target has everything, but see the warnings above.[..]",
     );
 }
 
@@ -370,7 +370,7 @@ fn groups_follow_the_source_until_they_have_moved() {
         lags() { to group list -o plain | grep -v ottla-mirror | cut -f 1,5 | xargs; }
         eventually 'lags | grep -x moved.8.reset.2'; mirror switch-group moved; to consume t -g moved -n 3 | xargs
         commit from moved 1; commit from reset 6; eventually 'lags | grep reset.4'
-        mirror switch --exclude-groups private --quiet-for 1ms 2>&1 | grep warning; lags
+        mirror switch --exclude-groups private --quiet-for 1ms 2>&1 | grep ^warning; lags
         ottla consume t -g reset -b $FROM -q >read & eventually 'grep 9 read'; mirror switch-group reset --wait 1ms; kill $!",
         "Group moved can start in the target.
 2 3 4
@@ -402,7 +402,7 @@ fn a_switch_asks_only_about_a_group_that_is_surely_ahead() {
         commit from g 8; once; from topic delete-records t --before 2 --yes >out
         switch() { mirror switch --quiet-for 1ms >out 2>&1; grep -E '^(ottla|The target)' out; }
         switch; records to t -g g -n 3 | xargs; switch",
-        "The target has everything.[..]\n6 7 8\nottla: group g is ahead in the target",
+        "The target has everything[..]\n6 7 8\nottla: group g is ahead in the target",
     );
 }
 
@@ -505,7 +505,7 @@ fn a_target_that_cannot_take_transactional_ids_is_announced_and_stops_no_switch(
     Pair::new(from.address(), to.bootstrap_servers()).check(
         "from topic create t -p 1 >out; echo a | from produce t -q --transactional-id x
         once; mirror switch --quiet-for 1ms 2>out && head -1 out && tail -1 out",
-        "warning: transactional ids cannot be copied (only an Ottla [..] --allowNonRestoredState\nThe target has everything.[..]",
+        "warning: transactional ids cannot be copied (only an Ottla [..] --allowNonRestoredState\nThe target has everything, but see the warnings above.[..]",
     );
 }
 
