@@ -9,10 +9,10 @@ use std::{
     path::Path,
 };
 
-use ottla_engine::validate;
+use ottla_engine::{MQTT_STATE_TOPIC, validate};
 use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, Offset, RecordBatch, TopicId};
 use ottla_storage::{SettingsOwner, StoredSettings, TopicRow, settings_to_text};
-use ottla_storage_tools::offline::{LogWriter, StoredData, WrittenLog, failed, sync_dir};
+use ottla_storage_tools::offline::{LogWriter, OfflineError, StoredData, WrittenLog, failed, sync_dir};
 
 use crate::{
     Job, Result, Summary,
@@ -81,6 +81,8 @@ impl Export<'_> {
         self.write_offsets()?;
         queues::write_starts(job, source, &self.copied, dir)?;
         queues::note_waiting(job, source)?;
+        queues::note_unread(job, source, &self.copied)?;
+        self.note_client_state()?;
         self.add_security()?;
         self.write_metadata()?;
         write_file(&dir.join(log_dir::LOG_STARTS), &checkpoint_text(&self.starts))?;
@@ -175,6 +177,23 @@ impl Export<'_> {
                 }
             }
             self.describe(offsets::TOPIC, id, index, &log.finish()?)?;
+        }
+        Ok(())
+    }
+
+    fn note_client_state(&self) -> Result<()> {
+        let mut has_ids = false;
+        self.source.transactions::<OfflineError>(|_| {
+            has_ids = true;
+            Ok(())
+        })?;
+        if has_ids {
+            self.job.note(
+                "transactional ids stay behind, so the sink of an exactly-once Flink job needs a new uid",
+            );
+        }
+        if self.source.topics.iter().any(|topic| topic.name == MQTT_STATE_TOPIC) {
+            self.job.note(crate::WITHOUT_MQTT);
         }
         Ok(())
     }

@@ -24,6 +24,8 @@ use thiserror::Error;
 
 pub use self::{export::export, import::import};
 
+const WITHOUT_MQTT: &str = "MQTT's sessions and retained messages stay behind";
+
 /// The parameters of an import or an export.
 pub struct Job<'a> {
     /// Ottla's data directory.

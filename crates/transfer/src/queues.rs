@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use ottla_engine::settings::SCHEDULE_TARGET;
 use ottla_storage::ShareRow;
 use ottla_storage_tools::offline::{OfflineError, StoredData};
 
@@ -56,6 +57,31 @@ pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<()> {
             topic.escape_debug(),
             counted(count, noun)
         ));
+    }
+    Ok(())
+}
+
+/// Warns about the records that a schedule has not read yet, as behind an open transaction. No lane has them.
+pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -> Result<()> {
+    let mut positions = BTreeMap::new();
+    source.shares::<OfflineError>(|group, rows| {
+        let rows = rows.iter().filter(|_| group.is_empty());
+        positions.extend(rows.map(|it| ((it.key.partition.topic, it.key.partition.partition.0), it.start)));
+        Ok(())
+    })?;
+    for topic in
+        source.topics.iter().filter(|it| it.settings.get(SCHEDULE_TARGET).is_some_and(|it| !it.is_empty()))
+    {
+        for (index, log) in (0..).zip(copied.logs(topic.id)) {
+            let position = positions.get(&(topic.id, index)).map_or(log.start, |it| log.start.max(*it));
+            if position < log.end {
+                (job.print)(&format!(
+                    "warning: {}-{index}: Kafka will never deliver the scheduled records from offset {position} on. To avoid that, \
+                     let Ottla run until the last one is due, and export again",
+                    topic.name
+                ));
+            }
+        }
     }
     Ok(())
 }

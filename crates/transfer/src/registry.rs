@@ -26,6 +26,8 @@ pub(crate) struct StoredRegistry {
     /// The versions that each schema refers to.
     references: BTreeMap<i32, Vec<Version>>,
     settings: BTreeMap<String, SettingsHead>,
+    /// It counts the ids of permanently deleted schemas, and those that a backup has skipped.
+    highest_id: i32,
 }
 
 impl StoredRegistry {
@@ -33,6 +35,9 @@ impl StoredRegistry {
     pub(crate) fn read(source: &StoredData) -> Result<Option<Self>> {
         let (mut registry, mut heads) = (Self { topic: TOPIC.into(), ..Self::default() }, Vec::new());
         source.schema_rows::<OfflineError>(|row| {
+            if let SchemaKey::Schema(id) = row.key {
+                registry.highest_id = registry.highest_id.max(id);
+            }
             heads.extend(row.head.map(|head| (row.key, head)));
             Ok(())
         })?;
@@ -96,6 +101,12 @@ impl StoredRegistry {
     pub(crate) fn note_exported(&self, job: &Job<'_>) {
         let (topic, versions) = (&self.topic, counted(self.versions.len() as u64, "version"));
         job.note(&format!("{topic} has the schema registry, with {versions}. Start Confluent's registry or Karapace to serve it"));
+        let exported = self.versions.values().map(|it| it.id).max().unwrap_or(0);
+        if exported < self.highest_id {
+            job.note(&format!(
+                "the other registry may give out the ids from {} to {} again. That matters if records or clients have a schema \
+                 that is permanently deleted, or newer than a backup", exported + 1, self.highest_id));
+        }
         if topic != TOPIC {
             (job.print)(&format!(
                 "warning: {TOPIC} is another topic, and may lack schemas. Set kafkastore.topic (Confluent) or topic_name (Karapace) to {topic}"

@@ -34,7 +34,10 @@ pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> S
         match TopicSettings::validate(
             kept.iter().chain([(name, value)]).map(|(name, value)| (name, Some(value))),
         ) {
-            Ok(valid) if ![ORDER_TOPIC, ORDER_VIEW].contains(&&**name) => kept = valid.to_stored(),
+            // A view would lack the old records, and a schedule would deliver them all.
+            Ok(valid) if ![ORDER_TOPIC, ORDER_VIEW, SCHEDULE_TARGET].contains(&&**name) => {
+                kept = valid.to_stored()
+            }
             _ => job.note(&format!(
                 "{topic}: dropped {}={}, which Ottla does not accept",
                 name.escape_debug(),

@@ -12,16 +12,16 @@ use std::{
 };
 
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
-use ottla_storage::{Disk, TopicRow, TransactionRow};
+use ottla_storage::{Disk, GroupKind, TopicRow, TransactionRow};
 use ottla_storage_local::{
-    LocalStorageError, Options, RealDisk,
+    LocalStorageError, Options, RealDisk, StateError,
     formats::{
         checkpoint::{Checkpoint, Checkpoints, LogCheckpoint},
         directory::{DataDirParts, DirLock, lock, state_file},
         recovery::{known_logs, replay, unknown_logs},
         repair_swap,
         segment::SegmentFiles,
-        state::{AdoptedState, AdoptingDb, PLACEHOLDER},
+        state::{AdoptedState, AdoptingDb, GroupPart, PLACEHOLDER, ReadOnlyStateDb},
     },
 };
 
@@ -84,6 +84,20 @@ impl Adoption {
     /// Whether the directory has users or permissions.
     pub fn has_security(&self) -> Result<bool, OfflineError> {
         Ok(self.db.has_security()?)
+    }
+
+    /// The ids of the directory's share groups.
+    pub fn share_groups(&self) -> Result<Vec<String>, OfflineError> {
+        let mut ids = Vec::new();
+        ReadOnlyStateDb::open(&state_file(&self.dir)?)?.groups::<StateError>(|part| {
+            if let GroupPart::Group(id, Some(row)) = part
+                && row.kind == GroupKind::Share
+            {
+                ids.push(id.to_owned());
+            }
+            Ok(())
+        })?;
+        Ok(ids)
     }
 
     /// The row of a transactional id, if the directory has it.

@@ -5,7 +5,7 @@ mod coordinators;
 
 use std::{collections::BTreeSet, path::PathBuf};
 
-use ottla_engine::{PARTITIONS_MAX, metric_name, transactions::imported_row};
+use ottla_engine::{MQTT_STATE_TOPIC, PARTITIONS_MAX, metric_name, transactions::imported_row};
 use ottla_records::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::{SecurityChange, TopicRow, TopicState};
 use ottla_storage_tools::offline::{AdoptedState, Adoption, LogWriter};
@@ -59,6 +59,9 @@ pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<
     if cluster.ids.contains_key(crate::kafka::SHARE_STATE_TOPIC) {
         job.note("share groups stay behind, and would skip their backlog: set their offsets before their members start");
     }
+    if cluster.ids.contains_key(MQTT_STATE_TOPIC) {
+        job.note(crate::WITHOUT_MQTT);
+    }
     let coordinators = Coordinators::new(cluster);
     let state = AdoptedState {
         offsets: coordinators.offsets()?,
@@ -110,6 +113,11 @@ impl Import<'_> {
         }
         if self.cluster.metadata.next_producer_id == 0 && self.state.next_producer_id > 0 {
             self.state.next_producer_id += UNSEEN_PRODUCERS;
+        }
+        for id in self.target.share_groups()? {
+            if self.state.offsets.remove(&id).is_some() {
+                self.job.note(&format!("the offsets of group {id:?} stay behind, because the data directory has a share group with this id"));
+            }
         }
         self.copied.fit_offsets(self.job, &mut self.state.offsets);
         self.copy_transactional_ids()?;

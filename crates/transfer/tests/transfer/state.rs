@@ -197,3 +197,19 @@ fn unreadable_transactional_ids_do_not_stop_an_import() {
     kafka.segment("__transaction_state-0", 0, &[keyed(0, None, &[0, 0, 0, 1, b'a'], Some(&[0, 9]))]);
     says(Ottla::new().import(&[&kafka]).unwrap(), "Flink job needs, stay behind");
 }
+
+#[test]
+fn queues_schedules_views_and_mqtt_sessions_stay_behind_with_a_note() {
+    let (kafka, ottla) = (Kafka::with(&["t", "__share_group_state", "__mqtt_state"]), Ottla::new());
+    kafka.metadata(6, &["order.view", "schedule.target"].map(|name| setting("t", name, Some("u"))));
+    let output = ottla.import(&[&kafka]).unwrap();
+    for part in [
+        "dropped order.view=u",
+        "dropped schedule.target=u",
+        "share groups stay behind",
+        "retained messages stay behind",
+    ] {
+        says(&output, part);
+    }
+    assert_eq!(topics(&ottla), ["t 1 {}"]);
+}
