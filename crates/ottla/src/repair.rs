@@ -5,6 +5,8 @@ use std::{
     path::Path,
 };
 
+use ottla_engine::{MQTT_STATE_TOPIC, settings::SCHEDULE_TARGET};
+use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, TopicRow};
 use ottla_storage_tools::repair::{Repair, RepairError};
 
 /// The result of the command.
@@ -22,7 +24,8 @@ pub enum Outcome {
 /// If the directory cannot be repaired.
 pub fn repair(dir: &Path, is_confirmed: bool, out: &mut impl Write) -> Result<Outcome, RepairError> {
     let repair = Repair::plan(dir)?;
-    let is_shown = writeln!(out, "{repair}").is_ok();
+    let is_shown = writeln!(out, "{repair}").is_ok()
+        && repair.damaged_topics().iter().all(|topic| explain_loss(topic, out).is_ok());
     if !repair.is_needed() {
         return Ok(Outcome::Usable);
     }
@@ -34,6 +37,36 @@ pub fn repair(dir: &Path, is_confirmed: bool, out: &mut impl Write) -> Result<Ou
     // The repair is done, whether anybody reads this or not.
     let _ = writeln!(out, "Repaired {}. A broker can start.", dir.display());
     Ok(Outcome::Usable)
+}
+
+/// Says how the lost records of a topic affect the features that it uses.
+fn explain_loss(TopicRow { name, settings, .. }: &TopicRow, out: &mut impl Write) -> io::Result<()> {
+    let setting = |name: &str| settings.get(name).filter(|value| !value.is_empty());
+    if name == MQTT_STATE_TOPIC {
+        return writeln!(
+            out,
+            "note: {name}: MQTT's sessions and retained messages may be missing or older; let devices subscribe again"
+        );
+    }
+    if let Some(other) = setting(ORDER_VIEW).or(setting(ORDER_TOPIC)) {
+        writeln!(
+            out,
+            "note: {name}: the topic and its view may differ now; {other} may still have the lost records"
+        )?;
+    }
+    if setting("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+        writeln!(
+            out,
+            "note: {name}: keys may be missing, or have older values again, even if they were deleted"
+        )?;
+    }
+    if let Some(target) = setting(SCHEDULE_TARGET) {
+        writeln!(
+            out,
+            "note: {name}: the lost records reach {target} only if the schedule has read them already"
+        )?;
+    }
+    Ok(())
 }
 
 /// Asks whether to repair the directory.

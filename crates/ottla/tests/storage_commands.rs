@@ -80,6 +80,20 @@ fn a_damaged_segment_is_reported() {
 }
 
 #[test]
+fn an_index_that_the_broker_rebuilds_fails_no_check() {
+    let dir = data();
+    fs::remove_file(dir.path().join("logs/1/00000000000000000000.index")).unwrap();
+    change(&dir.path().join("logs/1/00000000000000000026.log"), |bytes| bytes[200] ^= 1);
+    expect(&ottla(&["storage", "check"], dir.path()), 6, &["2 problems"]);
+    expect(&ottla(&["storage", "repair", "--yes"], dir.path()), 0, &["Repaired "]);
+    expect(
+        &ottla(&["storage", "check"], dir.path()),
+        0,
+        &[".index: it is missing", "there is nothing to do"],
+    );
+}
+
+#[test]
 fn a_directory_without_data_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     expect(&ottla(&["storage", "check"], dir.path()), 4, &["is not a data directory"]);

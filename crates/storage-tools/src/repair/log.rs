@@ -296,6 +296,10 @@ impl LogPlan {
         self.fill(self.flushed_end, self.end)
     }
 
+    pub(super) fn has_lost(&self) -> bool {
+        !self.lost.is_empty() || self.missing_start.is_some()
+    }
+
     /// Whether a start would leave the log as it is.
     pub(super) fn is_intact(&self) -> bool {
         self.is_recorded

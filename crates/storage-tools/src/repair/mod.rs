@@ -21,7 +21,7 @@ mod transactions;
 mod wal;
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     fmt,
     fs::{self},
     path::{Path, PathBuf},
@@ -31,8 +31,8 @@ use std::{
 
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
 use ottla_storage::{
-    Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SystemClock, SystemRandom,
-    TopicRow, TransactionRow,
+    Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SettingsOwner, SystemClock,
+    SystemRandom, TopicRow, TransactionRow,
 };
 use ottla_storage_local::{
     KnownLogs, Options, RealDisk, STATE_FILE, StateError,
@@ -105,6 +105,11 @@ impl Repair {
     /// Whether there is anything to repair.
     pub fn is_needed(&self) -> bool {
         !matches!(self.work, Work::Nothing)
+    }
+
+    /// The topics that lose records. Their settings include the broker's `cleanup.policy` if they have none.
+    pub fn damaged_topics(&self) -> &[TopicRow] {
+        if let Work::Repair(plan, _) = &self.work { &plan.damaged_topics } else { &[] }
     }
 
     /// Repairs the directory. If this is interrupted, the logs are either as before, or the next start or
@@ -184,7 +189,8 @@ fn find_work(dir: &Path, state_path: &Path) -> Result<Work, RepairError> {
         transactions: transaction_rows(&state)?,
     };
     let now = SystemClock::new().wall();
-    let Some(plan) = StorePlan::find(&disk, dir, &topics, now)? else { return Ok(Work::Nothing) };
+    let Some(mut plan) = StorePlan::find(&disk, dir, &topics, now)? else { return Ok(Work::Nothing) };
+    plan.damaged_topics = damaged_topics(&state, contents.topics, &plan.logs)?;
     let logs = plan.logs.iter().map(|log| dir.join("logs").join(log.id.to_string()));
     mounts::check(dir, DIRS.iter().map(|part| dir.join(part)).chain(logs))?;
     let kept = repair_swap::kept_dir(disk.as_ref(), dir).map_err(unusable)?;
@@ -212,6 +218,27 @@ fn partitions(topic: &TopicRow) -> impl Iterator<Item = (LogId, Partition)> + '_
     let index_interval = interval.unwrap_or(LogSettings::default().index_interval_bytes);
     let partition = move |index| Partition { name: format!("{}-{index}", topic.name), index_interval };
     topic.logs.iter().enumerate().map(move |(index, log)| (*log, partition(index)))
+}
+
+fn damaged_topics(
+    state: &ReadOnlyStateDb,
+    mut topics: Vec<TopicRow>,
+    logs: &[LogPlan],
+) -> Result<Vec<TopicRow>, StateError> {
+    let damaged = BTreeSet::from_iter(logs.iter().filter(|log| log.has_lost()).map(|log| log.id));
+    topics.retain(|topic| topic.logs.iter().any(|log| damaged.contains(log)));
+    let (changed, configured) = (state.settings()?, state.configured()?);
+    let brokers = [
+        changed.get(&SettingsOwner::ThisBroker),
+        changed.get(&SettingsOwner::AllBrokers),
+        configured.as_ref(),
+    ];
+    if let Some(policy) = brokers.into_iter().find_map(|it| it?.get("log.cleanup.policy")) {
+        for topic in &mut topics {
+            topic.settings.entry("cleanup.policy".into()).or_insert_with(|| policy.clone());
+        }
+    }
+    Ok(topics)
 }
 
 fn committed_offsets(
@@ -265,6 +292,7 @@ fn committed_transactions(rows: &[TransactionRow]) -> TransactionEpochs {
 #[derive(Debug)]
 struct StorePlan {
     logs: Vec<LogPlan>,
+    damaged_topics: Vec<TopicRow>,
     /// Logs that the state database does not list. They stay in the checkpoint.
     unknown: Vec<(LogId, LogCheckpoint)>,
     /// Logs in the write-ahead log that belong to no topic, with the number of their batches.
@@ -295,6 +323,7 @@ impl StorePlan {
         let mut wal = wal::read(disk.as_ref(), &root.join("wal"), &checkpoint, options.max_producers(), now)?;
         let mut plan = Self {
             logs: Vec::with_capacity(known.live.len()),
+            damaged_topics: Vec::new(),
             unknown: Vec::new(),
             without_topic: Vec::new(),
             aborted: Vec::new(),
@@ -362,7 +391,7 @@ impl StorePlan {
         }
         transactions::restore_markers(&files, &mut plan.logs, committed_transactions(&topics.transactions))?;
         plan.has_gap = gap.is_some();
-        if plan.has_gap || plan.logs.iter().any(|log| !log.lost.is_empty() || log.missing_start.is_some()) {
+        if plan.has_gap || plan.logs.iter().any(LogPlan::has_lost) {
             plan.aborted = transactions::abort_undecided(&files, &plan.logs, &topics.transactions, now)?;
         }
         plan.producers = wal.producers;
