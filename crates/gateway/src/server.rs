@@ -133,6 +133,7 @@ impl fmt::Display for Gateway {
         }
         writeln!(f, "  cluster       {}{}", seeds.join(","), with_tls(links.encrypts))?;
         writeln!(f, "  logins        {login}")?;
+        writeln!(f, "  share groups  not supported; their members must connect to the cluster")?;
         write!(
             f,
             "  connections   at most {}",

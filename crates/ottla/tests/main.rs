@@ -1,5 +1,6 @@
 //! The tests of the binary, and of several crates together.
 
+mod all_features;
 mod cli;
 mod cluster;
 mod cluster_import;
