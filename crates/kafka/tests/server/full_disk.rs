@@ -24,9 +24,12 @@ use ottla_protocol::{
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, SyncError, SystemClock, SystemRandom};
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
-use ottla_testing_internal::{Setup, TestBroker, TestClient};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
-use crate::support::{Log, batch, create, produce};
+use crate::{
+    share_groups::{ACCEPT, Member, REJECT, configure, progress, records},
+    support::{Log, Topic, batch, create, create_with, produce},
+};
 
 /// The disk of a directory, with room for `capacity` bytes of file contents.
 #[derive(Clone, Debug)]
@@ -239,4 +242,64 @@ fn a_full_disk_refuses_only_records_and_only_until_space_is_freed() {
     for said in ["the disk is full", "the disk has room again"] {
         assert_eq!(log.lines(&[said, data]).len(), 1, "{said}");
     }
+}
+
+/// Waits until the disk has room again, and appends the value `last`.
+fn make_room(broker: &TestBroker, topic: &Topic) {
+    let mut client = broker.client();
+    broker.storage().simulate_full_disk(false);
+    assert!(eventually(|| produce(&mut client, 9, topic, 0, &batch(&["last"])).error_code.is_none()));
+}
+
+#[test]
+fn an_ordered_topic_and_its_view_refuse_the_same_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let client = &mut broker.client();
+    let topic = &create_with(client, "orders", 1, &[("order.view", "all")]);
+    produce(client, 9, topic, 0, &batch(&["first"]));
+    broker.storage().simulate_full_disk(true);
+    assert_eq!(produce(client, 9, topic, 0, &batch(&["refused"])).error_code, ErrorCode::KAFKA_STORAGE_ERROR);
+    assert_eq!(records(client, "all", 1), ["first"]);
+    make_room(&broker, topic);
+    assert_eq!(["orders", "all"].map(|name| records(client, name, 2)), [["first", "last"]; 2]);
+}
+
+#[test]
+fn a_queue_goes_on_and_its_dead_letters_wait_for_room() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let client = &mut broker.client();
+    let topic = &create(client, "jobs", 1);
+    create_with(client, "dlq.jobs", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    configure(client, &[("errors.deadletterqueue.topic.name", "dlq.jobs")]);
+    produce(client, 9, topic, 0, &batch(&["good", "bad", "slow"]));
+    broker.storage().simulate_full_disk(true);
+    let mut member = Member::join(&broker, "m", topic);
+    assert_eq!(member.take(500), [(0, 2, 1)]);
+    assert_eq!(member.answer(&[(0..=0, ACCEPT), (1..=1, REJECT)]), ErrorCode::NONE);
+    assert_eq!(member.answer(&[(2..=2, ACCEPT)]), ErrorCode::NONE);
+    assert!(first_batch(client, "dlq.jobs").is_empty());
+    make_room(&broker, topic);
+    assert_eq!(records(client, "dlq.jobs", 1), ["jobs 0 1 q 1 Offset rejected by client."]);
+    assert_eq!(progress(client), [(3, 1)]);
+}
+
+#[test]
+fn scheduled_records_wait_for_room() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let client = &mut broker.client();
+    let later = &create_with(client, "later", 1, &[("schedule.target", "now")]);
+    produce(client, 9, later, 0, &batch(&["first", "second"]));
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let lanes = || runtime.block_on(broker.broker().lanes()).unwrap();
+    assert!(eventually(|| !lanes().is_empty()));
+    broker.storage().simulate_full_disk(true);
+    create(client, "now", 1);
+    assert!(eventually(|| lanes()[0].summary.lane.partition == 0));
+    assert_eq!(produce(client, 9, later, 0, &batch(&["refused"])).error_code, ErrorCode::KAFKA_STORAGE_ERROR);
+    assert!(first_batch(client, "now").is_empty());
+    make_room(&broker, later);
+    assert_eq!(records(client, "now", 3), ["first", "second", "last"]);
 }

@@ -56,6 +56,7 @@ mod schedules;
 mod schema_validation;
 mod share_groups;
 mod share_offsets;
+mod smallest_budget;
 mod streams_groups;
 mod support;
 mod sync_group;

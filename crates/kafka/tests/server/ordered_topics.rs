@@ -88,7 +88,7 @@ fn own_settings(client: &mut TestClient, topic: &str) -> String {
     .join(" ")
 }
 
-fn replace_settings(client: &mut TestClient, topic: &str, name: &str, value: &str) -> Code {
+pub fn replace_settings(client: &mut TestClient, topic: &str, name: &str, value: &str) -> Code {
     let configs =
         vec![AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() }];
     let resource =
