@@ -41,4 +41,6 @@ pub use bootstrap::Bootstrap;
 pub use connection::Port;
 pub use front::{FaultCall, FaultRoutes, Front};
 pub use guard::{Access, RemoteAccess};
+#[cfg(feature = "fuzzing")]
+pub use login::fuzzing;
 pub use server::{CertificateSource, HttpConfig, HttpServer};

@@ -15,6 +15,8 @@ mod dispatch;
 mod errors;
 mod fetch_session;
 mod followers;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod handlers;
 mod libraries;
 mod memory;

@@ -133,7 +133,7 @@ async fn plain(message: &[u8], connection: &Connection, attempt: &Attempt<'_>) -
 
 /// The token in the first message of OAUTHBEARER (RFC 7628), and the user that the client claims to be. The message has a
 /// header, then pairs of names and values between bytes 1.
-fn bearer_token(message: &[u8]) -> Option<(&str, Option<&str>)> {
+pub(crate) fn bearer_token(message: &[u8]) -> Option<(&str, Option<&str>)> {
     let text = str::from_utf8(message).ok()?;
     let mut parts = text.split('\x01');
     let header = parts.next()?.strip_prefix("n,")?.strip_suffix(',')?;

@@ -98,7 +98,7 @@ pub(crate) fn shown_leader(stand_ins: &[i32], shard: Shard, leader: i32) -> i32 
 }
 
 /// The zone in a client id such as `shop,zone=eu-west-1a`. The last one counts.
-fn named_zone(client_id: &str) -> Option<&str> {
+pub(crate) fn named_zone(client_id: &str) -> Option<&str> {
     let mut pairs = client_id.rsplit([',', ';', '&']).filter_map(|pair| pair.split_once('='));
     let zone = pairs.find(|(key, _)| KEYS.contains(&key.trim()))?.1.trim();
     Some(&zone[..zone.floor_char_boundary(ZONE_BYTES_MAX)])

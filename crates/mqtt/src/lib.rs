@@ -29,6 +29,8 @@ mod connection;
 mod events;
 mod figures;
 mod follower;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod hub;
 mod index;
 mod indexer;

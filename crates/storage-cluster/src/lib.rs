@@ -28,6 +28,8 @@ mod check;
 mod content;
 mod examine;
 pub mod format;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod import;
 mod log;
 mod membership;

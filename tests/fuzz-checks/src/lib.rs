@@ -16,6 +16,7 @@ pub mod keystores;
 pub mod messages;
 #[cfg(feature = "mqtt")]
 pub mod mqtt;
+pub mod parsers;
 #[cfg(feature = "schemas")]
 pub mod schemas;
 #[cfg(feature = "search")]

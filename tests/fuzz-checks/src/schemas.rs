@@ -30,7 +30,13 @@ fn check_forms(schema: &Definition, imports: &[Import]) {
             .then(|| Definition::parse(schema.format(), text, imports).expect(text))
     };
     for again in [schema.text()].into_iter().chain(schema.serialized().as_deref()).filter_map(parse) {
-        assert_eq!(again.canonical(), schema.canonical());
+        // The serialized form of Protobuf lacks the imports and options that no reference defines, but only once.
+        let may_lose = ["import ", "option ", "["].iter().any(|it| schema.normalized().contains(it));
+        if again.text() == schema.text() || !may_lose {
+            assert_eq!(again.canonical(), schema.canonical());
+        } else if let Some(third) = again.serialized().as_deref().and_then(parse) {
+            assert_eq!(third.canonical(), again.canonical());
+        }
         // As in Java, an Avro schema cannot read itself if an alias of a field is also the name of a field.
         if !schema.normalized().contains("aliases") {
             assert_ne!(is_compatible(&again, schema, Direction::Backward), Some(false));

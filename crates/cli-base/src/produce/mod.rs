@@ -2,6 +2,8 @@
 //! `mistakes` warns of input that is not lines of text, and `encode` applies schemas.
 
 mod encode;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod input;
 mod mistakes;
 mod parser;

@@ -2,6 +2,8 @@
 //! and then sends the cookie of its session.
 
 mod cookie;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
 mod sessions;
 
 use std::{

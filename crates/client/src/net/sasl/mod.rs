@@ -1,5 +1,7 @@
 //! SASL: gets the credentials, and exchanges the messages of a mechanism with a broker.
 
+#[cfg(feature = "scram")]
+mod challenge;
 mod oauth;
 #[cfg(feature = "scram")]
 mod scram;

@@ -1,6 +1,6 @@
 //! SCRAM (RFC 5802) as Kafka has it: without channel binding, and without normalising the password.
 
-use std::{ops::RangeInclusive, str, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use hmac::{
@@ -11,7 +11,7 @@ use pbkdf2::pbkdf2_hmac_array;
 use sha2::{Sha256, Sha512};
 use tokio::{sync::Mutex, task::spawn_blocking};
 
-use super::{Dialogue, refused};
+use super::{Dialogue, challenge::Challenge, refused};
 use crate::{
     config::{PasswordMechanism, security::Hidden},
     error::{Error, ErrorKind},
@@ -32,14 +32,6 @@ struct Salted {
     /// The password, the salt and the iterations.
     input: (String, Vec<u8>, u32),
     output: Vec<u8>,
-}
-
-/// The broker's first message.
-struct Challenge<'a> {
-    text: &'a str,
-    nonce: &'a str,
-    salt: Vec<u8>,
-    iterations: u32,
 }
 
 impl Scram {
@@ -97,15 +89,8 @@ impl Scram {
 
 impl<'a> Challenge<'a> {
     fn read(message: &'a [u8], own_nonce: &str) -> Result<Self, Error> {
-        let parse = || {
-            let text = str::from_utf8(message).ok()?;
-            let mut fields = text.split(',');
-            let mut field = |name| fields.next()?.strip_prefix(name);
-            let nonce = field("r=").filter(|it| it.len() > own_nonce.len() && it.starts_with(own_nonce))?;
-            let salt = STANDARD.decode(field("s=")?).ok().filter(|salt| !salt.is_empty())?;
-            Some(Self { text, nonce, salt, iterations: field("i=")?.parse().ok()? })
-        };
-        let challenge = parse().ok_or_else(|| refused("the broker sent an invalid SCRAM challenge"))?;
+        let challenge = Self::parse(message, own_nonce)
+            .ok_or_else(|| refused("the broker sent an invalid SCRAM challenge"))?;
         if !ITERATIONS.contains(&challenge.iterations) {
             let (asked, least, most) = (challenge.iterations, ITERATIONS.start(), ITERATIONS.end());
             return Err(refused(format!(

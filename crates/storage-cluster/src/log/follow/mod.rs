@@ -13,6 +13,8 @@
 //! Followed logs are not in [`StorageState`](crate::shared::StorageState), so appends and upkeep never see them.
 
 mod followed;
+#[cfg(feature = "fuzzing")]
+pub(crate) mod fuzzing;
 mod leader;
 mod link;
 mod queries;

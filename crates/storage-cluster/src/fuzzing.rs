@@ -1,0 +1,32 @@
+//! The private formats, for the fuzz target `state`. Each function decodes a value and encodes it again.
+
+use bytes::Bytes;
+
+pub use crate::log::follow::fuzzing::{follower_answer, follower_request, follower_updates};
+use crate::{
+    format::{
+        plan::{Plan, decode_traffic, encode_traffic},
+        relayed::{WriteAnswer, WriteCall},
+    },
+    objects::ObjectId,
+};
+
+pub fn plan(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(Plan::decode(bytes).ok()?.encode().into())
+}
+
+pub fn traffic(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(encode_traffic(&decode_traffic(bytes).ok()?).into())
+}
+
+pub fn write_call(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(WriteCall::decode(&Bytes::copy_from_slice(bytes)).ok()?.encode().into())
+}
+
+pub fn write_answer(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(WriteAnswer::decode(bytes).ok()?.encode().into())
+}
+
+pub fn object_key(bytes: &[u8]) -> Option<Vec<u8>> {
+    Some(ObjectId::parse(str::from_utf8(bytes).ok()?)?.key().into())
+}

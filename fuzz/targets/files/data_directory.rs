@@ -1,0 +1,129 @@
+//! The files of a single broker. The positions of the checksums are those in `docs/internals/formats`.
+
+use std::{io::IoSlice, path::Path, sync::Arc};
+
+use ottla_records::{
+    Offset,
+    crc::{crc32c, crc32c_append},
+};
+use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, LogSettings};
+use ottla_storage_local::formats::{
+    checkpoint::{self, Checkpoints},
+    segment::{self, Cleaned, Found, Walk},
+    txn_index::{self, TxnIndex},
+    wal::{self, FileHeader, RecordHeader},
+};
+use ottla_testing_internal::SimDisk;
+
+use crate::with_batch_crcs;
+
+const DIR: &str = "/data";
+const FILE: &str = "/data/file";
+
+pub fn wal_header(input: &[u8]) -> bool {
+    let mut block = input.to_vec();
+    block.resize(BLOCK, 0);
+    let crc = crc32c(&block[12..56]);
+    block[8..12].copy_from_slice(&crc.to_le_bytes());
+    let Ok(header) = FileHeader::decode(&block) else { return false };
+    header.encode(&mut block);
+    assert_eq!(FileHeader::decode(&block), Ok(header));
+    true
+}
+
+/// The input is a record without the zeros that fill its blocks.
+pub fn wal_record(input: &[u8]) -> bool {
+    let Some(header) = RecordHeader::peek(input) else { return false };
+    let (directory, batches) = input.split_at(input.len().min(48 * (1 + header.entries as usize)));
+    let mut bytes = vec![0; BLOCK];
+    for part in [directory, batches] {
+        bytes.extend(part);
+        bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
+    }
+    let crc = crc32c_append(crc32c(&[0; 8]), &directory[12..]);
+    bytes[BLOCK + 8..BLOCK + 12].copy_from_slice(&crc.to_le_bytes());
+    let file = FileHeader { sequence: header.file_sequence, ..FileHeader::default() };
+    let mut salvaged = Vec::new();
+    wal::salvage_records(&bytes, &file, |_, _, entries| salvaged.push(entries));
+    let guessed = FileHeader::from_first_record(&bytes[BLOCK..], 0);
+    let Some(record) = wal::read_record(&bytes[BLOCK..], &file, header.lsn) else { return false };
+    assert_eq!(record.entries, salvaged[0]);
+    assert_eq!(wal::find_later(&bytes, 0, &file, header.lsn), Some(BLOCK));
+    assert!(wal::read_record(&bytes[BLOCK..], &guessed.unwrap(), header.lsn).is_some());
+    true
+}
+
+pub fn checkpoint(input: &[u8]) -> bool {
+    let (mut bytes, mut at) = (input.to_vec(), 16);
+    while let Some(len) = bytes.get(at..).and_then(|it| it.first_chunk().copied()).map(u32::from_le_bytes)
+        && let Some(frame) = bytes.get_mut(at..at + 16 + len as usize)
+    {
+        let crc = crc32c(&frame[8..]);
+        frame[4..8].copy_from_slice(&crc.to_le_bytes());
+        at += frame.len();
+    }
+    let (mut frames, mut salvaged) = (Vec::new(), Vec::new());
+    let _ = checkpoint::salvage_frames(&bytes, FILE.as_ref(), |_, frame| salvaged.push(frame));
+    if checkpoint::decode_frames(&bytes, FILE.as_ref(), |_, frame| frames.push(frame)).is_err() {
+        return false;
+    }
+    assert_eq!(frames, salvaged);
+    let disk = Arc::new(SimDisk::recording(DIR.as_ref()));
+    let mut written = Checkpoints::load(disk.clone(), DIR.into()).unwrap();
+    frames.into_iter().for_each(|frame| written.write(frame).unwrap());
+    let read = Checkpoints::load(disk, DIR.into()).unwrap();
+    assert_eq!(read.current().replay_from, written.current().replay_from);
+    true
+}
+
+pub fn segment(input: &[u8]) -> bool {
+    let ((_disk, file), len) = (stored(&with_batch_crcs(input)), input.len() as u64);
+    let (mut walk, mut end, mut has_batch) = (Walk::new(&*file, len, None).with_gaps(true), 0, false);
+    while let Some(found) = walk.next().unwrap() {
+        has_batch |= matches!(found, Found::Batch { fault: None, .. });
+        let (at, until) = match found {
+            Found::Batch { at, header, .. } => (at, at + header.length as u64),
+            Found::Gap { at, until, .. } => (at, until),
+        };
+        assert!(at == end && until > at);
+        end = until;
+    }
+    assert_eq!(end, len);
+    let settings = LogSettings { index_interval_bytes: 100, ..LogSettings::default() };
+    segment::read_entries(&*file, Offset::ZERO, len, &settings, true).unwrap();
+    segment::has_gap(&*file, Offset::ZERO, Offset(100)).unwrap();
+    has_batch
+}
+
+/// The input is a base offset, and then the entries of any index.
+pub fn indexes(input: &[u8]) -> bool {
+    let Some((base, entries)) = input.split_first_chunk() else { return false };
+    let base = Offset(i64::from_be_bytes(*base));
+    assert!(entries.as_chunks().0.iter().all(|it| segment::read_offset_entry(base, *it).0 >= base));
+    assert!(entries.as_chunks().0.iter().all(|it| segment::read_time_entry(base, *it).1 >= base));
+    let ((disk, file), aborted) = (stored(&[]), Vec::from_iter(txn_index::entries(entries)));
+    TxnIndex::empty(base).append(&*file, &aborted).unwrap().check(&*file).unwrap();
+    assert!(txn_index::entries(&checkpoint::read_file(&disk, FILE.as_ref()).unwrap()).eq(aborted));
+    true
+}
+
+pub fn cleaned(input: &[u8]) -> bool {
+    let (disk, _) = stored(&[input, &crc32c(input).to_le_bytes()].concat());
+    Cleaned::read(&disk, FILE.as_ref()).unwrap().is_some()
+}
+
+pub fn file_name(input: &[u8]) -> bool {
+    let name = String::from_utf8_lossy(input);
+    let path = Path::new(&*name);
+    let of_segment = segment::parse_name(path);
+    assert!(of_segment.is_none_or(|(base, part)| segment::file_name(base, part) == name));
+    let numbers = [wal::number_of(path).is_some(), checkpoint::number_of(path).is_some()];
+    of_segment.is_some() || segment::parse_dir_name(path).is_some() || numbers.contains(&true)
+}
+
+fn stored(bytes: &[u8]) -> (SimDisk, Arc<dyn DiskFile>) {
+    let disk = SimDisk::recording(DIR.as_ref());
+    let file = disk.open(FILE.as_ref(), Access::CreateNew, FileKind::Cached).unwrap();
+    file.write_all_at(&[IoSlice::new(bytes)], 0).unwrap();
+    (disk, file)
+}

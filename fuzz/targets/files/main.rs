@@ -1,0 +1,56 @@
+//! The files of a data directory, and those of Apache Kafka.
+
+#![no_main]
+
+mod data_directory;
+#[allow(dead_code, reason = "these files have more than their parsers")]
+#[path = "../../../crates/transfer/src/kafka/mod.rs"]
+mod kafka;
+mod kafka_directory;
+
+use ottla_fuzz_checks::{
+    allocations,
+    parsers::{self, Parser},
+};
+use ottla_records::{BatchHeader, batch::ATTRIBUTES_AT, crc::crc32c};
+
+use self::kafka_directory::{Result, TransferError};
+
+const PARSERS: &[Parser] = &[
+    Parser::new("wal-header", data_directory::wal_header),
+    Parser::new("wal-record", data_directory::wal_record),
+    Parser::new("checkpoint", data_directory::checkpoint).with_mib(1),
+    Parser::new("segment", data_directory::segment).with_mib(1),
+    Parser::new("indexes", data_directory::indexes).with_mib(1),
+    Parser::new("cleaned", data_directory::cleaned).with_mib(1),
+    Parser::new("file-name", data_directory::file_name),
+    // An import decompresses up to 64 MiB of a batch, and holds that in several forms.
+    Parser::new("kafka-segment", kafka_directory::segment).with_mib(256),
+    Parser::new("kafka-metadata", kafka_directory::metadata).with_mib(1),
+    Parser::new("kafka-offset", kafka_directory::offset).with_mib(1),
+    Parser::new("kafka-transaction", kafka_directory::transaction).with_mib(1),
+    Parser::new("kafka-texts", kafka_directory::texts),
+];
+
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;
+
+libfuzzer_sys::fuzz_target!(init: parsers::check_seeds("files", PARSERS), |data: &[u8]| {
+    parsers::check(PARSERS, data);
+});
+
+/// Corrects the checksum of each batch. A checksum that begins with a zero byte stays, so that damage occurs too.
+fn with_batch_crcs(input: &[u8]) -> Vec<u8> {
+    let (mut bytes, mut at) = (input.to_vec(), 0);
+    while at < bytes.len() {
+        let header = BatchHeader::parse(&bytes[at..]).ok().filter(|it| it.crc >> 24 != 0);
+        let Some(batch) = header.and_then(|it| bytes.get_mut(at..at + it.length)) else {
+            at += 1;
+            continue;
+        };
+        let crc = crc32c(&batch[ATTRIBUTES_AT..]);
+        batch[ATTRIBUTES_AT - 4..ATTRIBUTES_AT].copy_from_slice(&crc.to_be_bytes());
+        at += batch.len();
+    }
+    bytes
+}

@@ -1,0 +1,129 @@
+//! Stored state, and the messages between the brokers of a cluster.
+
+#![no_main]
+#![allow(dead_code, reason = "the included files have more than their parsers")]
+
+#[path = "../../crates/storage-cluster/src/peers/message.rs"]
+mod message;
+#[path = "../../crates/mirror/src/offset_map.rs"]
+mod offset_map;
+#[path = "../../crates/gateway/src/ports.rs"]
+mod ports;
+#[path = "../../crates/engine/src/queues/rows.rs"]
+mod rows;
+
+use std::time::Duration;
+
+use ottla_fuzz_checks::{
+    allocations,
+    parsers::{self, Parser, keeps_bytes, keeps_own_bytes, parts, texts},
+};
+use ottla_mqtt::fuzzing as mqtt;
+use ottla_records::{
+    BatchBuilder, NewHeader, NewRecord, Offset, PartitionIndex, RecordBatch, TopicId, crc::crc32c,
+};
+use ottla_storage::{ManualClock, OffsetKey, SeededRandom, ShareKey};
+use ottla_storage_cluster::{
+    format::{Directory, LogState},
+    fuzzing as cluster,
+};
+
+const PARSERS: &[Parser] = &[
+    Parser::new("directory", |it| keeps_bytes(directory, &with_crc(it))),
+    Parser::new("log-state", |it| keeps_bytes(log_state, &with_crc(it))),
+    Parser::new("plan", |it| keeps_bytes(cluster::plan, &with_crc(it))),
+    Parser::new("traffic", |it| keeps_bytes(cluster::traffic, &with_crc(it))),
+    Parser::new("write-call", |it| keeps_own_bytes(cluster::write_call, &with_crc(it))),
+    Parser::new("write-answer", |it| keeps_own_bytes(cluster::write_answer, &with_crc(it))),
+    Parser::new("follower-request", |it| keeps_own_bytes(cluster::follower_request, it)),
+    Parser::new("follower-updates", |it| keeps_own_bytes(cluster::follower_updates, it)),
+    Parser::new("follower-answer", |it| keeps_own_bytes(cluster::follower_answer, it)),
+    Parser::new("parcel", |it| keeps_own_bytes(parcel, it)),
+    Parser::new("object-key", |it| keeps_bytes(cluster::object_key, it)),
+    Parser::new("mqtt-session", |it| keeps_own_bytes(mqtt::session, it)),
+    Parser::new("mqtt-matches", |it| keeps_own_bytes(mqtt::matches, it)),
+    Parser::new("mqtt-retained", |it| keeps_own_bytes(mqtt::retained, it)),
+    Parser::new("mqtt-checkpoint", |it| keeps_own_bytes(mqtt::checkpoint, it)),
+    Parser::new("mqtt-imported", |it| keeps_own_bytes(mqtt::imported, it)),
+    Parser::new("mqtt-routes", |it| keeps_own_bytes(mqtt::routes, it)),
+    Parser::new("mqtt-subscriptions", mqtt_key_and_value),
+    Parser::new("mqtt-message", mqtt_message),
+    Parser::new("queue", queue),
+    Parser::new("mirror-offsets", mirror_offsets),
+    Parser::new("gateway-ports", gateway_ports),
+];
+
+#[global_allocator]
+static ALLOCATOR: allocations::Counting = allocations::Counting;
+
+libfuzzer_sys::fuzz_target!(init: parsers::check_seeds("state", PARSERS), |data: &[u8]| {
+    parsers::check(PARSERS, data);
+});
+
+fn with_crc(input: &[u8]) -> Vec<u8> {
+    [input, &crc32c(input).to_be_bytes()].concat()
+}
+
+fn directory(input: &[u8]) -> Option<Vec<u8>> {
+    let directory = Directory::decode(input).ok()?;
+    assert!(directory.runs.iter().all(|(_, run)| run.range().end <= directory.size() as usize));
+    Some(directory.encode().into())
+}
+
+fn log_state(input: &[u8]) -> Option<Vec<u8>> {
+    Some(LogState::decode(input).ok()?.encode().into())
+}
+
+fn parcel(mut input: &[u8]) -> Option<Vec<u8>> {
+    let mut written = Vec::new();
+    while let Some(message) = message::Message::decode(&mut input) {
+        message.encode(&mut written);
+    }
+    (!written.is_empty()).then_some(written)
+}
+
+fn mqtt_key_and_value(input: &[u8]) -> bool {
+    let [key, value] = parts(input);
+    mqtt::is_state(&String::from_utf8_lossy(key), value)
+}
+
+fn mqtt_message(input: &[u8]) -> bool {
+    let [key, value, headers] = parts(input);
+    let headers = String::from_utf8_lossy(headers);
+    let pairs = headers.lines().filter_map(|line| line.split_once('='));
+    let headers = Vec::from_iter(pairs.map(|(key, value)| NewHeader { key, value: Some(value.as_bytes()) }));
+    let mut builder = BatchBuilder::new();
+    builder
+        .push(&NewRecord { key: Some(key), value: Some(value), headers: &headers, ..NewRecord::default() })
+        .unwrap();
+    let batch = RecordBatch::parse(builder.build().unwrap()).unwrap();
+    batch.records().unwrap().all(|record| mqtt::is_message(&record.unwrap()))
+}
+
+/// The input is the start offset, and then the state.
+fn queue(input: &[u8]) -> bool {
+    let Some((start, state)) = input.split_first_chunk() else { return false };
+    let (clock, wait_max) = (ManualClock::at(1 << 40), Duration::from_secs(3600));
+    let partition = OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
+    let key = ShareKey { group: "group".into(), partition };
+    let mut row = rows::start_at(key, Offset(i64::from_be_bytes(*start)), 1, &SeededRandom::new(1));
+    row.state = state.to_vec().into();
+    let Some(window) = rows::decode(&row, wait_max, &clock) else { return false };
+    (row.start, row.state) = (Offset(window.start()), rows::encode(&window, 1, &clock).into());
+    assert_eq!(rows::encode(&rows::decode(&row, wait_max, &clock).unwrap(), 1, &clock), row.state);
+    true
+}
+
+fn mirror_offsets(input: &[u8]) -> bool {
+    let [text, offset] = texts(input);
+    let Some(map) = offset_map::OffsetMap::parse(&text) else { return false };
+    assert!((0..=map.end().target).contains(&map.translate(offset.parse().unwrap_or(0)).target));
+    assert_eq!(offset_map::OffsetMap::parse(&map.to_text()), Some(map));
+    true
+}
+
+fn gateway_ports(input: &[u8]) -> bool {
+    let parse = |text: &str| ports::Ports::parse(text, "kafka:9092", 8);
+    let ports = parse(&String::from_utf8_lossy(input));
+    ports.inspect(|it| assert!(parse(&it.text("kafka:9092")).is_some())).is_some()
+}

@@ -1,0 +1,99 @@
+//! The messages and credentials of logins, in the broker and in the client.
+
+#[path = "../../../crates/client/src/net/sasl/challenge.rs"]
+mod challenge;
+#[path = "../../../crates/client/src/config/security/jaas.rs"]
+mod client_jaas;
+#[path = "../../../crates/cli-base/src/jaas.rs"]
+mod command_jaas;
+#[path = "../../../crates/server/src/tokens/issuer.rs"]
+mod issuer;
+#[path = "../../../crates/server/src/tokens/keys.rs"]
+mod keys;
+#[path = "../../../crates/client/src/net/tls/pem.rs"]
+mod pem;
+#[path = "../../../crates/server/src/tokens/rules.rs"]
+mod rules;
+#[path = "../../../crates/mqtt/src/connection/upgrade.rs"]
+mod upgrade;
+
+use std::sync::LazyLock;
+
+use ottla_engine::rules::{
+    ClientFirst, Credential, Exchange, Mechanism, NameRules, PlainMessage, ScramError,
+};
+use ottla_fuzz_checks::parsers::{parts, texts};
+
+use self::{issuer::Issuer, keys::Keys, rules::Rules};
+
+static ISSUER: LazyLock<(Issuer, Keys)> = LazyLock::new(|| {
+    let issuer = Issuer::new("key");
+    let keys = Keys::parse(issuer.document().as_bytes()).unwrap();
+    (issuer, keys)
+});
+
+pub fn plain(input: &[u8]) -> bool {
+    let Ok(PlainMessage { user, password }) = PlainMessage::parse(input) else { return false };
+    assert!(input.ends_with(format!("\0{user}\0{password}").as_bytes()));
+    true
+}
+
+/// No input knows the password, so a valid exchange ends with a refusal.
+pub fn scram(input: &[u8]) -> bool {
+    let [first, last] = parts(input);
+    let Ok(first) = ClientFirst::parse(first) else { return false };
+    let credential = Credential::decoy(Mechanism::Sha256, &first.user, b"secret");
+    let (exchange, challenge) = Exchange::begin(first, credential, &[0; 3]);
+    assert!(scram_challenge(&challenge));
+    exchange.finish(last).unwrap_err() == ScramError::Refused
+}
+
+pub fn scram_challenge(input: &[u8]) -> bool {
+    challenge::Challenge::parse(input, "").is_some()
+}
+
+/// Reads the input as a forged token, and as the claims of a signed one.
+pub fn token(input: &[u8]) -> bool {
+    let (issuer, keys) = &*ISSUER;
+    assert!(!accepts(&String::from_utf8_lossy(input), keys));
+    serde_json::from_slice(input).is_ok_and(|claims| accepts(&issuer.token(&claims), keys))
+}
+
+pub fn token_keys(input: &[u8]) -> bool {
+    let [document, token] = parts(input);
+    let Ok(keys) = Keys::parse(document) else { return false };
+    let _any_verdict = accepts(&String::from_utf8_lossy(token), &keys);
+    true
+}
+
+pub fn jaas(input: &[u8]) -> bool {
+    let [text] = texts(input);
+    client_jaas::parse(&text).is_ok() & command_jaas::options(&text).is_some()
+}
+
+/// There is no password, because the key decides how long decrypting takes.
+pub fn client_pem(input: &[u8]) -> bool {
+    pem::certificates(input).is_ok() | pem::private_key(input, None).is_ok()
+}
+
+pub fn principal_rules(input: &[u8]) -> bool {
+    let [rules, name] = texts(input);
+    NameRules::parse(&rules).is_ok_and(|rules| rules.apply(&name).is_some())
+}
+
+pub fn websocket_upgrade(input: &[u8]) -> bool {
+    let Ok(Some(upgrade)) = upgrade::upgrade(input, &["https://shop.example".into()]) else { return false };
+    assert!(upgrade.request_len <= input.len() && upgrade.response.lines().count() <= 6);
+    true
+}
+
+fn accepts(token: &str, keys: &Keys) -> bool {
+    let rules = Rules {
+        audiences: vec!["kafka".into()],
+        issuer: Some("issuer".into()),
+        user_claim: "sub".into(),
+        scope_claim: "scope".into(),
+        ..Rules::default()
+    };
+    rules::check(token, keys, &rules, 1_000_000).is_ok()
+}
