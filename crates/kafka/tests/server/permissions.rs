@@ -1,5 +1,6 @@
 //! Permissions: each API with and without each permission that counts, and what is special about some of them.
 
+mod features;
 mod table;
 
 use std::{fmt::Debug, thread::sleep, time::Duration};
@@ -27,7 +28,7 @@ use ottla_protocol::{
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
-use self::table::{ENTRIES, FREE};
+use self::table::{FREE, entries};
 use crate::{
     members::beating,
     support::{Log, Topic, batch, create, new_topic, produce, produce_request},
@@ -47,7 +48,7 @@ type Need = (Operation, ResourceKind, &'static str);
 
 /// A broker that checks permissions, its administrator, and a client without permissions.
 struct UserSessions {
-    _broker: TestBroker,
+    broker: TestBroker,
     admin: TestClient,
     alice: TestClient,
 }
@@ -61,7 +62,7 @@ impl UserSessions {
         let setup = Setup { settings, security, users, ..Setup::default() };
         let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
         let (admin, alice) = (client(&broker, "admin"), client(&broker, "alice"));
-        Self { _broker: broker, admin, alice }
+        Self { broker, admin, alice }
     }
 
     /// Gives alice these permissions, and no others.
@@ -202,7 +203,7 @@ fn versions(entry: &Entry) -> impl Iterator<Item = i16> {
 fn every_api_has_an_entry() {
     for api in Api::TABLE {
         let is_free = FREE.contains(&api.key);
-        let has_entry = ENTRIES.iter().any(|entry| entry.api == api.key);
+        let has_entry = entries().any(|entry| entry.api == api.key);
         assert!(is_free != has_entry, "{:?} needs an entry in the table of permissions", api.key);
     }
 }
@@ -210,7 +211,7 @@ fn every_api_has_an_entry() {
 #[test]
 fn each_permission_counts_in_every_version() {
     let mut sessions = UserSessions::new();
-    for entry in ENTRIES {
+    for entry in entries() {
         let all: Vec<Need> = entry.needs.iter().map(|(need, _)| *need).collect();
         for version in versions(entry) {
             let mut ask = |needs: &[Need]| {
@@ -236,7 +237,7 @@ fn a_client_without_permissions_cannot_find_out_what_exists() {
     let mut sessions = UserSessions::new();
     let topic = sessions.restore();
     let absent = Topic { name: NO_TOPIC, id: Uuid::default() };
-    for entry in ENTRIES {
+    for entry in entries() {
         for version in versions(entry) {
             let mut ask = |topic: &Topic, group: &'static str| {
                 let client = &mut sessions.alice;
@@ -274,7 +275,7 @@ fn a_denied_request_without_an_answer_closes_the_connection() {
     let mut sessions = UserSessions::new();
     let topic = sessions.restore();
     for version in [2, 9, 13] {
-        let mut alice = client(&sessions._broker, "alice");
+        let mut alice = client(&sessions.broker, "alice");
         let mut request = produce_request(version, &topic, &[(0, batch(&["a"]))]);
         request.acks = 0;
         drop(alice.send(version, &request));
