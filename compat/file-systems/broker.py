@@ -55,7 +55,7 @@ class Launcher:
     def check_storage(self, data: Path) -> None:
         done = subprocess.run([os.environ["OTTLA"], "storage", "check", data], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         (self.logs / "storage-check.out").write_text(done.stdout)
-        if done.returncode or "all is well" not in done.stdout:
+        if done.returncode:
             first_line = done.stdout.partition("\n")[0].replace(f"{data}/", "")
             raise Failure(f"`ottla storage check` ended with code {done.returncode}: {first_line[:300]}")
 

@@ -9,7 +9,7 @@ use std::{
 use ottla_storage::{Clock, SystemClock, SystemRandom};
 use ottla_storage_tools::{
     BackupError, backup,
-    inspect::{self, Impact, InspectError},
+    inspect::{self, InspectError},
     restore,
 };
 use ottla_transfer::{Job, Summary, TransferError, export, import};
@@ -23,7 +23,7 @@ use crate::{
 /// The exit code if the files cannot be read, are in use, or are not Ottla's. The same as for a broker that
 /// cannot use its data directory.
 const UNUSABLE: u8 = 4;
-/// The exit code if the check found a problem that the broker does not mend, or if nobody confirmed a repair.
+/// The exit code if the check found a problem, or if nobody confirmed a repair.
 pub const DAMAGED: u8 = 6;
 
 /// Runs the command and returns the exit code, as documented in `docs/run/operating.md`.
@@ -157,15 +157,14 @@ fn dump(path: &Path) -> Result<ExitCode, InspectError> {
 
 fn check(data: &Path) -> Result<ExitCode, InspectError> {
     let mut out = io::stdout().lock();
-    let (mut written, mut needs_action) = (Ok(()), false);
+    let mut written = Ok(());
     let summary = progress::show("checking", &[data], || {
         inspect::check(data, &mut |problem| {
-            needs_action |= problem.impact != Impact::Rebuilt;
             if written.is_ok() {
                 written = writeln!(out, "problem: {problem}");
             }
         })
     })?;
     written.and_then(|()| writeln!(out, "{summary}")).map_err(InspectError::Output)?;
-    Ok(if needs_action { ExitCode::from(DAMAGED) } else { ExitCode::SUCCESS })
+    Ok(if summary.problems == 0 { ExitCode::SUCCESS } else { ExitCode::from(DAMAGED) })
 }

@@ -80,7 +80,7 @@ fn a_damaged_segment_is_reported() {
 }
 
 #[test]
-fn an_index_that_the_broker_rebuilds_fails_no_check() {
+fn a_check_says_that_a_missing_index_needs_no_repair() {
     let dir = data();
     fs::remove_file(dir.path().join("logs/1/00000000000000000000.index")).unwrap();
     change(&dir.path().join("logs/1/00000000000000000026.log"), |bytes| bytes[200] ^= 1);
@@ -88,7 +88,7 @@ fn an_index_that_the_broker_rebuilds_fails_no_check() {
     expect(&ottla(&["storage", "repair", "--yes"], dir.path()), 0, &["Repaired "]);
     expect(
         &ottla(&["storage", "check"], dir.path()),
-        0,
+        6,
         &[".index: it is missing", "there is nothing to do"],
     );
 }
