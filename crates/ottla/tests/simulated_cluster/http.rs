@@ -42,6 +42,22 @@ fn a_broker_that_is_out_of_touch_serves_only_its_reports() {
 }
 
 #[test]
+fn a_broker_that_does_not_know_of_its_fence_answers_no_search() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [frozen] = site.start();
+        create(&frozen);
+        frozen.host.set_frozen(true);
+        let next = site.join(2, &[], ottla_storage_cluster::Options::new);
+        until(|| next.shards() == ottla_storage::SHARDS);
+        assert_eq!(next.call("POST", RECORDS, &records(1)).0, 200);
+        let (status, text) = frozen.get(RECORDS);
+        frozen.host.set_frozen(false);
+        assert!(status == 503 && text.contains("does not answer"), "{status} {text}");
+    });
+}
+
+#[test]
 fn a_topic_of_another_broker_is_found_at_once() {
     simulate(1, |_| {
         let site = Site::new();

@@ -117,7 +117,7 @@ async fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphore
 /// For `__consumer_offsets`, whose records exist only in the memory of its leader.
 async fn search_at(request: &Request, leader: i32, options: &Options) -> Answer {
     if options.follows {
-        let why = format!("only broker {leader} can follow this topic, which exists in its memory");
+        let why = format!("only broker {leader} can follow this topic, because it keeps the only copy");
         return Err(Error::new(StatusCode::MISDIRECTED_REQUEST, why));
     }
     let reply = forward::work_at(request, leader).await?;

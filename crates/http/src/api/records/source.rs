@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ottla_engine::{Topic, rules::Operation};
 use ottla_records::TopicId;
+use tokio::time::timeout;
 
 use super::options::{Options, Purpose};
 use crate::{
@@ -38,6 +39,10 @@ impl Source {
         purpose: Purpose,
     ) -> Result<Self, Error> {
         let (mut partitions, mut followed) = (options.partitions(topic)?, Followed::default());
+        // A broker that was frozen may have lost its partitions, and would miss their newest records. The database no longer answers it.
+        if !matches!(timeout(TAKEOVER_PATIENCE, request.broker().catch_up()).await, Ok(Ok(()))) {
+            return Err(Error::unavailable("the database does not answer this broker; try again"));
+        }
         let mut lacking = followed.reach(request.broker(), topic, &partitions, PATIENCE).await;
         lacking.sort_unstable();
         if let Some(first) = lacking.first() {
