@@ -85,11 +85,16 @@ pub(crate) fn short_of_memory() -> Error {
 
 /// Like [`try_reserve`], but it blocks for a while if memory is short. So the HTTP thread must not call it.
 fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
+    await_memory(&|| try_reserve(memory, bytes).ok())
+}
+
+/// Blocks until an attempt gets memory, or the attempts are spent.
+fn await_memory(attempt: &dyn Fn() -> Option<Reservation>) -> Result<Reservation, Error> {
     for _ in 1..MEMORY_ATTEMPTS {
-        if let Ok(held) = try_reserve(memory, bytes) {
+        if let Some(held) = attempt() {
             return Ok(held);
         }
         Handle::current().block_on(sleep(MEMORY_PAUSE));
     }
-    try_reserve(memory, bytes)
+    attempt().ok_or_else(short_of_memory)
 }

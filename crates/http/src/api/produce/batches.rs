@@ -19,7 +19,7 @@ use super::{
     input::{self, Input, Parser},
 };
 use crate::{
-    api::{UNCOUNTED_BYTES, reserve},
+    api::{UNCOUNTED_BYTES, await_memory, reserve},
     reply::Error,
 };
 
@@ -161,7 +161,8 @@ impl Rules {
             return Ok(batch);
         };
         let room = usual_recompression_memory(level, batch.len()).min(self.broker.memory().total() / 2);
-        let _held = reserve(self.broker.memory(), room)?;
+        // This is brief, so it may take from the quarter for Kafka clients. Bodies can hold the rest.
+        let _held = await_memory(&|| self.broker.memory().try_reserve(room))?;
         recompress_produced(&batch, level, &self.limits, room).map_err(Error::invalid)
     }
 }
