@@ -27,7 +27,6 @@ mod process;
 pub mod schemas;
 #[cfg(feature = "broker")]
 mod security;
-#[cfg(feature = "broker")]
 pub mod servers;
 #[cfg(feature = "broker")]
 mod sim_disk;

@@ -1,4 +1,4 @@
-//! The broker as a child process. It keeps its addresses and its data across restarts.
+//! A broker as a child process. It keeps its addresses and its data across restarts.
 
 use std::{
     cell::RefCell,
@@ -14,14 +14,14 @@ use anyhow::{Context, Result, bail, ensure};
 use ottla_testing_internal::{PATIENCE, Process, Signal, within};
 use tempfile::TempDir;
 
-use crate::{Options, disk::Disk};
+use crate::{Options, lane::RETENTION_BYTES, storage::Storage};
 
 /// The broker's `--memory`, in bytes.
 pub const BUDGET: u64 = 64 << 20;
 /// The broker's limit of open files.
 pub const DESCRIPTORS_MAX: u64 = 512;
 
-const SETTINGS: [&str; 8] = [
+const SETTINGS: [&str; 9] = [
     "log.segment.bytes=1048576",
     "log.retention.check.interval.ms=1000",
     "log.cleaner.backoff.ms=1000",
@@ -31,22 +31,31 @@ const SETTINGS: [&str; 8] = [
     "group.consumer.min.session.timeout.ms=15000",
     "group.consumer.session.timeout.ms=15000",
     "auto.create.topics.enable=false",
-    "wal.max=32MiB",
+    "mqtt.topic=qos1",
+    // A session must outlast the longest jump of the clock.
+    "mqtt.max.session.expiry.ms=31536000000",
 ];
+const CONFIGURATION: &str = "[[mqtt.route]]\nfilter = 'qos2/#'\ntopic = 'qos2'\n";
 
 /// The place of libfaketime in Debian.
 pub fn debian_faketime() -> String {
     format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", env::consts::ARCH)
 }
 
+/// The addresses of a broker.
+#[derive(Clone, Copy)]
+pub struct Addresses {
+    pub kafka: SocketAddr,
+    pub http: SocketAddr,
+    pub mqtt: SocketAddr,
+}
+
 /// A broker that is running or stopped.
 pub struct Broker<'a> {
-    /// The address for Kafka clients.
-    pub address: SocketAddr,
-    /// The address for HTTP, if the run uses it.
-    pub http: Option<SocketAddr>,
-    /// The file system of the data directory.
-    pub disk: Disk,
+    /// Counts from 1.
+    pub id: u8,
+    pub addresses: Addresses,
+    pub storage: &'a Storage,
     options: &'a Options,
     /// The files that must stay writable while the disk is full.
     files: TempDir,
@@ -54,39 +63,52 @@ pub struct Broker<'a> {
 }
 
 impl<'a> Broker<'a> {
-    /// Prepares a broker without starting it.
-    pub fn new(options: &'a Options) -> Result<Self> {
-        ensure!(options.ottla.is_file(), "{} is not a file", options.ottla.display());
+    /// Prepares the brokers of a run without starting them.
+    pub fn all(options: &'a Options, storage: &'a Storage) -> Result<Vec<Self>> {
         // The system does not assign these ports by itself, so they stay free during a restart.
         let mut free = (fastrand::u16(20_000..28_000)..29_000)
             .map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
             .filter(|address| TcpListener::bind(address).is_ok());
-        let (address, http) = free.next().zip(free.next()).context("no ports are free")?;
-        let broker = Self {
-            address,
-            http: (!options.no_http).then_some(http),
-            disk: Disk::mount()?,
-            options,
-            files: TempDir::with_prefix("ottla-soak-")?,
-            child: RefCell::default(),
+        let mut next = || free.next().context("no ports are free");
+        let prepare = |id| {
+            let addresses = Addresses { kafka: next()?, http: next()?, mqtt: next()? };
+            let files = TempDir::with_prefix("ottla-soak-")?;
+            let broker = Self { id, addresses, storage, options, files, child: RefCell::default() };
+            broker.shift_clock(0)?;
+            fs::write(broker.file("ottla.toml"), CONFIGURATION)?;
+            Ok(broker)
         };
-        broker.shift_clock(0)?;
-        Ok(broker)
+        (1..=if options.cluster { 3 } else { 1 }).map(prepare).collect()
     }
 
     /// Starts the process, and waits until it listens.
     pub async fn start(&self) -> Result<()> {
         let mut command = Command::new("prlimit");
+        // The broker must not see the credentials and proxies of the machine.
+        command.env_clear().envs(env::var_os("PATH").map(|path| ("PATH", path)));
         command.arg(format!("--nofile={DESCRIPTORS_MAX}")).args(["setpriv", "--pdeathsig", "KILL", "env"]);
-        if Path::new(&self.options.faketime).exists() {
+        if !self.options.cluster && Path::new(&self.options.faketime).exists() {
             command.arg(format!("LD_PRELOAD={}", self.options.faketime));
             command.args(["FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"]);
             command.env("FAKETIME_TIMESTAMP_FILE", self.file("clock"));
         }
-        command.arg(&self.options.ottla).arg("serve").arg("--data").arg(self.disk.data());
-        command.arg(format!("--listen={}", self.address)).arg(format!("--memory={BUDGET}"));
+        command.arg(&self.options.ottla).args(["serve", "--config"]).arg(self.file("ottla.toml"));
+        match self.storage {
+            Storage::Disk(disk) => command.args(["--set=wal.max=32MiB", "--data"]).arg(disk.data()),
+            Storage::Servers(servers) => servers.add_to(&mut command).args([
+                "--set=cluster.deletion.delay.ms=10000",
+                "--node-id",
+                &self.id.to_string(),
+            ]),
+        };
+        let Addresses { kafka, http, mqtt } = self.addresses;
+        command.args([
+            format!("--listen={kafka}"),
+            format!("--set=http.listen={http}"),
+            format!("--mqtt={mqtt}"),
+        ]);
+        command.args([format!("--memory={BUDGET}"), format!("--set=log.retention.bytes={RETENTION_BYTES}")]);
         command.args(SETTINGS.map(|setting| format!("--set={setting}")));
-        command.args(self.http.map(|address| format!("--set=http.listen={address}")));
         command.stdin(Stdio::null()).stdout(File::create(self.file("output"))?);
         command.stderr(File::options().create(true).append(true).open(self.log())?);
         self.child.replace(Some(Process::spawn(&mut command)?));
@@ -118,7 +140,7 @@ impl<'a> Broker<'a> {
     pub fn pid(&self) -> Result<Option<u32>> {
         let Some(child) = &mut *self.child.borrow_mut() else { return Ok(None) };
         match child.status() {
-            Some(status) => bail!("the broker ended by itself: {status}"),
+            Some(status) => bail!("broker {} ended by itself: {status}", self.id),
             None => Ok(Some(child.id())),
         }
     }
@@ -137,22 +159,18 @@ impl<'a> Broker<'a> {
         Ok(fs::rename(self.file("clock.new"), self.file("clock"))?)
     }
 
-    /// Runs `ottla storage check`. The broker must be stopped.
-    pub fn check_storage(&self) -> Result<()> {
-        let result =
-            Command::new(&self.options.ottla).args(["storage", "check"]).arg(self.disk.data()).output()?;
-        let output = [result.stdout, result.stderr].concat();
-        ensure!(result.status.success(), "ottla storage check: {}", String::from_utf8_lossy(&output));
-        Ok(())
-    }
-
     /// The lines that the broker has logged.
-    pub fn log_lines(&self) -> Result<impl Iterator<Item = String>> {
-        Ok(BufReader::new(File::open(self.log())?).lines().map_while(Result::ok))
+    pub fn log_lines(&self) -> impl Iterator<Item = String> {
+        // A broker that was never started has no log.
+        File::open(self.log()).into_iter().flat_map(|file| BufReader::new(file).lines().map_while(Result::ok))
     }
 
     fn log(&self) -> PathBuf {
-        self.options.log.clone().unwrap_or_else(|| self.file("log"))
+        match &self.options.log {
+            Some(path) if self.options.cluster => path.with_added_extension(self.id.to_string()),
+            Some(path) => path.clone(),
+            None => self.file("log"),
+        }
     }
 
     fn file(&self, name: &str) -> PathBuf {

@@ -1,6 +1,6 @@
 //! Things that come and go. The broker grows if it keeps anything of them.
 
-use std::{net::SocketAddr, rc::Rc, time::Duration};
+use std::{rc::Rc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use fastrand::Rng;
@@ -21,13 +21,20 @@ use crate::{http, load::Load};
 const SECOND: Duration = Duration::from_secs(1);
 /// An ApiVersions request of version 0, with its length.
 const API_VERSIONS: [u8; 14] = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0, 0];
-const PATHS: [&str; 12] = [
+const PATHS: [&str; 19] = [
     "/healthz",
     "/readyz",
     "/api/v1/topics",
     "/api/v1/topics/zstd/records?limit=5",
     "/api/v1/topics/compacted/records?key=absent",
+    "/api/v1/topics/compacted/last?key=7",
+    "/api/v1/topics/posted/analysis",
+    "/api/v1/topics/validated/records?limit=5",
+    "/api/v1/waiting-records",
+    "/api/v1/mqtt/sessions",
+    "/api/v1/mqtt/retained",
     "/api/v1/groups",
+    "/api/v1/groups/jobs/dead-letters",
     "/api/v1/groups/classic/offsets",
     "/api/v1/connections",
     "/api/v1/memory",
@@ -39,7 +46,7 @@ const PATHS: [&str; 12] = [
 /// Creates, uses and deletes topics, each with a new name and a new client.
 pub async fn topics(load: Rc<Load>, mut random: Rng) -> Result<()> {
     loop {
-        sleep(SECOND).await;
+        sleep(load.scaled(SECOND)).await;
         if load.is_paused.get() {
             continue;
         }
@@ -50,7 +57,7 @@ pub async fn topics(load: Rc<Load>, mut random: Rng) -> Result<()> {
         if is_used && random.u8(..10) == 0 {
             load.attempt("topics emptied by retention", await_expiry(&client, &name)).await;
         }
-        while load.attempt("topics deleted", delete_topic(&client, &name)).await.is_none() {}
+        load.insist("topics deleted", async || delete_topic(&client, &name).await).await;
         load.has_extra_topic.set(false);
     }
 }
@@ -60,17 +67,19 @@ pub async fn connections(load: Rc<Load>, mut random: Rng) -> Result<()> {
     loop {
         sleep(load.interval.get() / 2).await;
         let bytes = &API_VERSIONS[..random.usize(..=API_VERSIONS.len())];
-        let connect = async { Ok(TcpStream::connect(load.address).await?.write_all(bytes).await?) };
+        let connect =
+            async { Ok(TcpStream::connect(load.any_broker().kafka).await?.write_all(bytes).await?) };
         load.attempt("connections dropped", connect).await;
     }
 }
 
-/// Every second, scrapes the metrics, calls the API, and abandons a live tail.
-pub async fn http_requests(load: Rc<Load>, address: SocketAddr) -> Result<()> {
+/// Scrapes the metrics, calls the API, and abandons live tails.
+pub async fn http_requests(load: Rc<Load>) -> Result<()> {
     loop {
         for path in PATHS {
-            let tail = http::send(address, "/api/v1/topics/gzip/records?follow=true").await;
-            sleep(SECOND).await;
+            let address = load.any_http();
+            let tail = http::send(address, "GET", "/api/v1/topics/gzip/records?follow=true", "").await;
+            sleep(load.scaled(SECOND)).await;
             drop(tail);
             load.attempt("scrapes", http::get(address, "/metrics")).await;
             load.attempt("API calls", http::get(address, path)).await;
@@ -89,7 +98,7 @@ async fn use_topic(client: &Kafka, name: &str, partitions: i32) -> Result<()> {
     }
     let mut consumer = client.consumer().build()?;
     consumer.assign([(name, 0, StartAt::Earliest)]);
-    let record = consumer.recv_timeout(10 * SECOND).await?.context("the record did not arrive")?;
+    let record = consumer.recv_timeout(PATIENCE / 2).await?.context("the record did not arrive")?;
     ensure!(record.value() == Some(name.as_bytes()), "topic {name} has a record of another topic");
     Ok(())
 }

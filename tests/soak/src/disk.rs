@@ -55,7 +55,7 @@ impl Drop for Disk {
 }
 
 fn mount_tmpfs(path: PathBuf) -> Result<()> {
-    let status = Command::new("mount").args(["-t", "tmpfs", "-o", "size=256m", "soak"]).arg(&path).status();
+    let status = Command::new("mount").args(["-t", "tmpfs", "-o", "size=384m", "soak"]).arg(&path).status();
     ensure!(status.context("cannot run mount")?.success(), "cannot mount a tmpfs on {}", path.display());
     Ok(())
 }

@@ -1,6 +1,6 @@
-//! Lanes: topics of one partition and one writer each, with the progress of their clients.
+//! Lanes: topics with one writer each, with the progress of their clients.
 
-use std::{cell::Cell, rc::Rc};
+use std::{cell::Cell, rc::Rc, time::UNIX_EPOCH};
 
 use ottla_client::{
     Record,
@@ -8,9 +8,10 @@ use ottla_client::{
     config::{Compression, GroupProtocol},
 };
 
-use crate::sequence;
+use crate::{ordered, queues, schemas, sequence};
 
-const RETENTION_BYTES: u64 = 4 << 20;
+/// The retention of each topic.
+pub const RETENTION_BYTES: u64 = 4 << 20;
 /// The number of different keys in a lane.
 const KEYS: u64 = 500;
 /// An upper limit for the bytes that a record adds to its value, if it is alone in its batch.
@@ -29,6 +30,18 @@ pub enum Kind {
     Group(GroupProtocol),
     /// Each transaction writes to all lanes of this kind.
     Transactional,
+    /// Several partitions with a view.
+    Ordered,
+    /// A share group with dead letters reads the lane.
+    Queue,
+    /// The broker passes each record on after up to two seconds.
+    Scheduled,
+    /// The broker checks each value against its schema.
+    Validated,
+    /// The writer uses HTTP, and searches for its records.
+    Http,
+    /// Writer and reader use MQTT with this QoS.
+    Mqtt(u8),
 }
 
 /// A topic with numbered records.
@@ -41,6 +54,8 @@ pub struct Lane {
     pub compression: Compression,
     /// The size of each value in bytes.
     pub size: usize,
+    /// The id of the schema of a validated lane.
+    pub schema: Cell<u32>,
     /// The number of records that the writer has begun to send.
     pub sent: Cell<u64>,
     /// The number of records that the broker has acknowledged, or committed in transactions.
@@ -53,8 +68,8 @@ impl Lane {
     /// The lanes of a run.
     pub fn all() -> Vec<Rc<Self>> {
         let lane = |topic, kind, compression, size| {
-            let (sent, acknowledged, read) = Default::default();
-            Rc::new(Self { topic, kind, compression, size, sent, acknowledged, read })
+            let (schema, sent, acknowledged, read) = Default::default();
+            Rc::new(Self { topic, kind, compression, size, schema, sent, acknowledged, read })
         };
         vec![
             lane("small", Kind::Stamped, Compression::None, 40),
@@ -66,28 +81,75 @@ impl Lane {
             lane("consumer", Kind::Group(GroupProtocol::Consumer), Compression::Lz4, 1000),
             lane("debits", Kind::Transactional, Compression::None, 500),
             lane("credits", Kind::Transactional, Compression::None, 500),
+            lane("ordered", Kind::Ordered, Compression::None, 2000),
+            lane("jobs", Kind::Queue, Compression::Lz4, 500),
+            lane("later", Kind::Scheduled, Compression::Snappy, 500),
+            lane("validated", Kind::Validated, Compression::Zstd, 1000),
+            lane("posted", Kind::Http, Compression::None, 300),
+            lane("qos1", Kind::Mqtt(1), Compression::None, 5000),
+            lane("qos2", Kind::Mqtt(2), Compression::None, 1000),
         ]
     }
 
-    /// The topic with its settings.
-    pub fn new_topic(&self) -> NewTopic {
-        let topic =
-            NewTopic::new(self.topic).partitions(1).setting("retention.bytes", RETENTION_BYTES.to_string());
+    /// The topics to create, in this order.
+    pub fn new_topics(&self) -> Vec<NewTopic> {
+        let topic = NewTopic::new(self.topic).partitions(self.partitions() as i32);
         match self.kind {
-            Kind::Stamped => topic.setting("message.timestamp.type", "LogAppendTime"),
-            Kind::Compacted => topic.setting("cleanup.policy", "compact"),
-            _ => topic,
+            Kind::Stamped => vec![topic.setting("message.timestamp.type", "LogAppendTime")],
+            Kind::Compacted => vec![topic.setting("cleanup.policy", "compact")],
+            Kind::Ordered => {
+                let bytes = RETENTION_BYTES / self.partitions();
+                vec![topic.setting("order.view", ordered::VIEW).setting("retention.bytes", bytes.to_string())]
+            }
+            Kind::Queue => {
+                let letters = NewTopic::new(queues::LETTERS).partitions(1);
+                vec![letters.setting("errors.deadletterqueue.group.enable", "true"), topic]
+            }
+            Kind::Scheduled => vec![
+                NewTopic::new(queues::TARGET).partitions(1),
+                topic.setting("schedule.target", queues::TARGET),
+            ],
+            Kind::Validated => {
+                let topic = topic.setting("confluent.value.schema.validation", "true");
+                vec![topic.setting("schema.validation.payload", "true")]
+            }
+            // The broker creates the topics of its routes.
+            Kind::Mqtt(_) => Vec::new(),
+            _ => vec![topic],
         }
+    }
+
+    /// The records go to this many partitions in turn.
+    pub fn partitions(&self) -> u64 {
+        if self.kind == Kind::Ordered { ordered::PARTITIONS } else { 1 }
     }
 
     /// The record with this number.
     pub fn record(&self, number: u64) -> Record {
-        Record::new(self.topic).key((number % KEYS).to_string()).value(sequence::value(number, self.size))
+        let record = Record::new(self.topic).key(key(number)).value(sequence::value(number, self.size));
+        match self.kind {
+            Kind::Ordered => record.partition((number % self.partitions()) as i32),
+            Kind::Scheduled => {
+                let due = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64 + number % 3 * 1000;
+                record.header("deliver-at", due.to_be_bytes().to_vec())
+            }
+            Kind::Validated => schemas::with_id(record, self.schema.get()),
+            _ => record,
+        }
+    }
+
+    /// Whether a retry of the writer can store a record twice.
+    pub fn has_repeats(&self) -> bool {
+        matches!(self.kind, Kind::Http | Kind::Mqtt(1))
     }
 
     /// The most records that a writer sends at once.
     pub fn burst_max(&self) -> u64 {
-        (self.retained_min() / 4).min(100)
+        match self.kind {
+            // These writers wait for each record.
+            Kind::Ordered | Kind::Mqtt(_) => 8,
+            _ => (self.retained_min() / 4).min(100),
+        }
     }
 
     /// Whether the writer must wait, so that retention cannot overtake the reader.
@@ -109,4 +171,9 @@ impl Lane {
     fn retained_min(&self) -> u64 {
         RETENTION_BYTES / 2 / (self.size as u64 + OVERHEAD_BYTES)
     }
+}
+
+/// The key of the record with this number.
+pub fn key(number: u64) -> String {
+    (number % KEYS).to_string()
 }

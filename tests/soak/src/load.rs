@@ -1,30 +1,42 @@
 //! The state that the clients of a run share, and the means to steer them.
 
-use std::{cell::Cell, net::SocketAddr, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    net::SocketAddr,
+    rc::Rc,
+    time::Duration,
+};
 
-use anyhow::{Result, ensure};
+use anyhow::{Error, Result, anyhow, ensure};
 use fastrand::Rng;
 use ottla_client::Kafka;
 use ottla_testing_internal::{PATIENCE, within};
 use tokio::{
     task::JoinSet,
-    time::{Instant, sleep},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
+    Options,
+    broker::Addresses,
     churn,
     lane::{Kind, Lane},
-    readers,
+    mqtt, queues, readers,
     report::Report,
-    writers,
+    schemas, search, writers,
 };
+
+/// A cluster also moves partitions without a fault: to balance them, or because a busy machine delays a broker. So an
+/// operation may fail this often in a row there, and in the long run once for this many successes.
+const CLUSTER_FAILURES_MAX: u32 = 20;
 
 /// The clients of a run.
 pub struct Load {
-    /// The broker's address for Kafka clients.
-    pub address: SocketAddr,
-    /// The broker's address for HTTP, if the run uses it.
-    pub http: Option<SocketAddr>,
+    /// The addresses of each broker.
+    pub brokers: Vec<Addresses>,
+    /// Whether the run sends HTTP requests.
+    pub uses_http: bool,
     /// The topics with numbered records.
     pub lanes: Vec<Rc<Lane>>,
     /// The output.
@@ -37,63 +49,128 @@ pub struct Load {
     pub has_extra_topic: Cell<bool>,
     /// The newest timestamp that the broker has given to a record, in milliseconds.
     pub broker_time: Cell<i64>,
-    /// When the broker recovered from the last fault. `None` during a fault.
+    /// When the broker recovered from the last fault. `None` during the start or a fault.
     pub healthy_since: Cell<Option<Instant>>,
+    /// The share of the full load.
+    percent: u32,
+    /// For each operation, the successes that must still make up for its failures without a fault.
+    owed_successes: RefCell<BTreeMap<&'static str, u32>>,
 }
 
 impl Load {
     /// A load without clients.
-    pub fn new(address: SocketAddr, http: Option<SocketAddr>) -> Rc<Self> {
+    pub fn new(options: &Options, brokers: Vec<Addresses>) -> Rc<Self> {
+        let mut lanes = Lane::all();
+        lanes.retain(|lane| !(options.no_http && matches!(lane.kind, Kind::Http | Kind::Validated)));
         Rc::new(Self {
-            address,
-            http,
-            lanes: Lane::all(),
+            brokers,
+            uses_http: !options.no_http,
+            lanes,
             report: Report::new(),
             interval: Cell::new(Duration::from_millis(100)),
             is_paused: Cell::new(false),
             has_extra_topic: Cell::new(false),
             broker_time: Cell::new(0),
-            healthy_since: Cell::new(Some(Instant::now())),
+            healthy_since: Cell::new(None),
+            percent: options.load,
+            owed_successes: RefCell::default(),
         })
     }
 
     /// Creates the topics and starts the clients. A task ends only if it finds a problem.
     pub async fn start(self: &Rc<Self>, random: &mut Rng) -> Result<JoinSet<Result<()>>> {
-        let topics = self.lanes.iter().map(|lane| lane.new_topic());
-        for (_, result) in self.client()?.admin().create_topics(topics).await? {
-            result?;
-        }
+        let admin = self.client()?.admin();
         let mut tasks = JoinSet::new();
         for lane in &self.lanes {
-            if lane.kind != Kind::Transactional {
-                tasks.spawn_local(writers::write(self.clone(), lane.clone(), random.fork()));
+            for topic in lane.new_topics() {
+                admin.create_topics([topic]).await?.into_iter().try_for_each(|(_, it)| it.map(drop))?;
             }
-            tasks.spawn_local(readers::read(self.clone(), lane.clone()));
+            if lane.kind == Kind::Queue {
+                admin
+                    .alter_configs([queues::group_settings(lane)])
+                    .await?
+                    .into_iter()
+                    .try_for_each(|(_, it)| it)?;
+            } else if lane.kind == Kind::Validated {
+                lane.schema.set(schemas::register(self, lane.topic, lane.size).await?);
+                tasks.spawn_local(schemas::churn(self.clone(), lane.clone(), random.fork()));
+            }
+            if !matches!(lane.kind, Kind::Mqtt(_)) {
+                tasks.spawn_local(readers::read(self.clone(), lane.clone()));
+            }
+            let (load, lane, random) = (self.clone(), lane.clone(), random.fork());
+            match lane.kind {
+                Kind::Transactional => continue,
+                Kind::Http => tasks.spawn_local(search::write(load, lane, random)),
+                Kind::Mqtt(qos) => tasks.spawn_local(mqtt::exchange(load, lane, qos, random)),
+                _ => tasks.spawn_local(writers::write(load, lane, random)),
+            };
         }
         tasks.spawn_local(writers::write_transactions(self.clone(), random.fork()));
         tasks.spawn_local(churn::topics(self.clone(), random.fork()));
         tasks.spawn_local(churn::connections(self.clone(), random.fork()));
-        if let Some(address) = self.http {
-            tasks.spawn_local(churn::http_requests(self.clone(), address));
+        if self.uses_http {
+            tasks.spawn_local(churn::http_requests(self.clone()));
         }
         Ok(tasks)
     }
 
     /// A client with its own connections.
     pub fn client(&self) -> Result<Kafka> {
-        Ok(Kafka::builder([self.address.to_string()]).client_id("soak").on_current_runtime().build()?)
+        let seeds = self.brokers.iter().map(|it| it.kafka.to_string());
+        Ok(Kafka::builder(seeds).client_id("soak").on_current_runtime().build()?)
     }
 
-    /// Runs an operation that may fail only if it overlaps with a fault. Counts its successes under `name`.
-    pub async fn attempt<T>(&self, name: &str, operation: impl Future<Output = Result<T>>) -> Option<T> {
+    pub fn is_cluster(&self) -> bool {
+        self.brokers.len() > 1
+    }
+
+    pub fn any_broker(&self) -> Addresses {
+        self.brokers[fastrand::usize(..self.brokers.len())]
+    }
+
+    pub fn any_http(&self) -> SocketAddr {
+        self.any_broker().http
+    }
+
+    /// Converts a pause under the full load to one under this load.
+    pub fn scaled(&self, pause: Duration) -> Duration {
+        pause * 100 / self.percent
+    }
+
+    /// Runs an operation that may fail only if it overlaps with a fault, and must never hang. Counts its successes under `name`.
+    pub async fn attempt<T>(
+        &self,
+        name: &'static str,
+        operation: impl Future<Output = Result<T>>,
+    ) -> Option<T> {
         let start = Instant::now();
-        match operation.await {
+        let Ok(result) = timeout(3 * PATIENCE, operation).await else {
+            self.report.check(Err(anyhow!("{name}: the operation hangs")));
+            return None;
+        };
+        self.judge(name, start, result).await
+    }
+
+    /// Repeats an [attempt](Self::attempt) until it succeeds.
+    pub async fn insist<T>(&self, name: &'static str, operation: impl AsyncFn() -> Result<T>) -> T {
+        loop {
+            if let Some(value) = self.attempt(name, operation()).await {
+                return value;
+            }
+        }
+    }
+
+    /// Judges the result of an attempt that began at `start`, and pauses after a failure.
+    pub async fn judge<T>(&self, name: &'static str, start: Instant, result: Result<T>) -> Option<T> {
+        match result {
             Ok(value) => {
                 self.report.count(name, 1);
+                self.owed_successes.borrow_mut().entry(name).and_modify(|it| *it = it.saturating_sub(1));
                 return Some(value);
             }
             Err(error) if self.healthy_since.get().is_some_and(|since| since < start) => {
-                self.report.check(Err(error.context(format!("{name}: failed without a fault"))));
+                self.note_failure(name, error.context(format!("{name}: failed without a fault")));
             }
             Err(_) => self.report.count("operations that failed during a fault", 1),
         }
@@ -102,9 +179,9 @@ impl Load {
     }
 
     /// Waits until every lane has carried a record that was sent after this call.
-    pub async fn await_progress(&self) -> Result<()> {
+    pub async fn await_progress(&self, except: Option<Kind>) -> Result<()> {
         let sent: Vec<u64> = self.lanes.iter().map(|lane| lane.sent.get()).collect();
-        for (lane, sent) in self.lanes.iter().zip(sent) {
+        for (lane, sent) in self.lanes.iter().zip(sent).filter(|(lane, _)| Some(lane.kind) != except) {
             ensure!(within(PATIENCE, async || lane.read.get() > sent).await, stuck(lane));
         }
         Ok(())
@@ -119,6 +196,18 @@ impl Load {
         }
         ensure!(within(PATIENCE, async || !self.has_extra_topic.get()).await, "a topic was not deleted");
         Ok(())
+    }
+
+    fn note_failure(&self, name: &'static str, error: Error) {
+        let mut owed = self.owed_successes.borrow_mut();
+        let owed = owed.entry(name).or_default();
+        *owed += CLUSTER_FAILURES_MAX;
+        if self.is_cluster() && *owed <= CLUSTER_FAILURES_MAX.pow(2) {
+            self.report.event(format!("tolerated: {error:#}"));
+            self.report.count("operations that failed without a fault", 1);
+        } else {
+            self.report.check(Err(error));
+        }
     }
 }
 

@@ -11,12 +11,12 @@ use crate::{
 
 /// A scrape while the load is drained.
 pub struct Scrape {
-    /// The body of `/metrics`.
+    /// The bodies of `/metrics` of all brokers.
     pub text: String,
     /// The acknowledged records of each lane.
     pub acknowledged: Vec<u64>,
-    /// The kernel's figures.
-    pub sample: Sample,
+    /// The kernel's figures for each broker.
+    pub samples: Vec<Sample>,
 }
 
 impl Scrape {
@@ -27,33 +27,47 @@ impl Scrape {
             let growth = self.value(series)? - earlier.value(series).unwrap_or(0.0);
             within(&format!("the growth of {series}"), growth, expected)
         };
-        let topics = lanes.len() as u64;
+        // A view, the dead letters, the schedule's target and the state of MQTT have one partition each.
+        let has_second_topic =
+            |kind| matches!(kind, Kind::Ordered | Kind::Queue | Kind::Scheduled | Kind::Mqtt(1));
+        let others = lanes.iter().filter(|lane| has_second_topic(lane.kind)).count() as u64;
+        let topics = others + lanes.len() as u64;
+        let partitions = others + lanes.iter().map(|lane| lane.partitions()).sum::<u64>();
         gauge("ottla_topics", topics..=topics)?;
-        gauge("ottla_partitions", topics..=topics)?;
+        gauge("ottla_partitions", partitions..=partitions)?;
+        for lane in lanes.iter().filter(|lane| matches!(lane.kind, Kind::Group(_) | Kind::Queue)) {
+            gauge(&format!(r#"ottla_group_lag_records{{group="{0}",topic="{0}"}}"#, lane.topic), 0..=0)?;
+        }
+        let [Sample { resident, descriptors, .. }] = self.samples[..] else {
+            // The counters of a cluster are not compared, because its partitions move.
+            return gauge("ottla_cluster_shards", 1024..=1024);
+        };
         gauge("ottla_disk_full", 0..=0)?;
         // Connections come and go between the scrape and the sample.
-        let Sample { resident, descriptors, .. } = self.sample;
         gauge("process_open_fds", descriptors.saturating_sub(10)..=descriptors + 10)?;
         gauge("process_resident_memory_bytes", resident * 4 / 5..=resident * 6 / 5)?;
         gauge(r#"ottla_connections{protocol="PLAINTEXT"}"#, topics..=descriptors)?;
         for (index, lane) in lanes.iter().enumerate() {
             let (topic, size) = (lane.topic, lane.size as u64);
             let least = self.acknowledged[index] - earlier.acknowledged[index];
-            // Aborted records count too.
-            let most = if lane.kind == Kind::Transactional { 2 * least + 1000 } else { least };
+            // Aborted and repeated records count too.
+            let most =
+                if lane.kind == Kind::Transactional || lane.has_repeats() { 2 * least + 1000 } else { least };
             counter(&format!(r#"ottla_topic_records_total{{topic="{topic}"}}"#), least..=most)?;
-            let bytes = least * size / 2..=most * (size + 100);
+            let overhead = if matches!(lane.kind, Kind::Mqtt(_)) { 200 } else { 100 };
+            let bytes = least * size / 2..=most * (size + overhead);
             counter(&format!(r#"ottla_topic_bytes_total{{topic="{topic}",direction="in"}}"#), bytes)?;
-            if matches!(lane.kind, Kind::Group(_)) {
-                gauge(&format!(r#"ottla_group_lag_records{{group="{topic}",topic="{topic}"}}"#), 0..=0)?;
-            }
         }
         Ok(())
     }
 
+    /// The sum over the brokers.
     fn value(&self, series: &str) -> Result<f64> {
-        let value = self.text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-        Ok(value.with_context(|| format!("{series} is missing"))?.parse()?)
+        let values = self
+            .text
+            .lines()
+            .filter_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse::<f64>().ok());
+        values.reduce(|sum, it| sum + it).with_context(|| format!("{series} is missing"))
     }
 }
 
@@ -85,7 +99,11 @@ mod tests {
 
     fn check(text: &str) -> Result<()> {
         let sample = Sample { resident: 1000, anonymous: 0, descriptors: 50 };
-        let scrape = |text: &str, count| Scrape { text: text.to_owned(), acknowledged: vec![count], sample };
+        let scrape = |text: &str, count| Scrape {
+            text: text.to_owned(),
+            acknowledged: vec![count],
+            samples: vec![sample],
+        };
         let mut lanes = Lane::all();
         lanes.retain(|lane| lane.topic == "classic");
         scrape(text, 110).check(&scrape(r#"ottla_topic_records_total{topic="classic"} 3"#, 100), &lanes)

@@ -14,16 +14,20 @@ use tokio::time::{Instant, timeout_at};
 use crate::{
     lane::{Kind, Lane},
     load::Load,
+    ordered, queues,
     sequence::{Sequence, number},
 };
 
 /// The time after which a new member replaces the member of a group.
-const MEMBER_LIFE: Duration = Duration::from_secs(20);
+pub const MEMBER_LIFE: Duration = Duration::from_secs(20);
 
 /// Reads and checks the records of a lane as they arrive.
 pub async fn read(load: Rc<Load>, lane: Rc<Lane>) -> Result<()> {
     let result = match lane.kind {
         Kind::Group(protocol) => follow_in_group(&load, &lane, protocol).await,
+        Kind::Ordered => ordered::follow(&load, &lane).await,
+        Kind::Queue => queues::follow_queue(&load, &lane).await,
+        Kind::Scheduled => queues::follow_schedule(&load, &lane).await,
         _ => follow(&load, &lane).await,
     };
     result.with_context(|| format!("reading topic {}", lane.topic))
@@ -31,8 +35,8 @@ pub async fn read(load: Rc<Load>, lane: Rc<Lane>) -> Result<()> {
 
 /// Reads all that the broker keeps of a lane. This finds records that a fault destroyed after their first read.
 pub async fn read_again(load: &Load, lane: &Lane) -> Result<()> {
-    let mut consumer = from_start(load, lane)?;
-    let mut sequence = Sequence::default();
+    let mut consumer = from_start(load, if lane.kind == Kind::Ordered { ordered::VIEW } else { lane.topic })?;
+    let mut sequence = Sequence { next: 0, allows_repeats: lane.has_repeats() };
     let end = lane.acknowledged.get();
     let mut count = 0;
     while sequence.next < end {
@@ -48,8 +52,8 @@ pub async fn read_again(load: &Load, lane: &Lane) -> Result<()> {
 }
 
 async fn follow(load: &Load, lane: &Lane) -> Result<()> {
-    let mut consumer = from_start(load, lane)?;
-    let mut sequence = Sequence::default();
+    let mut consumer = from_start(load, lane.topic)?;
+    let mut sequence = Sequence { next: 0, allows_repeats: lane.has_repeats() };
     loop {
         let record = consumer.recv().await?;
         let kept_from = if lane.kind == Kind::Compacted { lane.kept_from() } else { 0 };
@@ -82,9 +86,10 @@ async fn follow_in_group(load: &Load, lane: &Lane, protocol: GroupProtocol) -> R
     }
 }
 
-fn from_start(load: &Load, lane: &Lane) -> Result<Consumer> {
+/// A consumer of the committed records of a topic with one partition.
+pub fn from_start(load: &Load, topic: &str) -> Result<Consumer> {
     let builder = load.client()?.consumer().isolation_level(IsolationLevel::ReadCommitted);
     let mut consumer = builder.offset_reset(OffsetReset::Earliest).build()?;
-    consumer.assign([(lane.topic, 0, StartAt::Earliest)]);
+    consumer.assign([(topic, 0, StartAt::Earliest)]);
     Ok(consumer)
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::broker::BUDGET;
 
-/// The memory that docs/run/operating.md allows beside the budget.
+/// The anonymous memory that a broker may take beside its budget.
 const OVERHEAD_BYTES: u64 = 20 << 20;
 const GROWTH_BYTES_MAX: u64 = 4 << 20;
 /// The number of open segment files changes with the load.

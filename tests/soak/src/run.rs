@@ -1,10 +1,11 @@
 //! The steps of a run.
 
-use std::{rc::Rc, time::Duration};
+use std::{process, rc::Rc, time::Duration};
 
 use anyhow::{Context, Result, anyhow};
 use clap::ValueEnum;
 use fastrand::Rng;
+use ottla_testing_internal::PATIENCE;
 use tokio::{
     select,
     signal::unix::{SignalKind, signal},
@@ -13,104 +14,136 @@ use tokio::{
 
 use crate::{
     Options,
-    broker::Broker,
+    broker::{Addresses, Broker},
     faults::Fault,
     http,
     load::Load,
     metrics::Scrape,
     readers,
+    report::Report,
     resources::{Resources, Sample},
+    storage::Storage,
 };
 
 /// The number of lines of the broker's log that a failed run prints.
 const LOG_LINES: usize = 15;
+/// With longer pauses between bursts, a lane would seem to be stuck.
+const INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// Performs a run and prints its summary. Returns whether it has passed.
 pub async fn run(options: &Options) -> Result<bool> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let broker = Broker::new(options)?;
-    let load = Load::new(broker.address, broker.http);
+    let storage = Storage::new(options)?;
+    let brokers = Broker::all(options, &storage)?;
+    let load = Load::new(options, brokers.iter().map(|it| it.addresses).collect());
     let seed = options.seed.unwrap_or_else(|| fastrand::u64(..));
     let report = &load.report;
-    report.event(format!("seed {seed}, {} minutes, broker on {}", options.minutes, broker.address));
+    report.event(format!("seed {seed}, {} minutes, {} % of the full load", options.minutes, options.load));
 
-    let mut resources = Resources::default();
-    let mut run = Run { options, broker: &broker, load: &load, random: Rng::with_seed(seed) };
+    let mut resources = Vec::from_iter(brokers.iter().map(|_| Resources::default()));
+    let mut run =
+        Run { options, storage: &storage, brokers: &brokers, load: &load, random: Rng::with_seed(seed) };
     report.check(select! {
         result = run.perform() => result,
-        result = watch(&broker, &mut resources) => result,
+        result = watch(&brokers, &mut resources) => result,
         _ = interrupt.recv() => Err(anyhow!("interrupted")),
         _ = terminate.recv() => Err(anyhow!("terminated")),
     });
-    report.check(resources.check());
-    if let Some(line) = broker.log_lines()?.find(|line| line.contains("panicked")) {
-        report.check(Err(anyhow!("the broker logged: {line}")));
+    for (broker, resources) in brokers.iter().zip(resources) {
+        println!("\nbroker {}: {resources}", broker.id);
+        report.check(resources.check().with_context(|| format!("broker {}", broker.id)));
+        check_log(broker, report);
     }
-
-    let lines = broker.log_lines()?.count();
-    if !report.has_passed() {
-        println!("\nthe end of the broker's log:");
-        broker.log_lines()?.skip(lines.saturating_sub(LOG_LINES)).for_each(|line| println!("  {line}"));
-    }
-    report.count("lines in the broker's log", lines as u64);
-    let full = broker.log_lines()?.filter(|line| line.contains("the disk is full")).count();
-    report.count("lines in the broker's log about a full disk", full as u64);
     for lane in &load.lanes {
         report.count("records acknowledged", lane.acknowledged.get());
         report.count("records read", lane.read.get());
+        report.count(&format!("records read of topic {}", lane.topic), lane.read.get());
         report.count("bytes of values", lane.acknowledged.get() * lane.size as u64);
     }
-    println!("\n{resources}");
+    println!("this program: {}\n", Sample::take(process::id())?);
     report.print_summary();
     Ok(report.has_passed())
 }
 
-/// Measures the broker every second. Returns only if the broker ends by itself.
-async fn watch(broker: &Broker<'_>, resources: &mut Resources) -> Result<()> {
+fn check_log(broker: &Broker<'_>, report: &Report) {
+    if let Some(line) = broker.log_lines().find(|line| line.contains("panicked")) {
+        report.check(Err(anyhow!("broker {} logged: {line}", broker.id)));
+    }
+    let lines = broker.log_lines().count();
+    if !report.has_passed() {
+        println!("the end of its log:");
+        broker.log_lines().skip(lines.saturating_sub(LOG_LINES)).for_each(|line| println!("  {line}"));
+    }
+    report.count("lines in the logs", lines as u64);
+    let full = broker.log_lines().filter(|line| line.contains("the disk is full")).count();
+    report.count("lines in the logs about a full disk", full as u64);
+}
+
+/// Measures the brokers every second. Returns only if one ends by itself.
+async fn watch(brokers: &[Broker<'_>], resources: &mut [Resources]) -> Result<()> {
     loop {
         sleep(Duration::from_secs(1)).await;
-        if let Some(pid) = broker.pid()?
-            && let Ok(sample) = Sample::take(pid)
-        {
-            resources.add(pid, sample);
+        for (broker, resources) in brokers.iter().zip(&mut *resources) {
+            if let Some(pid) = broker.pid()?
+                && let Ok(sample) = Sample::take(pid)
+            {
+                resources.add(pid, sample);
+            }
         }
     }
 }
 
 struct Run<'a> {
     options: &'a Options,
-    broker: &'a Broker<'a>,
+    storage: &'a Storage,
+    brokers: &'a [Broker<'a>],
     load: &'a Rc<Load>,
     random: Rng,
 }
 
 impl Run<'_> {
     async fn perform(&mut self) -> Result<()> {
-        self.broker.start().await?;
+        for broker in self.brokers {
+            broker.start().await?;
+            let Addresses { kafka, http, mqtt } = broker.addresses;
+            self.load
+                .report
+                .event(format!("broker {}: Kafka on {kafka}, HTTP on {http}, MQTT on {mqtt}", broker.id));
+        }
         let mut clients = self.load.start(&mut self.random).await?;
         select! {
             result = self.phases() => result?,
             Some(result) = clients.join_next() => result??,
         }
         clients.shutdown().await;
-        self.broker.stop().await?;
-        self.broker.check_storage()
+        for broker in self.brokers {
+            broker.stop().await?;
+        }
+        self.storage.check(self.options)
     }
 
     async fn phases(&mut self) -> Result<()> {
+        self.load.await_progress(None).await?;
         let start = Instant::now();
+        self.load.healthy_since.set(Some(start));
         let mut faults = self.options.faults.clone();
         if faults.is_empty() {
-            faults.extend(Fault::value_variants());
+            faults.extend(Fault::value_variants().iter().filter(|it| it.applies(self.options)));
         }
-        self.cause_faults(&faults, start + self.length() / 3).await?;
+        self.cause_faults(&faults, faults.len(), start + self.length() / 3).await?;
         let earlier = self.drain_and_scrape().await?;
 
         self.load.report.event("no restarts from here on");
         self.load.is_paused.set(false);
         faults.retain(|fault| !fault.restarts());
-        self.cause_faults(&faults, start + self.length()).await?;
-        if let Some((scrape, earlier)) = self.drain_and_scrape().await?.zip(earlier) {
+        self.cause_faults(&faults, 1, start + self.length()).await?;
+        if let Some((mut scrape, earlier)) = self.drain_and_scrape().await?.zip(earlier) {
+            // The groups commit in the background, and the brokers cache their lag.
+            let end = Instant::now() + PATIENCE;
+            while scrape.check(&earlier, &self.load.lanes).is_err() && Instant::now() < end {
+                sleep(Duration::from_secs(2)).await;
+                scrape = self.scrape().await?;
+            }
             self.load.report.check(scrape.check(&earlier, &self.load.lanes));
             self.load.report.event("compared the metrics with the load");
         }
@@ -118,13 +151,16 @@ impl Run<'_> {
     }
 
     /// Alternates between calm and a fault. Every fault has its turn before one is repeated.
-    async fn cause_faults(&mut self, faults: &[Fault], end: Instant) -> Result<()> {
+    async fn cause_faults(&mut self, faults: &[Fault], turns_min: usize, end: Instant) -> Result<()> {
         let mut pending = Vec::new();
-        while Instant::now() < end {
-            // From 25 to 800 ms.
-            self.load.interval.set(Duration::from_millis(25 << self.random.u8(..6)));
+        for _ in (0..).take_while(|turn| *turn < turns_min || Instant::now() < end) {
+            // From 25 to 800 ms under the full load.
+            let interval = Duration::from_millis(25 << self.random.u8(..6));
+            self.load.interval.set(self.load.scaled(interval).min(INTERVAL_MAX));
             let calm = (self.length() / 60).min(Duration::from_secs(30));
             sleep(calm.mul_f64(0.5 + self.random.f64())).await;
+            // A restart must not rescue a lane that is stuck.
+            self.load.await_progress(None).await?;
             if pending.is_empty() {
                 pending.extend(faults);
                 self.random.shuffle(&mut pending);
@@ -132,19 +168,32 @@ impl Run<'_> {
             if let Some(fault) = pending.pop() {
                 self.survive(fault).await.with_context(|| format!("fault {fault:?}"))?;
             }
+            for broker in self.brokers {
+                self.load.report.event(format!("  broker {}: {}", broker.id, sample(broker)?));
+            }
+            if let Storage::Servers(servers) = self.storage {
+                self.load.report.event(format!("  {}", servers.check_size()?));
+            }
         }
         Ok(())
     }
 
     async fn survive(&mut self, fault: Fault) -> Result<()> {
-        let load = self.load;
-        load.report.event(format!("{fault:?}, with bursts every {:?}", load.interval.get()));
+        let (load, broker) = (self.load, &self.brokers[self.random.usize(..self.brokers.len())]);
+        let target = match fault {
+            Fault::PostgresRestart | Fault::BucketRestart => String::new(),
+            _ => format!(" for broker {}", broker.id),
+        };
+        load.report.event(format!("{fault:?}{target}, with bursts every {:.0?}", load.interval.get()));
         load.healthy_since.set(None);
-        fault.cause(self.broker, load, &mut self.random).await?;
+        fault.cause(broker, load, &mut self.random).await?;
         let end = Instant::now();
-        load.await_progress().await?;
-        load.report.event(format!("  recovered in {:.1?}; {}", end.elapsed(), self.sample()?));
-        self.read_again().await?;
+        load.await_progress(None).await?;
+        load.report.event(format!("  recovered in {:.1?}", end.elapsed()));
+        // This costs as much under a low load, so it must be rarer then.
+        if fault.restarts() || self.random.u32(..100) < self.options.load {
+            self.read_again().await?;
+        }
         load.healthy_since.set(Some(Instant::now()));
         load.report.count(&format!("faults: {fault:?}"), 1);
         Ok(())
@@ -160,23 +209,32 @@ impl Run<'_> {
 
     async fn drain_and_scrape(&self) -> Result<Option<Scrape>> {
         self.load.drain().await?;
-        let Some(address) = self.load.http else { return Ok(None) };
-        // The groups commit in the background, and the broker caches their lag.
-        sleep(Duration::from_secs(8)).await;
-        let text = http::get(address, "/metrics").await?;
+        if !self.load.uses_http {
+            return Ok(None);
+        }
+        let scrape = self.scrape().await?;
         // If memory grows, these lines show where.
-        for line in text.lines().filter(|line| line.starts_with("ottla_memory_bytes")) {
+        for line in scrape.text.lines().filter(|line| line.starts_with("ottla_memory_bytes")) {
             self.load.report.event(line);
         }
-        let acknowledged = self.load.lanes.iter().map(|lane| lane.acknowledged.get()).collect();
-        Ok(Some(Scrape { text, acknowledged, sample: self.sample()? }))
+        Ok(Some(scrape))
     }
 
-    fn sample(&self) -> Result<Sample> {
-        Sample::take(self.broker.pid()?.context("the broker is not running")?)
+    async fn scrape(&self) -> Result<Scrape> {
+        let (mut text, mut samples) = (String::new(), Vec::new());
+        for broker in self.brokers {
+            text += &http::get(broker.addresses.http, "/metrics").await?;
+            samples.push(sample(broker)?);
+        }
+        let acknowledged = self.load.lanes.iter().map(|lane| lane.acknowledged.get()).collect();
+        Ok(Scrape { text, acknowledged, samples })
     }
 
     fn length(&self) -> Duration {
         Duration::from_secs(60) * self.options.minutes
     }
+}
+
+fn sample(broker: &Broker<'_>) -> Result<Sample> {
+    Sample::take(broker.pid()?.context("the broker is not running")?)
 }

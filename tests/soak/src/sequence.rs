@@ -3,6 +3,8 @@
 //! A writer numbers its records from 0 without gaps, and uses the numbers of an aborted transaction again. So
 //! one counter finds lost, repeated, reordered and aborted records.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, ensure};
 
 /// The value with this number. Half of it is random, so that codecs shrink it to about half. `size` is at
@@ -27,11 +29,16 @@ pub fn number(read: Option<&[u8]>, size: usize) -> Result<u64> {
 pub struct Sequence {
     /// The number after the highest one that was read.
     pub next: u64,
+    /// Whether records may come again.
+    pub allows_repeats: bool,
 }
 
 impl Sequence {
     /// Checks the next record. The broker may have removed the records below `kept_from`.
     pub fn read(&mut self, number: u64, kept_from: u64) -> Result<()> {
+        if self.allows_repeats && number < self.next {
+            return Ok(());
+        }
         ensure!(number >= self.next, "record {number} came after record {}", self.next - 1);
         let required = self.next.max(kept_from);
         ensure!(number <= required, "records {required} to {} are missing", number - 1);
@@ -43,6 +50,24 @@ impl Sequence {
     pub fn read_in_group(&mut self, number: u64, committed: u64) -> Result<()> {
         ensure!(number >= committed, "record {number} came again after offset {committed} was committed");
         if number < self.next { Ok(()) } else { self.read(number, 0) }
+    }
+}
+
+/// The progress of a reader that gets records in any order. A lost record stops it, and then the writer too, so its memory is bounded.
+#[derive(Default)]
+pub struct Arrivals {
+    pub first_missing: u64,
+    later: BTreeSet<u64>,
+}
+
+impl Arrivals {
+    /// Notes a record, and returns whether it is new.
+    pub fn add(&mut self, number: u64) -> bool {
+        let is_new = number >= self.first_missing && self.later.insert(number);
+        while self.later.remove(&self.first_missing) {
+            self.first_missing += 1;
+        }
+        is_new
     }
 }
 
@@ -72,8 +97,22 @@ mod tests {
 
     #[test]
     fn a_group_repeats_only_uncommitted_records() {
-        let allowed = |number: &u64| Sequence { next: 5 }.read_in_group(*number, 3).is_ok();
+        let allowed =
+            |number: &u64| Sequence { next: 5, allows_repeats: false }.read_in_group(*number, 3).is_ok();
         assert_eq!((0..9).filter(allowed).collect::<Vec<_>>(), [3, 4, 5]);
+    }
+
+    #[test]
+    fn repeats_hide_no_loss() {
+        let mut sequence = Sequence { next: 0, allows_repeats: true };
+        assert_eq!([0, 1, 0, 2, 4].map(|it| sequence.read(it, 0).is_ok()), [true, true, true, true, false]);
+    }
+
+    #[test]
+    fn arrivals_stop_at_a_lost_record() {
+        let mut arrivals = Arrivals::default();
+        assert_eq!([1, 3, 3, 0, 1].map(|it| arrivals.add(it)), [true, true, false, true, false]);
+        assert_eq!((arrivals.first_missing, arrivals.later.len()), (2, 1));
     }
 
     #[test]

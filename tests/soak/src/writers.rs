@@ -18,15 +18,20 @@ pub async fn write(load: Rc<Load>, lane: Rc<Lane>, mut random: Rng) -> Result<()
     let producer =
         load.client()?.producer().compression(lane.compression).delivery_timeout(5 * PATIENCE).build()?;
     loop {
-        let mut deliveries = Vec::new();
-        for number in next_burst(&load, &[&lane], &mut random).await {
-            deliveries.push((number, producer.enqueue(lane.record(number)).await?));
-        }
-        for (number, delivery) in deliveries {
-            let record = || format!("record {number} of topic {}", lane.topic);
-            let offset = delivery.await.with_context(record)?.offset;
-            ensure!(offset.is_none_or(|it| it == number as i64), "{} got offset {offset:?}", record());
-            lane.acknowledged.set(number + 1);
+        let numbers = Vec::from_iter(next_burst(&load, &[&lane], &mut random).await);
+        // Records for different partitions keep their order only if each waits for the one before it.
+        for together in numbers.chunks(if lane.kind == Kind::Ordered { 1 } else { numbers.len() }) {
+            let mut deliveries = Vec::new();
+            for &number in together {
+                deliveries.push((number, producer.enqueue(lane.record(number)).await?));
+            }
+            for (number, delivery) in deliveries {
+                let record = || format!("record {number} of topic {}", lane.topic);
+                let offset = delivery.await.with_context(record)?.offset;
+                let expected = (number / lane.partitions()) as i64;
+                ensure!(offset.is_none_or(|it| it == expected), "{} got offset {offset:?}", record());
+                lane.acknowledged.set(number + 1);
+            }
         }
     }
 }
@@ -85,7 +90,7 @@ async fn transact(
 }
 
 /// Waits until the writer of these lanes may send. Returns the numbers, and marks them as sent.
-async fn next_burst(load: &Load, lanes: &[&Lane], random: &mut Rng) -> Range<u64> {
+pub async fn next_burst(load: &Load, lanes: &[&Lane], random: &mut Rng) -> Range<u64> {
     sleep(load.interval.get().mul_f64(2.0 * random.f64())).await;
     while load.is_paused.get() || lanes.iter().any(|lane| lane.is_reader_behind()) {
         sleep(load.interval.get()).await;

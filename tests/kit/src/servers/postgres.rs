@@ -15,7 +15,6 @@ use std::{
 use rustix::process::{Signal, geteuid};
 
 use super::server::{ServerProcess, on_path};
-use crate::Authority;
 use crate::eventually;
 
 /// Without `fsync`, the data still survives a kill, because the machine keeps running.
@@ -63,7 +62,8 @@ impl PostgresServer {
     }
 
     /// Starts an empty server that also offers TLS, with a certificate for `localhost`. A user `certified` must show a certificate.
-    pub fn start_with_tls(authority: &Authority) -> Self {
+    #[cfg(feature = "broker")]
+    pub fn start_with_tls(authority: &crate::Authority) -> Self {
         let server = Self::empty();
         server.write("data/server.pem", &authority.sign("postgres"));
         server.write("data/pg_hba.conf", &format!("hostssl all certified 127.0.0.1/32 cert{LOGINS}"));

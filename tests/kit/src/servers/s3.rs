@@ -4,7 +4,7 @@ use std::{
     fs,
     io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
     sync::atomic::{AtomicU32, Ordering},
     time::Duration,
@@ -37,7 +37,7 @@ impl S3Server {
             process: ServerProcess::new("s3", Signal::KILL),
             ports: [(); _].map(|()| free_address().port()),
         };
-        fs::create_dir_all(server.process.path().join("data").join(Self::BUCKET)).expect("a directory");
+        fs::create_dir_all(server.bucket_directory()).expect("a directory");
         server.start_again();
         server
     }
@@ -45,6 +45,11 @@ impl S3Server {
     /// Where it listens. A restart does not change that.
     pub fn address(&self) -> SocketAddr {
         self.process.address
+    }
+
+    /// Where MinIO keeps the objects of the bucket.
+    pub fn bucket_directory(&self) -> PathBuf {
+        self.process.path().join("data").join(Self::BUCKET)
     }
 
     /// A URL `s3://BUCKET/PREFIX` with a prefix that nobody has used.
