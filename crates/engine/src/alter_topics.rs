@@ -51,12 +51,8 @@ impl Broker {
         if self.is_protected(topic.id) {
             return Err(AlterError::Internal);
         }
-        let is_changed = self.extend_view_retention(topic, &given, topic.partitions.len()).await?
-            && self.replace_settings(topic, given).await?;
-        if is_changed {
-            self.follow_new_target(topic).await;
-        }
-        Ok(is_changed)
+        Ok(self.extend_view_retention(topic, &given, topic.partitions.len()).await?
+            && self.replace_settings(topic, given).await?)
     }
 
     /// Stores and applies new settings. Returns `false` if another broker has changed or deleted the topic in the meantime.

@@ -40,6 +40,8 @@ pub enum OperatorCall {
     Retained(String, Paging),
     /// Describes the MQTT routes of the broker that gets the call, whether or not it is the active one.
     MqttRoutes,
+    /// Tells how near the queues of the broker that gets the call are to their limits.
+    Queues,
 }
 
 /// Selects MQTT sessions. The default selects all.
@@ -95,7 +97,7 @@ impl OperatorCall {
     pub fn permission(&self) -> (Operation, ResourceKind, &'static str) {
         let on_cluster = |operation| (operation, ResourceKind::Cluster, CLUSTER);
         match self {
-            Self::Sessions(..) | Self::Session(..) => on_cluster(Operation::Describe),
+            Self::Sessions(..) | Self::Session(..) | Self::Queues => on_cluster(Operation::Describe),
             Self::DisconnectUser(_) | Self::Kick(_) | Self::DeleteSession(_) => on_cluster(Operation::Alter),
             Self::MqttRoutes => on_cluster(Operation::DescribeConfigs),
             Self::Retained(..) => (Operation::Read, ResourceKind::Topic, MQTT_STATE_TOPIC),
@@ -109,7 +111,9 @@ impl OperatorCall {
             Self::DisconnectUser(user) => Some(("disconnected a user", vec![user.clone()])),
             Self::Kick(name) => Some(("disconnected an MQTT client", parts(name))),
             Self::DeleteSession(name) => Some(("deleted an MQTT session", parts(name))),
-            Self::Sessions(..) | Self::Session(..) | Self::Retained(..) | Self::MqttRoutes => None,
+            Self::Sessions(..) | Self::Session(..) | Self::Retained(..) | Self::MqttRoutes | Self::Queues => {
+                None
+            }
         }
     }
 }
@@ -175,6 +179,9 @@ impl Broker {
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
         if let OperatorCall::DisconnectUser(user) = &call {
             return Ok(json!({ "connections": self.disconnect_users(std::slice::from_ref(user)) }));
+        }
+        if let OperatorCall::Queues = call {
+            return self.queue_health().await.map_err(|error| OperatorError::Unavailable(error.to_string()));
         }
         if let OperatorCall::MqttRoutes = call {
             return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);

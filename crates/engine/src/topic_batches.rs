@@ -168,7 +168,7 @@ impl Broker {
         if !deleted.is_empty() {
             self.publish(|topics| deleted.iter().for_each(|topic| topics.remove(topic.id)));
             self.delete_contents(&deleted).await;
-            self.delete_scheduled_records(&deleted).await;
+            self.cancel_scheduled_records(&deleted).await;
         }
         outcomes
     }

@@ -17,7 +17,8 @@ use ottla_engine::{
     queues::{Queue, QueueError},
 };
 use ottla_protocol::ErrorCode;
-use ottla_storage::{OffsetKey, Reservation};
+use ottla_records::Offset;
+use ottla_storage::{Log, OffsetKey, Reservation};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -64,11 +65,24 @@ struct Partitions {
 }
 
 struct Partition {
-    /// `None` until it was used without an error.
-    queue: Option<Arc<Queue>>,
+    link: Link,
     /// A forgotten partition stays while the session holds records in it.
     is_wanted: bool,
     _memory: Reservation,
+}
+
+enum Link {
+    /// The queue was not used yet, or only with an error.
+    Closed,
+    Open(Arc<Queue>),
+    /// The group has finished all records up to this end of the log, and the session has dropped the queue to save memory.
+    Resting(Offset),
+}
+
+impl Partition {
+    fn queue(&self) -> Option<&Arc<Queue>> {
+        if let Link::Open(queue) = &self.link { Some(queue) } else { None }
+    }
 }
 
 impl ShareSessions {
@@ -150,7 +164,7 @@ impl ShareSession {
             Some(partition) => partition.is_wanted = is_wanted,
             None if is_wanted => {
                 let _memory = self.broker.reserve_for_queues(PARTITION_BYTES)?;
-                all.insert(key, Partition { queue: None, is_wanted, _memory });
+                all.insert(key, Partition { link: Link::Closed, is_wanted, _memory });
             }
             None => {}
         }
@@ -162,7 +176,7 @@ impl ShareSession {
         let mut partitions = self.partitions.lock();
         partitions
             .all
-            .retain(|_, it| it.is_wanted || it.queue.as_ref().is_some_and(|it| it.is_held_by(self.holder)));
+            .retain(|_, it| it.is_wanted || it.queue().is_some_and(|it| it.is_held_by(self.holder)));
         let mut keys =
             Vec::from_iter(partitions.all.iter().filter(|(_, it)| it.is_wanted).map(|(key, _)| *key));
         let first = keys.partition_point(|key| Some(*key) <= partitions.last_served);
@@ -170,13 +184,37 @@ impl ShareSession {
         keys
     }
 
-    pub(crate) fn served(&self, key: OffsetKey) {
+    /// Drops the queues that may rest.
+    pub(crate) fn save_memory(&self) {
+        for partition in self.partitions.lock().all.values_mut() {
+            if let Some(end) = partition.queue().and_then(|it| it.may_rest(&self.broker)) {
+                partition.link = Link::Resting(end);
+            }
+        }
+    }
+
+    /// Whether the queue rests, and still has nothing to deliver.
+    pub(crate) fn is_resting(&self, key: OffsetKey, log: &Arc<dyn Log>) -> bool {
+        let partitions = self.partitions.lock();
+        let Some(Partition { link: Link::Resting(end), .. }) = partitions.all.get(&key) else { return false };
+        *end == log.bounds().high_watermark && self.broker.leads(log)
+    }
+
+    pub(crate) fn served(&self, key: OffsetKey, queue: &Arc<Queue>) {
         self.partitions.lock().last_served = Some(key);
+        // Another fetch of this session may have dropped the queue meanwhile.
+        self.keep(key, queue);
+    }
+
+    fn keep(&self, key: OffsetKey, queue: &Arc<Queue>) {
+        if let Some(partition) = self.partitions.lock().all.get_mut(&key) {
+            partition.link = Link::Open(queue.clone());
+        }
     }
 
     /// The queue of a partition that exists.
     pub(crate) async fn queue(&self, topic: &Topic, key: OffsetKey) -> Result<Arc<Queue>, QueueError> {
-        if let Some(queue) = self.partitions.lock().all.get(&key).and_then(|it| it.queue.clone()) {
+        if let Some(queue) = self.partitions.lock().all.get(&key).and_then(|it| it.queue().cloned()) {
             return Ok(queue);
         }
         let opened = self.broker.open_queue(&self.group, topic, key.partition.0, &self.waiter);
@@ -185,9 +223,7 @@ impl ShareSession {
         }
         let queue = opened?;
         queue.refresh(&self.broker).await?;
-        if let Some(partition) = self.partitions.lock().all.get_mut(&key) {
-            partition.queue = Some(queue.clone());
-        }
+        self.keep(key, &queue);
         Ok(queue)
     }
 }
@@ -196,7 +232,7 @@ impl Drop for ShareSession {
     fn drop(&mut self) {
         // A stop of the broker is no failure of the member. Locks are not stored, so the next start frees the records without counting.
         if !*self.stopping.borrow() {
-            let queues = self.partitions.get_mut().all.values().filter_map(|it| it.queue.as_ref());
+            let queues = self.partitions.get_mut().all.values().filter_map(Partition::queue);
             queues.for_each(|queue| queue.give_back(&self.broker, self.holder));
         }
     }

@@ -52,7 +52,7 @@ impl Server {
                     OperatorCall::Retained(filter, paging) => {
                         self.list_retained(filter, cursor(&paging)?, paging.limit).await
                     }
-                    OperatorCall::DisconnectUser(_) | OperatorCall::MqttRoutes => {
+                    OperatorCall::DisconnectUser(_) | OperatorCall::MqttRoutes | OperatorCall::Queues => {
                         Err(OperatorError::Invalid("this call is not for the MQTT server".into()))
                     }
                 }

@@ -51,12 +51,19 @@ pub struct LogSettings {
     pub retention_bytes: Option<u64>,
     /// `retention.ms`: segments whose newest record is older than this are deleted. `None` means no limit.
     pub retention_age: Option<Duration>,
-    /// Retention keeps the records from this offset on, because the broker has yet to pass them on. [`Log::release_before`] moves it.
+    /// Retention and compaction keep the records from this offset on, because the broker has yet to pass them on. [`Log::release_before`] moves it.
     pub kept_from: Option<Offset>,
     /// Whether old records may be deleted to keep the disk from filling up: `cleanup.policy` has `delete`.
     pub is_expendable: bool,
     /// Set if `cleanup.policy` has `compact`.
     pub compaction: Option<Compaction>,
+}
+
+impl LogSettings {
+    /// The offset before which compaction may remove records.
+    pub fn cleanable_end(&self, last_stable: Offset) -> Offset {
+        self.kept_from.map_or(last_stable, |kept| kept.min(last_stable))
+    }
 }
 
 impl Default for LogSettings {

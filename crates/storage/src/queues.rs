@@ -32,14 +32,24 @@ pub struct ShareRow {
     pub state: Bytes,
 }
 
-/// The records that wait for one partition. The topic need not exist.
+/// The records that one source has for one partition. The topic need not exist.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Lane {
+    /// Empty if the records are cancelled.
     pub topic: Arc<str>,
     /// It counts modulo the topic's number of partitions. It is -1 for scheduled records whose topic did not exist yet.
     pub partition: i32,
     /// Otherwise they are scheduled records.
     pub has_dead_letters: bool,
+    /// The share group, or the topic with the schedule. It need not exist any more.
+    pub source: Arc<str>,
+}
+
+impl Lane {
+    /// Whether its records only await their deletion.
+    pub fn is_cancelled(&self) -> bool {
+        self.topic.is_empty()
+    }
 }
 
 /// A lane that has records.
@@ -81,8 +91,12 @@ pub enum QueueChange {
     /// Sets [`ShareRow::log`] in all rows of a partition.
     NoteLog(OffsetKey, (Offset, Offset)),
     Add(Lane, Vec<Forward>),
-    /// Deletes the records with these numbers, if they are there.
+    /// Deletes the records with these numbers, if they are in this lane.
     Remove(Lane, Vec<i64>),
+    /// Like `Remove`, but the store refuses all changes of the call if one of the records is gone. It must be the call's first change.
+    Take(Lane, Vec<i64>),
+    /// Gives all records of the first lane to the second, which must be empty. The time does not depend on their number.
+    Rename(Lane, Lane),
 }
 
 /// The store of queues. Every change is durable when its call returns. Changes and claims take effect in the order of the calls, also

@@ -13,6 +13,7 @@ const RULES: Rules = Rules {
     lock: seconds(30),
     deliveries_max: 5,
     unfinished_max: 100,
+    overtaken_max: 1000,
     backoff: Duration::ZERO,
     backoff_max: seconds(3),
     has_dead_letters: true,
@@ -25,7 +26,7 @@ const fn seconds(count: u64) -> Duration {
 }
 
 fn window() -> Window {
-    Window::new(0, Vec::new()).unwrap()
+    Window::new(0, 0, Vec::new()).unwrap()
 }
 
 /// Fetches from a log of batches with ten records each.
@@ -117,6 +118,32 @@ fn the_back_off_doubles_up_to_its_limit() {
     assert_eq!(waits, [1, 2, 3].map(seconds).map(State::Waiting));
 }
 
+#[test]
+fn waiting_records_stall_a_window_only_if_most_fail_or_at_the_limit() {
+    let rules = Rules { backoff: seconds(1), ..RULES };
+    let delivered = |fails: fn(i64) -> bool| {
+        let mut window = window();
+        while let Some(next) = window.next_available(&rules) {
+            let mut taking =
+                Taking { holder: ONE, wanted: 9, is_exact: false, has_records: false, acquired: Vec::new() };
+            assert!(window.acquire(next..next + 9, &mut taking, &rules, Duration::ZERO));
+            // The marker of a transaction is no success.
+            assert!(window.skip(next + 9..next + 10));
+            let outcome = |offset| if fails(offset) { Outcome::Release } else { Outcome::Accept };
+            let all = Vec::from_iter(
+                (next..next + 9).map(|it| Acknowledgement { offsets: it..it + 1, outcome: outcome(it) }),
+            );
+            window.acknowledge(ONE, &all, &rules, Duration::ZERO).unwrap();
+        }
+        assert!(window.is_stalled(&rules));
+        window.end()
+    };
+    assert_eq!(delivered(|it| it % 10 < 2), 5500);
+    assert_eq!(delivered(|_| true), 120);
+    assert_eq!(delivered(|it| it % 10 < 2 || it >= 2000), 2120);
+    assert_eq!(delivered(|it| it % 10 != 8), 170);
+}
+
 proptest! {
     /// The model has one entry for each record that a member holds, and one for each finished record.
     #[test]
@@ -138,6 +165,8 @@ proptest! {
                 prop_assert_eq!(answer(&mut window, holder, &all), Ok(()));
                 finished.extend(own.iter().map(|it| it.0).filter(|_| outcome == Outcome::Accept));
             }
+            let tidy = Window::new(window.start(), window.accepted_end(), window.runs().map(|it| it.1).collect());
+            prop_assert_eq!(tidy.as_ref(), Some(&window));
             prop_assert_eq!((window.held(), window.start() + window.finished()), (held.len() as i64, finished.len() as i64));
         }
     }

@@ -2,10 +2,16 @@
 //!
 //! The window reaches from the first unfinished record to the first one that nobody has fetched yet. It consists of runs of
 //! offsets with the same state. Unlike in Kafka, finished records take no room, so one slow record stalls nothing.
+//!
+//! A waiting record is *overtaken* once a member has accepted a later one. Then the members evidently work, so it takes no room
+//! either. In an outage nothing is overtaken, and the full window protects the deliveries of the backlog.
 
 use std::{ops::Range, time::Duration};
 
 use thiserror::Error;
+
+/// An empty window keeps the memory for this many runs.
+const SPARE_RUNS: usize = 4;
 
 /// The group's settings for its records.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -14,6 +20,8 @@ pub struct Rules {
     pub deliveries_max: u16,
     /// No new batch begins while this many records are unfinished.
     pub unfinished_max: i64,
+    /// Up to this many overtaken records do not count for that.
+    pub overtaken_max: i64,
     /// The wait after the first failed delivery. It doubles with each further one.
     pub backoff: Duration,
     pub backoff_max: Duration,
@@ -96,12 +104,16 @@ pub struct Window {
     runs: Vec<Run>,
     /// The number of offsets in runs that are not finished.
     unfinished: i64,
+    /// How many of them are overtaken, and how many wait at all.
+    overtaken: i64,
+    waiting: i64,
+    accepted_end: i64,
 }
 
 impl Window {
     /// `None` unless the runs ascend from the start.
-    pub fn new(start: i64, runs: Vec<Run>) -> Option<Self> {
-        let mut window = Self { start, runs, unfinished: 0 };
+    pub fn new(start: i64, accepted_end: i64, runs: Vec<Run>) -> Option<Self> {
+        let mut window = Self { start, runs, unfinished: 0, overtaken: 0, waiting: 0, accepted_end };
         (start >= 0 && window.runs().all(|(offsets, _)| !offsets.is_empty())).then_some(())?;
         window.tidy();
         Some(window)
@@ -114,6 +126,25 @@ impl Window {
 
     pub fn end(&self) -> i64 {
         self.runs.last().map_or(self.start, |it| it.end)
+    }
+
+    /// The offset behind the highest one that a member has accepted.
+    pub fn accepted_end(&self) -> i64 {
+        self.accepted_end
+    }
+
+    /// Whether it takes no new records, mostly because of those that wait.
+    pub fn is_stalled(&self, rules: &Rules) -> bool {
+        self.is_full(rules) && self.waiting - self.uncounted(rules) >= rules.unfinished_max / 2
+    }
+
+    fn is_full(&self, rules: &Rules) -> bool {
+        self.unfinished - self.uncounted(rules) >= rules.unfinished_max
+    }
+
+    /// Each needs a finished record, so that a rare success does not hide an outage.
+    fn uncounted(&self, rules: &Rules) -> i64 {
+        self.overtaken.min(self.finished()).min(rules.overtaken_max)
     }
 
     /// The number of finished offsets behind the start.
@@ -143,7 +174,7 @@ impl Window {
     pub fn next_available(&self, rules: &Rules) -> Option<i64> {
         let again =
             self.runs().find(|(_, run)| run.state == State::Available).map(|(offsets, _)| offsets.start);
-        again.or((self.unfinished < rules.unfinished_max).then(|| self.end()))
+        again.or((!self.is_full(rules)).then(|| self.end()))
     }
 
     /// Acquires available records of one batch. Batches must follow each other, with [`skip`](Self::skip) for what lies between.
@@ -155,7 +186,7 @@ impl Window {
             let index = self.runs.partition_point(|run| run.end <= at);
             let Run { end, state, deliveries } = match self.runs.get(index) {
                 Some(run) => *run,
-                None if at > self.end() || self.unfinished >= rules.unfinished_max => break,
+                None if at > self.end() || self.is_full(rules) => break,
                 None => Run {
                     end: at.saturating_add(rules.unfinished_max),
                     state: State::Available,
@@ -178,6 +209,9 @@ impl Window {
                 }
                 let deliveries = deliveries.saturating_add(1);
                 self.set(at..end, |_| (State::Held(taking.holder, now + rules.lock), deliveries));
+                // A fetch may have thousands of batches, so it must not tidy the whole window for each.
+                self.join(at);
+                self.join(end);
                 self.unfinished += (end - known_end).max(0);
                 taking.add(at..end, deliveries);
                 has_taken = true;
@@ -186,32 +220,33 @@ impl Window {
             }
             at = end;
         }
-        if has_taken {
-            self.tidy();
-        }
         has_taken
     }
 
-    /// Finishes offsets whose dead letters are stored. Returns whether that has changed anything.
-    pub fn finish(&mut self, offsets: Range<i64>) -> bool {
-        self.finish_if(offsets, |_| true)
+    /// Finishes offsets whose dead letters are stored.
+    pub fn finish(&mut self, offsets: impl IntoIterator<Item = i64>) {
+        offsets.into_iter().for_each(|offset| self.set(offset..offset + 1, |_| (State::Finished, 0)));
+        self.tidy();
     }
 
-    /// The same for offsets that have no record for the group, unless a member holds them or they await a dead letter. They must
-    /// not begin behind the end.
+    /// Finishes offsets that have no record for the group, unless a member holds them or they await a dead letter. They must
+    /// not begin behind the end. Returns whether that has changed anything.
     pub fn skip(&mut self, offsets: Range<i64>) -> bool {
-        self.finish_if(offsets, |state| matches!(state, State::Available | State::Waiting(_)))
-    }
-
-    fn finish_if(&mut self, offsets: Range<i64>, is_meant: fn(State) -> bool) -> bool {
-        if offsets.is_empty() || offsets.start > self.end() {
+        let first = self.runs.get(self.runs.partition_point(|run| run.end <= offsets.start));
+        let is_finished = first.is_some_and(|run| run.state == State::Finished && run.end >= offsets.end);
+        if offsets.is_empty() || offsets.start > self.end() || is_finished {
             return false;
         }
-        let before = (self.start, self.finished());
-        self.set(offsets, |run| {
-            (if is_meant(run.state) { State::Finished } else { run.state }, run.deliveries)
+        let (before, is_new) = ((self.start, self.finished()), first.is_none() && !self.runs.is_empty());
+        self.set(offsets.clone(), |run| match run.state {
+            State::Available | State::Waiting(_) => (State::Finished, 0),
+            state => (state, run.deliveries),
         });
-        self.tidy();
+        if is_new {
+            self.join(offsets.start)
+        } else {
+            self.tidy()
+        }
         before != (self.start, self.finished())
     }
 
@@ -233,6 +268,9 @@ impl Window {
             }
         }
         for Acknowledgement { offsets, outcome } in acknowledgements {
+            if *outcome == Outcome::Accept {
+                self.accepted_end = self.accepted_end.max(offsets.end);
+            }
             self.set(offsets.clone(), |run| match outcome {
                 Outcome::Gap | Outcome::Accept => (State::Finished, 0),
                 Outcome::Release => (rules.after_failure(run.deliveries, now), run.deliveries),
@@ -252,14 +290,18 @@ impl Window {
         })
     }
 
-    /// Ends the locks and the waits that are due. Returns whether there were any.
+    /// Ends the locks and the waits that are due. Returns whether there were such locks: a stored wait ends by itself.
     pub fn tick(&mut self, rules: &Rules, now: Duration) -> bool {
-        self.change(|run| match run.state {
-            State::Held(_, until) if until <= now => {
-                Some((rules.after_failure(run.deliveries, now), run.deliveries))
-            }
-            State::Waiting(until) if until <= now => Some((State::Available, run.deliveries)),
-            _ => None,
+        self.change(|run| {
+            let State::Waiting(until) = run.state else { return None };
+            // The rules may have become shorter.
+            let due = until.min(now + rules.wait_after(run.deliveries));
+            let state = if due <= now { State::Available } else { State::Waiting(due) };
+            (state != run.state).then_some((state, run.deliveries))
+        });
+        self.change(|run| {
+            let has_expired = matches!(run.state, State::Held(_, until) if until <= now);
+            has_expired.then(|| (rules.after_failure(run.deliveries, now), run.deliveries))
         })
     }
 
@@ -276,10 +318,10 @@ impl Window {
         is_changed
     }
 
-    /// Changes some offsets, and extends the window to them. [`tidy`](Self::tidy) must follow.
+    /// Changes some offsets, and extends the window to them. The caller must join equal neighbours, and correct the counts.
     fn set(&mut self, offsets: Range<i64>, next: impl Fn(&Run) -> (State, u16)) {
         if offsets.end > self.end() {
-            self.runs.push(Run { end: offsets.end, state: State::Available, deliveries: 0 });
+            self.insert(self.runs.len(), Run { end: offsets.end, state: State::Available, deliveries: 0 });
         }
         let (first, end) = (self.split(offsets.start), self.split(offsets.end));
         for run in &mut self.runs[first..end] {
@@ -292,27 +334,54 @@ impl Window {
         let index = self.runs.partition_point(|run| run.end < offset);
         match self.runs.get(index).copied() {
             _ if offset <= self.start => return 0,
-            Some(run) if run.end > offset => self.runs.insert(index, Run { end: offset, ..run }),
+            Some(run) if run.end > offset => self.insert(index, Run { end: offset, ..run }),
             _ => {}
         }
         index + 1
     }
 
+    /// The memory grows in small steps, because all windows share a limit.
+    fn insert(&mut self, index: usize, run: Run) {
+        if self.runs.len() == self.runs.capacity() {
+            self.runs.reserve_exact(self.runs.len() / 8 + SPARE_RUNS);
+        }
+        self.runs.insert(index, run);
+    }
+
+    /// Joins the two runs that meet at an offset, if they are alike.
+    fn join(&mut self, offset: i64) {
+        let index = self.runs.partition_point(|run| run.end < offset);
+        if matches!(&self.runs[index..], [one, next, ..] if one.is_like(next)) {
+            self.runs.remove(index);
+        }
+    }
+
     fn tidy(&mut self) {
         self.runs.dedup_by(|next, kept| {
-            let is_same = next.state == kept.state
-                && (next.state == State::Finished || next.deliveries == kept.deliveries);
+            let is_same = next.is_like(kept);
             kept.end = if is_same { next.end } else { kept.end };
             is_same
         });
         if self.runs.first().is_some_and(|it| it.state == State::Finished) {
             self.start = self.runs.remove(0).end;
         }
-        if self.runs.capacity() > 4 * self.runs.len().max(8) {
-            self.runs.shrink_to(2 * self.runs.len());
+        self.runs.shrink_to(self.runs.len() + self.runs.len() / 4 + SPARE_RUNS);
+        let (mut unfinished, mut waiting, mut overtaken) = (0, 0, 0);
+        for (offsets, run) in self.runs().filter(|it| it.1.state != State::Finished) {
+            let count = offsets.end - offsets.start;
+            unfinished += count;
+            if let State::Waiting(_) = run.state {
+                waiting += count;
+                overtaken += if offsets.end < self.accepted_end { count } else { 0 };
+            }
         }
-        self.unfinished =
-            self.runs().filter(|it| it.1.state != State::Finished).map(|(it, _)| it.end - it.start).sum();
+        (self.unfinished, self.waiting, self.overtaken) = (unfinished, waiting, overtaken);
+    }
+}
+
+impl Run {
+    fn is_like(&self, other: &Self) -> bool {
+        self.state == other.state && (self.state == State::Finished || self.deliveries == other.deliveries)
     }
 }
 
@@ -330,10 +399,12 @@ impl Taking {
 }
 
 impl Rules {
+    fn wait_after(&self, deliveries: u16) -> Duration {
+        self.backoff.saturating_mul(1 << deliveries.saturating_sub(1).min(30)).min(self.backoff_max)
+    }
+
     fn after_failure(&self, deliveries: u16, now: Duration) -> State {
-        let wait =
-            self.backoff.saturating_mul(1 << deliveries.saturating_sub(1).min(30)).min(self.backoff_max);
-        match wait {
+        match self.wait_after(deliveries) {
             _ if deliveries >= self.deliveries_max => self.given_up(Cause::Exhausted),
             Duration::ZERO => State::Available,
             wait => State::Waiting(now + wait),

@@ -4,16 +4,17 @@
 use std::{
     error::Error,
     fmt::Display,
+    mem,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
-use ottla_records::{BatchBuilder, ProduceLimits, RecordBatch};
+use ottla_records::{BatchBuilder, ProduceLimits, RecordBatch, TimestampMs};
 use ottla_storage::{Forward, Lane, LaneSummary, QueueChange, StateStoreError, Ticket};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
-use super::{copies, rows, targets::UNDECIDED};
+use super::{copies, rows};
 use crate::{Broker, BrokerHandle, Topic, TopicRequest, settings::DEAD_LETTERS_ENABLE};
 
 /// About the most bytes of all lanes that are appended together, and then deleted in one commit.
@@ -24,6 +25,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest sleep while records wait, because the clock may be set. It is also the wait after a failure.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
+/// The wait of a record that is too large for the memory budget.
+const POSTPONEMENT_MS: i64 = 60_000;
 const FORWARDING: &str = "forwarding dead letters or scheduled records";
 
 /// Why the records of a lane stay there.
@@ -49,16 +52,22 @@ pub struct LaneStatus {
 }
 
 enum NextStep {
+    /// Moves the records to the lanes of this topic.
+    Move(Arc<str>),
+    Delete,
     Wait(Duration),
     Append(Arc<Topic>, i32),
 }
 
+/// A batch, with the numbers that its records have in their lane.
+type Joined = (bytes::Bytes, Vec<i64>);
+
 /// Due records of a lane whose appends have begun.
 struct Appending<'a> {
     lane: &'a Lane,
-    numbers: Vec<i64>,
     bytes: usize,
-    tickets: Vec<Ticket>,
+    /// Each with the numbers of its records.
+    tickets: Vec<(Ticket, Vec<i64>)>,
 }
 
 impl Broker {
@@ -66,13 +75,24 @@ impl Broker {
     pub async fn lanes(&self) -> Result<Vec<LaneStatus>, StateStoreError> {
         let status =
             |summary: LaneSummary| LaneStatus { obstacle: self.target_of(&summary.lane).err(), summary };
-        Ok(self.storage().groups().lanes().await?.into_iter().map(status).collect())
+        let lanes = self.storage().groups().lanes().await?;
+        Ok(lanes.into_iter().filter(|it| !it.lane.is_cancelled()).map(status).collect())
     }
 
     /// Waits until no appended record is still in its lane, and appends no more. So a clean stop repeats no record.
     pub async fn stop_forwarding(&self) {
         let _turn = timeout(STOP_PATIENCE, self.queues.forwarding.acquire()).await;
         self.queues.forwarding.close();
+    }
+
+    /// Reads all lanes, and notes whether they are full.
+    pub(super) async fn measure_lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
+        let lanes = self.storage().groups().lanes().await?;
+        let bytes: u64 = lanes.iter().map(|it| it.disk_bytes()).sum();
+        self.queues
+            .are_lanes_full
+            .store(bytes >= self.settings().queues.waiting_bytes_max, Ordering::Relaxed);
+        Ok(lanes)
     }
 
     pub(super) fn target_of(&self, lane: &Lane) -> Result<(Arc<Topic>, i32), Obstacle> {
@@ -125,24 +145,23 @@ impl BrokerHandle {
     /// Serves each lane once. Returns how long it can wait then, or `None` if no record waits.
     async fn forward_due(&self) -> Result<Option<Duration>, StateStoreError> {
         let broker = &self.broker;
-        let lanes = broker.storage().groups().lanes().await?;
-        let bytes: u64 = lanes.iter().map(|it| it.disk_bytes()).sum();
-        broker
-            .queues
-            .are_lanes_full
-            .store(bytes >= broker.settings().queues.waiting_bytes_max, Ordering::Relaxed);
-        let (mut wait, mut due) = (SLEEP_MAX, Vec::new());
+        let lanes = broker.measure_lanes().await?;
+        let (mut wait, mut due, mut wrong) = (SLEEP_MAX, Vec::new(), Vec::new());
         for summary in &lanes {
             match self.next_step(summary).await {
+                Ok(NextStep::Move(topic)) => wrong.push((summary, Some(topic))),
+                Ok(NextStep::Delete) => wrong.push((summary, None)),
                 Ok(NextStep::Wait(time)) => wait = wait.min(time),
                 Ok(NextStep::Append(topic, partition)) => due.push((&summary.lane, topic, partition)),
                 Err(error) => self.report(&summary.lane, &error),
             }
         }
-        // New records must not overtake earlier ones that have no partition yet.
+        // New records must not overtake earlier ones that have yet to move.
         let now = broker.clock().wall();
-        for earlier in lanes.iter().filter(|it| it.lane.partition == UNDECIDED && it.first_due <= now) {
-            due.retain(|(lane, ..)| lane.topic != earlier.lane.topic);
+        for (earlier, topic) in wrong.iter().filter(|it| it.0.first_due <= now) {
+            due.retain(|(lane, ..)| {
+                lane.source != earlier.lane.source || Some(&lane.topic) != topic.as_ref()
+            });
         }
         // Each lane gets an equal part of a round, so that a backlog in some does not delay the others.
         let bytes_each = (ROUND_BYTES / due.len().max(1)).min(copies::STEP_BYTES);
@@ -164,19 +183,31 @@ impl BrokerHandle {
                 wait = Duration::ZERO;
             }
         }
+        // A round has one step of a move, so that a large lane delays neither due records nor small lanes.
+        wrong.sort_by_key(|it| it.0.records);
+        for lane in wrong.iter().map(|it| &it.0.lane).filter(|it| broker.coordinates(&it.topic)) {
+            let Ok(_turn) = broker.queues.forwarding.acquire().await else { return Ok(None) };
+            match broker.move_some(lane).await {
+                Ok(()) => return Ok(Some(Duration::ZERO)),
+                Err(error) => self.report(lane, &error),
+            }
+        }
         Ok((!lanes.is_empty()).then_some(wait))
     }
 
-    /// It also creates a missing topic for dead letters if the settings allow that, and chooses the partitions for a new target.
+    /// It also creates a missing topic for dead letters if the settings allow that.
     async fn next_step(&self, summary: &LaneSummary) -> Result<NextStep, Box<dyn Error + Send + Sync>> {
         let (broker, lane) = (&self.broker, &summary.lane);
+        if lane.is_cancelled() {
+            return Ok(NextStep::Delete);
+        } else if let Some(topic) = broker.moves_to(lane) {
+            return Ok(NextStep::Move(topic));
+        }
         let may_create = lane.has_dead_letters && broker.settings().queues.creates_dead_letter_topics;
         match broker.target_of(lane) {
+            // Its topic has just appeared.
+            Ok(_) if lane.partition < 0 => Ok(NextStep::Wait(Duration::ZERO)),
             Ok((topic, partition)) if broker.leads(&topic.partitions[partition as usize]) => {
-                if lane.partition == UNDECIDED {
-                    broker.move_some(lane, Some(&lane.topic)).await?;
-                    return Ok(NextStep::Wait(Duration::ZERO));
-                }
                 let wait = rows::until(summary.first_due, &**broker.clock());
                 Ok(if wait.is_zero() { NextStep::Append(topic, partition) } else { NextStep::Wait(wait) })
             }
@@ -201,25 +232,56 @@ impl BrokerHandle {
         bytes: usize,
     ) -> Result<Appending<'a>, Box<dyn Error>> {
         let due = self.broker.storage().groups().forwards(lane, self.broker.clock().wall(), bytes).await?;
-        let (numbers, forwards): (Vec<_>, Vec<_>) = due.into_iter().unzip();
+        let bytes_max = topic.given.batch_bytes_max(&self.broker.settings()) as usize;
+        let (due, too_large): (Vec<_>, Vec<_>) =
+            due.into_iter().partition(|it| it.1.batch.len() <= bytes_max);
+        for (number, forward) in too_large {
+            self.postpone(lane, number, forward).await?;
+        }
         let mut tickets = Vec::new();
-        for batch in self.batches(topic, &forwards)? {
+        for (batch, numbers) in self.batches(topic, &due)? {
             self.ready(batch.len()).await;
             // The source has accepted the records, and refusing one now would block its lane for ever.
-            tickets.push(self.append_validated(topic, partition, &batch, &ProduceLimits::default(), None)?);
+            tickets.push((
+                self.append_validated(topic, partition, &batch, &ProduceLimits::default(), None)?,
+                numbers,
+            ));
         }
-        Ok(Appending { lane, numbers, bytes: forwards.iter().map(|it| it.batch.len()).sum(), tickets })
+        Ok(Appending { lane, bytes: due.iter().map(|it| it.1.batch.len()).sum(), tickets })
     }
 
-    /// Deletes the records of the lanes whose appends succeed. Returns whether there was such a lane.
+    /// Lets the other records pass one that is too large.
+    async fn postpone(
+        &self,
+        lane: &Lane,
+        number: i64,
+        Forward { batch, .. }: Forward,
+    ) -> Result<(), StateStoreError> {
+        let why =
+            format!("one of {} bytes needs a larger memory.budget or socket.request.max.bytes", batch.len());
+        self.report(lane, &why);
+        let due = TimestampMs(self.broker.clock().wall().0.saturating_add(POSTPONEMENT_MS));
+        let changes = vec![
+            QueueChange::Take(lane.clone(), vec![number]),
+            QueueChange::Add(lane.clone(), vec![Forward { due, batch }]),
+        ];
+        self.broker.storage().groups().change_queues(changes).await?;
+        self.broker.queues.lanes_changed.notify_one();
+        Ok(())
+    }
+
+    /// Deletes the records whose appends succeed. Returns whether there were any.
     async fn remove_appended(&self, round: Vec<Appending<'_>>) -> Result<bool, StateStoreError> {
         let mut removals = Vec::new();
-        for Appending { lane, numbers, tickets, .. } in round {
-            match futures_util::future::try_join_all(tickets).await {
-                Ok(_) if numbers.is_empty() => {}
-                Ok(_) => removals.push(QueueChange::Remove(lane.clone(), numbers)),
-                Err(error) => self.report(lane, &error),
+        for Appending { lane, tickets, .. } in round {
+            let mut appended = Vec::new();
+            for (ticket, numbers) in tickets {
+                match ticket.await {
+                    Ok(_) => appended.extend(numbers),
+                    Err(error) => self.report(lane, &error),
+                }
             }
+            removals.extend((!appended.is_empty()).then(|| QueueChange::Remove(lane.clone(), appended)));
         }
         if removals.is_empty() {
             return Ok(false);
@@ -234,20 +296,23 @@ impl BrokerHandle {
     }
 
     /// Joins records into batches of the topic's size. They get the present time, so that its retention counts from now.
-    fn batches(&self, topic: &Topic, forwards: &[Forward]) -> Result<Vec<bytes::Bytes>, Box<dyn Error>> {
+    fn batches(&self, topic: &Topic, forwards: &[(i64, Forward)]) -> Result<Vec<Joined>, Box<dyn Error>> {
         let (now, mut batches, mut batch) = (self.broker.clock().wall(), Vec::new(), BatchBuilder::new());
-        for forward in forwards {
+        let mut numbers = Vec::new();
+        for (number, forward) in forwards {
             if batch.record_count() > 0
                 && batch.size() + forward.batch.len() > topic.settings.max_message_bytes as usize
             {
-                batches.push(std::mem::replace(&mut batch, BatchBuilder::new()).build()?);
+                batches
+                    .push((mem::replace(&mut batch, BatchBuilder::new()).build()?, mem::take(&mut numbers)));
             }
+            numbers.push(*number);
             for record in RecordBatch::parse(forward.batch.clone())?.records()? {
                 copies::renewed(&record?, now, |record| batch.push(record))?;
             }
         }
         if batch.record_count() > 0 {
-            batches.push(batch.build()?);
+            batches.push((batch.build()?, numbers));
         }
         Ok(batches)
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use ottla_coordinator::share::{Cause, State};
 use ottla_records::{NewHeader, NewRecord, Record};
 use ottla_storage::{FORWARDS_MAX, Forward, Lane, QueueChange, ReadError};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::{Queue, QueueError, copies};
 use crate::{Broker, read::Isolation};
@@ -21,7 +21,7 @@ type Dead = BTreeMap<i64, (Cause, u16)>;
 impl Broker {
     /// Never returns.
     pub(super) async fn write_letters(&self) {
-        let mut paused = BTreeMap::new();
+        let (mut paused, mut next_disk_check) = (BTreeMap::new(), Duration::ZERO);
         loop {
             let has_dead_records = self.queues.has_dead_records.notified();
             if paused.is_empty() {
@@ -30,7 +30,16 @@ impl Broker {
                 let _ = timeout(PAUSE, has_dead_records).await;
             }
             paused.retain(|_, until| *until > self.clock().monotonic());
-            for queue in self.queues.all().iter().filter(|it| it.has_work()) {
+            let mut queues = self.queues.all();
+            queues.retain(|it| it.has_work());
+            // A full disk refuses letters, and each refusal would end all locks of the queue. The metrics are too costly for each letter.
+            if !queues.is_empty() && self.clock().monotonic() >= next_disk_check {
+                while self.storage().metrics().is_disk_full {
+                    sleep(PAUSE).await;
+                }
+                next_disk_check = self.clock().monotonic() + PAUSE;
+            }
+            for queue in queues {
                 if !paused.contains_key(&queue.key)
                     && let Err(error) = queue.write_letters(self).await
                 {
@@ -65,7 +74,12 @@ impl Queue {
         let mut add = None;
         // The group may have lost its topic since the records died.
         if let Some(topic) = topic {
-            let lane = Lane { topic, partition: self.key.partition.partition.0, has_dead_letters: true };
+            let lane = Lane {
+                topic,
+                partition: self.key.partition.partition.0,
+                has_dead_letters: true,
+                source: self.key.group.clone(),
+            };
             // Letters leave their lane at once if their topic takes them, so only the others need room.
             if broker.queues.are_lanes_full() && broker.target_of(&lane).is_err() {
                 return Err(QueueError::LanesFull);
@@ -74,7 +88,7 @@ impl Queue {
         }
         let written = self.with(broker, |it| {
             (*it.versions.start() == claim).then(|| {
-                dead.keys().for_each(|offset| _ = it.window.finish(*offset..offset + 1));
+                it.window.finish(dead.into_keys());
                 self.store(broker, it, add)
             })
         });

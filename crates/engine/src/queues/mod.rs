@@ -9,13 +9,15 @@
 //! | `progress` | how far a group has come, for any broker |
 //! | `letters`, `schedules` | put dead letters and scheduled records into lanes; `copies` reads the records for both |
 //! | `lanes` | appends the due records of lanes to their topics |
-//! | `targets` | moves or deletes scheduled records when their target appears, changes or goes |
+//! | `targets` | moves or deletes waiting records when their topic appears, changes or goes |
+//! | `health` | the limits that queues have reached, for operators |
 //! | `upkeep` | runs all of that in the background, and ends locks |
 //!
 //! The members are in `groups/share_group.rs`. `docs/internals/queues.md` explains the whole.
 
 mod copies;
 mod fetch;
+mod health;
 mod lanes;
 mod letters;
 mod progress;
@@ -71,6 +73,18 @@ pub enum QueueError {
     Store(#[from] StateStoreError),
 }
 
+/// How much of their memory the queues use. Each level adds a measure.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+enum Pressure {
+    Low,
+    /// From a quarter on, idle queues rest.
+    Medium,
+    /// From a half on, windows make no room for overtaken records.
+    High,
+    /// No queue opens. The last sixteenth is for sessions, and lets the open queues finish their records.
+    Full,
+}
+
 /// The state that all queues of a broker share.
 #[derive(Debug)]
 pub(crate) struct Queues {
@@ -103,6 +117,15 @@ impl Queues {
 
     pub(crate) fn are_lanes_full(&self) -> bool {
         self.are_lanes_full.load(Ordering::Relaxed)
+    }
+
+    fn pressure(&self) -> Pressure {
+        match self.memory.used() / (self.memory.total() / 16).max(1) {
+            ..4 => Pressure::Low,
+            4..8 => Pressure::Medium,
+            8..15 => Pressure::High,
+            _ => Pressure::Full,
+        }
     }
 
     fn all(&self) -> Vec<Arc<Queue>> {

@@ -2,10 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_records::{Offset, TopicId};
+use ottla_records::{Offset, TimestampMs, TopicId};
 use ottla_storage::{OffsetKey, QueueChange, ShareRow, StateStoreError};
 use tokio::time::sleep;
 
+use super::rows;
 use crate::{Broker, Topic};
 
 /// How often a broker of a cluster notes its logs, and after how many such rounds it looks for new groups and deleted topics.
@@ -23,6 +24,8 @@ pub struct Progress {
     pub lag: Option<i64>,
     /// How many of them members hold. `None` if another broker leads the partition.
     pub in_flight: Option<i64>,
+    /// Since when the group has read the partition without a reset, by the clock of a broker.
+    pub since: Option<TimestampMs>,
 }
 
 impl Broker {
@@ -51,6 +54,7 @@ impl Broker {
             partition,
             start: row.start.max(first),
             lag,
+            since: rows::origin_of(row).map(|it| it.time).filter(|it| *it != TimestampMs::NONE),
             in_flight: is_led.then(|| held.unwrap_or(0)),
         })
     }

@@ -8,24 +8,27 @@ use std::{
     future::ready,
     ops::RangeInclusive,
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use futures_util::{FutureExt, future::Shared};
 use ottla_coordinator::share::{Acknowledgement, Holder, State, Window};
-use ottla_records::{LeaderEpoch, Offset};
+use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     BoxFuture, Log, QueueChange, ReadError, Reservation, ShareKey, ShareRow, StateStoreError,
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{QueueError, rows};
+use super::{Pressure, QueueError, rows};
 use crate::{Broker, Topic, settings::QueueSettings};
 
 /// About the memory of a queue with its first runs and without its names, and how much the memory for further runs grows at a time.
-const QUEUE_BYTES: usize = 576 + FIRST_RUNS_BYTES;
+const QUEUE_BYTES: usize = 640 + FIRST_RUNS_BYTES;
 const FIRST_RUNS_BYTES: usize = 192;
 const GROWTH_BYTES: usize = 512;
+/// How long a queue must be unchanged before it rests, unless others lack memory.
+const REST_AFTER: Duration = Duration::from_secs(5);
 
 /// The outcome of the last write of a row.
 pub(super) type Written = Shared<BoxFuture<Result<(), StateStoreError>>>;
@@ -51,8 +54,9 @@ pub(super) struct Loaded {
     leader_epoch: LeaderEpoch,
     /// From that of the claim to that of the last write.
     pub(super) versions: RangeInclusive<i64>,
-    partitions: u32,
+    origin: rows::Origin,
     written: Written,
+    written_at: Duration,
     memory: Reservation,
 }
 
@@ -70,6 +74,9 @@ impl Broker {
         let key = ShareKey { group: group.clone(), partition: topic.offset_key(partition) };
         let mut table = self.queues.table.lock();
         if !table.contains_key(&key) {
+            if self.queues.pressure() == Pressure::Full {
+                return Err(QueueError::NoMemory);
+            }
             let _memory = self.reserve_for_queues(QUEUE_BYTES + group.len())?;
             let (topic_name, turn, state, waiters) =
                 (topic.name.clone(), Default::default(), Mutex::default(), Mutex::default());
@@ -149,6 +156,26 @@ impl Queue {
             .any(|(_, run)| matches!(run.state, State::Held(it, _) if it == holder))
     }
 
+    /// The end of the log, if sessions should drop the queue to save memory. It has nothing for them until the log grows.
+    pub fn may_rest(&self, broker: &Broker) -> Option<Offset> {
+        let wait = match broker.queues.pressure() {
+            Pressure::Low => return None,
+            Pressure::Medium | Pressure::High => REST_AFTER,
+            Pressure::Full => Duration::ZERO,
+        };
+        let (end, state) = (self.log.bounds().high_watermark, self.state.lock());
+        let it = state.as_ref().filter(|it| it.window.start() == end.0 && it.window.end() == end.0)?;
+        let is_stored = !it.is_dirty && matches!(it.written.clone().now_or_never(), Some(Ok(())));
+        (is_stored && broker.clock().monotonic() >= it.written_at + wait).then_some(end)
+    }
+
+    /// Whether records in back-off keep new ones from the members.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.state.lock().as_ref().is_some_and(|it| {
+            it.window.is_stalled(&it.settings.rules) && it.window.end() < self.log.bounds().high_watermark.0
+        })
+    }
+
     /// Ends the locks and waits that are due, and stores what has changed.
     pub(super) fn tick(&self, broker: &Broker) {
         // Nobody else may be waiting for the last write, and only a poll shows its failure.
@@ -159,7 +186,15 @@ impl Queue {
             if it.is_dirty {
                 drop(self.store(broker, it, None));
             }
+            it.count_memory(broker)
         });
+        if self.is_stalled() {
+            let why = "too many of its records have failed, and wait for their next attempt";
+            broker.notices().failed(
+                "delivering new records",
+                &format_args!("group {:?} in {}: {why}", self.key.group, self.log.name()),
+            );
+        }
     }
 
     /// Whether the window has something that must reach the store before it is dropped.
@@ -190,6 +225,7 @@ impl Queue {
                 (broker.settings_version(), broker.queue_settings(&self.key.group));
         }
         let before = it.window.next_available(&it.settings.rules);
+        it.settings.adapt_to_memory(broker.queues.pressure() < Pressure::High);
         let done = work(it);
         if it.window.next_available(&it.settings.rules).is_some_and(|next| before.is_none_or(|it| next < it))
         {
@@ -211,10 +247,11 @@ impl Queue {
             start: Offset(it.window.start()),
             finished: it.window.finished(),
             log: (bounds.log_start, bounds.high_watermark),
-            state: rows::encode(&it.window, it.partitions, &**broker.clock()).into(),
+            state: rows::encode(&it.window, it.origin, &**broker.clock()).into(),
         };
         let changes = [QueueChange::Advance(row)].into_iter().chain(other).collect();
         it.written = broker.storage().groups().change_queues(changes).shared();
+        it.written_at = broker.clock().monotonic();
         (it.versions, it.is_dirty) = (*it.versions.start()..=version, false);
         if it.has_dead_records() {
             broker.queues.has_dead_records.notify_one();
@@ -241,12 +278,15 @@ impl Queue {
             }
         };
         let window = rows::decode(&row, settings.rules.backoff_max, &**broker.clock());
-        let (mut window, partitions) = window.zip(rows::partitions_of(&row)).ok_or(QueueError::Unreadable)?;
+        let (mut window, mut origin) = window.zip(rows::origin_of(&row)).ok_or(QueueError::Unreadable)?;
+        if origin.time == TimestampMs::NONE {
+            origin.time = broker.clock().wall();
+        }
         // A reset or a repair can leave the row ahead of the log. The records that come next must not count as finished.
         let end = self.log.bounds().high_watermark.0;
         let is_dirty = window.end() > end;
         if is_dirty {
-            window = Window::new(window.start().min(end), Vec::new()).ok_or(ReadError::Moved)?;
+            window = Window::new(window.start().min(end), 0, Vec::new()).ok_or(ReadError::Moved)?;
         }
         let written = ready(Ok(())).boxed().shared();
         let (versions, memory) = (version..=version, broker.reserve_for_queues(0)?);
@@ -257,8 +297,9 @@ impl Queue {
             settings_version,
             leader_epoch,
             versions,
-            partitions,
+            origin,
             written,
+            written_at: broker.clock().monotonic(),
             memory,
         };
         *self.state.lock() = Some(loaded);

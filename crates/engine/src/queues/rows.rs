@@ -9,12 +9,23 @@ use ottla_coordinator::share::{Cause, Run, State, Window};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Clock, Random, ShareKey, ShareRow};
 
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 const AVAILABLE: u8 = 0;
 const WAITING: u8 = 1;
 const REJECTED: u8 = 2;
 const EXHAUSTED: u8 = 3;
 const FINISHED: u8 = 4;
+/// The kind shares a number with the count of deliveries.
+const KIND_BITS: u32 = 3;
+
+/// How a row began.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    /// The topic's number of them when the row was made.
+    pub(super) partitions: u32,
+    /// When a leader first used the row. `NONE` until then.
+    pub(super) time: TimestampMs,
+}
 
 /// A version that leaves room to count on.
 pub(super) fn new_version(random: &dyn Random) -> i64 {
@@ -23,21 +34,30 @@ pub(super) fn new_version(random: &dyn Random) -> i64 {
 
 /// The row of a group that starts at an offset. `partitions` is the topic's number of them now.
 pub fn start_at(key: ShareKey, start: Offset, partitions: usize, random: &dyn Random) -> ShareRow {
-    let state = head(partitions as u32).into();
+    let state =
+        head(Origin { partitions: partitions as u32, time: TimestampMs::NONE }, start.0, TimestampMs(0))
+            .into();
     ShareRow { key, version: new_version(random), start, finished: 0, log: (Offset(-1), Offset(-1)), state }
 }
 
-fn head(partitions: u32) -> Vec<u8> {
-    [&[FORMAT][..], &partitions.to_be_bytes()].concat()
+fn head(Origin { partitions, time }: Origin, accepted_end: i64, now: TimestampMs) -> Vec<u8> {
+    [
+        &[FORMAT][..],
+        &partitions.to_be_bytes(),
+        &time.0.to_be_bytes(),
+        &accepted_end.to_be_bytes(),
+        &now.0.to_be_bytes(),
+    ]
+    .concat()
 }
 
-/// The number of partitions that the topic had when the row was made.
-pub(super) fn partitions_of(row: &ShareRow) -> Option<u32> {
-    row.state.strip_prefix(&[FORMAT])?.try_get_u32().ok()
+pub(super) fn origin_of(row: &ShareRow) -> Option<Origin> {
+    let mut bytes = row.state.strip_prefix(&[FORMAT])?;
+    Some(Origin { partitions: bytes.try_get_u32().ok()?, time: TimestampMs(bytes.try_get_i64().ok()?) })
 }
 
-pub(super) fn encode(window: &Window, partitions: u32, clock: &dyn Clock) -> Vec<u8> {
-    let mut bytes = head(partitions);
+pub(super) fn encode(window: &Window, origin: Origin, clock: &dyn Clock) -> Vec<u8> {
+    let (mut bytes, now) = (head(origin, window.accepted_end(), clock.wall()), clock.monotonic());
     for (offsets, Run { state, deliveries, .. }) in window.runs() {
         let (kind, deliveries) = match state {
             State::Available => (AVAILABLE, deliveries),
@@ -47,13 +67,10 @@ pub(super) fn encode(window: &Window, partitions: u32, clock: &dyn Clock) -> Vec
             State::Dead(Cause::Exhausted) => (EXHAUSTED, deliveries),
             State::Finished => (FINISHED, 0),
         };
-        bytes.put_i64(offsets.end);
-        bytes.put_u8(kind);
-        bytes.put_u16(deliveries);
+        put_number(&mut bytes, offsets.end - offsets.start);
+        put_number(&mut bytes, (i64::from(deliveries) << KIND_BITS) | i64::from(kind));
         if let State::Waiting(until) = state {
-            bytes.put_i64(
-                clock.wall().0.saturating_add(until.saturating_sub(clock.monotonic()).as_millis() as i64),
-            );
+            put_number(&mut bytes, until.saturating_sub(now).as_millis() as i64);
         }
     }
     bytes
@@ -61,14 +78,17 @@ pub(super) fn encode(window: &Window, partitions: u32, clock: &dyn Clock) -> Vec
 
 /// No wait becomes longer than `wait_max`, even if the clock was set back.
 pub(super) fn decode(row: &ShareRow, wait_max: Duration, clock: &dyn Clock) -> Option<Window> {
-    let (mut bytes, mut runs) = (row.state.strip_prefix(&[FORMAT])?.get(4..)?, Vec::new());
+    let (mut bytes, mut runs) = (row.state.strip_prefix(&[FORMAT])?.get(12..)?, Vec::new());
+    let (accepted_end, written_at, mut end) =
+        (bytes.try_get_i64().ok()?, bytes.try_get_i64().ok()?, row.start.0);
     while !bytes.is_empty() {
-        let (end, kind, deliveries) =
-            (bytes.try_get_i64().ok()?, bytes.try_get_u8().ok()?, bytes.try_get_u16().ok()?);
-        let state = match kind {
+        end = end.checked_add(get_number(&mut bytes)?)?;
+        let both = get_number(&mut bytes)?;
+        let deliveries = u16::try_from(both >> KIND_BITS).ok()?;
+        let state = match (both % (1 << KIND_BITS)) as u8 {
             AVAILABLE => State::Available,
             WAITING => {
-                let wait = until(TimestampMs(bytes.try_get_i64().ok()?), clock);
+                let wait = until(TimestampMs(written_at.saturating_add(get_number(&mut bytes)?)), clock);
                 State::Waiting(clock.monotonic() + wait.min(wait_max))
             }
             REJECTED => State::Dead(Cause::Rejected),
@@ -78,10 +98,24 @@ pub(super) fn decode(row: &ShareRow, wait_max: Duration, clock: &dyn Clock) -> O
         };
         runs.push(Run { end, state, deliveries });
     }
-    Window::new(row.start.0, runs)
+    Window::new(row.start.0, accepted_end, runs)
 }
 
 /// How long it is until a time.
 pub(super) fn until(time: TimestampMs, clock: &dyn Clock) -> Duration {
     Duration::from_millis(time.0.saturating_sub(clock.wall().0).max(0).unsigned_abs())
+}
+
+/// Writes a number that is not negative as LEB128.
+fn put_number(bytes: &mut Vec<u8>, mut number: i64) {
+    while number >= 0x80 {
+        bytes.put_u8(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.put_u8(number as u8);
+}
+
+fn get_number(bytes: &mut &[u8]) -> Option<i64> {
+    let last = bytes.iter().take(9).position(|byte| *byte < 0x80)?;
+    Some(bytes.split_off(..=last)?.iter().rfold(0, |number, byte| (number << 7) | i64::from(byte & 0x7f)))
 }

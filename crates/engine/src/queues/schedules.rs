@@ -1,5 +1,5 @@
 //! Schedules. The leader reads the committed records of a topic with `schedule.target`. One commit puts their copies into lanes and
-//! moves its position, which is the row of the empty group. Retention stops at that position.
+//! moves its position, which is the row of the empty group. Retention and compaction stop at that position.
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
@@ -107,7 +107,7 @@ impl Source {
         let bounds = log.bounds();
         // A repair may have cut the log. The records that come next must not count as copied.
         let is_ahead = (0..row.start.0).contains(&bounds.high_watermark.0);
-        let mut sorter = Sorter::new(broker, &self.target);
+        let mut sorter = Sorter::new(broker, &self.topic.name, &self.target);
         if is_ahead {
             row.start = bounds.high_watermark;
         } else {
@@ -175,7 +175,7 @@ impl Source {
 }
 
 /// Reads a decimal number or eight big-endian bytes. Its size tells the unit, from seconds to nanoseconds: only one of them gives a
-/// year from 1973 to 5138.
+/// year from 1978 to 10209.
 fn parse_time(bytes: &[u8]) -> Option<TimestampMs> {
     let decimal = str::from_utf8(bytes).ok().and_then(|it| it.trim().trim_matches('"').parse::<f64>().ok());
     let binary = bytes.try_into().ok().filter(|it: &[u8; 8]| it[0] < b' ').map(i64::from_be_bytes);
@@ -183,7 +183,7 @@ fn parse_time(bytes: &[u8]) -> Option<TimestampMs> {
     let in_units = [number * 1e3, number, number / 1e3, number / 1e6];
     in_units
         .into_iter()
-        .find(|ms| *ms == 0.0 || (1e11..1e14).contains(ms))
+        .find(|ms| *ms == 0.0 || (2.6e11..2.6e14).contains(ms))
         .map(|ms| TimestampMs(ms.round() as i64))
 }
 
@@ -199,6 +199,9 @@ mod tests {
             assert_eq!(parse_time(number.to_string().as_bytes()), Some(TimestampMs(time)));
         }
         assert_eq!(parse_time(b"1800000000.25"), Some(TimestampMs(time)));
+        for year_9999 in ["253402300799", "253402300799000"] {
+            assert_eq!(parse_time(year_9999.as_bytes()), Some(TimestampMs(253_402_300_799_000)));
+        }
         for wrong in ["60000", "tomorrow", "-1", "NaN", "1e30", ""] {
             assert_eq!(parse_time(wrong.as_bytes()), None, "{wrong}");
         }

@@ -27,14 +27,9 @@ impl Broker {
         let partitions = self.topics().with_id(at.topic).ok_or(ReadError::Deleted)?.partitions.len();
         // A partition that was added after the group had begun has only records that are new to it.
         let first = OffsetKey { partition: PartitionIndex(0), ..at };
-        let known = self
-            .storage()
-            .groups()
-            .shares(&key.group, Some(first))
-            .await?
-            .first()
-            .and_then(rows::partitions_of);
-        if known.is_some_and(|count| i64::from(at.partition.0) >= count.into()) {
+        let known =
+            self.storage().groups().shares(&key.group, Some(first)).await?.first().and_then(rows::origin_of);
+        if known.is_some_and(|it| i64::from(at.partition.0) >= it.partitions.into()) {
             rule = StartRule::Earliest;
         }
         let bounds = log.bounds();

@@ -1,4 +1,6 @@
-//! Chooses the lanes of scheduled records, and moves or deletes the records when their target appears, changes or goes.
+//! Chooses the lanes of records, and moves those that are in a wrong one.
+//!
+//! Records whose topic cannot take them follow the topic that their source names now. Only the deletion of a topic cancels any.
 
 use std::{collections::BTreeMap, error::Error, sync::Arc};
 
@@ -9,19 +11,19 @@ use super::copies::STEP_BYTES;
 use crate::{Broker, Topic, partition_for};
 
 /// The partition of the lane for a target that does not exist yet.
-pub(super) const UNDECIDED: i32 = -1;
+const UNDECIDED: i32 = -1;
 
-/// Sorts records into the lanes of a target.
+/// Sorts scheduled records into the lanes of a target.
 pub(super) struct Sorter {
-    target: Arc<str>,
+    undecided: Lane,
     partitions: Option<usize>,
     lanes: BTreeMap<i32, Vec<Forward>>,
 }
 
 impl Sorter {
-    pub(super) fn new(broker: &Broker, target: &Arc<str>) -> Self {
+    pub(super) fn new(broker: &Broker, source: &Arc<str>, target: &Arc<str>) -> Self {
         let partitions = broker.topics().named(target).map(|it| it.partitions.len());
-        Self { target: target.clone(), partitions, lanes: BTreeMap::new() }
+        Self { undecided: undecided(source.clone(), target.clone()), partitions, lanes: BTreeMap::new() }
     }
 
     /// `number` spreads the records without a key over the partitions.
@@ -32,79 +34,85 @@ impl Sorter {
 
     pub(super) fn changes(self) -> impl Iterator<Item = QueueChange> {
         self.lanes.into_iter().map(move |(partition, forwards)| {
-            QueueChange::Add(
-                Lane { topic: self.target.clone(), partition, has_dead_letters: false },
-                forwards,
-            )
+            QueueChange::Add(Lane { partition, ..self.undecided.clone() }, forwards)
         })
     }
 }
 
 impl Broker {
-    /// After a schedule has changed its target, the new one gets the records that the old one cannot take.
-    pub(crate) async fn follow_new_target(&self, before: &Topic) {
-        let new = self.topics().with_id(before.id).and_then(|it| it.settings.schedule_target.clone());
-        if let Some((old, new)) = before.settings.schedule_target.as_ref().zip(new) {
-            self.empty_abandoned_lanes(
-                &|lane| lane.topic == *old && self.target_of(lane).is_err(),
-                Some(&new),
-            )
-            .await;
-        }
-    }
-
-    /// Deletes the scheduled records that have lost both their target and all its sources with these topics.
-    pub(crate) async fn delete_scheduled_records(&self, deleted: &[Arc<Topic>]) {
-        let is_lost = |Lane { topic, .. }: &Lane| {
-            self.topics().named(topic).is_none()
-                && deleted
-                    .iter()
-                    .any(|it| it.name == *topic || it.settings.schedule_target.as_ref() == Some(topic))
-        };
-        self.empty_abandoned_lanes(&is_lost, None).await;
-    }
-
-    /// Empties the chosen lanes of scheduled records, unless a schedule still names their topic. After a failure they stay.
-    async fn empty_abandoned_lanes(&self, is_chosen: &(dyn Fn(&Lane) -> bool + Sync), to: Option<&Arc<str>>) {
-        let is_named =
-            |name| self.topics().all().any(|it| it.settings.schedule_target.as_ref() == Some(&name));
-        let emptied = async {
-            for lane in self.storage().groups().lanes().await?.into_iter().map(|it| it.lane) {
-                if !lane.has_dead_letters && is_chosen(&lane) && !is_named(lane.topic.clone()) {
-                    while self.move_some(&lane, to).await? {}
-                }
+    /// Cancels the scheduled records that have lost both their target and their schedule with these topics. It only renames their
+    /// lanes, so it is quick, and new topics with the same names get none of them. After a failure they stay.
+    pub(crate) async fn cancel_scheduled_records(&self, deleted: &[Arc<Topic>]) {
+        let exists = |name: &Arc<str>| self.topics().named(name).is_some();
+        let rename = |lane: Lane| {
+            if lane.has_dead_letters || exists(&lane.topic) || self.named_by_source(&lane).is_some() {
+                return None;
             }
-            Ok::<_, Box<dyn Error + Send + Sync>>(())
+            let find = |name: &Arc<str>| deleted.iter().find(|it| it.name == *name);
+            let source = find(&lane.source);
+            source.or_else(|| find(&lane.topic))?;
+            // Records that were moving to a corrected target still get there.
+            let target = source.and_then(|it| it.settings.schedule_target.clone()).filter(exists);
+            let unique = format!("#{:x}", self.random().next_u64());
+            Some(QueueChange::Rename(lane, undecided(unique.into(), target.unwrap_or_default())))
         };
-        if let Err(error) = emptied.await {
-            self.notices().failed("moving or deleting scheduled records", &error);
+        let renamed = async {
+            let store = self.storage().groups();
+            let changes = Vec::from_iter(store.lanes().await?.into_iter().filter_map(|it| rename(it.lane)));
+            if changes.is_empty() { Ok(()) } else { store.change_queues(changes).await }
+        };
+        if let Err(error) = renamed.await {
+            self.notices().failed("cancelling scheduled records", &error);
         }
         self.queues.lanes_changed.notify_one();
     }
 
-    /// Moves the first records of a lane to the lanes of a topic. Without a topic, it deletes them. Returns whether there were any.
-    pub(super) async fn move_some(
-        &self,
-        lane: &Lane,
-        to: Option<&Arc<str>>,
-    ) -> Result<bool, Box<dyn Error + Send + Sync>> {
-        // SQLite reuses the numbers of deleted records, so nobody else may be about to delete the same ones.
-        let _turn = self.queues.forwarding.acquire().await.map_err(|_| "the broker is stopping")?;
+    /// The topic to whose lanes the records must move. `None` if they are in the right lane.
+    pub(super) fn moves_to(&self, lane: &Lane) -> Option<Arc<str>> {
+        match self.target_of(lane) {
+            Ok(_) => (lane.partition == UNDECIDED).then(|| lane.topic.clone()),
+            Err(_) => self.named_by_source(lane).filter(|it| *it != lane.topic),
+        }
+    }
+
+    fn named_by_source(&self, lane: &Lane) -> Option<Arc<str>> {
+        match lane.has_dead_letters {
+            true => self.queue_settings(&lane.source).dead_letters,
+            false => self.topics().named(&lane.source)?.settings.schedule_target.clone(),
+        }
+    }
+
+    /// Moves the first records of a wrong lane, or deletes those of a cancelled one.
+    pub(super) async fn move_some(self: &Arc<Self>, lane: &Lane) -> Result<(), Box<dyn Error>> {
         let store = self.storage().groups();
         let forwards = store.forwards(lane, TimestampMs(i64::MAX), STEP_BYTES).await?;
         if forwards.is_empty() {
-            return Ok(false);
+            return Err("their lane is empty".into());
         }
-        let mut changes = vec![QueueChange::Remove(lane.clone(), forwards.iter().map(|it| it.0).collect())];
-        if let Some(mut sorter) = to.map(|to| Sorter::new(self, to)) {
-            for (number, forward) in forwards {
-                let batch = RecordBatch::parse(forward.batch.clone())?;
-                let record = batch.records()?.next().transpose()?;
-                sorter.add(record.and_then(|it| it.key), number, forward);
+        // The broker that has added them may know newer topics and settings.
+        self.catch_up().await?;
+        let mut changes = vec![QueueChange::Take(lane.clone(), forwards.iter().map(|it| it.0).collect())];
+        match self.moves_to(lane) {
+            _ if lane.is_cancelled() => {}
+            None => return Ok(()),
+            Some(topic) if lane.has_dead_letters => {
+                let letters = forwards.into_iter().map(|it| it.1).collect();
+                changes.push(QueueChange::Add(Lane { topic, ..lane.clone() }, letters));
             }
-            changes.extend(sorter.changes());
+            Some(topic) => {
+                let mut sorter = Sorter::new(self, &lane.source, &topic);
+                for (number, forward) in forwards {
+                    let batch = RecordBatch::parse(forward.batch.clone())?;
+                    let record = batch.records()?.next().transpose()?;
+                    sorter.add(record.and_then(|it| it.key), number, forward);
+                }
+                changes.extend(sorter.changes());
+            }
         }
-        store.change_queues(changes).await?;
-        Ok(true)
+        Ok(store.change_queues(changes).await?)
     }
+}
+
+fn undecided(source: Arc<str>, topic: Arc<str>) -> Lane {
+    Lane { topic, partition: UNDECIDED, has_dead_letters: false, source }
 }

@@ -15,6 +15,8 @@ impl BrokerHandle {
     pub fn keep_queues(self: Rc<Self>) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             let broker = &self.broker;
+            // Schedules must not add to lanes that were full before the start. `forward` reports a failure.
+            let _ = broker.measure_lanes().await;
             let schedules = self.read_schedules();
             tokio::join!(
                 broker.tick_queues(),

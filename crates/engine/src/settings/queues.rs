@@ -18,6 +18,9 @@ pub const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The topic setting that makes a topic pass its records on when they are due.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
 
+/// Each acknowledgement stores the whole window, which then has about 140 kB.
+const OVERTAKEN_MAX: i64 = 20_000;
+
 /// The broker's settings for all queues.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueueLimits {
@@ -61,6 +64,11 @@ impl QueueLimits {
 }
 
 impl QueueSettings {
+    /// Without spare memory, all waiting records count against the limit of the window.
+    pub(crate) fn adapt_to_memory(&mut self, has_spare_memory: bool) {
+        self.rules.overtaken_max = if has_spare_memory { OVERTAKEN_MAX } else { 0 };
+    }
+
     pub(crate) fn of(group: &OwnGroupSettings, broker: &BrokerSettings) -> Self {
         let values = Resolved { group, broker };
         let time = |name| Duration::from_millis(values.number(name));
@@ -78,6 +86,7 @@ impl QueueSettings {
                 lock: time("share.record.lock.duration.ms"),
                 deliveries_max: values.number("share.delivery.count.limit"),
                 unfinished_max: values.number("share.partition.max.record.locks"),
+                overtaken_max: OVERTAKEN_MAX,
                 backoff,
                 backoff_max: time("share.retry.backoff.max.ms").max(backoff),
                 has_dead_letters: dead_letters.is_some(),

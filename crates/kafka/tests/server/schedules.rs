@@ -20,8 +20,8 @@ use crate::{
     support::{batch, create, create_with, patched, produce},
 };
 
-/// A time in the year 3000.
-const NEVER: i64 = 32_503_680_000_000;
+/// A time in the year 9999.
+const NEVER: i64 = 253_402_300_799_000;
 
 /// A batch of records with a key, a value and a due time.
 pub fn scheduled(all: &[(Option<&str>, &str, i64)]) -> Bytes {
@@ -45,11 +45,13 @@ pub fn undecodable() -> Bytes {
 }
 
 fn set_target(client: &mut TestClient, target: &str) {
-    let configs = vec![AlterableConfig {
-        name: "schedule.target".into(),
-        value: Some(target.into()),
-        ..Default::default()
-    }];
+    set(client, "schedule.target", target);
+}
+
+/// Changes the topic `later`.
+fn set(client: &mut TestClient, name: &str, value: &str) {
+    let configs =
+        vec![AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() }];
     let resources = vec![AlterConfigsResource {
         resource_type: 2,
         resource_name: "later".into(),
@@ -63,6 +65,12 @@ fn set_target(client: &mut TestClient, target: &str) {
 fn waiting(broker: &TestBroker) -> u64 {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(broker.broker().lanes()).unwrap().iter().map(|it| it.summary.records).sum()
+}
+
+fn delete(client: &mut TestClient, topic: &str) {
+    let request =
+        DeleteTopicsRequest { topic_names: vec![topic.into()], timeout_ms: 60_000, ..Default::default() };
+    assert_eq!(client.call(4, &request).responses[0].error_code, ErrorCode::NONE);
 }
 
 fn bounds(broker: &TestBroker, topic: &str, partition: usize) -> LogBounds {
@@ -126,14 +134,7 @@ fn records_follow_a_corrected_target_and_go_with_their_topics() {
     assert_eq!([0, 1, 2, 3].map(|it| bounds(&broker, "now", it).high_watermark.0), expected);
 
     for (topic, left) in [("now", 4), ("later", 0)] {
-        client.call(
-            4,
-            &DeleteTopicsRequest {
-                topic_names: vec![topic.into()],
-                timeout_ms: 60_000,
-                ..Default::default()
-            },
-        );
+        delete(&mut client, topic);
         assert_eq!(waiting(&broker), left);
     }
 }
@@ -171,4 +172,68 @@ fn retention_keeps_the_records_that_are_not_passed_on_yet() {
     producer.end(&mut client, 5, false).unwrap();
     assert_eq!(records(&mut client, "now", 1), ["behind"]);
     assert!(eventually(|| bounds(&broker, "later", 0).log_start.0 > 0));
+}
+
+#[test]
+fn the_sources_of_one_missing_target_keep_their_records_apart() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    for (name, count) in [("later", 4001), ("cancelled", 4001), ("patient", 1)] {
+        let source = create_with(&mut client, name, 1, &[("schedule.target", "missing")]);
+        produce(&mut client, 9, &source, 0, &batch(&vec![name; count]));
+    }
+    assert!(eventually(|| waiting(&broker) == 8003));
+    create(&mut client, "now", 1);
+    set_target(&mut client, "now");
+    // None of these changes waits for the records.
+    delete(&mut client, "later");
+    delete(&mut client, "cancelled");
+    create(&mut client, "missing", 1);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    assert!(eventually(|| runtime.block_on(broker.broker().storage().groups().lanes()).unwrap().is_empty()));
+    assert_eq!(records(&mut client, "missing", 1), ["patient"]);
+    assert_eq!(records(&mut client, "now", 4001), ["later"; 4001]);
+}
+
+#[test]
+fn a_record_that_is_too_large_for_the_budget_waits_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let later =
+        create_with(&mut client, "later", 1, &[("schedule.target", "now"), ("max.message.bytes", "6000000")]);
+    create_with(&mut client, "now", 1, &[("order.view", "all")]);
+    let all = batch(&["before", &"x".repeat(5_000_000), "behind"]);
+    assert_eq!(produce(&mut client, 9, &later, 0, &all).error_code, ErrorCode::NONE);
+    assert_eq!(records(&mut client, "now", 2), ["before", "behind"]);
+    assert!(eventually(|| waiting(&broker) == 1));
+}
+
+#[test]
+fn compaction_keeps_the_records_that_are_not_passed_on_yet() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut broker =
+        TestBroker::in_directory(dir.path(), &["log.cleaner.backoff.ms=20", "queue.waiting.bytes=1"]);
+    let mut client = broker.client();
+    let blocker = create_with(&mut client, "blocker", 1, &[("schedule.target", "now")]);
+    assert!(eventually(|| produce(&mut client, 9, &blocker, 0, &scheduled(&[(None, "x", NEVER)]))
+        .error_code
+        == ErrorCode::POLICY_VIOLATION));
+    let later = create(&mut client, "later", 1);
+    let twice = scheduled(&[(Some("k"), "old", 0), (Some("k"), "new", 0)]);
+    produce(&mut client, 9, &later, 0, &twice);
+    set_target(&mut client, "now");
+    let compacted = [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1")];
+    compacted.iter().for_each(|(name, value)| set(&mut client, name, value));
+    // These topics show when compaction has run.
+    for name in ["witness", "second-witness"] {
+        let witness = create_with(&mut client, name, 1, &compacted);
+        produce(&mut client, 9, &witness, 0, &twice);
+        assert!(eventually(|| records(&mut client, name, 1) == ["new 0"]));
+    }
+    drop((client, broker));
+    broker = TestBroker::in_directory(dir.path(), &[]);
+    create(&mut broker.client(), "now", 1);
+    assert_eq!(records(&mut broker.client(), "now", 2), ["old 0", "new 0"]);
 }

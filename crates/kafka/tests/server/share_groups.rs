@@ -19,28 +19,29 @@ use ottla_protocol::{
         share_group_heartbeat::ShareGroupHeartbeatRequest,
     },
 };
-use ottla_records::Batches;
+use ottla_records::{Batches, NewRecord, batch::LAST_OFFSET_DELTA_AT};
 use ottla_storage::{Clock, StateStoreError, SystemClock};
 use ottla_testing_internal::{TestBroker, TestClient, eventually};
 
 use crate::{
     delete_records::delete,
     members::entering,
+    produce_copies::copy,
     schedules::{scheduled, undecodable},
-    support::{Topic, batch, create, create_with, produce},
+    support::{Topic, batch, builder, create, create_with, patched, produce},
     transactions::producer::Producer,
 };
 
-const ACCEPT: i8 = 1;
+pub const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+pub const REJECT: i8 = 3;
 
 /// The first offset, the last one, and the count of deliveries.
 type Acquired = Vec<(i64, i64, i16)>;
 
 /// A member of the group `q`, which reads partition 0.
-struct Member {
-    client: TestClient,
+pub struct Member {
+    pub client: TestClient,
     id: &'static str,
     topic: Topic,
     epoch: i32,
@@ -58,14 +59,17 @@ fn heartbeat(id: &str, topic: &Topic, member_epoch: i32) -> ShareGroupHeartbeatR
 }
 
 impl Member {
-    fn join(broker: &TestBroker, id: &'static str, topic: &Topic) -> Self {
-        let mut client = broker.client();
+    pub fn join(broker: &TestBroker, id: &'static str, topic: &Topic) -> Self {
+        Self::join_through(broker.client(), id, topic)
+    }
+
+    pub fn join_through(mut client: TestClient, id: &'static str, topic: &Topic) -> Self {
         let joined = client.call(1, &heartbeat(id, topic, 0));
         assert_eq!(joined.assignment.unwrap().topic_partitions[0].topic_id, topic.id);
         Self { client, id, topic: topic.clone(), epoch: 0 }
     }
 
-    fn request(
+    pub fn request(
         &mut self,
         answers: &[(RangeInclusive<i64>, i8)],
         max_records: i32,
@@ -110,7 +114,7 @@ impl Member {
     }
 
     /// Waits for records.
-    fn take(&mut self, count: i32) -> Acquired {
+    pub fn take(&mut self, count: i32) -> Acquired {
         acquired(&self.send(&[], count, 60_000))
     }
 
@@ -118,7 +122,7 @@ impl Member {
         acquired(&self.send(&[], 500, 0))
     }
 
-    fn answer(&mut self, answers: &[(RangeInclusive<i64>, i8)]) -> ErrorCode {
+    pub fn answer(&mut self, answers: &[(RangeInclusive<i64>, i8)]) -> ErrorCode {
         self.send(answers, 0, 0).acknowledge_error_code
     }
 }
@@ -129,7 +133,7 @@ fn acquired(partition: &PartitionData) -> Acquired {
 }
 
 /// Gives the group settings, and lets it start at the beginning.
-fn configure(client: &mut TestClient, settings: &[(&str, &str)]) {
+pub fn configure(client: &mut TestClient, settings: &[(&str, &str)]) {
     let config = |(name, value): &(&str, &str)| AlterableConfig {
         name: (*name).into(),
         value: Some((*value).into()),
@@ -158,7 +162,7 @@ fn start(broker: &TestBroker, settings: &[(&str, &str)]) -> (TestClient, Topic) 
 }
 
 /// The start offset and the lag of each partition.
-fn progress(client: &mut TestClient) -> Vec<(i64, i64)> {
+pub fn progress(client: &mut TestClient) -> Vec<(i64, i64)> {
     let groups = vec![DescribeShareGroupOffsetsRequestGroup {
         group_id: "q".into(),
         topics: None,
@@ -301,10 +305,10 @@ fn offsets_move_only_in_an_empty_group_and_an_id_has_one_kind() {
 }
 
 #[test]
-fn dead_letters_wait_for_their_topic() {
+fn dead_letters_wait_for_their_topic_and_follow_a_corrected_name() {
     let broker = TestBroker::start(&[]);
     let settings = [
-        ("errors.deadletterqueue.topic.name", "dlq.t"),
+        ("errors.deadletterqueue.topic.name", "dlq.typo"),
         ("errors.deadletterqueue.copy.record.enable", "true"),
         ("share.delivery.count.limit", "2"),
     ];
@@ -315,6 +319,7 @@ fn dead_letters_wait_for_their_topic() {
     assert_eq!(member.take(500), [(5, 5, 2)]);
     member.answer(&[(5..=5, RELEASE)]);
     assert!(eventually(|| progress(&mut client) == [(6, 0)]));
+    configure(&mut client, &[("errors.deadletterqueue.topic.name", "dlq.t")]);
     create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
     let expected = [
         "b t 0 1 q 1 Offset rejected by client.",
@@ -423,4 +428,117 @@ fn deleted_and_undecodable_records_get_letters_even_while_the_lanes_are_full() {
     assert_eq!(member.answer(&[(0..=0, REJECT), (1..=5, ACCEPT), (6..=7, REJECT)]), ErrorCode::NONE);
     let expected = ["t 0 0", "t 0 6", "h 42 t 0 7"].map(|it| format!("{it} q 1 Offset rejected by client."));
     assert_eq!(records(&mut client, "dlq.t", 3), expected);
+}
+
+#[test]
+fn the_gaps_of_compaction_get_no_letters() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "t", 1, &[("cleanup.policy", "compact")]);
+    create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    configure(
+        &mut client,
+        &[("errors.deadletterqueue.topic.name", "dlq.t"), ("share.delivery.count.limit", "2")],
+    );
+    let mut keyed = builder(&[]);
+    keyed.push(&NewRecord { key: Some(b"k"), ..Default::default() }).unwrap();
+    let keyed = keyed.build().unwrap();
+    copy(&mut client, &topic, &[patched(&keyed, LAST_OFFSET_DELTA_AT, 2_i32.to_be_bytes())]).unwrap();
+    produce(&mut client, 9, &topic, 0, &keyed);
+    let mut member = Member::join(&broker, "m", &topic);
+    for delivery in 1..=2 {
+        assert_eq!(member.take(500), [(0, 3, delivery)]);
+        member.answer(&[(0..=3, RELEASE)]);
+    }
+    let expected = [0, 3].map(|it| format!("t 0 {it} q 2 Offset delivery count exceeded the threshold."));
+    assert_eq!(records(&mut client, "dlq.t", 2), expected);
+    assert_eq!(progress(&mut client), [(4, 0)]);
+}
+
+#[test]
+fn an_acknowledgement_with_too_many_ranges_changes_nothing() {
+    let broker = TestBroker::start(&[]);
+    let mut member = Member::join(&broker, "m", &start(&broker, &[]).1);
+    member.take(500);
+    for (ranges, why) in [(65_536, "at offset 6"), (65_537, "so many records")] {
+        let mut request = member.request(&[(0..=ranges - 1, ACCEPT)], 0, 0);
+        request.topics[0].partitions[0].acknowledgement_batches[0].acknowledge_types =
+            (0..ranges).map(|it| [ACCEPT, RELEASE][it as usize % 2]).collect();
+        let answer = member.client.call(2, &request).responses.remove(0).partitions.remove(0);
+        assert_eq!(answer.acknowledge_error_code, ErrorCode::INVALID_RECORD_STATE);
+        assert!(answer.acknowledge_error_message.unwrap().contains(why));
+    }
+    assert_eq!(member.answer(&[(0..=5, ACCEPT)]), ErrorCode::NONE);
+}
+
+#[test]
+fn good_records_pass_those_in_back_off_also_after_a_restart_but_an_outage_stalls() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);
+    configure(&mut client, &[("share.retry.backoff.ms", "3600000")]);
+    (0..8).for_each(|_| _ = produce(&mut client, 9, &topic, 0, &batch(&["x"; 2000])));
+    let mut member = Member::join(&broker, "m", &topic);
+    for first in (0..12_000).step_by(2000) {
+        assert_eq!(member.take_now(), [(first, first + 1999, 1)]);
+        member.answer(&[(first..=first + 499, RELEASE), (first + 500..=first + 1999, ACCEPT)]);
+    }
+    let taken = broker.broker().reserve_for_queues(broker.broker().queue_memory().total() / 2).unwrap();
+    assert_eq!(member.take_now(), [], "the other half of the memory is for other groups");
+    drop((taken, client, member, broker));
+
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut member = Member::join(&broker, "m", &topic);
+    assert_eq!(member.take_now(), [(12_000, 13_999, 1)]);
+    assert_eq!(broker.broker().stalled_groups(), [].into());
+    member.answer(&[(12_000..=13_999, RELEASE)]);
+    assert_eq!(member.take_now(), []);
+    assert_eq!(broker.broker().stalled_groups(), [("q".into(), 1)].into());
+    configure(&mut broker.client(), &[("share.retry.backoff.ms", "10")]);
+    assert_eq!(member.take(500), [(0, 499, 2)]);
+}
+
+#[test]
+fn partitions_without_a_backlog_give_their_memory_to_others() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let (topic, memory) = (create(&mut client, "t", 40), broker.broker().queue_memory());
+    configure(&mut client, &[]);
+    // This leaves room for about ten queues.
+    let taken = broker.broker().reserve_for_queues(memory.total() / 16 * 15 - 15_000).unwrap();
+    let mut member = Member::join(&broker, "m", &topic);
+    let mut fetch = |max_wait_ms, meanwhile: &mut dyn FnMut()| {
+        let mut request = member.request(&[], 500, max_wait_ms);
+        let others = (1..40)
+            .map(|partition_index| share_fetch::FetchPartition { partition_index, ..Default::default() });
+        request.topics[0].partitions.extend(others);
+        let sent = member.client.send(2, &request);
+        meanwhile();
+        let partitions = member.client.receive(sent).responses.into_iter().flat_map(|it| it.partitions);
+        Vec::from_iter(partitions.filter(|it| !it.acquired_records.is_empty()).map(|it| it.partition_index))
+    };
+    produce(&mut client, 9, &topic, 39, &batch(&["a"]));
+    assert!(fetch(0, &mut || {}).is_empty());
+    assert!(eventually(|| fetch(60, &mut || {}) == [39]));
+    drop(taken);
+    assert_eq!(fetch(60_000, &mut || _ = produce(&mut client, 9, &topic, 0, &batch(&["b"]))), [0]);
+}
+
+#[test]
+fn a_letter_waits_for_room_on_the_disk_and_ends_no_lock() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let (mut client, topic) = start(&broker, &[("errors.deadletterqueue.topic.name", "dlq.t")]);
+    create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    let (mut member, storage) = (Member::join(&broker, "m", &topic), broker.broker().storage());
+    member.take(500);
+    storage.simulate_full_disk(true);
+    assert!(eventually(|| storage.metrics().is_disk_full));
+    assert_eq!(member.answer(&[(0..=0, REJECT)]), ErrorCode::NONE);
+    assert_eq!(acquired(&member.send(&[], 500, 200)), []);
+    assert_eq!(member.answer(&[(1..=5, ACCEPT)]), ErrorCode::NONE);
+    assert_eq!(progress(&mut client), [(0, 1)]);
+    storage.simulate_full_disk(false);
+    assert_eq!(records(&mut client, "dlq.t", 1), ["t 0 0 q 1 Offset rejected by client."]);
 }

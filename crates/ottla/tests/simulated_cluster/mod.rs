@@ -8,6 +8,7 @@ mod http_admin;
 mod http_view;
 mod kafka;
 mod kafkajs;
+mod lanes;
 mod registry;
 mod relays;
 mod site;

@@ -14,11 +14,26 @@ use super::{
     groups::limit,
 };
 
+/// A statement whose first four parameters name a lane.
+macro_rules! with_lane {
+    ($text:expr, $lane:expr $(, $parameter:expr)* $(,)?) => {
+        sql!($text, $lane.topic.to_string(), $lane.partition, $lane.has_dead_letters, bytea(&$lane.source) $(, $parameter)*)
+    };
+}
+
 #[async_trait]
 impl QueueStore for Postgres {
     fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
         // All brokers change the totals of the same lanes, in any order. Each deadlock would stall their other changes for a second.
-        let has_lanes = changes.iter().any(|it| matches!(it, QueueChange::Add(..) | QueueChange::Remove(..)));
+        let has_lanes = changes.iter().any(|it| {
+            matches!(
+                it,
+                QueueChange::Add(..)
+                    | QueueChange::Remove(..)
+                    | QueueChange::Take(..)
+                    | QueueChange::Rename(..)
+            )
+        });
         let turn = has_lanes.then(|| sql!("SELECT pg_advisory_xact_lock(0, 2)"));
         Box::pin(self.change(turn.into_iter().chain(changes.into_iter().flat_map(statements)).collect()))
     }
@@ -67,15 +82,15 @@ impl QueueStore for Postgres {
 
     async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
         let query = sql!(
-            "SELECT l.*, (SELECT coalesce(min(due), 0) FROM forward f
-                          WHERE (f.topic, f.partition, f.has_dead_letters) = (l.topic, l.partition, l.has_dead_letters))
-             FROM lane l ORDER BY topic COLLATE \"C\", partition, has_dead_letters"
+            "SELECT topic, partition, has_dead_letters, records, bytes, (SELECT coalesce(min(due), 0) FROM forward f WHERE f.lane = l.number),
+             source FROM lane l ORDER BY topic COLLATE \"C\", partition, has_dead_letters, source"
         );
         Ok(column(&self.read(query).await?, |row| LaneSummary {
             lane: Lane {
                 topic: row.get::<_, &str>(0).into(),
                 partition: row.get(1),
                 has_dead_letters: row.get(2),
+                source: row.text(6).into(),
             },
             records: row.get::<_, i64>(3).unsigned_abs(),
             bytes: row.get::<_, i64>(4).unsigned_abs(),
@@ -89,15 +104,14 @@ impl QueueStore for Postgres {
         time: TimestampMs,
         bytes: usize,
     ) -> Result<Vec<(i64, Forward)>, StateStoreError> {
-        let query = sql!(
+        let query = with_lane!(
             "SELECT number, due, batch FROM (
                  SELECT *, sum(length(batch)) OVER (ORDER BY due, number) - length(batch) AS bytes_before FROM (
-                     SELECT number, due, batch FROM forward WHERE topic = $1 AND partition = $2 AND has_dead_letters = $3 AND due <= $4
-                     ORDER BY due, number LIMIT $5) earliest) counted
-             WHERE bytes_before <= $6 ORDER BY due, number",
-            lane.topic.to_string(),
-            lane.partition,
-            lane.has_dead_letters,
+                     SELECT number, due, batch FROM forward
+                     WHERE lane = (SELECT number FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)) AND due <= $5
+                     ORDER BY due, number LIMIT $6) earliest) counted
+             WHERE bytes_before <= $7 ORDER BY due, number",
+            lane,
             time.0,
             limit(FORWARDS_MAX),
             limit(bytes),
@@ -138,30 +152,42 @@ fn statements(change: QueueChange) -> Vec<Sql> {
             end.0,
         )],
         QueueChange::Add(_, forwards) if forwards.is_empty() => Vec::new(),
-        QueueChange::Add(Lane { topic, partition, has_dead_letters }, forwards) => vec![sql!(
-            "WITH added AS (INSERT INTO forward (topic, partition, has_dead_letters, due, batch)
-                            SELECT $1, $2, $3, * FROM unnest($4::bigint[], $5::bytea[]) RETURNING length(batch))
-             INSERT INTO lane SELECT $1, $2, $3, count(*), sum(length) FROM added ON CONFLICT (topic, partition, has_dead_letters)
-             DO UPDATE SET records = lane.records + excluded.records, bytes = lane.bytes + excluded.bytes",
-            topic.to_string(),
-            partition,
-            has_dead_letters,
+        QueueChange::Add(lane, forwards) => vec![with_lane!(
+            "WITH counted AS (INSERT INTO lane (topic, partition, has_dead_letters, source, records, bytes) VALUES ($1, $2, $3, $4, $5, $6)
+                              ON CONFLICT (topic, partition, has_dead_letters, source)
+                              DO UPDATE SET records = lane.records + $5, bytes = lane.bytes + $6 RETURNING number)
+             INSERT INTO forward (lane, due, batch) SELECT (SELECT number FROM counted), * FROM unnest($7::bigint[], $8::bytea[])",
+            lane,
+            forwards.len() as i64,
+            forwards.iter().map(|it| it.batch.len() as i64).sum::<i64>(),
             column(&forwards, |it| it.due.0),
             column(&forwards, |it| it.batch.to_vec()),
         )],
-        QueueChange::Remove(Lane { topic, partition, has_dead_letters }, numbers) => vec![
-            sql!(
-                "WITH gone AS (DELETE FROM forward WHERE number = ANY($4) RETURNING length(batch))
-                 UPDATE lane SET records = records - (SELECT count(*) FROM gone), bytes = bytes - (SELECT coalesce(sum(length), 0) FROM gone)
-                 WHERE topic = $1 AND partition = $2 AND has_dead_letters = $3",
-                topic.to_string(),
-                partition,
-                has_dead_letters,
-                numbers,
-            ),
-            sql!("DELETE FROM lane WHERE topic = $1 AND records = 0", topic.to_string()),
-        ],
+        QueueChange::Remove(lane, numbers) => remove(&lane, 0, numbers),
+        QueueChange::Take(lane, numbers) => remove(&lane, numbers.len(), numbers),
+        QueueChange::Rename(from, to) => vec![with_lane!(
+            "UPDATE lane SET topic = $5, partition = $6, has_dead_letters = $7, source = $8
+             WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)",
+            from,
+            to.topic.to_string(),
+            to.partition,
+            to.has_dead_letters,
+            bytea(&to.source),
+        )],
     }
+}
+
+/// The division refuses the change if fewer than `least` of the records are there. The `+ 0` keeps the planner from scanning the lane.
+fn remove(lane: &Lane, least: usize, numbers: Vec<i64>) -> Vec<Sql> {
+    let delete = "WITH gone AS (
+            DELETE FROM forward WHERE number = ANY($5)
+            AND lane + 0 = (SELECT number FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)) RETURNING length(batch)),
+        counted AS (
+            UPDATE lane SET records = records - (SELECT count(*) FROM gone), bytes = bytes - (SELECT coalesce(sum(length), 0) FROM gone)
+            WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4))
+        SELECT 1 / (count(*) >= $6)::int FROM gone";
+    let delete_empty = "DELETE FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4) AND records = 0";
+    vec![with_lane!(delete, lane, numbers, least as i64), with_lane!(delete_empty, lane)]
 }
 
 fn with_row(text: &'static str, row: ShareRow) -> Sql {

@@ -15,19 +15,19 @@ CREATE TABLE share (
 CREATE INDEX ON share (topic, partition);
 
 CREATE TABLE lane (
+    number bigint GENERATED ALWAYS AS IDENTITY,
     topic text,
     partition int,
     has_dead_letters boolean,
+    source bytea,
     records bigint NOT NULL,
     bytes bigint NOT NULL,
-    PRIMARY KEY (topic, partition, has_dead_letters)
+    PRIMARY KEY (topic, partition, has_dead_letters, source)
 ) WITH (fillfactor = 50);
 CREATE TABLE forward (
     number bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
-    topic text NOT NULL,
-    partition int NOT NULL,
-    has_dead_letters boolean NOT NULL,
+    lane bigint NOT NULL,
     due bigint NOT NULL,
     batch bytea NOT NULL
 ) WITH (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 2000);
-CREATE INDEX ON forward (topic, partition, has_dead_letters, due, number);
+CREATE INDEX ON forward (lane, due, number);

@@ -65,7 +65,7 @@ impl Cleaner {
         let cleanable = Cleanable::new(
             &compaction,
             now,
-            last_stable,
+            settings.cleanable_end(last_stable),
             segments.iter().map(Closed::summary),
             |at| self.readers.segment_time(log, &segments[at].segment),
             |at| self.first_time(log, &segments[at].segment),

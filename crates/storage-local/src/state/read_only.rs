@@ -263,10 +263,10 @@ impl ReadOnlyStateDb {
         mut show: impl FnMut(Forward) -> Result<(), E>,
     ) -> Result<(), E> {
         let failed = |error: rusqlite::Error| self.failed(error.into());
-        let select = "SELECT due, batch FROM forwards WHERE lane =
-            (SELECT number FROM lanes WHERE topic = ?1 AND partition_index = ?2 AND has_dead_letters = ?3) ORDER BY due, number";
+        let number = queues::number_of(&self.db, lane).map_err(failed)?;
+        let select = "SELECT due, batch FROM forwards WHERE lane = ?1 ORDER BY due, number";
         let mut select = self.db.prepare_cached(select).map_err(failed)?;
-        let forwards = select.query_map((&*lane.topic, lane.partition, lane.has_dead_letters), |row| {
+        let forwards = select.query_map([number], |row| {
             Ok(Forward { due: TimestampMs(row.get(0)?), batch: row.get::<_, Vec<u8>>(1)?.into() })
         });
         for forward in forwards.map_err(failed)? {

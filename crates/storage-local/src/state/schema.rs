@@ -225,9 +225,10 @@ CREATE TABLE lanes (
     topic TEXT NOT NULL,
     partition_index INTEGER NOT NULL CHECK (partition_index BETWEEN -1 AND 2147483647),
     has_dead_letters INTEGER NOT NULL,
+    source TEXT NOT NULL,
     records INTEGER NOT NULL,
     bytes INTEGER NOT NULL,
-    UNIQUE (topic, partition_index, has_dead_letters)
+    UNIQUE (topic, partition_index, has_dead_letters, source)
 ) STRICT;
 
 CREATE TABLE forwards (number INTEGER PRIMARY KEY, lane INTEGER NOT NULL, due INTEGER NOT NULL, batch BLOB NOT NULL) STRICT;

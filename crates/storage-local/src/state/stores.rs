@@ -224,8 +224,17 @@ impl TransactionStore for StateDb {
 impl QueueStore for StateDb {
     fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
         let adds = changes.iter().any(|it| matches!(it, QueueChange::Add(..)));
+        let frees = changes.iter().all(|it| {
+            matches!(it, QueueChange::Remove(..) | QueueChange::Take(..) | QueueChange::Rename(..))
+        });
         let change = move |db: &Connection| queues::change(db, &changes);
-        if adds { Box::pin(self.add(change)) } else { Box::pin(self.request(change)) }
+        if adds {
+            Box::pin(self.add(change))
+        } else if frees {
+            Box::pin(self.delete(change))
+        } else {
+            Box::pin(self.request(change))
+        }
     }
 
     fn claim_share(

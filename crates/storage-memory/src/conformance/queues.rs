@@ -60,8 +60,12 @@ async fn shares(store: &dyn GroupStore) {
 }
 
 async fn lanes(store: &dyn GroupStore) {
-    let [late, dead] =
-        [false, true].map(|has_dead_letters| Lane { topic: "t".into(), partition: -1, has_dead_letters });
+    let [late, dead] = [false, true].map(|has_dead_letters| Lane {
+        topic: "t".into(),
+        partition: -1,
+        has_dead_letters,
+        source: "s".into(),
+    });
     let forward = |(due, batch): (i64, &'static str)| Forward { due: TimestampMs(due), batch: batch.into() };
     let records = [(30, "last"), (10, "one"), (10, "two"), (20, "three")].map(forward);
     let added = [(&late, &records[..]), (&dead, &records[..1])]
@@ -85,4 +89,20 @@ async fn lanes(store: &dyn GroupStore) {
     let twice = QueueChange::Remove(late.clone(), numbers);
     store.change_queues(vec![twice.clone(), twice, letters.clone(), letters]).await.unwrap();
     assert_eq!(store.lanes().await.unwrap(), [summary(&late, 1, 4, 30)]);
+
+    let [other, renamed] = ["x\0", "y"].map(|it| Lane { source: it.into(), ..late.clone() });
+    let (numbers, add) = (due(&late, 30, 0).await.0, QueueChange::Add(other.clone(), records[1..2].into()));
+    let changes = vec![
+        add.clone(),
+        QueueChange::Rename(late.clone(), renamed.clone()),
+        QueueChange::Remove(other.clone(), numbers.clone()),
+    ];
+    store.change_queues(changes).await.unwrap();
+    let move_from = |lane: &Lane| {
+        store.change_queues(vec![QueueChange::Take(lane.clone(), numbers.clone()), add.clone()])
+    };
+    assert!(matches!(move_from(&late).await, Err(StateStoreError::Refused(_))));
+    assert_eq!(store.lanes().await.unwrap(), [summary(&other, 1, 3, 10), summary(&renamed, 1, 4, 30)]);
+    move_from(&renamed).await.unwrap();
+    assert_eq!(store.lanes().await.unwrap(), [summary(&other, 2, 6, 10)]);
 }

@@ -24,15 +24,25 @@ pub(super) struct Queues {
 }
 
 impl Queues {
-    /// Whether each change that needs a version finds it.
+    /// Whether each change that needs a version or records finds them.
     fn admits(&self, changes: &[QueueChange]) -> bool {
         let mut versions = BTreeMap::new();
         changes.iter().all(|change| {
+            if let QueueChange::Take(lane, numbers) = change {
+                return numbers.iter().all(|number| self.has(lane, *number));
+            }
             let (QueueChange::Advance(row) | QueueChange::Reset(row)) = change else { return true };
             let before =
                 versions.insert(&row.key, row.version).or(self.shares.get(&row.key).map(|it| it.version));
             matches!(change, QueueChange::Reset(_)) || before == Some(row.version - 1)
         })
+    }
+
+    fn has(&self, lane: &Lane, number: i64) -> bool {
+        self.lanes
+            .get(lane)
+            .zip(self.dues.get(&number))
+            .is_some_and(|(records, due)| records.contains_key(&(*due, number)))
     }
 
     fn change(&mut self, change: QueueChange) {
@@ -58,7 +68,12 @@ impl Queues {
                         .insert((forward.due, self.last_number), forward);
                 }
             }
-            QueueChange::Remove(lane, numbers) => {
+            QueueChange::Rename(from, to) => {
+                let records = self.lanes.remove(&from);
+                self.lanes.extend(records.map(|it| (to, it)));
+            }
+            QueueChange::Remove(lane, mut numbers) | QueueChange::Take(lane, mut numbers) => {
+                numbers.retain(|number| self.has(&lane, *number));
                 let records = self.lanes.entry(lane).or_default();
                 for number in numbers {
                     self.dues.remove(&number).and_then(|due| records.remove(&(due, number)));
@@ -75,9 +90,7 @@ impl QueueStore for MemoryGroups {
         Box::pin(ready(self.change(|_| {
             let mut queues = self.queues.lock();
             if !queues.admits(&changes) {
-                return Err(StateStoreError::Refused(
-                    "the state of the share group has changed meanwhile".into(),
-                ));
+                return Err(StateStoreError::Refused("the state of the queue has changed meanwhile".into()));
             }
             changes.into_iter().for_each(|change| queues.change(change));
             Ok(())

@@ -212,7 +212,7 @@ impl Display for Lane<'_> {
         let LaneSummary { lane, records, bytes, first_due } = self.0;
         let kind = if lane.has_dead_letters { "dead_letters" } else { "scheduled" };
         write!(f, "lane topic={:?} partition={} kind={kind}", lane.topic, lane.partition)?;
-        write!(f, " records={records} bytes={bytes} first_due={first_due}")
+        write!(f, " records={records} bytes={bytes} first_due={first_due} source={:?}", lane.source)
     }
 }
 

@@ -181,7 +181,7 @@ impl StoredData {
 
     /// The lanes in which scheduled records or dead letters wait.
     pub fn lanes(&self) -> Result<Vec<LaneSummary>, OfflineError> {
-        Ok(self.db.lanes()?)
+        Ok(self.db.lanes()?.into_iter().filter(|it| !it.lane.is_cancelled()).collect())
     }
 
     /// Calls `each` with the records of a lane, in the order of their delivery.

@@ -4,28 +4,35 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_engine::{Broker, Topic, read::Isolation, schemas::ValidationError};
-use ottla_records::{BatchBuilder, NewHeader, NewRecord, ProduceLimits, Record, RecordBatch, TimestampMs};
+use ottla_records::{
+    BatchBuilder, Compression, NewHeader, NewRecord, ProduceLimits, Record, RecordBatch, TimestampMs,
+    convert::recompress,
+};
 use ottla_storage::Budget;
 
 use super::letter::{Letter, Source};
 use crate::{
-    api::{partitions, peers::Peers, records::reader::Reader},
+    api::{partitions, peers::Peers, records::reader::Reader, reserve},
     reply::Error,
 };
 
 /// How many offsets at the start of a partition tell its age. The first ones may have no record.
 const FIRST_OFFSETS: i64 = 16;
+/// The memory for the state of a codec.
+const CODEC_BYTES: usize = 4 << 20;
 
 /// The topic that a letter came from, and its rules.
 pub(super) struct Destination {
     pub(super) topic: Arc<Topic>,
+    /// A time at which it certainly existed.
+    pub(super) existed_at: Option<TimestampMs>,
     pub(super) limits: ProduceLimits,
 }
 
-/// A batch with the letter's record. `None` if the record is gone, or if the topic would refuse it. This blocks.
+/// A batch with the letter's record. `None` if the record is gone, or lacks a key that the topic needs. This blocks.
 pub(super) fn batch(
     letter: &Letter,
-    Destination { topic, limits }: &Destination,
+    Destination { topic, existed_at, limits }: &Destination,
     now: TimestampMs,
     peers: &Peers,
     memory: &Budget,
@@ -44,13 +51,14 @@ pub(super) fn batch(
     if !(start..bounds.high_watermark.0).contains(offset) {
         return Ok(None);
     }
-    // A topic that was created again after the letter has an unrelated record at this offset. Only timestamps tell its age.
-    let (mut original, mut predates_letter) = (None, false);
+    // A topic that was created again after the letter has an unrelated record at this offset. If the group cannot rule that out,
+    // timestamps tell its age.
+    let (mut original, mut predates_letter) = (None, existed_at.is_some_and(|it| it <= letter.time));
     let mut reader = Reader::new(topic, Isolation::Uncommitted, memory)?;
     reader.read(*partition, *offset..offset + 1, &mut |record, _| {
         if record.offset.0 == *offset {
-            (original, predates_letter) =
-                (renewed(record, timestamp, limits), record.timestamp <= letter.time);
+            original = renewed(record, timestamp, limits);
+            predates_letter |= record.timestamp <= letter.time;
         }
     })?;
     if original.is_some() && !predates_letter && start < *offset {
@@ -90,6 +98,21 @@ pub(super) fn validated(
     }
 }
 
+/// Compresses a batch that is too large for its topic, as its producer must have done. `None` if that does not help. This blocks.
+pub(super) fn fitted(
+    batch: Option<Bytes>,
+    limits: &ProduceLimits,
+    memory: &Budget,
+) -> Result<Option<Bytes>, Error> {
+    let Some(large) = batch.clone().filter(|it| it.len() > limits.size_max) else { return Ok(batch) };
+    let (large, room) = (RecordBatch::parse(large).map_err(Error::invalid)?, limits.size_max + CODEC_BYTES);
+    let _memory = reserve(memory, room)?;
+    // More consumers can read gzip.
+    let mut compressed =
+        [Compression::Gzip, Compression::Zstd].into_iter().flat_map(|it| recompress(&large, it, room));
+    Ok(compressed.find(|it| it.len() <= limits.size_max))
+}
+
 fn renewed(record: &Record<'_>, timestamp: TimestampMs, limits: &ProduceLimits) -> Option<Bytes> {
     let owned = Vec::from_iter(record.headers.clone().map(|it| (String::from_utf8_lossy(it.key), it.value)));
     let headers = Vec::from_iter(owned.iter().map(|(key, value)| NewHeader { key, value: *value }));
@@ -98,7 +121,7 @@ fn renewed(record: &Record<'_>, timestamp: TimestampMs, limits: &ProduceLimits) 
 
 fn build(record: &NewRecord<'_>, limits: &ProduceLimits) -> Option<Bytes> {
     let mut batch = BatchBuilder::new();
-    if batch.would_be_size(record) > limits.size_max || (limits.key_required && record.key.is_none()) {
+    if limits.key_required && record.key.is_none() {
         return None;
     }
     batch.push(record).ok()?;

@@ -1,15 +1,16 @@
 //! Sends dead letters again, in steps. Each step stores its records before it moves the mark. So a failure can repeat the records
 //! of one step, but loses none. Each leader of the dead-letter topic sends its own letters.
 
-use std::{collections::BTreeMap, ops::Range, slice, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, ops::Range, slice, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hyper::StatusCode;
 use ottla_engine::{
     Topic,
+    queues::Progress,
     rules::{Operation, ResourceKind},
 };
-use ottla_storage::{Forward, Lane, QueueChange, Reservation};
+use ottla_storage::Reservation;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::{
@@ -24,7 +25,6 @@ use super::{
 };
 use crate::{
     api::{UNCOUNTED_BYTES, complete, partitions, peers::Peers, reserve, topics},
-    bootstrap::quoted,
     cluster::{
         self, Followed, forward,
         leaders::{self, Detail},
@@ -113,7 +113,7 @@ struct Resend<'a> {
     request: &'a Request,
     /// The dead-letter topic.
     topic: Arc<Topic>,
-    sources: BTreeMap<Arc<str>, Arc<Topic>>,
+    sources: BTreeMap<Arc<str>, Progress>,
     sent: usize,
     skipped: usize,
 }
@@ -129,35 +129,17 @@ struct Step {
     _memory: Reservation,
 }
 
-/// The topics that the group reads. A forged letter must not make the user write to any other.
-async fn sources(request: &Request) -> Result<BTreeMap<Arc<str>, Arc<Topic>>, Error> {
-    let progress = request.broker().queue_progress(&request.names[0]).await?;
+/// The topics that the group reads, each with the partition that it has begun first. A forged letter must not make the user write to any other.
+async fn sources(request: &Request) -> Result<BTreeMap<Arc<str>, Progress>, Error> {
+    let mut progress = request.broker().queue_progress(&request.names[0]).await?;
     if progress.is_empty() {
         return Err(Error::new(
             StatusCode::CONFLICT,
             "the group reads no topic, so it would not get the records",
         ));
     }
-    Ok(progress.into_iter().map(|it| (it.topic.name.clone(), it.topic)).collect())
-}
-
-/// A letter without a copy cannot be sent if a broker of version 0.2.0 has its record. The command line reaches that broker.
-/// `pass` is the start of the command that moves the mark.
-fn advise(error: Error, letter: &Letter, pass: &str, flags: &str) -> Error {
-    if error.status != StatusCode::MISDIRECTED_REQUEST {
-        return error;
-    }
-    let Source { topic, partition, offset } = &letter.source;
-    let (place, end) = (format!("{topic} -p {partition} {flags}"), offset.saturating_add(1));
-    let send =
-        format!("ottla consume {place} --from {offset} --until {end} -o json | ottla produce {place} --json");
-    let message = format!(
-        "{}. Send the record with `{send}`, pass the letter with `{pass} --to {} {flags}`, and try again. \
-         To give later letters a copy, set errors.deadletterqueue.copy.record.enable=true for the group",
-        error.message,
-        letter.offset + 1
-    );
-    Error::new(StatusCode::CONFLICT, message)
+    progress.sort_by_key(|it| it.since.map(Reverse));
+    Ok(progress.into_iter().map(|it| (it.topic.name.clone(), it)).collect())
 }
 
 impl Resend<'_> {
@@ -204,8 +186,6 @@ impl Resend<'_> {
             found.letters.iter().map(|it| self.destination(it)).collect::<Result<Vec<_>, _>>()?;
         let (_followed, unreadable) = self.follow_originals(&found.letters).await;
         let (peers, memory, now) = (Peers::of(broker), broker.memory().clone(), broker.clock().wall());
-        let (flags, mark) = (self.request.command_flags.clone(), quoted(&mark::id(group)));
-        let pass = format!("ottla group reset-offsets {mark} --topic={}:{partition} --yes", self.topic.name);
         let broker = broker.clone();
         let build = move || {
             let found = found;
@@ -224,15 +204,16 @@ impl Resend<'_> {
                     true => Err(original::unreadable(&peers, &destination.topic, letter.source.partition)),
                     false => original::batch(letter, &destination, now, &peers, &memory),
                 };
-                match batch.and_then(|batch| original::validated(&broker, letter, &destination.topic, batch))
-                {
+                let batch =
+                    batch.and_then(|batch| original::validated(&broker, letter, &destination.topic, batch));
+                match batch.and_then(|batch| original::fitted(batch, &destination.limits, &memory)) {
                     Ok(Some(batch)) => {
                         bytes += batch.len();
                         batches.push((destination, letter.source.partition, batch));
                     }
                     Ok(None) => skipped += 1,
                     Err(failure) => {
-                        (next, error) = (letter.offset, Some(advise(failure, letter, &pass, &flags)));
+                        (next, error) = (letter.offset, Some(failure));
                         break;
                     }
                 }
@@ -246,7 +227,7 @@ impl Resend<'_> {
     /// Makes the records of the letters without a copy readable. Also returns the offsets of the letters for which that has failed.
     async fn follow_originals(&self, letters: &[Letter]) -> (Followed, Vec<i64>) {
         let (mut followed, mut unreadable) = (Followed::default(), Vec::new());
-        for topic in self.sources.values() {
+        for Progress { topic, .. } in self.sources.values() {
             let is_source = |it: &Source| *it.topic == *topic.name && it.partition < topic.partitions.len();
             let bare = letters.iter().filter(|it| !it.has_copy() && is_source(&it.source));
             let mut wanted = Vec::from_iter(bare.clone().map(|it| it.source.partition));
@@ -260,38 +241,32 @@ impl Resend<'_> {
 
     /// `None` if the group does not read the letter's source.
     fn destination(&self, Letter { source, .. }: &Letter) -> Result<Option<Destination>, Error> {
-        let Some(topic) =
-            self.sources.get(&*source.topic).filter(|it| source.partition < it.partitions.len())
+        let Some(Progress { topic, since, .. }) =
+            self.sources.get(&*source.topic).filter(|it| source.partition < it.topic.partitions.len())
         else {
             return Ok(None);
         };
         self.request.check(Operation::Write, ResourceKind::Topic, &topic.name)?;
         topic.check_writable().map_err(Error::invalid)?;
-        Ok(Some(Destination { topic: topic.clone(), limits: self.request.services.handle.limits(topic) }))
+        Ok(Some(Destination {
+            topic: topic.clone(),
+            existed_at: *since,
+            limits: self.request.services.handle.limits(topic),
+        }))
     }
 
-    /// Records for the partitions of other brokers go into lanes, like scheduled records that are due.
     async fn append(&self, batches: &[(Destination, usize, Bytes)]) -> Result<(), Error> {
-        let (handle, broker) = (&self.request.services.handle, self.request.broker());
+        let (handle, mut tickets) = (&self.request.services.handle, Vec::new());
         handle.ready(batches.iter().map(|(.., batch)| batch.len()).sum()).await;
-        let (mut tickets, mut lanes, due) = (Vec::new(), BTreeMap::<_, Vec<_>>::new(), broker.clock().wall());
-        for (Destination { topic, limits }, partition, batch) in batches {
-            let index = *partition as i32;
-            if partitions::led_bounds(broker, &topic.partitions[*partition]).is_some() {
-                tickets.push(
-                    handle.append_validated(topic, index, batch, limits, None).map_err(Error::invalid)?,
-                );
-            } else {
-                let lane = Lane { topic: topic.name.clone(), partition: index, has_dead_letters: false };
-                lanes.entry(lane).or_default().push(Forward { due, batch: batch.clone() });
-            }
+        for (Destination { topic, limits, .. }, partition, batch) in batches {
+            tickets.push(
+                handle
+                    .append_anywhere(topic, *partition as i32, batch, limits, None)
+                    .map_err(Error::invalid)?,
+            );
         }
         for ticket in tickets {
             ticket.await?;
-        }
-        if !lanes.is_empty() {
-            let changes = lanes.into_iter().map(|(lane, forwards)| QueueChange::Add(lane, forwards));
-            broker.storage().groups().change_queues(changes.collect()).await?;
         }
         Ok(())
     }

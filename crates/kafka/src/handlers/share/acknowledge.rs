@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The most ranges with different outcomes in one partition. No window has that many unfinished records.
-const RANGES_MAX: usize = 1 << 15;
+const RANGES_MAX: usize = 1 << 16;
 
 /// The first and the last offset, and the types.
 pub(super) type Batch<'a> = (i64, i64, &'a [i8]);

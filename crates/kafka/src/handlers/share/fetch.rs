@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use ottla_engine::queues::{Queue, QueueError, QueueRequest, Taken};
 use ottla_protocol::{
     EncodeError, ErrorCode, Records,
@@ -153,20 +154,30 @@ async fn fetch(
         .broker()
         .look_for_topics(|topics| wanted.iter().any(|key| topics.with_id(key.topic).is_none()))
         .await;
-    let open = async |key| {
+    session.save_memory();
+    let find = |key: OffsetKey| {
         let topic = context.shared_topic(key)?;
-        topic.partition(key.partition.0).map_or(Ok(()), |log| context.check_finds_leader(log))?;
-        session.queue(&topic, key).await.map_err(|error| context.refusal_of(&error))
+        let log = topic.partitions[key.partition.0 as usize].clone();
+        context.check_finds_leader(&log)?;
+        Ok::<_, Refusal>((key, topic, log))
     };
-    let mut queues = Vec::new();
-    // Queues that are new to the broker share the sync of their claims.
-    for (key, opened) in
-        wanted.iter().zip(futures_util::future::join_all(wanted.iter().map(|key| open(*key))).await)
-    {
-        opened.map(|queue| queues.push((*key, queue))).unwrap_or_else(|error| results.refuse(*key, error));
-    }
-    let (mut watch, mut stopping) = (None, context.stopping.clone());
-    while session.has_reader() {
+    let mut closed = Vec::from_iter(
+        wanted.iter().filter_map(|key| find(*key).map_err(|error| results.refuse(*key, error)).ok()),
+    );
+    let (mut queues, mut watch, mut stopping) = (Vec::new(), None, context.stopping.clone());
+    loop {
+        let needed = Vec::from_iter(closed.extract_if(.., |(key, _, log)| !session.is_resting(*key, log)));
+        // Queues that are new to the broker share the sync of their claims.
+        let opened = join_all(needed.iter().map(|(key, topic, _)| session.queue(topic, *key))).await;
+        for ((key, ..), opened) in needed.into_iter().zip(opened) {
+            match opened {
+                Ok(queue) => queues.push((key, queue)),
+                Err(error) => results.refuse(key, context.refusal_of(&error)),
+            }
+        }
+        if !session.has_reader() {
+            return;
+        }
         take(context, session, request, &mut queues, results).await;
         let has_moved =
             results.partitions.values().any(|it| it.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER);
@@ -175,7 +186,8 @@ async fn fetch(
         }
         let Some(watch) = &watch else {
             // The watch reports only later appends, so the queues must be asked once more.
-            watch = Some(context.broker_handle.watch(queues.iter().map(|(_, queue)| queue.log())));
+            let logs = queues.iter().map(|(_, queue)| queue.log()).chain(closed.iter().map(|(.., log)| log));
+            watch = Some(context.broker_handle.watch(logs));
             continue;
         };
         tokio::select! {
@@ -217,7 +229,7 @@ async fn take(
         match queue.fetch(broker, &mut asked).await {
             Ok(None) | Err(QueueError::Outdated) => {}
             Ok(Some(taken)) => {
-                session.served(*key);
+                session.served(*key, queue);
                 results.add(context, *key, queue, taken);
             }
             Err(error) => results.refuse(*key, context.refusal_of(&error)),

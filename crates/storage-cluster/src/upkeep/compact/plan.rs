@@ -20,7 +20,7 @@ pub(super) struct LogPlan<'a> {
     pub(super) settings: LogSettings,
     pub(super) compaction: Compaction,
     now: TimestampMs,
-    last_stable: Offset,
+    cleanable_end: Offset,
     pub(super) segments: &'a [SegmentRow],
     cleanable: Cleanable,
 }
@@ -29,6 +29,7 @@ impl<'a> LogPlan<'a> {
     pub(super) fn of(served: &Served, segments: &'a [SegmentRow]) -> Result<Self, Stop> {
         let last_stable = served.look(|content| content.bounds().last_stable)?;
         let settings = served.log.opened.settings.lock().clone();
+        let cleanable_end = settings.cleanable_end(last_stable);
         let (compaction, now) =
             (settings.compaction.ok_or(Stop::Interrupted)?, served.log.shared.environment.clock.wall());
         let summaries = segments.iter().map(|row| SegmentSummary {
@@ -40,8 +41,8 @@ impl<'a> LogPlan<'a> {
         // The maximum lag goes by the time of writing. Records with old timestamps would otherwise cause a cut in each pass.
         let (newest, oldest) = (|at| Ok(time_of(&segments[at])), |at: usize| Ok(segments[at].oldest_at));
         let Ok(cleanable) =
-            Cleanable::new::<Infallible>(&compaction, Some(now), last_stable, summaries, newest, oldest);
-        Ok(Self { settings, compaction, now, last_stable, segments, cleanable })
+            Cleanable::new::<Infallible>(&compaction, Some(now), cleanable_end, summaries, newest, oldest);
+        Ok(Self { settings, compaction, now, cleanable_end, segments, cleanable })
     }
 
     /// The offset up to which the runs should become segments, so that they can be cleaned.
@@ -59,7 +60,7 @@ impl<'a> LogPlan<'a> {
         }
         let may_be_cleaned = |placed: &&Placed| {
             let time = if placed.run.max_time.0 < 0 { written_at(placed) } else { placed.run.max_time };
-            placed.run.next <= self.last_stable && self.compaction.is_old_enough(time, Some(self.now))
+            placed.run.next <= self.cleanable_end && self.compaction.is_old_enough(time, Some(self.now))
         };
         let runs = content.runs.iter().take_while(may_be_cleaned);
         let (bytes, end) =
@@ -74,7 +75,7 @@ impl<'a> LogPlan<'a> {
 
     /// The offsets to map, if a round is due.
     pub(super) fn round(&self) -> Option<Range<Offset>> {
-        let CompactionNeed::Round(dirty) = self.cleanable.need(self.last_stable) else { return None };
+        let CompactionNeed::Round(dirty) = self.cleanable.need(self.cleanable_end) else { return None };
         Some(dirty)
     }
 }

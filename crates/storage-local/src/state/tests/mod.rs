@@ -129,9 +129,9 @@ fn it_conforms() {
     run(conformance::queues(&*db));
     run(conformance::transactions(&*db));
     db.close();
-    // The record that the tests leave in a lane is only a word.
+    // The records that the tests leave in a lane are only words.
     let problems = Vec::from_iter(StateDb::check(&fixture.path()).unwrap().into_iter().map(|it| it.what));
-    assert_eq!(problems, ["table forwards has 1 damaged batches"]);
+    assert_eq!(problems, ["table forwards has 2 damaged batches"]);
     assert_eq!(fixture.faults(), [""; 0]);
 }
 

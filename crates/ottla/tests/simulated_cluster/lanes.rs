@@ -1,0 +1,125 @@
+//! Scheduled records and dead letters whose source and target have different leaders.
+
+use std::time::Duration;
+
+use ottla_engine::settings::{Brokers, SettingChange, SettingChanges};
+use ottla_protocol::{
+    ErrorCode,
+    messages::alter_share_group_offsets::{
+        AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic,
+    },
+};
+use ottla_simulator::simulate;
+use ottla_storage::LogBounds;
+use ottla_storage_cluster::Options;
+use serde_json::{Value, json};
+
+use super::site::{Member, Site, until};
+
+fn create(member: &Member, name: &str, partitions: usize, settings: Value) {
+    let topic = json!({"name": name, "partitions": partitions, "settings": settings});
+    assert_eq!(member.call("POST", "/api/v1/topics", &topic).0, 201);
+}
+
+fn produce(member: &Member, topic: &str, records: Vec<Value>) -> bool {
+    member.call("POST", &format!("/api/v1/topics/{topic}/records"), &json!({"records": records})).0 == 200
+}
+
+fn change(name: &str, value: &str) -> SettingChanges {
+    SettingChanges::Some(vec![(name.into(), SettingChange::Set(value.into()))])
+}
+
+/// Of partition 0, if the broker leads it.
+fn bounds(member: &Member, topic: &str) -> Option<(i64, i64)> {
+    let log = member.kafka.broker().topics().named(topic)?.partitions[0].clone();
+    let LogBounds { log_start, high_watermark, .. } = log.bounds();
+    member.kafka.broker().leads(&log).then_some((log_start.0, high_watermark.0))
+}
+
+#[test]
+fn retention_stops_at_the_position_of_a_schedule_also_after_a_takeover() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let options = |node| Options { retention_interval: Duration::from_millis(200), ..Options::new(node) };
+        let first = site.join(1, &["queue.waiting.bytes=1"], options);
+        let record = || vec![json!({"value": "x"})];
+        create(&first, "blocker", 1, json!({"schedule.target": "missing"}));
+        create(&first, "witness", 1, json!({"retention.ms": 1}));
+        create(&first, "later", 1, json!({}));
+        until(|| produce(&first, "later", record()));
+        until(|| produce(&first, "blocker", record()));
+        until(|| !produce(&first, "blocker", record()));
+        let set = |member: &Member, name, value| {
+            site.runtime
+                .block_on(member.kafka.broker().alter_topic("later", change(name, value), false))
+                .unwrap()
+        };
+        set(&first, "schedule.target", "typo");
+        set(&first, "retention.ms", "1");
+        let check_kept = |member: &Member| {
+            for _ in 0..2 {
+                until(|| produce(member, "witness", record()));
+                until(|| bounds(member, "witness").is_some_and(|(start, end)| start == end));
+            }
+            until(|| bounds(member, "later").is_some());
+            assert_eq!(bounds(member, "later"), Some((0, 1)), "{}", member.get("/api/v1/waiting-records").1);
+        };
+        check_kept(&first);
+        let second = site.join(2, &["queue.waiting.bytes=1"], options);
+        drop(first);
+        check_kept(&second);
+
+        let room = change("queue.waiting.bytes", "100000");
+        site.runtime.block_on(second.kafka.broker().alter_broker(Brokers::All, room, false)).unwrap();
+        until(|| bounds(&second, "later") == Some((1, 1)));
+        create(&second, "now", 1, json!({}));
+        set(&second, "schedule.target", "now");
+        until(|| bounds(&second, "now") == Some((0, 1)));
+    });
+}
+
+#[test]
+fn letters_without_a_copy_are_sent_again_to_another_broker() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let members: [Member; 2] = site.start();
+        create(&members[0], "t", 1, json!({}));
+        create(&members[0], "dlq.t", 32, json!({}));
+        let setting = change("errors.deadletterqueue.topic.name", "dlq.t");
+        site.runtime.block_on(members[0].kafka.broker().alter_group("q", setting, false)).unwrap();
+        site.runtime.block_on(members[1].kafka.broker().catch_up()).unwrap();
+        assert!(produce(&members[0], "t", vec![json!({"value": "x"}); 500]));
+        let topics = vec![AlterShareGroupOffsetsRequestTopic {
+            topic_name: "t".into(),
+            partitions: vec![Default::default()],
+            ..Default::default()
+        }];
+        let begin = AlterShareGroupOffsetsRequest { group_id: "q".into(), topics, ..Default::default() };
+        assert!(members.iter().any(|it| it.kafka.client().call(0, &begin).error_code == ErrorCode::NONE));
+
+        let [leader, other] =
+            [true, false].map(|leads| members.iter().find(|it| bounds(it, "t").is_some() == leads).unwrap());
+        let broker = other.kafka.broker();
+        let partition = broker
+            .topics()
+            .named("dlq.t")
+            .unwrap()
+            .partitions
+            .iter()
+            .position(|it| broker.leads(it))
+            .unwrap();
+        let letter = |offset: i64| {
+            let headers =
+                [("group", "q"), ("topic", "t"), ("partition", "0"), ("offset", &offset.to_string())];
+            let headers =
+                headers.map(|(name, value)| json!({"name": format!("__dlq.errors.{name}"), "value": value}));
+            json!({"partition": partition, "value": null, "headers": headers})
+        };
+        assert!(produce(other, "dlq.t", (0..500).map(letter).collect()));
+        for sent in [500, 0] {
+            let answer = leader.call("POST", "/api/v1/groups/q/dead-letters/resend", &json!({})).1;
+            assert_eq!(answer.parse::<Value>().unwrap()["sent"], sent, "{answer}");
+            assert_eq!(bounds(leader, "t"), Some((0, 1000)));
+        }
+    });
+}
