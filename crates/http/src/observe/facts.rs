@@ -51,6 +51,8 @@ pub(super) struct Facts<'a> {
     pub(super) transactions: TransactionMetrics,
     pub(super) group_bytes: usize,
     pub(super) queue_bytes: usize,
+    /// Share groups, each with the number of its stalled partitions.
+    pub(super) stalled_groups: Vec<(Arc<str>, usize)>,
     pub(super) registry: ottla_engine::registry::RegistrySize,
     pub(super) history_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
@@ -95,6 +97,7 @@ impl<'a> Facts<'a> {
             transactions: broker.transaction_metrics(),
             group_bytes: services.groups.memory_bytes(),
             queue_bytes: broker.queue_memory().used(),
+            stalled_groups: Vec::from_iter(broker.stalled_groups()),
             registry: broker.registry().size(),
             history_bytes: services.observed.history.borrow().bytes()
                 + services.observed.trends.borrow().bytes(),

@@ -20,6 +20,8 @@ use crate::{
 
 const LAG_MAX: i64 = 10_000;
 const TRANSACTION_SECONDS_MAX: f64 = 300.0;
+/// How long the refusal of an MQTT message stays a finding.
+const STUCK_DEVICE_SECONDS: u64 = 600;
 /// How many findings of one kind are listed. The report counts the rest.
 pub(super) const KIND_ITEMS_MAX: usize = 5;
 
@@ -53,6 +55,8 @@ pub(super) fn report(
     findings.compaction(facts);
     findings.limits(facts, history);
     findings.transactions(facts);
+    findings.stuck_device(facts);
+    findings.stalled_groups(facts);
     findings.held_records(waiting);
     findings.waiting_limit(facts, waiting);
     if let Some(lag) = lag {
@@ -305,6 +309,34 @@ impl Findings<'_> {
                 ),
                 about(&self.here("transaction abort"), id),
             );
+        }
+    }
+
+    fn stalled_groups(&mut self, facts: &Facts<'_>) {
+        let groups = Vec::from_iter(
+            facts.stalled_groups.iter().filter(|it| (self.visible)(ResourceKind::Group, &it.0)),
+        );
+        self.fold("stalled_queue", groups.len(), "share groups get no new records");
+        for (group, partitions) in groups.into_iter().take(KIND_ITEMS_MAX) {
+            let detail = format!(
+                "Too many records have failed, and wait for their next attempt. Mend the members, or shorten share.retry.backoff.ms. Stalled partitions: {partitions}."
+            );
+            let title = format!("Share group {group:?} gets no new records");
+            self.add("stalled_queue", "warning", &title, &detail, about(&self.here("group describe"), group));
+        }
+    }
+
+    fn stuck_device(&mut self, facts: &Facts<'_>) {
+        let Some(device) = facts.gauges.counters.mqtt.last_stuck_device.lock().clone() else { return };
+        let seconds = facts.uptime.saturating_sub(device.refused_at).as_secs();
+        if seconds < STUCK_DEVICE_SECONDS && (self.visible)(ResourceKind::Topic, &device.topic) {
+            let title = format!("MQTT device {:?} may be stuck on a refused message", device.client_id);
+            let detail = format!(
+                "The reason: {}. MQTT 3 has no refusal, so the broker closes the connection, and the device may send the message for ever. Remove the cause, or clear the device's queue. The broker's log names other such devices.",
+                device.why
+            );
+            let command = self.here(&format!("ottla config get --topic={}", device.topic));
+            self.add("stuck_device", "warning", &title, &detail, Some(command));
         }
     }
 

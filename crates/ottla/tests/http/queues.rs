@@ -16,6 +16,7 @@ use super::{traffic::scrape, web::Web};
 use crate::serve::process::dir;
 
 pub const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;
 /// A time in the year 2100.
 const LATER: i64 = 4_102_444_800_000;
@@ -376,4 +377,47 @@ fn schema_validation_stops_no_letter_but_skips_it_on_the_way_back_and_is_not_exp
     broker.stop(Signal::TERM);
     let output = run(home.path(), "storage export kafka");
     assert!(output.contains(&format!("t: dropped {validation}")), "{output}");
+}
+
+#[test]
+fn the_doctor_and_the_findings_name_a_stalled_group_and_full_lanes() {
+    let web = Web::start(&[]);
+    let mut member = fill(&web, "share.retry.backoff.ms=3600000 share.partition.max.record.locks=100");
+    post(&web, "/api/v1/topics/t/records", json!({"records": vec![json!({"value": "x"}); 200]}));
+    let failures = Vec::from_iter(member.take().into_iter().map(|it| (it, RELEASE)));
+    member.answer(&failures);
+    client(&web, "config set --broker 0 queue.waiting.bytes=1");
+    let findings = web.get("/api/v1/findings").to_string();
+    assert!(findings.contains("stalled_queue") && findings.contains("waiting_limit"), "{findings}");
+    let doctor = ["doctor", "-o", "plain", "-b", &web.broker.addresses[0].to_string()];
+    let report =
+        String::from_utf8(Command::new(env!("CARGO_BIN_EXE_ottla")).args(doctor).output().unwrap().stdout)
+            .unwrap();
+    let found = ["queue-stalled\tq\tin 1 partition of broker 0", "queue-space\tbroker 0", "queue-memory"]
+        .map(|it| report.contains(it));
+    assert_eq!(found, [true, true, false], "{report}");
+}
+
+#[test]
+fn a_first_record_from_the_future_that_fits_only_compressed_is_sent_again() {
+    let (web, value) = (Web::start(&[]), "x".repeat(3000));
+    client(
+        &web,
+        &format!(
+            "topic create t dlq.q -p 1 --set errors.deadletterqueue.group.enable=true --set message.timestamp.after.max.ms={LATER}"
+        ),
+    );
+    client(
+        &web,
+        "config set --group q share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.q",
+    );
+    fs::write(web.dir.path().join("in"), json!({"value": value, "timestamp": LATER}).to_string()).unwrap();
+    client(&web, "produce t --json in");
+    client(&web, "config set --topic t max.message.bytes=1000");
+    let mut member = Member::join(&web);
+    assert_eq!(member.take(), [0]);
+    member.answer(&[(0, REJECT)]);
+    assert!(eventually(|| records(&web, "dlq.q").len() == 1));
+    assert_eq!(post(&web, RESEND, json!({}))["sent"], 1);
+    assert_eq!(client(&web, "consume t --share q -n 1"), value + "\n");
 }

@@ -16,6 +16,7 @@ use ottla_client::{
         LogDirDescription, QuorumDescription, TopicDescription,
     },
 };
+use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::Flags;
@@ -23,12 +24,13 @@ use crate::{
     context::Context,
     failure::Result,
     group::lag::{self, GroupProgress},
+    operator,
     transaction::open::{self, OpenTransaction},
 };
 use certificates::Certificates;
 use network::Network;
 use probe::Probe;
-use queues::{Route, SCHEDULE_TARGET};
+use queues::{Health, Route, SCHEDULE_TARGET};
 use watch::Watch;
 
 const TIMEOUT: &str = "default.api.timeout.ms";
@@ -69,6 +71,8 @@ pub struct Cluster {
     pub share_groups: Partial<Group>,
     /// The topics for dead letters and for scheduled records.
     pub routes: Partial<Route>,
+    /// The limits of queues in each broker. Empty without queues.
+    pub queue_health: Partial<(i32, Health)>,
     /// The MQTT routes of each broker, in words.
     pub mqtt_routes: Partial<(i32, String)>,
     /// The open transactions of each partition.
@@ -142,6 +146,10 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         is_all_reached,
         versions: Partial::of(versions),
         quorum: quorum.ok(),
+        queue_health: match share_groups.known.is_empty() && schedules.is_empty() {
+            true => Partial::unknown(Vec::new()),
+            false => queues::health(&admin, &settings.known).await,
+        },
         mqtt_routes: mqtt::routes(&admin, &settings.known).await,
         settings,
         disks: Partial::of(disks),
@@ -186,6 +194,23 @@ impl Group {
 impl<T> Partial<T> {
     fn unknown(gaps: Vec<String>) -> Self {
         Self { known: Vec::new(), gaps }
+    }
+}
+
+impl<T: DeserializeOwned> Partial<(i32, T)> {
+    /// Sends one of Ottla's own calls to each broker. `noun` names the answer in messages.
+    async fn of_brokers(admin: &Admin, mut ids: Vec<i32>, call: &str, noun: &str) -> Self {
+        ids.sort_unstable();
+        let (mut all, call) = (Self::unknown(Vec::new()), serde_json::Value::from(call));
+        let answers =
+            futures_util::future::join_all(ids.iter().map(|id| operator::call(admin, *id, &call))).await;
+        for (id, answer) in ids.into_iter().zip(answers) {
+            match answer {
+                Ok(answer) => all.known.push((id, answer)),
+                Err(failure) => all.gaps.push(format!("the {noun} of broker {id}: {}", failure.message)),
+            }
+        }
+        all
     }
 }
 

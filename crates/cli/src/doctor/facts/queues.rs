@@ -1,4 +1,5 @@
 //! Finds the topics to which brokers append records themselves: dead letters of share groups, and scheduled records.
+//! It also asks Ottla's brokers about the limits of their queues.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +7,7 @@ use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigDescription, ConfigResource},
 };
+use serde::Deserialize;
 
 use super::{Group, Partial, text};
 
@@ -13,6 +15,24 @@ use super::{Group, Partial, text};
 pub const SCHEDULE_TARGET: &str = "schedule.target";
 /// The setting of a share group that names its topic for dead letters.
 pub const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The setting of a broker that limits the waiting records. Only Ottla has it.
+pub const WAITING_BYTES: &str = "queue.waiting.bytes";
+
+/// How near the queues of a broker are to their limits.
+#[derive(Deserialize)]
+pub struct Health {
+    pub memory: Usage,
+    /// The scheduled records and dead letters of the whole cluster.
+    pub waiting: Usage,
+    /// Share groups, each with the number of partitions that records in back-off have stalled.
+    pub stalled: Vec<(String, usize)>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+pub struct Usage {
+    pub bytes: u64,
+    pub limit: u64,
+}
 
 /// A share group or a topic that sends records to another topic.
 pub struct Route {
@@ -55,4 +75,16 @@ pub async fn routes(admin: &Admin, groups: &[Group], schedules: Vec<(String, Str
         routes.known.push(Route { source, has_dead_letters, target, settings });
     }
     routes
+}
+
+/// Asks each broker that has Ottla's queues.
+pub async fn health(
+    admin: &Admin,
+    settings: &[(ConfigResource, ConfigDescription)],
+) -> Partial<(i32, Health)> {
+    let ids = Vec::from_iter(settings.iter().filter_map(|(resource, settings)| match resource {
+        ConfigResource::Broker(id) => settings.get(WAITING_BYTES).map(|_| *id),
+        _ => None,
+    }));
+    Partial::of_brokers(admin, ids, "queues", "queues").await
 }

@@ -1,4 +1,4 @@
-//! Faults of queues: backlogs of share groups, and dead letters or scheduled records that cannot reach their topic.
+//! Faults of queues: backlogs of share groups, reached limits, and dead letters or scheduled records that cannot reach their topic.
 
 use std::cmp::Reverse;
 
@@ -7,7 +7,7 @@ use crate::{
     doctor::{
         facts::{
             Cluster, Group,
-            queues::{DEAD_LETTERS_TOPIC, Route, SCHEDULE_TARGET},
+            queues::{DEAD_LETTERS_TOPIC, Route, SCHEDULE_TARGET, Usage, WAITING_BYTES},
             text,
         },
         report::{Check, Fault, Status, counted},
@@ -48,6 +48,27 @@ const SCHEDULE_BLOCKED: Fault = Fault {
     why: "Nobody gets them when they are due. They wait in space that all queues share.",
     fix: "Give the topic a target that takes records:",
 };
+const STALLED: Fault = Fault {
+    code: "queue-stalled",
+    severity: Status::Problem,
+    what: "Share groups get no new records, because too many have failed and wait for their next attempt.",
+    why: "The broker holds the backlog back, so that an outage cannot use up its deliveries.",
+    fix: "Mend the members. If so many failures are normal, shorten the wait:",
+};
+const MEMORY: Fault = Fault {
+    code: "queue-memory",
+    severity: Status::Warning,
+    what: "Queues have used up most of their memory.",
+    why: "At the limit, further partitions deliver nothing until others have finished their backlog.",
+    fix: "Restart the broker with a larger budget:",
+};
+const SPACE: Fault = Fault {
+    code: "queue-space",
+    severity: Status::Warning,
+    what: "Scheduled records and dead letters have used up most of their space.",
+    why: "At the limit, topics with a schedule refuse records.",
+    fix: "Raise the limit:",
+};
 
 /// Checks the share groups and the schedules. `None` if the cluster has neither.
 pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check> {
@@ -81,7 +102,32 @@ pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check
             check.find(fault, &route.source, format!("topic {} {why}", route.target), command);
         }
     }
+    limits(cluster, &mut check, ottla);
     Some(check)
+}
+
+fn limits(cluster: &Cluster, check: &mut Check, ottla: Commands<'_>) {
+    check.skip(&cluster.queue_health.gaps);
+    for (id, health) in &cluster.queue_health.known {
+        for (group, partitions) in &health.stalled {
+            let command = format!("config set --group={} share.retry.backoff.ms=MILLISECONDS", quoted(group));
+            let detail = format!("in {} of broker {id}", counted(*partitions, "partition"));
+            check.find(&STALLED, group, detail, ottla.run(&command));
+        }
+        for (fault, Usage { bytes, limit }, command) in [
+            (&MEMORY, health.memory, "ottla serve --memory SIZE".into()),
+            (&SPACE, health.waiting, ottla.run(&format!("config set --broker {id} {WAITING_BYTES}=SIZE"))),
+        ] {
+            if bytes > limit / 10 * 9 {
+                check.find(
+                    fault,
+                    &format!("broker {id}"),
+                    format!("{} of {} KiB", bytes >> 10, limit >> 10),
+                    command,
+                );
+            }
+        }
+    }
 }
 
 /// Why the target takes no records, and the command that mends it.
