@@ -165,7 +165,7 @@ impl Source {
         let Some(bytes) = header.and_then(|it| it.value) else { return broker.clock().wall() };
         parse_time(bytes).unwrap_or_else(|| {
             let why = format!(
-                "{DELIVER_AT} at offset {} of {} is no time since 1970, so the record is due at once",
+                "{DELIVER_AT} at offset {} of {} is neither a time since 1970 nor a date with a time zone, so the record is due at once",
                 record.offset, self.topic.name
             );
             broker.notices().failed("scheduling a record", &why);
@@ -174,10 +174,20 @@ impl Source {
     }
 }
 
-/// Reads a decimal number or eight big-endian bytes. Its size tells the unit, from seconds to nanoseconds: only one of them gives a
-/// year from 1978 to 10209.
+/// Reads a date of RFC 3339, a decimal number or eight big-endian bytes. The size of a number tells its unit, from seconds to
+/// nanoseconds: only one of them gives a year from 1978 to 10209.
 fn parse_time(bytes: &[u8]) -> Option<TimestampMs> {
-    let decimal = str::from_utf8(bytes).ok().and_then(|it| it.trim().trim_matches('"').parse::<f64>().ok());
+    let text = str::from_utf8(bytes).unwrap_or_default().trim().trim_matches('"');
+    let decimal = text.parse::<f64>().ok();
+    if decimal.is_none()
+        && let Ok(date) = text.parse::<jiff::Timestamp>()
+    {
+        return Some(TimestampMs(date.as_millisecond().max(0)));
+    }
+    // Programs write the last day of this year for "never", and that is just beyond the range of `jiff`.
+    if text.starts_with("9999-12-3") {
+        return Some(TimestampMs(jiff::Timestamp::MAX.as_millisecond()));
+    }
     let binary = bytes.try_into().ok().filter(|it: &[u8; 8]| it[0] < b' ').map(i64::from_be_bytes);
     let number = decimal.or(binary.map(|it| it as f64))?;
     let in_units = [number * 1e3, number, number / 1e3, number / 1e6];
@@ -190,6 +200,15 @@ fn parse_time(bytes: &[u8]) -> Option<TimestampMs> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_date_needs_its_offset() {
+        for date in ["2027-01-15T08:00:00.25Z", "2027-01-15 09:00:00.250+01:00"] {
+            assert_eq!(parse_time(date.as_bytes()), Some(TimestampMs(1_800_000_000_250)), "{date}");
+        }
+        assert!(parse_time(b"9999-12-31T23:59:59Z") > parse_time(b"9999-01-01T00:00:00Z"));
+        assert_eq!(parse_time(b"2027-01-15T08:00:00"), None);
+    }
 
     #[test]
     fn the_size_of_a_time_tells_its_unit() {
