@@ -34,6 +34,7 @@ pub fn decode(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
     match *bytes {
         [0xff, 0xfe, ref rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, ref rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, ref rest @ ..] => utf8(rest.into(), fallback),
         _ => utf8(bytes, fallback),
     }
     .and_then(without_nul)
@@ -41,10 +42,7 @@ pub fn decode(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
 
 fn utf8(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
     match (String::from_utf8(bytes), fallback) {
-        (Ok(text), _) => Ok(match text.strip_prefix('\u{feff}') {
-            Some(text) => text.to_owned(),
-            None => text,
-        }),
+        (Ok(text), _) => Ok(text),
         (Err(error), Fallback::Latin1) => Ok(error.as_bytes().iter().copied().map(char::from).collect()),
         (Err(error), Fallback::Refuse) => {
             let valid = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
@@ -94,6 +92,11 @@ mod tests {
 
     fn in_utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
         format!("\u{feff}{text}").encode_utf16().flat_map(bytes).collect()
+    }
+
+    #[test]
+    fn a_mark_before_latin_1_is_no_part_of_the_first_name() {
+        assert_eq!(decode(b"\xef\xbb\xbfa=\xe9".into(), Fallback::Latin1).unwrap(), "a=é");
     }
 
     #[test]

@@ -41,7 +41,15 @@ pub fn plain<'a>(setting: &str, value: &'a str) -> Result<Cow<'a, str>, String> 
 /// Reads a time with a unit, such as `7d`, `1D` or `1y`. It refuses `M`, which people write for minutes and for months.
 pub fn duration(text: &str) -> Option<Duration> {
     let has_clear_unit = text.contains(|it: char| it.is_alphabetic()) && !text.contains('M');
-    humantime::parse_duration(&text.to_ascii_lowercase()).ok().filter(|_| has_clear_unit)
+    (has_clear_unit && !has_huge_sum(text))
+        .then(|| humantime::parse_duration(&text.to_ascii_lowercase()).ok())?
+}
+
+/// `humantime` panics if the parts of a time add up to exactly 2^64 seconds, which are 5.8e11 years.
+fn has_huge_sum(text: &str) -> bool {
+    let text = text.replace(char::is_whitespace, "");
+    let numbers = text.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse::<f64>().ok());
+    numbers.clone().count() > 1 && numbers.sum::<f64>() > 5e11
 }
 
 fn time(text: &str, unit: Duration, unit_name: &str, is_retention: bool) -> Result<i64, String> {
@@ -82,6 +90,13 @@ fn size(text: &str) -> Result<i64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sum_beyond_the_longest_time_is_refused() {
+        assert_eq!(duration("18446744073709551615s 1000ms"), None);
+        assert_eq!(duration("1s 1000ms"), Some(Duration::from_secs(2)));
+        assert_eq!(plain("retention.ms", "9223372036854775s").unwrap(), "9223372036854775000");
+    }
 
     #[test]
     fn a_value_gets_the_unit_of_its_setting() {
