@@ -76,7 +76,7 @@ fn case_is_ignored_alike_in_short_and_long_records() {
 
 #[test]
 fn a_regular_expression_has_smart_case_and_limits() {
-    let regex = |source| Pattern::regex(source, Case::Smart);
+    let regex = |source: &str| Pattern::regex(source, Case::Smart);
     assert_eq!(found(regex(r"error\W\p{Nd}+"), "ERROR 42"), ["ERROR 42"]);
     assert_eq!(found(regex(r"Error \d"), "ERROR 42"), [""; 0]);
     assert_eq!(found(regex("m.ller"), r#"["M\u00fcller"]"#), [r"M\u00fcller"]);
@@ -85,6 +85,10 @@ fn a_regular_expression_has_smart_case_and_limits() {
     assert_eq!(regex("(a").unwrap_err(), "the regular expression is wrong: unclosed group");
     assert!(regex("(a{100}){100}").unwrap_err().contains("too large"));
     assert!(regex(r"\w{1000}").unwrap_err().contains("too large"));
+    for class in [r"\pL", r"[\S]", r"[a-\uffff]"] {
+        assert!(regex(&class.repeat(257)).unwrap_err().contains("256 classes"));
+    }
+    assert!(regex(&r"\\w[a-z]".repeat(257)).is_ok());
     assert!(Pattern::text(&"\"a\":".repeat(5000), Case::Sensitive).is_ok());
 }
 

@@ -26,6 +26,8 @@ const COMPILED_BYTES_MAX: usize = 1 << 20;
 const TEXT_BYTES_MAX: usize = 64 << 10;
 /// The maximum nesting depth of groups and repetitions.
 const NESTING_MAX: u32 = 100;
+/// The maximum number of large Unicode classes. Each takes kilobytes before the compiled size is known.
+const LARGE_CLASSES_MAX: usize = 256;
 
 /// The client whose permissions count for a regular expression.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -151,8 +153,23 @@ pub(crate) fn compile_for(text: &str, unicode: bool) -> Result<meta::Regex, Arc<
 }
 
 fn parse(text: &str, unicode: bool) -> Result<Hir, Arc<str>> {
+    if large_classes(text, unicode) > LARGE_CLASSES_MAX {
+        return Err("it has too many Unicode classes".into());
+    }
     let mut parser = ParserBuilder::new().unicode(unicode).utf8(false).nest_limit(NESTING_MAX).build();
     parser.parse(text).map_err(|error| one_line(&error))
+}
+
+/// An upper bound for a translated expression. A range beyond ASCII counts, because ignoring case adds its letters one by one.
+fn large_classes(text: &str, unicode: bool) -> usize {
+    let has_flag = |flags: &str| flags.bytes().take_while(u8::is_ascii_alphabetic).any(|it| it == b'u');
+    let is_large = |pair: &&[u8]| match pair {
+        [b'\\', letter] => b"pPwWDS".contains(letter),
+        [b'-', last] => !last.is_ascii_graphic(),
+        _ => false,
+    };
+    let has_unicode = unicode || text.split('?').skip(1).any(has_flag);
+    if has_unicode { text.as_bytes().windows(2).filter(is_large).count() } else { 0 }
 }
 
 /// The parser's messages show the position below the expression. Clients only get the last line, which names
@@ -318,6 +335,14 @@ mod tests {
             assert!(compile(escape).is_err(), "{escape}");
         }
         assert!(compile("(?<=a)b").is_err() && compile("(?<!a)b").is_err() && compile("(?<>a)").is_err());
+    }
+
+    #[test]
+    fn many_unicode_classes_are_refused_before_they_take_memory() {
+        for class in [r"\pL", r"(?u)\w", r"(?i)[a-\x{ffff}]"] {
+            assert_eq!(&*compile(&class.repeat(257)).unwrap_err(), "it has too many Unicode classes");
+        }
+        assert!(stands_for(&r"\w".repeat(257), &"a".repeat(257)));
     }
 
     #[test]

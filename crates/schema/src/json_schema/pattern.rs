@@ -16,6 +16,9 @@ const SOURCE_BYTES_MAX: usize = 4096;
 const PROGRAM_BYTES_MAX: usize = 2 << 20;
 /// About the size of a Unicode class after parsing.
 const CLASS_BYTES: usize = 4096;
+/// About the size of a class beyond ASCII that ignores case. Parsing one also takes up to 10 ms.
+const FOLDED_CLASS_BYTES: usize = 32 << 10;
+const FOLDED_CLASSES_MAX: usize = 256;
 const CACHE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Pattern {
@@ -33,7 +36,8 @@ impl Pattern {
     pub fn new(source: &str, has_room: bool) -> Result<Self, String> {
         let unchecked =
             Self { source: source.into(), effort: 0, regex: None, alphabet: Alphabet::default(), width: 0 };
-        if !has_room || source.len() > SOURCE_BYTES_MAX {
+        let folded = folded_classes(source);
+        if !has_room || source.len() > SOURCE_BYTES_MAX || folded > FOLDED_CLASSES_MAX {
             return Ok(unchecked);
         }
         let hir = match regex_syntax::ParserBuilder::new().nest_limit(50).build().parse(&translate(source)) {
@@ -47,7 +51,9 @@ impl Pattern {
                 return Err(format!("the pattern {source:.100} is invalid: {}", error.kind()));
             }
             // Each Unicode class before the error has been expanded.
-            Err(Error::Translate(_)) => return Ok(Self { effort: source.len() << 10, ..unchecked }),
+            Err(Error::Translate(_)) => {
+                return Ok(Self { effort: (source.len() << 10) + folded * FOLDED_CLASS_BYTES, ..unchecked });
+            }
             Err(_) => return Ok(unchecked),
         };
         let config = Regex::config()
@@ -63,7 +69,8 @@ impl Pattern {
         let regex = Regex::builder().configure(config).build_from_hir(&hir).ok();
         let effort = regex.as_ref().map_or(PROGRAM_BYTES_MAX, |it| it.memory_usage() + 4096)
             + alphabet.memory()
-            + classes * CLASS_BYTES;
+            + classes * CLASS_BYTES
+            + folded * FOLDED_CLASS_BYTES;
         Ok(Self { effort, width: if regex.is_some() { width } else { 0 }, regex, alphabet, ..unchecked })
     }
 
@@ -134,5 +141,33 @@ fn width(hir: &Hir) -> u64 {
         HirKind::Literal(it) => it.0.len() as u64,
         HirKind::Repetition(it) => width(&it.sub).saturating_mul(it.max.unwrap_or(it.min).max(1).into()),
         other => other.subs().iter().map(width).fold(0, u64::saturating_add).max(1),
+    }
+}
+
+/// About how many classes beyond ASCII may ignore case.
+fn folded_classes(source: &str) -> usize {
+    let has_flag = |flags: &str| flags.bytes().take_while(u8::is_ascii_alphabetic).any(|it| it == b'i');
+    let is_large = |pair: &&[u8]| {
+        matches!(pair, [b'\\', b'p' | b'P' | b'D' | b'S' | b'W'] | [b'-', b'\\' | b'#' | ..=b' ' | 0x80..])
+    };
+    if source.split('?').skip(1).any(has_flag) {
+        source.as_bytes().windows(2).filter(is_large).count()
+    } else {
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_classes_that_ignore_case_are_counted_and_limited() {
+        let pattern =
+            |class: &str, count| Pattern::new(&format!("(?i){}", class.repeat(count)), true).unwrap();
+        assert_eq!(pattern("[a-é]", 257).matches("a"), None);
+        assert_eq!(pattern("[a-z]", 257).matches("a"), Some(false));
+        let few = pattern("[a-é]", 3);
+        assert!(few.effort > 3 * FOLDED_CLASS_BYTES && few.matches("AÉb") == Some(true));
     }
 }
