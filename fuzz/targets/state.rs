@@ -109,8 +109,9 @@ fn queue(input: &[u8]) -> bool {
     let mut row = rows::start_at(key, Offset(i64::from_be_bytes(*start)), 1, &SeededRandom::new(1));
     row.state = state.to_vec().into();
     let Some(window) = rows::decode(&row, wait_max, &clock) else { return false };
-    (row.start, row.state) = (Offset(window.start()), rows::encode(&window, 1, &clock).into());
-    assert_eq!(rows::encode(&rows::decode(&row, wait_max, &clock).unwrap(), 1, &clock), row.state);
+    let origin = rows::origin_of(&row).unwrap();
+    (row.start, row.state) = (Offset(window.start()), rows::encode(&window, origin, &clock).into());
+    assert_eq!(rows::encode(&rows::decode(&row, wait_max, &clock).unwrap(), origin, &clock), row.state);
     true
 }
 
