@@ -35,8 +35,10 @@ pub(super) struct Output {
     earlier_bytes: usize,
     /// Whether a write has failed. The client may still have sent packets before it went.
     pub(super) is_broken: bool,
-    /// Whether each chunk is a frame of WebSocket.
+    /// Whether each packet gets a frame of WebSocket. Several may share one, but Paho's C client then stalls.
     has_frames: bool,
+    /// Where the last packet begins in the last chunk, while it lacks its frame.
+    unframed: Option<usize>,
     /// How many unsent bytes the socket held at the last check.
     unsent: Option<i32>,
     charge: Charge,
@@ -45,8 +47,6 @@ pub(super) struct Output {
 #[derive(Default)]
 struct Chunk {
     after: Option<Commit>,
-    /// Whether it has no packets, but bytes of HTTP or WebSocket.
-    is_raw: bool,
     bytes: Vec<u8>,
     /// A message, with the position from which its body follows.
     tail: Option<(SharedMessage, usize)>,
@@ -62,6 +62,7 @@ impl Output {
             earlier_bytes: 0,
             is_broken: false,
             has_frames: false,
+            unframed: None,
             unsent: None,
             charge,
         }
@@ -69,9 +70,9 @@ impl Output {
 
     /// The buffer for a packet that must wait for this commit.
     pub(super) fn after(&mut self, commit: Option<Commit>) -> &mut Vec<u8> {
+        self.frame_last_packet();
         let is_open = |last: &Chunk| {
             last.tail.is_none()
-                && !last.is_raw
                 && commit.as_ref().is_none_or(|it| last.after.as_ref().is_some_and(|after| after.is(it)))
         };
         // A chunk that is being written must not grow for ever.
@@ -80,6 +81,7 @@ impl Output {
             self.chunks.push_back(Chunk { after: commit, ..Chunk::default() });
         }
         let last = self.chunks.len() - 1;
+        self.unframed = self.has_frames.then_some(self.chunks[last].bytes.len());
         &mut self.chunks[last].bytes
     }
 
@@ -96,11 +98,12 @@ impl Output {
         }
     }
 
-    /// Adds the body of a message from this position on.
+    /// Adds the body of a message from this position on to the last packet.
     pub(super) fn add_body(&mut self, message: SharedMessage, from: usize) {
+        let Some(last) = self.chunks.back_mut() else { return };
         if message.body.len() - from <= COPY_BYTES_MAX {
-            self.after(None).extend_from_slice(&message.body[from..]);
-        } else if let Some(last) = self.chunks.back_mut() {
+            last.bytes.extend_from_slice(&message.body[from..]);
+        } else {
             last.tail = Some((message, from));
         }
     }
@@ -131,6 +134,7 @@ impl Output {
         context: &mut Context<'_>,
         count: &mut usize,
     ) -> Poll<Result<(), Ending>> {
+        self.frame_last_packet();
         let polled = self.poll_chunks(context, count);
         self.charge.set(self.own_bytes());
         polled
@@ -143,9 +147,19 @@ impl Output {
         self.writer.finish().await;
     }
 
+    fn frame_last_packet(&mut self) {
+        if let (Some(at), Some(last)) = (self.unframed.take(), self.chunks.back_mut())
+            && last.len() > at
+        {
+            let head = Head::new(BINARY, last.len() - at);
+            last.bytes.splice(at..at, head.bytes().iter().copied());
+        }
+    }
+
     fn add_raw(&mut self, bytes: Vec<u8>) {
+        self.frame_last_packet();
         self.earlier_bytes += self.chunks.back().map_or(0, Chunk::len);
-        self.chunks.push_back(Chunk { is_raw: true, bytes, ..Chunk::default() });
+        self.chunks.push_back(Chunk { bytes, ..Chunk::default() });
     }
 
     fn poll_chunks(&mut self, context: &mut Context<'_>, count: &mut usize) -> Poll<Result<(), Ending>> {
@@ -160,9 +174,7 @@ impl Output {
                 )));
             }
             first.after = None;
-            let is_frame = self.has_frames && !first.is_raw && first.len() > 0;
-            let head = if is_frame { Head::new(BINARY, first.len()) } else { Head::default() };
-            let mut slices = [head.bytes(), &first.bytes, first.body()].map(IoSlice::new);
+            let mut slices = [&first.bytes[..], first.body()].map(IoSlice::new);
             let mut slices = &mut slices[..];
             IoSlice::advance_slices(&mut slices, self.written);
             let written = match self.is_broken || slices.is_empty() {
@@ -172,7 +184,7 @@ impl Output {
             self.is_broken |= written == Some(0);
             *count += written.unwrap_or(0);
             self.written += written.unwrap_or(0);
-            if self.is_broken || self.written == head.bytes().len() + first.len() {
+            if self.is_broken || self.written == first.len() {
                 let len = first.len();
                 self.chunks.pop_front();
                 (self.written, self.earlier_bytes) = (0, self.earlier_bytes.saturating_sub(len));

@@ -10,7 +10,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use httparse::{EMPTY_HEADER, Request, Status};
 
 /// The most headers of a request.
-const HEADERS_MAX: usize = 64;
+const HEADERS_MAX: usize = 256;
 /// The constant of the RFC, with which the server proves that it has understood the request.
 const ACCEPT_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The names of the subprotocol, the better one first.

@@ -129,6 +129,16 @@ fn packets_cross_frames_in_both_directions() {
 }
 
 #[test]
+fn each_packet_for_the_client_has_its_own_frame() {
+    let broker = start(&setup(&[]));
+    let (mut frames, _) = Frames::open(socket(&broker), &"Via: a proxy\r\n".repeat(100), 0);
+    frames.send(0x82, b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0\xc0\0\xc0\0").unwrap();
+    for packet in [&b"\x20\x02\0\0"[..], b"\xd0\0", b"\xd0\0"] {
+        assert_eq!(frames.receive().unwrap(), (0x82, packet.into()));
+    }
+}
+
+#[test]
 fn the_handshake_names_the_subprotocol() {
     let broker = start(&setup(&[]));
     let cookie = format!("Cookie: {}\r\n", "x".repeat(20_000));
