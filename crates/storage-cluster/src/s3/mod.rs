@@ -11,7 +11,7 @@ use std::{
     ops::Range,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -44,6 +44,8 @@ const CHECKSUM_KEY: &str = "test/checksum";
 const REFUSALS: [&str; 2] = ["400 Bad Request", "501 Not Implemented"];
 /// The errors of stores that have no conditional writes.
 const NO_CONDITIONS: [&str; 4] = ["NotImplemented", "Not Implemented", "InvalidArgument", "InvalidRequest"];
+/// A store that has refused DeleteObjects may only have been busy, so it is asked again after this many deletions.
+const BULK_AGAIN_AFTER: usize = 8;
 /// The sets of variables that give credentials. Without a complete one, `object_store` asks for the machine's own role.
 const CREDENTIALS: [&[&str]; 4] = [
     &["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"],
@@ -110,7 +112,8 @@ pub struct S3 {
     checksum: OnceLock<Option<Checksum>>,
     transport: Transport,
     prefix: Prefix,
-    lacks_bulk_delete: AtomicBool,
+    /// How many deletions in a row have needed a request for each object.
+    single_deletions: AtomicUsize,
     lacks_conditions: AtomicBool,
     /// Whether the store has refused to delete an old version.
     keeps_versions: AtomicBool,
@@ -154,7 +157,7 @@ impl S3 {
         // Each new client of S3 Express would ask for a session.
         let checksum = if is_set(&"AWS_S3_EXPRESS") { OnceLock::from(None) } else { OnceLock::new() };
         let without_bulk = build(builder.clone().with_disable_bulk_delete(true))?;
-        let [lacks_bulk_delete, lacks_conditions, keeps_versions] = Default::default();
+        let [lacks_conditions, keeps_versions] = Default::default();
         Ok(Self {
             store,
             without_bulk,
@@ -162,7 +165,7 @@ impl S3 {
             checksum,
             transport,
             prefix,
-            lacks_bulk_delete,
+            single_deletions: AtomicUsize::new(0),
             lacks_conditions,
             keeps_versions,
         })
@@ -299,13 +302,14 @@ impl Objects for S3 {
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
         let paths = stream::iter(Vec::from_iter(keys.iter().map(|key| Ok(self.prefix.path(key))))).boxed();
         // Stores without DeleteObjects refuse it with all sorts of errors.
-        if !self.lacks_bulk_delete.load(Ordering::Relaxed)
+        if self.single_deletions.load(Ordering::Relaxed).is_multiple_of(BULK_AGAIN_AFTER)
             && self.store.delete_stream(paths).try_all(async |_| true).await.is_ok()
         {
+            self.single_deletions.store(0, Ordering::Relaxed);
             return Ok(());
         }
         self.prefix.delete(&self.without_bulk, &keys).await?;
-        if !self.lacks_bulk_delete.swap(true, Ordering::Relaxed) {
+        if self.single_deletions.fetch_add(1, Ordering::Relaxed) == 0 {
             tracing::info!(
                 "the bucket has refused to delete several objects at once, so each gets a request of its own"
             );

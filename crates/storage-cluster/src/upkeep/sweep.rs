@@ -68,12 +68,16 @@ async fn find_orphans(
 ) -> Result<bool, Lost> {
     let Some((ended, after)) = listing else { return Ok(false) };
     let prefix = ended.prefix();
-    let Ok(mut keys) = shared
-        .bucket
-        .call(BucketCall::List, 0, ATTEMPTS, || shared.bucket.objects.list(&prefix, after.as_deref()))
-        .await
-    else {
-        return Ok(false);
+    let list = || shared.bucket.objects.list(&prefix, after.as_deref());
+    let mut keys = match shared.bucket.call(BucketCall::List, 0, ATTEMPTS, list).await {
+        Ok(keys) => keys,
+        Err(error) => {
+            tracing::warn!(
+                "unfinished uploads stay in the {}, because {prefix} cannot be listed: {error}",
+                shared.bucket.name()
+            );
+            return Ok(false);
+        }
     };
     incarnation.meta.mark_dead(keys.iter().filter_map(|key| ObjectId::of_key(*ended, key)).collect()).await?;
     *after = keys.pop();

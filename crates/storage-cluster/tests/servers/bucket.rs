@@ -99,6 +99,18 @@ async fn a_store_may_lack_conditional_writes_or_bulk_deletion() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_refused_bulk_deletion_is_tried_again_later() {
+    let relay = Relay::refusing("?delete").await;
+    let (s3, mut attempts) = (s3_at(relay.address, &[]), Vec::new());
+    for _ in 0..9 {
+        s3.delete(vec!["a".into()]).await.unwrap();
+        attempts.push(relay.count("?delete"));
+    }
+    assert!(attempts[0] == attempts[7] && attempts[7] < attempts[8], "{attempts:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn the_variables_for_proxies_are_followed() {
     for (refused, no_proxy, expected) in
         [("nothing", "example.com", 1), ("nothing", "127.0.0.0/8", 0), ("connect", "", 1)]
