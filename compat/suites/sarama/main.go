@@ -136,13 +136,6 @@ func config() *sarama.Config {
 
 func admin() sarama.ClusterAdmin { return must(sarama.NewClusterAdmin(addrs, config())) }
 
-// replicas is the number of replicas that a topic shows if it asked for one. An Ottla cluster shows up to three.
-func replicas() int {
-	client := must(sarama.NewClient(addrs, config()))
-	defer client.Close()
-	return min(len(client.Brokers()), 3)
-}
-
 var topics int
 
 // topic creates a topic and waits until it has leaders, and all brokers list it.
@@ -418,7 +411,7 @@ func clientQueries() error {
 	need(slices.Equal(must(client.WritablePartitions(t)), []int32{0, 1}), "writable partitions")
 	need(must(client.Leader(t, 1)).Addr() != "" && must(client.Controller()).Addr() != "", "leader, controller")
 	need(slices.Contains(must(client.Topics()), t), "topics")
-	need(len(must(client.InSyncReplicas(t, 0))) == replicas(), "in-sync replicas")
+	need(len(must(client.InSyncReplicas(t, 0))) == 1, "in-sync replicas")
 	return nil
 }
 
@@ -623,10 +616,10 @@ func adminTopics() error {
 	t, a := topic(3, map[string]string{"retention.ms": "60000"}), admin()
 	defer a.Close()
 	d, ok := must(a.ListTopics())[t]
-	need(ok && d.NumPartitions == 3 && int(d.ReplicationFactor) == replicas(), "listed: %+v", d)
+	need(ok && d.NumPartitions == 3 && int(d.ReplicationFactor) == 1, "listed: %+v", d)
 	need(d.ConfigEntries["retention.ms"] != nil && *d.ConfigEntries["retention.ms"] == "60000", "listed config: %v", d.ConfigEntries)
 	m := must(a.DescribeTopics([]string{t, "no-such-" + t}))
-	need(len(m[0].Partitions) == 3 && len(m[0].Partitions[0].Replicas) == replicas(), "described: %+v", m[0])
+	need(len(m[0].Partitions) == 3 && len(m[0].Partitions[0].Replicas) == 1, "described: %+v", m[0])
 	need(m[1].Err == sarama.ErrUnknownTopicOrPartition, "unknown topic: %v", m[1].Err)
 	if err := a.DeleteTopic(t); err != nil {
 		return err
