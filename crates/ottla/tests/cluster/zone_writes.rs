@@ -95,8 +95,15 @@ fn large_batches_stay_in_their_zones() {
     let [mut relay, mut leader] =
         [0, leaders(0)[far as usize] as usize - 1].map(|it| connect(it, CLIENT_IDS[0]));
     let first = relay.send(9, &request(4, far, 0));
-    let answers = [leader.call(9, &request(4, far, 1)), relay.receive(first)];
-    assert_eq!(answers.map(|it| it.responses[0].partition_responses[0].error_code), [ErrorCode::NONE; 2]);
+    let second = request(4, far, 1);
+    let [early, first, repeated] = [leader.call(9, &second), relay.receive(first), leader.call(9, &second)]
+        .map(|mut it| it.responses.remove(0).partition_responses.remove(0));
+    // The leader refuses the second batch, unless the first has already arrived.
+    assert!(
+        early.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER || early.base_offset == first.base_offset + 1
+    );
+    assert_eq!([first.error_code, repeated.error_code], [ErrorCode::NONE; 2]);
+    assert_eq!(repeated.base_offset, first.base_offset + 1);
 }
 
 /// Sends the other requests for a leader to the broker that stands in for it. The partition ends at `end`.
