@@ -6,6 +6,7 @@ use ottla_records::{Compression, Level, LogId, TimestampType};
 use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW};
 
 use super::{
+    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET,
     broker::BrokerSettings,
     change::{Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
@@ -120,7 +121,10 @@ impl TopicSettings {
     pub(crate) fn of_view(&self, topic: &str, partitions: u32, broker: &BrokerSettings) -> Self {
         let (effective, mut given) = (self.resolve(broker), self.given.clone());
         given.retain(|name, _| *name != ORDER_VIEW && !name.ends_with(".throttled.replicas"));
-        given.retain(|name, _| !VALIDATION_SETTINGS.contains(name));
+        // A view takes no writes. With a schedule of its own, it would pass each record on a second time.
+        given.retain(|name, _| {
+            !VALIDATION_SETTINGS.contains(name) && ![DEAD_LETTERS_ENABLE, SCHEDULE_TARGET].contains(name)
+        });
         given.insert(ORDER_TOPIC, Value::Text(topic.into()));
         given.insert("cleanup.policy", Value::List(vec!["delete".into()]));
         if !effective.deletes_old_records {
@@ -191,8 +195,8 @@ impl TopicSettings {
             retention_bytes: limit("retention.bytes"),
             retention_age: limit("retention.ms").map(Duration::from_millis),
             deletes_old_records,
-            takes_dead_letters: values.boolean(super::DEAD_LETTERS_ENABLE),
-            schedule_target: super::queues::text(&values, super::SCHEDULE_TARGET),
+            takes_dead_letters: values.boolean(DEAD_LETTERS_ENABLE),
+            schedule_target: super::queues::text(&values, SCHEDULE_TARGET),
             validation: Validation::of(&values),
         }
     }
@@ -216,6 +220,11 @@ impl TopicSettings {
             if own_before[index] >= before[index] && own_after[index] < after[index] {
                 given.insert(name, Value::Number(i64::try_from(after[index]).unwrap_or(-1)));
             }
+        }
+        // Without a limit of its own, the view would still lose records to `log.retention.disk.percent`.
+        let deletes = [old, new].map(|(settings, broker)| settings.resolve(broker).deletes_old_records);
+        if deletes == [true, false] && own_before.iter().zip(&before).all(|(own, topic)| own >= topic) {
+            given.insert("cleanup.policy", Value::List(Vec::new()));
         }
         Self { given }
     }

@@ -114,6 +114,23 @@ fn a_view_keeps_at_least_what_its_topic_keeps() {
 }
 
 #[test]
+fn a_view_takes_no_settings_of_queues() {
+    let queues = [("schedule.target", "now"), ("errors.deadletterqueue.group.enable", "true")];
+    let (_broker, ref mut client, _) = start(&queues);
+    assert_eq!(own_settings(client, "all"), "cleanup.policy=delete order.topic=orders!");
+}
+
+#[test]
+fn the_limit_of_the_disk_spares_a_view_once_it_spares_its_topic() {
+    for (view_retention, is_expendable) in [("5000", false), ("4999", true)] {
+        let (broker, ref mut client, _) = start(&[("retention.ms", "5000")]);
+        assert_eq!(replace_settings(client, "all", "retention.ms", view_retention), Code::NONE);
+        assert_eq!(replace_settings(client, "orders", "cleanup.policy", "compact"), Code::NONE);
+        assert_eq!(broker.memory_log("all", 0).settings().is_expendable, is_expendable);
+    }
+}
+
+#[test]
 fn a_view_follows_its_topic_only_to_keep_more() {
     let (broker, ref mut client, _) = start(&[("retention.ms", "5000"), ("retention.bytes", "100")]);
     let kept = || {
