@@ -2,7 +2,8 @@
 //!
 //! A [`FileKind::Durable`] file is opened with O_DIRECT and O_DSYNC if the file system supports that.
 //! Otherwise a sync follows each write. [`RealDisk::probe`] finds out which applies by writing a block and
-//! reading it back.
+//! reading it back. `logs/` and `wal/` may be mounts of other file systems, so a single file can still refuse O_DIRECT.
+//! It then goes through the page cache too.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -95,7 +96,7 @@ impl RealDisk {
         let path = dir.join("write-probe");
         let _ = fs::remove_file(&path);
         let written = (|| {
-            let file = self.open(&path, Access::CreateNew, FileKind::Durable)?;
+            let file = RealFile::open(&path, Access::CreateNew, FileKind::Durable, self.is_direct())?;
             let mut out = Piece::standalone(BLOCK);
             out.as_mut_slice()[..BLOCK].fill(0xa5);
             file.write_all_at(&[IoSlice::new(&out.as_slice()[..BLOCK])], 0)?;
@@ -114,18 +115,19 @@ impl RealDisk {
 
 impl Disk for RealDisk {
     fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(access != Access::Read).create_new(access == Access::CreateNew);
-        options.mode(0o640);
-        let durable = kind == FileKind::Durable;
-        let direct = system().direct_flag().filter(|_| self.is_direct());
-        match (kind, direct) {
-            (FileKind::Durable, Some(flag)) => options.custom_flags(flag | libc::O_DSYNC),
-            (FileKind::Direct, Some(flag)) => options.custom_flags(flag),
-            _ => &mut options,
+        let is_direct = kind != FileKind::Cached && self.is_direct();
+        let open_cached = |access| RealFile::open(path, access, kind, false);
+        let file = match RealFile::open(path, access, kind, is_direct) {
+            Err(error) if is_direct && error.kind() == io::ErrorKind::InvalidInput => {
+                match open_cached(access) {
+                    // Linux creates the file before it refuses O_DIRECT.
+                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open_cached(Access::Write),
+                    opened => opened,
+                }
+            }
+            opened => opened,
         };
-        let file = with_descriptor(|| options.open(path))?;
-        Ok(Arc::new(RealFile { file, sync_each: durable && direct.is_none() }))
+        Ok(Arc::new(file?))
     }
 
     fn writes_direct(&self) -> bool {
@@ -208,6 +210,22 @@ struct RealFile {
     sync_each: bool,
 }
 
+impl RealFile {
+    /// `is_direct` lets the file bypass the page cache, if the system can do that.
+    fn open(path: &Path, access: Access, kind: FileKind, is_direct: bool) -> io::Result<Self> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(access != Access::Read).create_new(access == Access::CreateNew);
+        options.mode(0o640);
+        let durable = kind == FileKind::Durable;
+        let direct = system().direct_flag().filter(|_| is_direct);
+        if let Some(flag) = direct {
+            options.custom_flags(if durable { flag | libc::O_DSYNC } else { flag });
+        }
+        let file = with_descriptor(|| options.open(path))?;
+        Ok(Self { file, sync_each: durable && direct.is_none() })
+    }
+}
+
 impl DiskFile for RealFile {
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         let mut filled = 0;
@@ -266,7 +284,7 @@ impl DiskFile for RealFile {
 fn reads_directly(dir: &Path) -> Option<bool> {
     let wal_file = fs::read_dir(dir.join("wal")).ok().and_then(|mut files| Some(files.next()?.ok()?.path()));
     let path = wal_file.or_else(|| Some(dir.join(RESERVE_FILE)).filter(|path| path.exists()))?;
-    let file = RealDisk::new(true).open(&path, Access::Read, FileKind::Durable);
+    let file = RealFile::open(&path, Access::Read, FileKind::Durable, true);
     let read = file.and_then(|file| file.read_at(Piece::standalone(BLOCK).as_mut_slice(), 0));
     Some(read.is_ok() && system().direct_flag().is_some())
 }
@@ -376,6 +394,18 @@ mod tests {
             fs::write(dir.path().join(file), [0; BLOCK]).unwrap();
             let probed = RealDisk::probe(dir.path()).unwrap();
             assert_eq!(reads_directly(dir.path()), Some(probed.is_direct()), "{file}");
+        }
+    }
+
+    /// The broker stopped at its first large write if only the mount of `logs/` or `wal/` lacked O_DIRECT, as `/proc` does.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_file_that_refuses_direct_io_uses_the_page_cache() {
+        for kind in [FileKind::Direct, FileKind::Durable] {
+            let file = RealDisk::new(true).open(Path::new("/proc/version"), Access::Read, kind).unwrap();
+            let mut start = [0; 5];
+            file.read_at(&mut start, 0).unwrap();
+            assert_eq!(&start, b"Linux");
         }
     }
 

@@ -225,10 +225,5 @@ fn in_use(dir: &Path) -> Result<BTreeMap<u64, (u64, FileHeader)>, BackupError> {
 
 /// Opens a file of the log past the page cache, like the broker, which never fills the cache with its writes.
 fn open(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-    match RealDisk::new(true).open(path, Access::Read, FileKind::Durable) {
-        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
-            RealDisk::new(false).open(path, Access::Read, FileKind::Cached)
-        }
-        opened => opened,
-    }
+    RealDisk::new(true).open(path, Access::Read, FileKind::Durable)
 }
