@@ -2,7 +2,8 @@
 //!
 //! Some file systems discard blocks as they free them. Freeing a large file at once then keeps the disk busy
 //! for many milliseconds, and every commit meanwhile waits. A file that is still being read stays whole. It
-//! is closed here, because closing it frees its space, and no network thread may wait for that.
+//! is closed here, because closing it frees its space, and no network thread may wait for that. A file that has
+//! another name stays whole too: somebody has made a hard link to keep it.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -42,7 +43,7 @@ impl Freeing {
         let Some(at) = self.unused() else { return false };
         let (file, len) = &mut self.files[at];
         let left = len.saturating_sub(1) / PIECE * PIECE;
-        if left > 0 && file.set_len(left).is_ok() {
+        if left > 0 && !has_name(file.as_ref()) && file.set_len(left).is_ok() {
             self.bytes -= *len - left;
             *len = left;
         } else {
@@ -80,9 +81,14 @@ impl Freeing {
     }
 }
 
+/// Whether a removed file may still have a name.
+fn has_name(file: &dyn DiskFile) -> bool {
+    file.as_fd().is_some_and(|fd| !rustix::fs::fstat(fd).is_ok_and(|about| about.st_nlink == 0))
+}
+
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::PathBuf};
+    use std::fs::{self, File};
 
     use ottla_storage::{Access, Disk, FileKind};
     use tempfile::TempDir;
@@ -90,12 +96,14 @@ mod tests {
     use super::*;
     use crate::disk::RealDisk;
 
-    /// Creates a file, and returns it with its path.
-    fn file(dir: &TempDir, name: &str, len: u64) -> (Arc<dyn DiskFile>, PathBuf) {
+    /// Creates and removes a file. Returns it with a second descriptor.
+    fn file(dir: &TempDir, name: &str, len: u64) -> (Arc<dyn DiskFile>, File) {
         let path = dir.path().join(name);
         let file = RealDisk::new(false).open(&path, Access::CreateNew, FileKind::Cached).unwrap();
         file.set_len(len).unwrap();
-        (file, path)
+        let second = File::open(&path).unwrap();
+        fs::remove_file(path).unwrap();
+        (file, second)
     }
 
     /// Cuts must lie at fixed multiples, wherever the file ends. Otherwise a cut zeroes part of a page that a
@@ -103,14 +111,14 @@ mod tests {
     #[test]
     fn files_are_cut_at_multiples_of_a_piece_and_are_gone() {
         let dir = tempfile::tempdir().unwrap();
-        let ((first, path), (second, _)) = (file(&dir, "first", 2 * PIECE + 7), file(&dir, "second", 10));
+        let ((first, watched), (second, _)) = (file(&dir, "first", 2 * PIECE + 7), file(&dir, "second", 10));
         let mut freeing = Freeing::default();
         assert!(!freeing.step());
         freeing.add(first);
         freeing.add(second);
         for left in [2 * PIECE, PIECE] {
             assert!(freeing.step());
-            assert_eq!(fs::metadata(&path).unwrap().len(), left);
+            assert_eq!(watched.metadata().unwrap().len(), left);
         }
         assert!(freeing.step() && !freeing.is_empty(), "the second one is left");
         assert!(freeing.step() && freeing.is_empty());
@@ -120,18 +128,32 @@ mod tests {
     #[test]
     fn a_file_that_is_read_stays_whole_and_is_closed_here() {
         let dir = tempfile::tempdir().unwrap();
-        let (read, path) = file(&dir, "read", 2 * PIECE);
+        let (read, watched) = file(&dir, "read", 2 * PIECE);
         let mut freeing = Freeing::default();
         freeing.add(read.clone());
         freeing.add(file(&dir, "other", 10).0);
         assert!(freeing.step(), "the other one is freed");
         assert!(!freeing.step());
         freeing.finish();
-        assert_eq!(fs::metadata(&path).unwrap().len(), 2 * PIECE);
+        assert_eq!(watched.metadata().unwrap().len(), 2 * PIECE);
         drop(read);
         assert!(!freeing.is_empty(), "it is still open");
         assert!(freeing.step());
-        assert_eq!(fs::metadata(&path).unwrap().len(), PIECE);
+        assert_eq!(watched.metadata().unwrap().len(), PIECE);
+    }
+
+    #[test]
+    fn a_file_with_a_hard_link_stays_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let [path, link] = ["segment", "link"].map(|name| dir.path().join(name));
+        let file = RealDisk::new(false).open(&path, Access::CreateNew, FileKind::Cached).unwrap();
+        file.set_len(3 * PIECE).unwrap();
+        fs::hard_link(&path, &link).unwrap();
+        fs::remove_file(&path).unwrap();
+        let mut freeing = Freeing::default();
+        freeing.add(file);
+        assert!(freeing.step() && freeing.is_empty());
+        assert_eq!((freeing.bytes, fs::metadata(&link).unwrap().len()), (0, 3 * PIECE));
     }
 
     #[test]
