@@ -418,6 +418,22 @@ mod tests {
         (log, RunWriter { flush_queue: Arc::default(), files, writer, run_bytes: 1 })
     }
 
+    #[test]
+    fn a_flushed_log_gives_back_the_memory_of_its_tail() {
+        let root = Path::new("/logs");
+        let (log, mut writer) = log_with_a_batch(&SimDisk::recording(root), root, LOG);
+        let before = log.memory().state;
+        log.with(|view| {
+            let first = view.tail[0].clone();
+            for base in 1..500 {
+                view.push(TailEntry { base: Offset(base), next: Offset(base + 1), ..first.clone() });
+            }
+        });
+        writer.flush_log(&log, 0).unwrap();
+        // The new segment takes a little.
+        assert!(log.memory().state < before + 1024, "{:?}", log.memory());
+    }
+
     /// If a checkpoint takes the marks during a run, it records the old position. The log must be marked
     /// again afterwards. Otherwise the next checkpoint frees WAL files whose batches no start can find.
     #[test]

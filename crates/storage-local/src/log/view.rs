@@ -18,6 +18,8 @@ use crate::{
 
 /// Memory for one unflushed batch, besides its bytes.
 pub(crate) const TAIL_ENTRY_COST: usize = size_of::<TailEntry>();
+/// An empty tail keeps room for this many batches.
+const TAIL_CAPACITY_MIN: usize = 4;
 
 /// A durable batch that is not in a segment yet.
 #[derive(Clone, Debug)]
@@ -171,6 +173,10 @@ impl LogView {
             self.flushed_end = last.next;
         }
         self.tail_bytes -= done.iter().map(|entry| entry.len as usize).sum::<usize>();
+        // Otherwise each log would keep the memory of its longest tail, which no budget counts.
+        if self.tail.capacity() > 4 * self.tail.len() {
+            self.tail.shrink_to((2 * self.tail.len()).max(TAIL_CAPACITY_MIN));
+        }
         done
     }
 
