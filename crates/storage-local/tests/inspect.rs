@@ -6,11 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage::{Random, SeededRandom, Storage};
+use ottla_storage::{LogSettings, Random, SeededRandom, Storage};
 use ottla_storage_local::LocalStorageError;
 use ottla_storage_tools::inspect::{Impact, InspectError, Problem, Summary, check, dump};
 
-use crate::fixture::{FIRST, build, contents, copy, files_of, open, try_open};
+use crate::fixture::{FIRST, build, build_with, contents, copy, files_of, open, settings, try_open};
 
 fn checked(dir: &Path) -> (Summary, Vec<Problem>) {
     let mut problems = Vec::new();
@@ -35,6 +35,16 @@ fn flip(path: &Path, at: usize) {
     let mut bytes = fs::read(path).unwrap();
     bytes[at] ^= 0x10;
     fs::write(path, bytes).unwrap();
+}
+
+/// No file records the broker's `log.index.interval.bytes`.
+#[tokio::test]
+async fn a_sparse_index_is_no_problem() {
+    for index_interval_bytes in [30_000, 1 << 20] {
+        let dir = tempfile::tempdir().unwrap();
+        build_with(dir.path(), LogSettings { index_interval_bytes, ..settings() }).await;
+        assert_eq!(checked(dir.path()).1, [], "{index_interval_bytes}");
+    }
 }
 
 #[tokio::test]

@@ -224,8 +224,14 @@ impl<'a, const N: usize> IndexChecker<'a, N> {
         Ok(())
     }
 
-    /// Returns the problems of the index after the whole log was read. `interval` is the largest allowed
-    /// distance between entries.
+    /// Whether the index ends too early. The segment may have been written with a larger interval than the topic's, which came
+    /// from the broker's configuration or has changed since. So only the distances between its own entries are proof.
+    fn lacks_last_entries(&self, interval: u64) -> bool {
+        let rest = self.batch.saturating_sub(self.last);
+        rest > interval && (1..=rest).contains(&self.longest)
+    }
+
+    /// Returns the problems of the index after the whole log was read. Up to `interval` bytes need no entry.
     fn finish(mut self, interval: u64) -> Result<Vec<Problem>, InspectError> {
         while self.peek()?.is_some() {
             if !self.damaged {
@@ -249,7 +255,7 @@ impl<'a, const N: usize> IndexChecker<'a, N> {
         } else if self.entries.rest() > 0 {
             let what = format!("{} bytes after the last entry are not a complete entry", self.entries.rest());
             problems.push(Problem::new(self.path, Some(self.at), what, Impact::Rebuilt));
-        } else if self.batch.saturating_sub(self.last) > self.longest.max(interval) {
+        } else if self.lacks_last_entries(interval) {
             let what = format!("there is no entry between positions {} and {}", self.last, self.batch);
             problems.push(Problem::new(self.path, Some(self.at), what, Impact::Rebuilt));
         }
@@ -276,7 +282,7 @@ impl IndexChecker<'_, OFFSET_ENTRY> {
                 let last = header.last_offset();
                 self.is_wrong(|| format!("it says offset {offset} for a batch that ends at offset {last}"));
             } else {
-                self.longest = self.longest.max(self.batch.saturating_sub(self.last));
+                self.longest = self.longest.max(at - self.last);
                 self.last = at;
             }
             self.advance();
