@@ -67,6 +67,8 @@ impl Queue {
             };
             let headers = headers(&read)?;
             if headers.is_empty() && !asked.at_least_one {
+                // The next fetch must begin here. If later queues gave records, it would begin behind them, and pass this one again.
+                asked.records = 0;
                 return Ok(None);
             }
             let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));

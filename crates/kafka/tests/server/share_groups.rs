@@ -542,3 +542,23 @@ fn a_letter_waits_for_room_on_the_disk_and_ends_no_lock() {
     storage.simulate_full_disk(false);
     assert_eq!(records(&mut client, "dlq.t", 1), ["t 0 0 q 1 Offset rejected by client."]);
 }
+
+#[test]
+fn busy_partitions_do_not_starve_one_with_a_large_batch() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let topic = create(&mut client, "t", 3);
+    configure(&mut client, &[]);
+    produce(&mut client, 9, &topic, 1, &batch(&["x"; 1000]));
+    let mut member = Member::join(&broker, "m", &topic);
+    let served = [(); 3].map(|()| {
+        [0, 2].into_iter().for_each(|index| _ = produce(&mut client, 9, &topic, index, &batch(&["a"])));
+        let mut request = member.request(&[], 10, 60_000);
+        let others = [1, 2]
+            .map(|partition_index| share_fetch::FetchPartition { partition_index, ..Default::default() });
+        request.topics[0].partitions.extend(others);
+        let partitions = member.client.call(2, &request).responses.remove(0).partitions;
+        Vec::from_iter(partitions.iter().map(|it| it.partition_index))
+    });
+    assert_eq!(served, [&[0][..], &[1], &[0, 2]]);
+}
