@@ -8,6 +8,7 @@
 //! | `rows` | a window as a row, and back |
 //! | `progress` | how far a group has come, for any broker |
 //! | `letters`, `schedules` | put dead letters and scheduled records into lanes; `copies` reads the records for both |
+//! | `due_time` | reads the header `deliver-at` |
 //! | `lanes` | appends the due records of lanes to their topics |
 //! | `targets` | moves or deletes waiting records when their topic appears, changes or goes |
 //! | `health` | the limits that queues have reached, for operators |
@@ -16,6 +17,7 @@
 //! The members are in `groups/share_group.rs`. `docs/internals/queues.md` explains the whole.
 
 mod copies;
+mod due_time;
 mod fetch;
 mod health;
 mod lanes;
@@ -42,13 +44,14 @@ use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{Notify, Semaphore};
 
+pub(crate) use self::due_time::due_time;
 pub use self::{
+    due_time::DELIVER_AT,
     fetch::{QueueRequest, Taken},
     lanes::{LaneStatus, Obstacle},
     progress::Progress,
     queue::Queue,
     rows::start_at,
-    schedules::DELIVER_AT,
 };
 use crate::Broker;
 

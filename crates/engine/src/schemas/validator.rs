@@ -1,4 +1,4 @@
-//! Decides whether a record has the schemas that its topic demands.
+//! Decides whether a record has the schemas that its topic demands, and a readable due time if the topic has a schedule.
 //!
 //! [`append`](crate::BrokerHandle::append) accepts known ids in uncompressed batches by itself. For all other records of such a
 //! topic, a protocol calls [`Validator::check`] on a worker, and then [`append_validated`](crate::BrokerHandle::append_validated).
@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use super::reference::{RecordParts, Unnamed, reference};
-use crate::{Broker, Topic, settings::SubjectStrategy};
+use crate::{Broker, Topic, queues::due_time, settings::SubjectStrategy};
 
 /// How many accepted schemas a rule remembers. A batch with more goes to a worker.
 const KNOWN_MAX: usize = 32;
@@ -48,6 +48,8 @@ pub enum ValidationError {
 pub struct Validator {
     broker: Arc<Broker>,
     rules: Vec<Rule>,
+    /// The name of the topic, if it has a schedule.
+    scheduled: Option<Arc<str>>,
     /// Whether there is a rule for keys, and one for values.
     checks: [bool; 2],
     /// The bytes of the ids in the last record that has passed.
@@ -86,11 +88,13 @@ impl Validator {
         let target =
             topic.settings.schedule_target.as_ref().and_then(|it| broker.topics().named(it).cloned());
         let rules = Vec::from_iter([topic].into_iter().chain(target.as_deref()).flat_map(Rule::all));
-        (!rules.is_empty()).then(|| Self {
+        let scheduled = topic.settings.schedule_target.as_ref().map(|_| topic.name.clone());
+        (!rules.is_empty() || scheduled.is_some()).then(|| Self {
             broker: broker.clone(),
             checks: Part::ALL.map(|part| rules.iter().any(|it| it.part == part)),
             last_ids: None,
             rules,
+            scheduled,
             has_caught_up: false,
             deadline: None,
         })
@@ -107,6 +111,7 @@ impl Validator {
 
     /// Checks a record completely. This blocks, so it must run on a worker of a runtime.
     pub fn check(&mut self, record: &impl RecordParts) -> Result<(), ValidationError> {
+        self.check_due_time(record)?;
         let Self { broker, rules, has_caught_up, deadline, .. } = self;
         for rule in rules {
             let Some(reference) = rule.reference(record)? else { continue };
@@ -128,8 +133,9 @@ impl Validator {
         Ok(())
     }
 
-    /// Checks the ids of a record without waiting. Only a single broker is sure to know them all.
+    /// Checks the ids and the due time of a record without waiting. Only a single broker is sure to know them all.
     pub fn check_ids(&mut self, record: &impl RecordParts) -> Result<(), ValidationError> {
+        self.check_due_time(record)?;
         for rule in &mut self.rules {
             if let Some(Framed { name: schema, .. }) = rule.reference(record)? {
                 rule.id(self.broker.registry(), schema).ok_or_else(|| rule.unknown(schema))?;
@@ -138,7 +144,7 @@ impl Validator {
         Ok(())
     }
 
-    /// Whether the ids of a record are sure to pass. Otherwise, [`check`](Self::check) decides.
+    /// Whether the ids and the due time of a record are sure to pass. Otherwise, [`check`](Self::check) decides.
     #[inline(always)]
     pub(crate) fn knows_ids(&mut self, record: Record<'_>) -> bool {
         // Most records have no headers, and begin like the record before them.
@@ -167,7 +173,14 @@ impl Validator {
                 _ => return false,
             }
         }
-        true
+        self.check_due_time(record).is_ok()
+    }
+
+    /// The record would otherwise be delivered at once, and its producer would not know.
+    fn check_due_time(&self, record: &impl RecordParts) -> Result<(), ValidationError> {
+        let Some(topic) = &self.scheduled else { return Ok(()) };
+        let refuse = |why| ValidationError::Invalid(format!("the topic {topic} refuses the record: {why}"));
+        due_time(record).map(drop).map_err(refuse)
     }
 }
 

@@ -154,6 +154,7 @@ impl TopicSettings {
         settings.refuse_missing_features()?;
         settings.compare_lags()?;
         settings.refuse_compacted_view()?;
+        settings.refuse_scheduled_letters()?;
         Ok(settings)
     }
 
@@ -277,6 +278,18 @@ impl TopicSettings {
             {
                 let demand = "the view of an ordered topic cannot be compacted".into();
                 Err(SettingError::Invalid { name, value: value.to_string(), demand })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A schedule would pass each letter on at once, so a record that always fails could circle for ever.
+    fn refuse_scheduled_letters(&self) -> Result<(), SettingError> {
+        let (name, other) = (super::SCHEDULE_TARGET, super::DEAD_LETTERS_ENABLE);
+        match (self.given(name), self.given(other)) {
+            (Some(Value::Text(target)), Some(Value::Boolean(true))) if !target.is_empty() => {
+                let demand = format!("a topic with {other}=true cannot have a schedule");
+                Err(SettingError::Invalid { name, value: target.to_string(), demand })
             }
             _ => Ok(()),
         }

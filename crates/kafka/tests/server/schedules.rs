@@ -1,5 +1,7 @@
 //! Topics with `schedule.target`.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use ottla_engine::partition_for;
 use ottla_protocol::{
@@ -13,7 +15,7 @@ use ottla_records::{
     BatchBuilder, Compression, NewHeader, NewRecord, RecordBatch, batch::HEADER_SIZE, convert::recompress,
 };
 use ottla_storage::{Clock, LogBounds, SystemClock};
-use ottla_testing_internal::{TestBroker, TestClient, eventually};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::{
     share_groups::records,
@@ -48,8 +50,12 @@ fn set_target(client: &mut TestClient, target: &str) {
     set(client, "schedule.target", target);
 }
 
-/// Changes the topic `later`.
 fn set(client: &mut TestClient, name: &str, value: &str) {
+    assert_eq!(refusal_to_set(client, name, value), None);
+}
+
+/// Changes the topic `later`.
+fn refusal_to_set(client: &mut TestClient, name: &str, value: &str) -> Option<String> {
     let configs =
         vec![AlterableConfig { name: name.into(), value: Some(value.into()), ..Default::default() }];
     let resources = vec![AlterConfigsResource {
@@ -59,7 +65,12 @@ fn set(client: &mut TestClient, name: &str, value: &str) {
         ..Default::default()
     }];
     let answer = client.call(1, &IncrementalAlterConfigsRequest { resources, ..Default::default() });
-    assert_eq!(answer.responses[0].error_message, None);
+    answer.responses[0].error_message.as_deref().map(String::from)
+}
+
+/// With the same seed, a new topic could get the id of an old one.
+fn restarted(dir: &Path) -> TestBroker {
+    TestBroker::in_directory_with(dir, &Setup { seed: 2, ..Setup::default() })
 }
 
 fn waiting(broker: &TestBroker) -> u64 {
@@ -93,7 +104,7 @@ fn records_arrive_when_they_are_due_also_after_a_restart() {
     );
     drop((client, broker));
 
-    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let broker = restarted(dir.path());
     let mut client = broker.client();
     create(&mut client, "now", 1);
     assert_eq!(records(&mut client, "now", 2), [format!("past {past}"), format!("soon {soon}")]);
@@ -150,6 +161,36 @@ fn a_batch_that_cannot_be_passed_on_is_refused_and_an_earlier_one_blocks_nothing
         .map(|it| produce(&mut client, 9, &later, 0, &it).error_code);
     assert_eq!(codes, [ErrorCode::INVALID_RECORD, ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::NONE]);
     assert_eq!(records(&mut client, "now", 1), ["good"]);
+}
+
+#[test]
+fn an_unreadable_time_is_refused_and_an_earlier_one_is_due_at_once() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let (later, _) = (create(&mut client, "later", 1), create(&mut client, "now", 1));
+    // This is a delay, and no time.
+    let wrong = scheduled(&[(None, "a", 0), (None, "b", 60_000)]);
+    assert_eq!(produce(&mut client, 9, &later, 0, &wrong).error_code, ErrorCode::NONE);
+    set_target(&mut client, "now");
+    let packed = recompress(&RecordBatch::parse(wrong.clone()).unwrap(), Compression::Lz4, 1 << 30).unwrap();
+    for batch in [wrong, packed] {
+        let answer = produce(&mut client, 9, &later, 0, &batch);
+        assert_eq!((answer.error_code, answer.record_errors[0].batch_index), (ErrorCode::INVALID_RECORD, 1));
+        assert!(answer.error_message.unwrap().contains("its header deliver-at is neither"));
+    }
+    assert_eq!(records(&mut client, "now", 2), ["a 0", "b 60000"]);
+    assert_eq!(bounds(&broker, "later", 0).high_watermark.0, 2);
+}
+
+#[test]
+fn a_topic_for_dead_letters_cannot_have_a_schedule() {
+    let settings = [("errors.deadletterqueue.group.enable", "true"), ("schedule.target", "now")];
+    for first in 0..2 {
+        let (broker, (name, value)) = (TestBroker::start(&[]), settings[1 - first]);
+        let mut client = broker.client();
+        create_with(&mut client, "later", 1, &[settings[first]]);
+        assert!(refusal_to_set(&mut client, name, value).unwrap().ends_with("cannot have a schedule"));
+    }
 }
 
 #[test]
@@ -233,7 +274,7 @@ fn compaction_keeps_the_records_that_are_not_passed_on_yet() {
         assert!(eventually(|| records(&mut client, name, 1) == ["new 0"]));
     }
     drop((client, broker));
-    broker = TestBroker::in_directory(dir.path(), &[]);
+    broker = restarted(dir.path());
     create(&mut broker.client(), "now", 1);
     assert_eq!(records(&mut broker.client(), "now", 2), ["old 0", "new 0"]);
 }
