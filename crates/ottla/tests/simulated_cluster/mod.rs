@@ -11,4 +11,5 @@ mod kafkajs;
 mod lanes;
 mod registry;
 mod relays;
+mod share_fetch;
 mod site;

@@ -317,15 +317,11 @@ async fn read(
     let mut room = usize::try_from(request.max_bytes).unwrap_or(0).min(most).min(quota);
     let mut at_least_one = quota > 0;
     let storage = context.broker().capabilities();
-    let downloads_end = storage.reads_time_max.map(|time| Instant::now() + time);
+    let has_read_enough = read_limit(context);
     // The logs before this index have been announced to the storage, or read.
     let mut prepared = 0;
     for (index, wanted) in fetching.partitions.iter().enumerate() {
-        // Records that find no memory would be downloaded twice, and hundreds of downloads could outlast the client's time-out.
-        // The client gets the other partitions with its next request instead.
-        if !at_least_one
-            && downloads_end.is_some_and(|end| Instant::now() >= end || context.memory.are_responses_short())
-        {
+        if !at_least_one && has_read_enough() {
             room = 0;
         }
         prepared = prepared.max(index + 1);
@@ -364,6 +360,13 @@ async fn read(
         room = room.saturating_sub(slot.result.bytes);
         at_least_one &= slot.result.bytes == 0;
     }
+}
+
+/// The result tells whether a fetch that begins now, and has records, should leave its other partitions to the next request.
+/// Records that find no memory would be downloaded twice, and hundreds of downloads could outlast the client's time-out.
+pub(super) fn read_limit(context: &Context) -> impl Fn() -> bool {
+    let end = context.broker().capabilities().reads_time_max.map(|time| Instant::now() + time);
+    move || end.is_some_and(|end| Instant::now() >= end || context.memory.are_responses_short())
 }
 
 fn read_request(from: &FetchPartition, room: usize, at_least_one: bool) -> ReadRequest {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use super::{Refusal, acknowledge, by_topic, key_of, refusal};
 use crate::{
     context::{Call, Context},
-    handlers::fetch::{first_bytes, parts},
+    handlers::fetch::{first_bytes, parts, read_limit},
     reply::{Frame, Part, frame, frame_with},
     share_session::{CLOSES, OPENS, ShareSession},
 };
@@ -222,8 +222,9 @@ async fn take(
         bytes,
         at_least_one: quota > 0,
     };
+    let has_read_enough = read_limit(context);
     for (key, queue) in queues.iter() {
-        if asked.records <= 0 || asked.bytes == 0 && !asked.at_least_one {
+        if asked.records <= 0 || !asked.at_least_one && (asked.bytes == 0 || has_read_enough()) {
             break;
         }
         match queue.fetch(broker, &mut asked).await {
