@@ -53,10 +53,11 @@ pub async fn find(
     let selected = listed.groups.into_iter().filter(|it| mirror.selection.has_group(&it.id));
     let (shares, selected): (Vec<_>, Vec<_>) =
         selected.partition(|it| it.group_type.as_deref() == Some("share"));
-    if let Some(first) = shares.first() {
+    for group in shares {
         mirror.notes.warn(format!(
-            "share groups, such as {}, are not copied; set their offsets in the target before their members start there",
-            quoted(&first.id)
+            "share group {} is not copied; set its offsets and settings in the target before its members start there. \
+             Otherwise it skips its backlog, and writes no dead letters",
+            quoted(&group.id)
         ));
     }
     let mut results = stream::iter(selected)

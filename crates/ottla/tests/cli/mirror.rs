@@ -463,15 +463,18 @@ fn mistakes_are_explained() {
 #[test]
 fn share_groups_and_schedules_stay_in_the_source() {
     let (from, to) = (source(&[]), TestBroker::start(&[]));
-    let (group_id, member_id, subscribed_topic_names) = ("q".into(), "m".into(), Some(vec!["t".into()]));
-    from.client().call(
-        1,
-        &ShareGroupHeartbeatRequest { group_id, member_id, subscribed_topic_names, ..Default::default() },
-    );
+    for group in ["q", "r"] {
+        let (group_id, member_id, subscribed_topic_names) =
+            (group.into(), "m".into(), Some(vec!["t".into()]));
+        from.client().call(
+            1,
+            &ShareGroupHeartbeatRequest { group_id, member_id, subscribed_topic_names, ..Default::default() },
+        );
+    }
     Pair::new(from.address(), to.address()).check(
         "from topic create t --set schedule.target=out >out 2>&1; once; grep -o 'warning: [^;]* not copied' log | sort
         to config get --topic t | grep -c 'schedule.target.*out' || true",
-        "warning: share groups, such as q, are not copied\nwarning: t: schedule.target is not copied\n0\n",
+        "warning: share group q is not copied\nwarning: share group r is not copied\nwarning: t: schedule.target is not copied\n0\n",
     );
 }
 

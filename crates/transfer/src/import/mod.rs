@@ -57,7 +57,7 @@ pub fn import(job: &Job<'_>, sources: &[PathBuf], accepts_loss: bool) -> Result<
         topics.push((row, cluster.logs(name)?));
     }
     if cluster.ids.contains_key(crate::kafka::SHARE_STATE_TOPIC) {
-        job.note("share groups stay behind, and would skip their backlog: set their offsets before their members start");
+        job.note("share groups stay behind, and would skip their backlog and write no dead letters: set their offsets and settings before their members start");
     }
     if cluster.ids.contains_key(MQTT_STATE_TOPIC) {
         job.note(crate::WITHOUT_MQTT);
