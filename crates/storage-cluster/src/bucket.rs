@@ -174,6 +174,10 @@ impl Bucket {
             }
             let error = match outcome {
                 Ok(Err(ObjectError::Failed(why))) => why,
+                Ok(Err(refusal @ ObjectError::Undeleted { .. })) => {
+                    self.calls.lock()[kind as usize].errors += 1;
+                    return Err(refusal);
+                }
                 Ok(result) => return result,
                 Err(_) => {
                     let why = format!("the {} did not answer within {} s", self.name(), patience.as_secs());

@@ -419,14 +419,18 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Marks those of these objects as dead that no row names.
     async fn mark_dead(&self, objects: Vec<ObjectId>) -> Result<(), Lost>;
 
-    /// Some objects that have been dead for this long.
-    async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost>;
+    /// Some objects that have been dead for this long, the oldest first. It leaves out the first `skip`.
+    async fn dead_objects(&self, age: Duration, skip: usize) -> Result<Vec<ObjectId>, Lost>;
 
     /// Forgets dead objects that were deleted.
     async fn forget_objects(&self, objects: Vec<ObjectId>) -> Result<(), Lost>;
 
-    /// An incarnation that has been over for this long, and whose objects were not listed yet.
-    async fn unswept_incarnation(&self, age: Duration) -> Result<Option<IncarnationId>, Lost>;
+    /// The next incarnation that has been over for this long, and whose objects were not listed yet.
+    async fn unswept_incarnation(
+        &self,
+        age: Duration,
+        after: Option<IncarnationId>,
+    ) -> Result<Option<IncarnationId>, Lost>;
 
     /// Notes that the objects of an incarnation were listed.
     async fn mark_swept(&self, incarnation: IncarnationId) -> Result<(), Lost>;

@@ -1,6 +1,6 @@
 //! The bucket as a trait, and the names of its objects.
 
-use std::{fmt, ops::Range, sync::Arc};
+use std::{collections::BTreeSet, fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -69,6 +69,9 @@ pub enum ObjectError {
     /// The call may succeed later. A change may have taken effect.
     #[error("{0}")]
     Failed(Arc<str>),
+    /// A deletion has left the objects with these keys. The others are gone.
+    #[error("{why}")]
+    Undeleted { keys: BTreeSet<String>, why: Arc<str> },
 }
 
 /// A small object that is replaced again and again.
@@ -114,7 +117,7 @@ pub trait Objects: fmt::Debug + Send + Sync + 'static {
     /// conditional writes always stores it.
     async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError>;
 
-    /// Deletes objects. Missing ones are no error.
+    /// Deletes objects. Missing ones are no error, and one that must stay does not keep the others.
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError>;
 
     /// The next keys below a prefix, in order. An empty result is the end.

@@ -1,7 +1,7 @@
 //! The bucket, as one host reaches it.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::pending,
     ops::{Bound, Range},
     time::Duration,
@@ -22,8 +22,13 @@ use crate::{
 const PAGE: usize = 16;
 /// The pause before a stalled call checks again.
 const STALL_PAUSE: Duration = Duration::from_millis(10);
+const DENIED: &str = "AccessDenied";
 
 impl SimHost {
+    fn is_protected(&self, key: &str) -> bool {
+        self.state.lock().protected_prefix.as_ref().is_some_and(|prefix| key.starts_with(prefix))
+    }
+
     async fn stall(&self, key: &str) {
         if key.starts_with("o/") {
             let delay = {
@@ -143,10 +148,15 @@ impl Objects for SimHost {
     }
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
-        self.call_bucket(move |objects| keys.iter().for_each(|key| drop(objects.remove(key)))).await
+        let (kept, keys): (BTreeSet<_>, _) = keys.into_iter().partition(|key| self.is_protected(key));
+        self.call_bucket(move |objects| keys.iter().for_each(|key| drop(objects.remove(key)))).await?;
+        if kept.is_empty() { Ok(()) } else { Err(ObjectError::Undeleted { keys: kept, why: DENIED.into() }) }
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
+        if self.is_protected(prefix) {
+            return Err(ObjectError::Failed(DENIED.into()));
+        }
         let prefix = format!("{prefix}/");
         let after = after.unwrap_or(&prefix).to_owned();
         self.call_bucket(move |objects| {

@@ -41,6 +41,7 @@ pub(crate) struct HostState {
     pub(crate) lacks_database: bool,
     pub(crate) lacks_bucket: bool,
     pub(crate) stalled_prefix: Option<String>,
+    pub(crate) protected_prefix: Option<String>,
     pub(crate) answer_delay: Duration,
     pub(crate) object_delay: Duration,
     pub(crate) drops_next_object_call: bool,
@@ -190,6 +191,11 @@ impl SimHost {
     /// Holds back the uploads and downloads whose keys have this prefix, until it changes.
     pub fn set_stalled_keys(&self, prefix: Option<&str>) {
         self.state.lock().stalled_prefix = prefix.map(Into::into);
+    }
+
+    /// Refuses to delete and to list the keys with this prefix.
+    pub fn set_protected_keys(&self, prefix: Option<&str>) {
+        self.state.lock().protected_prefix = prefix.map(Into::into);
     }
 
     /// Sets the wall clock ahead of the true time, or behind it.

@@ -384,16 +384,20 @@ impl Meta for Session {
         self.write(|tables, _| objects.into_iter().for_each(|object| tables.mark_dead(object))).await
     }
 
-    async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost> {
-        self.read(move |tables| tables.dead_objects(age)).await
+    async fn dead_objects(&self, age: Duration, skip: usize) -> Result<Vec<ObjectId>, Lost> {
+        self.read(move |tables| tables.dead_objects(age, skip)).await
     }
 
     async fn forget_objects(&self, objects: Vec<ObjectId>) -> Result<(), Lost> {
         self.write(move |tables, _| tables.dead.retain(|object, _| !objects.contains(object))).await
     }
 
-    async fn unswept_incarnation(&self, age: Duration) -> Result<Option<IncarnationId>, Lost> {
-        self.read(move |tables| tables.unswept_incarnation(age)).await
+    async fn unswept_incarnation(
+        &self,
+        age: Duration,
+        after: Option<IncarnationId>,
+    ) -> Result<Option<IncarnationId>, Lost> {
+        self.read(move |tables| tables.unswept_incarnation(age, after)).await
     }
 
     async fn mark_swept(&self, incarnation: IncarnationId) -> Result<(), Lost> {

@@ -355,16 +355,21 @@ impl Tables {
         }
     }
 
-    pub(crate) fn dead_objects(&self, age: Duration) -> Vec<ObjectId> {
+    pub(crate) fn dead_objects(&self, age: Duration, skip: usize) -> Vec<ObjectId> {
         let age = if self.flaw == Some(Flaw::EarlyDeletion) { Duration::ZERO } else { age };
-        let dead = self.dead.iter().filter(|(_, since)| since.elapsed() >= age).map(|(object, _)| *object);
-        dead.take(PAGE).collect()
+        let mut dead = Vec::from_iter(self.dead.iter().filter(|(_, since)| since.elapsed() >= age));
+        dead.sort_by_key(|(_, since)| **since);
+        dead.into_iter().skip(skip).take(PAGE).map(|(object, _)| *object).collect()
     }
 
-    pub(crate) fn unswept_incarnation(&self, age: Duration) -> Option<IncarnationId> {
+    pub(crate) fn unswept_incarnation(
+        &self,
+        age: Duration,
+        after: Option<IncarnationId>,
+    ) -> Option<IncarnationId> {
         let is_due =
             |row: &IncarnationRow| !row.is_swept && row.ended_at.is_some_and(|at| at.elapsed() >= age);
-        self.incarnations.iter().find(|(_, row)| is_due(row)).map(|(incarnation, _)| *incarnation)
+        self.incarnations.iter().find(|(id, row)| Some(**id) > after && is_due(row)).map(|(id, _)| *id)
     }
 
     pub(crate) fn purge(&mut self) -> bool {

@@ -97,7 +97,9 @@ impl Shared {
             match self.bucket.get(object, range.clone()).await {
                 Ok(bytes) => Some(bytes),
                 Err(ObjectError::Missing(_)) => None,
-                Err(ObjectError::Failed(why)) => return Err(FetchError::Bucket(why)),
+                Err(ObjectError::Failed(why) | ObjectError::Undeleted { why, .. }) => {
+                    return Err(FetchError::Bucket(why));
+                }
             }
         };
         let bytes = bytes.filter(|bytes| bytes.len() == range.len());

@@ -450,10 +450,12 @@ impl Meta for Session {
         self.write_or_end(vec![mark_dead(&objects)]).await.map(drop)
     }
 
-    async fn dead_objects(&self, age: Duration) -> Result<Vec<ObjectId>, Lost> {
+    async fn dead_objects(&self, age: Duration, skip: usize) -> Result<Vec<ObjectId>, Lost> {
         let query = sql!(
-            "SELECT life, seq FROM dead WHERE since <= now() - make_interval(secs => $1) ORDER BY since LIMIT 1000",
+            "SELECT life, seq FROM dead WHERE since <= now() - make_interval(secs => $1)
+             ORDER BY since, life, seq LIMIT 1000 OFFSET $2",
             age.as_secs_f64(),
+            skip as i64,
         );
         Ok(column(&self.read(query).await?, |row| object(row, 0)))
     }
@@ -467,10 +469,16 @@ impl Meta for Session {
         self.write_or_end(vec![delete]).await.map(drop)
     }
 
-    async fn unswept_incarnation(&self, age: Duration) -> Result<Option<IncarnationId>, Lost> {
+    async fn unswept_incarnation(
+        &self,
+        age: Duration,
+        after: Option<IncarnationId>,
+    ) -> Result<Option<IncarnationId>, Lost> {
         let query = sql!(
-            "SELECT life FROM life WHERE NOT is_swept AND ended_at <= now() - make_interval(secs => $1) LIMIT 1",
+            "SELECT life FROM life WHERE NOT is_swept AND ended_at <= now() - make_interval(secs => $1) AND life > $2
+             ORDER BY life LIMIT 1",
             age.as_secs_f64(),
+            after.map_or(i64::MIN, |it| it.0),
         );
         Ok(self.read(query).await?.first().map(|row| IncarnationId(row.get(0))))
     }

@@ -20,12 +20,13 @@ impl Checksum {
 
     /// The header for an object with these pieces.
     pub(super) fn header(self, pieces: &[Bytes]) -> HeaderMap {
-        self.header_with_crc(pieces, || pieces.iter().fold(0, |crc, piece| crc32c_append(crc, piece)))
+        self.header_with_crc(pieces, None)
     }
 
-    /// The same with another source for the CRC-32C of the pieces.
-    pub(super) fn header_with_crc(self, pieces: &[Bytes], crc: impl FnOnce() -> u32) -> HeaderMap {
-        let crc = || BASE64_STANDARD.encode(crc().to_be_bytes());
+    /// The same if the CRC-32C of the pieces may be known.
+    pub(super) fn header_with_crc(self, pieces: &[Bytes], known: Option<u32>) -> HeaderMap {
+        let compute = || pieces.iter().fold(0, |crc, piece| crc32c_append(crc, piece));
+        let crc = || BASE64_STANDARD.encode(known.unwrap_or_else(compute).to_be_bytes());
         let (name, value) = match self {
             Self::Crc32c => ("x-amz-checksum-crc32c", crc()),
             Self::GoogleCrc32c => ("x-goog-hash", format!("crc32c={}", crc())),

@@ -171,6 +171,18 @@ impl S3 {
         })
     }
 
+    /// Uploads an object with the checksum that the store checks. `crc` is its CRC-32C, if that is known.
+    async fn upload(&self, key: &str, pieces: Vec<Bytes>, crc: Option<u32>) -> Result<(), StoreError> {
+        let checksum = match self.checksum.get() {
+            Some(checksum) => *checksum,
+            None => self.find_checksum().await.map(|found| *self.checksum.get_or_init(|| found))?,
+        };
+        match checksum.map(|checksum| checksum.header_with_crc(&pieces, crc)) {
+            Some(headers) => self.put_with(key, pieces, headers).await,
+            None => self.store.put(&self.prefix.path(key), pieces.into_iter().collect()).await.map(drop),
+        }
+    }
+
     /// Uploads an object whose checksum is in these headers.
     async fn put_with(&self, key: &str, pieces: Vec<Bytes>, headers: HeaderMap) -> Result<(), StoreError> {
         let options = ClientOptions::new().with_allow_http(true).with_default_headers(headers);
@@ -234,29 +246,11 @@ impl std::fmt::Debug for S3Options {
 #[async_trait]
 impl Objects for S3 {
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
-        let checksum = match self.checksum.get() {
-            Some(checksum) => *checksum,
-            None => self
-                .find_checksum()
-                .await
-                .map(|found| *self.checksum.get_or_init(|| found))
-                .map_err(failed)?,
-        };
-        let stored = match checksum.map(|checksum| checksum.header(&pieces)) {
-            Some(headers) => self.put_with(key, pieces, headers).await,
-            None => self.store.put(&self.prefix.path(key), pieces.into_iter().collect()).await.map(drop),
-        };
-        stored.map_err(failed)
+        self.upload(key, pieces, None).await.map_err(failed)
     }
 
     async fn put_with_crc(&self, key: &str, pieces: Vec<Bytes>, crc: u32) -> Result<(), ObjectError> {
-        match self.checksum.get() {
-            Some(Some(checksum)) => {
-                let headers = checksum.header_with_crc(&pieces, || crc);
-                self.put_with(key, pieces, headers).await.map_err(failed)
-            }
-            _ => self.put(key, pieces).await,
-        }
+        self.upload(key, pieces, Some(crc)).await.map_err(failed)
     }
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {

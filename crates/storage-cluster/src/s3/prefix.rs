@@ -1,6 +1,6 @@
 //! The calls that are the same for all stores: reading, listing and deleting below a cluster's prefix.
 
-use std::{future::ready, ops::Range};
+use std::{collections::BTreeMap, future::ready, ops::Range};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -12,7 +12,9 @@ use crate::objects::{ObjectError, Revision};
 /// The most keys that S3 lists or deletes in one request.
 const PAGE: usize = 1000;
 /// How much of a [`Revision`] is read.
-const REVISION_BYTES_MAX: u64 = 1024;
+const REVISION_BYTES_MAX: usize = 1024;
+/// A part of the error with which `object_store` refuses a whole object instead of a range.
+const NOT_PARTIAL: &str = "non-partial response";
 
 /// The common beginning of a cluster's keys. Its methods are those of [`Objects`](crate::objects::Objects).
 #[derive(Debug)]
@@ -44,7 +46,14 @@ impl Prefix {
         if len == 0 {
             return Ok(Bytes::new());
         }
-        match self.open(store, key, range).await? {
+        let download = match self.open(store, key, Some(range.clone())).await {
+            // A store may answer with the status 200 if the range covers the object. `object_store` takes that for an error.
+            Err(ObjectError::Failed(why)) if range.start == 0 && why.contains(NOT_PARTIAL) => {
+                self.open(store, key, None).await?
+            }
+            opened => opened?,
+        };
+        match download {
             Some(download) => receive(download, len).await,
             None => Ok(Bytes::new()),
         }
@@ -55,15 +64,14 @@ impl Prefix {
         store: &dyn ObjectStore,
         key: &str,
     ) -> Result<Option<Revision>, ObjectError> {
-        let download = match self.open(store, key, 0..REVISION_BYTES_MAX).await {
+        let download = match self.open(store, key, None).await {
             Ok(Some(download)) => download,
-            Ok(None) => return Ok(Some(Revision::default())),
-            Err(ObjectError::Missing(_)) => return Ok(None),
+            Ok(None) | Err(ObjectError::Missing(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
         let (tag, version) =
             (download.meta.e_tag.clone(), download.meta.version.clone().filter(|it| it != "null"));
-        Ok(Some(Revision { bytes: receive(download, REVISION_BYTES_MAX as usize).await?, tag, version }))
+        Ok(Some(Revision { bytes: receive(download, REVISION_BYTES_MAX).await?, tag, version }))
     }
 
     pub(super) async fn list(
@@ -92,14 +100,23 @@ impl Prefix {
     }
 
     pub(super) async fn delete(&self, store: &dyn ObjectStore, keys: &[String]) -> Result<(), ObjectError> {
-        let paths = Vec::from_iter(keys.iter().map(|key| Ok(self.path(key))));
-        let mut results = store.delete_stream(stream::iter(paths).boxed());
+        let mut left = BTreeMap::from_iter(keys.iter().map(|key| (self.path(key), key)));
+        let mut results =
+            store.delete_stream(stream::iter(Vec::from_iter(left.keys().cloned().map(Ok))).boxed());
+        let mut refusal = None;
         while let Some(result) = results.next().await {
-            if let Some(error) = result.err().filter(|error| !is_missing(error)) {
-                return Err(failed(error));
+            match result {
+                Ok(path) => _ = left.remove(&path),
+                Err(ref error @ StoreError::NotFound { ref path, .. }) if is_missing(error) => {
+                    left.remove(&Path::from(path.as_str()));
+                }
+                Err(error) => refusal = refusal.or(Some(error)),
             }
         }
-        Ok(())
+        refusal.map_or(Ok(()), |error| {
+            let keys = left.into_values().cloned().collect();
+            Err(ObjectError::Undeleted { keys, why: failed(error).to_string().into() })
+        })
     }
 
     /// Begins a download. `None` if the object ends before the range.
@@ -107,28 +124,28 @@ impl Prefix {
         &self,
         store: &dyn ObjectStore,
         key: &str,
-        range: Range<u64>,
+        range: Option<Range<u64>>,
     ) -> Result<Option<GetResult>, ObjectError> {
-        match store.get_opts(&self.path(key), GetOptions::new().with_range(Some(range))).await {
+        let has_range = range.is_some();
+        let is_beyond =
+            |text: String| has_range && ["InvalidRange", "416 Range Not"].iter().any(|it| text.contains(it));
+        match store.get_opts(&self.path(key), GetOptions::new().with_range(range)).await {
             Err(error) if is_missing(&error) => Err(ObjectError::Missing(key.into())),
-            Err(error)
-                if ["InvalidRange", "416 Range Not"].iter().any(|it| error.to_string().contains(it)) =>
-            {
-                Ok(None)
-            }
+            Err(error) if is_beyond(error.to_string()) => Ok(None),
             result => result.map(Some).map_err(failed),
         }
     }
 }
 
-/// Reads a download of at most this length.
+/// Reads the beginning of a download, up to this length.
 async fn receive(download: GetResult, len: usize) -> Result<Bytes, ObjectError> {
     let (mut bytes, mut pieces) = (Vec::with_capacity(len), download.into_stream());
     while let Some(piece) = pieces.try_next().await.map_err(failed)? {
-        if bytes.len() + piece.len() > len {
-            return Err(ObjectError::Failed("the server has sent more than was asked for".into()));
+        let room = len - bytes.len();
+        bytes.extend_from_slice(&piece[..room.min(piece.len())]);
+        if piece.len() > room {
+            break;
         }
-        bytes.extend_from_slice(&piece);
     }
     Ok(bytes.into())
 }

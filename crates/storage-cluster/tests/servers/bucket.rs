@@ -9,6 +9,10 @@ use ottla_storage_cluster::{
 };
 use ottla_testing::{Direction, Proxy};
 use ottla_testing_internal::servers::S3Server;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+};
 
 use super::{
     relay::Relay,
@@ -123,4 +127,52 @@ async fn the_variables_for_proxies_are_followed() {
         assert_eq!(s3.get("a", 0..9).await.unwrap(), "text");
         assert_eq!(relay.count("proxy-authorization: basic").min(1), expected, "{refused} {no_proxy}");
     }
+}
+
+/// A store whose answer, a status and a body, follows from the first line of the request.
+async fn scripted(answer: fn(&str) -> (u16, &'static str)) -> S3 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let variables = S3Server::variables_at(listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            tokio::spawn(async move {
+                let mut head = String::new();
+                while !head.ends_with("\r\n\r\n") {
+                    head.push(client.read_u8().await?.into());
+                }
+                let (status, body) = answer(head.lines().next().unwrap());
+                let length = body.len();
+                let text = format!(
+                    "HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
+                );
+                client.write_all(text.as_bytes()).await?;
+                client.read_to_end(&mut Vec::new()).await
+            });
+        }
+    });
+    S3::new(&S3Options { url: "s3://events/test".into(), variables, uses_instance_role: false }).unwrap()
+}
+
+#[tokio::test]
+async fn a_store_may_answer_a_range_with_the_whole_object() {
+    let s3 = scripted(|_| (200, "0123456")).await;
+    assert_eq!(s3.revision("mark").await.unwrap().unwrap().bytes, "0123456");
+    assert_eq!(s3.get("cluster", 0..64).await.unwrap(), "0123456");
+    assert_eq!(s3.get("a", 0..3).await.unwrap(), "012");
+    assert!(matches!(s3.get("a", 2..5).await, Err(ObjectError::Failed(_))));
+}
+
+#[tokio::test]
+async fn a_deletion_goes_on_after_a_refusal_and_names_the_objects_that_stay() {
+    let s3 = scripted(|line| match line {
+        _ if line.contains("/missing") => (404, ""),
+        _ if line.contains("/locked") || line.contains("?delete") => (403, ""),
+        _ => (204, ""),
+    })
+    .await;
+    let result = s3.delete(["a", "locked", "missing", "z"].map(Into::into).into()).await;
+    assert!(
+        matches!(&result, Err(ObjectError::Undeleted { keys, .. }) if keys.iter().eq(["locked"])),
+        "{result:?}"
+    );
 }

@@ -47,7 +47,7 @@ async fn add(member: &Member, row: SegmentRow) -> Vec<(LogId, u64)> {
 /// The numbers of the dead objects.
 async fn dead(member: &Member) -> Vec<i64> {
     let mut dead =
-        Vec::from_iter(member.meta.dead_objects(Duration::ZERO).await.unwrap().iter().map(|it| it.seq));
+        Vec::from_iter(member.meta.dead_objects(Duration::ZERO, 0).await.unwrap().iter().map(|it| it.seq));
     dead.sort_unstable();
     dead
 }
@@ -123,12 +123,13 @@ async fn the_roster_shows_brokers_shards_and_versions() {
         within(PATIENCE, async || !first.meta.roster().await.unwrap().brokers[1].is_connected).await,
         "it is gone"
     );
-    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO).await.unwrap(), None);
+    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO, None).await.unwrap(), None);
     assert!(first.meta.fence(IncarnationId(2), 1).await.unwrap());
-    assert_eq!(first.meta.unswept_incarnation(HOUR).await.unwrap(), None);
-    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO).await.unwrap(), Some(IncarnationId(2)));
+    assert_eq!(first.meta.unswept_incarnation(HOUR, None).await.unwrap(), None);
+    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO, None).await.unwrap(), Some(IncarnationId(2)));
+    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO, Some(IncarnationId(2))).await.unwrap(), None);
     first.meta.mark_swept(IncarnationId(2)).await.unwrap();
-    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO).await.unwrap(), None);
+    assert_eq!(first.meta.unswept_incarnation(Duration::ZERO, None).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -177,7 +178,9 @@ async fn an_object_dies_when_all_its_shards_have_dropped_it() {
     }
     assert_eq!(first.meta.objects(all(), ObjectId::default()).await.unwrap(), []);
     assert_eq!(dead(&first).await, Vec::from_iter(1..=200), "the first one was never in the bucket");
-    assert_eq!(first.meta.dead_objects(HOUR).await.unwrap(), []);
+    assert_eq!(first.meta.dead_objects(HOUR, 0).await.unwrap(), []);
+    let dead_after = async |skip| first.meta.dead_objects(Duration::ZERO, skip).await.unwrap();
+    assert_eq!(dead_after(1).await, dead_after(0).await[1..]);
     first.meta.forget_objects(ids).await.unwrap();
     assert_eq!(dead(&first).await, [200]);
 }

@@ -14,4 +14,5 @@ mod random;
 mod relays;
 mod size;
 mod upkeep;
+mod warnings;
 mod without_bucket;

@@ -10,7 +10,10 @@ use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
 use ottla_testing_internal::within;
 use tokio::time::sleep;
 
-use super::broker::{Broker, CREATED, LARGE, batch, cluster, millis, options, seconds, tiny};
+use super::{
+    broker::{Broker, CREATED, LARGE, batch, cluster, millis, options, seconds, tiny},
+    warnings,
+};
 
 /// Writes 40 batches of about 500 bytes, and waits until most are in segments.
 pub async fn fill(broker: &Broker, log: LogId) {
@@ -80,6 +83,35 @@ async fn orphans_and_replaced_objects_leave_the_bucket_after_the_delay() {
     let RowCounts { uploaded, merged, segments, dead, .. } = cluster.rows();
     assert_eq!((cluster.keys().len(), dead), (uploaded + merged + segments, 0));
     assert_eq!(broker.numbers(log).await, Vec::from_iter(0..40));
+}
+
+#[tokio::test(start_paused = true)]
+async fn objects_that_cannot_be_deleted_or_listed_keep_no_others() {
+    warnings::collect();
+    let (cluster, topic) = cluster(1).await;
+    let (log, mut prefixes) = (topic.logs[0], Vec::new());
+    for _ in 0..2 {
+        let broker =
+            Broker::start(&cluster, &topic, Options { deletion_delay: Duration::MAX, ..tiny(1) }).await;
+        fill(&broker, log).await;
+        prefixes.push(format!("o/{:016x}", broker.cluster().view().versions.incarnation));
+        cluster.replace_object(&format!("{}/ffffffffffff", prefixes.last().unwrap()), Some("orphan".into()));
+        broker.storage.close().await.unwrap();
+    }
+    // The sweep lists this one first.
+    let protected = prefixes.iter().min().unwrap();
+    let kept = Vec::from_iter(cluster.keys().into_iter().filter(|key| key.starts_with(protected)));
+    assert!(kept.len() > 32, "they fill more than one page of rows");
+    let host = cluster.host();
+    host.set_protected_keys(Some(protected));
+    let broker = Broker::on(host, &topic, tiny(1)).await.unwrap();
+    broker.storage.delete_records(&broker.logs[&log], Offset(80)).await.unwrap();
+    assert!(within(seconds(60), async || cluster.keys() == kept).await, "{:?}", cluster.keys());
+    assert!(warnings::count(&format!("because {protected} cannot be listed: AccessDenied")) > 0);
+    assert!(warnings::count(&format!("old objects such as {protected}/")) > 0);
+
+    broker.host.set_protected_keys(None);
+    assert_becomes_empty(&cluster).await;
 }
 
 /// The two runs cannot become one. They were merged again and again, each time into a new object.

@@ -179,7 +179,7 @@ impl Move {
             Ok(bytes) if bytes.len() as u64 == size => bytes,
             Ok(_) => return Err(Lost(format!("object {key} lacks a chunk").into()).into()),
             Err(ObjectError::Missing(_)) => return Ok(None),
-            Err(ObjectError::Failed(why)) => return Err(Lost(why).into()),
+            Err(error) => return Err(Lost(error.to_string().into()).into()),
         };
         self.bucket.try_put(key, std::slice::from_ref(&bytes), ATTEMPTS).await?;
         let download = || self.bucket.objects.get(key, 0..size + 1);
