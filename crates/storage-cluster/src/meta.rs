@@ -365,6 +365,13 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// so another database may name objects of theirs.
     async fn forget_other_incarnations(&self) -> Result<(), Lost>;
 
+    /// Whether the tables are no longer where [`note_location`](Self::note_location) found them: they were restored from a dump,
+    /// recovered to a point in time, or taken over by a standby. A copy of the server's files does not show.
+    async fn has_moved(&self) -> Result<bool, Lost>;
+
+    /// Stores what tells these tables from their copies.
+    async fn note_location(&self) -> Result<(), Lost>;
+
     /// Closes the connections. Calls fail from now on.
     fn close(&self);
 

@@ -119,6 +119,7 @@ impl SimCluster {
     pub fn backup(&self) -> Backup {
         let mut tables = self.tables.lock().clone();
         tables.connections.clear();
+        tables.location += 1;
         tables.schemas = tables.schemas.snapshot();
         Backup(tables)
     }

@@ -298,6 +298,14 @@ impl Meta for Session {
         self.write(Tables::forget_other_incarnations).await
     }
 
+    async fn has_moved(&self) -> Result<bool, Lost> {
+        self.read(|tables| tables.noted_location.is_some_and(|noted| noted != tables.location)).await
+    }
+
+    async fn note_location(&self) -> Result<(), Lost> {
+        self.write(|tables, _| tables.noted_location = Some(tables.location)).await
+    }
+
     fn close(&self) {
         self.connections.close(!self.is_cut_off());
     }

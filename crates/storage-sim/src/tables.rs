@@ -76,6 +76,9 @@ pub(crate) struct Tables {
     plan: StoredPlan,
     pub(crate) traffic: BTreeMap<IncarnationId, Bytes>,
     pub(crate) bucket_token: Option<(String, bool)>,
+    /// It differs in a backup.
+    pub(crate) location: u64,
+    pub(crate) noted_location: Option<u64>,
     pub(crate) versions: Versions,
     pub(crate) incarnations: BTreeMap<IncarnationId, IncarnationRow>,
     brokers: BTreeMap<i32, BrokerRow>,

@@ -25,7 +25,7 @@ use crate::{
 pub(crate) const TOKEN_KEY: &str = "cluster";
 /// The time for one attempt. It includes the wait for a frozen predecessor.
 const JOIN_MAX: Duration = Duration::from_secs(15);
-/// A broker that has lost records stops after this many attempts to fence the clients, even if all have failed.
+/// A broker that starts, or has lost records, stops after this many failed attempts to fence the clients.
 const TAKEOVER_ATTEMPTS: usize = 3;
 
 /// The reasons why a broker cannot join its cluster.
@@ -61,8 +61,8 @@ pub enum JoinError {
     OtherDatabase,
     /// Brokers of another copy of the database renew the mark.
     #[error(
-        "running brokers use this bucket with another copy of the database, and this copy would delete their records. Stop them \
-         first, or try the restore with a copy of the bucket"
+        "running brokers use this bucket with another copy of the database, and two copies would delete each other's records. \
+         Stop the brokers of one copy. To test a backup, give it a copy of the bucket"
     )]
     OtherCopy,
     #[error("a running broker has the node id {0}; give each broker its own with --node-id")]
@@ -106,18 +106,23 @@ pub(super) async fn join(
         if shared.bucket.is_database() {
             check_no_bucket(&*incarnation.meta).await?;
         }
-        if is_outdated && let Err(error) = take_over(shared, &*incarnation.meta).await {
+        if is_outdated && let Err(error) = take_over(shared, &*incarnation.meta, previous.is_some()).await {
+            // Without a mark, brokers that start together can fence each other.
+            let is_contested = previous.is_none() && shared.bucket.is_database();
+            failed_takeovers += 1;
+            if (must_stop || is_contested) && failed_takeovers < TAKEOVER_ATTEMPTS {
+                continue;
+            }
             if !must_stop {
                 return Err(Lost(error.to_string().into()).into());
-            }
-            failed_takeovers += 1;
-            if failed_takeovers < TAKEOVER_ATTEMPTS {
-                continue;
             }
             tracing::error!("the open transactions cannot be aborted, so restart all clients: {error}");
         }
         if must_stop {
             return Err(JoinError::Rollback);
+        }
+        if shared.bucket.is_database() && !is_outdated {
+            incarnation.meta.note_location().await?;
         }
         match secure_mark(shared, &incarnation, mark, is_outdated).await? {
             Ok(false) => earlier = Some(id),

@@ -24,7 +24,7 @@ const KEY: &str = "mark";
 /// How often each broker reads the mark, and one renews it.
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 /// How often a broker reads the mark while it waits for a change.
-const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The mark as it was read. Brokers up to 0.2.0 write none.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -1,5 +1,5 @@
-//! Takes over a database that is older than the bucket, or than a broker remembers. Running clients may still rely on the
-//! changes that it has lost.
+//! Takes over a database that is older than the bucket, or than a broker remembers, or that may be a backup. Running clients may
+//! still rely on the changes that it has lost.
 
 use std::time::Duration;
 
@@ -9,40 +9,93 @@ use ottla_storage::{
     SHARDS, SchemaChange, SchemaKey, SchemaStore, StateStoreError, TransactionChange, TransactionRow,
     clock_numbers::lowest_producer_id,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::mark::WATCH_INTERVAL;
 use crate::{
-    meta::{Meta, ShardSet},
+    meta::{Lost, Meta, ShardSet},
     shared::Shared,
 };
 
 const PAGE: usize = 500;
-/// The longest pause after a failed attempt. It is random, so that two brokers do not keep fencing each other.
+/// How long a new process waits at least for a running broker to follow a failover.
+const WITNESS_WAIT: Duration = Duration::from_secs(5);
+/// The longest pause before an attempt. It is random, so that two brokers do not keep fencing each other.
 const PAUSE_MS_MAX: u64 = 5000;
 
+/// Whether a new process must take a database without a bucket for a backup: its tables have moved since brokers were running
+/// on them. If one of those brokers still runs, it knows better, and notes the new location.
+pub(super) async fn may_be_backup(shared: &Shared, meta: &dyn Meta) -> Result<bool, Lost> {
+    let (brokers, has_moved) = (meta.roster().await?.brokers, meta.has_moved().await?);
+    if brokers.iter().all(|row| !row.is_connected) && has_moved == brokers.is_empty() {
+        let event = if has_moved {
+            "has moved since the brokers stopped"
+        } else {
+            "lists brokers that did not stop in order"
+        };
+        tracing::warn!(
+            "the database {event}. If you have restored an older state, restart all producers that use transactions or schemas, \
+             because the cluster cannot tell what is lost"
+        );
+    }
+    if !has_moved || brokers.is_empty() {
+        return Ok(false);
+    }
+    let until = Instant::now() + WITNESS_WAIT + random_pause(shared);
+    tracing::info!("the database has moved: waiting a few seconds for a broker that knows its last commits");
+    while Instant::now() < until {
+        sleep(WATCH_INTERVAL).await;
+        if !meta.has_moved().await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Fences all brokers and all transactional producers. A transaction that is open here has lost records, or has ended since.
-pub(super) async fn take_over(shared: &Shared, meta: &dyn Meta) -> Result<(), StateStoreError> {
+pub(super) async fn take_over(
+    shared: &Shared,
+    meta: &dyn Meta,
+    was_running: bool,
+) -> Result<(), StateStoreError> {
     if shared.bucket.is_database() {
-        let taken = take_over_without_mark(shared, meta).await;
+        let taken = take_over_without_mark(shared, meta, was_running).await;
         if taken.is_err() {
             meta.close();
-            sleep(Duration::from_millis(shared.environment.random.next_u64() % PAUSE_MS_MAX)).await;
+            sleep(random_pause(shared)).await;
         }
         return taken;
     }
     tracing::warn!(
         "the database is older than the bucket: it was restored, or has lost commits. The cluster continues from its state, and \
-         aborts the open transactions"
+         aborts the open transactions. Run `ottla cluster check`: a backup that is older than cluster.deletion.delay.ms names \
+         objects that are gone"
+    );
+    tracing::warn!(
+        "this database now owns the bucket. If you are only testing a backup, stop its brokers: they keep the original's brokers \
+         out, and after cluster.deletion.delay.ms they delete the original's records"
     );
     meta.forget_other_incarnations().await?;
     fence_clients(shared, meta).await
 }
 
+fn random_pause(shared: &Shared) -> Duration {
+    Duration::from_millis(shared.environment.random.next_u64() % PAUSE_MS_MAX)
+}
+
 /// No mark keeps the other brokers out, so this one holds all shards meanwhile.
-async fn take_over_without_mark(shared: &Shared, meta: &dyn Meta) -> Result<(), StateStoreError> {
+async fn take_over_without_mark(
+    shared: &Shared,
+    meta: &dyn Meta,
+    was_running: bool,
+) -> Result<(), StateStoreError> {
+    let cause = if was_running {
+        "has lost commits of this broker: it was restored, or has failed over to a standby that was behind"
+    } else {
+        "may have lost commits: it was restored, or has failed over while all brokers were down"
+    };
     tracing::error!(
-        "the database has lost commits of this broker: it was restored, or has failed over to a standby that was behind. The \
-         cluster continues from its state, and aborts the open transactions"
+        "the database {cause}. The cluster continues from its state, and aborts the open transactions"
     );
     // The lost offsets are used again. Consumers can tell only by the epoch, so it must rise even if a clock is behind.
     let highest = shared.view.borrow().leaders.iter().map(|it| it.epoch.0).max().unwrap_or(0);
@@ -51,6 +104,7 @@ async fn take_over_without_mark(shared: &Shared, meta: &dyn Meta) -> Result<(), 
         return Err(StateStoreError::Refused("another broker has joined during the takeover".into()));
     }
     fence_clients(shared, meta).await?;
+    meta.note_location().await?;
     Ok(meta.release(ShardSet::ALL).await?)
 }
 

@@ -8,6 +8,7 @@ use super::{
     JoinError, Previous,
     join::check_bucket,
     mark::{INTERVAL, Mark, Standing},
+    restore::may_be_backup,
 };
 use crate::{
     meta::{Lost, Meta},
@@ -98,10 +99,12 @@ pub(super) async fn choose(
             check_bucket(&shared.bucket, &*shared.environment.random, &*connected.get()).await?;
         }
         let (meta, is_outdated, still_for) = match found {
-            // A running broker still has the same URL, so it need not check for a fresh copy. Without a bucket, a copy does no harm.
-            Found::Current(meta)
-                if previous.is_some() || mark.is_none() || !is_deserted(&*meta.get()).await? =>
-            {
+            Found::Current(meta) if previous.is_none() && shared.bucket.is_database() => {
+                let is_outdated = may_be_backup(shared, &*meta.get()).await?;
+                (meta, is_outdated, Duration::ZERO)
+            }
+            // A running broker still has the same URL, so it need not check for a fresh copy.
+            Found::Current(meta) if previous.is_some() || !is_deserted(&*meta.get()).await? => {
                 (meta, false, Duration::ZERO)
             }
             Found::Current(meta) => (meta, false, STILL_IF_DESERTED),

@@ -215,6 +215,20 @@ impl Meta for Session {
         self.write_or_end(statements).await.map(drop)
     }
 
+    async fn has_moved(&self) -> Result<bool, Lost> {
+        let query =
+            sql!("SELECT FROM fact WHERE name = 'location' AND value <> $1", bytea(&self.location().await?));
+        Ok(!self.read(query).await?.is_empty())
+    }
+
+    async fn note_location(&self) -> Result<(), Lost> {
+        let store = sql!(
+            "INSERT INTO fact VALUES ('location', $1) ON CONFLICT (name) DO UPDATE SET value = $1 WHERE fact.value <> $1",
+            bytea(&self.location().await?),
+        );
+        self.write_or_end(vec![store]).await.map(drop)
+    }
+
     fn close(&self) {
         self.end(Lost("the connection is closed".into()));
     }

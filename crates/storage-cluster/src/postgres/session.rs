@@ -17,7 +17,10 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
 };
-use tokio_postgres::Row;
+use tokio_postgres::{
+    Row,
+    error::{DbError, Severity},
+};
 
 use super::{
     Link,
@@ -116,6 +119,25 @@ impl Session {
 
     pub(super) async fn read(&self, sql: Sql) -> Result<Vec<Row>, Lost> {
         self.call(&self.reads, sql).await
+    }
+
+    /// The numbers of the database, of one table, of the server and of its timeline. Some providers refuse to tell the last two.
+    pub(super) async fn location(&self) -> Result<String, Lost> {
+        let mut parts = Vec::new();
+        for query in [
+            "SELECT oid || ' ' || 'fact'::regclass::oid FROM pg_database WHERE datname = current_database()",
+            "SELECT system_identifier FROM pg_control_system()",
+            "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)",
+        ] {
+            match timeout(CALL_MAX, self.reads.value(query)).await {
+                Ok(Ok(part)) => parts.push(part),
+                Ok(Err(error))
+                    if error.as_db_error().and_then(DbError::parsed_severity) == Some(Severity::Error) => {}
+                Ok(Err(error)) => return Err(self.end(error.into())),
+                Err(_) => return Err(self.end(too_slow(CALL_MAX))),
+            }
+        }
+        Ok(parts.join(" "))
     }
 
     /// Runs statements as one change, if the incarnation still has its row. Returns the rows of the last one. Changes take effect

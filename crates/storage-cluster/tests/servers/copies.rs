@@ -2,11 +2,11 @@
 
 use futures_util::future::join_all;
 use ottla_storage::{LogSettings, Storage};
-use ottla_storage_cluster::JoinError;
+use ottla_storage_cluster::{JoinError, Postgres, meta::Database, objects::IncarnationId};
 use ottla_storage_memory::conformance::topic;
 use ottla_testing_internal::{PATIENCE, servers::PostgresServer, within};
 
-use super::site::{Site, append, served, tiny, values};
+use super::site::{Member, Site, append, served, tiny, values};
 
 fn with_url(site: &Site, url: String) -> Site {
     Site { database: site.database.clone(), url, bucket: site.bucket.clone() }
@@ -65,4 +65,24 @@ async fn a_former_primary_that_returns_gets_no_broker() {
             .map(|server| server.sql(&site.database, "SELECT count(*) FROM broker WHERE node = 2")),
         ["0", "1"]
     );
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn a_dump_and_a_recovery_move_the_tables_but_a_crash_does_not() {
+    let mut server = PostgresServer::start();
+    let database = server.create_database();
+    let has_moved = async |url: String| {
+        let meta = Postgres::read_only(&url, None).unwrap().connect(IncarnationId(0)).await.unwrap();
+        meta.has_moved().await.unwrap()
+    };
+    let member = Member::join(&server.url(&database), 1).await;
+    assert!(!member.meta.has_moved().await.unwrap());
+    member.meta.note_location().await.unwrap();
+    assert!(has_moved(server.url(&server.dump_and_restore(&database))).await);
+    let recovered = server.start_recovered_copy();
+    assert!(has_moved(recovered.url(&database)).await);
+    server.kill();
+    server.start_again();
+    assert!(!has_moved(server.url(&database)).await);
 }

@@ -8,7 +8,10 @@ use ottla_storage_sim::SimCluster;
 use ottla_testing_internal::within;
 use tokio::time::sleep;
 
-use super::broker::{Broker, LARGE, Step, batch, build, builder, cluster, coordinate, options, seconds};
+use super::{
+    broker::{Broker, LARGE, Step, batch, build, builder, cluster, coordinate, options, seconds},
+    warnings,
+};
 
 /// A broker on a URL that names this other server first.
 async fn start_with_other(
@@ -43,6 +46,7 @@ async fn a_copy_of_any_age_is_refused_beside_living_brokers() {
 
 #[tokio::test(start_paused = true)]
 async fn an_original_that_was_only_paused_stops_and_has_lost_nothing() {
+    warnings::collect();
     let (cluster, topic) = cluster(1).await;
     let (original, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
     let copy = cluster.with_database(cluster.backup());
@@ -57,6 +61,7 @@ async fn an_original_that_was_only_paused_stops_and_has_lost_nothing() {
             .await
     );
     assert_eq!(drill.host.stop_reason(), None);
+    assert_eq!(warnings::count("If you are only testing a backup, stop its brokers"), 1);
 
     drill.storage.close().await.unwrap();
     assert_eq!(Broker::start(&cluster, &topic, options(1)).await.numbers(log).await, [1]);

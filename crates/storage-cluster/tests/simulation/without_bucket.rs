@@ -1,15 +1,18 @@
 //! A cluster whose database keeps the objects.
 
+use futures_util::future::join_all;
 use ottla_records::{Offset, Outcome, ProducerInstance};
-use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, Storage, TransactionStore};
+use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, Storage, TopicRow, TransactionStore};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_memory::conformance::schema;
+use ottla_storage_sim::{Faults, SimCluster};
 use ottla_testing_internal::within;
 use tokio::time::{Instant, sleep};
 
 use super::{
     broker::{Broker, Step, batch, cluster, coordinate, millis, options, seconds, tiny},
     upkeep::{assert_becomes_empty, fill},
+    warnings,
 };
 
 #[tokio::test(start_paused = true)]
@@ -120,4 +123,60 @@ async fn brokers_without_lost_records_notice_a_restore_and_go_on() {
     sleep(seconds(15)).await;
     assert!(brokers.iter().all(|it| it.shards() == SHARDS / 2 && it.host.stop_reason().is_none()));
     assert_eq!(store.schema_rows(1, 1).await.unwrap()[0].key, SchemaKey::Schema(1 + SCHEMA_IDS_SKIPPED));
+}
+
+/// A broker with an open transaction.
+async fn with_transaction() -> (SimCluster, TopicRow, Broker) {
+    let (cluster, topic) = cluster(1).await;
+    let cluster = cluster.without_bucket();
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    coordinate(&cluster, &topic, ProducerInstance::new(7, 0), Step::Add(topic.logs[0])).await;
+    (cluster, topic, broker)
+}
+
+async fn is_aborted(cluster: &SimCluster) -> bool {
+    let row = cluster.stores().load_transactions("", 1).await.unwrap().remove(0);
+    row.is_previous_fenced && row.outcome == Some(Outcome::Abort)
+}
+
+#[tokio::test(start_paused = true)]
+async fn brokers_that_all_start_after_a_restore_fence_the_clients() {
+    for count in [1, 8] {
+        let (cluster, topic, lost) = with_transaction().await;
+        let backup = cluster.backup();
+        lost.storage.close().await.unwrap();
+        cluster.restore(backup);
+        // The takeovers of several brokers then overlap.
+        cluster.set_faults(Faults { latency: millis(100), ..Faults::default() });
+        let brokers = join_all((1..=count).map(|id| Broker::start(&cluster, &topic, options(id)))).await;
+        assert!(is_aborted(&cluster).await);
+        assert!(
+            within(seconds(30), async || brokers.iter().all(|it| it.shards() == SHARDS / brokers.len()))
+                .await
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_an_orderly_move_and_a_failover_with_a_witness_abort_nothing() {
+    warnings::collect();
+    let (cluster, topic, crashed) = with_transaction().await;
+    crashed.host.kill();
+    let stopped = Broker::start(&cluster, &topic, options(1)).await;
+    assert_eq!(warnings::count("did not stop in order. If you have restored"), 1);
+
+    stopped.storage.close().await.unwrap();
+    cluster.restore(cluster.backup());
+    let witness = Broker::start(&cluster, &topic, options(1)).await;
+    assert_eq!(warnings::count("has moved since the brokers stopped. If you have restored"), 1);
+
+    witness.host.set_frozen(true);
+    cluster.restore(cluster.backup());
+    let thaw = async {
+        sleep(seconds(2)).await;
+        witness.host.set_frozen(false);
+    };
+    let (_new, ()) = tokio::join!(Broker::start(&cluster, &topic, options(2)), thaw);
+    assert!(!is_aborted(&cluster).await);
+    assert_eq!(warnings::count("If you have restored"), 2);
 }
