@@ -18,7 +18,7 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    client_settings::ClientSettings,
+    client_settings::{ClientSettings, configure_storage},
     cluster::view_of_one,
     internal,
     log_levels::LogLevels,
@@ -29,7 +29,9 @@ use crate::{
     ordered::prepare_stored_views,
     queues::Queues,
     security::Security,
-    settings::{BrokerSettings, SettingError, TopicSettings},
+    settings::{
+        BrokerSettings, Configurations, SettingError, TopicSettings, configurations, unknown_configuration,
+    },
     topics::{Topic, Topics, fresh_id},
     transactions::Transactions,
 };
@@ -118,8 +120,7 @@ impl Broker {
         let kept_settings = remember_configured(&*storage, &mut settings).await?;
         let client_settings = ClientSettings::load(&*storage, settings).await?;
         let settings = client_settings.broker();
-        storage.set_producer_expiration(settings.producer_id_expiration);
-        storage.set_cleaner_pace(settings.cleaner_pace);
+        configure_storage(&*storage, &settings);
         let security = Security::load(&*storage, &settings, &*random).await?;
         let cluster_id = storage.topics().cluster_id(&fresh_id(&*random).to_string()).await?;
         let rows = storage.topics().load().await?.into_iter().filter(|row| row.state == TopicState::Live);
@@ -135,7 +136,7 @@ impl Broker {
         registry.follow().await?;
         let notices = Notices::new(clock.clone());
         let memory = Budget::new(settings.memory_shares().responses);
-        Ok(Self {
+        let broker = Self {
             started_at: clock.wall(),
             expiry_clock: Mutex::new(WallClock::new(
                 clock.clone(),
@@ -166,7 +167,9 @@ impl Broker {
             mqtt_calls: OnceLock::new(),
             mqtt_routes: OnceLock::new(),
             threads: Mutex::default(),
-        })
+        };
+        broker.store_configurations(&[]).await;
+        Ok(broker)
     }
 
     pub fn storage(&self) -> &dyn Storage {
@@ -334,16 +337,30 @@ async fn remember_configured(
     settings: &mut BrokerSettings,
 ) -> Result<Option<StoredSettings>, StateStoreError> {
     let earlier = storage.settings().load_configured().await?;
-    let kept = earlier.as_ref().map(|earlier| settings.keep_remembered(earlier));
-    for [before, now] in earlier.iter().flat_map(|earlier| settings.shortened(earlier)) {
+    let brokers = match storage.cluster() {
+        Some(_) => configurations(storage.settings().load_settings().await?),
+        None => Configurations::new(),
+    };
+    // In a cluster, the last start may be that of a broker with an outdated file. So this broker's own last start comes first.
+    let own = brokers.get(&settings.node_id);
+    let kept = earlier.as_ref().map(|earlier| {
+        own.into_iter().chain([earlier]).flat_map(|it| settings.keep_remembered(it)).collect()
+    });
+    // A cluster warns when its brokers agree on the shorter value.
+    for [before, now] in
+        earlier.iter().filter(|_| brokers.is_empty()).flat_map(|earlier| settings.shortened(earlier))
+    {
         tracing::warn!(
             "this broker has {now}, so it deletes data that the previous start has kept with {before}"
         );
     }
     let configured = settings.to_remember();
-    if earlier.as_ref() != Some(&configured) {
+    if earlier.as_ref() != Some(&configured) || (own.is_none() && !brokers.is_empty()) {
         let storing = async {
-            if let Some(earlier) = &earlier {
+            // Each stored configuration leads to the settings on which the brokers have agreed so far.
+            if let Some(earlier) =
+                brokers.values().find(|it| **it != unknown_configuration()).or(earlier.as_ref())
+            {
                 while !prepare_stored_views(storage, earlier, settings).await? {}
             }
             storage.settings().store_configured(configured).await

@@ -18,8 +18,8 @@ use crate::{
     alter_settings::AlterError,
     broker::Broker,
     settings::{
-        BrokerSettings, Brokers, ClientMetricsSettings, OwnGroupSettings, QueueSettings, SettingChanges,
-        SettingError,
+        BrokerSettings, Brokers, ClientMetricsSettings, Configurations, OwnGroupSettings, QueueSettings,
+        SettingChanges, SettingError,
     },
     topics::{Topic, Topics},
 };
@@ -39,7 +39,9 @@ pub(crate) type OwnSettingsOfGroups = Arc<RwLock<BTreeMap<Arc<str>, OwnGroupSett
 #[derive(Debug)]
 pub(crate) struct ClientSettings {
     /// The settings of the start, without the stored ones.
-    configured: BrokerSettings,
+    pub(crate) configured: BrokerSettings,
+    /// In a cluster, what the brokers have stored of their configurations.
+    pub(crate) configurations: RwLock<Configurations>,
     broker: RwLock<Arc<BrokerSettings>>,
     groups: OwnSettingsOfGroups,
     client_metrics: RwLock<BTreeMap<Arc<str>, ClientMetricsSettings>>,
@@ -54,7 +56,7 @@ impl ClientSettings {
         storage: &dyn Storage,
         configured: BrokerSettings,
     ) -> Result<Self, StateStoreError> {
-        let mut broker = configured.clone();
+        let (mut broker, mut configurations) = (configured.clone(), Configurations::new());
         let (mut groups, mut client_metrics) = (BTreeMap::new(), BTreeMap::new());
         let ignored = |whose: &str, error: &SettingError| {
             tracing::warn!("a stored setting of {whose} is ignored: {error}");
@@ -79,10 +81,13 @@ impl ClientSettings {
                     refused.iter().for_each(|error| ignored(&format!("client metrics {name:?}"), error));
                     client_metrics.insert(name.into(), settings);
                 }
+                SettingsOwner::Configuration(node) => drop(configurations.insert(node, stored)),
             }
         }
+        broker.agree_with(&configurations);
         Ok(Self {
             configured,
+            configurations: RwLock::new(configurations),
             broker: RwLock::new(Arc::new(broker)),
             groups: Arc::new(RwLock::new(groups)),
             client_metrics: RwLock::new(client_metrics),
@@ -131,7 +136,7 @@ impl Broker {
     }
 
     /// Returns `false`, and changes nothing, if another broker has changed any settings in the meantime.
-    async fn store_settings(
+    pub(crate) async fn store_settings(
         &self,
         owner: SettingsOwner,
         settings: StoredSettings,
@@ -170,6 +175,7 @@ impl Broker {
         let stored = ClientSettings::load(self.storage(), own.configured.clone()).await?;
         *own.groups.write() = std::mem::take(&mut stored.groups.write());
         *own.client_metrics.write() = stored.client_metrics.into_inner();
+        *own.configurations.write() = stored.configurations.into_inner();
         self.adopt_settings(Arc::unwrap_or_clone(stored.broker.into_inner()));
         Ok(())
     }
@@ -181,8 +187,7 @@ impl Broker {
             self.announce_topic_change();
         }
         let topics = with_defaults(&self.topics(), &settings);
-        self.storage().set_producer_expiration(settings.producer_id_expiration);
-        self.storage().set_cleaner_pace(settings.cleaner_pace);
+        configure_storage(self.storage(), &settings);
         *self.client_settings.broker.write() = Arc::new(settings);
         self.client_settings.version.fetch_add(1, Ordering::AcqRel);
         if let Some(topics) = topics {
@@ -242,6 +247,15 @@ impl Broker {
             subscriptions.write().insert(name.clone(), settings);
         }
         Ok(true)
+    }
+}
+
+/// Gives the storage the settings that can change while it runs.
+pub(crate) fn configure_storage(storage: &dyn Storage, settings: &BrokerSettings) {
+    storage.set_producer_expiration(settings.producer_id_expiration);
+    storage.set_cleaner_pace(settings.cleaner_pace);
+    if let Some(cluster) = storage.cluster() {
+        cluster.set_deletion_delay(settings.cluster.deletion_delay);
     }
 }
 

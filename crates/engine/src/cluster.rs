@@ -15,6 +15,7 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{
     broker::Broker,
+    configurations::{CHECK_INTERVAL, ConfigurationWatch},
     settings::{BrokerSettings, TopicSettings},
     topics::{Topic, Topics},
 };
@@ -202,15 +203,18 @@ impl Broker {
     /// Keeps the broker in step with its cluster. It must run as long as the broker serves clients, and never returns.
     pub async fn follow_cluster(self: Arc<Self>) {
         let following = async {
-            let mut watch = ShardWatch::new(&self);
+            let (mut watch, mut configurations) = (ShardWatch::new(&self), ConfigurationWatch::default());
+            // This never ends outside a cluster.
+            watch.changed().await;
             loop {
-                watch.changed().await;
                 let is_behind = |cluster: &dyn Cluster| cluster.view().versions != *self.followed.lock();
                 if self.cluster().is_some_and(is_behind)
                     && let Err(error) = self.catch_up().await
                 {
                     self.notices().failed("reading the changes of other brokers", &error);
                 }
+                configurations.check(&self).await;
+                let _ = timeout(CHECK_INTERVAL, watch.changed()).await;
             }
         };
         tokio::join!(following, self.follow_transactions());

@@ -12,6 +12,7 @@ mod broker;
 mod broker_handle;
 mod client_settings;
 mod cluster;
+mod configurations;
 mod create_topics;
 pub mod groups;
 mod internal;

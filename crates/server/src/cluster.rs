@@ -202,10 +202,10 @@ fn options(config: &Config, node: Node) -> Options {
         memory_bytes: settings.memory_shares().arena,
         upload_interval: settings.cluster.upload_interval,
         inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
-        deletion_delay: settings.cluster.deletion_delay,
         balance_interval: settings.cluster.balance_interval,
         retention_interval: settings.retention_check_interval,
-        // The stored settings may keep producers for longer than the configured ones.
+        // The stored settings may keep objects and producers for longer than the configured ones.
+        deletion_delay: Duration::MAX,
         producer_expiration: Duration::MAX,
         ..Options::new(node)
     }

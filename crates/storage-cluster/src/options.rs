@@ -50,7 +50,7 @@ pub struct Options {
     pub segment_bytes: usize,
     /// How many fresh objects are sorted into new ones at a time.
     pub merge_objects: usize,
-    /// How long an object stays in the bucket after the last row has stopped naming it.
+    /// How long an object stays in the bucket after the last row has stopped naming it, until the engine sets its own value.
     pub deletion_delay: Duration,
     /// How often the traffic is measured, and the balance is checked.
     pub balance_interval: Duration,
@@ -70,7 +70,7 @@ impl Options {
             inline_bytes_per_second: 32 * MIB,
             segment_bytes: 32 * MIB,
             merge_objects: 64,
-            deletion_delay: Duration::from_secs(15 * 60),
+            deletion_delay: Duration::from_secs(48 * 3600),
             balance_interval: Duration::from_secs(60),
             retention_interval: Duration::from_secs(300),
             producer_expiration: Duration::from_secs(24 * 3600),

@@ -177,6 +177,7 @@ pub(crate) struct StorageState {
     /// The producers, including their pending batches.
     pub(crate) producers: Producers,
     pub(crate) producer_expiration: Duration,
+    pub(crate) deletion_delay: Duration,
     pub(crate) forgotten_producers: u64,
     pub(crate) copies: Copies,
     pub(crate) intake: Intake,
@@ -200,6 +201,7 @@ impl Shared {
             changes: 0,
             producers: Producers::new(limits.producers),
             producer_expiration: options.producer_expiration,
+            deletion_delay: options.deletion_delay,
             forgotten_producers: 0,
             copies: Copies::default(),
             intake: Intake::new(options.inline_bytes_per_second),

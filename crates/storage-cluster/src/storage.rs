@@ -220,6 +220,10 @@ impl Cluster for Shared {
         Box::pin(self.ask_for_consent(node))
     }
 
+    fn set_deletion_delay(&self, delay: Duration) {
+        self.state.lock().deletion_delay = delay;
+    }
+
     fn fail(&self, reason: &str) {
         (self.environment.faults)(reason);
     }

@@ -280,6 +280,9 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// The broker whose offer is accepted. The shards may still be moving to it. `None` while a broker has version 0.2.0.
     fn owner_of_together(&self) -> Option<i32>;
 
+    /// Sets how long an object stays after the last row has stopped naming it.
+    fn set_deletion_delay(&self, delay: Duration);
+
     /// Stops the broker, because it cannot follow the others.
     fn fail(&self, reason: &str);
 

@@ -17,6 +17,8 @@ pub enum SettingsOwner {
     Group(String),
     /// A subscription to metrics of clients, by its name (KIP-714).
     ClientMetrics(String),
+    /// The configuration of the broker with this node id, as far as the brokers of its cluster must agree on it. No client sets it.
+    Configuration(i32),
 }
 
 /// Settings by name, with the values as given.

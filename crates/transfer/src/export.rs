@@ -281,7 +281,7 @@ fn server_properties(dir: &Path, node_id: i32, configured: Option<&StoredSetting
     let dir: String = dir.to_string_lossy().encode_utf16().map(escape).collect();
     // Topics carry their own settings. These decide when offsets, transactional ids and producers expire.
     let mut expiry = configured.cloned().unwrap_or_default();
-    expiry.retain(|name, _| !name.starts_with("log.") && !name.starts_with("mqtt."));
+    expiry.retain(|name, _| !["cluster.", "log.", "mqtt."].iter().any(|it| name.starts_with(it)));
     let expiry = settings_to_text(&expiry);
     format!(
         "# The exported files need these settings. The path and the address may change.

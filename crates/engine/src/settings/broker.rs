@@ -242,6 +242,18 @@ impl BrokerSettings {
         parsed.map(|_| ())
     }
 
+    /// Removes the value that a setting got at the start.
+    pub(super) fn unset(&mut self, name: &str) {
+        let mut given = std::mem::take(&mut self.given);
+        given.at_start.remove(name);
+        *self = Self::of(given);
+    }
+
+    /// These settings of a start, with the values that clients have set in others.
+    pub(crate) fn with_changes_of(self, other: &Self) -> Self {
+        Self::of(Layers { at_start: self.given.at_start, ..other.given.clone() })
+    }
+
     /// The settings after clients changed some of them.
     ///
     /// # Errors

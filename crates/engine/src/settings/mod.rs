@@ -9,6 +9,7 @@
 //! Invariants: each stored value has the type and range of its row in the table. Resolving settings never
 //! fails. Reading files and flags is the job of the binary, which also knows where each value was given.
 
+mod agreed;
 mod broker;
 mod change;
 mod client_metrics;
@@ -30,6 +31,8 @@ mod validation;
 mod value;
 mod zone_networks;
 
+pub(crate) use agreed::unknown_configuration;
+pub use agreed::{Configurations, configurations};
 pub use broker::{BrokerSettings, Brokers, Durability, QuotaWindows, Reduced};
 pub use change::{SettingChange, SettingChanges, schedule_target};
 pub use client_metrics::ClientMetricsSettings;

@@ -12,7 +12,8 @@ use super::{
 };
 
 /// Each setting with its synonyms, in their order of precedence. The last one has the default.
-const SETTINGS: [&[&str]; 9] = [
+pub(super) const SETTINGS: [&[&str]; 10] = [
+    &["cluster.deletion.delay.ms"],
     &["log.cleaner.delete.retention.ms"],
     &["log.cleaner.min.compaction.lag.ms"],
     &["log.cleanup.policy"],
@@ -61,13 +62,13 @@ impl BrokerSettings {
         SETTINGS.into_iter().filter_map(change).collect()
     }
 
-    fn configured(&self, name: &str) -> Option<&Value> {
+    pub(super) fn configured(&self, name: &str) -> Option<&Value> {
         self.sources(name).find(|(source, _)| *source == Source::StaticBrokerConfig).map(|(_, value)| value)
     }
 }
 
 /// A value in the unit that all its synonyms share. `None` if it is invalid.
-fn parse(name: &str, text: &str) -> Option<Value> {
+pub(super) fn parse(name: &str, text: &str) -> Option<Value> {
     Some(in_topic_unit(name, &Setting::find(BROKER, name)?.parse(text).ok()?))
 }
 
@@ -78,7 +79,7 @@ fn default(names: &[&str]) -> Option<Value> {
 }
 
 /// Whether a value keeps data for longer than another.
-fn keeps_more(value: Value, other: Value) -> bool {
+pub(super) fn keeps_more(value: Value, other: Value) -> bool {
     // A negative limit is no limit.
     let limit = |number: i64| u64::try_from(number).unwrap_or(u64::MAX);
     match (value, other) {
@@ -126,6 +127,7 @@ mod tests {
         for (name, text) in [
             ("log.retention.hours", "-1"),
             ("log.retention.hours", "169"),
+            ("cluster.deletion.delay.ms", "172800001"),
             ("log.retention.minutes", "10081"),
             ("log.retention.ms", "604800001"),
             ("log.cleanup.policy", "compact"),

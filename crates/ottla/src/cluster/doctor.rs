@@ -3,6 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_cli::doctor::{Check, Fault, Flags, Status};
+use ottla_engine::settings::{BrokerSettings, configurations};
+use ottla_storage::SettingStore;
 use ottla_storage_cluster::{
     BucketFacts, JoinError, Postgres, ServerFacts, examine_bucket,
     meta::{Database, Lost, Meta},
@@ -56,7 +58,7 @@ const DELETION_IS_LATE: Fault = Fault {
     severity: Status::Warning,
     what: "Old objects are not deleted.",
     why: "The storage grows for ever.",
-    fix: "Read the brokers' logs. If they have a longer delay, give it here in OTTLA_SET_CLUSTER_DELETION_DELAY_MS.",
+    fix: "Read the brokers' logs. If brokers of 0.2.0 have a longer delay, give it here in OTTLA_SET_CLUSTER_DELETION_DELAY_MS.",
 };
 const BUCKET_FAILS: Fault = Fault {
     code: "bucket-fails",
@@ -103,9 +105,7 @@ pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
     runtime.block_on(async {
         let mut meta = None;
         if let Some(database) = &database {
-            flags
-                .storage_checks
-                .push(check_database(database, config.settings.cluster.deletion_delay, &mut meta).await);
+            flags.storage_checks.push(check_database(database, config.settings.clone(), &mut meta).await);
         }
         if let Some((bucket, url)) = bucket.zip(flags.bucket.as_ref()) {
             let facts = examine_bucket(bucket, meta.as_deref()).await;
@@ -119,7 +119,7 @@ pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
 /// Leaves the connections to the last primary in `meta`.
 async fn check_database(
     database: &Postgres,
-    deletion_delay: Duration,
+    mut settings: BrokerSettings,
     meta: &mut Option<Arc<dyn Meta>>,
 ) -> Check {
     let (name, mut primaries, mut errors) = (database.to_string(), 0, Vec::new());
@@ -141,6 +141,7 @@ async fn check_database(
             return check;
         }
     };
+    settings.agree_with(&configurations(database.load_settings().await.unwrap_or_default()));
     let ServerFacts { version, syncs, has_synchronous_standby, vacuums, oldest_dead_object, bytes } = facts;
     let mut check =
         Check::new("database", format!("{name}: Postgres {version}, with {} MiB of tables", bytes >> 20));
@@ -155,7 +156,7 @@ async fn check_database(
         ),
         (!vacuums, &NO_VACUUM, "autovacuum is off".into()),
         (
-            oldest_dead_object > deletion_delay + DELETION_LATENESS_MAX,
+            oldest_dead_object > settings.cluster.deletion_delay + DELETION_LATENESS_MAX,
             &DELETION_IS_LATE,
             format!("one has waited for {} minutes", oldest_dead_object.as_secs() / 60),
         ),

@@ -13,7 +13,7 @@ use ottla_protocol::{
 };
 use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence};
 use ottla_simulator::simulate;
-use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, TopicStore};
+use ottla_storage::{AclRow, SecurityChange, SecurityStore, SettingStore, SettingsOwner, TopicStore};
 use ottla_testing_internal::schemas::{IDS, ORDER, OTHER, VALID};
 use serde_json::json;
 
@@ -133,7 +133,8 @@ fn two_brokers_change_the_settings_of_brokers_of_a_group_and_of_metrics_at_once(
                 other.alter_client_metrics("m", change("metrics", "org"), false),
             )
             .unwrap();
-            let stored = site.cluster.stores().load_settings().await.unwrap();
+            let mut stored = site.cluster.stores().load_settings().await.unwrap();
+            stored.retain(|owner, _| !matches!(owner, SettingsOwner::Configuration(_)));
             assert_eq!(Vec::from_iter(stored.values().map(|it| it.len())), [2, 2, 2], "{stored:?}");
         });
     });

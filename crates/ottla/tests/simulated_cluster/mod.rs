@@ -2,6 +2,7 @@
 //! unless it starts the command line or needs real sockets.
 
 mod changes;
+mod configurations;
 mod followers;
 mod http;
 mod http_admin;

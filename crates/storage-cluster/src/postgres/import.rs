@@ -50,7 +50,7 @@ impl Postgres {
                          WHEN EXISTS (SELECT FROM acl) THEN 'ACLs'
                          WHEN EXISTS (SELECT FROM quota) THEN 'quotas'
                          WHEN EXISTS (SELECT FROM registry) THEN 'a schema registry that was used'
-                         WHEN EXISTS (SELECT FROM setting) THEN 'settings' END;
+                         WHEN EXISTS (SELECT FROM setting WHERE owner_kind <> 'configuration') THEN 'settings' END;
                      IF content IS NOT NULL THEN
                          RAISE 'this cluster is not empty: it has %. Use a new database and a new prefix', content
                          USING ERRCODE = '{REFUSED}';

@@ -56,6 +56,7 @@ impl SettingStore for Postgres {
                 ("broker", node) if node == self.0.node_id.to_string() => SettingsOwner::ThisBroker,
                 ("group", id) => SettingsOwner::Group(id),
                 ("client-metrics", name) => SettingsOwner::ClientMetrics(name),
+                ("configuration", node) => SettingsOwner::Configuration(node.parse().ok()?),
                 _ => return None,
             };
             Some((owner, row.texts(2).into_iter().zip(row.texts(3)).collect()))
@@ -74,6 +75,7 @@ impl SettingStore for Postgres {
             SettingsOwner::ThisBroker => ("broker", self.0.node_id.to_string()),
             SettingsOwner::Group(id) => ("group", id),
             SettingsOwner::ClientMetrics(name) => ("client-metrics", name),
+            SettingsOwner::Configuration(node) => ("configuration", node.to_string()),
         };
         let (names, texts) = to_arrays(&settings);
         // A refused change keeps the version. Otherwise two brokers could make each other fail for ever.

@@ -55,7 +55,7 @@ pub(super) async fn keep_sweeping(shared: &Shared, incarnation: &Incarnation) ->
         last_key: None,
     };
     loop {
-        let delay = shared.options.deletion_delay.min(DELAY_MAX);
+        let delay = shared.state.lock().deletion_delay.min(DELAY_MAX);
         let has_first_shard = shared.state.lock().epoch(LogId(0)).is_some();
         let has_more = has_first_shard
             && (incarnation.meta.purge().await?

@@ -10,6 +10,7 @@ use super::error::RequestError;
 const BROKER: &str = "broker";
 const THIS_BROKER: &str = "this";
 const GROUP: &str = "group";
+const CONFIGURATION: &str = "configuration";
 const CLIENT_METRICS: &str = "client-metrics";
 
 /// All settings, by owner.
@@ -73,6 +74,7 @@ fn columns(owner: &SettingsOwner) -> (&'static str, String) {
         SettingsOwner::ThisBroker => (BROKER, THIS_BROKER.into()),
         SettingsOwner::Group(id) => (GROUP, id.clone()),
         SettingsOwner::ClientMetrics(name) => (CLIENT_METRICS, name.clone()),
+        SettingsOwner::Configuration(node) => (CONFIGURATION, node.to_string()),
     }
 }
 
@@ -82,6 +84,7 @@ fn owner(kind: &str, id: String) -> Result<SettingsOwner, RequestError> {
         BROKER if id == THIS_BROKER => Ok(SettingsOwner::ThisBroker),
         GROUP => Ok(SettingsOwner::Group(id)),
         CLIENT_METRICS => Ok(SettingsOwner::ClientMetrics(id)),
+        CONFIGURATION if let Ok(node) = id.parse() => Ok(SettingsOwner::Configuration(node)),
         _ => Err(RequestError::damage(format!(
             "table settings has a row of the unknown owner {kind:?} {id:?}"
         ))),

@@ -548,9 +548,9 @@ pub static BROKER: &[Setting] = &[
         "The database of a [cluster](../run/cluster.md), as `postgres://USER:PASSWORD@HOST/DATABASE`. With it, the broker uses no \
          data directory. `--cluster` sets it too.",
     ),
-    broker("cluster.deletion.delay.ms", Kind::Long, "900000").valid(Valid::AtLeast(1000)).doc(
-        "How long an object stays in the bucket after it was merged or has expired. The database can be restored to a \
-         time that is at most this long ago. Give all brokers the same value.",
+    broker("cluster.deletion.delay.ms", Kind::Long, "172800000").valid(Valid::AtLeast(1000)).doc(
+        "How long an object stays in the bucket after it was merged or has expired. A [backup](../run/cluster.md#back-up-and-restore) of the \
+         database is usable for this long. If brokers differ, the longest delay counts.",
     ),
     broker("cluster.inline.bytes.per.second", Kind::Size, "33554432").valid(Valid::AtLeast(0)).doc(
         "The most bytes of small batches that a broker writes into the database each second. They are acknowledged \

@@ -1,0 +1,122 @@
+//! Brokers with different configurations.
+
+use std::{thread, time::Duration};
+
+use ottla_simulator::simulate;
+use ottla_storage::Node;
+use ottla_storage_cluster::Options;
+use serde_json::json;
+
+use super::site::{Member, Site, until};
+
+const HOUR: &str = "log.retention.ms=3600000";
+const MONTH: &str = "log.retention.hours=720";
+
+fn create(member: &Member, settings: serde_json::Value) {
+    let topic = json!({"name": "t", "partitions": 2, "settings": settings});
+    assert_eq!(member.call("POST", "/api/v1/topics", &topic).0, 201);
+}
+
+/// The retention of the topic in hours, as this broker applies it now.
+fn hours(site: &Site, member: &Member) -> Option<u64> {
+    let broker = member.kafka.broker();
+    site.runtime.block_on(broker.catch_up()).unwrap();
+    broker.topics().named("t").unwrap().settings.retention_age.map(|age| age.as_secs() / 3600)
+}
+
+#[test]
+fn a_shorter_retention_counts_only_when_all_brokers_have_it() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let first = site.join(1, &[MONTH], Options::new);
+        create(&first, json!({}));
+        let outdated = site.join(2, &[HOUR], Options::new);
+        assert_eq!(hours(&site, &outdated), Some(720));
+
+        // Neither the absence of the first broker nor the loss of its file permits a deletion.
+        drop((first, outdated));
+        let outdated = site.join(2, &[HOUR], Options::new);
+        assert_eq!(hours(&site, &outdated), Some(720));
+        let first = site.join(1, &[], Options::new);
+        assert_eq!([&first, &outdated].map(|it| hours(&site, it)), [Some(720); 2]);
+
+        drop(first);
+        let first = site.join(1, &[HOUR], Options::new);
+        assert_eq!([&first, &outdated].map(|it| hours(&site, it)), [Some(1); 2]);
+    });
+}
+
+#[test]
+fn nothing_expires_by_default_until_the_last_broker_of_0_2_0_is_replaced() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let old = site.runtime.block_on(async {
+            let host = site.cluster.host();
+            host.set_answers_calls(false);
+            host.open(Options::new(Node { id: 2, ..Node::default() })).await.unwrap()
+        });
+        let new = site.join(1, &[], Options::new);
+        create(&new, json!({}));
+        assert_eq!(hours(&site, &new), None);
+        drop(old);
+        until(|| new.cluster().view().nodes.len() == 1);
+        assert_eq!(hours(&site, &new), None);
+        let _upgraded = site.join(2, &[MONTH], Options::new);
+        assert_eq!(hours(&site, &new), Some(720));
+    });
+}
+
+#[test]
+fn the_view_of_an_ordered_topic_follows_the_agreed_retention() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let first = site.join(1, &["log.retention.bytes=1000"], Options::new);
+        create(&first, json!({"order.view": "view"}));
+        let bytes = || {
+            site.runtime.block_on(first.kafka.broker().catch_up()).unwrap();
+            first.kafka.broker().topics().named("view").unwrap().settings.retention_bytes
+        };
+        assert_eq!(bytes(), Some(2000));
+        let _second = site.join(2, &["log.retention.bytes=3000"], Options::new);
+        assert_eq!(bytes(), Some(6000));
+    });
+}
+
+#[test]
+fn replaced_objects_stay_for_the_longest_delay_of_all_brokers() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let short = ["cluster.deletion.delay.ms=1000"];
+        let uploading = |node| Options { inline_bytes_per_second: 0, ..Options::new(node) };
+        drop(site.join(2, &[], uploading));
+        let member = site.join(1, &short, uploading);
+        create(&member, json!({}));
+        assert_eq!(
+            member.call("POST", "/api/v1/topics/t/records", &json!({"records": [{"value": "tea"}]})).0,
+            200
+        );
+        assert!(member.call("DELETE", "/api/v1/topics/t", &json!(null)).0 < 300);
+        until(|| site.cluster.rows().dead > 0);
+        thread::park_timeout(Duration::from_secs(15));
+        assert!(!site.cluster.keys().is_empty());
+        let _second = site.join(2, &short, uploading);
+        until(|| site.cluster.keys().is_empty());
+    });
+}
+
+#[test]
+fn all_brokers_change_the_settings_of_zones_together() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let reads_zones = |member: &Member| {
+            site.runtime.block_on(member.kafka.broker().catch_up()).unwrap();
+            member.kafka.broker().settings().cluster.reads_zones_in_client_ids
+        };
+        let [first, second] = site.start();
+        let third = site.join(3, &["cluster.zone.client.ids=true"], Options::new);
+        assert_eq!([&first, &second, &third].map(reads_zones), [false; 3]);
+        drop(first);
+        let first = site.join(1, &["cluster.zone.client.ids=true"], Options::new);
+        assert_eq!([&first, &second, &third].map(reads_zones), [true; 3]);
+    });
+}
