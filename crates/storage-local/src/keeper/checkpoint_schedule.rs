@@ -59,6 +59,13 @@ impl CheckpointSchedule {
         self.target.get_or_insert(sequence);
     }
 
+    /// Like [`request`](Self::request), but only if the pause after the last checkpoint is over.
+    pub(super) fn request_if_due(&mut self, sequence: u64, now: Duration) {
+        if now >= self.earliest {
+            self.request(sequence);
+        }
+    }
+
     /// Returns the sequence before which the next checkpoint must free the WAL files, if it may be written
     /// now. After an error, each attempt writes the whole state, so attempts are spaced out.
     pub(super) fn next(&self, now: Duration) -> Option<u64> {

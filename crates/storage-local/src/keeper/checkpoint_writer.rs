@@ -37,9 +37,8 @@ pub(crate) struct CheckpointWriter {
 
 impl CheckpointWriter {
     /// Writes the checkpoint of a clean shutdown. Batches that are in no segment yet stay in the WAL.
-    pub(super) fn write_last(&mut self) -> io::Result<()> {
-        let oldest = self.checkpoints.current().replay_from;
-        self.write(oldest, true)
+    pub(super) fn write_last(&mut self, replay_from: u64) -> io::Result<()> {
+        self.write(replay_from, true)
     }
 
     /// Syncs what was written to segments, and records their lengths. Replay will begin with the WAL file

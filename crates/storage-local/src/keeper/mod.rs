@@ -67,7 +67,8 @@ impl Keeper {
                 return;
             }
             let stop = self.stop.load(Ordering::Acquire);
-            let done = if stop { self.checkpoint_writer.write_last() } else { self.tick() };
+            let done =
+                if stop { self.checkpoint_writer.write_last(self.first_needed()) } else { self.tick() };
             match done {
                 Ok(()) if stop => return,
                 Ok(()) => self.ring.wait(TICK),
@@ -99,6 +100,10 @@ impl Keeper {
         }
         self.schedule.update(&pressure, self.deleted_logs.need_checkpoint(pressure.active), now);
         self.schedule.limit_bypassed(self.checkpoint_writer.flush_queue.bypassed_bytes(), &pressure, now);
+        let first_needed = self.first_needed();
+        if first_needed > self.checkpoint_writer.checkpoints.current().replay_from {
+            self.schedule.request_if_due(first_needed, now);
+        }
         if self.checkpoint_writer.flush_queue.take_checkpoint_wanted() {
             self.schedule.request(pressure.active);
         }
@@ -111,6 +116,12 @@ impl Keeper {
         }
         self.memory.run(now);
         Ok(())
+    }
+
+    /// The sequence of the first WAL file that a start needs, or 0 if no file was ever used. The checkpoint must name even
+    /// the very first file: a quiet broker has all its records there, and a start would not notice the file's loss.
+    fn first_needed(&self) -> u64 {
+        self.checkpoint_writer.checkpoints.current().replay_from.max(self.ring.pressure().active.min(1))
     }
 
     /// Writes a checkpoint, and frees the WAL files before the one with this sequence. Everything in them
