@@ -28,7 +28,7 @@ pub const CUT: &str = "is missing or shorter than when this backup was made: cop
 pub const UNFINISHED_STATE: &str = "state.db.incomplete";
 
 /// Says what to do about an incomplete copy.
-pub const DELETE_INCOMPLETE: &str = "delete it, and run `ottla storage backup` again";
+pub const DELETE_INCOMPLETE: &str = "delete it, and repeat the backup or the restore";
 
 /// Whether the directory is a backup that was interrupted.
 pub fn is_incomplete(dir: &Path) -> bool {

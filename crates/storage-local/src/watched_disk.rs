@@ -6,10 +6,14 @@
 //!
 //! A WAL file that is longer than an ordinary one belongs to a single large batch. If only such a file finds
 //! no room, only that batch is refused, and the disk does not count as full.
+//!
+//! If the data directory is moved or replaced, its paths no longer lead to the broker's files. The disk then refuses to
+//! open or change anything, so that the broker cannot damage a backup that was restored in their place.
 
 use std::{
+    fs,
     io::{self, IoSlice},
-    os::fd::BorrowedFd,
+    os::{fd::BorrowedFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -23,6 +27,7 @@ use ottla_storage::{Access, Disk, DiskFile, FileKind, FileWrite, SyncError};
 
 use crate::{
     full_disk::is_full,
+    local::STATE_FILE,
     space::{Purpose, Space},
 };
 
@@ -36,6 +41,8 @@ pub(crate) struct WatchedDisk {
 #[derive(Debug)]
 struct Watch {
     space: Arc<Space>,
+    /// The state database, and its identity at the start. The broker keeps this file open, and never replaces it.
+    state: (PathBuf, Option<FileId>),
     logs: PathBuf,
     wal: PathBuf,
     /// Length of an ordinary WAL file in bytes.
@@ -45,6 +52,9 @@ struct Watch {
     starter: ThreadId,
     started: AtomicBool,
 }
+
+/// The device and the inode of a file.
+type FileId = (u64, u64);
 
 /// The purpose of a file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -59,7 +69,9 @@ impl WatchedDisk {
     pub(crate) fn new(inner: Arc<dyn Disk>, space: Arc<Space>, root: &Path, wal_file_bytes: u64) -> Self {
         let (logs, wal) = (root.join("logs"), root.join("wal"));
         let (starter, started) = (thread::current().id(), AtomicBool::new(false));
-        let watch = Watch { space, logs, wal, wal_file_bytes, starter, started };
+        let state = root.join(STATE_FILE);
+        let id = file_id(&state);
+        let watch = Watch { space, state: (state, id), logs, wal, wal_file_bytes, starter, started };
         Self { inner, watch: Arc::new(watch) }
     }
 
@@ -78,6 +90,16 @@ impl Watch {
         } else {
             Role::Other
         }
+    }
+
+    /// Fails if the path of the data directory leads to another directory now, or to none.
+    fn check_place(&self) -> io::Result<()> {
+        let (path, id) = &self.state;
+        if file_id(path) == *id {
+            return Ok(());
+        }
+        // Callers accept the kind `NotFound` for files that are gone already.
+        Err(io::Error::other(format!("{} or its directory was moved, replaced or deleted", path.display())))
     }
 
     /// Refuses growth of segments and WAL files while the disk is full.
@@ -107,6 +129,10 @@ impl Watch {
     }
 }
 
+fn file_id(path: &Path) -> Option<FileId> {
+    fs::metadata(path).ok().map(|about| (about.dev(), about.ino()))
+}
+
 impl Role {
     fn purpose(self) -> Purpose {
         match self {
@@ -118,6 +144,7 @@ impl Role {
 
 impl Disk for WatchedDisk {
     fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+        self.watch.check_place()?;
         let role = self.watch.role(path);
         if access != Access::CreateNew {
             let inner = self.inner.open(path, access, kind)?;
@@ -133,21 +160,25 @@ impl Disk for WatchedDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.watch.check_place()?;
         let role = self.watch.role(path);
         self.watch.check_growth(role)?;
         self.watch.with_room(role.purpose(), || self.inner.create_dir(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.watch.check_place()?;
         // A longer name may need another block of the directory.
         self.watch.with_room(Purpose::Deletion, || self.inner.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.watch.check_place()?;
         self.watch.with_room(Purpose::Deletion, || self.inner.remove_file(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.watch.check_place()?;
         self.watch.with_room(Purpose::Deletion, || self.inner.remove_dir(path))
     }
 
@@ -294,6 +325,32 @@ mod tests {
         });
         disk.started();
         assert!(is_full(&create("logs/3").unwrap_err()));
+    }
+
+    #[test]
+    fn a_directory_in_the_place_of_the_data_directory_stays_untouched() {
+        let Data { dir, failing, space, .. } = data(false);
+        let [root, old] = ["data", "old"].map(|name| dir.path().join(name));
+        let [file, logs, new] = ["file", "logs", "new"].map(|name| root.join(name));
+        let fill = || {
+            fs::create_dir_all(&logs).unwrap();
+            [&root.join(STATE_FILE), &file].into_iter().for_each(|path| fs::write(path, "").unwrap());
+        };
+        fill();
+        let disk = WatchedDisk::new(Arc::new(failing), space, &root, WAL_FILE_BYTES);
+        disk.open(&file, Access::Write, FileKind::Cached).unwrap();
+        fs::rename(&root, old).unwrap();
+        fill();
+        for done in [
+            disk.open(&file, Access::Write, FileKind::Cached).map(drop),
+            disk.create_dir(&new),
+            disk.rename(&file, &new),
+            disk.remove_file(&file),
+            disk.remove_dir(&logs),
+        ] {
+            assert!(done.unwrap_err().to_string().ends_with("was moved, replaced or deleted"));
+        }
+        assert!(file.exists() && logs.exists() && !new.exists());
     }
 
     /// A large batch that does not fit must not cause all producers to be refused, again with each retry.

@@ -10,7 +10,7 @@ use super::content::VERSION;
 #[derive(Debug, Error)]
 pub enum CheckpointError {
     /// The file or directory could not be read.
-    #[error("cannot read {}: {error}; nothing was changed; check the disk, then start again", path.display())]
+    #[error("cannot read {}: {error}; nothing was changed; check the disk and the permissions, then start again", path.display())]
     Io {
         /// The file or directory.
         path: PathBuf,

@@ -29,7 +29,7 @@ use crate::{
 #[derive(Debug, Error)]
 pub enum WalError {
     /// A file or directory could not be read.
-    #[error("cannot read {}: {error}; nothing was changed; check the disk, then start again", path.display())]
+    #[error("cannot read {}: {error}; nothing was changed; check the disk and the permissions, then start again", path.display())]
     Io {
         /// File or directory.
         path: PathBuf,

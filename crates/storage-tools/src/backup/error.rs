@@ -5,7 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage_local::{CheckpointError, RecoveryError, StateError, formats::backup_marks::CUT};
+use ottla_storage_local::{
+    CheckpointError, RecoveryError, StateError,
+    formats::backup_marks::{CUT, DELETE_INCOMPLETE},
+};
 use thiserror::Error;
 
 use crate::inspect::InspectError;
@@ -25,6 +28,10 @@ pub enum BackupError {
     },
     #[error("{} is not empty: use a new directory", dir.display())]
     NotEmpty { dir: PathBuf },
+    #[error("a broker is using {}: stop it before you move the directory, or use a new directory", dir.display())]
+    TargetInUse { dir: PathBuf },
+    #[error("{} has an incomplete copy: {DELETE_INCOMPLETE}", dir.display())]
+    TargetIncomplete { dir: PathBuf },
     /// A repair of the directory was interrupted.
     #[error(transparent)]
     Inspect(#[from] InspectError),

@@ -38,7 +38,7 @@ use ottla_storage::{Disk, TopicState};
 use ottla_storage_local::{
     KnownLogs, STATE_FILE, StateDb,
     formats::{
-        backup_marks::{UNFINISHED_STATE, cut_file, write_lengths},
+        backup_marks::{UNFINISHED_STATE, cut_file, is_incomplete, write_lengths},
         checkpoint::{Checkpoint, Checkpoints},
         directory::is_unused,
         recovery::known_logs,
@@ -234,7 +234,12 @@ fn create_target(target: &Path) -> Result<(), BackupError> {
                     || (DIRS.iter().any(|part| name == *part) && is_unused(&target.join(name)))
             };
             if entries.any(|entry| entry.is_ok_and(|entry| !is_spare(&entry.file_name()))) {
-                return Err(BackupError::NotEmpty { dir: target.to_path_buf() });
+                let dir = target.to_path_buf();
+                return Err(match data_dir::lock(target) {
+                    Err(InspectError::InUse { .. }) => BackupError::TargetInUse { dir },
+                    _ if is_incomplete(target) => BackupError::TargetIncomplete { dir },
+                    _ => BackupError::NotEmpty { dir },
+                });
             }
         }
         Err(error) if error.kind() == ErrorKind::NotFound => {
