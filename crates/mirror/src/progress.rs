@@ -20,6 +20,7 @@ use super::{
     Mirror, OBJECTS_PER_REQUEST, compare, in_source, in_target,
     offset_map::OffsetMap,
     read::{self, Edge},
+    settings::{SCHEDULE_TARGET, is_set},
     topics::{Topic, Topics},
 };
 
@@ -137,7 +138,7 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
     }
     let targets = bounds(&mirror.target, &copies).await.map_err(in_target)?;
     let sources = bounds(&mirror.source, partitions).await.map_err(in_source)?;
-    let ordered = ordered_targets(mirror, &copies).await?;
+    let unfit = unfit_targets(mirror, topics, partitions).await?;
 
     let mut all = Progresses::new();
     for ((partition, copy), (source, target)) in
@@ -158,7 +159,7 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
             conflict: None,
         };
         let conflict = progress.restore(commits.get(copy), mirror.keeps_offsets).err();
-        progress.conflict = ordered.get(&*copy.0).copied().or(conflict).map(String::from);
+        progress.conflict = unfit.get(&*copy.0).copied().or(conflict).map(String::from);
         all.insert(partition.clone(), progress);
     }
     if mirror.keeps_offsets {
@@ -169,25 +170,31 @@ pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) ->
     Ok(all)
 }
 
-/// The topics of these partitions that are ordered topics or views, each with its conflict. They refuse every copied batch.
-async fn ordered_targets(mirror: &Mirror, copies: &[Partition]) -> Result<BTreeMap<String, &'static str>> {
-    const CONFLICTS: [(&str, &str); 2] = [
+/// The copies of these partitions whose settings rule a mirror out, by their names in the target, each with its conflict.
+async fn unfit_targets<'a>(
+    mirror: &Mirror,
+    topics: &'a Topics,
+    partitions: &[Partition],
+) -> Result<BTreeMap<&'a str, &'static str>> {
+    const CONFLICTS: [(&str, &str); 3] = [
         (ORDER_VIEW, "the target is an ordered topic, which cannot keep the offsets of the source"),
         (ORDER_TOPIC, "the target is the read-only view of an ordered topic"),
+        (SCHEDULE_TARGET, "the target has a schedule.target too, which would deliver all records again"),
     ];
     // Only Ottla has such topics.
-    let names = BTreeSet::from_iter(copies.iter().filter(|_| mirror.keeps_offsets).map(|it| &*it.0));
+    let names = BTreeSet::from_iter(partitions.iter().filter(|_| mirror.keeps_offsets).map(|it| &it.0));
     let (admin, mut found) = (mirror.target.admin(), BTreeMap::new());
-    for names in Vec::from_iter(names).chunks(OBJECTS_PER_REQUEST) {
-        let topics = Vec::from_iter(names.iter().copied().map(ConfigResource::topic));
-        let described = admin.describe_named_configs(topics, &[ORDER_VIEW, ORDER_TOPIC]).await;
-        for (name, (_, settings)) in names.iter().zip(described.map_err(in_target)?) {
+    for topics in Vec::from_iter(names.into_iter().map(|name| &topics[name])).chunks(OBJECTS_PER_REQUEST) {
+        let copies = Vec::from_iter(topics.iter().map(|it| ConfigResource::topic(&*it.target.name)));
+        let described = admin.describe_named_configs(copies, &CONFLICTS.map(|it| it.0)).await;
+        for (&topic, (_, settings)) in topics.iter().zip(described.map_err(in_target)?) {
             // Copying the settings reports a topic that cannot be described.
             let Ok(settings) = settings else { continue };
-            let is_set = |setting| {
-                settings.get(setting).and_then(|it| it.value.as_deref()).is_some_and(|it| !it.is_empty())
-            };
-            found.extend(CONFLICTS.into_iter().find(|it| is_set(it.0)).map(|it| (name.to_string(), it.1)));
+            // If only the target has a schedule, it delivers each record once.
+            let applies =
+                |name| is_set(&settings, name) && (name != SCHEDULE_TARGET || topic.settings.has_schedule);
+            found
+                .extend(CONFLICTS.into_iter().find(|it| applies(it.0)).map(|it| (&*topic.target.name, it.1)));
         }
     }
     Ok(found)

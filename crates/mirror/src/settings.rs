@@ -58,13 +58,17 @@ const UNLIMITED: &str = "9223372036854775807";
 /// A setting with its new value, or `None` to remove it.
 type Change<'a> = (&'a str, Option<&'a str>);
 
-/// The settings to copy, each with its value and whether the topic sets it itself.
+/// The settings of a topic of the source.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
-pub struct Settings(BTreeMap<String, (String, bool)>);
+pub struct Settings {
+    /// The settings to copy, each with its value and whether the topic sets it itself.
+    copied: BTreeMap<String, (String, bool)>,
+    pub has_schedule: bool,
+}
 
 impl Settings {
     pub fn cleanup_policy(&self) -> &str {
-        self.0.get("cleanup.policy").map_or("delete", |(value, _)| value)
+        self.copied.get("cleanup.policy").map_or("delete", |(value, _)| value)
     }
 
     pub fn is_compacted(&self) -> bool {
@@ -72,7 +76,7 @@ impl Settings {
     }
 
     pub fn batch_bytes_max(&self) -> usize {
-        self.0.get("max.message.bytes").and_then(|(value, _)| value.parse().ok()).unwrap_or(1_000_000)
+        self.copied.get("max.message.bytes").and_then(|(value, _)| value.parse().ok()).unwrap_or(1_000_000)
     }
 }
 
@@ -92,16 +96,22 @@ impl Reader {
     }
 
     fn select(&mut self, described: ConfigDescription) -> Rc<Settings> {
+        let has_schedule = is_set(&described, SCHEDULE_TARGET);
         let entries = described.entries.into_iter().filter_map(|it| {
             let is_own = it.source == ConfigSource::DynamicTopicConfig;
             let is_copied = ESSENTIAL.contains(&&*it.name)
                 || (is_own && !OF_CLUSTER.iter().any(|prefix| it.name.starts_with(prefix)));
             is_copied.then_some((it.name, (it.value?, is_own)))
         });
-        let settings = Rc::new(Settings(entries.collect()));
+        let settings = Rc::new(Settings { copied: entries.collect(), has_schedule });
         self.0.insert(settings.clone());
         self.0.get(&settings).cloned().unwrap_or(settings)
     }
+}
+
+/// Whether a setting has a value that is not empty.
+pub fn is_set(settings: &ConfigDescription, name: &str) -> bool {
+    settings.get(name).and_then(|it| it.value.as_deref()).is_some_and(|it| !it.is_empty())
 }
 
 /// Copies the settings that differ from those in `earlier`. Returns the topics that are now ready for records.
@@ -139,10 +149,10 @@ async fn change(
     let is_relaxed = !is_final && !mirror.keeps_offsets;
     let removed = before
         .iter()
-        .flat_map(|it| it.0.keys())
-        .filter(|name| !topic.settings.0.contains_key(*name) && current.get(name).is_some());
+        .flat_map(|it| it.copied.keys())
+        .filter(|name| !topic.settings.copied.contains_key(*name) && current.get(name).is_some());
     let mut changes = Vec::from_iter(removed.map(|name| (&**name, None)));
-    for (name, (value, is_own)) in &topic.settings.0 {
+    for (name, (value, is_own)) in &topic.settings.copied {
         let interim = WHILE_COPYING.iter().find(|it| it.0 == name && is_relaxed);
         let value = interim.map_or(&**value, |it| it.1);
         match current.get(name) {
@@ -158,6 +168,8 @@ async fn change(
             {
                 changes.push((name, Some(value)));
             }
+            // Ottla lists its newer settings only for the topics that have them.
+            None if *is_own && mirror.keeps_offsets => changes.push((name, Some(value))),
             None if *is_own => {
                 mirror.notes.warn(format!("the target has no topic setting {name}, so it is not copied"))
             }
