@@ -105,7 +105,8 @@ pub async fn change(
     unset: &[String],
 ) -> Result<Table> {
     // A user may have the permission to change settings without the one to read them.
-    let known = entries(admin, resource.clone()).await.unwrap_or_default();
+    let names = set.iter().map(|(name, _)| name).chain(unset);
+    let known = entries(admin, resource.clone(), &Vec::from_iter(names.cloned())).await.unwrap_or_default();
     let entry = |name: &str| known.iter().find(|it| it.name == name);
     // Only an ordered topic lists its view.
     let is_stranger = |name: &str| entry(name).is_none() && name != lookup::ORDER_VIEW;
@@ -159,7 +160,7 @@ async fn get(
     all: bool,
     context: &Context,
 ) -> Result {
-    let known = entries(admin, resource).await?;
+    let known = entries(admin, resource, names).await?;
     let chosen: Vec<_> = if names.is_empty() {
         known.iter().filter(|it| all || !it.is_default()).collect()
     } else {
@@ -176,8 +177,16 @@ async fn get(
     )
 }
 
-async fn entries(admin: &Admin, resource: ConfigResource) -> Result<Vec<ConfigEntry>> {
-    let mut entries = admin.describe_configs([resource]).await?.remove(0).1?.entries;
+/// All listed settings, and those of `names` that a broker describes only on request, as Ottla does with its newer ones.
+async fn entries(admin: &Admin, resource: ConfigResource, names: &[String]) -> Result<Vec<ConfigEntry>> {
+    let mut entries = admin.describe_configs([resource.clone()]).await?.remove(0).1?.entries;
+    let unlisted = Vec::from_iter(
+        names.iter().map(String::as_str).filter(|name| entries.iter().all(|it| it.name != *name)),
+    );
+    if !unlisted.is_empty() {
+        let named = admin.describe_named_configs([resource], &unlisted).await?.remove(0).1?.entries;
+        entries.extend(named.into_iter().filter(|it| unlisted.contains(&it.name.as_str())));
+    }
     entries.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
 }

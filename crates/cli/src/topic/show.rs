@@ -44,6 +44,7 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
     );
     let mut logs = partitions.into_iter().zip(bounds?);
     let mut table = Table::new(&["topic", "id", "partitions", "settings"]);
+    let mut views = BTreeSet::new();
     for (topic, (_, settings)) in topics.into_iter().zip(settings?) {
         let rows = topic.partitions.into_iter().zip(&mut logs).map(|(it, (partition, bounds))| {
             let (start, end) = bounds.unzip();
@@ -63,9 +64,11 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
         for setting in &settings {
             match (&*setting.name, &topic.name, &setting.value) {
                 (lookup::ORDER_VIEW, ordered, Some(view)) | (lookup::ORDER_TOPIC, view, Some(ordered)) => {
-                    terminal::note(&format!(
-                        "Topic {view} is a read-only view with all records of {ordered} in one order."
-                    ));
+                    if views.insert(view.clone()) {
+                        terminal::note(&format!(
+                            "Topic {view} is a read-only view with all records of {ordered} in one order."
+                        ));
+                    }
                 }
                 _ => {}
             }

@@ -69,6 +69,15 @@ pub fn describe_topic<'a>(
     topic: &'a TopicSettings,
     broker: &'a BrokerSettings,
 ) -> impl Iterator<Item = Described> + use<'a> {
+    describe_topic_with(topic, broker, &|_| false)
+}
+
+/// Like [`describe_topic`]. It also lists a setting that Kafka 4.3 lacks and the topic has not set, if a client has named it.
+pub fn describe_topic_with<'a>(
+    topic: &'a TopicSettings,
+    broker: &'a BrokerSettings,
+    is_named: &'a (dyn Fn(&str) -> bool + Sync),
+) -> impl Iterator<Item = Described> + use<'a> {
     let values = topic::Resolved { topic, broker };
     listed(TOPIC).filter_map(move |setting| {
         // Only ordered topics and views show these, so that other topics look like Kafka's. Tools that copy settings to
@@ -84,7 +93,7 @@ pub fn describe_topic<'a>(
         ]
         .contains(&setting.name)
             || VALIDATION_SETTINGS.contains(&setting.name);
-        (given.is_some() || !(read_only || is_newer)).then(|| Described {
+        (given.is_some() || (!read_only && (!is_newer || is_named(setting.name)))).then(|| Described {
             read_only,
             ..describe(setting, Source::DynamicTopicConfig, given, &values, broker)
         })

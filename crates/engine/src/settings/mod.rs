@@ -39,7 +39,7 @@ pub use client_metrics::ClientMetricsSettings;
 pub use cluster::ClusterSettings;
 pub use describe::{
     Described, Source, Synonym, describe_all_brokers, describe_broker, describe_client_metrics,
-    describe_group, describe_topic,
+    describe_group, describe_topic, describe_topic_with,
 };
 pub use disk_threads::DiskThreads;
 pub use error::{Scope, SettingError, nearest};

@@ -9,7 +9,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     settings::{
         Brokers, Described, Kind, Source, Synonym, describe_all_brokers, describe_broker,
-        describe_client_metrics, describe_group, describe_topic,
+        describe_client_metrics, describe_group, describe_topic_with,
     },
 };
 use ottla_protocol::{
@@ -140,7 +140,8 @@ fn look_up(
                     Err(_) => (ErrorCode::INVALID_TOPIC_EXCEPTION, "no topic can have this name".into()),
                 });
             };
-            entries(&mut describe_topic(&topic.given, &settings))
+            let is_named = |name: &str| keys.is_some() && wanted(name);
+            entries(&mut describe_topic_with(&topic.given, &settings, &is_named))
         }
         ConfigResource::Broker(Brokers::This) => {
             let mut all: Vec<_> = describe_broker(&settings).chain(describe_location(context)).collect();

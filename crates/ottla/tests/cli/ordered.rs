@@ -19,8 +19,8 @@ fn commands_know_a_topic_and_its_view() {
             "Topic all is a read-only view with all records of orders in one order.",
         ),
         (
-            "ottla topic describe all 2>&1 >/dev/null",
-            "Topic all is a read-only view with all records of orders in one order.",
+            "ottla topic describe all 2>&1 >/dev/null; ottla topic describe all orders 2>&1 >/dev/null | wc -l",
+            "Topic all is a read-only view with all records of orders in one order.\n1",
         ),
         (
             "ottla topic alter orders --set retention.ms=-1 >/dev/null; ottla config get --topic all retention.ms -o plain | cut -f1,2",
@@ -46,4 +46,23 @@ fn commands_know_a_topic_and_its_view() {
     ] {
         shell.check(script, expected);
     }
+}
+
+#[test]
+fn commands_know_the_settings_that_a_topic_lists_only_if_it_has_them() {
+    let broker = TestBroker::start(&[]);
+    let shell = Shell::new(broker.address());
+    shell.check(
+        "ottla topic create t; ottla config get -t t --all | grep -c confluent || true",
+        "Created topic t.\n0",
+    );
+    shell.check(
+        "ottla config get -t t confluent.key.schema.validation -o plain",
+        "[..]validation\tfalse\tdefault",
+    );
+    shell.check("ottla config unset -t t schedule.target", "Unset schedule.target.");
+    shell.check(
+        "ottla config set -t t errors.deadletterqueue.group.enable=yes",
+        "[..]must be true or false\n[..]\n[exit 2]",
+    );
 }
