@@ -15,6 +15,7 @@ use ottla_engine::{
 };
 use ottla_kafka::SaslMechanism;
 use ottla_server::{Description, Kept, MqttAddress, Secured, listen::dialled};
+use ottla_storage::Node;
 
 /// Like `println!`, but the broker goes on if nobody reads its output.
 macro_rules! say {
@@ -91,6 +92,11 @@ pub fn print(server: &Description, broker: &Broker) {
     }
     for warning in warnings(listeners, broker).chain(mqtt_warnings(mqtt, broker)) {
         say!("  warning      {warning}");
+    }
+    if let Some(cluster) = broker.cluster() {
+        for warning in cluster_warnings(config.settings.node_id, &cluster.view().nodes) {
+            say!("  warning      {warning}");
+        }
     }
     for warning in config.warnings() {
         say!("  warning      {warning}");
@@ -220,6 +226,32 @@ fn mqtt_warnings(addresses: &[MqttAddress], broker: &Broker) -> impl Iterator<It
     all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
 }
 
+/// Warnings about listeners that do not fit those of the other brokers. Clients then cannot reach some partitions.
+fn cluster_warnings(id: i32, nodes: &[Node]) -> Vec<String> {
+    let Some(own) = nodes.iter().find(|node| node.id == id) else { return Vec::new() };
+    let others = || nodes.iter().filter(|node| node.id != id);
+    let same_address = others().find_map(|other| {
+        let mut endpoints = other.endpoints.iter();
+        let same = endpoints.find(|it| own.endpoints.iter().any(|own| (&own.host, own.port) == (&it.host, it.port)))?;
+        Some(format!(
+            "broker {} also advertises {}:{}, so clients reach only one of the two. Give each broker its own --advertise",
+            other.id, same.host, same.port
+        ))
+    });
+    let lacks = |node: &Node, other: &Node| {
+        let mut endpoints = other.endpoints.iter();
+        let name =
+            &endpoints.find(|it| node.endpoints.iter().all(|own| own.listener != it.listener))?.listener;
+        Some(format!(
+            "broker {} has no listener {name}, so the clients of that listener on broker {} cannot use its partitions. Give \
+             all brokers the same listeners",
+            node.id, other.id
+        ))
+    };
+    let missing = others().find_map(|other| lacks(own, other).or_else(|| lacks(other, own)));
+    same_address.into_iter().chain(missing).collect()
+}
+
 /// How clients of a listener connect, if not without TLS and authentication.
 fn way_in(secured: &Secured) -> String {
     let mechanisms: Vec<&str> =
@@ -239,7 +271,27 @@ fn in_container() -> bool {
 
 #[cfg(test)]
 mod tests {
+    use ottla_storage::Endpoint;
+
     use super::*;
+
+    #[test]
+    fn a_broker_warns_of_listeners_that_do_not_fit_its_cluster() {
+        let node = |id, listeners: &[(&str, u16)]| {
+            let endpoint =
+                |&(name, port): &(&str, u16)| Endpoint { listener: name.into(), host: "h".into(), port };
+            Node { id, zone: None, endpoints: listeners.iter().map(endpoint).collect() }
+        };
+        for (listeners, expected) in [
+            (&[("A", 2)][..], &[][..]),
+            (&[("A", 1)], &["broker 1 also advertises h:1"]),
+            (&[("B", 2)], &["broker 2 has no listener A"]),
+            (&[("A", 2), ("B", 3)], &["broker 1 has no listener B"]),
+        ] {
+            let warnings = cluster_warnings(2, &[node(1, &[("A", 1)]), node(2, listeners)]);
+            assert_eq!(Vec::from_iter(warnings.iter().filter_map(|it| it.split(',').next())), expected);
+        }
+    }
 
     #[test]
     fn the_shown_address_for_all_interfaces_is_loopback() {

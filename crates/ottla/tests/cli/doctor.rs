@@ -186,6 +186,20 @@ fn mixed_versions_and_a_failed_probe_are_found() {
 }
 
 #[test]
+fn a_topic_that_cannot_take_the_probe_is_no_fault_of_the_cluster() {
+    let broker = TestBroker::start(&[]);
+    let shell = Shell::new(broker.address());
+    shell.run("ottla topic create orders --set order.view=all --set confluent.value.schema.validation=true");
+    for topic in ["orders", "all"] {
+        check(
+            &shell,
+            &format!("--probe {topic}"),
+            &[&format!("probe-failed|{topic}|[..]|ottla doctor --probe TOPIC")],
+        );
+    }
+}
+
+#[test]
 fn faults_of_the_broker_itself_are_found() {
     for (controller, detail) in
         [(-1, "the brokers name no controller"), (1, "[..]the quorum did not in time")]

@@ -7,7 +7,7 @@ pub mod probe;
 pub mod queues;
 pub mod watch;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use ottla_client::{
     Admin, Error, ErrorKind,
@@ -111,8 +111,9 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         return Ok(Facts { network, certificates, cluster: None });
     };
 
-    // A large cluster needs time, but the client would spend all of it on a dead broker.
-    let is_all_reached = reached.len() == description.brokers.len();
+    // A large cluster needs time, but the client would spend all of it on a dead broker, or on one whose address leads to another.
+    let is_all_reached =
+        BTreeSet::from_iter(reached.iter().map(|it| &it.address)).len() == description.brokers.len();
     let (call, connect) =
         if is_all_reached { (context.timeout(), patience) } else { (patience, patience / 4) };
     let (call, connect) = (milliseconds(call), milliseconds(connect));

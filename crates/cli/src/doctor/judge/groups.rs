@@ -80,7 +80,9 @@ pub fn lag(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Check {
             let detail = format!("{} behind, with {}", counted(lag, "record"), counted(members, "member"));
             check.find(fault, id, detail, ottla.about(command, id, ""));
         }
-        outside_the_log(&mut check, group, ottla);
+        outside_the_log(&mut check, group, ottla, |committed, (start, end)| {
+            !(start..=end).contains(&committed)
+        });
     }
     check
 }
@@ -115,12 +117,18 @@ pub fn rebalances(watch: &Watch, ottla: Commands<'_>) -> Check {
     check
 }
 
-/// The commands name their partitions, so that the group keeps its place in the others.
-fn outside_the_log(check: &mut Check, group: &Group, ottla: Commands<'_>) {
+/// Reports the offsets that `is_wrong` finds wrong for the start and the end of their log. The commands name their partitions,
+/// so that the group keeps its place in the others.
+pub fn outside_the_log(
+    check: &mut Check,
+    group: &Group,
+    ottla: Commands<'_>,
+    is_wrong: fn(i64, (i64, i64)) -> bool,
+) {
     let mut found: BTreeMap<_, Vec<i32>> = BTreeMap::new();
     for ((topic, partition), progress) in &group.progress {
         if let Some((committed, (start, end))) = progress.committed.zip(progress.bounds)
-            && !(start..=end).contains(&committed)
+            && is_wrong(committed, (start, end))
         {
             found.entry((topic, committed < start)).or_default().push(*partition);
         }

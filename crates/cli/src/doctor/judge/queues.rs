@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::Commands;
+use super::{Commands, groups::outside_the_log};
 use crate::{
     doctor::{
         facts::{
@@ -83,7 +83,9 @@ pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check
     check.skip(&gaps);
     let mut groups: Vec<_> = groups.known.iter().map(|it| (it.lag(), it)).collect();
     groups.sort_by_key(|(lag, _)| Reverse(*lag));
-    for (lag, Group { id, members, progress }) in groups {
+    for (lag, group @ Group { id, members, progress }) in groups {
+        // A share group continues at the start of the log by itself.
+        outside_the_log(&mut check, group, ottla, |start, (_, end)| start > end);
         let unknown = progress.values().filter(|it| it.committed.is_some() && it.lag().is_none()).count();
         if unknown > 0 {
             check.skip(&[format!("the lag is unknown for {} of group {id}", counted(unknown, "partition"))]);

@@ -21,6 +21,11 @@ const NO_LEADER: Fault = Fault {
     fix: "Start the brokers that hold their replicas. If the in-sync replicas are lost for good, elect \
           another replica, which loses the records that it lacks:",
 };
+const NO_LEADER_OF_SHARED: Fault = Fault {
+    fix: "A takeover takes a few seconds. If this lasts longer, give all brokers the same listeners, and read their logs. \
+          Then check again:",
+    ..NO_LEADER
+};
 const ONE_REPLICA: Fault = Fault {
     code: "one-replica",
     severity: Status::Warning,
@@ -74,6 +79,12 @@ const PROBE_FAILED: Fault = Fault {
     fix: "Mend the other findings first. The user needs the permissions Write and Read. Inspect the topic \
           with:",
 };
+const PROBE_REFUSED: Fault = Fault {
+    what: "The topic does not take the record of the probe.",
+    why: "It validates schemas, or is read-only. So the probe says nothing about the cluster.",
+    fix: "Choose another topic:",
+    ..PROBE_FAILED
+};
 
 /// Checks that each partition has a leader.
 pub fn leaders(cluster: &Cluster, ottla: Commands<'_>) -> Check {
@@ -82,6 +93,11 @@ pub fn leaders(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     check.skip(&cluster.topics.gaps);
     for topic in &cluster.topics.known {
         if let Some((named, found)) = select(topic, |it| it.leader.is_none()) {
+            // Such a cluster has no replicas to start or to elect.
+            if shared_storage(cluster).is_some() {
+                check.find(&NO_LEADER_OF_SHARED, &topic.name, named, ottla.run("doctor"));
+                continue;
+            }
             let detail =
                 format!("{named}, with replicas on {}", brokers(found.iter().flat_map(|it| &it.replicas)));
             check.find(
@@ -134,12 +150,14 @@ pub fn probe(cluster: &Cluster, topic: &str, ottla: Commands<'_>) -> Check {
         }
         Some(Err(failure)) => {
             let mut check = Check::new("probe", "failed");
-            check.find(
-                &PROBE_FAILED,
-                topic,
-                failure.message.clone(),
-                ottla.about("topic describe", topic, ""),
-            );
+            let is_refused = ["INVALID_RECORD", "INVALID_TOPIC_EXCEPTION"]
+                .iter()
+                .any(|code| failure.message.contains(code));
+            let (fault, command) = match is_refused {
+                true => (&PROBE_REFUSED, ottla.run("doctor --probe TOPIC")),
+                false => (&PROBE_FAILED, ottla.about("topic describe", topic, "")),
+            };
+            check.find(fault, topic, failure.message.clone(), command);
             check
         }
     }
