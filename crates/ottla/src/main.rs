@@ -13,6 +13,7 @@ mod init;
 mod log;
 mod log_levels;
 mod manual;
+mod owner;
 mod program_pages;
 mod progress;
 mod repair;

@@ -16,7 +16,7 @@ use ottla_transfer::{Job, Summary, TransferError, export, import};
 
 use crate::{
     args::{StorageCommand, TransferArgs},
-    progress,
+    owner, progress,
     repair::{Outcome, repair},
 };
 
@@ -36,7 +36,8 @@ pub fn run(command: &StorageCommand) -> ExitCode {
         StorageCommand::Repair { dir, yes } => return run_repair(dir.path(), *yes),
         StorageCommand::Import { sources, shared, accept_loss } => {
             return transfer(shared, "imported", &|job| {
-                progress::show("importing", sources, || import(job, sources, *accept_loss))
+                let imported = progress::show("importing", sources, || import(job, sources, *accept_loss));
+                imported.inspect(|_| owner::hand_over(job.data))
             });
         }
         StorageCommand::Export { target, shared, node_id } => {
@@ -78,6 +79,7 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
     let error = match progress::show("copying", &[source], || restore(source, data)) {
         Ok(summary) => {
             println!("restored {from} to {to}: {summary}");
+            owner::hand_over(data);
             if summary.keeps_all_records {
                 println!(
                     "note: the backup does not tell its retention. The broker keeps all records until you configure one"
@@ -86,8 +88,12 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
                 println!(
                     "note: the broker deletes what has expired since the backup. To keep that, start it with"
                 );
+                // A topic's own retention and a live setting would override `log.retention.ms`.
                 println!(
-                    "      --set log.retention.ms=-1 --set offsets.retention.minutes=5256000, and raise any topic's own retention.ms"
+                    "      --set log.retention.check.interval.ms=3650d --set offsets.retention.minutes=5256000"
+                );
+                println!(
+                    "      This pauses the retention of all topics. Raise it before you start without these flags"
                 );
             }
             println!(
@@ -139,7 +145,10 @@ fn transfer(
 
 fn run_repair(data: &Path, is_confirmed: bool) -> ExitCode {
     match repair(data, is_confirmed, &mut io::stdout().lock()) {
-        Ok(Outcome::Usable) => ExitCode::SUCCESS,
+        Ok(Outcome::Usable) => {
+            owner::hand_over(data);
+            ExitCode::SUCCESS
+        }
         Ok(Outcome::Unconfirmed) => ExitCode::from(DAMAGED),
         Err(error) => {
             eprintln!("ottla: {error}");

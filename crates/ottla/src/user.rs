@@ -20,7 +20,7 @@ use ottla_storage_local::LocalStorageError;
 use ottla_storage_tools::{IdleState, IdleStateError};
 use thiserror::Error;
 
-use crate::log;
+use crate::{log, owner};
 
 /// Why a command failed.
 #[derive(Debug, Error)]
@@ -79,6 +79,7 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
     });
     match done {
         Ok(outcome) => {
+            owner::hand_over(data);
             // The change is made, whether anybody reads this or not.
             let _ = io::stdout().write_all(outcome.render(format).as_bytes());
             ExitCode::SUCCESS

@@ -247,3 +247,47 @@ fn a_read_only_file_system_can_only_be_inspected() {
     expect(&run("exec \"$0\" storage check \"$1\"").unwrap(), 0, &["all is well"]);
     expect(&run("exec \"$0\" storage dump \"$1\"").unwrap(), 0, &["topic name=\"orders\""]);
 }
+
+#[test]
+fn an_interrupted_restore_is_named_when_it_is_repeated() {
+    let (source, target) = (data(), tempfile::tempdir().unwrap());
+    fs::write(target.path().join("state.db.incomplete"), "").unwrap();
+    let output = ottla(&["storage", "restore", source.path().to_str().unwrap(), "--data"], target.path());
+    expect(&output, 4, &["has an incomplete copy: delete it, and repeat the backup or the restore"]);
+}
+
+#[test]
+fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
+    const OWNER: u32 = 12345;
+    let (dir, others) = (damaged(), tempfile::tempdir().unwrap());
+    if !Command::new("chown")
+        .args(["-R", &OWNER.to_string()])
+        .arg(dir.path())
+        .output()
+        .unwrap()
+        .status
+        .success()
+    {
+        println!("skipped: only root can give files away");
+        return;
+    }
+    let foreign = |dir: &Path| {
+        let found =
+            Command::new("find").current_dir(dir).args([".", "!", "-uid", &OWNER.to_string()]).output();
+        String::from_utf8(found.unwrap().stdout).unwrap()
+    };
+    fs::write(dir.path().join("ottla.toml"), "").unwrap();
+    expect(&ottla(&["storage", "repair", "--yes"], dir.path()), 0, &["Repaired ", "belong to its owner"]);
+    assert_eq!(foreign(dir.path()), "./ottla.toml\n");
+
+    let kafka = others.path().join("kafka");
+    let (source, kafka) = (dir.path().to_str().unwrap(), kafka.to_str().unwrap());
+    expect(&ottla(&["storage", "export", kafka, "--data"], dir.path()), 0, &[]);
+    for (command, source) in [("restore", source), ("import", kafka)] {
+        let data = others.path().join(command);
+        fs::create_dir(&data).unwrap();
+        std::os::unix::fs::chown(&data, Some(OWNER), None).unwrap();
+        expect(&ottla(&["storage", command, source, "--data"], &data), 0, &[]);
+        assert_eq!(foreign(&data), "", "{command}");
+    }
+}

@@ -256,3 +256,87 @@ fn a_backup_whose_write_ahead_log_was_cut_is_refused() {
         }
     }
 }
+
+#[test]
+fn a_start_notices_the_loss_of_the_first_file_of_the_write_ahead_log() {
+    for is_killed in [false, true] {
+        let dir = dir();
+        let dir = dir.path();
+        let broker = Ottla::start(dir, &[]);
+        let client = &mut broker.client();
+        create(client, "t");
+        check_produced(client, "t", &["record"], 0);
+        if is_killed {
+            assert!(eventually(|| run(dir, "storage dump ottla-data/checkpoint")
+                .1
+                .contains("replay_from=1")));
+            broker.kill();
+        } else {
+            broker.stop(Signal::TERM);
+        }
+        fs::remove_dir_all(dir.join("ottla-data/wal")).unwrap();
+        fs::create_dir(dir.join("ottla-data/wal")).unwrap();
+        for (command, expected) in
+            [("storage check ottla-data", 6), ("serve --listen 127.0.0.1:0 --set http.listen=off", 4)]
+        {
+            let (code, text) = run(dir, command);
+            assert!(
+                code == expected && text.contains("the file with sequence 1 is missing"),
+                "{command}: {text}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_restore_does_not_advise_to_move_the_directory_of_a_running_broker() {
+    let dir = dir();
+    let dir = dir.path();
+    let _broker = Ottla::start(dir, &[]);
+    succeed(dir, "storage backup backup");
+    let (code, text) = run(dir, "storage restore backup");
+    assert!(code == 4 && text.contains("a broker is using ottla-data: stop it before you move"), "{text}");
+}
+
+#[test]
+fn the_flags_that_a_restore_prints_outrank_every_retention() {
+    let dir = dir();
+    let dir = dir.path();
+    let broker = Ottla::start(dir, &[]);
+    let client = &mut broker.client();
+    create(client, "t");
+    check_produced(client, "t", &["record"], 0);
+    succeed(dir, &format!("config set --topic t retention.ms=1 -b {}", broker.addresses[0]));
+    succeed(dir, "storage backup backup");
+    let text = succeed(dir, "storage restore backup --data restored");
+    let flags = text.lines().find(|line| line.trim().starts_with("--set")).unwrap().split_whitespace();
+    fs::write(dir.join("eager.toml"), "log.retention.check.interval.ms = 1\n").unwrap();
+    let args = ["--data", "restored", "--config", "eager.toml"];
+    let read = |broker: &Ottla| succeed(dir, &format!("consume t --until end -b {}", broker.addresses[0]));
+    let broker = Ottla::start(dir, &Vec::from_iter(args.into_iter().chain(flags)));
+    assert_eq!(read(&broker), "record\n");
+    broker.stop(Signal::TERM);
+    let broker = Ottla::start(dir, &args);
+    assert!(eventually(|| read(&broker).is_empty()));
+}
+
+#[test]
+fn doctor_finds_a_share_group_beyond_the_end_of_its_log() {
+    let dir = dir();
+    let dir = dir.path();
+    let broker = Ottla::start(dir, &[]);
+    create(&mut broker.client(), "t");
+    succeed(dir, "storage backup older");
+    check_produced(&mut broker.client(), "t", &["lost"], 0);
+    succeed(dir, &format!("group reset-offsets q --share -t t --to end --yes -b {}", broker.addresses[0]));
+    broker.stop(Signal::TERM);
+    // With `durability=os`, a power cut can leave the state newer than the logs.
+    fs::copy(dir.join("ottla-data/state.db"), dir.join("older/state.db")).unwrap();
+    let broker = Ottla::start(dir, &["--data", "older"]);
+    let doctor = || run(dir, &format!("doctor -o plain -b {}", broker.addresses[0])).1;
+    let report = doctor();
+    let finding = report.lines().find(|line| line.starts_with("queues\tfinding\toffsets-past-end\tq\t"));
+    let command = finding.expect(&report).split("\tottla ").nth(1).unwrap();
+    succeed(dir, &format!("{command} --yes"));
+    assert!(!doctor().contains("offsets-past-end"));
+}

@@ -1,0 +1,73 @@
+//! Gives the files that root has written into a data directory to the directory's owner. Otherwise the broker, which runs
+//! as that user, could not start after a command with `sudo`.
+//!
+//! The owner may change the directory meanwhile. So each file is opened relative to its parent, and no link is followed.
+
+use std::{
+    ffi::CStr,
+    fs::{File, Metadata},
+    io,
+    os::unix::fs::{MetadataExt, fchown},
+    path::Path,
+};
+
+use ottla_storage_local::{
+    STATE_FILE,
+    formats::{backup_marks::LENGTHS_FILE, directory::LOCK_FILE},
+};
+use rustix::{
+    fs::{Dir, Mode, OFlags, openat},
+    io::Errno,
+};
+
+/// How the names of Ottla's own entries in a data directory begin. Other files there keep their owner.
+const OWN_NAMES: [&str; 7] =
+    [STATE_FILE, LOCK_FILE, LENGTHS_FILE, "checkpoint", "wal", "logs", "before-repair-"];
+
+/// Does nothing unless this process is root's and the directory is not. Prints what it has done, or a warning.
+pub fn hand_over(dir: &Path) {
+    let give_all = || {
+        let dir = File::open(dir)?;
+        let owner = dir.metadata()?;
+        let is_own = |name: &CStr| OWN_NAMES.iter().any(|own| name.to_bytes().starts_with(own.as_bytes()));
+        if owner.uid() == 0 { Ok(false) } else { give_entries(&dir, &owner, &is_own) }
+    };
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    match give_all() {
+        Ok(false) => {}
+        Ok(true) => eprintln!("note: the new files in {} belong to its owner, not to root", dir.display()),
+        Err(error) => eprintln!(
+            "warning: some files in {} still belong to root: {error}. Give them to the broker's user with chown",
+            dir.display()
+        ),
+    }
+}
+
+/// Returns whether any of the entries, or of the files below them, has belonged to root.
+fn give_entries(dir: &File, owner: &Metadata, is_own: &dyn Fn(&CStr) -> bool) -> io::Result<bool> {
+    let mut has_changed = false;
+    for entry in Dir::read_from(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        if [c".", c"..", c"lost+found"].contains(&name) || !is_own(name) {
+            continue;
+        }
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = match openat(dir, name, flags, Mode::empty()) {
+            Err(Errno::LOOP) => continue,
+            opened => File::from(opened?),
+        };
+        let about = file.metadata()?;
+        if about.is_dir() {
+            has_changed |= give_entries(&file, owner, &|_| true)?;
+        }
+        // A file with a second name may lie outside the directory too.
+        if about.uid() == 0 && (about.is_dir() || (about.is_file() && about.nlink() == 1)) {
+            fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
+            has_changed = true;
+        }
+    }
+    Ok(has_changed)
+}
