@@ -15,7 +15,7 @@ use std::{
 use ottla_engine::{Broker, BrokerHandle};
 use tokio::{
     runtime::Builder,
-    sync::{Semaphore, mpsc, watch},
+    sync::{Semaphore, mpsc, oneshot, watch},
     task::{JoinSet, LocalSet, spawn_local},
     time::timeout,
 };
@@ -77,11 +77,8 @@ pub struct NetworkThread {
 
 pub(crate) type Task = Box<dyn FnOnce(NetworkThread) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
-/// The tasks of one thread.
+/// The tasks of one thread, which a shutdown waits for.
 struct Tasks {
-    /// The tasks that a shutdown cancels.
-    listeners: Vec<Task>,
-    /// The tasks that a shutdown waits for.
     protocols: Vec<Task>,
 }
 
@@ -92,6 +89,8 @@ pub struct Network {
     frames: FrameMemory,
     spool: Spool,
     passwords: Arc<Passwords>,
+    /// The tasks that a shutdown cancels first.
+    listeners: Vec<Task>,
     threads: Vec<Tasks>,
 }
 
@@ -99,13 +98,15 @@ pub struct Network {
 #[derive(Debug)]
 pub struct Server {
     threads: Vec<JoinHandle<()>>,
+    /// Dropping it closes the listeners. The first thread then sends `stop`.
+    listening: oneshot::Sender<()>,
     stop: watch::Sender<bool>,
 }
 
 impl Network {
     /// Prepares the threads of a broker.
     pub fn new(broker: &Arc<Broker>, config: NetworkConfig) -> Self {
-        let idle = |_| Tasks { listeners: Vec::new(), protocols: Vec::new() };
+        let idle = |_| Tasks { protocols: Vec::new() };
         let data = broker.storage().data_dir().map(|dir| dir.path);
         Self {
             spool: Spool::new(data.into_iter().chain([std::env::temp_dir()]).collect()),
@@ -113,6 +114,7 @@ impl Network {
             passwords: Passwords::new(broker.clone()),
             limits: ConnectionLimits::new(broker.clone(), config.sockets_max),
             frames: FrameMemory::new(&broker.settings().memory_shares()),
+            listeners: Vec::new(),
             threads: (0..config.threads.clamp(1, THREADS_MAX)).map(idle).collect(),
         }
     }
@@ -169,7 +171,7 @@ impl Network {
         let (broker, limits) = (self.broker.clone(), self.limits.clone());
         let acceptor = Arc::new(Acceptor { broker, threads: senders, limits, waiting });
         for listener in listeners {
-            self.threads[0].listeners.push(acceptor.clone().task(listener, gate)?);
+            self.listeners.push(acceptor.clone().task(listener, gate)?);
         }
         Ok(())
     }
@@ -180,6 +182,8 @@ impl Network {
     /// A thread cannot be started.
     pub fn start(self) -> io::Result<Server> {
         let (stop, stopping) = watch::channel(false);
+        let (listening, closing) = oneshot::channel();
+        let mut listeners = Some((self.listeners, closing, stop.clone()));
         let shares = self.broker.settings().memory_shares();
         let probations = Probations::new(shares.frames + shares.small_responses);
         let passwords = self.passwords;
@@ -189,6 +193,7 @@ impl Network {
             let (spool, probations, passwords) = (self.spool.clone(), probations.clone(), passwords.clone());
             // Without one of its threads, the broker would lose a part of the connections.
             let runtime = Builder::new_current_thread().enable_all().build()?;
+            let listeners = listeners.take();
             let run = move || {
                 LocalSet::new().block_on(&runtime, async {
                     broker.metrics().network_threads.add_current();
@@ -202,12 +207,16 @@ impl Network {
                     if number == 0 {
                         spawn_local(handle.clone().keep_queues());
                     }
-                    tasks.run(NetworkThread { handle, frames, spool, probations, passwords, stopping }).await;
+                    let thread = NetworkThread { handle, frames, spool, probations, passwords, stopping };
+                    if let Some((listeners, closing, stop)) = listeners {
+                        spawn_local(listen(listeners, thread.clone(), closing, stop));
+                    }
+                    tasks.run(thread).await;
                 });
             };
             threads.push(thread::Builder::new().name(format!("network-{number}")).spawn(run)?);
         }
-        Ok(Server { threads, stop })
+        Ok(Server { threads, listening, stop })
     }
 }
 
@@ -215,10 +224,12 @@ impl Server {
     /// Stops accepting and reading, answers pending requests, and ends the threads. This blocks until they have ended.
     /// So do not call it on a network thread, or on the thread that runs the owner of the groups.
     pub fn shutdown(self) {
-        let _ = self.stop.send(true);
+        drop(self.listening);
         for thread in self.threads {
             // A thread that panicked has already reported the panic.
             let _ = thread.join();
+            // The first thread may have failed before it could tell the others.
+            let _ = self.stop.send(true);
         }
     }
 }
@@ -228,9 +239,6 @@ impl Tasks {
         let mut protocols = JoinSet::new();
         for task in self.protocols {
             protocols.spawn_local(task(thread.clone()));
-        }
-        for task in self.listeners {
-            spawn_local(task(thread.clone()));
         }
         tokio::select! {
             biased;
@@ -245,6 +253,23 @@ impl Tasks {
         };
         let _ = timeout(LAST_ANSWERS, last).await;
     }
+}
+
+/// Runs the listeners until `closing` completes. Connections stop only afterwards, because their clients connect again at once.
+/// Some of them would take a connection that closes without an answer for a sign of an old broker, or of TLS.
+async fn listen(
+    listeners: Vec<Task>,
+    thread: NetworkThread,
+    closing: oneshot::Receiver<()>,
+    stop: watch::Sender<bool>,
+) {
+    let mut running = JoinSet::new();
+    for task in listeners {
+        running.spawn_local(task(thread.clone()));
+    }
+    let _ = closing.await;
+    running.shutdown().await;
+    let _ = stop.send(true);
 }
 
 impl fmt::Debug for Network {

@@ -18,8 +18,8 @@ mod temporary;
 
 use std::{
     fs,
-    io::Read,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
+    io::{ErrorKind, Read},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
     path::Path,
     process::Stdio,
 };
@@ -460,4 +460,18 @@ fn acknowledged_records_survive_a_kill() {
         check_produced(&mut client, "a", &["1", "2"], turn * 2);
         broker.kill();
     }
+}
+
+#[test]
+fn a_stopping_broker_closes_its_listener_before_its_connections() {
+    let dir = dir();
+    let broker = Ottla::start(dir.path(), &[]);
+    let mut clients = [(); 100].map(|()| broker.client());
+    for client in &mut clients {
+        client.call(0, &ApiVersionsRequest::default());
+    }
+    let address = clients[0].stream().peer_addr().unwrap();
+    broker.signal(Signal::TERM);
+    clients[0].expect_close();
+    assert_eq!(TcpStream::connect(address).unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
