@@ -151,7 +151,10 @@ pub async fn for_each(topic: &str, mut each: &mut dyn FnMut(&Record) -> Result, 
 
 /// Gives a sink all records up to `--until`.
 async fn read_all(flags: &Flags, sink: &mut dyn Sink, interrupt: &Interrupt, context: &Context) -> Result {
-    copy(&mut Source::open(flags, context).await?, sink, interrupt, flags, context).await
+    let mut source = Source::open(flags, context).await?;
+    copy(&mut source, sink, interrupt, flags, context).await?;
+    source.note_compaction(flags).await;
+    Ok(())
 }
 
 /// Prints records until a limit, a signal or a failure. Then it flushes, commits and leaves the group.
@@ -170,6 +173,7 @@ pub async fn run(mut flags: Flags, context: &Context) -> Result {
     terminal::take_over_progress();
     context.check(copy(&mut source, &mut output, &interrupt, &flags, context).await);
     context.check(output.flush());
+    source.note_compaction(&flags).await;
     let closed = source.close().await;
     // A member that could not join repeats its error, and has nothing to commit.
     if output.has_read() || context.exit() == Exit::Success {

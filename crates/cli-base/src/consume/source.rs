@@ -10,7 +10,7 @@ use std::{
 
 use ottla_client::{
     Admin, Consumer, Error, ErrorKind, GroupConsumer,
-    admin::OffsetSpec,
+    admin::{ConfigResource, OffsetSpec},
     config::IsolationLevel,
     consumer::{Event, Rebalance, Record, StartAt},
 };
@@ -38,6 +38,8 @@ pub struct Source {
     unfinished: Option<BTreeSet<Partition>>,
     /// The partition of the last record, and its limit. This saves a lookup for each record.
     current: Option<(Partition, i64)>,
+    /// The number of records before `--until` so far.
+    admitted: i64,
     has_from: bool,
     /// Whether the user has chosen what happens if a position is not in the log.
     has_reset_rule: bool,
@@ -96,6 +98,7 @@ impl Source {
             unfinished: flags.until.map(|_| ranges.keys().cloned().collect()),
             ranges,
             current: None,
+            admitted: 0,
             has_from: flags.from.is_some(),
             has_reset_rule: context.property("auto.offset.reset").is_some(),
         })
@@ -132,7 +135,36 @@ impl Source {
         if record.offset().saturating_add(1) >= until {
             self.finish(&partition())?;
         }
+        self.admitted += i64::from(record.offset() < until);
         Ok(record.offset() < until)
+    }
+
+    /// After a read up to the end, warns of each compacted topic whose newer records may have replaced unread ones.
+    /// A user who may not look that up gets no warning.
+    pub async fn note_compaction(&self, flags: &Flags) {
+        const POLICY: &str = "cleanup.policy";
+        let is_finished =
+            self.has_ended() && flags.group.is_none() && matches!(flags.until, Some(Position::End));
+        if !is_finished || self.admitted >= self.ranges.values().map(|it| it.until - it.from).sum() {
+            return;
+        }
+        let partitions = Vec::from_iter(self.ranges.keys().cloned());
+        let Ok(ends) = Position::End.offsets(&self.admin, &partitions).await else { return };
+        let grown = self.ranges.iter().zip(ends).filter(|((_, range), end)| *end > range.until);
+        for topic in BTreeSet::from_iter(grown.map(|(((topic, _), _), _)| topic)) {
+            let described =
+                self.admin.describe_named_configs([ConfigResource::topic(&**topic)], &[POLICY]).await;
+            if let Ok([(_, Ok(settings))]) = described.as_deref()
+                && settings
+                    .get(POLICY)
+                    .and_then(|it| it.value.as_ref())
+                    .is_some_and(|it| it.contains("compact"))
+            {
+                terminal::note(&format!(
+                    "Warning: the compacted topic {topic} has got new records meanwhile, so their keys may be missing here."
+                ));
+            }
+        }
     }
 
     /// Handles anything but a record.
