@@ -6,7 +6,7 @@
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_records::{BatchError, BatchHeader, Batches, Offset, ProducerId, RecordBatch};
+use ottla_records::{BatchError, BatchHeader, Batches, Offset, ProducerId, RecordBatch, batch::HEADER_SIZE};
 use ottla_storage::{AbortedSearch, Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest};
 
 /// [`read_stored`] lists at most one aborted transaction for this many requested bytes. Its records end before the next one.
@@ -153,12 +153,27 @@ impl VisibleRead {
         self.read.iter().flat_map(|read| &read.pieces).all(|piece| matches!(piece, ReadPiece::Memory(_)))
     }
 
+    /// The requested offsets of the first batch, for a caller that has no memory to load it. They are empty if it lies after them.
+    pub fn first_offsets(&self) -> Result<Range<Offset>, ReadError> {
+        let bytes = self.read.as_ref().map(|read| read.load(HEADER_SIZE)).transpose()?.unwrap_or_default();
+        let header =
+            BatchHeader::parse(&bytes).map_err(|error| ReadError::Failed(error.to_string().into()))?;
+        let within = |offset: Offset| offset.max(self.start).min(self.aborted.end);
+        Ok(within(header.base_offset)..within(header.next_offset()))
+    }
+
     pub fn load(&self) -> Result<VisibleBatches, ReadError> {
         let bytes = self.read.as_ref().map(|read| read.load(usize::MAX)).transpose()?.unwrap_or_default();
         // Without a batch, retention or compaction has removed them all.
         let end = if bytes.is_empty() { self.aborted.end } else { self.start };
         let (batches, aborted) = (Batches::new(bytes), self.aborted.clone());
-        Ok(VisibleBatches { batches, aborted, covered: self.start..end, stored_bytes: 0 })
+        Ok(VisibleBatches {
+            batches,
+            aborted,
+            covered: self.start..end,
+            stored_bytes: 0,
+            has_gaps: end > self.start,
+        })
     }
 }
 
@@ -171,6 +186,8 @@ pub struct VisibleBatches {
     pub covered: Range<Offset>,
     /// The size of the same batches.
     pub stored_bytes: usize,
+    /// Whether the log lacks some of these offsets. Markers and aborted records are no gaps.
+    pub has_gaps: bool,
 }
 
 impl Iterator for VisibleBatches {
@@ -185,6 +202,8 @@ impl Iterator for VisibleBatches {
                 Err(error) => return Some(Err(error)),
             };
             let (header, end) = (batch.header(), self.aborted.end);
+            self.has_gaps |= end.min(header.base_offset) > self.covered.end
+                || (header.base_offset < end && header.record_count <= header.last_offset_delta);
             self.covered = self.covered.start.min(header.base_offset)..end.min(header.next_offset());
             if header.base_offset >= end {
                 return None;

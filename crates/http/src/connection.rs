@@ -30,6 +30,9 @@ const TLS_HANDSHAKE: u8 = 0x16;
 pub(crate) type Answering =
     Rc<dyn Fn(hyper::Request<Incoming>, Rc<Peer>) -> Pin<Box<dyn Future<Output = Answer>>>>;
 
+/// Tells whether others may need what a client holds that does not read.
+pub(crate) type Shortage = Rc<dyn Fn() -> bool>;
+
 /// The purpose of a listener.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Port {
@@ -53,6 +56,17 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    pub(crate) fn new(address: SocketAddr, port: Port) -> Self {
+        Self {
+            proven: Cell::new(None),
+            address,
+            is_on_registry_port: port == Port::Registry,
+            has_tls: false.into(),
+            is_admitted: false.into(),
+            last_active: Instant::now().into(),
+        }
+    }
+
     /// Notes a request, or a part of a response.
     pub(crate) fn mark_active(&self) {
         self.last_active.set(Instant::now());
@@ -70,6 +84,7 @@ pub(crate) async fn accept(
     most: usize,
     tls: Option<CertificateSource>,
     answering: Answering,
+    shortage: Shortage,
 ) {
     let mut open: Vec<(Rc<Peer>, JoinHandle<()>)> = Vec::new();
     loop {
@@ -86,15 +101,8 @@ pub(crate) async fn accept(
             task.abort();
             let _ = task.await;
         }
-        let peer = Rc::new(Peer {
-            proven: Cell::new(None),
-            address,
-            is_on_registry_port: port == Port::Registry,
-            has_tls: false.into(),
-            is_admitted: false.into(),
-            last_active: Instant::now().into(),
-        });
-        let serving = serve(stream, peer.clone(), tls.clone(), answering.clone());
+        let peer = Rc::new(Peer::new(address, port));
+        let serving = serve(stream, peer.clone(), tls.clone(), answering.clone(), shortage.clone());
         open.push((
             peer,
             spawn_local(async move {
@@ -111,8 +119,9 @@ async fn serve(
     peer: Rc<Peer>,
     tls: Option<CertificateSource>,
     answering: Answering,
+    shortage: Shortage,
 ) -> io::Result<()> {
-    let stream = timeout(IDLE, handshake(stream, &peer, tls)).await??;
+    let stream = timeout(IDLE, handshake(stream, &peer, tls, shortage)).await??;
     let service = service_fn(|request| {
         peer.mark_active();
         let answer = answering(request, peer.clone());
@@ -127,10 +136,11 @@ async fn handshake(
     stream: TcpStream,
     peer: &Rc<Peer>,
     tls: Option<CertificateSource>,
+    shortage: Shortage,
 ) -> io::Result<Box<dyn Stream>> {
     let mut first = [0];
     stream.peek(&mut first).await?;
-    let stream = Socket::new(stream, peer.clone());
+    let stream = Socket::new(stream, peer.clone(), shortage);
     let Some(certificates) = tls.filter(|_| first == [TLS_HANDSHAKE]) else { return Ok(Box::new(stream)) };
     peer.has_tls.set(true);
     Ok(Box::new(TlsAcceptor::from(certificates()).accept(stream).await?))

@@ -71,7 +71,14 @@ impl Front {
             let answering: Answering =
                 Rc::new(move |request, peer| Box::pin(answer(routes.clone(), request, peer)));
             let tasks = LocalSet::new();
-            tasks.spawn_local(connection::accept(listener, Port::Main, CONNECTIONS_MAX, None, answering));
+            tasks.spawn_local(connection::accept(
+                listener,
+                Port::Main,
+                CONNECTIONS_MAX,
+                None,
+                answering,
+                Rc::new(|| false),
+            ));
             let _ = tasks.block_on(&runtime, stopped);
         })?;
         Ok(Self(Some((stop, thread))))

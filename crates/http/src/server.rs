@@ -21,7 +21,7 @@ use tokio::{
 
 use crate::{
     bootstrap::Bootstrap,
-    connection::{self, Answering, Port},
+    connection::{self, Answering, Port, Shortage},
     guard::Access,
     service::Service,
     services::Services,
@@ -116,9 +116,18 @@ async fn run(
         let service = shared.clone();
         Box::pin(async move { service.answer(request, &peer).await })
     });
+    let shared = service.clone();
+    let shortage: Shortage = Rc::new(move || shared.services.borrow().as_ref().is_ok_and(|it| it.is_short()));
     for (port, listener) in listeners {
         let (most, tls) = (config.connections_max, config.tls.clone());
-        tokio::task::spawn_local(connection::accept(listener, port, most, tls, answering.clone()));
+        tokio::task::spawn_local(connection::accept(
+            listener,
+            port,
+            most,
+            tls,
+            answering.clone(),
+            shortage.clone(),
+        ));
     }
     let mut idle = None;
     while let Some(phase) = phases.recv().await {

@@ -37,6 +37,8 @@ const BODY_SHARE: usize = 16;
 const BODY_BYTES_MIN: usize = 1536 << 10;
 /// How long a request waits to learn of a topic that another broker may have created.
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a change waits for a place among the running ones. Hundreds of producers may send at the same moment.
+const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Answers requests.
 pub(crate) struct Service {
@@ -159,8 +161,9 @@ impl Service {
 pub(crate) async fn run(mut request: Request) -> Answer {
     if request.endpoint.method != "GET" {
         // All work that goes on after its client has left keeps the body.
-        let place = request.services.changes.clone().try_acquire_owned();
-        let place = place.map_err(|_| Error::unavailable("too many changes are running; try again"))?;
+        let place = timeout(CHANGE_WAIT_MAX, request.services.changes.clone().acquire_owned()).await;
+        let place = place.ok().and_then(Result::ok);
+        let place = place.ok_or_else(|| Error::unavailable("too many changes are running; try again"))?;
         request.body = holding(request.body, place);
         // The client must learn of a change that has happened. So handlers count a long response before they make the change.
         return forward::dispatch(request).await;

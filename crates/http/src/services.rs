@@ -93,6 +93,12 @@ impl Services {
         }
     }
 
+    /// Whether others may need the memory or the place that a response holds.
+    pub(crate) fn is_short(&self) -> bool {
+        let memory = self.broker().memory();
+        memory.is_short() || memory.free() < memory.total() / 2 || self.searches.lack_places()
+    }
+
     pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.handle.broker()
     }

@@ -4,32 +4,35 @@ use std::{
     io::{self, ErrorKind, IoSlice},
     pin::Pin,
     rc::Rc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
+use rustix::io::{Errno, writev};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
-    time::{Sleep, sleep},
+    time::{Instant, Sleep, sleep},
 };
 
-use crate::connection::Peer;
+use crate::connection::{Peer, Shortage};
 
-/// How long a write may wait.
-const STALL_MAX: Duration = Duration::from_secs(15);
+/// How long a client may read nothing during a [`Shortage`], and otherwise.
+const STALL_CHECK: Duration = Duration::from_secs(15);
+const STALL_MAX: Duration = Duration::from_secs(600);
 
 /// The socket of a client.
 pub(crate) struct Socket {
     stream: TcpStream,
     peer: Rc<Peer>,
-    /// Runs while a write waits.
-    stall: Option<Pin<Box<Sleep>>>,
+    shortage: Shortage,
+    /// While a write waits: since when, and the next check.
+    stall: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
 impl Socket {
-    pub(crate) fn new(stream: TcpStream, peer: Rc<Peer>) -> Self {
-        Self { stream, peer, stall: None }
+    pub(crate) fn new(stream: TcpStream, peer: Rc<Peer>, shortage: Shortage) -> Self {
+        Self { stream, peer, shortage, stall: None }
     }
 }
 
@@ -49,17 +52,26 @@ impl AsyncWrite for Socket {
     }
 
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
-        if written.is_pending() {
-            let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(STALL_MAX)));
-            return stall.as_mut().poll(context).map(|()| Err(ErrorKind::TimedOut.into()));
+        let Self { stream, peer, shortage, stall } = self.get_mut();
+        let mut written = Pin::new(&mut *stream).poll_write_vectored(context, slices);
+        while written.is_pending() {
+            let (since, check) = stall.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(STALL_CHECK))));
+            ready!(check.as_mut().poll(context));
+            // The system reports room only when a third of its buffer is free, which can take a slow client minutes.
+            match writev(&*stream, slices) {
+                Err(Errno::AGAIN) if shortage() || since.elapsed() >= STALL_MAX => {
+                    return Poll::Ready(Err(ErrorKind::TimedOut.into()));
+                }
+                Err(Errno::AGAIN) => check.as_mut().reset(Instant::now() + STALL_CHECK),
+                result => written = Poll::Ready(result.map_err(io::Error::from)),
+            }
         }
-        self.stall = None;
-        self.peer.mark_active();
+        *stall = None;
+        peer.mark_active();
         written
     }
 
@@ -74,5 +86,48 @@ impl AsyncWrite for Socket {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{cell::Cell, future::poll_fn, io::Read};
+
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::connection::Port;
+
+    async fn write(socket: &mut Socket) -> io::Result<usize> {
+        let bytes = vec![0; 64 << 10];
+        poll_fn(|context| Pin::new(&mut *socket).poll_write(context, &bytes)).await
+    }
+
+    /// Writes until the socket gives up, and returns how long the last write has waited.
+    async fn fill(socket: &mut Socket) -> Duration {
+        loop {
+            let start = Instant::now();
+            if let Err(error) = write(socket).await {
+                assert_eq!(error.kind(), ErrorKind::TimedOut);
+                return start.elapsed();
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_client_stays_and_one_that_pauses_goes_early_only_in_a_shortage() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (stream, address) = listener.accept().await.unwrap();
+        let is_short = Rc::new(Cell::new(false));
+        let shared = is_short.clone();
+        let mut socket =
+            Socket::new(stream, Rc::new(Peer::new(address, Port::Main)), Rc::new(move || shared.get()));
+        assert_eq!(fill(&mut socket).await.as_secs(), STALL_MAX.as_secs());
+
+        is_short.set(true);
+        client.read_exact(&mut vec![0; 512 << 10]).unwrap();
+        write(&mut socket).await.unwrap();
+        assert_eq!(fill(&mut socket).await.as_secs(), STALL_CHECK.as_secs());
     }
 }

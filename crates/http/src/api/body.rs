@@ -2,18 +2,15 @@
 //!
 //! A large body waits once, for all its memory. If bodies took memory as their bytes arrive, many could be stuck halfway.
 
-use std::{sync::Arc, time::Duration};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
-use hyper::{
-    StatusCode,
-    body::{Body, Incoming},
-};
+use hyper::{StatusCode, body::Body};
 use ottla_storage::{Budget, Reservation};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::{
@@ -23,9 +20,13 @@ use crate::{
 
 /// A body counts this many times, for its parsed form and the records made of it.
 const COPIES: usize = 3;
-/// How long a body may take to arrive.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// How much of that time it may wait for memory.
+/// How long a body may pause, and how long it may take to arrive if others wait for its memory.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How long it may take otherwise.
+const ARRIVAL_MAX: Duration = Duration::from_secs(600);
+/// How often a body that pauses checks these limits.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long it may wait for memory.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// A body of unknown length waits for the memory of this many bytes. It gets more only if that is free.
 const ASSUMED_BYTES: usize = 1 << 20;
@@ -38,15 +39,22 @@ pub(crate) struct BodyMemory {
     /// A permit for each byte that bodies may take together.
     room: Arc<Semaphore>,
     room_bytes: usize,
+    /// Each body that waits holds a clone.
+    waiters: Arc<()>,
 }
 
 impl BodyMemory {
     pub(crate) fn new(budget: Budget) -> Self {
         let room_bytes = (budget.total() / 4 * 3).saturating_sub(WORK_BYTES).clamp(1, u32::MAX as usize);
-        Self { budget, room: Arc::new(Semaphore::new(room_bytes)), room_bytes }
+        Self { budget, room: Arc::new(Semaphore::new(room_bytes)), room_bytes, waiters: Arc::new(()) }
+    }
+
+    fn is_short(&self) -> bool {
+        Arc::strong_count(&self.waiters) > 1 || self.budget.is_short()
     }
 
     async fn reserve(&self, bytes: usize) -> Result<(Reservation, OwnedSemaphorePermit), Error> {
+        let _waiter = self.waiters.clone();
         let waiting = async {
             let turn = self.room.clone().acquire_many_owned(bytes.min(self.room_bytes) as u32).await.ok()?;
             // In the budget's own queue, a body would delay Kafka clients.
@@ -62,13 +70,12 @@ impl BodyMemory {
 }
 
 /// Reads a body, which holds its memory until it is dropped. Without `memory`, the bytes are discarded.
-pub(crate) async fn read(body: Incoming, most: usize, memory: Option<&BodyMemory>) -> Result<Bytes, Error> {
-    let too_slow =
-        |_| Error::new(StatusCode::REQUEST_TIMEOUT, format!("the body did not arrive within {TIMEOUT:?}"));
-    timeout(TIMEOUT, read_frames(body, most, memory)).await.map_err(too_slow)?
-}
-
-async fn read_frames(mut body: Incoming, most: usize, memory: Option<&BodyMemory>) -> Result<Bytes, Error> {
+pub(crate) async fn read(
+    mut body: impl Body<Data = Bytes, Error: Display> + Unpin,
+    most: usize,
+    memory: Option<&BodyMemory>,
+) -> Result<Bytes, Error> {
+    let start = Instant::now();
     let expected = body.size_hint().exact().map_or(ASSUMED_BYTES, |it| it as usize).min(most);
     let counted = |length: usize| (COPIES * length).saturating_sub(UNCOUNTED_BYTES);
     let (mut bytes, mut received, mut held) = (Vec::new(), 0, None);
@@ -81,7 +88,14 @@ async fn read_frames(mut body: Incoming, most: usize, memory: Option<&BodyMemory
                 ),
             ));
         }
-        let Some(frame) = body.frame().await else { return Ok(holding(bytes.into(), held)) };
+        let last = Instant::now();
+        let frame = loop {
+            check_pace(start, last, held.is_some() && memory.is_some_and(BodyMemory::is_short))?;
+            if let Ok(frame) = timeout(CHECK_INTERVAL, body.frame()).await {
+                break frame;
+            }
+        };
+        let Some(frame) = frame else { return Ok(holding(bytes.into(), held)) };
         let data = frame.map_err(Error::invalid)?.into_data().unwrap_or_default();
         received += data.len();
         let Some(memory) = memory.filter(|_| received <= most) else { continue };
@@ -92,5 +106,58 @@ async fn read_frames(mut body: Incoming, most: usize, memory: Option<&BodyMemory
             held.merge(try_reserve(&memory.budget, counted(received).saturating_sub(held.bytes()))?);
         }
         bytes.extend_from_slice(&data);
+    }
+}
+
+/// Fails for a body that is too slow. Its `last` bytes have arrived at that time.
+fn check_pace(start: Instant, last: Instant, delays_others: bool) -> Result<(), Error> {
+    let why = if last.elapsed() >= PAUSE_MAX {
+        format!("the body has paused for {PAUSE_MAX:?}")
+    } else if delays_others && start.elapsed() >= PAUSE_MAX {
+        format!("the body did not arrive within {PAUSE_MAX:?}, and others wait for its memory")
+    } else if start.elapsed() >= ARRIVAL_MAX {
+        format!("the body did not arrive within {ARRIVAL_MAX:?}")
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(StatusCode::REQUEST_TIMEOUT, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures_util::{StreamExt, stream};
+    use http_body_util::StreamBody;
+    use hyper::body::Frame;
+
+    use super::*;
+
+    const PIECE_BYTES: usize = 100_000;
+
+    /// Sends pieces with a pause before each. Returns the length of the body or the status of its error, and the seconds.
+    async fn upload(memory: &BodyMemory, pieces: usize, pause_s: u64) -> (Result<usize, u16>, u64) {
+        let frames = stream::iter(0..pieces).then(|_| async {
+            sleep(Duration::from_secs(pause_s)).await;
+            Ok::<_, Infallible>(Frame::data(Bytes::from(vec![0; PIECE_BYTES])))
+        });
+        let start = Instant::now();
+        let body = read(StreamBody::new(Box::pin(frames)), 4 << 20, Some(memory)).await;
+        (body.map(|it| it.len()).map_err(|it| it.status.as_u16()), start.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_body_arrives_unless_it_stops_or_others_need_its_memory() {
+        let memory = BodyMemory::new(Budget::new(8 << 20));
+        assert_eq!(upload(&memory, 10, 20).await, (Ok(10 * PIECE_BYTES), 200));
+        assert_eq!(upload(&memory, 10, 40).await, (Err(408), 30));
+        assert_eq!(upload(&BodyMemory::new(Budget::new(64 << 20)), 40, 29).await, (Err(408), 600));
+
+        let other = async {
+            sleep(Duration::from_secs(50)).await;
+            upload(&memory, 10, 0).await
+        };
+        let ((slow, _), (quick, _)) = tokio::join!(upload(&memory, 10, 20), other);
+        assert_eq!((slow, quick), (Err(408), Ok(10 * PIECE_BYTES)));
     }
 }

@@ -44,6 +44,7 @@ pub(crate) const UNCOUNTED_BYTES: usize = 256 << 10;
 /// How often a request asks for memory, and the pause in between.
 const MEMORY_ATTEMPTS: usize = 100;
 pub(crate) const MEMORY_PAUSE: Duration = Duration::from_millis(10);
+const SHORT_OF_MEMORY: &str = "the broker is short of memory; try again, or raise memory.budget";
 
 /// Whether the user may describe a topic or a group.
 type Sees<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
@@ -80,12 +81,28 @@ pub(crate) fn try_reserve(memory: &Budget, bytes: usize) -> Result<Reservation, 
 }
 
 pub(crate) fn short_of_memory() -> Error {
-    Error::unavailable("the broker is short of memory; try again, or raise memory.budget")
+    Error::unavailable(SHORT_OF_MEMORY)
+}
+
+fn is_short_of_memory(error: &Error) -> bool {
+    error.message == SHORT_OF_MEMORY
 }
 
 /// Like [`try_reserve`], but it blocks for a while if memory is short. So the HTTP thread must not call it.
 fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
     await_memory(&|| try_reserve(memory, bytes).ok())
+}
+
+/// Like [`reserve`], for a batch or a record that already holds `held` bytes. `None` if it is too large for this budget, so that
+/// another attempt would hardly help.
+fn reserve_large(memory: &Budget, bytes: usize, held: usize) -> Result<Option<Reservation>, Error> {
+    if held + bytes > memory.total() / 4 * 3 {
+        return Ok(None);
+    }
+    match reserve(memory, bytes) {
+        Err(_) if held + bytes > memory.total() / 2 => Ok(None),
+        reserved => reserved.map(Some),
+    }
 }
 
 /// Blocks until an attempt gets memory, or the attempts are spent.

@@ -1,6 +1,6 @@
 //! A record as a line of the answer.
 
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use super::{
     judge::{self, Judge},
     options::Format,
 };
-use crate::{api::reserve, reply::Error};
+use crate::{api::reserve_large, reply::Error};
 
 /// Longer data is cut, unless the client wants all of it.
 const DATA_BYTES_MAX: usize = 16 << 10;
@@ -28,6 +28,8 @@ pub(super) struct Found<'a> {
     pub(super) record: &'a Record<'a>,
     /// Why a consumer of committed records does not get it.
     pub(super) transaction: Option<&'static str>,
+    /// The stored size of its batch, which is in memory too.
+    pub(super) batch_bytes: usize,
 }
 
 fn data_max(format: Format) -> usize {
@@ -42,15 +44,34 @@ pub(super) fn expected_len(record: &Record<'_>, format: Format) -> usize {
     FRAME_BYTES + len(record.key) + len(record.value) + headers
 }
 
-/// The line of a record. It counts against `memory` until it is dropped.
+/// The line of a record. It counts against `memory` until it is dropped. If it is too large for that, a stream gets the line with
+/// cut data, and a file gets none.
 pub(super) fn of(
     found: &Found<'_>,
     format: Format,
     judge: &mut Judge,
     memory: &Budget,
-) -> Result<Bytes, Error> {
-    let (held, data_max) = (reserve(memory, expected_len(found.record, format))?, data_max(format));
-    let mut line = Line { bytes: Vec::with_capacity(held.bytes()), held, memory: memory.clone(), data_max };
+) -> Result<Option<Bytes>, Error> {
+    match in_format(found, format, judge, memory)? {
+        None if format == (Format::Stream { full: true }) => {
+            in_format(found, Format::Stream { full: false }, judge, memory)
+        }
+        line => Ok(line),
+    }
+}
+
+fn in_format(
+    found: &Found<'_>,
+    format: Format,
+    judge: &mut Judge,
+    memory: &Budget,
+) -> Result<Option<Bytes>, Error> {
+    let (batch_bytes, data_max) = (found.batch_bytes, data_max(format));
+    let Some(held) = reserve_large(memory, expected_len(found.record, format), batch_bytes)? else {
+        return Ok(None);
+    };
+    let mut line =
+        Line { bytes: Vec::with_capacity(held.bytes()), held, memory: memory.clone(), batch_bytes, data_max };
     let view = judge::view(found.partition, found.record);
     judge.decoder.begin(found.record);
     let mut decoded = |place, bytes: Option<&[u8]>| {
@@ -64,8 +85,11 @@ pub(super) fn of(
         Format::Csv => export::csv(&mut line, &view, &decoded()),
         Format::Stream { .. } => line.record(found, judge),
     };
-    written.map_err(Error::unavailable)?;
-    Ok(Bytes::from_owner(line))
+    match written {
+        Ok(()) => Ok(Some(Bytes::from_owner(line))),
+        Err(error) if error.kind() == ErrorKind::OutOfMemory => Ok(None),
+        Err(error) => Err(Error::unavailable(error)),
+    }
 }
 
 /// A buffer that takes memory from the budget before it grows.
@@ -73,6 +97,7 @@ struct Line {
     bytes: Vec<u8>,
     held: Reservation,
     memory: Budget,
+    batch_bytes: usize,
     data_max: usize,
 }
 
@@ -149,7 +174,8 @@ impl Write for Line {
     fn write(&mut self, more: &[u8]) -> io::Result<usize> {
         if self.bytes.len() + more.len() > self.held.bytes() {
             let growth = more.len().max(self.bytes.len() / 4);
-            self.held.merge(reserve(&self.memory, growth).map_err(|it| io::Error::other(it.message))?);
+            let room = reserve_large(&self.memory, growth, self.batch_bytes + self.held.bytes());
+            self.held.merge(room.map_err(|it| io::Error::other(it.message))?.ok_or(ErrorKind::OutOfMemory)?);
             self.bytes.reserve_exact(self.held.bytes() - self.bytes.len());
         }
         self.bytes.write(more)

@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `options` | the parameters, and the cursor |
+//! | `places` | how many searches run at a time |
 //! | `source` | the topic, and the partitions of other brokers |
 //! | `search` | merges the matches of all partitions by time |
 //! | `scan` | finds the next matches in one partition, in either direction |
@@ -19,6 +20,7 @@ mod judge;
 mod line;
 mod options;
 mod own_schemas;
+mod places;
 pub(super) mod reader;
 mod scan;
 mod search;
@@ -34,9 +36,9 @@ use ottla_storage::{Budget, Shard};
 use serde_json::Value;
 use tokio::{
     runtime::Handle,
-    sync::{OwnedSemaphorePermit, Semaphore},
+    sync::Semaphore,
     task::{JoinSet, spawn_blocking},
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use self::{
@@ -44,21 +46,20 @@ use self::{
     judge::Judge,
     options::{Format, Options, Purpose},
     own_schemas::OwnSchemas,
+    places::{Place, Places},
     search::{Search, Status},
     sender::Sender,
     source::Source,
 };
-use super::topics;
+use super::{is_short_of_memory, topics};
 use crate::{
     cluster::forward,
     reply::{Answer, Error, Reply},
     request::Request,
 };
 
-/// The most searches at a time, including those that follow.
-const SEARCHES_MAX: usize = 16;
-/// How long the lookup of a key waits for one of them to end. Programs send many lookups, and each is short.
-const LOOKUP_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a search waits for memory. A client that does not read loses its memory sooner.
+const MEMORY_PATIENCE: Duration = Duration::from_secs(20);
 /// The longest time without a line of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a search that follows looks for new records.
@@ -70,7 +71,7 @@ const NICENESS: i32 = 10;
 /// The state that all searches share.
 #[derive(Clone)]
 pub(crate) struct Searches {
-    places: Arc<Semaphore>,
+    places: Places,
     /// Searches take turns, so that together they use one core and the buffers of one step.
     turn: Arc<Semaphore>,
     schemas: Schemas,
@@ -78,19 +79,18 @@ pub(crate) struct Searches {
 }
 
 pub(crate) async fn read(request: Request) -> Answer {
-    answer(request, Purpose::Search, None).await
+    answer(request, Purpose::Search).await
 }
 
 pub(crate) async fn last_value(request: Request) -> Answer {
-    let place = timeout(LOOKUP_PATIENCE, request.services.searches.places.clone().acquire_owned()).await;
-    answer(request, Purpose::LastValue, place.ok().and_then(Result::ok)).await
+    answer(request, Purpose::LastValue).await
 }
 
 pub(crate) async fn analyze(request: Request) -> Answer {
-    answer(request, Purpose::Analysis, None).await
+    answer(request, Purpose::Analysis).await
 }
 
-async fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphorePermit>) -> Answer {
+async fn answer(request: Request, purpose: Purpose) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
     if let Some(log) = topic.partition(0) {
         request.broker().refresh(log).await;
@@ -102,6 +102,7 @@ async fn answer(request: Request, purpose: Purpose, place: Option<OwnedSemaphore
     {
         return search_at(&request, leader, &options).await;
     }
+    let place = searches.places.take(options.is_long()).await?;
     let decoder = Decoder::new(
         searches.schemas.clone(),
         OwnSchemas::new(&request, &topic),
@@ -146,8 +147,12 @@ fn with_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Erro
 
 impl Searches {
     pub(crate) fn new(settings: &BrokerSettings, memory: &Budget) -> Self {
-        let (places, turn) = (Arc::new(Semaphore::new(SEARCHES_MAX)), Arc::new(Semaphore::new(1)));
+        let (places, turn) = (Places::new(memory), Arc::new(Semaphore::new(1)));
         Self { places, turn, schemas: Schemas::new(settings), memory: memory.clone() }
+    }
+
+    pub(crate) fn lack_places(&self) -> bool {
+        self.places.are_taken()
     }
 
     /// Waits until no step of a search runs.
@@ -155,20 +160,7 @@ impl Searches {
         let _ = self.turn.acquire().await;
     }
 
-    fn start(
-        self,
-        options: Options,
-        topic: &Topic,
-        judge: Judge,
-        source: Source,
-        place: Option<OwnedSemaphorePermit>,
-    ) -> Answer {
-        let place = place.or_else(|| self.places.clone().try_acquire_owned().ok()).ok_or_else(|| {
-            Error::new(
-                StatusCode::TOO_MANY_REQUESTS,
-                format!("{SEARCHES_MAX} searches are running; stop one, or try again later"),
-            )
-        })?;
+    fn start(self, options: Options, topic: &Topic, judge: Judge, source: Source, place: Place) -> Answer {
         let format = options.format;
         let search = Search::new(options, topic, judge, self.memory.clone(), source.reads_at_once())?;
         let reply = Reply::lines(async move |lines| {
@@ -192,6 +184,7 @@ impl Searches {
         sender: &Sender,
         progress: &mut Value,
     ) -> Result<(), Error> {
+        let mut short_since = None;
         loop {
             let current = source.topic().await?;
             let (topic, turn) = (current.clone(), self.turn.clone());
@@ -212,13 +205,29 @@ impl Searches {
                     _ => sender.progress(progress).await,
                 }
             };
-            let (records, status) = found?;
-            for record in records {
-                sender.lines.send_bytes(record).await;
-            }
-            *progress = search.progress();
-            if status.is_err() && source.has_moved(&current) {
-                continue;
+            let status = match found {
+                Ok((records, status)) => {
+                    if !records.is_empty() {
+                        short_since = None;
+                    }
+                    for record in records {
+                        sender.lines.send_bytes(record).await;
+                    }
+                    *progress = search.progress();
+                    status
+                }
+                Err(error) => Err(error),
+            };
+            match &status {
+                Ok(_) => short_since = None,
+                Err(_) if source.has_moved(&current) => continue,
+                Err(error)
+                    if is_short_of_memory(error)
+                        && short_since.get_or_insert_with(Instant::now).elapsed() < MEMORY_PATIENCE =>
+                {
+                    continue;
+                }
+                Err(_) => {}
             }
             match status? {
                 Status::Searching => sender.progress(progress).await,

@@ -17,6 +17,8 @@ pub(super) struct Options {
     /// For the last value of a key: the partitions in which it can be.
     pub(super) candidates: Option<Vec<usize>>,
     pub(super) start: Start,
+    /// Whether `start` is from a cursor.
+    pub(super) continues: bool,
     /// A search that goes back from a time leaves out later records.
     pub(super) latest: Option<TimestampMs>,
     pub(super) newest_first: bool,
@@ -112,6 +114,7 @@ impl Options {
                 .filter(|_| partition.is_none())
                 .map(|key| key.partitions(partitions)),
             start: Start::End,
+            continues: query.text("cursor").is_some(),
             latest: None,
             newest_first: query.choice("order", &orders)? == "newest" && !follows,
             follows,
@@ -143,6 +146,11 @@ impl Options {
             _ => Start::Offsets(Vec::new()),
         };
         Ok((options, wanted))
+    }
+
+    /// Whether the search ends only after all records, or never.
+    pub(super) fn is_long(&self) -> bool {
+        self.limit == usize::MAX
     }
 
     /// The partitions to search.

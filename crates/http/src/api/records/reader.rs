@@ -13,7 +13,7 @@ use ottla_storage::{Budget, ReadError, Reservation, as_own_holder};
 use tokio::runtime::Handle;
 
 use crate::{
-    api::{reserve, try_reserve},
+    api::{reserve, reserve_large, short_of_memory, try_reserve},
     reply::Error,
 };
 
@@ -35,9 +35,21 @@ pub(crate) struct Reader<'a> {
     codec_memory: Reservation,
     /// The size of a record in the last read. Only its leader knows the size of a log.
     record_bytes: u64,
-    /// The partition and the offsets of the first records that were too large to decompress.
-    pub(super) skipped: Option<(usize, Range<i64>)>,
+    /// Whether a batch that gets no memory because of its size is skipped, instead of being an error.
+    pub(super) skips_large_batches: bool,
+    pub(super) missed: Missed,
     ahead: Vec<ReadAhead>,
+}
+
+/// The records that reads have not found, or have left out.
+#[derive(Default)]
+pub(super) struct Missed {
+    /// The partition and the offsets of the first records that were too large.
+    pub(super) too_large: Option<(usize, Range<i64>)>,
+    /// The first partition that has lost wanted offsets from its start.
+    pub(super) deleted: Option<usize>,
+    /// Whether a log lacked offsets, as it does after compaction.
+    pub(super) has_gaps: bool,
 }
 
 /// The result for a later call of [`Reader::read`].
@@ -64,7 +76,8 @@ impl<'a> Reader<'a> {
             codecs: BatchFilter::new(CODEC_BYTES),
             codec_memory: reserve(memory, CODEC_BYTES)?,
             record_bytes: RECORD_BYTES,
-            skipped: None,
+            skips_large_batches: false,
+            missed: Missed::default(),
             ahead: Vec::new(),
         })
     }
@@ -80,12 +93,29 @@ impl<'a> Reader<'a> {
             Some(at) => self.ahead.swap_remove(at).read,
             None => Handle::current().block_on(self.fetch(partition, &wanted, usize::MAX)),
         }?;
-        let _held = reserve(self.memory, read.bytes())?;
+        if read.deleted() > 0 {
+            self.missed.deleted.get_or_insert(partition);
+        }
+        // A large batch needs the memory that the codecs have taken for an earlier one.
+        if read.bytes() as u64 > READ_BYTES.1 {
+            self.codecs = BatchFilter::new(CODEC_BYTES);
+            self.codec_memory.shrink(CODEC_BYTES);
+        }
+        let Some(held) = self.reserve(read.bytes(), 0)? else {
+            // Such a read has only one batch.
+            let first = read.first_offsets()?;
+            if !first.is_empty() {
+                self.missed.too_large.get_or_insert((partition, first.start.0..first.end.0));
+            }
+            self.missed.has_gaps |= first.start.0 > wanted.start;
+            return Ok(Covered { offsets: wanted.start..first.end.0, bytes: read.bytes() });
+        };
         let mut batches = read.load()?;
         while let Some(batch) = batches.next() {
             let batch = batch.map_err(|error| unreadable(partition, batches.covered.end.0, &error.into()))?;
-            self.records(partition, &batch, each)?;
+            self.records(partition, &batch, held.bytes(), each)?;
         }
+        self.missed.has_gaps |= batches.has_gaps;
         let offsets = batches.covered.start.0..batches.covered.end.0;
         self.record_bytes = batches.stored_bytes as u64 / (offsets.end - offsets.start).max(1) as u64 + 1;
         Ok(Covered { offsets, bytes: batches.stored_bytes })
@@ -134,10 +164,19 @@ impl<'a> Reader<'a> {
         .await
     }
 
+    /// Takes memory in addition to that of the codecs and of the `loaded` bytes. `None` if the batch is to be skipped.
+    fn reserve(&self, bytes: usize, loaded: usize) -> Result<Option<Reservation>, Error> {
+        match reserve_large(self.memory, bytes, loaded + self.codec_memory.bytes())? {
+            None if !self.skips_large_batches => Err(short_of_memory()),
+            held => Ok(held),
+        }
+    }
+
     fn records(
         &mut self,
         partition: usize,
         batch: &RecordBatch,
+        loaded: usize,
         each: &mut dyn FnMut(&Record<'_>, &RecordBatch),
     ) -> Result<(), Error> {
         let mut next = batch.header().base_offset.0;
@@ -152,13 +191,23 @@ impl<'a> Reader<'a> {
             if read != Err(ConvertError::Memory) {
                 return read.map_err(|error| unreadable(partition, next, &error));
             }
-            if self.codec_memory.bytes() > self.memory.total() / 4 {
-                self.skipped.get_or_insert((partition, next..batch.header().next_offset().0));
+            let bytes = self.codec_memory.bytes();
+            let more = if bytes > self.memory.total() / 4 { None } else { self.reserve(bytes, loaded)? };
+            let Some(more) = more else {
+                self.missed.too_large.get_or_insert((partition, next..batch.header().next_offset().0));
                 return Ok(());
-            }
-            self.codec_memory.merge(reserve(self.memory, self.codec_memory.bytes())?);
+            };
+            self.codec_memory.merge(more);
             self.codecs = BatchFilter::new(self.codec_memory.bytes());
         }
+    }
+}
+
+impl Missed {
+    pub(super) fn add(&mut self, later: Self) {
+        self.too_large = self.too_large.take().or(later.too_large);
+        self.deleted = self.deleted.or(later.deleted);
+        self.has_gaps |= later.has_gaps;
     }
 }
 

@@ -22,7 +22,7 @@ const WINDOW_BYTES_MAX: usize = 8 * WINDOW_BYTES;
 /// The window after one of this size still counts as small.
 const SMALL_WINDOW_BYTES: u64 = 64 << 10;
 /// How often a scan goes on with newer records. Without a limit, it would never end on a busy topic.
-const RENEWALS_MAX: u8 = 3;
+pub(super) const RENEWALS_MAX: u8 = 3;
 
 /// A record that matches.
 #[derive(Clone, Copy)]

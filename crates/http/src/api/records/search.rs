@@ -3,7 +3,7 @@
 //! A step first selects matches, of which it knows only offset and time, and then reads those records again. So its memory
 //! does not grow with the number of partitions times the size of a record.
 
-use std::{collections::BinaryHeap, ops::Range, time::Duration};
+use std::{collections::BinaryHeap, mem, ops::Range, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -17,19 +17,22 @@ use super::{
     judge::Judge,
     line::{self, Found},
     options::{Options, Start},
-    reader::{Reader, transaction_mark},
-    scan::{Hit, Scan},
+    reader::{Missed, Reader, transaction_mark},
+    scan::{Hit, RENEWALS_MAX, Scan},
 };
 use crate::{
     api::{partitions, reserve},
     reply::Error,
 };
 
-/// A step ends after this time, or with about this many bytes of lines.
+/// A step ends after this time, or when its lines have a size between these. The size follows the free memory, because a slow
+/// client keeps the lines.
 const STEP_TIME: Duration = Duration::from_millis(50);
-const STEP_BYTES: usize = 256 << 10;
-/// The most matches that wait in all partitions together. Each partition has room for a few more.
-const HITS_MAX: usize = 4096;
+const STEP_BYTES: (usize, usize) = (16 << 10, 256 << 10);
+/// A step needs about this much memory for its reads and codecs.
+const WORK_BYTES: usize = 3 << 20;
+/// In all partitions together, one match may wait for this many bytes of a step. Each partition has room for a few more.
+const BYTES_PER_HIT: usize = 64;
 const HITS_PER_PARTITION: usize = 4;
 
 /// How a search goes on after a step.
@@ -51,12 +54,17 @@ pub(super) struct Search {
     /// The number of offsets in the selected partitions.
     offsets: i64,
     sent: usize,
+    /// The matches whose lines a step has failed to build. They count as sent.
+    selected: Vec<Selected>,
     memory: Budget,
     reads_at_once: usize,
     /// The offsets that open transactions hide, and the first partition that has some.
     hidden: (i64, usize),
-    /// See [`Reader::skipped`].
-    skipped: Option<(usize, Range<i64>)>,
+    missed: Missed,
+    /// How often it has had reason to [go on with newer records](Self::follow_compaction).
+    renewals: u8,
+    /// The size of the lines at which the current step ends.
+    step_bytes: usize,
     /// For `scans` and `judge`.
     held: Option<Reservation>,
 }
@@ -72,7 +80,7 @@ impl Search {
         memory: Budget,
         reads_at_once: usize,
     ) -> Result<Self, Error> {
-        let (mut scans, mut offsets) = (Vec::new(), 0);
+        let (mut scans, mut offsets, mut missed) = (Vec::new(), 0, Missed::default());
         for (at, partition) in options.partitions(topic)?.into_iter().enumerate() {
             if options.left_out.binary_search(&partition).is_ok() {
                 // The cursor keeps the start, so that a later search can read this partition.
@@ -92,6 +100,10 @@ impl Search {
                 match &options.start {
                     Start::End => starting_at(i64::MAX, &all, &options),
                     Start::Offsets(starts) => {
+                        let is_behind = starts.get(at).is_some_and(|it| *it < all.start);
+                        if is_behind && options.continues && !options.newest_first {
+                            missed.deleted.get_or_insert(partition);
+                        }
                         starting_at(starts.get(at).copied().unwrap_or(0), &all, &options)
                     }
                     Start::Time(_) => all,
@@ -106,10 +118,13 @@ impl Search {
             unplaced,
             offsets,
             sent: 0,
+            selected: Vec::new(),
             memory,
             reads_at_once,
             hidden: (0, 0),
-            skipped: None,
+            missed,
+            renewals: 0,
+            step_bytes: STEP_BYTES.0,
             held: None,
         };
         search.count_hidden(topic);
@@ -117,7 +132,7 @@ impl Search {
     }
 
     /// Searches for a moment, and returns the lines of the next records. This blocks. After the outer error, the previous
-    /// [`progress`](Self::progress) counts. The inner one follows the lines.
+    /// [`progress`](Self::progress) counts. The inner one follows the lines. After either, another step can try again.
     pub(super) fn step(&mut self, topic: &Topic) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
         let deadline = Instant::now() + STEP_TIME;
         if !self.place(topic, deadline)? {
@@ -127,32 +142,58 @@ impl Search {
             self.catch_up(topic);
             self.count_hidden(topic);
             // An idle search takes no buffers.
-            if self.held.is_some() && self.scans.iter().all(|it| it.unsent(false).is_empty()) {
+            let is_idle = self.selected.is_empty() && self.scans.iter().all(|it| it.unsent(false).is_empty());
+            if self.held.is_some() && is_idle {
                 return Ok((Vec::new(), Ok(Status::Waiting)));
             }
         }
+        let spare = self.memory.free().saturating_sub(self.memory.total() / 4 + WORK_BYTES);
+        self.step_bytes = (spare / 16).clamp(STEP_BYTES.0, STEP_BYTES.1);
         // The lists of hits may have twice the capacity that they need.
-        let state_bytes = self.judge.memory()
-            + self.scans.len() * (size_of::<Scan>() + 2 * self.hits_max() * size_of::<Hit>());
-        if self.held.as_ref().is_none_or(|it| it.bytes() < state_bytes) {
-            self.held = Some(reserve(&self.memory, state_bytes)?);
+        let had = self.held.as_ref().map_or(0, Reservation::bytes);
+        let mut held = reserve(&self.memory, self.state_bytes(2 * self.hits_max()).saturating_sub(had))?;
+        if let Some(earlier) = self.held.take() {
+            held.merge(earlier);
         }
-        let (memory, mut selected) = (self.memory.clone(), Vec::new());
+        let found = self.find(topic, deadline);
+        for scan in self.scans.iter_mut().filter(|it| it.hits.is_empty()) {
+            scan.hits.shrink_to_fit();
+        }
+        held.shrink(self.state_bytes(0));
+        self.held = Some(held);
+        found
+    }
+
+    /// The part of a step that reads records.
+    fn find(
+        &mut self,
+        topic: &Topic,
+        deadline: Instant,
+    ) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
+        let memory = self.memory.clone();
         let _decoding = self.judge.decoder.reserve()?;
         let mut reader = Reader::new(topic, self.options.isolation, &memory)?;
-        let status = self.select(topic, &mut reader, deadline, &mut selected);
-        self.skipped = self.skipped.take().or(reader.skipped.take());
+        reader.skips_large_batches = true;
+        let mut selected = mem::take(&mut self.selected);
+        let status = if selected.is_empty() {
+            self.select(topic, &mut reader, deadline, &mut selected)
+        } else {
+            Ok(Status::Searching)
+        };
         // A line tells by itself why it is not decoded, and that hides no match.
         let failure = self.judge.decoder.failure.take();
-        let wanted = selected.len();
-        let lines = self.lines(topic, &mut reader, selected);
+        let lines = self.lines(topic, &mut reader, &mut selected);
         self.judge.decoder.failure = failure;
         self.judge.decoder.release();
+        self.missed.add(reader.missed);
+        let wanted = selected.len();
+        let lines = lines.inspect_err(|_| self.selected = selected)?;
         // A match that was removed meanwhile leaves its place to the next one.
-        let lines = lines?;
         let removed = wanted - lines.len();
         self.sent -= removed;
-        Ok((lines, status.map(|it| if removed > 0 { Status::Searching } else { it })))
+        let goes_on =
+            removed > 0 || (matches!(status, Ok(Status::Complete)) && self.follow_compaction(topic));
+        Ok((lines, status.map(|it| if goes_on { Status::Searching } else { it })))
     }
 
     /// The line that tells how far the search has come.
@@ -192,9 +233,15 @@ impl Search {
             self.judge.too_large.map(|(partition, offset)| {
                 format!("some records were not searched in full, {LARGER}, the first at offset {offset} of partition {partition}")
             }),
-            self.skipped.as_ref().map(|(partition, Range { start, end })| {
+            // The last value of a key is not among older records that are gone.
+            self.missed.deleted.filter(|_| self.judge.query.key.is_none()).map(|partition| {
+                format!("some records were deleted before the search reached them, the first in partition {partition}")
+            }),
+            (self.renewals > RENEWALS_MAX)
+                .then(|| "compaction replaces records faster than they are read, so some keys may be missing".into()),
+            self.missed.too_large.as_ref().map(|(partition, Range { start, end })| {
                 let place = format!("offsets {start} to {} of partition {partition}", end - 1);
-                format!("some compressed batches were skipped, {LARGER}, the first at {place}")
+                format!("some records were skipped, {LARGER}, the first at {place}")
             }),
             (unparsed > 0).then(|| ottla_search::unparsed_warning(unparsed)),
         ];
@@ -260,6 +307,11 @@ impl Search {
             let new = self.scans.len()..topic.partitions.len();
             self.scans.extend(new.map(|partition| Scan::new(partition, 0..0)));
         }
+        self.extend_scans(topic);
+    }
+
+    /// Lets each scan end where its partition ends now.
+    fn extend_scans(&mut self, topic: &Topic) {
         for scan in &mut self.scans {
             let end =
                 readable(topic, scan.partition, &self.options).map_or(0, |it| it.end).max(scan.rest.end);
@@ -281,8 +333,37 @@ impl Search {
         self.offsets > before
     }
 
+    /// Lets a complete search, oldest first, go on with newer records if it has crossed a gap. Compaction may have made that gap
+    /// during the search, and the keys are then only among the newer records. Returns whether there is more to read.
+    fn follow_compaction(&mut self, topic: &Topic) -> bool {
+        let has_gaps = mem::take(&mut self.missed.has_gaps);
+        let has_grown = |scan: &Scan| {
+            readable(topic, scan.partition, &self.options).is_some_and(|it| it.end > scan.rest.end)
+        };
+        if !has_gaps
+            || self.options.newest_first
+            || topic.settings.compaction.is_none()
+            || !self.scans.iter().any(has_grown)
+        {
+            return false;
+        }
+        self.renewals += 1;
+        if self.renewals > RENEWALS_MAX {
+            return false;
+        }
+        self.extend_scans(topic);
+        true
+    }
+
+    /// The memory of `scans` and `judge`, if each scan has room for at least this many hits.
+    fn state_bytes(&self, hits: usize) -> usize {
+        let of_scan = |it: &Scan| size_of::<Scan>() + it.hits.capacity().max(hits) * size_of::<Hit>();
+        self.judge.memory() + self.scans.iter().map(of_scan).sum::<usize>()
+    }
+
     fn hits_max(&self) -> usize {
-        (HITS_MAX / self.scans.len() + HITS_PER_PARTITION).min(self.options.limit - self.sent)
+        (self.step_bytes / BYTES_PER_HIT / self.scans.len() + HITS_PER_PARTITION)
+            .min(self.options.limit - self.sent)
     }
 
     fn select(
@@ -307,7 +388,7 @@ impl Search {
             let scan = &mut self.scans[at];
             if self.sent == self.options.limit {
                 return Ok(Status::Limit);
-            } else if bytes >= STEP_BYTES || (is_late && scan.hits.is_empty()) {
+            } else if bytes >= self.step_bytes || (is_late && scan.hits.is_empty()) {
                 return Ok(Status::Searching);
             } else if let Some(hit) = scan.hits.pop_front() {
                 selected.push((scan.partition, hit.offset, selected.len()));
@@ -367,7 +448,7 @@ impl Search {
         &mut self,
         topic: &Topic,
         reader: &mut Reader<'_>,
-        mut selected: Vec<Selected>,
+        selected: &mut [Selected],
     ) -> Result<Vec<Bytes>, Error> {
         let mut lines = Ok(vec![None; selected.len()]);
         selected.sort_unstable();
@@ -398,11 +479,15 @@ impl Search {
                             partition,
                             record,
                             transaction,
+                            batch_bytes: batch.header().length,
                         });
                         match found
                             .and_then(|it| line::of(&it, self.options.format, &mut self.judge, &self.memory))
                         {
-                            Ok(line) => all[rest[at].2] = Some(line),
+                            Ok(Some(line)) => all[rest[at].2] = Some(line),
+                            Ok(None) => {
+                                self.missed.too_large.get_or_insert((partition, record.offset.0..next));
+                            }
                             Err(error) => lines = Err(error),
                         }
                     }

@@ -40,14 +40,14 @@ fn clients_that_do_not_read_lose_their_searches() {
     for _ in 0..4 {
         send(&web, "t", json!(vec![json!({"value": "v".repeat(100_000)}); 20]));
     }
-    let _stalled = [(); 16].map(|()| {
+    let _followers = [(); 46].map(|()| lines(&web, "t", "follow=true"));
+    let _stalled = [(); 2].map(|()| {
         let mut stream = TcpStream::connect(&web.url["http://".len()..]).unwrap();
-        write!(stream, "GET {TOPICS}/t/records?full=true&limit=80 HTTP/1.1\r\nhost: localhost\r\n\r\n")
-            .unwrap();
+        write!(stream, "GET {TOPICS}/t/records?format=jsonl HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
         stream.peek(&mut [0]).unwrap();
         stream
     });
-    let status = || web.status("/api/v1/topics/t/records?limit=1");
+    let status = || web.status("/api/v1/topics/t/records?follow=true");
     assert_eq!(status(), 429);
     assert!((0..600).any(|_| {
         std::thread::sleep(Duration::from_millis(200));
@@ -68,27 +68,45 @@ fn a_record_has_at_most_1000_headers() {
     assert_eq!(post(1000).0, 200);
 }
 
+fn unfinished_upload(web: &Web) -> TcpStream {
+    let mut stream = TcpStream::connect(&web.url["http://".len()..]).unwrap();
+    write!(stream, "POST {TOPICS}/t/records HTTP/1.1\r\nhost: localhost\r\ncontent-length: 524288\r\n\r\n")
+        .unwrap();
+    // The server closes the connection if it refuses the body.
+    let _ = stream.write_all(&vec![b' '; 512_000]);
+    stream
+}
+
+/// Each upload counts 1.2 MiB. With the smallest budget, bodies may take 3 of the 8 MiB.
+fn hold_memory(web: &Web) -> [TcpStream; 2] {
+    let uploads = [(); 2].map(|()| unfinished_upload(web));
+    let used = || scrape(web)[r#"ottla_memory_bytes{use="responses"}"#] as usize;
+    assert!(eventually(|| used() >= 2 * (3 * 512_000 - (256 << 10))));
+    uploads
+}
+
+#[test]
+fn a_search_waits_for_memory_and_loses_no_match() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({"max.message.bytes": 2 << 20}));
+    send(&web, "t", json!([{"value": "v".repeat(1_500_000)}, {"value": "v"}]));
+    // The batch has room beside the uploads, but its line has none.
+    let held = hold_memory(&web);
+    let mut answer = lines(&web, "t", "order=oldest&full=true");
+    assert!(answer.by_ref().take(6).all(|it| it["type"] == "progress"));
+    drop(held);
+    let rest = Value::from_iter(answer.filter(|it| it["type"] != "progress"));
+    assert_eq!(column(&rest, "/value/size"), json!([1_500_000, 1, null]));
+    assert_eq!(json!([rest[0]["value"]["cut"], rest[2]["reason"]]), json!([null, "complete"]));
+}
+
 #[test]
 fn slow_uploads_leave_memory_for_responses_and_others_do_not_wait_for_ever() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({}));
-    let used = || scrape(&web)[r#"ottla_memory_bytes{use="responses"}"#] as usize;
-    let upload = || {
-        let mut stream = TcpStream::connect(&web.url["http://".len()..]).unwrap();
-        write!(
-            stream,
-            "POST {TOPICS}/t/records HTTP/1.1\r\nhost: localhost\r\ncontent-length: 524288\r\n\r\n"
-        )
-        .unwrap();
-        // The server closes the connection if it refuses the body.
-        let _ = stream.write_all(&vec![b' '; 512_000]);
-        stream
-    };
-    // Each counts 1.2 MiB, and bodies may take 3 of the 8 MiB.
-    let _held = [(); 2].map(|()| upload());
-    assert!(eventually(|| used() >= 2 * (3 * 512_000 - (256 << 10))));
+    let _held = hold_memory(&web);
     let mut status = [0; 12];
-    upload().read_exact(&mut status).unwrap();
+    unfinished_upload(&web).read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 503");
 
     // The outcomes of the most records still fit.
@@ -107,6 +125,24 @@ fn simultaneous_appends_wait_for_memory() {
         }
     });
     assert_eq!(web.get("/api/v1/topics/t")["records"], 16);
+}
+
+#[test]
+fn hundreds_of_simultaneous_appends_wait_for_their_places() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({}));
+    let body = r#"{"records": [{"value": "v"}]}"#;
+    let mut streams = [(); 300].map(|()| TcpStream::connect(&web.url["http://".len()..]).unwrap());
+    let request = format!(
+        "POST {TOPICS}/t/records HTTP/1.1\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    streams.iter_mut().for_each(|it| it.write_all(request.as_bytes()).unwrap());
+    for mut stream in streams {
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Reading, searching and following.
 
-use std::net::TcpListener;
+use std::{collections::BTreeSet, net::TcpListener};
 
 use ottla_protocol::{
     ErrorCode, Records,
@@ -198,6 +198,49 @@ fn matches_that_are_removed_during_a_search_do_not_count_towards_its_limit() {
     assert_eq!(found.count(), 99);
 }
 
+/// Writes the keys 0 to 199. A socket has room for only some of their lines, so a download waits for its client.
+fn write_large_table(web: &Web) {
+    let value = vec![b'x'; 100_000];
+    for keys in Vec::from_iter(0..200).chunks(10) {
+        let mut batch = BatchBuilder::new();
+        for key in keys.iter().map(i32::to_string) {
+            let (key, value) = (Some(key.as_bytes()), Some(&value[..]));
+            batch.push(&NewRecord { timestamp: TimestampMs(1), key, value, ..Default::default() }).unwrap();
+        }
+        let mut zstd = ottla_records::Compressor::new(ottla_records::Compression::Zstd).unwrap();
+        store(web, 0, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
+    }
+}
+
+#[test]
+fn a_reader_learns_that_deletion_has_overtaken_it() {
+    let web = Web::start(&[]);
+    create(&web, "t", 1, json!({"retention.ms": -1}));
+    write_large_table(&web);
+    let (download, page) = (lines(&web, "t", "format=jsonl"), read(&web, "t", "order=oldest&limit=1").1);
+    client(&web, "topic delete-records t --before 199 -p 0 --yes");
+
+    let warning = "some records were deleted before the search reached them, the first in partition 0";
+    assert_eq!(download.last().unwrap()["error"], format!("the file is incomplete: {warning}"));
+    let (records, end) =
+        read(&web, "t", &format!("order=oldest&cursor={}", page["cursor"].as_str().unwrap()));
+    assert_eq!(json!([column(&records, "/offset"), end["warning"]]), json!([[199], warning]));
+    assert_eq!(read(&web, "t", "order=oldest&offset=0").1["warning"], Value::Null);
+}
+
+#[test]
+fn a_download_has_the_keys_that_compaction_moves_to_its_end() {
+    let web = Web::start(&["--set", "log.cleaner.backoff.ms=20"]);
+    create(&web, "t", 1, json!({"cleanup.policy": "compact", "max.compaction.lag.ms": 1}));
+    write_large_table(&web);
+    let download = lines(&web, "t", "format=jsonl");
+    send(&web, "t", (0..199).map(|key| json!({"key": key.to_string(), "value": "new"})).collect());
+    assert!(eventually(|| read(&web, "t", "order=oldest&limit=1").0[0]["offset"] == 199));
+
+    let keys = BTreeSet::from_iter(download.map(|it| it["key"].as_str().unwrap().parse::<i32>().unwrap()));
+    assert_eq!(keys, BTreeSet::from_iter(0..200));
+}
+
 #[test]
 fn a_key_that_is_replaced_during_its_lookup_is_found() {
     let registry = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -238,8 +281,32 @@ fn a_batch_that_is_too_large_to_decompress_is_skipped() {
 }
 
 #[test]
+fn records_that_are_too_large_for_the_budget_end_no_search() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({"retention.ms": -1, "max.message.bytes": 8 << 20}));
+    // The first can be loaded, but its line has no room beside it.
+    for (key, bytes) in [("a", 7 << 19), ("b", 6 << 20), ("c", 1)] {
+        let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; bytes]);
+        let (key, value) = (Some(key.as_bytes()), Some(&value[..]));
+        batch.push(&NewRecord { timestamp: TimestampMs(1), key, value, ..Default::default() }).unwrap();
+        store(&web, 0, Records::Bytes(batch.build().unwrap()), None);
+    }
+    let (found, end) = read(&web, "t", "full=true");
+    assert_eq!(
+        json!([column(&found, "/offset"), column(&found, "/value/cut")]),
+        json!([[2, 0], [null, true]])
+    );
+    assert!(end["warning"].as_str().unwrap().ends_with("offsets 1 to 1 of partition 0"), "{end}");
+    let file = Value::from_iter(lines(&web, "t", "format=jsonl"));
+    assert_eq!(column(&file, "/key"), json!(["c", null]));
+    assert!(
+        file[1]["error"].as_str().unwrap().starts_with("the file is incomplete: some records were skipped")
+    );
+}
+
+#[test]
 fn followers_get_new_records_and_free_their_place() {
-    let web = Web::start(&[]);
+    let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({}));
     send(&web, "t", json!([{"value": "x old"}]));
     let mut tail = lines(&web, "t", "follow=true&value=x").filter(|it| it["type"] != "progress");
@@ -248,15 +315,21 @@ fn followers_get_new_records_and_free_their_place() {
         send(&web, "t", json!([{"value": "y"}, {"value": "x new", "partition": partition}]));
         assert_eq!(tail.next().unwrap()["value"]["text"], "x new");
     }
-    let others = Vec::from_iter((0..15).map(|_| lines(&web, "t", "follow=true")));
-    assert_eq!(web.status("/api/v1/topics/t/records"), 429);
+    let others = Vec::from_iter((0..47).map(|_| lines(&web, "t", "follow=true")));
+    assert_eq!(web.status("/api/v1/topics/t/records?format=csv"), 429);
+    // Short searches and lookups wait for the remaining places.
     thread::scope(|scope| {
-        let lookup = scope.spawn(|| web.status("/api/v1/topics/t/last?key=k"));
-        assert_eq!(web.status("/api/v1/topics/t/records"), 429);
-        drop(others);
-        assert_eq!(lookup.join().unwrap(), 200);
+        let (agent, url) = (&web.agent, &web.url);
+        for path in ["records?limit=1", "last?key=k"].into_iter().cycle().take(40) {
+            scope.spawn(move || {
+                let mut response = agent.get(format!("{url}{TOPICS}/t/{path}")).call().unwrap();
+                let answer = response.body_mut().read_to_string().unwrap();
+                assert!(answer.contains(r#""type":"end""#) && !answer.contains("error"), "{answer}");
+            });
+        }
     });
-    assert!(eventually(|| web.status("/api/v1/topics/t/records") == 200));
+    drop(others);
+    assert!(eventually(|| web.status("/api/v1/topics/t/records?format=csv") == 200));
     web.call("DELETE", "/api/v1/topics/t", &Value::Null);
     assert_eq!(tail.next().unwrap()["reason"], "error");
 }
