@@ -3,8 +3,12 @@
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
 
+#[path = "../../crates/mirror/src/commit_text.rs"]
+mod commit_text;
 #[path = "../../crates/storage-cluster/src/peers/message.rs"]
 mod message;
+#[path = "../../crates/storage-cluster/src/postgres/notice.rs"]
+mod notice;
 #[path = "../../crates/mirror/src/offset_map.rs"]
 mod offset_map;
 #[path = "../../crates/gateway/src/ports.rs"]
@@ -51,6 +55,9 @@ const PARSERS: &[Parser] = &[
     Parser::new("queue", queue),
     Parser::new("mirror-offsets", mirror_offsets),
     Parser::new("gateway-ports", gateway_ports),
+    Parser::new("mirror-commit", |it| keeps_own_bytes(mirror_commit, it)),
+    Parser::new("bucket-mark", |it| keeps_own_bytes(cluster::bucket_mark, it)),
+    Parser::new("notice", |it| notice::Notice::parse(1, &String::from_utf8_lossy(it)).is_some()),
 ];
 
 #[global_allocator]
@@ -127,4 +134,9 @@ fn gateway_ports(input: &[u8]) -> bool {
     let parse = |text: &str| ports::Ports::parse(text, "kafka:9092", 8);
     let ports = parse(&String::from_utf8_lossy(input));
     ports.inspect(|it| assert!(parse(&it.text("kafka:9092")).is_some())).is_some()
+}
+
+fn mirror_commit(input: &[u8]) -> Option<Vec<u8>> {
+    let (source_id, outcome) = commit_text::parse(str::from_utf8(input).ok()?)?;
+    Some(commit_text::write(source_id, &outcome?).into())
 }

@@ -14,6 +14,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
+mod commit_text;
 mod compare;
 mod conflicts;
 mod copier;

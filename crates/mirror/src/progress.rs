@@ -1,8 +1,7 @@
 //! Finds out how far partitions are copied.
 //!
-//! The mirror commits its progress in the target, as the metadata of its own group: `1 TOPIC_ID MISSED MAP`, or
-//! `1 TOPIC_ID ! CONFLICT`. The 1 is the version of the format, and the map an [`OffsetMap`]. If the target keeps offsets,
-//! the end of its partition replaces the map.
+//! The mirror commits its progress in the target, as the metadata of its own group; `commit_text.rs` has the format. If the
+//! target keeps offsets, the end of its partition replaces the committed [`OffsetMap`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +16,9 @@ use ottla_cli_base::{
 use ottla_client::admin::{Commit, ConfigResource};
 
 use super::{
-    Mirror, OBJECTS_PER_REQUEST, compare, in_source, in_target,
+    Mirror, OBJECTS_PER_REQUEST,
+    commit_text::{self, Outcome},
+    compare, in_source, in_target,
     offset_map::OffsetMap,
     read::{self, Edge},
     settings::{SCHEDULE_TARGET, is_set},
@@ -86,30 +87,29 @@ impl Progress {
 
     /// The commit that stores it.
     pub fn to_commit(&self) -> Commit {
-        let rest = match &self.conflict {
-            Some(conflict) => format!("! {conflict}"),
-            None => format!("{} {}", self.missed, self.map.to_text()),
+        let outcome = match &self.conflict {
+            Some(conflict) => Outcome::Conflict(conflict),
+            None => Outcome::Copied { missed: self.missed, map: self.map.clone() },
         };
-        Commit { offset: self.map.end().target, metadata: format!("1 {} {rest}", source_id(&self.topic)) }
+        let metadata = commit_text::write(&source_id(&self.topic), &outcome);
+        Commit { offset: self.map.end().target, metadata }
     }
 
     /// Takes the progress from a commit. The error is a conflict.
     fn restore<'a>(&mut self, commit: Option<&'a Commit>, keeps_offsets: bool) -> Result<(), &'a str> {
-        const UNREADABLE: &str = "this version cannot read the mirror's commit in the target";
-        let words = Vec::from_iter(commit.iter().flat_map(|it| it.metadata.splitn(4, ' ')));
         // An upgrade to Kafka 2.8 gives a topic its id.
         let is_other = |id| id != "0" && id != source_id(&self.topic);
-        match words[..] {
-            [] if keeps_offsets || self.target.is_empty() => {}
-            [] => return Err("the target has records, but no progress of a mirror"),
-            ["1", id, ..] if is_other(id) && self.target.end == 0 => {}
-            ["1", id, ..] if is_other(id) => return Err("the target has the copy of another topic"),
-            ["1", _, "!", conflict] => return Err(conflict),
-            ["1", _, missed, map] => {
-                (self.missed, self.map) = missed.parse().ok().zip(OffsetMap::parse(map)).ok_or(UNREADABLE)?;
+        match commit.map(|it| commit_text::parse(&it.metadata)) {
+            None if keeps_offsets || self.target.is_empty() => {}
+            None => return Err("the target has records, but no progress of a mirror"),
+            Some(Some((id, _))) if is_other(id) && self.target.end == 0 => {}
+            Some(Some((id, _))) if is_other(id) => return Err("the target has the copy of another topic"),
+            Some(Some((_, Some(Outcome::Conflict(conflict))))) => return Err(conflict),
+            Some(Some((_, Some(Outcome::Copied { missed, map })))) => {
+                (self.missed, self.map) = (missed, map);
                 (self.is_resumed, self.saved_end) = (true, self.map.end().target);
             }
-            _ => return Err(UNREADABLE),
+            Some(_) => return Err("this version cannot read the mirror's commit in the target"),
         }
         // The records of further partitions would never be compared.
         if !self.is_resumed && self.topic.target.partitions > self.topic.source.partitions {

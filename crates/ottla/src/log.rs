@@ -58,15 +58,15 @@ pub fn start() -> Arc<dyn LogLevels> {
 }
 
 /// The value of the variable.
-struct Parsed<'a> {
+pub struct Parsed<'a> {
     filter: EnvFilter,
     /// Its valid directives.
     directives: Vec<&'a str>,
     /// The errors in the value.
-    faults: Vec<String>,
+    pub faults: Vec<String>,
 }
 
-fn parse(given: &str) -> Parsed<'_> {
+pub fn parse(given: &str) -> Parsed<'_> {
     let mut directives = vec![DEFAULT, WITHOUT_AUDIT];
     let mut faults = Vec::new();
     for directive in given.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {

@@ -8,6 +8,7 @@ use crate::{
         plan::{Plan, decode_traffic, encode_traffic},
         relayed::{WriteAnswer, WriteCall},
     },
+    membership::mark,
     objects::ObjectId,
 };
 
@@ -29,4 +30,10 @@ pub fn write_answer(bytes: &[u8]) -> Option<Vec<u8>> {
 
 pub fn object_key(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(ObjectId::parse(str::from_utf8(bytes).ok()?)?.key().into())
+}
+
+/// The id of an incarnation is never negative.
+pub fn bucket_mark(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (incarnation, number) = mark::parse(bytes).filter(|(incarnation, _)| incarnation.0 >= 0)?;
+    Some(mark::to_text(incarnation, number).into())
 }

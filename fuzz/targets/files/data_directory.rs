@@ -1,6 +1,6 @@
 //! The files of a single broker. The positions of the checksums are those in `docs/internals/formats`.
 
-use std::{io::IoSlice, path::Path, sync::Arc};
+use std::{fs, io::IoSlice, path::Path, sync::Arc};
 
 use ottla_records::{
     Offset,
@@ -8,6 +8,7 @@ use ottla_records::{
 };
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, LogSettings};
 use ottla_storage_local::formats::{
+    backup_marks,
     checkpoint::{self, Checkpoints},
     segment::{self, Cleaned, Found, Walk},
     txn_index::{self, TxnIndex},
@@ -119,6 +120,17 @@ pub fn file_name(input: &[u8]) -> bool {
     assert!(of_segment.is_none_or(|(base, part)| segment::file_name(base, part) == name));
     let numbers = [wal::number_of(path).is_some(), checkpoint::number_of(path).is_some()];
     of_segment.is_some() || segment::parse_dir_name(path).is_some() || numbers.contains(&true)
+}
+
+/// The backup has no checkpoint, so its checksum is 0. Its write-ahead log has one empty file.
+pub fn backup_lengths(input: &[u8]) -> bool {
+    let backup = tempfile::tempdir().unwrap();
+    let wal_dir = backup.path().join("wal");
+    fs::create_dir(backup.path().join("checkpoint")).unwrap();
+    fs::create_dir(&wal_dir).unwrap();
+    fs::write(wal::path(&wal_dir, 1), []).unwrap();
+    fs::write(backup.path().join(backup_marks::LENGTHS_FILE), input).unwrap();
+    backup_marks::cut_file(backup.path()).inspect(|file| assert_eq!(file.parent(), Some(&*wal_dir))).is_some()
 }
 
 fn stored(bytes: &[u8]) -> (SimDisk, Arc<dyn DiskFile>) {

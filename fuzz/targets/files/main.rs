@@ -30,6 +30,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("kafka-offset", kafka_directory::offset).with_mib(1),
     Parser::new("kafka-transaction", kafka_directory::transaction).with_mib(1),
     Parser::new("kafka-texts", kafka_directory::texts),
+    Parser::new("backup-lengths", data_directory::backup_lengths),
 ];
 
 #[global_allocator]

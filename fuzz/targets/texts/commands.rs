@@ -6,8 +6,8 @@ mod offsets_file;
 use std::io::Write;
 
 use clap::{Args, Command};
-use ottla_cli_base::{consume, produce};
-use ottla_fuzz_checks::parsers::parts;
+use ottla_cli_base::{consume, produce, profile_file::ProfileFile};
+use ottla_fuzz_checks::parsers::{parts, texts};
 use tempfile::NamedTempFile;
 
 pub fn consume(input: &[u8]) -> bool {
@@ -20,11 +20,35 @@ pub fn produce(input: &[u8]) -> bool {
 }
 
 pub fn offsets_file(input: &[u8]) -> bool {
-    let mut file = NamedTempFile::new().unwrap();
-    file.write_all(input).unwrap();
-    let Ok((offsets, _)) = offsets_file::read(file.path()) else { return false };
+    let Ok((offsets, _)) = offsets_file::read(file_with(input).path()) else { return false };
     assert!(!offsets.is_empty() && offsets.values().all(|offset| *offset >= 0));
     true
+}
+
+/// The input is the name of a new profile, and then the file. A change that leaves valid TOML must touch no other profile.
+pub fn profiles(input: &[u8]) -> bool {
+    let ([name, _], [_, content]) = (texts(input), parts(input));
+    let Ok(mut file) = ProfileFile::read(file_with(content).path()) else { return false };
+    let mut expected = file.names().unwrap();
+    if file.add(&name, &[(name.clone(), name.clone())]).is_err() || file.set_current(Some(&name)).is_err() {
+        return false;
+    }
+    expected.push(name);
+    expected.sort();
+    while let Ok(names) = file.names() {
+        assert_eq!(names, expected);
+        let Some(last) = expected.pop() else { return true };
+        if file.remove(&last).is_err() {
+            break;
+        }
+    }
+    false
+}
+
+fn file_with(content: &[u8]) -> NamedTempFile {
+    let mut file = NamedTempFile::new().unwrap();
+    file.write_all(content).unwrap();
+    file
 }
 
 fn flags<T: Args>(arguments: &[u8]) -> Option<T> {

@@ -5,6 +5,10 @@
 
 mod commands;
 mod configuration;
+#[path = "../../../crates/ottla/src/log.rs"]
+mod log;
+#[path = "../../../crates/ottla/src/log_levels.rs"]
+mod log_levels;
 mod logins;
 
 // An included file imports these from its crate.
@@ -40,6 +44,9 @@ const PARSERS: &[Parser] = &[
     Parser::new("consume", commands::consume).with_mib(64),
     Parser::new("produce", commands::produce).with_mib(2),
     Parser::new("offsets-file", commands::offsets_file),
+    Parser::new("profiles", commands::profiles).with_mib(1),
+    // The library compiles the value of each field to an automaton.
+    Parser::new("log-levels", |it| log::parse(&String::from_utf8_lossy(it)).faults.is_empty()).with_mib(256),
 ];
 
 #[global_allocator]

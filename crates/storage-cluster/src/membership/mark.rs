@@ -41,6 +41,15 @@ pub(crate) enum Standing {
     Unaware,
 }
 
+pub(crate) fn to_text(incarnation: IncarnationId, number: i64) -> String {
+    format!("{:016x} {number}\n", incarnation.0)
+}
+
+pub(crate) fn parse(bytes: &[u8]) -> Option<(IncarnationId, i64)> {
+    let (incarnation, number) = str::from_utf8(bytes).ok()?.trim_end().split_once(' ')?;
+    Some((IncarnationId(i64::from_str_radix(incarnation, 16).ok()?), number.parse().ok()?))
+}
+
 impl Mark {
     pub(crate) async fn read(bucket: &Bucket, attempts: usize) -> Result<Self, ObjectError> {
         bucket.call(BucketCall::Get, 0, attempts, || bucket.objects.revision(KEY)).await.map(Self)
@@ -48,10 +57,6 @@ impl Mark {
 
     /// The incarnation and the number of its commit. Unreadable bytes count as the commit of an unknown incarnation.
     fn commit(&self) -> Option<(IncarnationId, i64)> {
-        let parse = |bytes: &[u8]| {
-            let (incarnation, number) = str::from_utf8(bytes).ok()?.trim_end().split_once(' ')?;
-            Some((IncarnationId(i64::from_str_radix(incarnation, 16).ok()?), number.parse().ok()?))
-        };
         self.0.as_ref().map(|revision| parse(&revision.bytes).unwrap_or((IncarnationId(-1), i64::MAX)))
     }
 
@@ -105,7 +110,7 @@ impl Mark {
         incarnation: &Incarnation,
     ) -> Result<Result<bool, ObjectError>, Lost> {
         let (number, _) = incarnation.commit(&[]).await?;
-        let text = format!("{:016x} {number}\n", incarnation.id.0);
+        let text = to_text(incarnation.id, number);
         let replace = || bucket.objects.replace(KEY, text.clone().into(), self.0.as_ref());
         Ok(bucket.call(BucketCall::Mark, 0, 2, replace).await)
     }

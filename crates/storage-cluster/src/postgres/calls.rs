@@ -21,6 +21,7 @@ use tokio_postgres::Notification;
 
 use super::{
     connection::{Connection, column, sql},
+    notice::Notice,
     session::Session,
 };
 use crate::{
@@ -47,16 +48,6 @@ pub(super) struct Inbox {
     notices: Mutex<(VecDeque<Notice>, usize)>,
 }
 
-/// The notification for a parcel.
-struct Notice {
-    sender: i64,
-    backend: i32,
-    number: i64,
-    len: usize,
-    /// `None` if the parcel is in a row.
-    enclosed: Option<Vec<u8>>,
-}
-
 /// The connection for calls. It is the only one that listens, because each NOTIFY wakes all listeners of the database.
 pub(super) struct Calls {
     connection: Connection,
@@ -74,7 +65,7 @@ impl Inbox {
     pub(super) fn add(&self, notification: &Notification) {
         if notification.channel() == "ottla" {
             self.hints.notify_one();
-        } else if let Some(notice) = Notice::parse(notification) {
+        } else if let Some(notice) = Notice::parse(notification.process_id(), notification.payload()) {
             let (notices, memory) = &mut *self.notices.lock();
             if *memory < INBOX_BYTES {
                 *memory += notice.memory();
@@ -96,23 +87,6 @@ impl Inbox {
             taken.push(notice);
         }
         taken
-    }
-}
-
-impl Notice {
-    fn parse(notification: &Notification) -> Option<Self> {
-        let mut words = notification.payload().splitn(4, ' ');
-        Some(Self {
-            backend: notification.process_id(),
-            sender: words.next()?.parse().ok()?,
-            number: words.next()?.parse().ok()?,
-            len: words.next()?.parse().ok()?,
-            enclosed: words.next().map(|text| BASE64_STANDARD.decode(text)).transpose().ok()?,
-        })
-    }
-
-    fn memory(&self) -> usize {
-        size_of::<Self>() + self.enclosed.as_ref().map_or(0, Vec::len)
     }
 }
 

@@ -21,6 +21,7 @@ mod connection;
 mod groups;
 mod import;
 mod meta;
+mod notice;
 mod offsets;
 mod password_file;
 mod queues;
