@@ -105,10 +105,6 @@ impl Queue {
         &self.log
     }
 
-    pub fn topic_name(&self) -> &Arc<str> {
-        &self.topic_name
-    }
-
     /// Reads the row, or notices that it was reset or deleted. A session calls this before its first fetch.
     pub async fn refresh(&self, broker: &Broker) -> Result<(), QueueError> {
         let _turn = self.turn.lock().await;

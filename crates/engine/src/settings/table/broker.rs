@@ -393,7 +393,7 @@ pub static BROKER: &[Setting] = &[
         .aliases(&["broker.id"])
         .doc("The id by which clients know this broker. In a cluster, a broker without one takes the lowest free id. `--node-id` sets it too."),
     Setting::new("num.network.threads", Kind::Int, None).valid(Valid::AtLeast(1)).doc(
-        "The number of threads that serve connections, at most 64. The default is one fewer than the \
+        "The number of threads that serve connections, at most 62. The default is one fewer than the \
          number of cores, but at least one. If a listener has TLS, it is the number of cores. \
          With one thread per core, many small requests are up to a \
          quarter faster if the clients run on other machines, and slower if they run on the same one.",
