@@ -292,9 +292,9 @@ impl Broker {
         if self.cluster().is_some() { lowest_epoch(self.started_at) } else { self.leader_epoch().0 }
     }
 
-    /// The time by which stored state expires. `None` while somebody has set the clock.
-    pub(crate) fn time_for_expiry(&self) -> Option<TimestampMs> {
-        self.expiry_clock.lock().now()
+    /// The time by which stored state expires.
+    pub(crate) fn time_for_expiry(&self) -> TimestampMs {
+        self.expiry_clock.lock().now().earliest
     }
 
     /// Whether a producer id was given out before this start. If so, an original of the stored state may have raised its epoch.

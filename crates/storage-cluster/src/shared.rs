@@ -42,7 +42,7 @@ pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) limits: Limits,
     pub(crate) bucket: Bucket,
-    pub(crate) retention_clock: Mutex<WallClock>,
+    pub(crate) wall_clock: Mutex<WallClock>,
     pub(crate) cache: Cache,
     /// The memory that merges and compaction share.
     pub(crate) merging: Budget,
@@ -210,7 +210,7 @@ impl Shared {
             metrics: BucketMetrics::default(),
         };
         Self {
-            retention_clock: WallClock::new(environment.clock.clone(), "retention by time").into(),
+            wall_clock: WallClock::new(environment.clock.clone(), "deletion by age").into(),
             bucket: Bucket::new(environment.objects.clone(), limits.loading),
             cache: Cache::new(limits.cache),
             merging: Budget::new(limits.merging),

@@ -232,6 +232,7 @@ impl LogStore {
         });
         let metrics = Arc::<Mutex<StorageMetrics>>::default();
         let wal_thread = WalThread {
+            expiry_clock: WallClock::new(clock.clone(), "the expiry of producers"),
             metrics: metrics.clone(),
             markers: marker_intake,
             inbox: inbox.clone(),

@@ -75,4 +75,4 @@ pub use topics::{
     CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, ProducerIdBlock, TopicRow, TopicState, TopicStore,
 };
 pub use transactions::{TransactionChange, TransactionRow, TransactionStore};
-pub use wall_clock::WallClock;
+pub use wall_clock::{WallClock, WallTime};

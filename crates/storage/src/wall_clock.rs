@@ -10,7 +10,17 @@ use crate::Clock;
 /// Smaller changes are ignored, such as those of a time server.
 const TOLERANCE: Duration = Duration::from_secs(60);
 
-/// The wall clock, as long as it agrees with the time that has passed since the broker started.
+/// The two times that may be right after somebody has set the clock: the one that it shows, and the one that it would have
+/// shown. Otherwise both are the same.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct WallTime {
+    /// Decides whether something is old.
+    pub earliest: TimestampMs,
+    /// The time from which a new deadline counts.
+    pub latest: TimestampMs,
+}
+
+/// Compares the wall clock with the time that has passed since the broker started.
 pub struct WallClock {
     clock: Arc<dyn Clock>,
     /// The wall-clock time at time zero of the other clock, in milliseconds.
@@ -23,14 +33,13 @@ pub struct WallClock {
 impl WallClock {
     /// Trusts what the clock shows now.
     pub fn new(clock: Arc<dyn Clock>, user: &'static str) -> Self {
-        let zero_ms = zero_ms(clock.as_ref());
+        let (_, zero_ms) = read(clock.as_ref());
         Self { clock, zero_ms, was_set: false, user }
     }
 
-    /// The time; `None` if somebody has set the clock and it is not back yet.
-    pub fn now(&mut self) -> Option<TimestampMs> {
+    pub fn now(&mut self) -> WallTime {
         let user = self.user;
-        let zero_ms = zero_ms(self.clock.as_ref());
+        let (shown, zero_ms) = read(self.clock.as_ref());
         let ahead_ms = zero_ms.saturating_sub(self.zero_ms);
         let was_set = u128::from(ahead_ms.unsigned_abs()) > TOLERANCE.as_millis();
         if !was_set {
@@ -40,14 +49,15 @@ impl WallClock {
         if was_set && !self.was_set {
             tracing::warn!(
                 ahead_s = ahead_ms / 1000,
-                "the clock was set while the broker ran: {user} pauses until the clock is back or \
-                 the broker is restarted"
+                "the clock was set while the broker ran: {user} goes by the earlier of the old and the new \
+                 time, until the clock is back or the broker is restarted"
             );
         } else if self.was_set && !was_set {
-            tracing::info!("the clock is back: {user} continues");
+            tracing::info!("the clock is back, and {user} follows it again");
         }
         self.was_set = was_set;
-        (!was_set).then(|| self.clock.wall())
+        let undisturbed = if was_set { TimestampMs(shown.0.saturating_sub(ahead_ms)) } else { shown };
+        WallTime { earliest: shown.min(undisturbed), latest: shown.max(undisturbed) }
     }
 }
 
@@ -57,9 +67,12 @@ impl fmt::Debug for WallClock {
     }
 }
 
-fn zero_ms(clock: &dyn Clock) -> i64 {
+/// The wall-clock time now, and at time zero of the other clock. Both come from one reading, because somebody may set the clock
+/// between two.
+fn read(clock: &dyn Clock) -> (TimestampMs, i64) {
     let passed = i64::try_from(clock.with_suspensions().as_millis()).unwrap_or(i64::MAX);
-    clock.wall().0.saturating_sub(passed)
+    let shown = clock.wall();
+    (shown, shown.0.saturating_sub(passed))
 }
 
 #[cfg(test)]
@@ -69,31 +82,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_counts_only_while_the_clock_is_right() {
+    fn time_goes_on_by_both_clocks_after_a_jump() {
         let clock = Arc::new(ManualClock::at(1_000_000_000));
         let mut wall = WallClock::new(clock.clone(), "a test");
         let hour = 3_600_000;
-        // The clock is set by this many milliseconds. Then an hour passes.
-        for (set_by, is_right) in [
-            (0, true),
-            (59_000, true),
-            (hour, false),
-            (0, false),
-            (-hour, true),
-            (-hour, false),
-            (hour, true),
+        // The clock is set by this many milliseconds. Then an hour passes, and the times differ so much from the clock.
+        for (set_by, earliest, latest) in [
+            (0, 0, 0),
+            (59_000, 0, 0),
+            (hour, -hour, 0),
+            (0, -hour, 0),
+            (-hour, 0, 0),
+            (-hour, 0, hour),
+            (hour, 0, 0),
+            (hour, -hour, 0),
         ] {
             clock.set_wall_by(set_by);
             clock.advance(Duration::from_secs(3600));
-            assert_eq!(wall.now(), is_right.then(|| clock.wall()), "set by {set_by}");
+            let (now, shown) = (wall.now(), clock.wall().0);
+            assert_eq!((now.earliest.0 - shown, now.latest.0 - shown), (earliest, latest), "set by {set_by}");
         }
-        clock.set_wall_by(hour);
-        assert_eq!(wall.now(), None);
-        assert_eq!(
-            WallClock::new(clock.clone(), "a test").now(),
-            Some(clock.wall()),
-            "a restart trusts the clock"
-        );
+        let restarted = WallClock::new(clock.clone(), "a test").now();
+        assert_eq!(restarted.earliest, clock.wall(), "a restart trusts the clock");
     }
 
     /// A machine whose clock is a little wrong, and is set right once an hour.
@@ -105,7 +115,7 @@ mod tests {
             clock.advance(Duration::from_secs(3600));
             // 50 ppm
             clock.set_wall_by(180);
-            assert!(wall.now().is_some(), "retention has stopped after {} days", hour / 24);
+            assert_eq!(wall.now().earliest, clock.wall(), "after {} days", hour / 24);
         }
     }
 }

@@ -55,7 +55,7 @@ impl Broker {
 
     async fn expire_transactional_ids(self: &Arc<Self>) -> Result<(), TransactionError> {
         let age = i64::try_from(self.settings().transactional_id_expiration.as_millis()).unwrap_or(i64::MAX);
-        let Some(limit) = self.time_for_expiry().map(|now| now.0.saturating_sub(age)) else { return Ok(()) };
+        let limit = self.time_for_expiry().0.saturating_sub(age);
         let is_old = move |record: &Record| record.updated_at.0 <= limit;
         let mut pages = Pages::default();
         while let Some(page) = pages.next(self.storage().groups()).await? {

@@ -62,7 +62,7 @@ pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> 
         let (mut jobs, is_tight) = {
             let mut state = shared.state.lock();
             let age_max = i64::try_from(state.producer_expiration.as_millis()).unwrap_or(i64::MAX);
-            state.producers.expire(shared.environment.clock.wall(), age_max);
+            state.producers.expire(shared.wall_clock.lock().now().earliest, age_max);
             let index_bytes = state.runs * RUN_BYTES + state.producers.bytes();
             shared
                 .cache

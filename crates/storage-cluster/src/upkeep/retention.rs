@@ -35,13 +35,10 @@ struct Limit {
 }
 
 impl Limit {
-    fn new(content: &Content, settings: &LogSettings, now: Option<TimestampMs>) -> Self {
+    fn new(content: &Content, settings: &LogSettings, now: TimestampMs) -> Self {
         let millis = |age: Duration| i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
         Self {
-            time: settings
-                .retention_age
-                .zip(now)
-                .map(|(age, now)| TimestampMs(now.0.saturating_sub(millis(age)))),
+            time: settings.retention_age.map(|age| TimestampMs(now.0.saturating_sub(millis(age)))),
             excess: settings
                 .retention_bytes
                 .and_then(|kept| (content.segment_bytes + content.run_bytes).checked_sub(kept)),
@@ -99,7 +96,7 @@ pub(super) async fn keep_retention(
 
 /// Deletes expired records of these logs. Returns those that may have more.
 async fn expire(shared: &Arc<Shared>, incarnation: &Incarnation, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
-    let now = shared.retention_clock.lock().now();
+    let now = shared.wall_clock.lock().now().earliest;
     let (mut limits, mut queries) = (Vec::new(), Vec::new());
     {
         let state = shared.state.lock();

@@ -27,8 +27,8 @@ use std::{
     time::Duration,
 };
 
-use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{Clock, Log, Random, StorageMetrics, WallClock, compaction::CompactionNeed};
+use ottla_records::LogId;
+use ottla_storage::{Clock, Log, Random, StorageMetrics, WallClock, WallTime, compaction::CompactionNeed};
 use parking_lot::Mutex;
 
 use self::team::Failure;
@@ -115,9 +115,9 @@ impl Cleaner {
         }
     }
 
-    /// Runs a round if one is due, and returns the time until the next visit. `now` is `None` while the clock cannot be trusted.
-    fn visit(&mut self, log: &Arc<LocalLog>, now: Option<TimestampMs>) -> io::Result<Duration> {
-        let Some(plan) = self.plan(log, now)? else { return Ok(Duration::MAX) };
+    /// Runs a round if one is due, and returns the time until the next visit.
+    fn visit(&mut self, log: &Arc<LocalLog>, now: WallTime) -> io::Result<Duration> {
+        let Some(plan) = self.plan(log, now.earliest)? else { return Ok(Duration::MAX) };
         Ok(match plan.need.clone() {
             CompactionNeed::Nothing => Duration::MAX,
             CompactionNeed::MoreSegments => {

@@ -44,11 +44,7 @@ pub(super) struct LogPlan {
 
 impl Cleaner {
     /// `None` if the log is no longer compacted.
-    pub(super) fn plan(
-        &mut self,
-        log: &Arc<LocalLog>,
-        now: Option<TimestampMs>,
-    ) -> io::Result<Option<LogPlan>> {
+    pub(super) fn plan(&mut self, log: &Arc<LocalLog>, now: TimestampMs) -> io::Result<Option<LogPlan>> {
         let settings = log.settings();
         let Some(compaction) = settings.compaction else { return Ok(None) };
         self.close_segments(log, &settings, &compaction, now).inspect_err(|error| {
@@ -81,7 +77,7 @@ impl Cleaner {
         log: &Arc<LocalLog>,
         settings: &LogSettings,
         compaction: &Compaction,
-        wall_time: Option<TimestampMs>,
+        wall_time: TimestampMs,
     ) -> io::Result<()> {
         let (first, is_old, bytes) = log.with(|view| {
             let bytes = view.active.map_or(0, |it| it.len) + view.tail_bytes as u64;

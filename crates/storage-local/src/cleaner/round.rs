@@ -10,9 +10,9 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{LeaderEpoch, Offset, TimestampMs};
+use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{
-    Log, LogSettings,
+    Log, LogSettings, WallTime,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, UnreadableBatch, retention_period},
 };
 
@@ -51,7 +51,7 @@ impl Cleaner {
         log: &Arc<LocalLog>,
         plan: LogPlan,
         dirty: Range<Offset>,
-        now: Option<TimestampMs>,
+        now: WallTime,
     ) -> io::Result<bool> {
         let mut share = self.team.share();
         let began = self.clock.monotonic();

@@ -85,7 +85,7 @@ impl Retention {
 
     /// Deletes the records of these logs that their settings do not keep.
     fn delete_expired(&mut self, logs: Vec<Arc<LocalLog>>) {
-        let now = self.wall_clock.now();
+        let now = self.wall_clock.now().earliest;
         let mut moves = Vec::new();
         for log in logs.into_iter().filter(|log| !log.is_deleted()) {
             if self.queue.is_stopped() {
@@ -129,14 +129,13 @@ impl Retention {
         }
     }
 
-    /// Decides which records of a log are not kept any more. `now` is `None` while the clock cannot be
-    /// trusted.
-    fn expired(&self, log: &Arc<LocalLog>, now: Option<TimestampMs>) -> io::Result<Expired> {
+    /// Decides which records of a log are not kept any more.
+    fn expired(&self, log: &Arc<LocalLog>, now: TimestampMs) -> io::Result<Expired> {
         let settings = log.settings();
         let state = expired::LogState::of(log);
         let too_much = settings.retention_bytes.map_or(0, |keep| state.beyond_size(keep));
         let (mut count, mut is_all_old) = (too_much, settings.retention_bytes == Some(0));
-        if let (Some(age), Some(now)) = (settings.retention_age, now) {
+        if let Some(age) = settings.retention_age {
             let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
             while let Some(segment) = state.segments.get(count) {
                 if !self.readers.is_older(log, segment, TimestampMs(limit))? {

@@ -13,7 +13,7 @@ use std::{
 };
 
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, batch::HEADER_SIZE};
-use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, Sender, StorageMetrics};
+use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, Sender, StorageMetrics, WallClock};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -50,6 +50,7 @@ pub(crate) struct WalThread {
     /// The buffer for record headers.
     pub(crate) head: Piece,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) expiry_clock: WallClock,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) faults: Faults,
     pub(crate) sequencer: Sequencer,
@@ -186,7 +187,7 @@ impl WalThread {
                     let _ = answer.send(self.sequencer.states(&logs, after));
                 }
                 Control::ExpireProducers { max_age_ms } => {
-                    self.sequencer.expire_producers(self.clock.wall(), max_age_ms);
+                    self.sequencer.expire_producers(self.expiry_clock.now().earliest, max_age_ms);
                     self.count_producers();
                 }
                 Control::NextFile => self.next_file_wanted = true,

@@ -49,13 +49,13 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    /// Whether a record of this time may be cleaned. `now` is `None` while the clock cannot be trusted.
-    pub fn is_old_enough(&self, time: TimestampMs, now: Option<TimestampMs>) -> bool {
+    /// Whether a record of this time may be cleaned.
+    pub fn is_old_enough(&self, time: TimestampMs, now: TimestampMs) -> bool {
         self.min_lag.is_zero() || has_age(time, self.min_lag, now)
     }
 
     /// Whether a record of this time must be cleaned.
-    pub fn is_overdue(&self, time: TimestampMs, now: Option<TimestampMs>) -> bool {
+    pub fn is_overdue(&self, time: TimestampMs, now: TimestampMs) -> bool {
         self.max_lag.is_some_and(|lag| has_age(time, lag, now))
     }
 }
@@ -99,8 +99,8 @@ pub fn retention_period(newest: TimestampMs, retention: Duration) -> i64 {
     newest.0 / (millis(retention) / RETENTION_PERIODS).max(1)
 }
 
-fn has_age(time: TimestampMs, age: Duration, now: Option<TimestampMs>) -> bool {
-    now.is_some_and(|now| now.0.saturating_sub(time.0) >= millis(age))
+fn has_age(time: TimestampMs, age: Duration, now: TimestampMs) -> bool {
+    now.0.saturating_sub(time.0) >= millis(age)
 }
 
 fn millis(time: Duration) -> i64 {

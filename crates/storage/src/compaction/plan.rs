@@ -35,17 +35,17 @@ pub struct Cleanable {
     clean: usize,
     dirty_ratio: f64,
     is_overdue: bool,
-    now: Option<TimestampMs>,
+    now: TimestampMs,
 }
 
 impl Cleanable {
     /// Takes the segments before the last stable offset that `min.compaction.lag.ms` allows.
     ///
     /// `newest` and `oldest` give the times of the segment with an index, for the minimum and the maximum lag. They may read
-    /// the disk, so they are called only if that lag is set. `now` is `None` while the clock cannot be trusted.
+    /// the disk, so they are called only if that lag is set.
     pub fn new<E>(
         compaction: &Compaction,
-        now: Option<TimestampMs>,
+        now: TimestampMs,
         last_stable: Offset,
         closed: impl Iterator<Item = SegmentSummary>,
         newest: impl Fn(usize) -> Result<TimestampMs, E>,
@@ -60,7 +60,7 @@ impl Cleanable {
             }
         }
         let mut is_overdue = false;
-        for at in (clean..segments.len()).take_while(|_| compaction.max_lag.is_some() && now.is_some()) {
+        for at in (clean..segments.len()).take_while(|_| compaction.max_lag.is_some()) {
             is_overdue = is_overdue || compaction.is_overdue(oldest(at)?, now);
         }
         Ok(Self { segments, clean, dirty_ratio: compaction.dirty_ratio, is_overdue, now })
@@ -90,7 +90,7 @@ impl Cleanable {
             CompactionNeed::Round(start..self.segments[replaceable - 1].offsets.end)
         } else if is_due(&self.segments) {
             CompactionNeed::MoreSegments
-        } else if clean.iter().any(|it| it.horizon.is_some() && it.horizon <= self.now) {
+        } else if clean.iter().any(|it| it.horizon.is_some_and(|horizon| horizon <= self.now)) {
             CompactionNeed::Round(start..start)
         } else {
             CompactionNeed::Nothing

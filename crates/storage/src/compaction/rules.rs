@@ -10,6 +10,7 @@ use std::{collections::HashSet, time::Duration};
 use ottla_records::{ConvertError, Offset, ProducerId, RecordBatch, TimestampMs};
 
 use super::{UnreadableBatch, filter::RecordFilter, key_map::KeyMap, millis};
+use crate::WallTime;
 
 /// A marker stays at least this long. A fetch that has just listed an aborted transaction must still find its end.
 const MARKER_RETENTION: Duration = Duration::from_secs(60);
@@ -28,8 +29,7 @@ pub struct KeptBatch {
 pub struct CompactionRules {
     keys: KeyMap,
     filter: RecordFilter,
-    /// `None` while the clock cannot be trusted. Tombstones and markers then stay.
-    now: Option<TimestampMs>,
+    now: WallTime,
     delete_retention: Duration,
     /// The last offset of the log.
     last: Offset,
@@ -40,11 +40,11 @@ pub struct CompactionRules {
 }
 
 impl CompactionRules {
-    /// `now` is `None` if the clock cannot be trusted. `last` is the last offset of the log.
+    /// `last` is the last offset of the log.
     pub fn new(
         mut keys: KeyMap,
         filter: RecordFilter,
-        now: Option<TimestampMs>,
+        now: WallTime,
         delete_retention: Duration,
         last: Offset,
     ) -> Self {
@@ -62,7 +62,7 @@ impl CompactionRules {
         let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
         // A mirrored batch can bring a horizon, although the earlier values of its keys are still here.
         let is_mapped = header.next_offset() <= self.keys.end();
-        let is_expired = is_mapped && horizon.is_some() && horizon <= self.now;
+        let is_expired = is_mapped && horizon.is_some_and(|horizon| horizon <= self.now.earliest);
         self.kept.clear();
         let retention = if header.is_control() {
             let is_needed = self.with_records.remove(&header.producer_id);
@@ -77,11 +77,9 @@ impl CompactionRules {
         if header.is_transactional() && !header.is_control() {
             self.with_records.insert(header.producer_id);
         }
-        let new_horizon = self
-            .now
-            .zip(retention)
+        let new_horizon = retention
             .filter(|_| horizon.is_none() && is_mapped)
-            .map(|(now, retention)| TimestampMs(now.0.saturating_add(millis(retention))));
+            .map(|retention| TimestampMs(self.now.latest.0.saturating_add(millis(retention))));
         let batch = if new_horizon.is_some() || self.kept.contains(&false) {
             RecordBatch::parse(self.filter.retain(batch, &self.kept, new_horizon)?)?
         } else {
@@ -118,20 +116,33 @@ mod tests {
 
     #[test]
     fn a_mirrored_tombstone_stays_until_its_key_is_mapped() {
+        let stays = [5, 6].map(|end| rules(end, 2, 2).apply(&tombstone(Some(1))).unwrap().is_some());
+        assert_eq!(stays, [true, false]);
+    }
+
+    #[test]
+    fn a_jump_of_the_clock_removes_no_tombstone_early() {
+        let horizon = |batch| rules(6, 10, 20).apply(&batch).unwrap().map(|kept| kept.horizon.unwrap().0);
+        assert_eq!(horizon(tombstone(None)), Some(20));
+        assert_eq!(horizon(tombstone(Some(11))), Some(11));
+        assert_eq!(horizon(tombstone(Some(10))), None);
+    }
+
+    fn filter() -> RecordFilter {
+        RecordFilter::new(1 << 20, 1 << 20, drop)
+    }
+
+    fn rules(mapped_end: i64, earliest: i64, latest: i64) -> CompactionRules {
+        let keys = KeyMap::new(&(Offset(0)..Offset(mapped_end)), 1000, &[0; 16]);
+        let now = WallTime { earliest: TimestampMs(earliest), latest: TimestampMs(latest) };
+        CompactionRules::new(keys, filter(), now, Duration::ZERO, Offset(9))
+    }
+
+    /// A batch at offset 5.
+    fn tombstone(horizon: Option<i64>) -> RecordBatch {
         let mut builder = BatchBuilder::new().base_offset(Offset(5));
         builder.push(&NewRecord { key: Some(b"k"), ..NewRecord::default() }).unwrap();
-        let (batch, filter) = (RecordBatch::parse(builder.build().unwrap()).unwrap(), || {
-            RecordFilter::new(1 << 20, 1 << 20, drop)
-        });
-        let expired =
-            RecordBatch::parse(filter().retain(&batch, &[true], Some(TimestampMs(1))).unwrap()).unwrap();
-        let stays = [5, 6].map(|end| {
-            let keys = KeyMap::new(&(Offset(0)..Offset(end)), 1000, &[0; 16]);
-            CompactionRules::new(keys, filter(), Some(TimestampMs(2)), Duration::ZERO, Offset(9))
-                .apply(&expired)
-                .unwrap()
-                .is_some()
-        });
-        assert_eq!(stays, [true, false]);
+        let batch = RecordBatch::parse(builder.build().unwrap()).unwrap();
+        RecordBatch::parse(filter().retain(&batch, &[true], horizon.map(TimestampMs)).unwrap()).unwrap()
     }
 }

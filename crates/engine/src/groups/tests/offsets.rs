@@ -188,12 +188,15 @@ async fn a_group_without_members_expires_with_its_offsets() {
 }
 
 #[tokio::test]
-async fn a_clock_that_was_set_expires_no_offsets() {
+async fn offsets_expire_by_the_time_that_passes_after_the_clock_was_set() {
     let fixture = Fixture::new().await;
     fixture.groups.commit(GROUP, nobody(), vec![now(&fixture, 0)]).await.unwrap();
     fixture.clock.set_wall_by(100 * LONG.as_millis() as i64);
     crate::groups::expiry::sweep(&fixture.groups, LONG).await.unwrap();
     assert_eq!(fixture.committed(0).await, Some(1));
+    fixture.clock.advance(2 * LONG);
+    crate::groups::expiry::sweep(&fixture.groups, LONG).await.unwrap();
+    assert_eq!(fixture.committed(0).await, None);
 }
 
 #[tokio::test]

@@ -30,8 +30,10 @@ impl<'a> LogPlan<'a> {
         let last_stable = served.look(|content| content.bounds().last_stable)?;
         let settings = served.log.opened.settings.lock().clone();
         let cleanable_end = settings.cleanable_end(last_stable);
-        let (compaction, now) =
-            (settings.compaction.ok_or(Stop::Interrupted)?, served.log.shared.environment.clock.wall());
+        let (compaction, now) = (
+            settings.compaction.ok_or(Stop::Interrupted)?,
+            served.log.shared.wall_clock.lock().now().earliest,
+        );
         let summaries = segments.iter().map(|row| SegmentSummary {
             offsets: row.base..row.end,
             bytes: row.size.into(),
@@ -41,7 +43,7 @@ impl<'a> LogPlan<'a> {
         // The maximum lag goes by the time of writing. Records with old timestamps would otherwise cause a cut in each pass.
         let (newest, oldest) = (|at| Ok(time_of(&segments[at])), |at: usize| Ok(segments[at].oldest_at));
         let Ok(cleanable) =
-            Cleanable::new::<Infallible>(&compaction, Some(now), cleanable_end, summaries, newest, oldest);
+            Cleanable::new::<Infallible>(&compaction, now, cleanable_end, summaries, newest, oldest);
         Ok(Self { settings, compaction, now, cleanable_end, segments, cleanable })
     }
 
@@ -52,7 +54,7 @@ impl<'a> LogPlan<'a> {
         let written_at =
             |placed: &Placed| state.objects.get(&placed.object).map_or(self.now, |it| it.written_at);
         let oldest_at = written_at(content.runs.front()?);
-        if self.compaction.is_overdue(oldest_at, Some(self.now)) {
+        if self.compaction.is_overdue(oldest_at, self.now) {
             return Some(content.end);
         }
         if self.cleanable.segment_count() < self.segments.len() {
@@ -60,7 +62,7 @@ impl<'a> LogPlan<'a> {
         }
         let may_be_cleaned = |placed: &&Placed| {
             let time = if placed.run.max_time.0 < 0 { written_at(placed) } else { placed.run.max_time };
-            placed.run.next <= self.cleanable_end && self.compaction.is_old_enough(time, Some(self.now))
+            placed.run.next <= self.cleanable_end && self.compaction.is_old_enough(time, self.now)
         };
         let runs = content.runs.iter().take_while(may_be_cleaned);
         let (bytes, end) =

@@ -103,7 +103,7 @@ pub(super) async fn clean(
 
     let (mapped_end, last) = (keys.end(), served.look(|content| content.end.plus(-1))?);
     let old = &plan.segments[..plan.segments.partition_point(|row| row.base < mapped_end)];
-    let now = Some(shared.environment.clock.wall());
+    let now = shared.wall_clock.lock().now();
     let mut rules = CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last);
     let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new() };
     let (bytes_before, mut bytes_after) = (bytes_of(old), 0);
