@@ -1,7 +1,7 @@
 //! The public keys of an identity provider: a JWKS document (RFC 7517).
 
 use jsonwebtoken::{
-    Algorithm, AlgorithmFamily, DecodingKey,
+    Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind,
     jwk::{Jwk, KeyOperations, PublicKeyUse},
 };
 use serde::Deserialize;
@@ -67,7 +67,13 @@ impl Keys {
 }
 
 impl Key {
-    fn read(key: Value) -> Option<Self> {
+    /// Like Kafka, this accepts numbers in any form of Base64 and with leading zeros, although RFC 7518 allows neither.
+    fn read(mut key: Value) -> Option<Self> {
+        for name in ["n", "e", "x", "y"] {
+            if let Some(Value::String(number)) = key.get_mut(name) {
+                *number = number.trim_end_matches('=').replace('+', "-").replace('/', "_");
+            }
+        }
         let key: Jwk = serde_json::from_value(key).ok()?;
         let common = &key.common;
         let verifies = common.public_key_use.as_ref().is_none_or(|it| *it == PublicKeyUse::Signature)
@@ -76,7 +82,11 @@ impl Key {
             Some(algorithm) => Some(algorithm.to_string().parse().ok()?),
             None => None,
         };
-        let decoding = DecodingKey::from_jwk(&key).ok()?;
+        let mut decoding = DecodingKey::from_jwk(&key).ok()?;
+        if let DecodingKeyKind::RsaModulusExponent { n, e } = decoding.kind() {
+            let [n, e] = [n, e].map(|it| Vec::from_iter(it.iter().copied().skip_while(|byte| *byte == 0)));
+            decoding = DecodingKey::from_rsa_raw_components(&n, &e);
+        }
         let is_usable = verifies && decoding.family() != AlgorithmFamily::Hmac;
         is_usable.then(|| Self { id: key.common.key_id.clone(), algorithm, key: decoding, source: key })
     }

@@ -266,6 +266,29 @@ mod tests {
         }
     }
 
+    /// Java's `BigInteger` adds the zero, and so do the providers that encode its bytes.
+    #[test]
+    fn the_numbers_of_a_key_may_have_padding_and_leading_zeros() {
+        use base64::{
+            Engine,
+            engine::general_purpose::{STANDARD, URL_SAFE, URL_SAFE_NO_PAD},
+        };
+        for (algorithm, names, zeros) in [("RS256", ["n", "e"], 1), ("ES256", ["x", "y"], 0)] {
+            let issuer = Issuer::with("k1", algorithm.parse().unwrap());
+            for encoding in [STANDARD, URL_SAFE, URL_SAFE_NO_PAD] {
+                let mut document: Value = serde_json::from_str(&issuer.document()).unwrap();
+                for name in names {
+                    let number = &mut document["keys"][0][name];
+                    let bytes = URL_SAFE_NO_PAD.decode(number.as_str().unwrap()).unwrap();
+                    *number = encoding.encode([vec![0; zeros], bytes].concat()).into();
+                }
+                let keys = Keys::parse(document.to_string().as_bytes()).unwrap();
+                let user = check(&issuer.token(&claims()), &keys, &rules(), NOW * 1000);
+                assert_eq!(user.map(|user| user.name), Ok("alice".into()), "{document}");
+            }
+        }
+    }
+
     /// A token cannot choose an algorithm for which anybody could sign.
     #[test]
     fn weak_algorithms_are_refused() {
