@@ -45,7 +45,7 @@ pub struct GroupRow {
     pub(super) tasks: Option<Vec<u32>>,
     /// The number of standbys in the group's epoch.
     pub(super) standbys: usize,
-    /// The member that has asked all others to stop. The request lasts until the group is empty.
+    /// The member that has asked all others to stop. The request lasts until all members have left, even if only for now.
     pub(super) shutdown_by: Option<Arc<str>>,
 }
 

@@ -7,7 +7,7 @@ use super::{
     topology::entry_bytes,
 };
 use crate::{
-    MemberEpoch,
+    MemberEpoch, MemberId,
     consumer::{self, Invalid, Topics},
 };
 
@@ -83,8 +83,8 @@ impl StreamsGroup {
     /// Adds the state of the whole group to an answer.
     fn complete(&self, mut answer: Accepted, heartbeat: &Heartbeat) -> Accepted {
         let obstacle = self.plan.as_ref().and_then(|it| it.obstacle.clone());
-        let obstacle = obstacle.or(self.lacks_memory.then_some(Status::NoMemory));
-        let is_waiting = matches!(obstacle, None | Some(Status::MissingInternal(_)))
+        let obstacle = obstacle.or_else(|| self.delay(&heartbeat.member_id));
+        let is_waiting = matches!(obstacle, None | Some(Status::MissingInternal(_) | Status::Delayed))
             && (heartbeat.joins()
                 || self.assignment_due().is_some()
                 || self.unsettled.contains(&heartbeat.member_id));
@@ -96,6 +96,15 @@ impl StreamsGroup {
         answer.endpoints =
             (answer.endpoints_version != heartbeat.endpoints_version).then(|| self.endpoints());
         answer
+    }
+
+    /// Why a member has no tasks, although the topics are ready. A member with tasks gets no reason, because it would pause them.
+    fn delay(&self, id: &MemberId) -> Option<Status> {
+        if self.lacks_memory && self.row.tasks.is_none() {
+            return Some(Status::NoMemory);
+        }
+        self.assignment_due()?;
+        self.members.get(id)?.row.held.is_empty().then_some(Status::Delayed)
     }
 
     /// The reported tasks. Tasks that the topology lacks are left out, and one stands for all that the member was never given.
@@ -176,6 +185,9 @@ impl StreamsGroup {
             (self.plan, self.assign_from) = (None, now + self.settings.initial_delay);
         } else if *topology != self.row.topology {
             return Err(Refusal::OtherTopology);
+        } else if self.row.shutdown_by.is_some() && self.members.values().all(|it| it.row.is_away()) {
+            // Static members that restart within their sessions would otherwise stop again and again.
+            (self.row.shutdown_by, self.changed.group) = (None, true);
         }
         let of_instance =
             heartbeat.client.instance_id.as_ref().and_then(|it| self.instances.get(it)).cloned();

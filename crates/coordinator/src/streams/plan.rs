@@ -35,6 +35,13 @@ impl Plan {
             return Err(Status::MissingSources(missing));
         }
         let mut partitions = inherit_counts(topology, |name| existing(name).unwrap_or_default());
+        // Any count serves a repartition topic that is not joined, and Kafka's two protocols choose different ones. Other topics do
+        // not inherit an existing count, so the plan stays the same while the broker creates its topics one by one.
+        for (name, topic) in topology.subtopologies.iter().flat_map(|it| &it.repartition_sources) {
+            if let (None, Some(found)) = (topic.partitions, existing(name)) {
+                partitions.insert(name.clone(), found);
+            }
+        }
         let (mut tasks, mut missing) = (Vec::new(), InternalTopics::new());
         for subtopology in &topology.subtopologies {
             copartition(subtopology, &mut partitions)?;

@@ -47,15 +47,17 @@ pub struct Accepted {
     pub endpoints: Option<BTreeMap<Endpoint, EndpointPartitions>>,
 }
 
-/// A condition of the group that members learn from accepted heartbeats.
+/// A condition of the group that members learn from accepted heartbeats. Kafka Streams processes no record while it has one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Status {
     MissingSources(Vec<Arc<str>>),
     WronglyPartitioned(String),
     /// The caller creates these topics, with the permissions of the member.
     MissingInternal(InternalTopics),
-    /// The group cannot get the tasks of new topics or partitions yet.
+    /// The group cannot get its first tasks yet.
     NoMemory,
+    /// The member has no tasks, and an assignment is due. Without this status, an application would report that it is running.
+    Delayed,
     /// This member has asked all others to stop.
     Shutdown(Arc<str>),
 }

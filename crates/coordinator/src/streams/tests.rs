@@ -70,6 +70,24 @@ fn partition_counts_follow_writers_and_joins_even_in_a_cycle() {
 }
 
 #[test]
+fn an_existing_repartition_topic_keeps_its_count_unless_it_is_joined() {
+    let join_and_count = topology(&[
+        ["table", "keyed", "grouped", "", "table keyed"],
+        ["stream", "", "keyed", "", ""],
+        ["", "grouped", "", "log", ""],
+    ]);
+    let plan = |internal: &[(&'static str, u32)]| {
+        Plan::of(&join_and_count, &Existing([&[("table", 2), ("stream", 8)][..], internal].concat()))
+    };
+    let moved_from_kafka = plan(&[("keyed", 2), ("grouped", 2), ("log", 2)]);
+    assert_eq!((moved_from_kafka.obstacle, moved_from_kafka.tasks), (None, vec![2, 8, 2]));
+    for created_so_far in [&[][..], &[("keyed", 2)], &[("keyed", 2), ("log", 8)], &[("grouped", 8)]] {
+        assert_eq!(plan(created_so_far).tasks, [2, 8, 8]);
+    }
+    assert!(matches!(plan(&[("keyed", 8)]).obstacle, Some(Status::WronglyPartitioned(_))));
+}
+
+#[test]
 fn unusable_topics_and_topologies_are_named() {
     let obstacle = |topics| Plan::of(&topology(&[["a b", "", "", "log", "a b"]]), &Existing(topics)).obstacle;
     let wrong = |text: &str| Some(Status::WronglyPartitioned(text.into()));
@@ -316,6 +334,19 @@ fn a_static_member_returns_to_its_tasks_and_fences_its_predecessor() {
 }
 
 #[test]
+fn a_shutdown_ends_when_all_static_members_have_left() {
+    let (mut app, none) = (Application::stable(2), Tasks::new());
+    app.send(&Heartbeat { shuts_down: true, ..heartbeat(0, -2, &none) }).unwrap();
+    assert_eq!(app.send(&heartbeat(0, 0, &none)).unwrap().statuses, [Status::Shutdown("0".into())]);
+    for number in 0..2 {
+        app.send(&heartbeat(number, -2, &none)).unwrap();
+    }
+    app.check();
+    assert_eq!(app.send(&heartbeat(0, 0, &none)).unwrap().statuses, []);
+    app.check();
+}
+
+#[test]
 fn members_that_do_not_revoke_or_fall_silent_are_removed() {
     let mut app = Application::stable(1);
     app.beat(1, false, false);
@@ -349,10 +380,33 @@ fn the_old_tasks_run_while_those_of_new_partitions_wait_for_memory() {
     app.settle();
     assert_eq!(app.tasks(Role::Active).len(), 12);
     let unchanged = heartbeat(0, app.threads[&0].epoch, &app.threads[&0].running);
-    assert_eq!(app.send(&unchanged).unwrap().statuses, [Status::NoMemory]);
+    assert_eq!(app.send(&unchanged).unwrap().statuses, [], "a status would pause the old tasks");
     app.group.reserve_tasks(&app.topics, |bytes| bytes == StreamsGroup::assigned_bytes(&[4]));
     app.settle();
     assert_eq!(app.tasks(Role::Active).len(), 16);
+}
+
+#[test]
+fn only_members_without_tasks_hear_that_an_assignment_is_delayed() {
+    let mut app = Application::stable(1);
+    app.group = StreamsGroup::new(StreamsSettings {
+        initial_delay: Duration::from_secs(3),
+        assignment_interval: Duration::from_secs(1),
+        ..SETTINGS
+    });
+    let beat = |app: &mut Application, number, epoch| {
+        let answer = app.send(&heartbeat(number, epoch, &Tasks::new())).unwrap();
+        (answer.member_epoch.0, answer.statuses)
+    };
+    let (first, statuses) = beat(&mut app, 0, 0);
+    assert_eq!(statuses, [Status::Delayed]);
+    app.pass(3);
+    let (first, statuses) = beat(&mut app, 0, first);
+    assert_eq!(statuses, []);
+    let (second, statuses) = beat(&mut app, 1, 0);
+    assert_eq!((statuses, beat(&mut app, 0, first).1), (vec![Status::Delayed], vec![]));
+    app.pass(1);
+    assert_eq!(beat(&mut app, 1, second).1, []);
 }
 
 #[test]

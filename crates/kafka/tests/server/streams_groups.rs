@@ -283,16 +283,18 @@ fn the_tasks_of_a_late_source_topic_wait_for_memory() {
         Request { group_id: join.group_id, ..beating("a", epoch) }
     }));
     create(client, "orders", 300);
+    let lacks_memory = |answer: &Response| match answer.status.as_deref() {
+        Some([it]) if it.status_code == 5 => Some(it.status_detail.contains("memory.budget")),
+        _ => None,
+    };
     let mut waiting = Vec::new();
     assert!(eventually(|| {
-        waiting = heartbeats.iter().filter(|it| statuses(&client.call(1, *it)) == [5]).collect();
+        waiting = heartbeats.iter().filter(|it| lacks_memory(&client.call(1, *it)) == Some(true)).collect();
         (15..30).contains(&waiting.len())
     }));
     for other in heartbeats.iter().filter(|it| *it != waiting[0]) {
         client.call(1, &Request { member_epoch: -1, ..other.clone() });
     }
-    assert!(eventually(|| {
-        let answer = client.call(1, waiting[0]);
-        answer.error_code.is_none() && statuses(&answer).is_empty()
-    }));
+    // Only the initial delay remains.
+    assert!(eventually(|| lacks_memory(&client.call(1, waiting[0])) == Some(false)));
 }
