@@ -173,10 +173,10 @@ fn a_schedule_on_both_sides_is_a_conflict_and_a_topic_for_dead_letters_stays_one
     let (_brokers, pair) = two_brokers(&[]);
     pair.check(
         "{ from topic create later --set schedule.target=t; to topic create later new --set schedule.target=t
-        from topic create new --set errors.deadletterqueue.group.enable=true; } >out
+        from topic create new; from topic create dlq.t --set errors.deadletterqueue.group.enable=true; } >out
         echo a | from produce later -q; eventually 'records from t | grep a'
         mirror run --until-equal >log 2>&1; echo $?; grep ^problem log | sort -u; records to later; same t
-        to config get --topic new errors.deadletterqueue.group.enable -o plain",
+        to config get --topic dlq.t errors.deadletterqueue.group.enable -o plain",
         "6\nproblem: [..] of topic later is not copied, [..] schedule.target too[..]\n1\n[..]enable\ttrue\ttopic",
     );
 }
