@@ -3,6 +3,7 @@
 use std::{error::Error, ops::Range, str::FromStr};
 
 use memchr::memmem::Finder;
+use ottla_text::regex::{LARGE_CLASSES_MAX, large_classes};
 use regex_automata::{
     Input,
     meta::{self, Cache, Regex},
@@ -20,8 +21,6 @@ use crate::{Host, choose, folded::FoldedPart, looks_like_json, required, unescap
 const LETTERS_MAX: usize = 2000;
 /// The longest pattern, and the most memory for its automaton and for each of the two caches of that, in bytes.
 const SOURCE_BYTES_MAX: usize = 8 << 10;
-/// Parsing a large Unicode class takes up to 40 KiB and 10 ms, before the other limits apply.
-const LARGE_CLASSES_MAX: usize = 256;
 const AUTOMATON_BYTES_MAX: usize = 4 << 20;
 const CACHE_BYTES: usize = 512 << 10;
 /// The most matches that are reported in one key or value.
@@ -236,19 +235,6 @@ impl Matcher {
         found.retain(|it| !it.is_empty());
         found
     }
-}
-
-/// A range beyond ASCII counts, because ignoring case adds its letters one by one.
-fn large_classes(source: &str) -> usize {
-    let (mut rest, mut count) = (source.as_bytes(), 0);
-    while let Some(first) = rest.split_off_first() {
-        count += usize::from(match (first, rest) {
-            (b'\\', _) => rest.split_off_first().is_some_and(|letter| b"pPwWDS".contains(letter)),
-            (b'-', [b'\\' | b'#' | ..=b' ' | 0x80.., ..]) | (b'[' | b':', [b'^', ..]) => true,
-            _ => false,
-        });
-    }
-    count
 }
 
 fn parse(source: &str, ignores_case: bool) -> Result<Hir, String> {

@@ -2,6 +2,7 @@
 
 pub mod home;
 pub mod properties;
+pub mod regex;
 pub mod units;
 
 use std::fmt;

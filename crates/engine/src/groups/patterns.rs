@@ -10,6 +10,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use ottla_coordinator::consumer::Pattern;
 use ottla_security::{Client, Operation, ResourceKind};
+use ottla_text::regex::{LARGE_CLASSES_MAX, large_classes, may_set_flag};
 use regex_automata::{Anchored, Input, meta};
 use regex_syntax::{
     ParserBuilder,
@@ -26,8 +27,6 @@ const COMPILED_BYTES_MAX: usize = 1 << 20;
 const TEXT_BYTES_MAX: usize = 64 << 10;
 /// The maximum nesting depth of groups and repetitions.
 const NESTING_MAX: u32 = 100;
-/// The maximum number of large Unicode classes. Each takes kilobytes before the compiled size is known.
-const LARGE_CLASSES_MAX: usize = 256;
 
 /// The client whose permissions count for a regular expression.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -153,23 +152,11 @@ pub(crate) fn compile_for(text: &str, unicode: bool) -> Result<meta::Regex, Arc<
 }
 
 fn parse(text: &str, unicode: bool) -> Result<Hir, Arc<str>> {
-    if large_classes(text, unicode) > LARGE_CLASSES_MAX {
+    if (unicode || may_set_flag(text, 'u')) && large_classes(text) > LARGE_CLASSES_MAX {
         return Err("it has too many Unicode classes".into());
     }
     let mut parser = ParserBuilder::new().unicode(unicode).utf8(false).nest_limit(NESTING_MAX).build();
     parser.parse(text).map_err(|error| one_line(&error))
-}
-
-/// An upper bound for a translated expression. A range beyond ASCII counts, because ignoring case adds its letters one by one.
-fn large_classes(text: &str, unicode: bool) -> usize {
-    let has_flag = |flags: &str| flags.bytes().take_while(u8::is_ascii_alphabetic).any(|it| it == b'u');
-    let is_large = |pair: &&[u8]| match pair {
-        [b'\\', letter] => b"pPwWDS".contains(letter),
-        [b'-', last] => !last.is_ascii_graphic(),
-        _ => false,
-    };
-    let has_unicode = unicode || text.split('?').skip(1).any(has_flag);
-    if has_unicode { text.as_bytes().windows(2).filter(is_large).count() } else { 0 }
 }
 
 /// The parser's messages show the position below the expression. Clients only get the last line, which names

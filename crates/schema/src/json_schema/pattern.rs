@@ -3,6 +3,7 @@
 //! That engine has no look-around and no back-references. A pattern that needs them, or is too large to compile,
 //! is accepted but not checked, and never causes the refusal of a record.
 
+use ottla_text::regex::{LARGE_CLASSES_MAX, large_classes, may_set_flag};
 use regex_automata::{meta::Regex, nfa::thompson::WhichCaptures};
 use regex_syntax::{
     Error,
@@ -16,9 +17,8 @@ const SOURCE_BYTES_MAX: usize = 4096;
 const PROGRAM_BYTES_MAX: usize = 2 << 20;
 /// About the size of a Unicode class after parsing.
 const CLASS_BYTES: usize = 4096;
-/// About the size of a class beyond ASCII that ignores case. Parsing one also takes up to 10 ms.
+/// About the size of a class beyond ASCII that ignores case.
 const FOLDED_CLASS_BYTES: usize = 32 << 10;
-const FOLDED_CLASSES_MAX: usize = 256;
 const CACHE_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Pattern {
@@ -36,11 +36,15 @@ impl Pattern {
     pub fn new(source: &str, has_room: bool) -> Result<Self, String> {
         let unchecked =
             Self { source: source.into(), effort: 0, regex: None, alphabet: Alphabet::default(), width: 0 };
-        let folded = folded_classes(source);
-        if !has_room || source.len() > SOURCE_BYTES_MAX || folded > FOLDED_CLASSES_MAX {
+        if !has_room || source.len() > SOURCE_BYTES_MAX {
             return Ok(unchecked);
         }
-        let hir = match regex_syntax::ParserBuilder::new().nest_limit(50).build().parse(&translate(source)) {
+        let translated = translate(source);
+        let folded = if may_set_flag(&translated, 'i') { large_classes(&translated) } else { 0 };
+        if folded > LARGE_CLASSES_MAX {
+            return Ok(unchecked);
+        }
+        let hir = match regex_syntax::ParserBuilder::new().nest_limit(50).build().parse(&translated) {
             Ok(hir) => hir,
             Err(Error::Parse(error))
                 if matches!(
@@ -141,19 +145,6 @@ fn width(hir: &Hir) -> u64 {
         HirKind::Literal(it) => it.0.len() as u64,
         HirKind::Repetition(it) => width(&it.sub).saturating_mul(it.max.unwrap_or(it.min).max(1).into()),
         other => other.subs().iter().map(width).fold(0, u64::saturating_add).max(1),
-    }
-}
-
-/// About how many classes beyond ASCII may ignore case.
-fn folded_classes(source: &str) -> usize {
-    let has_flag = |flags: &str| flags.bytes().take_while(u8::is_ascii_alphabetic).any(|it| it == b'i');
-    let is_large = |pair: &&[u8]| {
-        matches!(pair, [b'\\', b'p' | b'P' | b'D' | b'S' | b'W'] | [b'-', b'\\' | b'#' | ..=b' ' | 0x80..])
-    };
-    if source.split('?').skip(1).any(has_flag) {
-        source.as_bytes().windows(2).filter(is_large).count()
-    } else {
-        0
     }
 }
 
