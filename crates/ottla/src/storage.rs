@@ -99,7 +99,7 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
             println!(
                 "note: restart the producers that use transactions or schemas. Open transactions are aborted,"
             );
-            println!("      and the id of a schema that is newer than the backup can get another schema");
+            println!("      and schemas that are newer than the backup must be registered again");
             println!(
                 "note: groups, schedules and MQTT's sessions deliver again what they have delivered since the backup"
             );

@@ -17,8 +17,8 @@ use ottla_records::{
     ProducerInstance, TimestampMs, TopicId,
 };
 use ottla_storage::{
-    Log, LogSettings, OffsetKey, OffsetRow, SCHEMA_IDS_SKIPPED, SchemaKey, Storage, SystemClock,
-    SystemRandom, TopicRow,
+    Clock, Log, LogSettings, OffsetKey, OffsetRow, SCHEMA_IDS_SKIPPED, SchemaKey, Storage, SystemClock,
+    SystemRandom, TopicRow, clock_numbers::lowest_epoch,
 };
 use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RealDisk};
 use ottla_storage_memory::conformance;
@@ -207,17 +207,21 @@ fn a_copy_has_the_schemas_of_its_records_and_skips_ids() {
         backup(data.path(), &copy).unwrap();
     });
     run(store.close()).unwrap();
+    let clock = || lowest_epoch(SystemClock::new().wall());
+    let before = clock();
     restore(&copy, &restored).unwrap();
     // A repair keeps the registry.
     fs::remove_dir_all(restored.join("checkpoint")).unwrap();
     assert!(Repair::plan(&restored).unwrap().apply().unwrap().is_some());
-    for (dir, skips) in [(&copy, 1), (&restored, 2)] {
+    for dir in [&copy, &restored] {
         let store = try_open(dir).unwrap();
         let named = store.open_log(id, settings(0)).bounds().high_watermark.0 as i32;
         assert_eq!(run(store.schemas().schema_body(named)).unwrap(), conformance::schema(named).body);
         let mut rows = run(store.schemas().schema_rows(0, usize::MAX)).unwrap();
-        let highest = rows.len() as i32 - skips + skips * SCHEMA_IDS_SKIPPED;
-        assert_eq!(rows.pop().map(|row| (row.key, row.head)), Some((SchemaKey::Schema(highest), None)));
+        let skip = rows.pop().unwrap();
+        let highest = rows.len() as i32 + SCHEMA_IDS_SKIPPED;
+        let mut expected = if *dir == copy { highest..=highest } else { before..=clock() };
+        assert!(skip.head.is_none() && expected.any(|id| skip.key == SchemaKey::Schema(id)), "{skip:?}");
         run(store.close()).unwrap();
     }
     fs::remove_file(restored.join("state.db")).unwrap();

@@ -15,6 +15,8 @@ const FROM_CLOCK_MIN: i32 = 1 << 24;
 /// With this rate, ids fit into the numbers of JSON for two centuries.
 const PRODUCER_IDS_PER_MS: i64 = 1024;
 const PRODUCER_ID_MAX: i64 = 1 << 62;
+/// Schema ids that are ahead of the clock still follow it, in a cycle of this many seconds.
+const SCHEMA_ID_CYCLE: i32 = 100_000;
 
 /// The lowest epoch that a leader or a group may begin at this time.
 pub fn lowest_epoch(now: TimestampMs) -> i32 {
@@ -31,9 +33,24 @@ pub fn lowest_producer_id(now: TimestampMs) -> ProducerId {
     ProducerId(now.0.saturating_mul(PRODUCER_IDS_PER_MS).clamp(0, PRODUCER_ID_MAX))
 }
 
+/// The highest schema id that a restore at this time counts as taken. The original may have given out the ids up to `used`, and an
+/// earlier restore of the same backup those after its own result.
+pub fn taken_schema_id(used: i32, now: TimestampMs) -> i32 {
+    let seconds = lowest_epoch(now);
+    used.saturating_add(seconds % SCHEMA_ID_CYCLE).max(seconds)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_later_restore_leaves_an_id_for_each_second_to_an_earlier_one() {
+        let at = |used, seconds: i64| taken_schema_id(used, TimestampMs(EPOCH_ZERO_MS + seconds * 1000));
+        assert_eq!([at(10_000, 30_000_000), at(10_000, 30_000_060)], [30_000_000, 30_000_060]);
+        assert_eq!([at(50_000_000, 30_000_000), at(50_000_000, 30_000_060)], [50_000_000, 50_000_060]);
+        assert_eq!([at(10_000, -5), at(i32::MAX, 7)], [10_000, i32::MAX]);
+    }
 
     #[test]
     fn a_wrong_clock_leaves_numbers_for_later() {

@@ -1,10 +1,11 @@
 //! The store of the schema registry. It keeps rows in the order of their last change, and does not know what they mean.
 
 use async_trait::async_trait;
+use ottla_records::TimestampMs;
 
-use crate::StateStoreError;
+use crate::{StateStoreError, clock_numbers::taken_schema_id};
 
-/// A restored copy skips this many schema ids. Its original may have given them out, and clients remember them.
+/// A copy skips at least this many schema ids. Its original may have given them out, and clients remember them.
 pub const SCHEMA_IDS_SKIPPED: i32 = 10_000;
 
 /// The key of a row.
@@ -59,9 +60,11 @@ pub struct SchemaChange {
 }
 
 impl SchemaChange {
-    /// The removed row that skips [`SCHEMA_IDS_SKIPPED`] ids after the highest one. `None` if no id is left.
-    pub fn skipping_ids(highest: i32) -> Option<Self> {
-        let id = highest.saturating_add(SCHEMA_IDS_SKIPPED);
+    /// The removed row that skips [`SCHEMA_IDS_SKIPPED`] ids after the highest one, which is 0 in an empty registry. A restore also
+    /// skips the ids of earlier restores. `None` if no id is left.
+    pub fn skipping_ids(highest: i32, restored_at: Option<TimestampMs>) -> Option<Self> {
+        let used = highest.saturating_add(SCHEMA_IDS_SKIPPED);
+        let id = restored_at.map_or(used, |now| taken_schema_id(used, now));
         (id > highest).then_some(Self { key: SchemaKey::Schema(id), head: None, body: None })
     }
 }

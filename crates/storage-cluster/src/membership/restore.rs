@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ottla_records::{LeaderEpoch, Outcome, ProducerInstance};
+use ottla_records::{LeaderEpoch, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
     SHARDS, SchemaChange, SchemaKey, SchemaStore, StateStoreError, TransactionChange, TransactionRow,
     clock_numbers::lowest_producer_id,
@@ -109,8 +109,8 @@ async fn take_over_without_mark(
 }
 
 async fn fence_clients(shared: &Shared, meta: &dyn Meta) -> Result<(), StateStoreError> {
-    skip_schema_ids(&*shared.stores).await?;
     let (stores, now) = (&shared.stores, shared.environment.clock.wall());
+    skip_schema_ids(&**stores, now).await?;
     let mut first = String::new();
     while let rows @ [.., last] = &stores.load_transactions(&first, PAGE).await?[..] {
         meta.keep_alive().await?;
@@ -133,18 +133,18 @@ async fn fence_clients(shared: &Shared, meta: &dyn Meta) -> Result<(), StateStor
 }
 
 /// Skips the schema ids that the lost changes may have given out.
-async fn skip_schema_ids(store: &dyn SchemaStore) -> Result<(), StateStoreError> {
-    let (mut seen, mut highest) = (0, None);
+async fn skip_schema_ids(store: &dyn SchemaStore, now: TimestampMs) -> Result<(), StateStoreError> {
+    let (mut seen, mut highest) = (0, 0);
     loop {
         let rows = store.schema_rows(seen, PAGE).await?;
         for row in &rows {
             seen = row.revision;
             if let SchemaKey::Schema(id) = row.key {
-                highest = highest.max(Some(id));
+                highest = highest.max(id);
             }
         }
         if rows.len() < PAGE {
-            let Some(skip) = highest.and_then(SchemaChange::skipping_ids) else { return Ok(()) };
+            let Some(skip) = SchemaChange::skipping_ids(highest, Some(now)) else { return Ok(()) };
             if store.change_schemas(seen, vec![skip]).await? {
                 return Ok(());
             }

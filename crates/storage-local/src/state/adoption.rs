@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use ottla_records::{LogId, ProducerInstance, TopicId};
+use ottla_records::{LogId, ProducerInstance, TimestampMs, TopicId};
 use ottla_storage::{
     NewTopic, OffsetRow, QueueChange, SecurityChange, TopicRow, TopicState, TransactionChange, TransactionRow,
 };
@@ -61,8 +61,12 @@ impl AdoptingDb {
     }
 
     /// Brings the schema registry of a backup up to a later snapshot of its original, and skips schema ids.
-    pub fn complete_registry(&self, original: ReadOnlyStateDb) -> Result<(), StateError> {
-        self.transact(&|db| registry::complete_copy(db, &original.db))
+    pub fn complete_registry(
+        &self,
+        original: ReadOnlyStateDb,
+        restored_at: Option<TimestampMs>,
+    ) -> Result<(), StateError> {
+        self.transact(&|db| registry::complete_copy(db, &original.db, restored_at))
     }
 
     /// All topics, and the id of the next new log.

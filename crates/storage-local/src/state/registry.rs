@@ -1,5 +1,6 @@
 //! The requests of the schema registry's store in SQL. Each function works in the caller's transaction.
 
+use ottla_records::TimestampMs;
 use ottla_storage::{SchemaChange, SchemaKey, SchemaRow};
 use rusqlite::{Connection, OptionalExtension, Row};
 
@@ -27,19 +28,24 @@ pub(super) fn change(db: &Connection, seen: u64, changes: &[SchemaChange]) -> Re
 }
 
 /// Gives a backup the rows that its original has got since, and skips the ids that the original will give out next.
-pub(super) fn complete_copy(copy: &Connection, original: &Connection) -> Result<(), RequestError> {
-    if !schema::has_registry(copy)? {
-        return Ok(());
+pub(super) fn complete_copy(
+    copy: &Connection,
+    original: &Connection,
+    restored_at: Option<TimestampMs>,
+) -> Result<(), RequestError> {
+    schema::add_registry(copy)?;
+    if schema::has_registry(original)? {
+        let mut after = revision(copy)?;
+        while let Some(SchemaRow { key, revision, head }) = rows(original, after, 1)?.pop() {
+            let body = if let SchemaKey::Schema(id) = key { body(original, id)? } else { None };
+            append(copy, &[SchemaChange { key, head, body }])?;
+            after = revision;
+        }
     }
-    let mut after = revision(copy)?;
-    while let Some(SchemaRow { key, revision, head }) = rows(original, after, 1)?.pop() {
-        let body = if let SchemaKey::Schema(id) = key { body(original, id)? } else { None };
-        append(copy, &[SchemaChange { key, head, body }])?;
-        after = revision;
-    }
-    let highest = "SELECT max(number) FROM registry WHERE kind = 'schema' AND subject = ''";
-    let highest: Option<i32> = copy.query_row(highest, [], |row| row.get(0))?;
-    highest.and_then(SchemaChange::skipping_ids).map_or(Ok(()), |skip| append(copy, &[skip]))
+    let highest = "SELECT coalesce(max(number), 0) FROM registry WHERE kind = 'schema' AND subject = ''";
+    let skip = SchemaChange::skipping_ids(copy.query_row(highest, [], |row| row.get(0))?, restored_at);
+    // The copy keeps its version, because a broker without a registry may ignore this row.
+    insert(copy, skip.as_slice())
 }
 
 fn revision(db: &Connection) -> Result<u64, RequestError> {
@@ -49,6 +55,10 @@ fn revision(db: &Connection) -> Result<u64, RequestError> {
 
 fn append(db: &Connection, changes: &[SchemaChange]) -> Result<(), RequestError> {
     schema::raise_to_newest(db)?;
+    insert(db, changes)
+}
+
+fn insert(db: &Connection, changes: &[SchemaChange]) -> Result<(), RequestError> {
     let mut insert = db.prepare_cached("INSERT OR REPLACE INTO registry VALUES (?1, ?2, ?3, ?4, ?5, ?6)")?;
     for (revision, SchemaChange { key, head, body }) in (revision(db)? + 1..).zip(changes) {
         let (kind, subject, number) = key.columns();

@@ -266,6 +266,11 @@ pub(super) fn has_registry(db: &Connection) -> rusqlite::Result<bool> {
     db.table_exists(None, "registry")
 }
 
+/// Adds the table of the registry if it is missing.
+pub(super) fn add_registry(db: &Connection) -> rusqlite::Result<()> {
+    if has_registry(db)? { Ok(()) } else { db.execute_batch(REGISTRY) }
+}
+
 /// Opens the database for writing. Creates it if it is missing, and migrates an older format. When this
 /// returns, the directory entry of a new file is durable.
 pub(super) fn open(path: &Path) -> Result<Connection, StateError> {

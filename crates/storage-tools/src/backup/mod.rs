@@ -34,7 +34,7 @@ use std::{
 };
 
 use ottla_records::{LogId, Offset};
-use ottla_storage::{Disk, TopicState};
+use ottla_storage::{Clock, Disk, SystemClock, TopicState};
 use ottla_storage_local::{
     KnownLogs, STATE_FILE, StateDb,
     formats::{
@@ -170,7 +170,8 @@ impl Backup<'_> {
         later.take_snapshot()?;
         remove_if_exists(&state)?;
         db.copy_to(&state)?;
-        AdoptingDb::of_copy(state.clone())?.complete_registry(later)?;
+        let restored_at = self.is_restore.then(|| SystemClock::new().wall());
+        AdoptingDb::of_copy(state.clone())?.complete_registry(later, restored_at)?;
         let known = known(&state)?;
         let is_whole = wal.logs.iter().all(|log| known.contains(*log))
             && !wal.checkpoint.logs.keys().any(|log| known.is_free(*log))
