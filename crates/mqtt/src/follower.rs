@@ -48,7 +48,7 @@ pub(crate) enum Purpose {
 impl Server {
     /// Follows the routed topics for ever.
     pub(crate) async fn follow(&self) {
-        let mut changes = self.broker().topic_changes();
+        let (mut changes, mut adoptions) = (self.broker().topic_changes(), self.term.adoptions());
         loop {
             self.find_logs(|_| true);
             let watch = self.network.handle.watch(self.logs.borrow().values());
@@ -74,6 +74,7 @@ impl Server {
                 tokio::select! {
                     biased;
                     _ = changes.changed() => break,
+                    _ = adoptions.changed() => break,
                     advanced = watch.advanced() => due.extend(advanced.into_iter().map(|log| self.ids.of(log))),
                     () = self.outbox.finished.notified() => {}
                     () = sleep_until(retry_at), if !failed.is_empty() => {
@@ -95,7 +96,7 @@ impl Server {
             (self.broker().topics(), self.logs.borrow_mut(), self.hub.borrow_mut());
         logs.clear();
         for topic in self.route_history.topics().into_iter().filter_map(|name| topics.named(name)) {
-            for log in &topic.partitions {
+            for log in self.term.partitions(topic) {
                 self.term.require(log.id());
                 let id = self.ids.of(log.id());
                 logs.insert(id, log.clone());

@@ -133,7 +133,7 @@ impl Outbox {
         if let Some(mut validator) = self.handle.broker().validator(topic) {
             validator.check_ids(record).map_err(Unfit::Schema)?;
         }
-        let partition = partition_for(record.key.unwrap_or_default(), topic.partitions.len());
+        let partition = partition_for(record.key.unwrap_or_default(), self.term.partitions(topic).len());
         let (log, mut open) = (self.ids.of(topic.partitions[partition].id()), self.open.borrow_mut());
         // Compression can make a batch a little larger.
         let bytes_max = BATCH_BYTES.min(topic.settings.max_message_bytes as usize / 2);

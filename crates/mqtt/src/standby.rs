@@ -4,7 +4,7 @@
 
 use std::{cell::RefCell, collections::BTreeSet, error::Error, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{Broker, MQTT_STATE_TOPIC};
+use ottla_engine::{Broker, MQTT_STATE_TOPIC, Topic};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, NetworkThread};
 use ottla_records::LogId;
@@ -63,7 +63,7 @@ impl Standby {
             let (term, mut appends) = tokio::select! {
                 biased;
                 () = self.leaves() => break,
-                begun = self.until(cluster, || Term::begin(cluster, &self.offer(cluster)?)) => begun,
+                begun = self.until(cluster, || Term::begin(cluster, &self.offer(cluster, BTreeSet::new())?)) => begun,
                 // The gate has closed behind this connection.
                 Some(_) = incoming.next() => continue,
             };
@@ -102,14 +102,18 @@ impl Standby {
         incoming: &mut Incoming<ListenerSecurity>,
     ) -> Result<End, Box<dyn Error>> {
         let broker = self.broker();
+        let adopt = || self.topics().iter().for_each(|topic| term.adopt(cluster, topic));
         let mut over = pin!(self.until(cluster, || {
-            self.logs().into_iter().for_each(|log| term.require(log));
+            // The shards of a deleted topic stay too, because their move would end the term.
+            self.offer(cluster, term.shards());
+            adopt();
             term.is_over().then_some(())
         }));
         let preparing = async {
             let stored = Stored::read(broker, &self.config).await?;
             self.saved_topics
                 .replace(stored.saved_routes.iter().flat_map(|it| it.topics()).cloned().collect());
+            adopt();
             self.logs().into_iter().for_each(|log| term.require(log));
             if term.is_over() {
                 return Err("the next offer must include more logs".into());
@@ -153,25 +157,24 @@ impl Standby {
         Ok(end)
     }
 
-    /// Offers to lead MQTT's logs. Returns their shards if the cluster has chosen this broker.
-    fn offer(&self, cluster: &dyn Cluster) -> Option<BTreeSet<Shard>> {
-        let mut shards = BTreeSet::from_iter(self.logs().into_iter().map(Shard::of_log));
-        if shards.is_empty() {
-            // Some broker must be chosen to create the topics again.
-            shards.insert(Shard::of_name(MQTT_STATE_TOPIC));
-        }
+    /// Offers to lead MQTT's logs, and these shards. Returns all shards of the offer if the cluster has chosen this broker.
+    fn offer(&self, cluster: &dyn Cluster, mut shards: BTreeSet<Shard>) -> Option<BTreeSet<Shard>> {
+        shards.extend(self.logs().into_iter().map(Shard::of_log).chain([Shard::ANCHOR]));
         cluster.offer_together(&Vec::from_iter(shards.iter().copied()));
         let is_chosen = cluster.owner_of_together() == Some(self.broker().settings().node_id);
         (is_chosen && self.broker().is_in_touch()).then_some(shards)
     }
 
-    /// The logs that the server reads or writes.
-    fn logs(&self) -> Vec<LogId> {
+    /// The topics that the server reads or writes.
+    fn topics(&self) -> Vec<Arc<Topic>> {
         let (topics, mut names) = (self.broker().topics(), self.config.topics(self.broker()));
         names.extend_from_slice(&self.saved_topics.borrow());
-        let found =
-            names.iter().map(|name| &**name).chain([MQTT_STATE_TOPIC]).filter_map(|name| topics.named(name));
-        found.flat_map(|topic| &topic.partitions).map(|log| log.id()).collect()
+        let names = names.iter().map(|name| &**name).chain([MQTT_STATE_TOPIC]);
+        names.filter_map(|name| topics.named(name).cloned()).collect()
+    }
+
+    fn logs(&self) -> Vec<LogId> {
+        self.topics().iter().flat_map(|topic| &topic.partitions).map(|log| log.id()).collect()
     }
 
     /// Calls `find` after each change of the cluster or the topics, until it has a result.

@@ -29,6 +29,9 @@ pub const SHARDS: usize = 1024;
 pub struct Shard(u16);
 
 impl Shard {
+    /// Among the brokers that [offer](Cluster::offer_together) to lead this shard, its owner is chosen.
+    pub const ANCHOR: Self = Self(SHARDS as u16 - 1);
+
     /// All shards, in order.
     pub fn all() -> impl Iterator<Item = Self> {
         (0..SHARDS as u16).map(Self)

@@ -161,6 +161,30 @@ fn routed_topics_may_exist_already_grow_and_be_created_again() {
 }
 
 #[test]
+fn new_partitions_end_no_connection() {
+    simulate(2, |seed| {
+        let mut site = Site::start(&[Kind::Mqtt; 3]);
+        let (active, others) = (site.remove_active(), &site.members);
+        let (mut lamp, mut sensor) =
+            (subscriber(&active.broker, "lamp", "n/#", 1), connect(&active.broker, "sensor"));
+        // The offers change at different times.
+        others[seed as usize % 2].host.set_answer_delay(Duration::from_millis(200));
+        for count in [3, 40] {
+            add_partitions(&others[0].broker, count);
+            for number in 0..200 {
+                sensor.publish(&Message::new(&format!("n/{number}"), number.to_string(), 1));
+                lamp.expect(&[&number.to_string()]);
+                pause(30);
+            }
+            let topic = active.broker.broker().topics().named("mqtt").cloned().unwrap();
+            assert!(
+                topic.partitions[count as usize / 2..].iter().any(|log| log.bounds().high_watermark.0 > 0)
+            );
+        }
+    });
+}
+
+#[test]
 fn any_broker_answers_operators_after_the_upgrade() {
     simulate(1, |_| {
         let mut site = Site::start(&[Kind::Old, Kind::Plain, Kind::Mqtt]);

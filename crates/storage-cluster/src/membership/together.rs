@@ -13,20 +13,24 @@ use crate::{
 };
 
 impl Roster {
-    /// The broker that should own the shards of its offer, whatever the balance says. It is the one that lacks the fewest. So the
-    /// choice holds while they move, and a broker that has them all keeps them.
+    /// The broker that should own the shards of its offer, whatever the balance says. It is the owner of
+    /// [`Shard::ANCHOR`], so the choice holds when the offers grow. Otherwise it is the one that lacks the fewest, so the choice
+    /// holds while they move.
     pub(crate) fn together(&self) -> Option<(i32, ShardSet)> {
         // Version 0.2.0 would not hand its shards over.
         if !self.brokers.iter().all(|row| row.answers_calls) {
             return None;
         }
         let owner = |shard: &Shard| self.shards.get(shard.index()).and_then(|it| it.0);
-        let lacking =
-            |row: &&BrokerRow| row.together.iter().filter(|it| owner(it) != Some(row.incarnation)).count();
+        let rank = |row: &&BrokerRow| {
+            let lacks = |shard: &Shard| owner(shard) != Some(row.incarnation);
+            let has_anchor = row.together.contains(Shard::ANCHOR) && !lacks(&Shard::ANCHOR);
+            (!has_anchor, row.together.iter().filter(lacks).count())
+        };
         let is_candidate = |row: &&BrokerRow| {
             !row.together.is_empty() && !matches!(row.condition, Condition::Withdrawn | Condition::Stopping)
         };
-        self.brokers.iter().filter(is_candidate).min_by_key(lacking).map(|row| (row.node.id, row.together))
+        self.brokers.iter().filter(is_candidate).min_by_key(rank).map(|row| (row.node.id, row.together))
     }
 }
 
