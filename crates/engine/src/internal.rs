@@ -22,6 +22,8 @@ use crate::{
 
 /// The topic with the sessions and retained messages of MQTT.
 pub const MQTT_STATE_TOPIC: &str = "__mqtt_state";
+/// The topic with the refused messages of MQTT 3. It is an ordinary topic, so that operators can configure and delete it.
+pub const MQTT_REFUSED_TOPIC: &str = "__mqtt_refused";
 
 pub(crate) const OFFSETS_TOPIC: TopicId = TopicId(*b"consumer_offsets");
 pub(crate) const OFFSETS_LOG: LogId = LogId(u64::MAX);

@@ -45,7 +45,7 @@ pub use broker_handle::{Advances, BrokerHandle, Watch};
 pub use ottla_coordinator as coordinator;
 
 pub use cluster::LogDir;
-pub use internal::{MQTT_STATE_TOPIC, OwnTopicError, is_internal};
+pub use internal::{MQTT_REFUSED_TOPIC, MQTT_STATE_TOPIC, OwnTopicError, is_internal};
 pub use log_levels::{AUDIT, LogLevel, LogLevels};
 pub use memory_waits::MemoryFor;
 /// The schema registry.

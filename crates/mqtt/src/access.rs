@@ -125,10 +125,13 @@ impl Server {
     }
 
     /// Whether a client may read or write any topic.
-    pub(crate) fn has_any_permission(&self, Identity { principal, host, .. }: &Identity) -> bool {
-        let allows =
-            |operation| self.broker().allows_any(Client { principal, host }, operation, ResourceKind::Topic);
-        allows(Operation::Read) || allows(Operation::Write)
+    pub(crate) fn has_any_permission(&self, client: &Identity) -> bool {
+        self.allows_any(client, Operation::Read) || self.may_write_any(client)
+    }
+
+    /// Whether a client may write any topic.
+    pub(crate) fn may_write_any(&self, client: &Identity) -> bool {
+        self.allows_any(client, Operation::Write)
     }
 
     /// Whether a client may publish to an MQTT topic.
@@ -153,6 +156,10 @@ impl Server {
     pub(crate) fn may_receive(&self, client: &Identity, name: &str) -> bool {
         !self.broker().checks_permissions()
             || self.allows(client, Operation::Read, self.config.routes.topic_of(name), name)
+    }
+
+    fn allows_any(&self, Identity { principal, host, .. }: &Identity, operation: Operation) -> bool {
+        self.broker().allows_any(Client { principal, host }, operation, ResourceKind::Topic)
     }
 
     /// The permissions of the Kafka topic, of the MQTT name and of the filters that cover it count together.

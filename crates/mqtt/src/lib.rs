@@ -9,6 +9,7 @@
 //! | `routes`, `record` | convert messages to records, and back |
 //! | `route_history` | keeps the records of former routes readable |
 //! | `validation` | checks payloads against their schemas |
+//! | `refused` | keeps the refused messages of MQTT 3 |
 //! | `outbox`, `commit` | gather the messages of all clients into batches, and report when those are durable |
 //! | `follower`, `refill`, `page` | read new records for everybody, and old ones for sessions that are behind |
 //! | `backlog` | positions and spans in the logs |
@@ -42,6 +43,7 @@ mod page;
 mod parking;
 mod record;
 mod refill;
+mod refused;
 mod route_history;
 mod routes;
 mod server;

@@ -162,7 +162,7 @@ impl fmt::Display for Routes {
 
 fn kafka_topic(name: &str) -> Result<Arc<str>, RouteError> {
     ottla_engine::validate(name).map_err(|error| RouteError::Topic(error.to_string()))?;
-    match ottla_engine::is_internal(name) {
+    match ottla_engine::is_internal(name) || name == ottla_engine::MQTT_REFUSED_TOPIC {
         true => Err(RouteError::Topic(format!("{name} is internal"))),
         false => Ok(name.into()),
     }
@@ -223,6 +223,7 @@ mod tests {
             ("{a}", "t", Some("{b}"), RouteError::UnknownLevel("b".into())),
             ("{a}", "t", Some("{a"), RouteError::Brace),
             ("{a}", "t", Some("a}"), RouteError::Brace),
+            ("a", "__mqtt_refused", None, RouteError::Topic("__mqtt_refused is internal".into())),
             ("a", "__mqtt_state", None, RouteError::Topic("__mqtt_state is internal".into())),
         ] {
             assert_eq!(Route::new(filter, topic, key).unwrap_err(), error);

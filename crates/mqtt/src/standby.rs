@@ -4,7 +4,7 @@
 
 use std::{cell::RefCell, collections::BTreeSet, error::Error, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{Broker, MQTT_STATE_TOPIC, Topic};
+use ottla_engine::{Broker, MQTT_REFUSED_TOPIC, MQTT_STATE_TOPIC, Topic};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, NetworkThread};
 use ottla_records::LogId;
@@ -169,7 +169,7 @@ impl Standby {
     fn topics(&self) -> Vec<Arc<Topic>> {
         let (topics, mut names) = (self.broker().topics(), self.config.topics(self.broker()));
         names.extend_from_slice(&self.saved_topics.borrow());
-        let names = names.iter().map(|name| &**name).chain([MQTT_STATE_TOPIC]);
+        let names = names.iter().map(|name| &**name).chain([MQTT_STATE_TOPIC, MQTT_REFUSED_TOPIC]);
         names.filter_map(|name| topics.named(name).cloned()).collect()
     }
 

@@ -85,6 +85,15 @@ impl Term {
         self.adoptions.subscribe()
     }
 
+    /// Whether the server may write to this topic without ending the term.
+    pub(crate) fn has(&self, topic: &Topic) -> bool {
+        match &*self.rights.borrow() {
+            Rights::Unlimited => true,
+            Rights::Held(held) => held.partitions.contains_key(&topic.id),
+            Rights::Ended => false,
+        }
+    }
+
     /// The partitions that the server uses. For a topic that the term has never adopted, these are all.
     pub(crate) fn partitions<'a>(&self, topic: &'a Topic) -> &'a [Arc<dyn Log>] {
         let count = match &*self.rights.borrow() {

@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 pub use self::{
     connections::{ClientNames, Connection, ConnectionUsage, Connections, Listed},
-    mqtt::{Gauge, MqttMetrics, StuckDevice},
+    mqtt::{Gauge, MqttMetrics, RefusedMessage},
     requests::{ApiCounts, RequestCounts, TopicFailures},
     threads::{NetworkThreads, ThreadTimes},
     window::ProduceWindow,

@@ -36,12 +36,15 @@ pub struct MqttMetrics {
     pub retained: Gauge,
     /// Its memory, without packets that are arriving.
     pub memory_bytes: Gauge,
-    pub last_stuck_device: Mutex<Option<StuckDevice>>,
+    /// The last refused message that went to [`MQTT_REFUSED_TOPIC`](crate::MQTT_REFUSED_TOPIC).
+    pub last_set_aside: Mutex<Option<RefusedMessage>>,
+    /// The last one that could not go there. Its client may send it for ever.
+    pub last_stuck_device: Mutex<Option<RefusedMessage>>,
 }
 
-/// A client of MQTT 3 whose message was refused. It cannot learn that, so it may send the message for ever.
+/// A refused message of MQTT 3, whose client cannot learn of the refusal.
 #[derive(Clone, Debug)]
-pub struct StuckDevice {
+pub struct RefusedMessage {
     /// On the monotonic clock.
     pub refused_at: Duration,
     pub client_id: Box<str>,

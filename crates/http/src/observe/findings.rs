@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, BinaryHeap};
 
 use ottla_engine::{
+    MQTT_REFUSED_TOPIC,
     queues::Obstacle,
     rules::ResourceKind,
     settings::{DEAD_LETTERS_ENABLE, Durability, SCHEDULE_TARGET},
@@ -21,7 +22,7 @@ use crate::{
 const LAG_MAX: i64 = 10_000;
 const TRANSACTION_SECONDS_MAX: f64 = 300.0;
 /// How long the refusal of an MQTT message stays a finding.
-const STUCK_DEVICE_SECONDS: u64 = 600;
+const REFUSED_MESSAGE_SECONDS: u64 = 600;
 /// How many findings of one kind are listed. The report counts the rest.
 pub(super) const KIND_ITEMS_MAX: usize = 5;
 
@@ -55,7 +56,7 @@ pub(super) fn report(
     findings.compaction(facts);
     findings.limits(facts, history);
     findings.transactions(facts);
-    findings.stuck_device(facts);
+    findings.refused_messages(facts);
     findings.stalled_groups(facts);
     findings.held_records(waiting);
     findings.waiting_limit(facts, waiting);
@@ -326,10 +327,24 @@ impl Findings<'_> {
         }
     }
 
-    fn stuck_device(&mut self, facts: &Facts<'_>) {
-        let Some(device) = facts.gauges.counters.mqtt.last_stuck_device.lock().clone() else { return };
-        let seconds = facts.uptime.saturating_sub(device.refused_at).as_secs();
-        if seconds < STUCK_DEVICE_SECONDS && (self.visible)(ResourceKind::Topic, &device.topic) {
+    fn refused_messages(&mut self, facts: &Facts<'_>) {
+        let mqtt = &facts.gauges.counters.mqtt;
+        let [set_aside, stuck] = [&mqtt.last_set_aside, &mqtt.last_stuck_device].map(|last| {
+            last.lock().clone().filter(|it| {
+                facts.uptime.saturating_sub(it.refused_at).as_secs() < REFUSED_MESSAGE_SECONDS
+                    && (self.visible)(ResourceKind::Topic, &it.topic)
+            })
+        });
+        if let Some(message) = set_aside {
+            let title = format!("MQTT device {:?} sends messages that the broker refuses", message.client_id);
+            let detail = format!(
+                "The reason: {}. MQTT 3 has no refusal, so the broker acknowledges such a message, and keeps it in the topic {MQTT_REFUSED_TOPIC}. Subscribers do not get it.",
+                message.why
+            );
+            let command = self.here(&format!("ottla consume {MQTT_REFUSED_TOPIC}"));
+            self.add("refused_messages", "warning", &title, &detail, Some(command));
+        }
+        if let Some(device) = stuck {
             let title = format!("MQTT device {:?} may be stuck on a refused message", device.client_id);
             let detail = format!(
                 "The reason: {}. MQTT 3 has no refusal, so the broker closes the connection, and the device may send the message for ever. Remove the cause, or clear the device's queue. The broker's log names other such devices.",

@@ -386,6 +386,7 @@ fn admit(
         aliases: Vec::new(),
         pause,
         has_paused: false,
+        has_awaited_refused_topic: false,
         verdict: None,
         connection_bytes,
         charge: server.memory.charge(Use::Clients, connection_bytes),

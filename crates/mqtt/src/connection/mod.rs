@@ -102,6 +102,8 @@ struct Client {
     pause: Option<Pause>,
     /// Whether the next packet has waited already.
     has_paused: bool,
+    /// Whether it has waited for the topic of refused messages.
+    has_awaited_refused_topic: bool,
     /// Has the verdict on the next packet's payload after the pause.
     verdict: Option<oneshot::Receiver<Verdict>>,
     /// Set once it has exceeded a quota.
@@ -244,7 +246,7 @@ impl Connection {
                     Flow::Wait(pause) => (self.client.pause, self.client.has_paused) = (Some(pause), true),
                     Flow::Done => {
                         self.input.consume(packet.len());
-                        self.client.has_paused = false;
+                        (self.client.has_paused, self.client.has_awaited_refused_topic) = (false, false);
                         self.client.listed.usage.requests.add(1);
                         self.reading = Progress::new(now);
                     }

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use ottla_engine::metrics::{ClientNames, StuckDevice};
+use ottla_engine::{
+    MQTT_REFUSED_TOPIC,
+    metrics::{ClientNames, RefusedMessage},
+};
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
 
 use tokio::{sync::oneshot, time::timeout};
@@ -20,6 +23,7 @@ use crate::{
     memory::Use,
     outbox::Unfit,
     record::Origin,
+    refused::NotSetAside,
     server::{Server, create_topic},
     validation::Verdict,
 };
@@ -97,9 +101,10 @@ impl Client {
         let receipt = (kind == Ack::PubRec)
             .then(|| server.hub.borrow().sessions[self.session].receipts.find(message.id));
         let verdict = self.verdict.take().and_then(|mut it| it.try_recv().ok());
+        let message = &Publish { topic, ..*message };
         let stored = match receipt.flatten() {
             Some(commit) => Ok(Stored::Done(commit)),
-            None => self.store(&Publish { topic, ..*message }, verdict),
+            None => self.store(message, verdict),
         };
         match stored {
             Ok(Stored::Done(commit)) => answer.after = commit,
@@ -112,28 +117,48 @@ impl Client {
                 let (broker, name) = (server.broker().clone(), server.config.routes.topic_of(topic).clone());
                 return Ok(Flow::Wait(Box::pin(async move { drop(create_topic(&broker, &name).await) })));
             }
-            // Closing the connection would lose the messages behind this one. MQTT 3 has no other refusal for QoS 1 and 2.
+            // The client sends the message again after it has reconnected.
+            Err((reason @ Reason::SERVER_BUSY, why)) => return Err(Ending::Refused(reason, why.into())),
             Err((reason @ Reason::PAYLOAD_FORMAT_INVALID, why))
                 if self.version == Version::V5 || message.qos == QoS::AtMostOnce =>
             {
                 self.log_refusal("an MQTT payload", &why);
                 answer.reason = reason;
             }
-            // The client sends the message again after it has reconnected.
-            Err((reason @ Reason::SERVER_BUSY, why)) => return Err(Ending::Refused(reason, why.into())),
-            Err((reason, why)) if self.version == Version::V5 && message.qos != QoS::AtMostOnce => {
+            // DISCONNECT tells the client the reason.
+            Err((reason, why)) if self.version == Version::V5 && message.qos == QoS::AtMostOnce => {
+                return Err(Ending::Refused(reason, why.into()));
+            }
+            // Closing the connection would lose the messages behind this one.
+            Err((reason, why)) if self.version == Version::V5 || message.qos == QoS::AtMostOnce => {
                 self.log_refusal("an MQTT message", &why);
                 answer.reason = reason;
             }
-            // A bridge would send the message again after each reconnect, and never get to the next one.
-            Err((Reason::NOT_AUTHORIZED, why)) if self.is_bridge => self.log_refusal("an MQTT message", &why),
-            // The protocol has no other way to tell the client.
-            Err((reason, why)) => {
-                if message.qos != QoS::AtMostOnce {
-                    self.report_stuck(topic, &why);
+            Err((reason, why)) => match server.set_aside(&self.identity, message, &why) {
+                Ok(commit) => {
+                    self.log_refusal(
+                        "an MQTT message",
+                        &format!("{why}; it goes to the topic {MQTT_REFUSED_TOPIC}"),
+                    );
+                    *server.broker().metrics().mqtt.last_set_aside.lock() = Some(self.refused(topic, &why));
+                    answer.after = Some(commit);
                 }
-                return Err(Ending::Refused(reason, why.into()));
-            }
+                Err(NotSetAside::NoTopic) if !self.has_awaited_refused_topic => {
+                    self.has_awaited_refused_topic = true;
+                    let server = server.clone();
+                    return Ok(Flow::Wait(Box::pin(async move { server.prepare_refused_topic().await })));
+                }
+                // A bridge would send the message again after each reconnect, and never get to the next one.
+                Err(NotSetAside::Refused) if self.is_bridge && reason == Reason::NOT_AUTHORIZED => {
+                    self.log_refusal("an MQTT message", &why);
+                }
+                // The protocol has no other way to tell the client.
+                Err(_) => {
+                    *server.broker().metrics().mqtt.last_stuck_device.lock() =
+                        Some(self.refused(topic, &why));
+                    return Err(Ending::Refused(reason, why.into()));
+                }
+            },
         }
         if message.qos != QoS::AtMostOnce {
             self.answers.push_back(answer);
@@ -179,15 +204,19 @@ impl Client {
         Poll::Ready(Ok(()))
     }
 
-    /// Tells the operator that the client will send a refused message again.
-    fn report_stuck(&self, name: &str, why: &str) {
-        let broker = self.server.broker();
-        *broker.metrics().mqtt.last_stuck_device.lock() = Some(StuckDevice {
-            refused_at: broker.clock().monotonic(),
+    /// Describes a refused message for the operator.
+    fn refused(&self, name: &str, why: &str) -> RefusedMessage {
+        RefusedMessage {
+            refused_at: self.server.broker().clock().monotonic(),
             client_id: ClientNames::cut(self.identity.client_id()).unwrap_or_default(),
             topic: self.server.config.routes.topic_of(name).clone(),
             why: why.into(),
-        });
+        }
+    }
+
+    /// The reason for a refusal that may pass. A client of MQTT 3 must send such a message again.
+    fn shortage(&self) -> Reason {
+        if self.version == Version::V5 { Reason::QUOTA_EXCEEDED } else { Reason::SERVER_BUSY }
     }
 
     /// Fails if an earlier message has failed. The client will send that one again, so no later one may be stored before it.
@@ -210,7 +239,7 @@ impl Client {
             && !server.memory.has_room(Use::Clients, 0)
         {
             return Err((
-                Reason::QUOTA_EXCEEDED,
+                self.shortage(),
                 "there is no memory for more unreleased messages; raise memory.budget".into(),
             ));
         }
@@ -218,7 +247,7 @@ impl Client {
         let topics = server.broker().topics();
         let Some(topic) = topics.named(name) else {
             let why = format!("the topic {name} was deleted, and cannot be created again");
-            return if self.has_paused { Err((Reason::QUOTA_EXCEEDED, why)) } else { Ok(Stored::NeedsTopic) };
+            return if self.has_paused { Err((self.shortage(), why)) } else { Ok(Stored::NeedsTopic) };
         };
         topic.check_writable().map_err(|error| (Reason::NOT_AUTHORIZED, format!("{name}: {error}")))?;
         if verdict.is_none()

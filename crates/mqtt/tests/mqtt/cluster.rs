@@ -223,6 +223,24 @@ fn a_schema_counts_as_soon_as_any_broker_has_registered_it() {
 }
 
 #[test]
+fn the_topic_for_refused_messages_ends_no_connection_and_outlasts_a_takeover() {
+    simulate(1, |_| {
+        let mut site = Site::start(&[Kind::Mqtt; 3]);
+        validate(site.active(), &[IDS]);
+        for count in 1..=2 {
+            let active = site.remove_active();
+            let mut old =
+                Client::connect(active.broker.mqtt_address(), &Hello { version: 4, ..Hello::new("old") });
+            old.publish(&Message::new("a", OTHER, 1));
+            pause(2000);
+            old.ping();
+            assert_eq!(records(&active.broker, "__mqtt_refused").len(), count);
+            active.host.disconnect();
+        }
+    });
+}
+
+#[test]
 fn a_message_before_connack_does_not_overtake_its_session() {
     simulate(1, |_| {
         let mut site = Site::start(&[Kind::Mqtt; 2]);

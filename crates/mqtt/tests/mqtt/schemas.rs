@@ -38,7 +38,7 @@ fn keys(broker: &TestBroker) -> Vec<String> {
 }
 
 #[test]
-fn an_invalid_message_fails_alone_and_is_never_acknowledged() {
+fn an_invalid_message_fails_alone_and_mqtt_3_has_it_set_aside() {
     for (settings, wrong) in [(&[IDS][..], OTHER), (&[IDS, PAYLOADS], TRUNCATED)] {
         let broker = start(&setup(&[]));
         validate(&broker, settings);
@@ -54,10 +54,15 @@ fn an_invalid_message_fails_alone_and_is_never_acknowledged() {
         for qos in [1, 2] {
             let mut old = Client::connect(broker.mqtt_address(), &Hello { version: 4, ..Hello::new("old") });
             old.publish(&Message::new("dropped", wrong, 0));
+            old.publish(&Message::new("refused", wrong, qos));
+            assert_eq!(records(&broker, "__mqtt_refused").len(), usize::from(qos));
             old.publish(&Message::new("old", VALID, qos));
-            old.send_message(&Message::new("refused", wrong, qos));
-            assert_eq!(old.receive(), Got::Closed);
         }
+        let kept = records(&broker, "__mqtt_refused").remove(1);
+        assert_eq!((&*kept.key, kept.value.as_deref()), ("refused", Some(wrong)));
+        let headers = Vec::from_iter(kept.headers.iter().map(|(name, value)| format!("{name}={value}")));
+        assert_eq!(headers[2..], ["mqtt.refused.user=ANONYMOUS", "mqtt.refused.client=old"]);
+        assert!(headers[1].starts_with("mqtt.refused.reason=") && headers[1].contains("refuses the value"));
         assert_eq!(keys(&broker), ["1", "4", "6", "again", "old", "old"]);
     }
 }

@@ -99,13 +99,25 @@ fn permissions_for_kafka_topics_decide() {
 
     let mut old = Client::connect(broker.mqtt_address(), &Hello { version: 4, ..hello("alice") });
     assert_eq!(old.subscribe_with(&[], &[("#", 0)]), [0x80]);
-    old.send_message(&forbidden);
-    assert_eq!(old.receive(), Got::Closed);
+    (0..3).for_each(|qos| old.publish(&Message { qos, ..forbidden.clone() }));
+    assert_eq!(records(&broker, "__mqtt_refused").len(), 2);
     assert_eq!(
         Client::dial(broker.mqtt_address(), &Hello { will: Some(forbidden), ..hello("alice") }).code(),
         0x87
     );
     assert_eq!(records(&broker, "mqtt"), []);
+}
+
+#[test]
+fn a_client_that_may_write_nothing_gets_no_message_set_aside() {
+    let broker = start_with_users();
+    add(&broker, Permission::Allow, "alice", Operation::Read, "mqtt");
+    let mut old = Client::connect(broker.mqtt_address(), &Hello { version: 4, ..hello("alice") });
+    old.send_message(&Message::new("a", "", 1));
+    assert_eq!(old.receive(), Got::Closed);
+    Client::connect(broker.mqtt_address(), &Hello { version: 0x84, ..hello("alice") })
+        .publish(&Message::new("a", "", 1));
+    assert!(broker.broker().topics().named("__mqtt_refused").is_none());
 }
 
 #[test]

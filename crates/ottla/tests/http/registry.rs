@@ -163,6 +163,13 @@ fn a_finding_names_the_device_that_cannot_learn_of_its_invalid_message() {
     assert_eq!(web.call("PATCH", "/api/v1/topics/mqtt", &settings).0, 200);
     let address = web.broker.line("mqtt").unwrap().split(' ').next().unwrap().parse().unwrap();
     let mut device = Client::connect(address, &Hello { version: 4, ..Hello::new("pump-7") });
+    device.publish(&Message::new("a", "plain", 1));
+    let findings = web.get("/api/v1/findings").to_string();
+    assert!(
+        ["refused_messages", "pump-7", "no schema id"].iter().all(|it| findings.contains(it)),
+        "{findings}"
+    );
+    assert_eq!(web.call("PATCH", "/api/v1/topics/__mqtt_refused", &settings).0, 200);
     device.send_message(&Message::new("a", "plain", 1));
     assert_eq!(device.receive(), Got::Closed);
     let findings = web.get("/api/v1/findings").to_string();
