@@ -98,8 +98,15 @@ impl Pattern {
 /// Rewrites the parts of ECMAScript's syntax that have another meaning for our engine.
 fn translate(source: &str) -> String {
     let (mut out, mut chars, mut in_class) = (String::new(), source.chars(), false);
+    // The length of `out` before the first item of the current class.
+    let mut first_item = 0;
     while let Some(char) = chars.next() {
         match char {
+            // Java's class has ASCII's symbols too. ECMAScript has none of this name.
+            '\\' if let Some(rest) = chars.as_str().strip_prefix("p{Punct}") => {
+                chars = rest.chars();
+                out += "[[:punct:]]";
+            }
             '\\' => match chars.next() {
                 Some('d') => out += "[0-9]",
                 Some('D') => out += "[^0-9]",
@@ -114,6 +121,8 @@ fn translate(source: &str) -> String {
                 other => out.extend([char].into_iter().chain(other)),
             },
             '[' | '&' | '~' if in_class => out.extend(['\\', char]),
+            // Our engine begins no range with a leading hyphen, and would end one with the bracket of a class such as `\d`.
+            '-' if in_class && (out.len() == first_item || starts_with_class(chars.as_str())) => out += r"\-",
             '-' if in_class && out.ends_with('-') && !out.ends_with(r"\-") => out += r"\-",
             '[' if chars.as_str().starts_with("^]") => {
                 chars.nth(1);
@@ -122,10 +131,17 @@ fn translate(source: &str) -> String {
             _ => {
                 in_class = char == '[' || (in_class && char != ']');
                 out.push(char);
+                if char == '[' {
+                    first_item = out.len() + usize::from(chars.as_str().starts_with('^'));
+                }
             }
         }
     }
     out
+}
+
+fn starts_with_class(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'\\', letter, ..] if b"dDwWsSpP".contains(letter))
 }
 
 /// The repetition in a pattern like `^.{0,2000}$` has only one start, so a search follows one position in it.
@@ -151,6 +167,26 @@ fn width(hir: &Hir) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn hyphens_and_punctuation_mean_what_the_serializers_take_them_for() {
+        for (class, inside, outside) in [
+            (r"[+-\d]", "+-1", ",A"),
+            (r"[_-\s]", "_- ", "a"),
+            (r"[\w-\.]", "a-.", ","),
+            ("[--/]", "-./", "a"),
+            ("[^--/]", "a", "-./"),
+            ("[-a]", "-a", "."),
+            ("[+--]", "+,-", "."),
+            (r"\p{Punct}", "$+!", "a"),
+            (r"[a\p{Punct}]", "a<", "b"),
+        ] {
+            let pattern = Pattern::new(&format!("^{class}$"), true).unwrap();
+            for char in inside.chars().chain(outside.chars()) {
+                assert_eq!(pattern.matches(&char.to_string()), Some(inside.contains(char)), "{class} {char}");
+            }
+        }
+    }
 
     #[test]
     fn large_classes_that_ignore_case_are_counted_and_limited() {
