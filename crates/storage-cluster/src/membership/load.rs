@@ -76,7 +76,7 @@ pub(super) async fn load(
     // An object without runs here is dropped for all served shards, so its runs and its shards must appear together.
     let mut state = shared.state.lock();
     objects.iter().for_each(|row| state.add_object(row));
-    let now = shared.environment.clock.wall();
+    let now = shared.wall_clock.lock().now().earliest;
     logs.into_values()
         .filter(|found| loaded.has_log(found.row.id))
         .for_each(|found| install(&mut state, found, now));

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_records::{BatchBuilder, BatchHeader, BatchMut, LogId, NewRecord, Offset, TimestampMs};
+use ottla_records::{
+    BatchBuilder, BatchHeader, BatchMut, LogId, NewRecord, Offset, ProducerInstance, TimestampMs,
+};
 use ottla_storage::{AppendError, LogSettings, Produced, ReadError, ReadRequest, Stamp, Storage};
 use ottla_storage_cluster::Options;
 use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
@@ -11,7 +13,7 @@ use ottla_testing_internal::within;
 use tokio::time::sleep;
 
 use super::{
-    broker::{Broker, CREATED, LARGE, batch, cluster, millis, options, seconds, tiny},
+    broker::{Broker, CREATED, LARGE, batch, build, builder, cluster, millis, options, seconds, tiny},
     warnings,
 };
 
@@ -238,6 +240,23 @@ async fn a_young_batch_without_a_greatest_timestamp_stays_and_so_do_all_after_a_
         sleep(seconds(3)).await;
         assert_eq!(broker.logs[&log].bounds().log_start, Offset(start), "{error_ms} {skipped_ms}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_whose_clock_has_jumped_loads_the_producers_of_its_shards() {
+    let (cluster, topic) = cluster(1).await;
+    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let numbered = |sequence| build(builder(ProducerInstance::new(7, 0), sequence), 0, 10, 1);
+    for sequence in [0, 1] {
+        broker.write(log, numbered(sequence)).await.unwrap();
+    }
+    // This stores the producer in the log's row.
+    broker.storage.delete_records(&broker.logs[&log], Offset(1)).await.unwrap();
+    broker.host.set_clock_error(2 * 24 * 3_600_000);
+    cluster.fail_over();
+    sleep(seconds(5)).await;
+    let retry = broker.write(log, numbered(1)).await.unwrap();
+    assert_eq!((retry.duplicate, retry.base_offset), (true, Offset(1)));
 }
 
 #[tokio::test(start_paused = true)]
