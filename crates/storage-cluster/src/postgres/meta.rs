@@ -14,7 +14,7 @@ use tokio_postgres::{
 use super::{
     blobs::reserve,
     connection::{Columns, Sql, bytea, column, durably, sql},
-    session::Session,
+    session::{REFUSED_PART, Session},
     transactions,
 };
 use crate::{
@@ -216,9 +216,12 @@ impl Meta for Session {
     }
 
     async fn has_moved(&self) -> Result<bool, Lost> {
-        let query =
-            sql!("SELECT FROM fact WHERE name = 'location' AND value <> $1", bytea(&self.location().await?));
-        Ok(!self.read(query).await?.is_empty())
+        let rows = self.read(sql!("SELECT value FROM fact WHERE name = 'location'")).await?;
+        let Some(noted) = rows.first().map(|row| row.text(0)) else { return Ok(false) };
+        let current = self.location().await?;
+        // Roles differ in their rights, and rights change. Neither is a reason to fence running brokers and their clients.
+        let mut parts = noted.split(' ').zip(current.split(' '));
+        Ok(parts.any(|(noted, current)| noted != current && ![noted, current].contains(&REFUSED_PART)))
     }
 
     async fn note_location(&self) -> Result<(), Lost> {

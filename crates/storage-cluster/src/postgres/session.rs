@@ -40,6 +40,8 @@ const POSTGRES_MIN: i32 = 140_000;
 const OPEN_MAX: Duration = Duration::from_secs(10);
 /// The time limit for each call.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(20);
+/// Stands for a part of the [location](Session::location) that the server does not tell.
+pub(super) const REFUSED_PART: &str = "?";
 
 /// The connections of an incarnation.
 pub(super) struct Session {
@@ -121,18 +123,23 @@ impl Session {
         self.call(&self.reads, sql).await
     }
 
-    /// The numbers of the database, of one table, of the server and of its timeline. Some providers refuse to tell the last two.
+    /// The numbers of the database, of one table, of the server and of its timeline, with spaces in between. Some providers refuse
+    /// to tell the last two, which are then [`REFUSED_PART`].
     pub(super) async fn location(&self) -> Result<String, Lost> {
         let mut parts = Vec::new();
         for query in [
-            "SELECT oid || ' ' || 'fact'::regclass::oid FROM pg_database WHERE datname = current_database()",
+            "SELECT oid FROM pg_database WHERE datname = current_database()",
+            "SELECT 'fact'::regclass::oid",
             "SELECT system_identifier FROM pg_control_system()",
             "SELECT left(pg_walfile_name(pg_current_wal_lsn()), 8)",
         ] {
             match timeout(CALL_MAX, self.reads.value(query)).await {
                 Ok(Ok(part)) => parts.push(part),
                 Ok(Err(error))
-                    if error.as_db_error().and_then(DbError::parsed_severity) == Some(Severity::Error) => {}
+                    if error.as_db_error().and_then(DbError::parsed_severity) == Some(Severity::Error) =>
+                {
+                    parts.push(REFUSED_PART.into());
+                }
                 Ok(Err(error)) => return Err(self.end(error.into())),
                 Err(_) => return Err(self.end(too_slow(CALL_MAX))),
             }
