@@ -108,11 +108,14 @@ pub enum Condition {
     Withdrawn,
     /// It is about to stop, and wants no shards.
     Stopping,
+    /// It fences the clients after a restore. Its first heartbeat ends this condition.
+    TakingOver,
 }
 
 impl Condition {
     /// All conditions.
-    pub const ALL: [Self; 5] = [Self::Normal, Self::Proven, Self::Failing, Self::Withdrawn, Self::Stopping];
+    pub const ALL: [Self; 6] =
+        [Self::Normal, Self::Proven, Self::Failing, Self::Withdrawn, Self::Stopping, Self::TakingOver];
 
     /// Its name in the table `broker`.
     pub fn name(self) -> &'static str {
@@ -122,6 +125,7 @@ impl Condition {
             Self::Failing => "failing",
             Self::Withdrawn => "withdrawn",
             Self::Stopping => "stopping",
+            Self::TakingOver => "taking over",
         }
     }
 }

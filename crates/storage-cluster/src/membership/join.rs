@@ -11,7 +11,7 @@ use super::{
     Previous,
     heartbeats::DEAD_AFTER,
     mark::{Mark, Standing},
-    restore::take_over,
+    restore::{await_other_takeover, take_over},
     server::{Chosen, choose},
 };
 use crate::{
@@ -93,45 +93,71 @@ pub(super) async fn join(
     condition: Condition,
     server: &mut usize,
 ) -> Result<Incarnation, JoinError> {
-    let (mut earlier, mut failed_takeovers) = (previous.map(|it| it.id), 0);
+    let (mut earlier, mut takeovers_left) = (previous.map(|it| it.id), TAKEOVER_ATTEMPTS);
     loop {
         let id = IncarnationId((shared.environment.random.next_u64() >> 1).cast_signed());
-        let Chosen { meta, mark, is_outdated, must_stop } = choose(shared, id, previous, server).await?;
-        let incarnation = Incarnation::new(id, meta.get());
-        let too_slow = |_| Lost(format!("it did not answer within {} s", JOIN_MAX.as_secs()).into());
-        timeout(JOIN_MAX, take_node_id(shared, &*incarnation.meta, condition, earlier))
-            .await
-            .map_err(too_slow)??;
-        // The cluster may have moved to a bucket. From now on, this incarnation's row prevents that.
-        if shared.bucket.is_database() {
-            check_no_bucket(&*incarnation.meta).await?;
+        let chosen = choose(shared, id, previous, server).await?;
+        if chosen.is_outdated && await_other_takeover(&*chosen.meta.get()).await? {
+            continue;
         }
-        if is_outdated && let Err(error) = take_over(shared, &*incarnation.meta, previous.is_some()).await {
-            // Without a mark, brokers that start together can fence each other.
-            let is_contested = previous.is_none() && shared.bucket.is_database();
-            failed_takeovers += 1;
-            if (must_stop || is_contested) && failed_takeovers < TAKEOVER_ATTEMPTS {
-                continue;
-            }
-            if !must_stop {
-                return Err(Lost(error.to_string().into()).into());
-            }
-            tracing::error!("the open transactions cannot be aborted, so restart all clients: {error}");
+        // Brokers that begin a takeover at the same moment fence each other, at any step.
+        let may_repeat = chosen.is_outdated && (chosen.must_stop || previous.is_none()) && takeovers_left > 1;
+        let attempt = Attempt { id, earlier, condition, was_running: previous.is_some(), may_repeat };
+        match enter(shared, chosen, attempt).await {
+            Ok(Some(incarnation)) => return Ok(incarnation),
+            Ok(None) => earlier = Some(id),
+            Err(JoinError::Database(_)) if may_repeat => takeovers_left -= 1,
+            Err(error) => return Err(error),
         }
-        if must_stop {
-            return Err(JoinError::Rollback);
+    }
+}
+
+/// One attempt to join.
+struct Attempt {
+    id: IncarnationId,
+    /// An incarnation of this process that may still have its row.
+    earlier: Option<IncarnationId>,
+    condition: Condition,
+    was_running: bool,
+    /// Whether another attempt follows a failed takeover.
+    may_repeat: bool,
+}
+
+/// Joins the chosen server, and takes it over if it is outdated. `None` if another copy has written the mark first.
+async fn enter(
+    shared: &Shared,
+    Chosen { meta, mark, is_outdated, must_stop }: Chosen,
+    Attempt { id, earlier, condition, was_running, may_repeat }: Attempt,
+) -> Result<Option<Incarnation>, JoinError> {
+    let condition = if is_outdated { Condition::TakingOver } else { condition };
+    let incarnation = Incarnation::new(id, meta.get());
+    let too_slow = |_| Lost(format!("it did not answer within {} s", JOIN_MAX.as_secs()).into());
+    timeout(JOIN_MAX, take_node_id(shared, &*incarnation.meta, condition, earlier))
+        .await
+        .map_err(too_slow)??;
+    // The cluster may have moved to a bucket. From now on, this incarnation's row prevents that.
+    if shared.bucket.is_database() {
+        check_no_bucket(&*incarnation.meta).await?;
+    }
+    if is_outdated && let Err(error) = take_over(shared, &*incarnation.meta, was_running).await {
+        if may_repeat || !must_stop {
+            return Err(Lost(error.to_string().into()).into());
         }
-        if shared.bucket.is_database() && !is_outdated {
-            incarnation.meta.note_location().await?;
-        }
-        match secure_mark(shared, &incarnation, mark, is_outdated).await? {
-            Ok(false) => earlier = Some(id),
-            Err(error) if is_outdated || previous.is_none() => return Err(error.into()),
-            // A running broker goes on while the bucket is down.
-            Ok(true) | Err(_) => {
-                meta.keep();
-                return Ok(incarnation);
-            }
+        tracing::error!("the open transactions cannot be aborted, so restart all clients: {error}");
+    }
+    if must_stop {
+        return Err(JoinError::Rollback);
+    }
+    if shared.bucket.is_database() && !is_outdated {
+        incarnation.meta.note_location().await?;
+    }
+    match secure_mark(shared, &incarnation, mark, is_outdated).await? {
+        Ok(false) => Ok(None),
+        Err(error) if is_outdated || !was_running => Err(error.into()),
+        // A running broker goes on while the bucket is down.
+        Ok(true) | Err(_) => {
+            meta.keep();
+            Ok(Some(incarnation))
         }
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::mark::WATCH_INTERVAL;
 use crate::{
-    meta::{Lost, Meta, ShardSet},
+    meta::{Condition, Lost, Meta, ShardSet},
     shared::Shared,
 };
 
@@ -22,6 +22,8 @@ const PAGE: usize = 500;
 const WITNESS_WAIT: Duration = Duration::from_secs(5);
 /// The longest pause before an attempt. It is random, so that two brokers do not keep fencing each other.
 const PAUSE_MS_MAX: u64 = 5000;
+/// Another broker's takeover counts as stuck if it has not finished a page for this long.
+const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// Whether a new process must take a database without a bucket for a backup: its tables have moved since brokers were running
 /// on them. If one of those brokers still runs, it knows better, and notes the new location.
@@ -50,6 +52,26 @@ pub(super) async fn may_be_backup(shared: &Shared, meta: &dyn Meta) -> Result<bo
         }
     }
     Ok(true)
+}
+
+/// Waits while another broker takes over, because a second takeover would interrupt it. With many transactional ids, none would
+/// then finish. Returns whether such a takeover has ended.
+pub(super) async fn await_other_takeover(meta: &dyn Meta) -> Result<bool, Lost> {
+    let (mut seen, mut changed_at) = (Vec::new(), Instant::now());
+    loop {
+        let mut rows = meta.roster().await?.brokers;
+        rows.retain(|row| row.is_connected && row.condition == Condition::TakingOver);
+        let Some(other) = rows.first() else { return Ok(!seen.is_empty()) };
+        if seen.is_empty() {
+            tracing::info!("waiting for broker {}, which fences the clients after a restore", other.node.id);
+        }
+        if rows != seen {
+            (seen, changed_at) = (rows, Instant::now());
+        } else if changed_at.elapsed() >= STUCK_AFTER {
+            return Ok(false);
+        }
+        sleep(WATCH_INTERVAL).await;
+    }
 }
 
 /// Fences all brokers and all transactional producers. A transaction that is open here has lost records, or has ended since.

@@ -31,10 +31,19 @@ async fn a_copy_takes_over_only_after_the_original_has_stopped() {
     assert_eq!(values(&log).await, ["before", "after"]);
 
     original.close().await.unwrap();
-    let restored = dumped.open(tiny(1)).await;
+    let mut started = join_all([1, 2, 3].map(|id| dumped.open(tiny(id)))).await;
+    let restored = started.remove(0);
+    for other in started {
+        other.close().await.unwrap();
+    }
+    assert!(within(PATIENCE, async || served(&restored) == 1024).await, "the last broker has all shards");
     assert_eq!(values(&restored.open_log(id, LogSettings::default())).await, ["before"]);
     assert_eq!(
-        dumped.observer().await.sql("SELECT is_swept FROM life WHERE ended_at IS NOT NULL").await,
+        dumped
+            .observer()
+            .await
+            .sql("SELECT is_swept FROM life WHERE ended_at IS NOT NULL ORDER BY ended_at LIMIT 1")
+            .await,
         "t"
     );
 }
@@ -84,5 +93,12 @@ async fn a_dump_and_a_recovery_move_the_tables_but_a_crash_does_not() {
     assert!(has_moved(recovered.url(&database)).await);
     server.kill();
     server.start_again();
+    assert!(!has_moved(server.url(&database)).await);
+
+    // A server that refuses to tell a part hides no move, and is none itself.
+    let refuse = "ALTER FUNCTION pg_control_system() RENAME TO hidden";
+    recovered.sql(&database, refuse);
+    assert!(has_moved(recovered.url(&database)).await);
+    server.sql(&database, refuse);
     assert!(!has_moved(server.url(&database)).await);
 }

@@ -1,12 +1,13 @@
 //! Copies of the database and former primaries, which share the bucket with the living cluster.
 
+use futures_util::future::join_all;
 use ottla_records::{Offset, Outcome, ProducerInstance};
 use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, SchemaRow, Storage, TopicRow, TransactionStore};
 use ottla_storage_cluster::JoinError;
 use ottla_storage_memory::conformance::schema;
-use ottla_storage_sim::SimCluster;
+use ottla_storage_sim::{SimCluster, SimHost};
 use ottla_testing_internal::within;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{
     broker::{Broker, LARGE, Step, batch, build, builder, cluster, coordinate, options, seconds},
@@ -136,9 +137,8 @@ async fn nothing_is_deleted_while_the_mark_cannot_be_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restore_skips_schema_ids_if_there_are_schemas() {
-    let skip = SchemaRow { key: SchemaKey::Schema(600 + SCHEMA_IDS_SKIPPED), revision: 601, head: None };
-    for (count, added) in [(0, vec![]), (600, vec![skip])] {
+async fn a_restore_skips_schema_ids_even_if_the_backup_has_no_schema() {
+    for count in [0, 600] {
         let (cluster, topic) = cluster(1).await;
         let (lost, seen) = (Broker::start(&cluster, &topic, options(1)).await, count as u64);
         let store = lost.storage.schemas();
@@ -149,7 +149,64 @@ async fn a_restore_skips_schema_ids_if_there_are_schemas() {
 
         cluster.restore(backup);
         let broker = Broker::start(&cluster, &topic, options(1)).await;
-        assert_eq!(broker.storage.schemas().schema_rows(seen, 10).await.unwrap(), added);
-        assert_eq!(broker.storage.cluster().unwrap().view().versions.schemas, seen + added.len() as u64);
+        let skip =
+            SchemaRow { key: SchemaKey::Schema(count + SCHEMA_IDS_SKIPPED), revision: seen + 1, head: None };
+        assert_eq!(broker.storage.schemas().schema_rows(seen, 10).await.unwrap(), [skip]);
+        assert_eq!(broker.storage.cluster().unwrap().view().versions.schemas, seen + 1);
+    }
+}
+
+/// A cluster whose database was restored, with so many transactional ids that a [`slow`] broker needs 20 s to fence them.
+async fn restored_with_many_ids(has_bucket: bool) -> (SimCluster, TopicRow) {
+    let (cluster, topic) = cluster(1).await;
+    let cluster = if has_bucket { cluster } else { cluster.without_bucket() };
+    let lost = Broker::start(&cluster, &topic, options(1)).await;
+    for id in 0..5000 {
+        coordinate(&cluster, &topic, ProducerInstance::new(id, 0), Step::Fence).await;
+    }
+    let backup = cluster.backup();
+    lost.storage.close().await.unwrap();
+    cluster.restore(backup);
+    (cluster, topic)
+}
+
+fn slow(cluster: &SimCluster) -> SimHost {
+    let host = cluster.host();
+    host.set_answer_delay(seconds(2));
+    host
+}
+
+async fn fenced_ids(cluster: &SimCluster) -> usize {
+    let rows = cluster.stores().load_transactions("", usize::MAX).await.unwrap();
+    rows.iter().filter(|row| row.is_previous_fenced).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn brokers_that_start_together_let_a_long_takeover_finish() {
+    for has_bucket in [true, false] {
+        let (cluster, topic) = restored_with_many_ids(has_bucket).await;
+        let starts = join_all((1..=3).map(|id| Broker::on(slow(&cluster), &topic, options(id)))).await;
+        let errors = Vec::from_iter(starts.iter().filter_map(|start| start.as_ref().err()));
+        assert!(errors.is_empty(), "{has_bucket}: {errors:?}");
+        assert_eq!(fenced_ids(&cluster).await, 5000);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_takeover_that_hangs_keeps_no_other_broker_out() {
+    let (cluster, topic) = restored_with_many_ids(true).await;
+    let host = slow(&cluster);
+    let hanging = Broker::on(host.clone(), &topic, options(1));
+    let second = async {
+        while fenced_ids(&cluster).await == 0 {
+            sleep(seconds(4)).await;
+        }
+        host.set_frozen(true);
+        assert!(fenced_ids(&cluster).await < 5000);
+        timeout(seconds(30), Broker::start(&cluster, &topic, options(2))).await.unwrap()
+    };
+    tokio::select! {
+        _ = hanging => panic!("the frozen broker has started"),
+        second = second => assert_eq!((second.shards(), fenced_ids(&cluster).await), (SHARDS, 5000)),
     }
 }
