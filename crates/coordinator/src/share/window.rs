@@ -12,6 +12,8 @@ use thiserror::Error;
 
 /// An empty window keeps the memory for this many runs.
 const SPARE_RUNS: usize = 4;
+/// The most offsets without a record for which a part of a batch grows. Members acknowledge each of them.
+const GAPS_MAX: i64 = 20_000;
 
 /// The group's settings for its records.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -178,8 +180,15 @@ impl Window {
     }
 
     /// Acquires available records of one batch. Batches must follow each other, with [`skip`](Self::skip) for what lies between.
-    /// Returns whether there were any.
-    pub fn acquire(&mut self, batch: Range<i64>, taking: &mut Taking, rules: &Rules, now: Duration) -> bool {
+    /// `gaps` is the number of its offsets that compaction has emptied. Returns whether there were any records.
+    pub fn acquire(
+        &mut self,
+        batch: Range<i64>,
+        gaps: i64,
+        taking: &mut Taking,
+        rules: &Rules,
+        now: Duration,
+    ) -> bool {
         let (mut at, mut has_taken) = (batch.start.max(self.start), false);
         let mut wants_more = taking.wanted > 0;
         while at < batch.end && wants_more {
@@ -188,7 +197,7 @@ impl Window {
                 Some(run) => *run,
                 None if at > self.end() || self.is_full(rules) => break,
                 None => Run {
-                    end: at.saturating_add(rules.unfinished_max),
+                    end: rules.end_of_part(at..batch.end, gaps),
                     state: State::Available,
                     deliveries: 0,
                 },
@@ -399,6 +408,14 @@ impl Taking {
 }
 
 impl Rules {
+    /// Where the next part of a large batch ends. Both that part and the rest must have a record, wherever the gaps are:
+    /// librdkafka does not acknowledge a part that has only gaps, so it would fill the window until its deliveries run out.
+    fn end_of_part(&self, rest: Range<i64>, gaps: i64) -> i64 {
+        let gaps = gaps.clamp(0, GAPS_MAX);
+        let end = rest.start.saturating_add(self.unfinished_max).saturating_add(gaps);
+        if rest.end - end > gaps { end } else { rest.end }
+    }
+
     fn wait_after(&self, deliveries: u16) -> Duration {
         self.backoff.saturating_mul(1 << deliveries.saturating_sub(1).min(30)).min(self.backoff_max)
     }

@@ -141,7 +141,8 @@ fn acquire(
         let is_visible = aborted.is_visible(header);
         it.is_dirty |= it.window.skip(next..if is_visible { offsets.start } else { offsets.end });
         next = offsets.end;
-        if is_visible && it.window.acquire(offsets, &mut taking, &it.settings.rules, now) {
+        let gaps = offsets.end - offsets.start - i64::from(header.record_count);
+        if is_visible && it.window.acquire(offsets, gaps, &mut taking, &it.settings.rules, now) {
             bytes = passed;
         } else if is_visible && (taking.wanted <= 0 || next > it.window.end()) {
             break;

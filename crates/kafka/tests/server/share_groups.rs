@@ -456,6 +456,25 @@ fn the_gaps_of_compaction_get_no_letters() {
 }
 
 #[test]
+fn each_part_of_a_compacted_batch_has_a_record() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);
+    configure(&mut client, &[]);
+    // Each batch has 5,000 offsets.
+    for (base, records) in [(0_i64, 1), (5000, 4990), (10_000, 3000)] {
+        let compacted = patched(&batch(&vec!["x"; records]), LAST_OFFSET_DELTA_AT, 4999_i32.to_be_bytes());
+        let compacted = patched(&compacted, 0, base.to_be_bytes());
+        copy(&mut client, &topic, &[compacted]).unwrap();
+    }
+    let mut member = Member::join(&broker, "m", &topic);
+    for (first, last) in [(0, 4999), (5000, 7009), (7010, 9019), (9020, 9999), (10_000, 14_999)] {
+        assert_eq!(member.take(500), [(first, last, 1)]);
+        assert_eq!(member.answer(&[(first..=last, ACCEPT)]), ErrorCode::NONE);
+    }
+}
+
+#[test]
 fn an_acknowledgement_with_too_many_ranges_changes_nothing() {
     let broker = TestBroker::start(&[]);
     let mut member = Member::join(&broker, "m", &start(&broker, &[]).1);
