@@ -65,14 +65,14 @@ const BUCKET_FAILS: Fault = Fault {
     severity: Status::Problem,
     what: "The bucket cannot be used.",
     why: "Brokers refuse large batches, cannot read old records, and do not start.",
-    fix: "Check the URL, AWS_ENDPOINT_URL, the credentials and the proxy.",
+    fix: "Check the URL, AWS_ENDPOINT_URL, AWS_REGION, the credentials and the proxy.",
 };
 const CANNOT_CLEAN: Fault = Fault {
     code: "bucket-cannot-be-cleaned",
     severity: Status::Problem,
     what: "Objects cannot be listed or deleted.",
     why: "The bucket grows for ever.",
-    fix: "Allow both for the prefix. In S3, that is s3:ListBucket and s3:DeleteObject.",
+    fix: "If the store denies access, allow both for the prefix. In S3, that is s3:ListBucket and s3:DeleteObject.",
 };
 const SLOW_BUCKET: Fault = Fault {
     code: "bucket-is-slow",

@@ -54,6 +54,9 @@ const CREDENTIALS: [&[&str]; 4] = [
     &["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
 ];
 const IN_HEADERS: [&str; 4] = ["AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION"];
+/// The reason why a store takes a listing for a download.
+const BUCKET_IN_ENDPOINT: &str = "NoSuchKey: AWS_ENDPOINT_URL seems to contain the bucket's name. Remove it there. If a cluster has \
+    used this endpoint, its objects are in s3://BUCKET/BUCKET/PREFIX, so also change the bucket's URL to that";
 
 /// Where a bucket is, and how to log in.
 #[derive(Clone, Default)]
@@ -124,8 +127,12 @@ impl S3 {
     pub fn new(options: &S3Options) -> Result<Self, S3Error> {
         let place = options.url.strip_prefix("s3://").ok_or(S3Error::Url)?;
         let (bucket, prefix) = Prefix::split(place)?;
-        let variables =
-            || options.variables.iter().filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty());
+        let variables = || {
+            // A secret that comes from a file often ends with a line break.
+            let all =
+                options.variables.iter().map(|(name, value)| (name, value.trim_end_matches(['\r', '\n'])));
+            all.filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
+        };
         let is_set = |wanted: &&str| variables().any(|(name, _)| name == wanted);
         if !options.uses_instance_role && !CREDENTIALS.iter().any(|names| names.iter().all(is_set)) {
             return Err(S3Error::Credentials);
@@ -212,6 +219,15 @@ impl S3 {
         Ok(None)
     }
 
+    /// Returns whether DeleteObjects has worked. Stores that lack it refuse it with all sorts of errors.
+    async fn delete_in_bulk(&self, keys: &[String]) -> bool {
+        let Some(last) = keys.last() else { return true };
+        let paths = stream::iter(Vec::from_iter(keys.iter().map(|key| Ok(self.prefix.path(key))))).boxed();
+        // If the endpoint contains the bucket's name, the store looks for other keys, and confirms that they are gone.
+        self.store.delete_stream(paths).try_all(async |_| true).await.is_ok()
+            && self.store.head(&self.prefix.path(last)).await.is_err()
+    }
+
     /// Deletes a replaced version. A bucket with versioning would otherwise gather millions under one key.
     async fn delete_version(&self, path: &Path, version: &str) -> Option<()> {
         let options = SignedUrlOptions::new().with_query([("versionId", version)]);
@@ -294,10 +310,8 @@ impl Objects for S3 {
     }
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
-        let paths = stream::iter(Vec::from_iter(keys.iter().map(|key| Ok(self.prefix.path(key))))).boxed();
-        // Stores without DeleteObjects refuse it with all sorts of errors.
         if self.single_deletions.load(Ordering::Relaxed).is_multiple_of(BULK_AGAIN_AFTER)
-            && self.store.delete_stream(paths).try_all(async |_| true).await.is_ok()
+            && self.delete_in_bulk(&keys).await
         {
             self.single_deletions.store(0, Ordering::Relaxed);
             return Ok(());
@@ -305,14 +319,19 @@ impl Objects for S3 {
         self.prefix.delete(&self.without_bulk, &keys).await?;
         if self.single_deletions.fetch_add(1, Ordering::Relaxed) == 0 {
             tracing::info!(
-                "the bucket has refused to delete several objects at once, so each gets a request of its own"
+                "the bucket has not deleted several objects at once, so each gets a request of its own"
             );
         }
         Ok(())
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
-        self.prefix.list(&self.store, prefix, after).await
+        self.prefix.list(&self.store, prefix, after).await.map_err(|error| match error {
+            ObjectError::Failed(why) if why.starts_with("NoSuchKey") => {
+                ObjectError::Failed(BUCKET_IN_ENDPOINT.into())
+            }
+            error => error,
+        })
     }
 }
 

@@ -15,6 +15,8 @@ const PAGE: usize = 1000;
 const REVISION_BYTES_MAX: usize = 1024;
 /// A part of the error with which `object_store` refuses a whole object instead of a range.
 const NOT_PARTIAL: &str = "non-partial response";
+/// The ways in which stores write quotation marks in the XML of an error.
+const QUOTES: [&str; 4] = ["&#39;", "&#34;", "&apos;", "&quot;"];
 
 /// The common beginning of a cluster's keys. Its methods are those of [`Objects`](crate::objects::Objects).
 #[derive(Debug)]
@@ -162,7 +164,10 @@ pub(super) fn failed(error: StoreError) -> ObjectError {
     let cause = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source()).last();
     ObjectError::Failed(match between("<Code>", "</Code>").zip(between("<Message>", "</Message>")) {
         // Azure adds lines with the id and the time of the request.
-        Some((code, message)) => format!("{code}: {}", message.lines().next().unwrap_or_default()).into(),
+        Some((code, message)) => {
+            let line = message.lines().next().unwrap_or_default();
+            QUOTES.iter().fold(format!("{code}: {line}"), |text, entity| text.replace(entity, "'")).into()
+        }
         None => cause.map_or(text.clone(), ToString::to_string).into(),
     })
 }

@@ -115,6 +115,36 @@ async fn a_refused_bulk_deletion_is_tried_again_later() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn an_endpoint_with_the_name_of_the_bucket_deletes_objects_and_is_explained() {
+    let (url, right) = (MINIO.new_url(), S3Server::variables_at(MINIO.address()));
+    let (bucket, prefix) = url.trim_start_matches("s3://").split_once('/').unwrap();
+    let endpoint = ("AWS_ENDPOINT_URL".into(), format!("http://{}/{bucket}", MINIO.address()));
+    let open = |url, variables| S3::new(&S3Options { url, variables, uses_instance_role: false }).unwrap();
+    let s3 = open(url.clone(), right.iter().cloned().chain([endpoint]).collect());
+    for key in ["o/a", "o/b", "o/c"] {
+        s3.put(key, vec!["text".into()]).await.unwrap();
+    }
+    s3.delete(vec!["o/a".into(), "o/b".into()]).await.unwrap();
+    let error = s3.list("o", None).await.unwrap_err().to_string();
+    assert!(error.contains("s3://BUCKET/BUCKET/PREFIX"), "{error}");
+    let advised = open(format!("s3://{bucket}/{bucket}/{prefix}"), right);
+    assert_eq!(advised.list("o", None).await.unwrap(), ["o/c"]);
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn variables_may_end_with_a_line_break() {
+    let variables =
+        S3Server::variables_at(MINIO.address()).into_iter().map(|(name, value)| (name, value + "\r\n"));
+    let options =
+        S3Options { url: MINIO.new_url(), variables: variables.collect(), uses_instance_role: false };
+    let s3 = S3::new(&options).unwrap();
+    s3.put("a", vec!["text".into()]).await.unwrap();
+    assert_eq!(s3.get("a", 0..9).await.unwrap(), "text");
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn the_variables_for_proxies_are_followed() {
     for (refused, no_proxy, expected) in
         [("nothing", "example.com", 1), ("nothing", "127.0.0.0/8", 0), ("connect", "", 1)]
@@ -160,6 +190,14 @@ async fn a_store_may_answer_a_range_with_the_whole_object() {
     assert_eq!(s3.get("cluster", 0..64).await.unwrap(), "0123456");
     assert_eq!(s3.get("a", 0..3).await.unwrap(), "012");
     assert!(matches!(s3.get("a", 2..5).await, Err(ObjectError::Failed(_))));
+}
+
+#[tokio::test]
+async fn an_error_has_no_entities_of_xml() {
+    let s3 =
+        scripted(|_| (400, "<Error><Code>Region</Code><Message>use &#39;eu&#39;</Message></Error>")).await;
+    let error = s3.revision("mark").await.unwrap_err().to_string();
+    assert!(error.ends_with("Region: use 'eu'"), "{error}");
 }
 
 #[tokio::test]

@@ -125,7 +125,7 @@ fn incomplete_or_unusable_credentials_are_refused() {
     for name in ["AWS_ACCESS_KEY_ID", "AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_CONTAINER_CREDENTIALS_FULL_URI"] {
         assert!(matches!(error(&[(name, "x")]), S3Error::Credentials), "{name}");
     }
-    let shown = error(&[("AWS_ACCESS_KEY_ID", "id\n"), ("AWS_SECRET_ACCESS_KEY", "x")]).to_string();
+    let shown = error(&[("AWS_ACCESS_KEY_ID", "i\nd"), ("AWS_SECRET_ACCESS_KEY", "x")]).to_string();
     assert!(shown.starts_with("AWS_ACCESS_KEY_ID has a space, a line break"), "{shown}");
 }
 
