@@ -64,7 +64,13 @@ impl<'a> Checker<'a> {
         message.field.iter_mut().chain(&mut message.extension).try_for_each(|it| self.field(name, it))?;
         message.nested_type.iter_mut().try_for_each(|it| self.message(name, it))?;
         message.enum_type.iter().try_for_each(|it| self.enumeration(name, it))?;
-        for oneof in &message.oneof_decl {
+        let optional = message.field.iter().filter(|it| it.proto3_optional());
+        let implied: HashSet<_> = optional.filter_map(|it| it.oneof_index).collect();
+        for (index, oneof) in (0..).zip(&mut message.oneof_decl) {
+            // The parser names the oneof of the optional field `id` `_id`. If that is taken, `protoc` names it `X_id`.
+            while implied.contains(&index) && self.names.contains(&full_name(name, oneof.name())?) {
+                oneof.name.get_or_insert_default().insert(0, 'X');
+            }
             self.declare(name, oneof.name())?;
         }
         if is_map_entry(message) {

@@ -10,6 +10,7 @@ mod indexes;
 mod options;
 mod print;
 mod schema;
+mod spellings;
 mod validate;
 mod well_known;
 mod wire;

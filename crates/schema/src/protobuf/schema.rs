@@ -17,6 +17,7 @@ use prost_types::{
 use super::{
     built_in, descriptor,
     options::{flag, written},
+    spellings::respell,
     wire::Value,
     zero,
 };
@@ -320,15 +321,7 @@ impl File {
         let mut descriptor = match &binary {
             Some(bytes) => descriptor::read(bytes)
                 .map_err(|why| format!("it is neither Protobuf text nor a descriptor: {why}"))?,
-            None => protox_parse::parse("schema", text).map_err(|error| {
-                let span = error.span().unwrap_or_default();
-                let line = 1 + text.bytes().take(span.start).filter(|&it| it == b'\n').count();
-                if text.get(span) == Some("edition") {
-                    EDITIONS.into()
-                } else {
-                    format!("line {line}: {:.300}", error.to_string())
-                }
-            })?,
+            None => parse_text(text).or_else(|error| parse_text(&respell(text).ok_or(error)?))?,
         };
         descriptor.source_code_info = None;
         Ok(Self { descriptor, is_text: binary.is_none() })
@@ -352,6 +345,18 @@ impl File {
             oneof: oneof_index(field),
         })
     }
+}
+
+fn parse_text(text: &str) -> Result<FileDescriptorProto, String> {
+    protox_parse::parse("schema", text).map_err(|error| {
+        let span = error.span().unwrap_or_default();
+        let line = 1 + text.bytes().take(span.start).filter(|&it| it == b'\n').count();
+        if text.get(span) == Some("edition") {
+            EDITIONS.into()
+        } else {
+            format!("line {line}: {:.300}", error.to_string())
+        }
+    })
 }
 
 pub(super) const EDITIONS: &str = "Protobuf editions are not supported; use the syntax proto2 or proto3";

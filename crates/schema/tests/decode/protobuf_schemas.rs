@@ -134,6 +134,49 @@ fn options_need_no_declaration_and_may_be_deep() {
 }
 
 #[test]
+fn the_spellings_of_protoc_and_of_other_registries_are_accepted() {
+    let file = |body: &str| {
+        format!(
+            "import 'confluent/meta.proto'; // it's = [\n /* \" */ message M {{ {body} }}
+            extend google.protobuf.MessageOptions {{ repeated double d = 5000; optional M m = 5001; }}"
+        )
+    };
+    for (rare, usual) in [
+        (
+            "optional bool a = 1 [(confluent.field_meta).tags = ['a,]', 'b'], deprecated = true];",
+            "optional bool a = 1 [deprecated = true, (confluent.field_meta) = { tags: ['a,]', 'b'] }];",
+        ),
+        (
+            "option (confluent.message_meta).rules = [{ name: 'a', doc: 'b' },\n{ name: 'c' }]; option (d) = [1];",
+            "option (confluent.message_meta) = { rules { name: 'a' doc: 'b' } rules { name: 'c' } }; option (d) = 1;",
+        ),
+        (
+            "option (d) = -inf; option (m) = { a: -inf }; optional double a = 1 [default = -inf];",
+            "option (d) = -1e999; option (m) = { a: -inf }; optional double a = 1 [default = -inf];",
+        ),
+        ("extensions 5 [verification = UNVERIFIED];", "extensions 5 to 5 [verification = UNVERIFIED];"),
+        (
+            r"option (confluent.message_meta).doc = '\d\.\'\\d\n';",
+            r"option (confluent.message_meta).doc = '\\d\\.\'\\d\n';",
+        ),
+    ] {
+        let (schema, expected) = (parse(&file(rare)), parse(&file(usual)));
+        assert_eq!((schema.text(), schema.normalized()), (&*file(rare), expected.normalized()));
+        assert_eq!(parse(&schema.serialized().unwrap()).canonical(), expected.canonical());
+    }
+    refused(Definition::parse(Format::Protobuf, &file("option (d) = [1,\n2];\nbool;"), &[]), "line 4");
+    let repeating = format!("option ({}) = [{}1];", "d".repeat(100_000), "1,".repeat(100_000));
+    refused(Definition::parse(Format::Protobuf, &repeating, &[]), "line 1");
+}
+
+#[test]
+fn an_optional_field_leaves_its_name_with_an_underscore_to_another() {
+    let schema = parse(&message("optional string id = 1; string _id = 2;"));
+    assert_eq!(descriptor(&schema.serialized().unwrap()).message_type[0].oneof_decl[0].name(), "X_id");
+    assert_eq!(parse(&schema.serialized().unwrap()).canonical(), schema.canonical());
+}
+
+#[test]
 fn imported_types_are_checked_and_compared() {
     let with = |import: &str, of: &str| {
         let imports =
