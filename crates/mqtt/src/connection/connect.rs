@@ -6,7 +6,7 @@ use ottla_engine::{
     metrics::{ClientNames, Listed},
     rules::ANONYMOUS,
 };
-use ottla_mqtt_protocol::{Connect, Property, Reason, Version, encode};
+use ottla_mqtt_protocol::{Connect, Property, Reason, Version, encode, websocket::PONG};
 use ottla_network::{Accepted, HANDSHAKE_TIME_MAX, HandshakeError, Probation, Stream, Tls};
 use tokio::{net::TcpStream, time::timeout};
 
@@ -160,9 +160,17 @@ async fn read_connect(
                 return Ok(Opened { input, output, packet_len, certified, foreign_origin });
             }
         }
+        if let Some(payload) = input.take_ping() {
+            output.add_control(PONG, &payload);
+            poll_fn(|context| output.poll_write(context, &mut 0)).await?;
+        }
         let before = input.held().bytes();
-        let read = poll_fn(|context| input.poll_fill(context, &server.network)).await?;
-        probation.charge(read + input.held().bytes().saturating_sub(before));
+        let read = poll_fn(|context| input.poll_fill(context, &server.network)).await;
+        // A health check closes its WebSocket without a CONNECT, and expects the answer to that.
+        if !may_upgrade && matches!(read, Err(Ending::Left)) {
+            output.finish().await;
+        }
+        probation.charge(read? + input.held().bytes().saturating_sub(before));
     }
 }
 

@@ -170,6 +170,16 @@ fn the_handshake_names_the_subprotocol() {
 }
 
 #[test]
+fn control_frames_are_answered_before_a_connect() {
+    let broker = start(&setup(&[]));
+    let mut frames = Frames::open(socket(&broker), "", 0).0;
+    frames.send(0x89, b"there?").unwrap();
+    assert_eq!(frames.receive().unwrap(), (0x8a, b"there?".into()));
+    frames.send(0x88, b"").unwrap();
+    assert_eq!(frames.receive().unwrap(), (0x88, 1000u16.to_be_bytes().into()));
+}
+
+#[test]
 fn a_text_frame_ends_the_connection() {
     let broker = start(&setup(&[]));
     let mut frames = Frames::open(socket(&broker), "", 0).0;
