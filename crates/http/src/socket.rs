@@ -18,15 +18,17 @@ use tokio::{
 use crate::connection::{Peer, Shortage};
 
 /// How long a client may read nothing during a [`Shortage`], and otherwise.
-const STALL_CHECK: Duration = Duration::from_secs(15);
+const SHORTAGE_STALL_MAX: Duration = Duration::from_secs(15);
 const STALL_MAX: Duration = Duration::from_secs(600);
+/// How often a write that waits tries again.
+const STALL_CHECK: Duration = Duration::from_secs(1);
 
 /// The socket of a client.
 pub(crate) struct Socket {
     stream: TcpStream,
     peer: Rc<Peer>,
     shortage: Shortage,
-    /// While a write waits: since when, and the next check.
+    /// While the system reports no room: since when no write has succeeded, and the next attempt.
     stall: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
@@ -58,19 +60,24 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         let Self { stream, peer, shortage, stall } = self.get_mut();
         let mut written = Pin::new(&mut *stream).poll_write_vectored(context, slices);
+        if written.is_ready() {
+            *stall = None;
+        }
         while written.is_pending() {
             let (since, check) = stall.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(STALL_CHECK))));
             ready!(check.as_mut().poll(context));
             // The system reports room only when a third of its buffer is free, which can take a slow client minutes.
             match writev(&*stream, slices) {
-                Err(Errno::AGAIN) if shortage() || since.elapsed() >= STALL_MAX => {
+                Err(Errno::AGAIN)
+                    if since.elapsed() >= if shortage() { SHORTAGE_STALL_MAX } else { STALL_MAX } =>
+                {
                     return Poll::Ready(Err(ErrorKind::TimedOut.into()));
                 }
                 Err(Errno::AGAIN) => check.as_mut().reset(Instant::now() + STALL_CHECK),
-                result => written = Poll::Ready(result.map_err(io::Error::from)),
+                // The check stays due, so the next writes fill the remaining room at once.
+                result => (written, *since) = (Poll::Ready(result.map_err(io::Error::from)), Instant::now()),
             }
         }
-        *stall = None;
         peer.mark_active();
         written
     }
@@ -127,7 +134,10 @@ mod tests {
 
         is_short.set(true);
         client.read_exact(&mut vec![0; 512 << 10]).unwrap();
+        let start = Instant::now();
         write(&mut socket).await.unwrap();
-        assert_eq!(fill(&mut socket).await.as_secs(), STALL_CHECK.as_secs());
+        assert_eq!(fill(&mut socket).await.as_secs(), SHORTAGE_STALL_MAX.as_secs());
+        // The room that the client has made takes many writes. They must not each wait for a check.
+        assert!(start.elapsed() < 2 * SHORTAGE_STALL_MAX);
     }
 }
