@@ -10,7 +10,10 @@ use ottla_search::{Encoding, Host, Place};
 use ottla_storage::{Budget, Reservation};
 
 use super::own_schemas::OwnSchemas;
-use crate::{api::reserve, reply::Error};
+use crate::{
+    api::{reserve, try_reserve},
+    reply::Error,
+};
 
 /// How long a search waits for schemas in total.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -63,13 +66,21 @@ pub(super) struct Decoder {
     value_as: Option<Encoding>,
     patience: Duration,
     memory: Budget,
-    for_decoding: Option<Reservation>,
-    for_matching: Option<Reservation>,
+    for_decoding: WorkMemory,
+    for_matching: WorkMemory,
     /// Why the search may have missed records.
     pub(super) failure: Option<String>,
     /// Whether a record has needed too much memory, or could not be parsed. The caller resets them.
     pub(super) lacks_room: bool,
     pub(super) is_unparsed: bool,
+}
+
+/// The memory that grows during one step.
+#[derive(Default)]
+struct WorkMemory {
+    held: Option<Reservation>,
+    /// Whether it has waited in vain. A wait for each record would stop all other searches for minutes.
+    has_waited: bool,
 }
 
 impl Decoder {
@@ -88,8 +99,8 @@ impl Decoder {
             value_as,
             patience: PATIENCE,
             memory,
-            for_decoding: None,
-            for_matching: None,
+            for_decoding: WorkMemory::default(),
+            for_matching: WorkMemory::default(),
             failure,
             lacks_room: false,
             is_unparsed: false,
@@ -124,7 +135,7 @@ impl Decoder {
 
     /// Gives back the memory that has grown during a step.
     pub(super) fn release(&mut self) {
-        (self.for_decoding, self.for_matching) = (None, None);
+        (self.for_decoding, self.for_matching) = Default::default();
         self.headers = [None, None];
         self.own.end_step();
     }
@@ -149,7 +160,7 @@ impl Decoder {
         }
         Some(match encoding {
             None | Some(Encoding::Raw) => return None,
-            Some(it) if !grow(&mut self.for_decoding, it.memory(bytes), &self.memory) => {
+            Some(it) if !self.for_decoding.grow(it.memory(bytes), &self.memory) => {
                 self.lacks_room = true;
                 Err(LACKS_ROOM.into())
             }
@@ -167,7 +178,7 @@ impl Decoder {
             return is_demanded
                 .then(|| Err(format!("the registry has no schema {} that this user may read", framed.name)));
         };
-        if !grow(&mut self.for_decoding, self.schemas.json_bytes_max, &self.memory) {
+        if !self.for_decoding.grow(self.schemas.json_bytes_max, &self.memory) {
             self.lacks_room = true;
             return Some(Err(LACKS_ROOM.into()));
         }
@@ -208,7 +219,7 @@ impl Host for Decoder {
     }
 
     fn has_room(&mut self, bytes: usize) -> bool {
-        let has_room = grow(&mut self.for_matching, bytes, &self.memory);
+        let has_room = self.for_matching.grow(bytes, &self.memory);
         self.lacks_room |= !has_room;
         has_room
     }
@@ -233,12 +244,39 @@ fn without_schema(error: &impl std::error::Error) -> String {
     format!("some records were searched without their schema: {error}")
 }
 
-/// Makes a reservation at least this large, if it can.
-fn grow(held: &mut Option<Reservation>, bytes: usize, memory: &Budget) -> bool {
-    if held.as_ref().is_some_and(|it| it.bytes() >= bytes) {
-        return true;
+impl WorkMemory {
+    /// Makes a reservation at least this large, if it can.
+    fn grow(&mut self, bytes: usize, memory: &Budget) -> bool {
+        if self.held.as_ref().is_some_and(|it| it.bytes() >= bytes) {
+            return true;
+        }
+        self.held = None;
+        if bytes <= memory.total() / WORK_SHARE {
+            self.held =
+                if self.has_waited { try_reserve(memory, bytes) } else { reserve(memory, bytes) }.ok();
+            self.has_waited |= self.held.is_none();
+        }
+        self.held.is_some()
     }
-    *held = None;
-    *held = (bytes <= memory.total() / WORK_SHARE).then(|| reserve(memory, bytes).ok()).flatten();
-    held.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_step_waits_for_memory_only_once() {
+        let memory = Budget::new(1 << 20);
+        let (taken, shared) = (memory.try_reserve(700_000), memory.clone());
+        let first = tokio::task::spawn_blocking(move || {
+            let mut work = WorkMemory::default();
+            assert!(!work.grow(200_000, &shared));
+            work
+        });
+        let mut work = first.await.unwrap();
+        // On the thread of the runtime, a wait would panic.
+        assert!(!work.grow(200_000, &memory));
+        drop(taken);
+        assert!(work.grow(200_000, &memory));
+    }
 }
