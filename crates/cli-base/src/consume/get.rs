@@ -1,10 +1,11 @@
 //! `ottla get`: the last value of a key. It reads backwards, in windows that grow.
 //!
 //! Producers with different hashes send a key to different partitions. Of the last records in those, the newest counts.
+//! If they lack the key, the other partitions follow, because the topic may have grown since the key was written.
 
 use std::{ops::Range, slice};
 
-use ottla_client::consumer::Record;
+use ottla_client::{Admin, consumer::Record};
 use ottla_search::{Encoding, Key};
 
 use super::{Sink, decode, output::Output, read_all, template::Template};
@@ -12,7 +13,7 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     interrupt::Interrupt,
-    lookup,
+    lookup::{self, Partition},
     position::Position,
 };
 
@@ -30,7 +31,7 @@ pub struct Flags {
     /// The key
     #[arg(allow_negative_numbers = true)]
     key: String,
-    /// Look in this partition [default: those that the usual hashes of the key choose]
+    /// Look in this partition [default: first those that the usual hashes of the key choose]
     #[arg(long, short)]
     partition: Option<i32>,
     /// How to print the record, as for consume [default: '%s\n']
@@ -83,10 +84,38 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         || Vec::from_iter(key.partitions(description.partitions.len()).into_iter().map(|it| it as i32));
     let numbers = partition.map_or_else(by_hash, |it| vec![it]);
     let interrupt = Interrupt::listen()?;
-    let (mut newest, mut window) = (None::<Record>, FIRST_WINDOW);
     let places = lookup::partitions(&description, &numbers)?;
-    let firsts = Position::Beginning.offsets(&admin, &places).await?;
-    let ends = Position::End.offsets(&admin, &places).await?;
+    let mut newest = find(&key, &places, &admin, &interrupt, context).await?;
+    if newest.is_none() && partition.is_none() {
+        let mut others = lookup::partitions(&description, &[])?;
+        others.retain(|it| !places.contains(it));
+        newest = find(&key, &others, &admin, &interrupt, context).await?;
+    }
+    if let Some(record) = newest {
+        if record.value().is_some() {
+            return output.take(record).and_then(|()| output.flush());
+        }
+        let place = format!("offset {} of partition {}", record.offset(), record.partition());
+        return Err(Failure::new(Exit::NotFound, format!("the key {text} was deleted at {place}")));
+    }
+    let place = partition.map(|it| format!(" in partition {it}")).unwrap_or_default();
+    Err(Failure::new(Exit::NotFound, format!("no record{place} has the key {text}")))
+}
+
+/// The newest of the last records that these partitions have of a key.
+async fn find(
+    key: &Key,
+    places: &[Partition],
+    admin: &Admin,
+    interrupt: &Interrupt,
+    context: &Context,
+) -> Result<Option<Record>> {
+    if places.is_empty() {
+        return Ok(None);
+    }
+    let (mut newest, mut window) = (None::<Record>, FIRST_WINDOW);
+    let firsts = Position::Beginning.offsets(admin, places).await?;
+    let ends = Position::End.offsets(admin, places).await?;
     let mut scans = Vec::from_iter(firsts.iter().zip(ends).map(|(first, end)| Scan {
         unread: *first..end,
         end,
@@ -101,22 +130,22 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         {
             if let Some(record) = newest.as_ref().filter(|_| rest.start < rest.end) {
                 let later = Position::Time(record.timestamp().saturating_add(1).max(0));
-                rest.start = rest.start.max(later.offsets(&admin, slice::from_ref(place)).await?[0]);
+                rest.start = rest.start.max(later.offsets(admin, slice::from_ref(place)).await?[0]);
             }
             if rest.start >= rest.end {
                 continue;
             }
             let start = rest.end.saturating_sub(window).max(rest.start);
             let range = super::Flags {
-                topics: vec![topic.clone()],
+                topics: vec![place.0.to_string()],
                 partition: vec![place.1],
                 from: Some(if start == *first { Position::Beginning } else { Position::Offset(start) }),
                 until: Some(Position::Offset(rest.end)),
                 read_committed: true,
                 ..Default::default()
             };
-            let mut last = Last { key: &key, record: None };
-            read_all(&range, &mut last, &interrupt, context).await?;
+            let mut last = Last { key, record: None };
+            read_all(&range, &mut last, interrupt, context).await?;
             *has_found = last.record.is_some();
             rest.end = if *has_found { rest.start } else { start };
             newest = last.record.into_iter().chain(newest).max_by_key(Record::timestamp);
@@ -124,26 +153,12 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         window = window.saturating_mul(GROWTH);
         // A producer may have written the key again since, and compaction may have removed the older record.
         if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < RENEWALS_MAX {
-            let ends = Position::End.offsets(&admin, &places).await?;
+            let ends = Position::End.offsets(admin, places).await?;
             for (scan, end) in scans.iter_mut().zip(ends).filter(|(it, _)| !it.has_found) {
                 (scan.unread, scan.end) = (scan.end..end, end);
             }
             renewals += 1;
         }
     }
-    if let Some(record) = newest {
-        if record.value().is_some() {
-            return output.take(record).and_then(|()| output.flush());
-        }
-        let place = format!("offset {} of partition {}", record.offset(), record.partition());
-        return Err(Failure::new(Exit::NotFound, format!("the key {text} was deleted at {place}")));
-    }
-    let failure = Failure::new(Exit::NotFound, format!("no record has the key {text}"));
-    if numbers.len() == description.partitions.len() {
-        return Err(failure);
-    }
-    Err(failure.hint(format!(
-        "It is not in the partitions {numbers:?}. If the topic has grown, or a producer chooses partitions itself, \
-         search all with `ottla consume {topic} --in key --text KEY --until end`."
-    )))
+    Ok(newest)
 }
