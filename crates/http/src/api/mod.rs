@@ -93,18 +93,6 @@ fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
     await_memory(&|| try_reserve(memory, bytes).ok())
 }
 
-/// Like [`reserve`], for a batch or a record that already holds `held` bytes. `None` if it is too large for this budget, so that
-/// another attempt would hardly help.
-fn reserve_large(memory: &Budget, bytes: usize, held: usize) -> Result<Option<Reservation>, Error> {
-    if held + bytes > memory.total() / 4 * 3 {
-        return Ok(None);
-    }
-    match reserve(memory, bytes) {
-        Err(_) if held + bytes > memory.total() / 2 => Ok(None),
-        reserved => reserved.map(Some),
-    }
-}
-
 /// Blocks until an attempt gets memory, or the attempts are spent.
 fn await_memory(attempt: &dyn Fn() -> Option<Reservation>) -> Result<Reservation, Error> {
     for _ in 1..MEMORY_ATTEMPTS {

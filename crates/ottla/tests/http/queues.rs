@@ -9,10 +9,11 @@ use ottla_protocol::{
         share_group_heartbeat::ShareGroupHeartbeatRequest,
     },
 };
+use ottla_records::Compression;
 use ottla_testing_internal::{Signal, TestClient, eventually};
 use serde_json::{Value, json};
 
-use super::{traffic::scrape, web::Web};
+use super::{api::records::append_values, traffic::scrape, web::Web};
 use crate::serve::process::dir;
 
 pub const ACCEPT: i8 = 1;
@@ -420,4 +421,42 @@ fn a_first_record_from_the_future_that_fits_only_compressed_is_sent_again() {
     assert!(eventually(|| records(&web, "dlq.q").len() == 1));
     assert_eq!(post(&web, RESEND, json!({}))["sent"], 1);
     assert_eq!(client(&web, "consume t --share q -n 1"), value + "\n");
+}
+
+/// Rejects three records, of which the second needs more memory than the smallest budget has. Then it sends the letters again.
+fn check_large_letter(has_copy: bool, compression: Compression, topic: &str) {
+    let web = Web::start(&["--memory", "32MiB"]);
+    let settings = "--set errors.deadletterqueue.group.enable=true --set retention.ms=-1 --set max.message.bytes=8000000";
+    client(&web, &format!("topic create t dlq.q -p 1 {settings}"));
+    let settings = "share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.q";
+    client(
+        &web,
+        &format!("config set --group q {settings} errors.deadletterqueue.copy.record.enable={has_copy}"),
+    );
+    let mut member = Member::join(&web);
+    for (offset, size) in (0..).zip([1, 5_000_000, 2]) {
+        append_values(&web, compression, &[&"x".repeat(size)]);
+        assert_eq!(member.take(), [offset]);
+        member.answer(&[(offset, REJECT)]);
+        assert!(eventually(|| web.get("/api/v1/topics/dlq.q")["records"] == offset + 1));
+    }
+    assert_eq!(web.get(LETTERS)["items"][0]["offset"], 0);
+    let error =
+        format!("the record at offset 1 of partition 0 of the topic {topic} needs a larger memory.budget");
+    for sent in ["; letters that were sent before that: 1", ""] {
+        let (status, answer) = web.call("POST", RESEND, &json!({}));
+        assert_eq!(json!([status, answer["error"]]), json!([409, format!("{error}{sent}")]));
+    }
+    post(&web, "/api/v1/groups/ottla-resend.q/offsets", json!({"to": {"shift": 1}}));
+    assert_eq!(post(&web, RESEND, json!({}))["sent"], 1);
+}
+
+#[test]
+fn a_letter_that_is_too_large_to_read_is_named_and_stays_unsent() {
+    check_large_letter(true, Compression::None, "dlq.q");
+}
+
+#[test]
+fn an_original_that_is_too_large_to_decompress_is_not_taken_for_gone() {
+    check_large_letter(false, Compression::Lz4, "t");
 }

@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::{
-    api::{UNCOUNTED_BYTES, records::reader::Reader, reserve},
+    api::{
+        UNCOUNTED_BYTES,
+        records::{reader::Reader, room::too_large},
+    },
     reply::Error,
 };
 
@@ -48,7 +51,8 @@ pub(super) struct Found {
     _memory: Vec<Reservation>,
 }
 
-/// Reads once from the start of `offsets`, on another thread. Returns at most `max` letters.
+/// Reads once from the start of `offsets`, on another thread. Returns at most `max` letters. It ends before a letter that
+/// cannot be read, and fails if that is the first.
 pub(super) fn find(
     broker: &Broker,
     group: &str,
@@ -61,29 +65,34 @@ pub(super) fn find(
     spawn_blocking(move || {
         let (mut letters, mut bytes, mut left_out) = (Vec::new(), 0_usize, None);
         let mut reader = Reader::new(&topic, Isolation::Committed, &memory)?;
-        let mut reserved = Ok(Vec::new());
-        let covered = reader.read(partition, offsets.clone(), &mut |record, _| {
-            if left_out.is_some() || !offsets.contains(&record.offset.0) {
+        let (mut held, mut failure) = (Vec::new(), None);
+        let covered = reader.read(partition, offsets.clone(), &mut |record, _, room| {
+            if left_out.is_some() || failure.is_some() || !offsets.contains(&record.offset.0) {
                 return;
             }
-            let (Ok(held), Some(mut letter)) = (&mut reserved, Letter::of(record, &group)) else { return };
+            let Some(mut letter) = Letter::of(record, &group) else { return };
             if letters.len() == max || bytes > STEP_BYTES {
                 left_out = Some(letter.offset);
                 return;
             }
             let counted = UNCOUNTED_BYTES.max(bytes);
             bytes += copy_size(record);
-            match reserve(&memory, bytes.saturating_sub(counted)) {
-                Ok(room) => {
-                    held.push(room);
+            let reserved = room.reserve(&memory, bytes.saturating_sub(counted));
+            match reserved.and_then(|it| it.ok_or_else(|| too_large(&topic, partition, letter.offset))) {
+                Ok(reserved) => {
+                    held.push(reserved);
                     letter.copy(record);
                     letters.push(letter);
                 }
-                Err(error) => reserved = Err(error),
+                Err(error) => failure = Some(error),
             }
-        })?;
-        let _memory = reserved?;
-        Ok(Found { letters, next: left_out.unwrap_or(covered.offsets.end), _memory })
+        });
+        let next = match (failure.map_or(covered, Err), letters.last()) {
+            (Ok(covered), _) => left_out.unwrap_or(covered.offsets.end),
+            (Err(_), Some(last)) => last.offset + 1,
+            (Err(error), None) => return Err(error),
+        };
+        Ok(Found { letters, next, _memory: held })
     })
 }
 

@@ -81,7 +81,12 @@ async fn first_letters(request: &Request, topic: &Arc<Topic>) -> Result<(Vec<Val
             }
             let found =
                 letter::find(broker, group, topic, partition, offsets.clone(), LISTED_MAX - items.len())
-                    .await??;
+                    .await?;
+            let found = match found {
+                // The error appears when these letters have been sent.
+                Err(_) if !items.is_empty() => return Ok((items, true)),
+                found => found?,
+            };
             items.extend(found.letters.iter().map(|it| it.to_json(partition)));
             offsets.start = found.next;
         }

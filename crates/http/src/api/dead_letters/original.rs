@@ -55,17 +55,23 @@ pub(super) fn batch(
     // timestamps tell its age.
     let (mut original, mut predates_letter) = (None, existed_at.is_some_and(|it| it <= letter.time));
     let mut reader = Reader::new(topic, Isolation::Uncommitted, memory)?;
-    reader.read(*partition, *offset..offset + 1, &mut |record, _| {
+    // Each read also decodes the rest of its batches. A failure there matters only while the answer is missing.
+    let read = reader.read(*partition, *offset..offset + 1, &mut |record, _, _| {
         if record.offset.0 == *offset {
             original = renewed(record, timestamp, limits);
             predates_letter |= record.timestamp <= letter.time;
         }
-    })?;
-    if original.is_some() && !predates_letter && start < *offset {
+    });
+    if original.is_none() {
+        read?;
+    } else if !predates_letter && start < *offset {
         // The clock of the record's producer may be ahead.
         let first = start..start.saturating_add(FIRST_OFFSETS).min(*offset);
-        reader
-            .read(*partition, first, &mut |record, _| predates_letter |= record.timestamp <= letter.time)?;
+        let read = reader
+            .read(*partition, first, &mut |record, _, _| predates_letter |= record.timestamp <= letter.time);
+        if !predates_letter {
+            read?;
+        }
     }
     Ok(original.filter(|_| predates_letter))
 }

@@ -13,8 +13,9 @@ use super::{
     decoder::UsedSchema,
     judge::{self, Judge},
     options::Format,
+    room::Room,
 };
-use crate::{api::reserve_large, reply::Error};
+use crate::reply::Error;
 
 /// Longer data is cut, unless the client wants all of it.
 const DATA_BYTES_MAX: usize = 16 << 10;
@@ -28,8 +29,7 @@ pub(super) struct Found<'a> {
     pub(super) record: &'a Record<'a>,
     /// Why a consumer of committed records does not get it.
     pub(super) transaction: Option<&'static str>,
-    /// The stored size of its batch, which is in memory too.
-    pub(super) batch_bytes: usize,
+    pub(super) room: Room,
 }
 
 fn data_max(format: Format) -> usize {
@@ -66,12 +66,12 @@ fn in_format(
     judge: &mut Judge,
     memory: &Budget,
 ) -> Result<Option<Bytes>, Error> {
-    let (batch_bytes, data_max) = (found.batch_bytes, data_max(format));
-    let Some(held) = reserve_large(memory, expected_len(found.record, format), batch_bytes)? else {
+    let (room, data_max) = (found.room, data_max(format));
+    let Some(held) = room.reserve(memory, expected_len(found.record, format))? else {
         return Ok(None);
     };
     let mut line =
-        Line { bytes: Vec::with_capacity(held.bytes()), held, memory: memory.clone(), batch_bytes, data_max };
+        Line { bytes: Vec::with_capacity(held.bytes()), held, memory: memory.clone(), room, data_max };
     let view = judge::view(found.partition, found.record);
     judge.decoder.begin(found.record);
     let mut decoded = |place, bytes: Option<&[u8]>| {
@@ -97,7 +97,7 @@ struct Line {
     bytes: Vec<u8>,
     held: Reservation,
     memory: Budget,
-    batch_bytes: usize,
+    room: Room,
     data_max: usize,
 }
 
@@ -174,8 +174,8 @@ impl Write for Line {
     fn write(&mut self, more: &[u8]) -> io::Result<usize> {
         if self.bytes.len() + more.len() > self.held.bytes() {
             let growth = more.len().max(self.bytes.len() / 4);
-            let room = reserve_large(&self.memory, growth, self.batch_bytes + self.held.bytes());
-            self.held.merge(room.map_err(|it| io::Error::other(it.message))?.ok_or(ErrorKind::OutOfMemory)?);
+            let added = self.room.beside(self.held.bytes()).reserve(&self.memory, growth);
+            self.held.merge(added.map_err(|it| io::Error::other(it.message))?.ok_or(ErrorKind::OutOfMemory)?);
             self.bytes.reserve_exact(self.held.bytes() - self.bytes.len());
         }
         self.bytes.write(more)

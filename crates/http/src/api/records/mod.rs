@@ -8,6 +8,7 @@
 //! | `search` | merges the matches of all partitions by time |
 //! | `scan` | finds the next matches in one partition, in either direction |
 //! | `reader` | the visible records in a range of offsets |
+//! | `room` | the memory for a large record |
 //! | `judge`, `decoder`, `line` | whether a record matches, its decoding, and its line. The rules are in `ottla-search` |
 //! | `own_schemas` | the schema of a record in the broker's registry |
 //! | `sender` | the lines of progress, and the last line |
@@ -22,6 +23,7 @@ mod options;
 mod own_schemas;
 mod places;
 pub(super) mod reader;
+pub(super) mod room;
 mod scan;
 mod search;
 mod sender;
@@ -60,6 +62,8 @@ use crate::{
 
 /// How long a search waits for memory. A client that does not read loses its memory sooner.
 const MEMORY_PATIENCE: Duration = Duration::from_secs(20);
+/// The pause between its attempts. Other searches have their turns meanwhile.
+const MEMORY_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest time without a line of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a search that follows looks for new records.
@@ -221,11 +225,13 @@ impl Searches {
             match &status {
                 Ok(_) => short_since = None,
                 Err(_) if source.has_moved(&current) => continue,
-                Err(error)
-                    if is_short_of_memory(error)
-                        && short_since.get_or_insert_with(Instant::now).elapsed() < MEMORY_PATIENCE =>
-                {
-                    continue;
+                Err(error) if is_short_of_memory(error) => {
+                    let is_patient = short_since.get_or_insert_with(Instant::now).elapsed() < MEMORY_PATIENCE;
+                    if is_patient || search.stop_waiting_for_large_records() {
+                        sender.progress(progress).await;
+                        sleep(MEMORY_RETRY_INTERVAL).await;
+                        continue;
+                    }
                 }
                 Err(_) => {}
             }
@@ -236,6 +242,11 @@ impl Searches {
                     sleep(FOLLOW_INTERVAL).await;
                 }
                 status @ (Status::Limit | Status::Complete) => {
+                    if let Some(others) = search.other_partitions(&current) {
+                        source.partitions.extend(&others);
+                        search.add_partitions(&*source.topic().await?, others)?;
+                        continue;
+                    }
                     progress["reason"] =
                         if matches!(status, Status::Limit) { "limit" } else { "complete" }.into();
                     if matches!(status, Status::Complete) {

@@ -12,8 +12,9 @@ use ottla_records::{BatchHeader, ConvertError, Offset, Record, RecordBatch, conv
 use ottla_storage::{Budget, ReadError, Reservation, as_own_holder};
 use tokio::runtime::Handle;
 
+use super::room::{Room, too_large};
 use crate::{
-    api::{reserve, reserve_large, short_of_memory, try_reserve},
+    api::{reserve, try_reserve},
     reply::Error,
 };
 
@@ -37,6 +38,7 @@ pub(crate) struct Reader<'a> {
     record_bytes: u64,
     /// Whether a batch that gets no memory because of its size is skipped, instead of being an error.
     pub(super) skips_large_batches: bool,
+    pub(super) room: Room,
     pub(super) missed: Missed,
     ahead: Vec<ReadAhead>,
 }
@@ -77,17 +79,18 @@ impl<'a> Reader<'a> {
             codec_memory: reserve(memory, CODEC_BYTES)?,
             record_bytes: RECORD_BYTES,
             skips_large_batches: false,
+            room: Room::new(false),
             missed: Missed::default(),
             ahead: Vec::new(),
         })
     }
 
-    /// Reads some batches from the start of `wanted`, and calls `each` with all their records and batches.
+    /// Reads some batches from the start of `wanted`, and calls `each` with all their records, their batches, and the room beside them.
     pub(crate) fn read(
         &mut self,
         partition: usize,
         wanted: Range<i64>,
-        each: &mut dyn FnMut(&Record<'_>, &RecordBatch),
+        each: &mut dyn FnMut(&Record<'_>, &RecordBatch, Room),
     ) -> Result<Covered, Error> {
         let read = match self.ahead.iter().position(|it| it.wanted == (partition, wanted.clone())) {
             Some(at) => self.ahead.swap_remove(at).read,
@@ -96,16 +99,16 @@ impl<'a> Reader<'a> {
         if read.deleted() > 0 {
             self.missed.deleted.get_or_insert(partition);
         }
-        // A large batch needs the memory that the codecs have taken for an earlier one.
-        if read.bytes() as u64 > READ_BYTES.1 {
+        // This read may need the memory that the codecs have taken for an earlier one.
+        if read.bytes() as u64 > READ_BYTES.1 || self.has_largest_codecs() {
             self.codecs = BatchFilter::new(CODEC_BYTES);
             self.codec_memory.shrink(CODEC_BYTES);
         }
-        let Some(held) = self.reserve(read.bytes(), 0)? else {
+        let Some(held) = self.room_beside(0).reserve(self.memory, read.bytes())? else {
             // Such a read has only one batch.
             let first = read.first_offsets()?;
             if !first.is_empty() {
-                self.missed.too_large.get_or_insert((partition, first.start.0..first.end.0));
+                self.skip(partition, first.start.0..first.end.0)?;
             }
             self.missed.has_gaps |= first.start.0 > wanted.start;
             return Ok(Covered { offsets: wanted.start..first.end.0, bytes: read.bytes() });
@@ -164,12 +167,22 @@ impl<'a> Reader<'a> {
         .await
     }
 
-    /// Takes memory in addition to that of the codecs and of the `loaded` bytes. `None` if the batch is to be skipped.
-    fn reserve(&self, bytes: usize, loaded: usize) -> Result<Option<Reservation>, Error> {
-        match reserve_large(self.memory, bytes, loaded + self.codec_memory.bytes())? {
-            None if !self.skips_large_batches => Err(short_of_memory()),
-            held => Ok(held),
+    /// The room beside the codecs and the `loaded` bytes.
+    fn room_beside(&self, loaded: usize) -> Room {
+        self.room.beside(loaded + self.codec_memory.bytes())
+    }
+
+    fn has_largest_codecs(&self) -> bool {
+        self.codec_memory.bytes() > self.memory.total() / 4
+    }
+
+    /// Leaves out records that are too large, if the caller allows that.
+    fn skip(&mut self, partition: usize, offsets: Range<i64>) -> Result<(), Error> {
+        if !self.skips_large_batches {
+            return Err(too_large(self.topic, partition, offsets.start));
         }
+        self.missed.too_large.get_or_insert((partition, offsets));
+        Ok(())
     }
 
     fn records(
@@ -177,25 +190,25 @@ impl<'a> Reader<'a> {
         partition: usize,
         batch: &RecordBatch,
         loaded: usize,
-        each: &mut dyn FnMut(&Record<'_>, &RecordBatch),
+        each: &mut dyn FnMut(&Record<'_>, &RecordBatch, Room),
     ) -> Result<(), Error> {
         let mut next = batch.header().base_offset.0;
         loop {
+            let room = self.room_beside(loaded);
             // Another attempt skips the records that the caller has seen.
             let read = self.codecs.for_each(batch, &mut |record| {
                 if record.offset.0 >= next {
                     next = record.offset.0 + 1;
-                    each(record, batch);
+                    each(record, batch, room);
                 }
             });
             if read != Err(ConvertError::Memory) {
                 return read.map_err(|error| unreadable(partition, next, &error));
             }
             let bytes = self.codec_memory.bytes();
-            let more = if bytes > self.memory.total() / 4 { None } else { self.reserve(bytes, loaded)? };
+            let more = if self.has_largest_codecs() { None } else { room.reserve(self.memory, bytes)? };
             let Some(more) = more else {
-                self.missed.too_large.get_or_insert((partition, next..batch.header().next_offset().0));
-                return Ok(());
+                return self.skip(partition, next..batch.header().next_offset().0);
             };
             self.codec_memory.merge(more);
             self.codecs = BatchFilter::new(self.codec_memory.bytes());

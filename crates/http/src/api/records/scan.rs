@@ -11,7 +11,7 @@ use super::{
     judge::{Judge, Verdict},
     line,
     options::Options,
-    reader::Reader,
+    reader::{Covered, Reader},
 };
 use crate::reply::Error;
 
@@ -199,7 +199,7 @@ impl Scan {
         judge.begin_window();
         loop {
             let covered =
-                reader.read(self.partition, window.offsets.end..wanted.end, &mut |record, batch| {
+                reader.read(self.partition, window.offsets.end..wanted.end, &mut |record, batch, _| {
                     if record.offset.0 >= next && record.offset.0 < end {
                         next = record.offset.0 + 1;
                         let is_later = options.latest.is_some_and(|it| record.timestamp > it);
@@ -210,8 +210,13 @@ impl Scan {
                         };
                         window.add(record, verdict, options, hits_max);
                     }
-                })?;
+                });
             judge.check_time()?;
+            let covered = match covered {
+                // An analysis has counted these records, so another attempt must begin after them.
+                Err(_) if !options.newest_first && next > start => Covered { offsets: start..next, bytes: 0 },
+                covered => covered?,
+            };
             // The window grows to whole batches, so that none is decompressed twice.
             window.offsets =
                 window.offsets.start.min(covered.offsets.start).max(start)..covered.offsets.end.max(next);

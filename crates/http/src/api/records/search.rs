@@ -18,6 +18,7 @@ use super::{
     line::{self, Found},
     options::{Options, Start},
     reader::{Missed, Reader, transaction_mark},
+    room::Room,
     scan::{Hit, RENEWALS_MAX, Scan},
 };
 use crate::{
@@ -53,6 +54,8 @@ pub(super) struct Search {
     unplaced: usize,
     /// The number of offsets in the selected partitions.
     offsets: i64,
+    /// The sum of their end offsets at the start, or at the last renewal.
+    ends: i64,
     sent: usize,
     /// The matches whose lines a step has failed to build. They count as sent.
     selected: Vec<Selected>,
@@ -61,8 +64,11 @@ pub(super) struct Search {
     /// The offsets that open transactions hide, and the first partition that has some.
     hidden: (i64, usize),
     missed: Missed,
-    /// How often it has had reason to [go on with newer records](Self::follow_compaction).
+    /// How often it has [gone on with newer records](Self::follow_compaction).
     renewals: u8,
+    /// Whether compaction may have moved keys to offsets that it does not read.
+    may_lack_keys: bool,
+    waits_for_large_records: bool,
     /// The size of the lines at which the current step ends.
     step_bytes: usize,
     /// For `scans` and `judge`.
@@ -92,8 +98,7 @@ impl Search {
                 scans.push(Scan::new(partition, start..start));
                 continue;
             }
-            let all = readable(topic, partition, &options)
-                .ok_or_else(|| Error::unavailable("a partition is moving to another broker; search again"))?;
+            let all = readable(topic, partition, &options).ok_or_else(moving)?;
             offsets += all.end - all.start;
             scans.push(Scan::new(
                 partition,
@@ -117,6 +122,7 @@ impl Search {
             scans,
             unplaced,
             offsets,
+            ends: 0,
             sent: 0,
             selected: Vec::new(),
             memory,
@@ -124,11 +130,38 @@ impl Search {
             hidden: (0, 0),
             missed,
             renewals: 0,
+            may_lack_keys: false,
+            waits_for_large_records: true,
             step_bytes: STEP_BYTES.0,
             held: None,
         };
+        search.ends = search.ends_now(topic);
         search.count_hidden(topic);
         Ok(search)
+    }
+
+    /// Lets the next steps skip large records that get no memory. Returns whether that is a change.
+    pub(super) fn stop_waiting_for_large_records(&mut self) -> bool {
+        mem::take(&mut self.waits_for_large_records)
+    }
+
+    /// The partitions that remain for a lookup whose candidates lack the key. The topic may have grown since the key was written,
+    /// or its producer may choose partitions itself.
+    pub(super) fn other_partitions(&self, topic: &Topic) -> Option<Vec<usize>> {
+        let candidates = self.options.candidates.as_ref().filter(|_| self.sent == 0)?;
+        let others = (0..topic.partitions.len()).filter(|it| !candidates.contains(it));
+        (self.scans.len() == candidates.len()).then(|| Vec::from_iter(others)).filter(|it| !it.is_empty())
+    }
+
+    /// Adds the [other partitions](Self::other_partitions).
+    pub(super) fn add_partitions(&mut self, topic: &Topic, partitions: Vec<usize>) -> Result<(), Error> {
+        for partition in partitions {
+            let all = readable(topic, partition, &self.options).ok_or_else(moving)?;
+            self.offsets += all.end - all.start;
+            self.scans.push(Scan::new(partition, all));
+        }
+        self.count_hidden(topic);
+        Ok(())
     }
 
     /// Searches for a moment, and returns the lines of the next records. This blocks. After the outer error, the previous
@@ -173,7 +206,7 @@ impl Search {
         let memory = self.memory.clone();
         let _decoding = self.judge.decoder.reserve()?;
         let mut reader = Reader::new(topic, self.options.isolation, &memory)?;
-        reader.skips_large_batches = true;
+        (reader.skips_large_batches, reader.room) = (true, Room::new(self.waits_for_large_records));
         let mut selected = mem::take(&mut self.selected);
         let status = if selected.is_empty() {
             self.select(topic, &mut reader, deadline, &mut selected)
@@ -237,8 +270,13 @@ impl Search {
             self.missed.deleted.filter(|_| self.judge.query.key.is_none()).map(|partition| {
                 format!("some records were deleted before the search reached them, the first in partition {partition}")
             }),
-            (self.renewals > RENEWALS_MAX)
-                .then(|| "compaction replaces records faster than they are read, so some keys may be missing".into()),
+            self.may_lack_keys.then(|| {
+                let cause = match self.options.newest_first {
+                    true => "the compacted topic has got new records, which only order=oldest includes",
+                    false => "compaction replaces records faster than they are read",
+                };
+                format!("{cause}, so some keys may be missing")
+            }),
             self.missed.too_large.as_ref().map(|(partition, Range { start, end })| {
                 let place = format!("offsets {start} to {} of partition {partition}", end - 1);
                 format!("some records were skipped, {LARGER}, the first at {place}")
@@ -333,26 +371,29 @@ impl Search {
         self.offsets > before
     }
 
-    /// Lets a complete search, oldest first, go on with newer records if it has crossed a gap. Compaction may have made that gap
-    /// during the search, and the keys are then only among the newer records. Returns whether there is more to read.
+    /// Lets a complete search go on with newer records if it has crossed a gap. Compaction may have made that gap during the search,
+    /// and the keys are then only among the newer records. Those would break the order of a file with the newest first, so it
+    /// gets a warning instead. Returns whether there is more to read.
     fn follow_compaction(&mut self, topic: &Topic) -> bool {
-        let has_gaps = mem::take(&mut self.missed.has_gaps);
-        let has_grown = |scan: &Scan| {
-            readable(topic, scan.partition, &self.options).is_some_and(|it| it.end > scan.rest.end)
-        };
-        if !has_gaps
-            || self.options.newest_first
-            || topic.settings.compaction.is_none()
-            || !self.scans.iter().any(has_grown)
-        {
+        if !mem::take(&mut self.missed.has_gaps) || topic.settings.compaction.is_none() {
+            return false;
+        }
+        let ends = self.ends_now(topic);
+        if ends <= mem::replace(&mut self.ends, ends) {
+            return false;
+        }
+        if self.options.newest_first || self.renewals == RENEWALS_MAX {
+            self.may_lack_keys = !self.options.newest_first || self.options.format.is_file();
             return false;
         }
         self.renewals += 1;
-        if self.renewals > RENEWALS_MAX {
-            return false;
-        }
         self.extend_scans(topic);
         true
+    }
+
+    fn ends_now(&self, topic: &Topic) -> i64 {
+        let ends = self.scans.iter().filter_map(|it| readable(topic, it.partition, &self.options));
+        ends.fold(0, |sum, it| sum.saturating_add(it.end))
     }
 
     /// The memory of `scans` and `judge`, if each scan has room for at least this many hits.
@@ -465,7 +506,7 @@ impl Search {
             }
             while let Some((partition, offsets)) = first_read(rest) {
                 let mut next = offsets.start;
-                let covered = reader.read(partition, offsets, &mut |record, batch| {
+                let covered = reader.read(partition, offsets, &mut |record, batch, room| {
                     next = record.offset.0 + 1;
                     if let (Ok(all), Ok(at)) =
                         (&mut lines, rest.binary_search_by_key(&record.offset.0, |it| it.1))
@@ -479,7 +520,7 @@ impl Search {
                             partition,
                             record,
                             transaction,
-                            batch_bytes: batch.header().length,
+                            room,
                         });
                         match found
                             .and_then(|it| line::of(&it, self.options.format, &mut self.judge, &self.memory))
@@ -511,6 +552,10 @@ fn readable(topic: &Topic, partition: usize, options: &Options) -> Option<Range<
     let is_searched = options.left_out.binary_search(&partition).is_err();
     let bounds = partitions::readable_bounds(topic, partition).filter(|_| is_searched)?;
     Some(bounds.log_start.0..options.isolation.end(bounds).0)
+}
+
+fn moving() -> Error {
+    Error::unavailable("a partition is moving to another broker; search again")
 }
 
 /// The first offset with this time or a later one, or else the greatest number.

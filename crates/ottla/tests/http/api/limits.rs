@@ -6,9 +6,10 @@ use std::{
     time::Duration,
 };
 
+use ottla_records::Compression;
 use ottla_testing_internal::eventually;
 
-use super::*;
+use super::{records::append_values, *};
 use crate::http::traffic::{commit, scrape};
 
 #[test]
@@ -88,16 +89,32 @@ fn hold_memory(web: &Web) -> [TcpStream; 2] {
 #[test]
 fn a_search_waits_for_memory_and_loses_no_match() {
     let web = Web::start(&["--memory", "32MiB"]);
-    create(&web, "t", 1, json!({"max.message.bytes": 2 << 20}));
-    send(&web, "t", json!([{"value": "v".repeat(1_500_000)}, {"value": "v"}]));
-    // The batch has room beside the uploads, but its line has none.
+    create(&web, "t", 1, json!({"max.message.bytes": 3 << 20, "retention.ms": -1}));
+    append_values(&web, Compression::None, &[&"v".repeat(2_200_000), "v"]);
+    // The batch has room beside the uploads, but its line has none. Together they take more than half of the memory.
     let held = hold_memory(&web);
     let mut answer = lines(&web, "t", "order=oldest&full=true");
-    assert!(answer.by_ref().take(6).all(|it| it["type"] == "progress"));
+    assert!(answer.by_ref().take(8).all(|it| it["type"] == "progress"));
     drop(held);
     let rest = Value::from_iter(answer.filter(|it| it["type"] != "progress"));
-    assert_eq!(column(&rest, "/value/size"), json!([1_500_000, 1, null]));
+    assert_eq!(column(&rest, "/value/size"), json!([2_200_000, 1, null]));
     assert_eq!(json!([rest[0]["value"]["cut"], rest[2]["reason"]]), json!([null, "complete"]));
+}
+
+#[test]
+fn an_analysis_that_waits_for_memory_counts_no_record_twice() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({"retention.ms": -1}));
+    // Only the second record needs more memory than the uploads leave.
+    append_values(&web, Compression::Lz4, &["v", &"v".repeat(1_400_000)]);
+    let held = hold_memory(&web);
+    let response = web.request("GET", &format!("{TOPICS}/t/analysis"), &[], &[]);
+    let mut answer = BufReader::new(response.into_body().into_reader())
+        .lines()
+        .map(|it| it.unwrap().parse::<Value>().unwrap());
+    assert!(answer.by_ref().take(6).all(|it| it["type"] == "progress"));
+    drop(held);
+    assert_eq!(answer.last().unwrap()["analysis"]["records"], 2);
 }
 
 #[test]

@@ -4,7 +4,7 @@ mod groups;
 mod limits;
 mod permissions;
 mod produce;
-mod records;
+pub(super) mod records;
 mod schemas;
 mod search;
 mod topics;

@@ -10,7 +10,10 @@ use ottla_protocol::{
         produce::{PartitionProduceData, ProduceRequest, TopicProduceData},
     },
 };
-use ottla_records::{BatchBuilder, NewRecord, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use ottla_records::{
+    BatchBuilder, Compression, NewRecord, ProducerEpoch, ProducerId, RecordBatch, Sequence, TimestampMs,
+    convert::recompress,
+};
 use ottla_testing_internal::eventually;
 
 use super::*;
@@ -35,6 +38,16 @@ pub(super) fn append(
             .unwrap();
     }
     store(web, index, Records::Bytes(batch.build().unwrap()), transaction);
+}
+
+/// Appends a batch to the topic `t` with these values.
+pub(crate) fn append_values(web: &Web, compression: Compression, values: &[&str]) {
+    let mut batch = BatchBuilder::new();
+    for value in values.iter().map(|it| Some(it.as_bytes())) {
+        batch.push(&NewRecord { timestamp: TimestampMs(1), value, ..Default::default() }).unwrap();
+    }
+    let batch = RecordBatch::parse(batch.build().unwrap()).unwrap();
+    store(web, 0, Records::Bytes(recompress(&batch, compression, usize::MAX / 2).unwrap()), None);
 }
 
 fn store(web: &Web, index: i32, records: Records, transaction: Option<&str>) {
@@ -189,7 +202,7 @@ fn matches_that_are_removed_during_a_search_do_not_count_towards_its_limit() {
             .push(&NewRecord { timestamp: TimestampMs(1), value: Some(&value), ..Default::default() })
             .unwrap();
     }
-    let mut zstd = ottla_records::Compressor::new(ottla_records::Compression::Zstd).unwrap();
+    let mut zstd = ottla_records::Compressor::new(Compression::Zstd).unwrap();
     store(&web, 0, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
     append(&web, 0, BatchBuilder::new(), None, &[2; 100]);
     let mut found = lines(&web, "t", "order=oldest&full=true&limit=100").filter(|it| it["type"] == "record");
@@ -207,7 +220,7 @@ fn write_large_table(web: &Web) {
             let (key, value) = (Some(key.as_bytes()), Some(&value[..]));
             batch.push(&NewRecord { timestamp: TimestampMs(1), key, value, ..Default::default() }).unwrap();
         }
-        let mut zstd = ottla_records::Compressor::new(ottla_records::Compression::Zstd).unwrap();
+        let mut zstd = ottla_records::Compressor::new(Compression::Zstd).unwrap();
         store(web, 0, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
     }
 }
@@ -233,12 +246,16 @@ fn a_download_has_the_keys_that_compaction_moves_to_its_end() {
     let web = Web::start(&["--set", "log.cleaner.backoff.ms=20"]);
     create(&web, "t", 1, json!({"cleanup.policy": "compact", "max.compaction.lag.ms": 1}));
     write_large_table(&web);
-    let download = lines(&web, "t", "format=jsonl");
+    let (download, backwards) =
+        (lines(&web, "t", "format=jsonl"), lines(&web, "t", "format=jsonl&order=newest"));
     send(&web, "t", (0..199).map(|key| json!({"key": key.to_string(), "value": "new"})).collect());
     assert!(eventually(|| read(&web, "t", "order=oldest&limit=1").0[0]["offset"] == 199));
 
     let keys = BTreeSet::from_iter(download.map(|it| it["key"].as_str().unwrap().parse::<i32>().unwrap()));
     assert_eq!(keys, BTreeSet::from_iter(0..200));
+    assert!(backwards.last().unwrap()["error"].as_str().unwrap().ends_with("some keys may be missing"));
+    // Gaps alone are no reason for a warning.
+    assert!(lines(&web, "t", "format=jsonl&order=newest").all(|it| it["error"].is_null()));
 }
 
 #[test]
@@ -272,7 +289,7 @@ fn a_batch_that_is_too_large_to_decompress_is_skipped() {
     append(&web, 0, BatchBuilder::new(), None, &[1]);
     let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; 5 << 20]);
     batch.push(&NewRecord { timestamp: TimestampMs(2), value: Some(&value), ..Default::default() }).unwrap();
-    let mut zstd = ottla_records::Compressor::new(ottla_records::Compression::Zstd).unwrap();
+    let mut zstd = ottla_records::Compressor::new(Compression::Zstd).unwrap();
     store(&web, 0, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
     append(&web, 0, BatchBuilder::new(), None, &[3]);
     let (found, end) = read(&web, "t", "");
@@ -302,6 +319,17 @@ fn records_that_are_too_large_for_the_budget_end_no_search() {
     assert!(
         file[1]["error"].as_str().unwrap().starts_with("the file is incomplete: some records were skipped")
     );
+}
+
+#[test]
+fn a_record_whose_line_has_no_room_beside_its_codec_ends_no_download() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({"retention.ms": -1}));
+    // Escapes double its size.
+    append_values(&web, Compression::Lz4, &[&"\\".repeat(1_400_000), "x"]);
+    let file = Value::from_iter(lines(&web, "t", "format=jsonl"));
+    assert_eq!(column(&file, "/offset"), json!([1, null]));
+    assert!(file[1]["error"].as_str().unwrap().ends_with("offsets 0 to 0 of partition 0"), "{file}");
 }
 
 #[test]

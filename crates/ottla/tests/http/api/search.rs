@@ -145,6 +145,24 @@ fn the_last_value_of_a_key_needs_only_its_partition() {
 }
 
 #[test]
+fn keys_are_found_after_their_topic_has_grown() {
+    let web = Web::start(&[]);
+    create(&web, "t", 2, json!({}));
+    let write = |keys: i32, value| {
+        send(&web, "t", (0..keys).map(|key| json!({"key": key.to_string(), "value": value})).collect());
+    };
+    write(20, "old");
+    assert_eq!(web.call("PATCH", "/api/v1/topics/t", &json!({"partitions": 7})).0, 200);
+    write(5, "new");
+    for key in 0..20 {
+        let found = results(&web, &format!("t/last?key={key}"));
+        assert_eq!(found[0]["value"]["text"], if key < 5 { "new" } else { "old" }, "{key}");
+    }
+    let end = &results(&web, "t/last?key=missing")[0];
+    assert_eq!(json!([end["reason"], end["partitions"].as_array().unwrap().len()]), json!(["complete", 7]));
+}
+
+#[test]
 fn an_analysis_counts_every_record_once() {
     let web = Web::start(&[]);
     create(&web, "t", 3, json!({}));
