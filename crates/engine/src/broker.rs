@@ -169,6 +169,9 @@ impl Broker {
             threads: Mutex::default(),
         };
         broker.store_configurations(&[]).await;
+        if broker.owns_all_shards() {
+            broker.rewind_queues().await?;
+        }
         Ok(broker)
     }
 

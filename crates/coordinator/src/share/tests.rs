@@ -229,3 +229,14 @@ fn members_share_partitions_and_are_fenced_and_expire() {
     assert_eq!(group.tick(&ByLength, seconds(45)).members, ["b".into(), "c".into()]);
     assert_eq!(partitions(&group), [[0, 1, 0, 1, 2, 3]]);
 }
+
+#[test]
+fn a_cut_keeps_the_state_of_the_offsets_before_it() {
+    let run = |end, state| Run { end, state, deliveries: 0 };
+    let runs = vec![run(4, State::Available), run(8, State::Finished), run(9, State::Available)];
+    let window = Window::new(2, 8, runs).unwrap();
+    assert_eq!(window.cut(6), Window::new(2, 6, vec![run(4, State::Available), run(6, State::Finished)]));
+    assert_eq!(window.cut(4), Window::new(2, 4, vec![run(4, State::Available)]));
+    assert_eq!(window.cut(1), Window::new(1, 1, Vec::new()));
+    assert_eq!([window.cut(9), window.cut(-1)], [None, None]);
+}

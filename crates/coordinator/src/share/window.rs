@@ -121,6 +121,14 @@ impl Window {
         Some(window)
     }
 
+    /// The window without the offsets from `end` on. `None` if it does not reach beyond `end`, or if that is negative.
+    pub fn cut(&self, end: i64) -> Option<Self> {
+        (self.end() > end).then_some(())?;
+        let kept = self.runs().take_while(|(offsets, _)| offsets.start < end);
+        let runs = kept.map(|(_, run)| Run { end: run.end.min(end), ..run }).collect();
+        Self::new(self.start.min(end), self.accepted_end.min(end), runs)
+    }
+
     /// All records before this offset are finished.
     pub fn start(&self) -> i64 {
         self.start

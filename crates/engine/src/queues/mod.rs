@@ -5,6 +5,7 @@
 //! | `queue` | [`Queue`]: one group in one partition, with its row |
 //! | `fetch` | reads records, and acquires them |
 //! | `start` | where a group begins |
+//! | `rewind` | moves rows back after a log was cut |
 //! | `rows` | a window as a row, and back |
 //! | `progress` | how far a group has come, for any broker |
 //! | `letters`, `schedules` | put dead letters and scheduled records into lanes; `copies` reads the records for both |
@@ -24,6 +25,7 @@ mod lanes;
 mod letters;
 mod progress;
 mod queue;
+mod rewind;
 mod rows;
 mod schedules;
 mod start;

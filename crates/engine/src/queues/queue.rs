@@ -278,11 +278,11 @@ impl Queue {
         if origin.time == TimestampMs::NONE {
             origin.time = broker.clock().wall();
         }
-        // A reset or a repair can leave the row ahead of the log. The records that come next must not count as finished.
+        // A reset can leave the row ahead of the log. The records that come next must not count as finished.
         let end = self.log.bounds().high_watermark.0;
         let is_dirty = window.end() > end;
         if is_dirty {
-            window = Window::new(window.start().min(end), 0, Vec::new()).ok_or(ReadError::Moved)?;
+            window = window.cut(end).ok_or(ReadError::Moved)?;
         }
         let written = ready(Ok(())).boxed().shared();
         let (versions, memory) = (version..=version, broker.reserve_for_queues(0)?);

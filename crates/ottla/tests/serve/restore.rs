@@ -5,6 +5,10 @@ use std::{fs, path::Path, process::Command};
 use ottla_protocol::{
     ErrorCode,
     messages::{
+        alter_share_group_offsets::{
+            AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+            AlterShareGroupOffsetsRequestTopic,
+        },
         consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
         end_txn::EndTxnRequest,
         init_producer_id::InitProducerIdRequest,
@@ -321,18 +325,34 @@ fn the_flags_that_a_restore_prints_outrank_every_retention() {
 }
 
 #[test]
-fn doctor_finds_a_share_group_beyond_the_end_of_its_log() {
+fn a_share_group_that_was_ahead_of_its_log_skips_no_new_record() {
     let dir = dir();
     let dir = dir.path();
     let broker = Ottla::start(dir, &[]);
     create(&mut broker.client(), "t");
+    check_produced(&mut broker.client(), "t", &["done"], 0);
     succeed(dir, "storage backup older");
-    check_produced(&mut broker.client(), "t", &["lost"], 0);
+    check_produced(&mut broker.client(), "t", &["lost"], 1);
     succeed(dir, &format!("group reset-offsets q --share -t t --to end --yes -b {}", broker.addresses[0]));
     broker.stop(Signal::TERM);
     // With `durability=os`, a power cut can leave the state newer than the logs.
     fs::copy(dir.join("ottla-data/state.db"), dir.join("older/state.db")).unwrap();
     let broker = Ottla::start(dir, &["--data", "older"]);
+    check_produced(&mut broker.client(), "t", &["first", "second"], 1);
+    assert_eq!(succeed(dir, &format!("consume t --share q -n 1 -q -b {}", broker.addresses[0])), "first\n");
+}
+
+#[test]
+fn doctor_finds_a_share_group_beyond_the_end_of_its_log() {
+    let dir = dir();
+    let dir = dir.path();
+    let broker = Ottla::start(dir, &[]);
+    create(&mut broker.client(), "t");
+    let partitions = vec![AlterShareGroupOffsetsRequestPartition { start_offset: 5, ..Default::default() }];
+    let topics =
+        vec![AlterShareGroupOffsetsRequestTopic { topic_name: "t".into(), partitions, ..Default::default() }];
+    let reset = AlterShareGroupOffsetsRequest { group_id: "q".into(), topics, ..Default::default() };
+    assert_eq!(broker.client().call(0, &reset).error_code, ErrorCode::NONE);
     let doctor = || run(dir, &format!("doctor -o plain -b {}", broker.addresses[0])).1;
     let report = doctor();
     let finding = report.lines().find(|line| line.starts_with("queues\tfinding\toffsets-past-end\tq\t"));
