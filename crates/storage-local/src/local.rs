@@ -185,7 +185,13 @@ impl LocalStorage {
             let state = state.clone();
             Box::new(move |log| state.log_is_gone(log))
         };
-        let disk = WatchedDisk::new(environment.disk, space.clone(), dir, options.wal_file_bytes);
+        let disk = WatchedDisk::new(
+            environment.disk,
+            space.clone(),
+            environment.clock.clone(),
+            dir,
+            options.wal_file_bytes,
+        );
         let environment = Environment { disk: Arc::new(disk.clone()), faults: handler, ..environment };
         let options = Options { producer_expiration: Duration::MAX, ..options.clone() };
         let logs = Arc::new(LogStore::open(environment, dir, &known, &options, gone)?);

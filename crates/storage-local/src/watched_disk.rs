@@ -8,10 +8,11 @@
 //! no room, only that batch is refused, and the disk does not count as full.
 //!
 //! If the data directory is moved or replaced, its paths no longer lead to the broker's files. The disk then refuses to
-//! open or change anything, so that the broker cannot damage a backup that was restored in their place.
+//! open or change anything, so that the broker cannot damage a backup that was restored in their place. It also
+//! refuses to write to the open WAL file, because the next start would not find those records.
 
 use std::{
-    fs,
+    fmt, fs,
     io::{self, IoSlice},
     os::{fd::BorrowedFd, unix::fs::MetadataExt},
     path::{Path, PathBuf},
@@ -20,16 +21,21 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread::{self, ThreadId},
+    time::Duration,
 };
 
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, Disk, DiskFile, FileKind, FileWrite, SyncError};
+use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, FileWrite, SyncError};
+use parking_lot::Mutex;
 
 use crate::{
     full_disk::is_full,
     local::STATE_FILE,
     space::{Purpose, Space},
 };
+
+/// How often writes to the WAL check the place of the data directory at most. That is slow on some shared file systems.
+const PLACE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A disk that reports to [`Space`] when it is full.
 #[derive(Clone, Debug)]
@@ -38,11 +44,13 @@ pub(crate) struct WatchedDisk {
     watch: Arc<Watch>,
 }
 
-#[derive(Debug)]
 struct Watch {
     space: Arc<Space>,
     /// The state database, and its identity at the start. The broker keeps this file open, and never replaces it.
     state: (PathBuf, Option<FileId>),
+    clock: Arc<dyn Clock>,
+    /// When a write to the WAL must check that identity again.
+    place_due: Mutex<Duration>,
     logs: PathBuf,
     wal: PathBuf,
     /// Length of an ordinary WAL file in bytes.
@@ -66,12 +74,19 @@ enum Role {
 
 impl WatchedDisk {
     /// Wraps `inner`. `root` is the data directory, and the calling thread is the one that recovers it.
-    pub(crate) fn new(inner: Arc<dyn Disk>, space: Arc<Space>, root: &Path, wal_file_bytes: u64) -> Self {
+    pub(crate) fn new(
+        inner: Arc<dyn Disk>,
+        space: Arc<Space>,
+        clock: Arc<dyn Clock>,
+        root: &Path,
+        wal_file_bytes: u64,
+    ) -> Self {
         let (logs, wal) = (root.join("logs"), root.join("wal"));
         let (starter, started) = (thread::current().id(), AtomicBool::new(false));
         let state = root.join(STATE_FILE);
-        let id = file_id(&state);
-        let watch = Watch { space, state: (state, id), logs, wal, wal_file_bytes, starter, started };
+        let id = file_id(&state).ok().flatten();
+        let (state, place_due) = ((state, id), Mutex::default());
+        let watch = Watch { space, state, clock, place_due, logs, wal, wal_file_bytes, starter, started };
         Self { inner, watch: Arc::new(watch) }
     }
 
@@ -95,11 +110,20 @@ impl Watch {
     /// Fails if the path of the data directory leads to another directory now, or to none.
     fn check_place(&self) -> io::Result<()> {
         let (path, id) = &self.state;
-        if file_id(path) == *id {
+        if file_id(path)? == *id {
             return Ok(());
         }
         // Callers accept the kind `NotFound` for files that are gone already.
         Err(io::Error::other(format!("{} or its directory was moved, replaced or deleted", path.display())))
+    }
+
+    fn check_place_if_due(&self) -> io::Result<()> {
+        let now = self.clock.monotonic();
+        if now >= *self.place_due.lock() {
+            self.check_place()?;
+            *self.place_due.lock() = now + PLACE_INTERVAL;
+        }
+        Ok(())
     }
 
     /// Refuses growth of segments and WAL files while the disk is full.
@@ -129,8 +153,18 @@ impl Watch {
     }
 }
 
-fn file_id(path: &Path) -> Option<FileId> {
-    fs::metadata(path).ok().map(|about| (about.dev(), about.ino()))
+impl fmt::Debug for Watch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Watch").field("space", &self.space).finish_non_exhaustive()
+    }
+}
+
+/// `None` if there is no such file. Other errors, such as a missing permission, do not show that it has moved.
+fn file_id(path: &Path) -> io::Result<Option<FileId>> {
+    match fs::metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        about => about.map(|about| Some((about.dev(), about.ino()))),
+    }
 }
 
 impl Role {
@@ -236,8 +270,10 @@ impl DiskFile for WatchedFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
-        if self.role == Role::Segment {
-            self.watch.check_growth(self.role)?;
+        match self.role {
+            Role::Segment => self.watch.check_growth(self.role)?,
+            Role::Wal => self.watch.check_place_if_due()?,
+            Role::Other => {}
         }
         if self.role == Role::Wal && at >= self.watch.wal_file_bytes {
             // An ordinary file would have found room, so the disk does not count as full.
@@ -305,7 +341,8 @@ mod tests {
         let space = Space::open(inner.clone(), dir.path(), Arc::new(ManualClock::at(0))).unwrap();
         let space = Arc::new(space);
         failing.mend();
-        let disk = WatchedDisk::new(inner, space.clone(), dir.path(), WAL_FILE_BYTES);
+        let disk =
+            WatchedDisk::new(inner, space.clone(), Arc::new(ManualClock::at(0)), dir.path(), WAL_FILE_BYTES);
         Data { dir, failing, space, disk }
     }
 
@@ -337,11 +374,18 @@ mod tests {
             [&root.join(STATE_FILE), &file].into_iter().for_each(|path| fs::write(path, "").unwrap());
         };
         fill();
-        let disk = WatchedDisk::new(Arc::new(failing), space, &root, WAL_FILE_BYTES);
+        let clock = Arc::new(ManualClock::at(0));
+        let disk = WatchedDisk::new(Arc::new(failing), space, clock.clone(), &root, WAL_FILE_BYTES);
+        disk.create_dir(&root.join("wal")).unwrap();
+        let wal = disk.open(&root.join("wal/1"), Access::CreateNew, FileKind::Cached).unwrap();
+        let append = || wal.write_all_at(&[IoSlice::new(b"record")], 0);
+        append().unwrap();
         disk.open(&file, Access::Write, FileKind::Cached).unwrap();
         fs::rename(&root, old).unwrap();
         fill();
+        clock.advance(PLACE_INTERVAL);
         for done in [
+            append(),
             disk.open(&file, Access::Write, FileKind::Cached).map(drop),
             disk.create_dir(&new),
             disk.rename(&file, &new),
@@ -351,6 +395,11 @@ mod tests {
             assert!(done.unwrap_err().to_string().ends_with("was moved, replaced or deleted"));
         }
         assert!(file.exists() && logs.exists() && !new.exists());
+
+        // Another error keeps its own words.
+        fs::remove_dir_all(&root).unwrap();
+        std::os::unix::fs::symlink(&root, &root).unwrap();
+        assert_eq!(disk.create_dir(&new).unwrap_err().raw_os_error(), Some(libc::ELOOP));
     }
 
     /// A large batch that does not fit must not cause all producers to be refused, again with each retry.
