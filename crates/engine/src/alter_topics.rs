@@ -37,6 +37,7 @@ impl Broker {
         let topics = self.topics();
         let topic = topics.named(name).ok_or(AlterError::Unknown)?;
         let mut given = topic.given.changed(changes)?;
+        given.refuse_own_target(name)?;
         if let Some(ordered) = topics.viewed_by(topic) {
             given = given.or_retention_of(&self.first_view_settings(
                 ordered,

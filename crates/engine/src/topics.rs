@@ -316,6 +316,7 @@ impl Broker {
     ) -> Result<(u32, TopicSettings), CreateError> {
         let given = request.settings.iter().map(|(name, value)| (name.as_str(), value.as_deref()));
         let settings = TopicSettings::validate(given)?;
+        settings.refuse_own_target(&request.name)?;
         let partitions = match request.partitions {
             None => self.settings().num_partitions,
             Some(wanted) => match u32::try_from(wanted) {

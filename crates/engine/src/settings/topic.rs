@@ -99,6 +99,15 @@ impl TopicSettings {
         Self::checked(given)
     }
 
+    /// Refuses a schedule that could never pass a record on. `topic` is the name of the topic with these settings.
+    pub(crate) fn refuse_own_target(&self, topic: &str) -> Result<(), SettingError> {
+        if self.text(SCHEDULE_TARGET) != Some(topic) {
+            return Ok(());
+        }
+        let demand = "a topic cannot be its own target".into();
+        Err(SettingError::Invalid { name: SCHEDULE_TARGET, value: topic.into(), demand })
+    }
+
     /// The name of the topic's view, if the topic is ordered.
     pub fn view_name(&self) -> Option<&str> {
         self.text(ORDER_VIEW)

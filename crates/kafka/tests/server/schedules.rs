@@ -7,6 +7,7 @@ use ottla_engine::partition_for;
 use ottla_protocol::{
     ErrorCode,
     messages::{
+        create_topics::{CreatableTopic, CreateTopicsRequest},
         delete_topics::DeleteTopicsRequest,
         incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
     },
@@ -19,7 +20,7 @@ use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::{
     share_groups::records,
-    support::{batch, create, create_with, patched, produce},
+    support::{batch, create, create_with, new_topic, patched, produce, setting},
 };
 
 /// A time in the year 9999.
@@ -191,6 +192,18 @@ fn a_topic_for_dead_letters_cannot_have_a_schedule() {
         create_with(&mut client, "later", 1, &[settings[first]]);
         assert!(refusal_to_set(&mut client, name, value).unwrap().ends_with("cannot have a schedule"));
     }
+}
+
+#[test]
+fn a_topic_cannot_be_its_own_target() {
+    let broker = TestBroker::start(&[]);
+    let mut client = broker.client();
+    let configs = vec![setting("schedule.target", Some("later"))];
+    let topics = vec![CreatableTopic { configs, ..new_topic("later") }];
+    let created = client.call(7, &CreateTopicsRequest { topics, ..Default::default() });
+    assert_eq!(created.topics[0].error_code, ErrorCode::INVALID_CONFIG);
+    create(&mut client, "later", 1);
+    assert!(refusal_to_set(&mut client, "schedule.target", " later").unwrap().ends_with("its own target"));
 }
 
 #[test]
