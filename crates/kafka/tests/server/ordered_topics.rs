@@ -115,9 +115,10 @@ fn a_view_keeps_at_least_what_its_topic_keeps() {
 
 #[test]
 fn a_view_takes_no_settings_of_queues() {
-    let queues = [("schedule.target", "now"), ("errors.deadletterqueue.group.enable", "true")];
-    let (_broker, ref mut client, _) = start(&queues);
-    assert_eq!(own_settings(client, "all"), "cleanup.policy=delete order.topic=orders!");
+    for setting in [("schedule.target", "now"), ("errors.deadletterqueue.group.enable", "true")] {
+        let (_broker, ref mut client, _) = start(&[setting]);
+        assert_eq!(own_settings(client, "all"), "cleanup.policy=delete order.topic=orders!");
+    }
 }
 
 #[test]
