@@ -20,29 +20,42 @@ use rustix::{
     io::Errno,
 };
 
-/// How the names of Ottla's own entries in a data directory begin. Other files there keep their owner.
-const OWN_NAMES: [&str; 7] =
-    [STATE_FILE, LOCK_FILE, LENGTHS_FILE, "checkpoint", "wal", "logs", "before-repair-"];
+/// Ottla's own entries in a data directory: its folders, its files, and how further names begin. Other files there keep their owner.
+const FOLDERS: [&str; 3] = ["checkpoint", "wal", "logs"];
+const FILES: [&str; 2] = [LOCK_FILE, LENGTHS_FILE];
+const PREFIXES: [&str; 2] = [STATE_FILE, "before-repair-"];
 
-/// Does nothing unless this process is root's and the directory is not. Prints what it has done, or a warning.
+/// Does nothing unless this process is root's, and the directory is another user's data directory. Prints what it has done, or a warning.
 pub fn hand_over(dir: &Path) {
     let give_all = || {
         let dir = File::open(dir)?;
         let owner = dir.metadata()?;
-        let is_own = |name: &CStr| OWN_NAMES.iter().any(|own| name.to_bytes().starts_with(own.as_bytes()));
         if owner.uid() == 0 { Ok(false) } else { give_entries(&dir, &owner, &is_own) }
     };
-    if !rustix::process::geteuid().is_root() {
+    if !rustix::process::geteuid().is_root() || !dir.join(STATE_FILE).exists() {
         return;
     }
     match give_all() {
         Ok(false) => {}
-        Ok(true) => eprintln!("note: the new files in {} belong to its owner, not to root", dir.display()),
+        Ok(true) => {
+            eprintln!("note: the new files in {} belong to its owner, not to root", dir.display());
+            for link in FOLDERS.iter().map(|name| dir.join(name)).filter(|it| it.is_symlink()) {
+                eprintln!(
+                    "warning: {} is a symbolic link, so new files behind it still belong to root. Give them to the broker's user with chown -R -H",
+                    link.display()
+                );
+            }
+        }
         Err(error) => eprintln!(
             "warning: some files in {} still belong to root: {error}. Give them to the broker's user with chown",
             dir.display()
         ),
     }
+}
+
+fn is_own(name: &CStr) -> bool {
+    let name = name.to_string_lossy();
+    FOLDERS.contains(&&*name) || FILES.contains(&&*name) || PREFIXES.iter().any(|it| name.starts_with(it))
 }
 
 /// Returns whether any of the entries, or of the files below them, has belonged to root.

@@ -17,10 +17,11 @@ use ottla_kafka::SaslMechanism;
 use ottla_server::{Description, Kept, MqttAddress, Secured, listen::dialled};
 use ottla_storage::Node;
 
-/// Like `println!`, but the broker goes on if nobody reads its output.
+/// Like `println!`, but the program goes on if nobody reads its output.
 macro_rules! say {
     ($($line:tt)*) => { drop(writeln!(io::stdout(), $($line)*)) };
 }
+pub(crate) use say;
 
 /// Prints where the broker listens, its main settings, and notes about them.
 pub fn print(server: &Description, broker: &Broker) {

@@ -18,6 +18,7 @@ use crate::{
     args::{StorageCommand, TransferArgs},
     owner, progress,
     repair::{Outcome, repair},
+    start_output::say,
 };
 
 /// The exit code if the files cannot be read, are in use, or are not Ottla's. The same as for a broker that
@@ -37,7 +38,9 @@ pub fn run(command: &StorageCommand) -> ExitCode {
         StorageCommand::Import { sources, shared, accept_loss } => {
             return transfer(shared, "imported", &|job| {
                 let imported = progress::show("importing", sources, || import(job, sources, *accept_loss));
-                imported.inspect(|_| owner::hand_over(job.data))
+                // An import that fails has created files too.
+                owner::hand_over(job.data);
+                imported
             });
         }
         StorageCommand::Export { target, shared, node_id } => {
@@ -64,7 +67,7 @@ fn exit_code(done: Result<ExitCode, InspectError>) -> ExitCode {
 fn back_up(data: &Path, target: &Path) -> ExitCode {
     match progress::show("copying", &[data], || backup(data, target)) {
         Ok(summary) => {
-            println!("copied {} to {}: {summary}", data.display(), target.display());
+            say!("copied {} to {}: {summary}", data.display(), target.display());
             ExitCode::SUCCESS
         }
         Err(error) => {
@@ -78,29 +81,29 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
     let (from, to) = (source.display(), data.display());
     let error = match progress::show("copying", &[source], || restore(source, data)) {
         Ok(summary) => {
-            println!("restored {from} to {to}: {summary}");
+            say!("restored {from} to {to}: {summary}");
             owner::hand_over(data);
             if summary.keeps_all_records {
-                println!(
+                say!(
                     "note: the backup does not tell its retention. The broker keeps all records until you configure one"
                 );
             } else {
-                println!(
+                say!(
                     "note: the broker deletes what has expired since the backup. To keep that, start it with"
                 );
                 // A topic's own retention and a live setting would override `log.retention.ms`.
-                println!(
+                say!(
                     "      --set log.retention.check.interval.ms=3650d --set offsets.retention.minutes=5256000"
                 );
-                println!(
+                say!(
                     "      This pauses the retention of all topics. Raise it before you start without these flags"
                 );
             }
-            println!(
+            say!(
                 "note: restart the producers that use transactions or schemas. Open transactions are aborted,"
             );
-            println!("      and schemas that are newer than the backup must be registered again");
-            println!(
+            say!("      and schemas that are newer than the backup must be registered again");
+            say!(
                 "note: groups, schedules and MQTT's sessions deliver again what they have delivered since the backup"
             );
             return exit_code(check(data));

@@ -77,9 +77,12 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
             }
         })
     });
+    // A command that fails may have created files too.
+    if !matches!(done, Err(UserError::InUse(_) | UserError::NeedsBroker | UserError::NotRunning)) {
+        owner::hand_over(data);
+    }
     match done {
         Ok(outcome) => {
-            owner::hand_over(data);
             // The change is made, whether anybody reads this or not.
             let _ = io::stdout().write_all(outcome.render(format).as_bytes());
             ExitCode::SUCCESS

@@ -257,6 +257,18 @@ fn an_interrupted_restore_is_named_when_it_is_repeated() {
 }
 
 #[test]
+fn a_backup_and_a_restore_succeed_if_nobody_reads_their_output() {
+    let (source, copies) = (data(), tempfile::tempdir().unwrap());
+    let [backup, restored] = ["backup", "restored"].map(|name| copies.path().join(name));
+    for (command, data) in [("backup", source.path()), ("restore", &restored)] {
+        let (_, closed) = std::io::pipe().unwrap();
+        let mut ottla = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        ottla.args(["storage", command]).arg(&backup).arg("--data").arg(data);
+        expect(&ottla.stdout(closed).output().unwrap(), 0, &[]);
+    }
+}
+
+#[test]
 fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     const OWNER: u32 = 12345;
     let (dir, others) = (damaged(), tempfile::tempdir().unwrap());
@@ -276,9 +288,9 @@ fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
             Command::new("find").current_dir(dir).args([".", "!", "-uid", &OWNER.to_string()]).output();
         String::from_utf8(found.unwrap().stdout).unwrap()
     };
-    fs::write(dir.path().join("ottla.toml"), "").unwrap();
+    fs::write(dir.path().join("wallet.key"), "").unwrap();
     expect(&ottla(&["storage", "repair", "--yes"], dir.path()), 0, &["Repaired ", "belong to its owner"]);
-    assert_eq!(foreign(dir.path()), "./ottla.toml\n");
+    assert_eq!(foreign(dir.path()), "./wallet.key\n");
 
     let kafka = others.path().join("kafka");
     let (source, kafka) = (dir.path().to_str().unwrap(), kafka.to_str().unwrap());
@@ -290,4 +302,24 @@ fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
         expect(&ottla(&["storage", command, source, "--data"], &data), 0, &[]);
         assert_eq!(foreign(&data), "", "{command}");
     }
+
+    let owned = |name: &str| {
+        let data = others.path().join(name);
+        fs::create_dir(&data).unwrap();
+        std::os::unix::fs::chown(&data, Some(OWNER), None).unwrap();
+        data
+    };
+    // The input has no password.
+    let data = owned("failed");
+    expect(&ottla(&["user", "add", "alice", "--data"], &data), 2, &["belong to its owner"]);
+    assert_eq!(foreign(&data), "");
+
+    let data = owned("linked");
+    std::os::unix::fs::symlink(owned("disk"), data.join("logs")).unwrap();
+    expect(&ottla(&["storage", "restore", source, "--data"], &data), 0, &["logs is a symbolic link"]);
+
+    let data = owned("other");
+    fs::create_dir(data.join("logs")).unwrap();
+    assert!(!ottla(&["user", "list", "--data"], &data).status.success());
+    assert_eq!(foreign(&data), "./logs\n");
 }
