@@ -74,7 +74,7 @@ pub(crate) fn advice(error: &JoinError) -> &'static str {
     }
 }
 
-fn database_url(settings: &BrokerSettings) -> Option<String> {
+pub(crate) fn database_url(settings: &BrokerSettings) -> Option<String> {
     settings.given(DATABASE).map(ToString::to_string).filter(|url| !url.is_empty())
 }
 

@@ -67,6 +67,11 @@ impl Image {
         (!is_missing).then(|| path.into())
     }
 
+    /// Whether a value from this place is a default of the image.
+    pub(super) fn is_default(place: &Place) -> bool {
+        matches!(place, Place::Variable(name) if name == IMAGE)
+    }
+
     /// The image's defaults, and the topics that its variables declare.
     pub(super) fn layer(&self, machine: &impl Host) -> Result<Layer, ConfigError> {
         let mut layer = Layer::default();

@@ -374,7 +374,13 @@ impl Layered {
             }
         }
         crate::cluster::apply_defaults(&mut settings);
-        if data.starts_with("~") {
+        if crate::cluster::database_url(&settings).is_some() {
+            notes.extend(places.get("data").filter(|place| !Image::is_default(place)).map(|place| {
+                format!(
+                    "{place}: data has no effect, because a cluster has no data directory; `ottla cluster import` copies one into it"
+                )
+            }));
+        } else if data.starts_with("~") {
             notes.push(format!(
                 "the data directory is in a directory named ~, not in the home directory; to end that, stop the broker and move ./{}",
                 data.display()

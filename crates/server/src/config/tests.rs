@@ -79,6 +79,19 @@ fn addresses(config: &Config) -> Vec<String> {
 }
 
 #[test]
+fn a_broker_of_a_cluster_notes_that_it_ignores_a_data_directory() {
+    let join = |args: &mut Flags| args.cluster = Some("postgres://127.0.0.1/unused".into());
+    let notes =
+        |config: Config| Vec::from_iter(config.notes().filter(|it| it.contains("data has no effect")));
+    let [note] = &notes(load_file("data = 'd'", join).unwrap())[..] else { panic!("not one note") };
+    assert!(note.starts_with("ottla.toml:1: "), "{note}");
+    let image = Fake::with_variables(&[("OTTLA_IMAGE", "inside-ottla")]);
+    for config in [load_file("data = 'd'", |_| {}), load_file("", join), load(&flags(join), &image)] {
+        assert_eq!(notes(config.unwrap()), [""; 0]);
+    }
+}
+
+#[test]
 fn without_flags_and_file_the_defaults_apply() {
     let config = load(&Flags::default(), &Fake::default()).unwrap();
     assert_eq!(config.data, Path::new("ottla-data"));
