@@ -117,7 +117,9 @@ impl Broker {
         }
         let dir = self.storage().data_dir()?;
         let name = dir.path.to_string_lossy().into();
-        Ok(LogDir { name, total_bytes: Some(dir.total_bytes), free_bytes: Some(dir.free_bytes) })
+        // A quota or the storage's reserve can refuse records although the file system reports room.
+        let free_bytes = if self.storage().metrics().is_disk_full { 0 } else { dir.free_bytes };
+        Ok(LogDir { name, total_bytes: Some(dir.total_bytes), free_bytes: Some(free_bytes) })
     }
 
     /// The leader epoch of a shard, if this broker serves it.

@@ -162,9 +162,10 @@ async fn send_all(mut sender: Sender<'_>, flags: &Flags, parser: &Parser<'_>, co
     let mut outcomes = sender.finish().await;
     if let Some(error) = outcomes.first_error.take() {
         context.fail(match error.kind() {
-            ottla_client::ErrorKind::Closed => {
-                Failure::new(Exit::Interrupted, "interrupted before the cluster confirmed all records")
-            }
+            ottla_client::ErrorKind::Closed => Failure::new(
+                Exit::Interrupted,
+                format!("interrupted before the cluster confirmed all records: {error}"),
+            ),
             _ => error.into(),
         });
     }

@@ -146,7 +146,9 @@ impl<'a> Sender<'a> {
         if pending == 0 || metrics.records_delivered > self.delivered {
             (self.delivered, self.advanced_at) = (metrics.records_delivered, Some(self.shown_at));
         } else if self.advanced_at.take_if(|at| at.elapsed() > PATIENCE).is_some() {
-            terminal::note("The cluster does not confirm the records. Still trying; Ctrl-C gives up.");
+            terminal::note(
+                "The cluster does not confirm the records. Still trying; Ctrl-C gives up, and `ottla doctor` looks for the cause.",
+            );
         }
         if self.shows_progress {
             terminal::progress(&format!("Records: {} written, {pending} pending", self.delivered));

@@ -316,10 +316,7 @@ impl Partition {
             return;
         }
         let what = format!("not acknowledged within delivery_timeout ({:?})", limits.delivery_timeout);
-        let late = match self.last_error.clone() {
-            Some(last) => Error::because(ErrorKind::Timeout, format!("{what}; last error: {last}"), last),
-            None => Error::new(ErrorKind::Timeout, what),
-        };
+        let late = self.with_last_error(Error::new(ErrorKind::Timeout, what));
         let numbers = self.closed.iter().filter(|closed| is_late(closed.since)).map(|closed| closed.number);
         let numbers: Vec<BatchNumber> = numbers.collect();
         settled.extend(numbers.into_iter().filter_map(|number| self.abandon(number, &late)));
@@ -345,7 +342,20 @@ impl Partition {
     pub(crate) fn end(&mut self, error: &Error, settled: &mut Vec<Settled>) {
         self.close();
         let numbers: Vec<BatchNumber> = self.closed.iter().map(|closed| closed.number).collect();
-        settled.extend(numbers.into_iter().filter_map(|number| self.abandon(number, error)));
+        let error = if error.kind() == ErrorKind::Closed {
+            self.with_last_error(error.clone())
+        } else {
+            error.clone()
+        };
+        settled.extend(numbers.into_iter().filter_map(|number| self.abandon(number, &error)));
+    }
+
+    /// Adds why the last attempt has failed to an error that only ends the wait.
+    fn with_last_error(&self, error: Error) -> Error {
+        match self.last_error.clone() {
+            Some(last) => Error::because(error.kind(), format!("{error}; last error: {last}"), last),
+            None => error,
+        }
     }
 
     /// Closes the open batch, even before its linger time is over.
@@ -607,6 +617,20 @@ mod tests {
         let error = delivery.try_get().unwrap().unwrap_err();
         assert_eq!((error.kind(), error.error().written()), (ErrorKind::Timeout, Some(Written::No)));
         assert!(error.to_string().contains("last error: broker 7 is on fire"), "{error}");
+    }
+
+    #[test]
+    fn a_close_names_the_last_failure_as_its_cause() {
+        let mut tested = TestPartition::new();
+        let mut delivery = tested.append("1", at(0));
+        let number = tested.send(at(5)).unwrap().batch;
+        tested.failed(number, Attempt::Refused, &Error::new(ErrorKind::Retriable, "the disk is full"));
+        let mut settled = Vec::new();
+        tested.partition.end(&Error::new(ErrorKind::Closed, "closed"), &mut settled);
+        tested.tell(settled);
+        let error = delivery.try_get().unwrap().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Closed);
+        assert!(error.to_string().ends_with("closed; last error: the disk is full"), "{error}");
     }
 
     #[test]

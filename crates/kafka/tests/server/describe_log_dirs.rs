@@ -61,6 +61,16 @@ fn the_size_of_each_partition_is_the_length_of_its_records() {
 }
 
 #[test]
+fn a_disk_that_refuses_records_has_no_usable_bytes() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let usable = || broker.client().call(4, &DescribeLogDirsRequest::default()).results[0].usable_bytes;
+    assert!(usable() > 0);
+    broker.broker().storage().simulate_full_disk(true);
+    assert_eq!(usable(), 0);
+}
+
+#[test]
 fn a_partition_can_only_move_to_the_data_directory() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();

@@ -125,7 +125,10 @@ pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
         if percent >= FREE_PERCENT_MIN {
             continue;
         }
-        let mut detail = format!("{percent}% free ({} MiB)", free >> 20);
+        let mut detail = match free {
+            0 => format!("no room for records on {} MiB", total >> 20),
+            _ => format!("{percent}% free ({} MiB)", free >> 20),
+        };
         // Deleting records helps only if they take a real share of the disk. Internal topics must keep theirs.
         let replicas = || disk.replicas.iter().filter(|it| !it.topic.starts_with('_'));
         let held = replicas().map(|it| it.size_bytes).fold(0, i64::saturating_add);
