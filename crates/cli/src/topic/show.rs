@@ -62,15 +62,13 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
         };
         settings.retain(|it| it.source == ConfigSource::DynamicTopicConfig);
         for setting in &settings {
-            match (&*setting.name, &topic.name, &setting.value) {
-                (lookup::ORDER_VIEW, ordered, Some(view)) | (lookup::ORDER_TOPIC, view, Some(ordered)) => {
-                    if views.insert(view.clone()) {
-                        terminal::note(&format!(
-                            "Topic {view} is a read-only view with all records of {ordered} in one order."
-                        ));
-                    }
-                }
-                _ => {}
+            if let (lookup::ORDER_VIEW, ordered, Some(view)) | (lookup::ORDER_TOPIC, view, Some(ordered)) =
+                (&*setting.name, &topic.name, &setting.value)
+                && views.insert(view.clone())
+            {
+                terminal::note(&format!(
+                    "Topic {view} is a read-only view with all records of {ordered} in one order."
+                ));
             }
         }
         settings.sort_by(|one, other| one.name.cmp(&other.name));
