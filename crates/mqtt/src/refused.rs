@@ -1,4 +1,4 @@
-//! Keeps the refused messages of MQTT 3 in a topic of their own.
+//! Keeps the invalid messages of MQTT 3, and the forbidden ones of its bridges, in a topic of their own.
 //!
 //! That version has no refusal. Its client repeats a message until it is acknowledged, and its later messages wait. Other brokers
 //! acknowledge such a message and drop it. Here, an acknowledged message is always on the disk.

@@ -106,6 +106,9 @@ impl Client {
             Some(commit) => Ok(Stored::Done(commit)),
             None => self.store(message, verdict),
         };
+        // A bridge would send such a message again after each reconnect, and never get to the next one.
+        let is_bridge = self.is_bridge;
+        let is_forbidden_bridge = |reason| is_bridge && reason == Reason::NOT_AUTHORIZED;
         match stored {
             Ok(Stored::Done(commit)) => answer.after = commit,
             Ok(Stored::NeedsVerdict(verdict)) => {
@@ -125,15 +128,17 @@ impl Client {
                 self.log_refusal("an MQTT payload", &why);
                 answer.reason = reason;
             }
-            // DISCONNECT tells the client the reason.
-            Err((reason, why)) if self.version == Version::V5 && message.qos == QoS::AtMostOnce => {
-                return Err(Ending::Refused(reason, why.into()));
-            }
-            // Closing the connection would lose the messages behind this one.
-            Err((reason, why)) if self.version == Version::V5 || message.qos == QoS::AtMostOnce => {
+            Err((reason, why)) if self.version == Version::V5 && message.qos != QoS::AtMostOnce => {
                 self.log_refusal("an MQTT message", &why);
                 answer.reason = reason;
             }
+            // Clients of 0.2.0 learn of these refusals from the closed connection, and keep the message.
+            Err((reason, why))
+                if reason != Reason::PAYLOAD_FORMAT_INVALID && !is_forbidden_bridge(reason) =>
+            {
+                return Err(self.close_for(message, reason, why));
+            }
+            Err((_, why)) if message.qos == QoS::AtMostOnce => self.log_refusal("an MQTT message", &why),
             Err((reason, why)) => match server.set_aside(&self.identity, message, &why) {
                 Ok(commit) => {
                     self.log_refusal(
@@ -148,16 +153,10 @@ impl Client {
                     let server = server.clone();
                     return Ok(Flow::Wait(Box::pin(async move { server.prepare_refused_topic().await })));
                 }
-                // A bridge would send the message again after each reconnect, and never get to the next one.
-                Err(NotSetAside::Refused) if self.is_bridge && reason == Reason::NOT_AUTHORIZED => {
+                Err(NotSetAside::Refused) if is_forbidden_bridge(reason) => {
                     self.log_refusal("an MQTT message", &why);
                 }
-                // The protocol has no other way to tell the client.
-                Err(_) => {
-                    *server.broker().metrics().mqtt.last_stuck_device.lock() =
-                        Some(self.refused(topic, &why));
-                    return Err(Ending::Refused(reason, why.into()));
-                }
+                Err(_) => return Err(self.close_for(message, reason, why)),
             },
         }
         if message.qos != QoS::AtMostOnce {
@@ -202,6 +201,15 @@ impl Client {
         }
         self.answers.shrink_to(4);
         Poll::Ready(Ok(()))
+    }
+
+    /// Refuses a message by closing the connection. The operator learns if the client will send it again.
+    fn close_for(&self, message: &Publish<'_>, reason: Reason, why: String) -> Ending {
+        if message.qos != QoS::AtMostOnce {
+            let refused = self.refused(message.topic, &why);
+            *self.server.broker().metrics().mqtt.last_stuck_device.lock() = Some(refused);
+        }
+        Ending::Refused(reason, why.into())
     }
 
     /// Describes a refused message for the operator.

@@ -80,8 +80,9 @@ fn a_packet_must_fit_the_announced_size_and_its_record_the_topic() {
     client.send_message(&Message::new("a", [0; 1992], 1));
     assert_eq!(client.receive(), Got::Disconnect(0x95));
     let mut old = Client::connect(broker.mqtt_address(), &Hello { version: 4, ..Hello::new("old") });
-    old.publish(&Message::new("a", [0; 1500], 1));
-    assert_eq!(["mqtt", "__mqtt_refused"].map(|topic| records(&broker, topic).len()), [1, 1]);
+    old.send_message(&Message::new("a", [0; 1500], 1));
+    assert_eq!(old.receive(), Got::Closed);
+    assert_eq!(records(&broker, "mqtt").len(), 1);
 }
 
 #[test]

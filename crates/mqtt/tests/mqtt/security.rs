@@ -99,7 +99,10 @@ fn permissions_for_kafka_topics_decide() {
 
     let mut old = Client::connect(broker.mqtt_address(), &Hello { version: 4, ..hello("alice") });
     assert_eq!(old.subscribe_with(&[], &[("#", 0)]), [0x80]);
-    (0..3).for_each(|qos| old.publish(&Message { qos, ..forbidden.clone() }));
+    old.send_message(&forbidden);
+    assert_eq!(old.receive(), Got::Closed);
+    let mut bridge = Client::connect(broker.mqtt_address(), &Hello { version: 0x84, ..hello("alice") });
+    (0..3).for_each(|qos| bridge.publish(&Message { qos, ..forbidden.clone() }));
     assert_eq!(records(&broker, "__mqtt_refused").len(), 2);
     assert_eq!(
         Client::dial(broker.mqtt_address(), &Hello { will: Some(forbidden), ..hello("alice") }).code(),
