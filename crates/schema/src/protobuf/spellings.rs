@@ -17,7 +17,7 @@ pub(super) fn respell(text: &str) -> Option<String> {
     let (mut out, mut rest) = (String::new(), text);
     let (mut before, mut last) = ("", "");
     // The tokens since the last separator. At the start of a list, they are the option's name with its `=`.
-    let mut head = String::new();
+    let (mut head, mut separator) = (String::new(), "");
     // Within a list, the depth of brackets and braces. The list's own bracket counts.
     let mut depth = 0;
     while !rest.is_empty() {
@@ -27,8 +27,9 @@ pub(super) fn respell(text: &str) -> Option<String> {
             out.push_str(token);
             continue;
         }
+        let is_option = head.starts_with("option ") || matches!(separator, "[" | ",");
         match (token, depth) {
-            ("[", 0) if last == "=" => depth = 1,
+            ("[", 0) if last == "=" && is_option => depth = 1,
             ("]", 1) => depth = 0,
             (",", 1) => out.extend([if head.starts_with("option ") { ";" } else { "," }, &head]),
             ("[" | "{", 1..) | ("]" | "}", 2..) => {
@@ -43,7 +44,10 @@ pub(super) fn respell(text: &str) -> Option<String> {
             _ => out.push_str(token),
         }
         match (token, depth) {
-            (";" | "," | "[" | "{" | "}", 0) => head.clear(),
+            (";" | "," | "[" | "{" | "}", 0) => {
+                head.clear();
+                separator = token;
+            }
             (_, 0) => head.extend([token, " "]),
             _ => {}
         }

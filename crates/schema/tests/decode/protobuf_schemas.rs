@@ -165,6 +165,12 @@ fn the_spellings_of_protoc_and_of_other_registries_are_accepted() {
         assert_eq!(parse(&schema.serialized().unwrap()).canonical(), expected.canonical());
     }
     refused(Definition::parse(Format::Protobuf, &file("option (d) = [1,\n2];\nbool;"), &[]), "line 4");
+    // Only the value of an option may be a list.
+    for invalid in
+        [file("optional bool a = [1];"), file("enum E { A = [0]; }"), "syntax = ['proto3'];".into()]
+    {
+        refused(Definition::parse(Format::Protobuf, &invalid, &[]), "'['");
+    }
     let repeating = format!("option ({}) = [{}1];", "d".repeat(100_000), "1,".repeat(100_000));
     refused(Definition::parse(Format::Protobuf, &repeating, &[]), "line 1");
 }
