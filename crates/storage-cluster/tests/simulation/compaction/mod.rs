@@ -150,6 +150,9 @@ async fn the_next_owner_knows_what_is_clean_and_when_a_tombstone_may_go() {
     assert_eq!((offsets(&broker, log).await, broker.storage.metrics().compacted_bytes), (vec![1, 2], 0));
     broker.host.set_clock_error(3_600_000);
     sleep(seconds(1)).await;
+    assert_eq!(offsets(&broker, log).await, [1, 2], "a jump of the clock removes no tombstone");
+    broker.host.set_skipped_time(3_600_000);
+    sleep(seconds(1)).await;
     assert_eq!(offsets(&broker, log).await, [2]);
 }
 
