@@ -225,7 +225,10 @@ impl S3 {
         let paths = stream::iter(Vec::from_iter(keys.iter().map(|key| Ok(self.prefix.path(key))))).boxed();
         // If the endpoint contains the bucket's name, the store looks for other keys, and confirms that they are gone.
         self.store.delete_stream(paths).try_all(async |_| true).await.is_ok()
-            && self.store.head(&self.prefix.path(last)).await.is_err()
+            && matches!(
+                self.store.head(&self.prefix.path(last)).await,
+                Err(object_store::Error::NotFound { .. })
+            )
     }
 
     /// Deletes a replaced version. A bucket with versioning would otherwise gather millions under one key.
