@@ -110,11 +110,15 @@ impl Watch {
     /// Fails if the path of the data directory leads to another directory now, or to none.
     fn check_place(&self) -> io::Result<()> {
         let (path, id) = &self.state;
-        if file_id(path)? == *id {
+        // A shared file system may fail to answer for a moment. That proves no move.
+        if !file_id(path).is_ok_and(|now| now != *id) {
             return Ok(());
         }
         // Callers accept the kind `NotFound` for files that are gone already.
-        Err(io::Error::other(format!("{} or its directory was moved, replaced or deleted", path.display())))
+        Err(io::Error::other(format!(
+            "{} or its directory was moved, replaced or deleted, so the data directory is no longer at this path",
+            path.display()
+        )))
     }
 
     fn check_place_if_due(&self) -> io::Result<()> {
