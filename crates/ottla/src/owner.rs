@@ -13,7 +13,10 @@ use std::{
 
 use ottla_storage_local::{
     STATE_FILE,
-    formats::{backup_marks::LENGTHS_FILE, directory::LOCK_FILE},
+    formats::{
+        backup_marks::LENGTHS_FILE,
+        directory::{LOCK_FILE, lock},
+    },
 };
 use rustix::{
     fs::{Dir, Mode, OFlags, openat},
@@ -23,9 +26,9 @@ use rustix::{
 /// Ottla's own entries in a data directory: its folders, its files, and how further names begin. Other files there keep their owner.
 const FOLDERS: [&str; 3] = ["checkpoint", "wal", "logs"];
 const FILES: [&str; 2] = [LOCK_FILE, LENGTHS_FILE];
-const PREFIXES: [&str; 2] = [STATE_FILE, "before-repair-"];
+const PREFIXES: [&str; 3] = [STATE_FILE, "before-repair-", "repair."];
 
-/// Does nothing unless this process is root's, and the directory is another user's data directory. Prints what it has done, or a warning.
+/// Does nothing unless this process is root's, and the directory is another user's data directory, which no broker uses. Prints what it has done, or a warning.
 pub fn hand_over(dir: &Path) {
     let give_all = || {
         let dir = File::open(dir)?;
@@ -35,6 +38,8 @@ pub fn hand_over(dir: &Path) {
     if !rustix::process::geteuid().is_root() || !dir.join(STATE_FILE).exists() {
         return;
     }
+    // The files of a running broker keep their owner.
+    let Ok(_lock) = lock(dir) else { return };
     match give_all() {
         Ok(false) => {}
         Ok(true) => {

@@ -155,6 +155,8 @@ fn run_repair(data: &Path, is_confirmed: bool) -> ExitCode {
         Ok(Outcome::Unconfirmed) => ExitCode::from(DAMAGED),
         Err(error) => {
             eprintln!("ottla: {error}");
+            // A repair that fails may have created files too.
+            owner::hand_over(data);
             ExitCode::from(UNUSABLE)
         }
     }

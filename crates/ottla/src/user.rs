@@ -78,7 +78,7 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
         })
     });
     // A command that fails may have created files too.
-    if !matches!(done, Err(UserError::InUse(_) | UserError::NeedsBroker | UserError::NotRunning)) {
+    if !matches!(done, Err(UserError::NeedsBroker | UserError::NotRunning)) {
         owner::hand_over(data);
     }
     match done {

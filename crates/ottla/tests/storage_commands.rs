@@ -314,6 +314,16 @@ fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     expect(&ottla(&["user", "add", "alice", "--data"], &data), 2, &["belong to its owner"]);
     assert_eq!(foreign(&data), "");
 
+    // The files of a running broker keep their owner.
+    let lock = fs::File::open(data.join(ottla_storage_local::formats::directory::LOCK_FILE)).unwrap();
+    lock.lock().unwrap();
+    fs::write(data.join("repair.new"), "").unwrap();
+    assert!(!ottla(&["storage", "import", kafka, "--data"], &data).status.success());
+    assert_eq!(foreign(&data), "./repair.new\n");
+    drop(lock);
+    assert!(!ottla(&["storage", "import", "/missing", "--data"], &data).status.success());
+    assert_eq!(foreign(&data), "");
+
     let data = owned("linked");
     std::os::unix::fs::symlink(owned("disk"), data.join("logs")).unwrap();
     expect(&ottla(&["storage", "restore", source, "--data"], &data), 0, &["logs is a symbolic link"]);
