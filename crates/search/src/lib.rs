@@ -65,6 +65,9 @@ pub trait Host {
     fn cannot_parse(&mut self) {}
 }
 
+/// The warning about a last value from outside [`Key::partitions`]. Compaction may have removed a newer tombstone in those.
+pub const STRAY_KEY_WARNING: &str = "the key is outside the partitions that its hashes choose. If it was deleted after the topic had grown, this value is outdated";
+
 /// The warning about records that did not match after [`Host::cannot_parse`].
 pub fn unparsed_warning(count: u64) -> String {
     let (records, values) = if count == 1 { ("record", "value looks") } else { ("records", "values look") };

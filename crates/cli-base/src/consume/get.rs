@@ -6,7 +6,7 @@
 use std::{ops::Range, slice};
 
 use ottla_client::{Admin, consumer::Record};
-use ottla_search::{Encoding, Key};
+use ottla_search::{Encoding, Key, STRAY_KEY_WARNING};
 
 use super::{Sink, decode, output::Output, read_all, template::Template};
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
     interrupt::Interrupt,
     lookup::{self, Partition},
     position::Position,
+    terminal,
 };
 
 /// The offsets in the first window, and how many times larger each next one is.
@@ -90,6 +91,9 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         let mut others = lookup::partitions(&description, &[])?;
         others.retain(|it| !places.contains(it));
         newest = find(&key, &others, &admin, &interrupt, context).await?;
+        if newest.as_ref().is_some_and(|it| it.value().is_some()) {
+            terminal::note(&format!("Warning: {STRAY_KEY_WARNING}."));
+        }
     }
     if let Some(record) = newest {
         if record.value().is_some() {

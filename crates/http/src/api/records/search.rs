@@ -256,7 +256,10 @@ impl Search {
         const LARGER: &str = "because they need a larger memory.budget";
         let (hidden, partition) = self.hidden;
         let unparsed = self.scans.iter().map(|it| it.passed().unparsed).sum();
+        let has_other_partitions =
+            self.options.candidates.as_ref().is_some_and(|it| self.scans.len() > it.len());
         let warnings = [
+            (has_other_partitions && self.sent > 0).then(|| ottla_search::STRAY_KEY_WARNING.into()),
             self.options.warning.clone(),
             // A search that follows gets those records as soon as the transaction ends.
             (hidden > 0 && !self.options.follows).then(|| {

@@ -154,10 +154,15 @@ fn keys_are_found_after_their_topic_has_grown() {
     write(20, "old");
     assert_eq!(web.call("PATCH", "/api/v1/topics/t", &json!({"partitions": 7})).0, 200);
     write(5, "new");
+    let mut warned = Vec::new();
     for key in 0..20 {
         let found = results(&web, &format!("t/last?key={key}"));
         assert_eq!(found[0]["value"]["text"], if key < 5 { "new" } else { "old" }, "{key}");
+        if found[1]["warning"].as_str().is_some_and(|it| it.contains("this value is outdated")) {
+            warned.push(key);
+        }
     }
+    assert!(warned.first().is_some_and(|key| *key >= 5), "{warned:?}");
     let end = &results(&web, "t/last?key=missing")[0];
     assert_eq!(json!([end["reason"], end["partitions"].as_array().unwrap().len()]), json!(["complete", 7]));
 }
