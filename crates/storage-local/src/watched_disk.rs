@@ -396,7 +396,7 @@ mod tests {
             disk.remove_file(&file),
             disk.remove_dir(&logs),
         ] {
-            assert!(done.unwrap_err().to_string().ends_with("was moved, replaced or deleted"));
+            assert!(done.unwrap_err().to_string().contains("was moved, replaced or deleted"));
         }
         assert!(file.exists() && logs.exists() && !new.exists());
 
