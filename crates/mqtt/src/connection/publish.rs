@@ -55,6 +55,34 @@ enum Stored {
 /// Why one message is refused.
 pub(super) type Refusal = (Reason, String);
 
+/// How the broker treats a refused message.
+enum Treatment {
+    /// It closes the connection. The client sends the message again, and may then succeed.
+    Retry,
+    /// It closes the connection, because clients of 0.2.0 learn of the refusal in that way, and keep the message.
+    Close,
+    /// It logs the refusal. If the message gets an acknowledgement, that has the reason.
+    Drop,
+    /// It stores the message in the topic for refused messages, and acknowledges it.
+    SetAside,
+}
+
+impl Treatment {
+    fn of(reason: Reason, version: Version, qos: QoS, is_bridge: bool) -> Self {
+        let is_acknowledged = qos != QoS::AtMostOnce;
+        // A bridge would send a forbidden message again after each reconnect, and never get to the next one.
+        let stays_connected =
+            reason == Reason::PAYLOAD_FORMAT_INVALID || (is_bridge && reason == Reason::NOT_AUTHORIZED);
+        match reason {
+            Reason::SERVER_BUSY => Self::Retry,
+            _ if version == Version::V5 && is_acknowledged => Self::Drop,
+            _ if !stays_connected => Self::Close,
+            _ if is_acknowledged => Self::SetAside,
+            _ => Self::Drop,
+        }
+    }
+}
+
 pub(super) fn check_name(name: &str) -> Result<(), Ending> {
     names::is_name(name).then_some(()).ok_or_else(|| {
         let (bytes, levels) = (names::NAME_BYTES_MAX, names::LEVELS_MAX);
@@ -83,11 +111,12 @@ impl Server {
 }
 
 impl Client {
-    pub(super) fn publish(&mut self, message: &Publish<'_>, packet_len: usize) -> Result<Flow, Ending> {
+    pub(super) fn publish(&mut self, received: &Publish<'_>, packet_len: usize) -> Result<Flow, Ending> {
         self.check_earlier_messages()?;
-        let alias = self.follow_alias(message)?;
-        let topic = alias.map_or(message.topic, |at| &self.aliases[at]);
+        let alias = self.follow_alias(received)?;
+        let topic = alias.map_or(received.topic, |at| &self.aliases[at]);
         check_name(topic)?;
+        let message = &Publish { topic, ..*received };
         let (server, kind) =
             (&self.server, if message.qos == QoS::ExactlyOnce { Ack::PubRec } else { Ack::PubAck });
         let has_topic = || server.broker().topics().named(server.config.routes.topic_of(topic)).is_some();
@@ -101,14 +130,10 @@ impl Client {
         let receipt = (kind == Ack::PubRec)
             .then(|| server.hub.borrow().sessions[self.session].receipts.find(message.id));
         let verdict = self.verdict.take().and_then(|mut it| it.try_recv().ok());
-        let message = &Publish { topic, ..*message };
         let stored = match receipt.flatten() {
             Some(commit) => Ok(Stored::Done(commit)),
             None => self.store(message, verdict),
         };
-        // A bridge would send such a message again after each reconnect, and never get to the next one.
-        let is_bridge = self.is_bridge;
-        let is_forbidden_bridge = |reason| is_bridge && reason == Reason::NOT_AUTHORIZED;
         match stored {
             Ok(Stored::Done(commit)) => answer.after = commit,
             Ok(Stored::NeedsVerdict(verdict)) => {
@@ -120,46 +145,15 @@ impl Client {
                 let (broker, name) = (server.broker().clone(), server.config.routes.topic_of(topic).clone());
                 return Ok(Flow::Wait(Box::pin(async move { drop(create_topic(&broker, &name).await) })));
             }
-            // The client sends the message again after it has reconnected.
-            Err((reason @ Reason::SERVER_BUSY, why)) => return Err(Ending::Refused(reason, why.into())),
-            Err((reason @ Reason::PAYLOAD_FORMAT_INVALID, why))
-                if self.version == Version::V5 || message.qos == QoS::AtMostOnce =>
-            {
-                self.log_refusal("an MQTT payload", &why);
-                answer.reason = reason;
-            }
-            Err((reason, why)) if self.version == Version::V5 && message.qos != QoS::AtMostOnce => {
-                self.log_refusal("an MQTT message", &why);
-                answer.reason = reason;
-            }
-            // Clients of 0.2.0 learn of these refusals from the closed connection, and keep the message.
-            Err((reason, why))
-                if reason != Reason::PAYLOAD_FORMAT_INVALID && !is_forbidden_bridge(reason) =>
-            {
-                return Err(self.close_for(message, reason, why));
-            }
-            Err((_, why)) if message.qos == QoS::AtMostOnce => self.log_refusal("an MQTT message", &why),
-            Err((reason, why)) => match server.set_aside(&self.identity, message, &why) {
-                Ok(commit) => {
-                    self.log_refusal(
-                        "an MQTT message",
-                        &format!("{why}; it goes to the topic {MQTT_REFUSED_TOPIC}"),
-                    );
-                    *server.broker().metrics().mqtt.last_set_aside.lock() = Some(self.refused(topic, &why));
-                    answer.after = Some(commit);
+            Err(refusal) => {
+                let topic = &topic.to_owned();
+                let message = &Publish { topic, ..*received };
+                if let wait @ Flow::Wait(_) = self.refuse(message, refusal, &mut answer)? {
+                    return Ok(wait);
                 }
-                Err(NotSetAside::NoTopic) if !self.has_awaited_refused_topic => {
-                    self.has_awaited_refused_topic = true;
-                    let server = server.clone();
-                    return Ok(Flow::Wait(Box::pin(async move { server.prepare_refused_topic().await })));
-                }
-                Err(NotSetAside::Refused) if is_forbidden_bridge(reason) => {
-                    self.log_refusal("an MQTT message", &why);
-                }
-                Err(_) => return Err(self.close_for(message, reason, why)),
-            },
+            }
         }
-        if message.qos != QoS::AtMostOnce {
+        if received.qos != QoS::AtMostOnce {
             self.answers.push_back(answer);
         }
         self.count_published(packet_len);
@@ -201,6 +195,44 @@ impl Client {
         }
         self.answers.shrink_to(4);
         Poll::Ready(Ok(()))
+    }
+
+    /// Treats a refused message, and completes its answer.
+    fn refuse(
+        &mut self,
+        message: &Publish<'_>,
+        (reason, why): Refusal,
+        answer: &mut Answer,
+    ) -> Result<Flow, Ending> {
+        let is_invalid = reason == Reason::PAYLOAD_FORMAT_INVALID;
+        match Treatment::of(reason, self.version, message.qos, self.is_bridge) {
+            Treatment::Retry => return Err(Ending::Refused(reason, why.into())),
+            Treatment::Close => return Err(self.close_for(message, reason, why)),
+            Treatment::Drop => {
+                self.log_refusal(if is_invalid { "an MQTT payload" } else { "an MQTT message" }, &why);
+                answer.reason = reason;
+            }
+            Treatment::SetAside => match self.server.set_aside(&self.identity, message, &why) {
+                Ok(commit) => {
+                    self.log_refusal(
+                        "an MQTT message",
+                        &format!("{why}; it goes to the topic {MQTT_REFUSED_TOPIC}"),
+                    );
+                    let refused = self.refused(message.topic, &why);
+                    *self.server.broker().metrics().mqtt.last_set_aside.lock() = Some(refused);
+                    answer.after = Some(commit);
+                }
+                Err(NotSetAside::NoTopic) if !self.has_awaited_refused_topic => {
+                    self.has_awaited_refused_topic = true;
+                    let server = self.server.clone();
+                    return Ok(Flow::Wait(Box::pin(async move { server.prepare_refused_topic().await })));
+                }
+                // The user of this bridge may write to no topic.
+                Err(NotSetAside::Refused) if !is_invalid => self.log_refusal("an MQTT message", &why),
+                Err(_) => return Err(self.close_for(message, reason, why)),
+            },
+        }
+        Ok(Flow::Done)
     }
 
     /// Refuses a message by closing the connection. The operator learns if the client will send it again.
