@@ -214,3 +214,18 @@ async fn a_deletion_goes_on_after_a_refusal_and_names_the_objects_that_stay() {
         "{result:?}"
     );
 }
+
+#[tokio::test]
+async fn only_a_missing_object_confirms_a_bulk_deletion() {
+    fn answer<const LOOKUP: u16>(line: &str) -> (u16, &'static str) {
+        match line {
+            _ if line.contains("?delete") => {
+                (200, "<DeleteResult><Deleted><Key>test/a</Key></Deleted></DeleteResult>")
+            }
+            _ if line.starts_with("HEAD") => (LOOKUP, ""),
+            _ => (403, ""),
+        }
+    }
+    scripted(answer::<404>).await.delete(vec!["a".into()]).await.unwrap();
+    assert!(scripted(answer::<403>).await.delete(vec!["a".into()]).await.is_err());
+}
