@@ -12,8 +12,6 @@ use thiserror::Error;
 
 /// An empty window keeps the memory for this many runs.
 const SPARE_RUNS: usize = 4;
-/// The most offsets without a record for which a part of a batch grows. Members acknowledge each of them.
-const GAPS_MAX: i64 = 20_000;
 
 /// The group's settings for its records.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -91,7 +89,7 @@ pub struct Acquired {
 #[derive(Debug)]
 pub struct Taking {
     pub holder: Holder,
-    /// How many more records it wants. Without `is_exact`, it also takes the rest of a batch.
+    /// How many more records it wants. Without `is_exact`, it also takes the rest of a batch, up to a gap.
     pub wanted: i64,
     pub is_exact: bool,
     /// Whether the fetch has records of any partition.
@@ -187,30 +185,29 @@ impl Window {
         again.or((!self.is_full(rules)).then(|| self.end()))
     }
 
-    /// Acquires available records of one batch. Batches must follow each other, with [`skip`](Self::skip) for what lies between.
-    /// `gaps` is the number of its offsets that compaction has emptied. Returns whether there were any records.
+    /// Acquires the available ones among consecutive records of one batch, and returns whether there were any. The calls must
+    /// ascend, with [`skip`](Self::skip) for the offsets between them.
     pub fn acquire(
         &mut self,
-        batch: Range<i64>,
-        gaps: i64,
+        records: Range<i64>,
         taking: &mut Taking,
         rules: &Rules,
         now: Duration,
     ) -> bool {
-        let (mut at, mut has_taken) = (batch.start.max(self.start), false);
+        let (mut at, mut has_taken) = (records.start.max(self.start), false);
         let mut wants_more = taking.wanted > 0;
-        while at < batch.end && wants_more {
+        while at < records.end && wants_more {
             let index = self.runs.partition_point(|run| run.end <= at);
             let Run { end, state, deliveries } = match self.runs.get(index) {
                 Some(run) => *run,
                 None if at > self.end() || self.is_full(rules) => break,
                 None => Run {
-                    end: rules.end_of_part(at..batch.end, gaps),
+                    end: at.saturating_add(rules.unfinished_max),
                     state: State::Available,
                     deliveries: 0,
                 },
             };
-            let (mut end, known_end) = (end.min(batch.end), self.end());
+            let (mut end, known_end) = (end.min(records.end), self.end());
             if state == State::Available {
                 let is_suspect = deliveries >= rules.deliveries_max.div_ceil(2).max(2);
                 if is_suspect && taking.has_records {
@@ -416,14 +413,6 @@ impl Taking {
 }
 
 impl Rules {
-    /// Where the next part of a large batch ends. Both that part and the rest must have a record, wherever the gaps are:
-    /// librdkafka does not acknowledge a part that has only gaps, so it would fill the window until its deliveries run out.
-    fn end_of_part(&self, rest: Range<i64>, gaps: i64) -> i64 {
-        let gaps = gaps.clamp(0, GAPS_MAX);
-        let end = rest.start.saturating_add(self.unfinished_max).saturating_add(gaps);
-        if rest.end - end > gaps { end } else { rest.end }
-    }
-
     fn wait_after(&self, deliveries: u16) -> Duration {
         self.backoff.saturating_mul(1 << deliveries.saturating_sub(1).min(30)).min(self.backoff_max)
     }

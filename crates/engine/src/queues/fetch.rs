@@ -1,29 +1,31 @@
-//! Reads the next available records of a queue, and acquires them. Only the headers of their batches are looked at.
+//! Reads the next available records of a queue, and acquires them.
 
 use std::ops::Range;
 
 use ottla_coordinator::share::{Acquired, Holder, Taking};
-use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
-use ottla_storage::{Read, ReadError, ReadPiece, ReadRequest};
+use ottla_records::Offset;
+use ottla_storage::{Read, ReadError, ReadRequest};
 
-use super::{Queue, QueueError, queue::Loaded};
+use super::{
+    Queue, QueueError,
+    queue::Loaded,
+    spans::{self, Span},
+};
 use crate::{
     Broker,
     read::{AbortedList, Isolation, read_stored},
 };
 
-/// The least bytes that a read asks for, and the bytes of a file that are copied to find the next headers.
+/// The least bytes that a read asks for.
 const READ_BYTES_MIN: usize = 4096;
 /// The most reads in a row that find only markers and aborted records.
 const EMPTY_READS_MAX: usize = 8;
-/// The most batches that one fetch looks at.
-const BATCHES_MAX: usize = 4096;
 
 /// A session's request for records. Each queue deducts what it gives.
 #[derive(Clone, Copy, Debug)]
 pub struct QueueRequest {
     pub holder: Holder,
-    /// Without `is_exact`, it also takes the rest of the last batch.
+    /// Without `is_exact`, it also takes the rest of the last batch, up to a gap.
     pub records: i64,
     pub is_exact: bool,
     /// Whether another queue has given records.
@@ -65,20 +67,21 @@ impl Queue {
                 Err(ReadError::OutOfRange { offset, bounds }) if offset < bounds.log_start => continue,
                 read => read?,
             };
-            let headers = headers(&read)?;
-            if headers.is_empty() && !asked.at_least_one {
+            let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
+            let end = offsets.end.min(aborted.end.0);
+            let (read, spans) = spans::find(broker, read, offsets.start, aborted).await?;
+            if spans.is_empty() && !asked.at_least_one {
                 // The next fetch must begin here. If later queues gave records, it would begin behind them, and pass this one again.
                 asked.records = 0;
                 return Ok(None);
             }
-            let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
             let now = broker.clock().monotonic();
             let (bytes, acquired) = self.with(broker, |it| {
                 if read.pieces.is_empty() {
                     // Compaction has removed them all.
-                    it.is_dirty |= it.window.skip(offsets.start..offsets.end.min(aborted.end.0));
+                    it.is_dirty |= it.window.skip(offsets.start..end);
                 }
-                acquire(it, offsets.start, &headers, aborted, asked, now)
+                acquire(it, offsets.start, spans, asked, now)
             })?;
             if !acquired.is_empty() {
                 (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(bytes), false);
@@ -122,8 +125,7 @@ impl Queue {
 fn acquire(
     it: &mut Loaded,
     mut next: i64,
-    headers: &[BatchHeader],
-    mut aborted: AbortedList,
+    spans: Vec<Span>,
     asked: &mut QueueRequest,
     now: std::time::Duration,
 ) -> (usize, Vec<Acquired>) {
@@ -134,41 +136,19 @@ fn acquire(
         has_records: asked.has_records,
         acquired: Vec::new(),
     };
-    let (mut passed, mut bytes) = (0, 0);
-    for header in headers {
-        let offsets = header.base_offset.0..header.next_offset().0;
-        passed += header.length;
-        let is_visible = aborted.is_visible(header);
-        it.is_dirty |= it.window.skip(next..if is_visible { offsets.start } else { offsets.end });
+    let mut bytes = 0;
+    for Span { offsets, batch, .. } in spans {
+        it.is_dirty |= it.window.skip(next..offsets.start);
         next = offsets.end;
-        let gaps = offsets.end - offsets.start - i64::from(header.record_count);
-        if is_visible && it.window.acquire(offsets, gaps, &mut taking, &it.settings.rules, now) {
-            bytes = passed;
-        } else if is_visible && (taking.wanted <= 0 || next > it.window.end()) {
+        if offsets.is_empty() {
+            continue;
+        }
+        if it.window.acquire(offsets, &mut taking, &it.settings.rules, now) {
+            bytes = batch.end;
+        } else if taking.wanted <= 0 || next > it.window.end() {
             break;
         }
     }
     (asked.records, asked.has_records) = (taking.wanted, taking.has_records);
     (bytes, taking.acquired)
-}
-
-/// The headers of the whole batches in a read. The pages of its files are in memory, so this does not wait for the disk.
-fn headers(read: &Read) -> Result<Vec<BatchHeader>, ReadError> {
-    let (total, mut at, mut headers) = (read.bytes(), 0, Vec::new());
-    let (mut buffer, mut buffered) = ([0; READ_BYTES_MIN], 0..0);
-    while at + HEADER_SIZE <= total && headers.len() < BATCHES_MAX {
-        if at + HEADER_SIZE > buffered.end {
-            let is_large = headers.last().is_some_and(|it: &BatchHeader| it.length > READ_BYTES_MIN);
-            buffered = at..total.min(at + if is_large { HEADER_SIZE } else { READ_BYTES_MIN });
-            ReadPiece::copy(&read.pieces, at, &mut buffer[..buffered.len()])?;
-        }
-        let header = BatchHeader::parse(&buffer[at - buffered.start..buffered.len()]);
-        let header = header.map_err(|error| ReadError::Damaged {
-            offset: read.origin.offset,
-            detail: error.to_string().into(),
-        })?;
-        at += header.length;
-        headers.extend((at <= total).then_some(header));
-    }
-    Ok(headers)
 }

@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `queue` | [`Queue`]: one group in one partition, with its row |
-//! | `fetch` | reads records, and acquires them |
+//! | `fetch` | reads records, and acquires them; `spans` finds their offsets |
 //! | `start` | where a group begins |
 //! | `rewind` | moves rows back after a log was cut |
 //! | `rows` | a window as a row, and back |
@@ -28,6 +28,7 @@ mod queue;
 mod rewind;
 mod rows;
 mod schedules;
+mod spans;
 mod start;
 mod targets;
 mod upkeep;
@@ -101,6 +102,8 @@ pub(crate) struct Queues {
     are_lanes_full: AtomicBool,
     /// Held from reading records of lanes until deleting them. It is closed when the broker stops.
     forwarding: Semaphore,
+    /// Held while a fetch decodes compacted batches, so that only one at a time takes memory for that.
+    finding_gaps: Arc<tokio::sync::Mutex<()>>,
     opened: Notify,
     has_dead_records: Notify,
     lanes_changed: Notify,
@@ -114,6 +117,7 @@ impl Queues {
             last_holder: AtomicU64::new(0),
             are_lanes_full: AtomicBool::new(false),
             forwarding: Semaphore::new(1),
+            finding_gaps: Arc::default(),
             opened: Notify::new(),
             has_dead_records: Notify::new(),
             lanes_changed: Notify::new(),

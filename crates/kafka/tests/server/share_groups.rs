@@ -19,7 +19,10 @@ use ottla_protocol::{
         share_group_heartbeat::ShareGroupHeartbeatRequest,
     },
 };
-use ottla_records::{Batches, NewRecord, batch::LAST_OFFSET_DELTA_AT};
+use ottla_records::{
+    Batches, Compression, NewRecord, RecordBatch, batch::LAST_OFFSET_DELTA_AT, convert::BatchFilter,
+    recompress,
+};
 use ottla_storage::{Clock, StateStoreError, SystemClock};
 use ottla_testing_internal::{TestBroker, TestClient, eventually};
 
@@ -447,31 +450,76 @@ fn the_gaps_of_compaction_get_no_letters() {
     produce(&mut client, 9, &topic, 0, &keyed);
     let mut member = Member::join(&broker, "m", &topic);
     for delivery in 1..=2 {
-        assert_eq!(member.take(500), [(0, 3, delivery)]);
-        member.answer(&[(0..=3, RELEASE)]);
+        assert_eq!(member.take(500), [(0, 0, delivery), (3, 3, delivery)]);
+        member.answer(&[(0..=0, RELEASE), (3..=3, RELEASE)]);
     }
     let expected = [0, 3].map(|it| format!("t 0 {it} q 2 Offset delivery count exceeded the threshold."));
     assert_eq!(records(&mut client, "dlq.t", 2), expected);
     assert_eq!(progress(&mut client), [(4, 0)]);
 }
 
+/// A member for one batch of 30,000 offsets, of which compaction has kept some.
+fn member_after_compaction(broker: &TestBroker, codec: Compression, is_kept: fn(i64) -> bool) -> Member {
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);
+    configure(&mut client, &[]);
+    let (whole, kept) = (batch(&vec!["x"; 30_000]), Vec::from_iter((0..30_000).map(is_kept)));
+    let whole = recompress(&RecordBatch::parse(whole).unwrap(), codec, 8 << 20).unwrap();
+    let compacted = BatchFilter::new(8 << 20).retain(&RecordBatch::parse(whole).unwrap(), &kept, None);
+    copy(&mut client, &topic, &[compacted.unwrap()]).unwrap();
+    Member::join(broker, "m", &topic)
+}
+
 #[test]
-fn each_part_of_a_compacted_batch_has_a_record() {
+fn the_gaps_of_compaction_do_not_count_as_records() {
+    for codec in [Compression::None, Compression::Zstd] {
+        let broker = TestBroker::start(&[]);
+        let mut member = member_after_compaction(&broker, codec, |it| [7, 25_000, 25_001].contains(&it));
+        for offset in [7, 25_000, 25_001] {
+            let exact = ShareFetchRequest { share_acquire_mode: 1, ..member.request(&[], 1, 60_000) };
+            let response = member.client.call(2, &exact);
+            assert_eq!(acquired(&response.responses[0].partitions[0]), [(offset, offset, 1)]);
+            assert_eq!(member.answer(&[(offset..=offset, ACCEPT)]), ErrorCode::NONE);
+        }
+        assert_eq!(progress(&mut member.client), [(30_000, 0)]);
+    }
+}
+
+#[test]
+fn each_repeated_delivery_of_a_compacted_batch_has_a_record() {
+    let broker = TestBroker::start(&[]);
+    let mut member = member_after_compaction(&broker, Compression::None, |it| it == 29_000);
+    for delivery in 1..=5 {
+        assert_eq!(member.take(500), [(29_000, 29_000, delivery)]);
+        assert_eq!(member.answer(&[(29_000..=29_000, RELEASE)]), ErrorCode::NONE);
+    }
+    assert_eq!(progress(&mut member.client), [(30_000, 0)]);
+}
+
+#[test]
+fn a_batch_with_thousands_of_gaps_delivers_each_record_once() {
+    let broker = TestBroker::start(&[]);
+    let mut member = member_after_compaction(&broker, Compression::None, |it| it % 3 == 1);
+    // The first record stays unfinished, so the window keeps its start.
+    assert_eq!(member.take(1), [(1, 1, 1)]);
+    let mut delivered = Vec::new();
+    while let Some(taken) = Some(member.take_now()).filter(|it| !it.is_empty()) {
+        let answers = Vec::from_iter(taken.iter().map(|it| (it.0..=it.1, ACCEPT)));
+        assert_eq!(member.answer(&answers), ErrorCode::NONE);
+        delivered.extend(taken);
+    }
+    assert_eq!(delivered, Vec::from_iter((4..30_000).step_by(3).map(|it| (it, it, 1))));
+    assert_eq!(progress(&mut member.client), [(1, 1)]);
+}
+
+#[test]
+fn a_compacted_batch_that_cannot_be_decoded_is_delivered_whole() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);
     configure(&mut client, &[]);
-    // Each batch has 5,000 offsets.
-    for (base, records) in [(0_i64, 1), (5000, 4990), (10_000, 3000)] {
-        let compacted = patched(&batch(&vec!["x"; records]), LAST_OFFSET_DELTA_AT, 4999_i32.to_be_bytes());
-        let compacted = patched(&compacted, 0, base.to_be_bytes());
-        copy(&mut client, &topic, &[compacted]).unwrap();
-    }
-    let mut member = Member::join(&broker, "m", &topic);
-    for (first, last) in [(0, 4999), (5000, 7009), (7010, 9019), (9020, 9999), (10_000, 14_999)] {
-        assert_eq!(member.take(500), [(first, last, 1)]);
-        assert_eq!(member.answer(&[(first..=last, ACCEPT)]), ErrorCode::NONE);
-    }
+    copy(&mut client, &topic, &[patched(&undecodable(), LAST_OFFSET_DELTA_AT, 9_i32.to_be_bytes())]).unwrap();
+    assert_eq!(Member::join(&broker, "m", &topic).take(500), [(0, 9, 1)]);
 }
 
 #[test]
