@@ -199,10 +199,14 @@ class Checks:
     def first_use(self) -> None:
         """The broker creates the topic, or says that there is none. Apache Kafka's metadata may need a second try."""
         t = f"first-{run}-{self.client.name.replace(' ', '-')}"
+        is_acknowledged = False
         for last in (False, True):
             try:
-                self.old.produce(t, 0, ["v"])
-                assert [r["value"] for r in self.old.read(t, 1)] == ["v"]
+                if not is_acknowledged:  # In a cluster, the leader of another partition may learn of the topic later.
+                    self.old.produce(t, 0, ["v"])
+                    is_acknowledged = True
+                values = [r["value"] for r in self.old.read(t, 1)]
+                assert values == ["v"], values
                 return
             except ClientError:
                 if last and self.new.exists(t):
