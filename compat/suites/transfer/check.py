@@ -112,7 +112,7 @@ def there_and_back(source: str, target: str, kill: bool) -> None:
     kafka = brokers.exported_kafka(target, "exported")
     client = Client(kafka)
     # The imported directory keeps all records, and the export gives that retention to each topic.
-    for topic, _ in before["first and last offsets"]:
+    for topic in before["ids"].keys() - {"cluster"}:
         before["settings"].setdefault((topic, "retention.ms"), "-1")
     check.same(client.state(), before)
     check.goes_on(client, "ottla", before)
