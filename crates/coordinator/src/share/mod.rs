@@ -12,5 +12,6 @@ mod window;
 
 pub use group::{Changed, Description, Heartbeat, MemberProfile, MemberSettings, Refusal, ShareGroup};
 pub use window::{
-    Acknowledgement, Acquired, Cause, Holder, NotHeld, Outcome, Rules, Run, State, Taking, Window,
+    Acknowledgement, Acquired, BatchRecords, Cause, Holder, NotHeld, Outcome, Rules, Run, State, Taking,
+    Took, Window,
 };

@@ -33,7 +33,13 @@ fn window() -> Window {
 fn take(window: &mut Window, holder: Holder, wanted: i64, is_exact: bool) -> Vec<(Range<i64>, u16)> {
     let mut taking = Taking { holder, wanted, is_exact, has_records: false, acquired: Vec::new() };
     (0..100).for_each(|batch| {
-        _ = window.acquire(batch * 10..batch * 10 + 10, &mut taking, &RULES, Duration::ZERO)
+        _ = window.acquire(
+            batch * 10..batch * 10 + 10,
+            BatchRecords::All,
+            &mut taking,
+            &RULES,
+            Duration::ZERO,
+        )
     });
     taking.acquired.into_iter().map(|it| (it.offsets, it.deliveries)).collect()
 }
@@ -126,7 +132,10 @@ fn waiting_records_stall_a_window_only_if_most_fail_or_at_the_limit() {
         while let Some(next) = window.next_available(&rules) {
             let mut taking =
                 Taking { holder: ONE, wanted: 9, is_exact: false, has_records: false, acquired: Vec::new() };
-            assert!(window.acquire(next..next + 9, &mut taking, &rules, Duration::ZERO));
+            assert_eq!(
+                window.acquire(next..next + 9, BatchRecords::All, &mut taking, &rules, Duration::ZERO),
+                Took::Records
+            );
             // The marker of a transaction is no success.
             assert!(window.skip(next + 9..next + 10));
             let outcome = |offset| if fails(offset) { Outcome::Release } else { Outcome::Accept };

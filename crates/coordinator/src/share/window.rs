@@ -89,12 +89,31 @@ pub struct Acquired {
 #[derive(Debug)]
 pub struct Taking {
     pub holder: Holder,
-    /// How many more records it wants. Without `is_exact`, it also takes the rest of a batch, up to a gap.
+    /// How many more records it wants. Without `is_exact`, it also takes the rest of a batch.
     pub wanted: i64,
     pub is_exact: bool,
     /// Whether the fetch has records of any partition.
     pub has_records: bool,
     pub acquired: Vec<Acquired>,
+}
+
+/// The offsets of a batch that have records. The others are gaps, which compaction has left.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum BatchRecords<'a> {
+    All,
+    /// These offsets, which ascend.
+    At(&'a [i64]),
+    /// The batch has gaps somewhere, so it can only be taken whole.
+    Unknown,
+}
+
+/// The result of [`Window::acquire`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Took {
+    Records,
+    Nothing,
+    /// Nothing, because it must divide a batch with unknown gaps.
+    NeedsOffsets,
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -185,56 +204,71 @@ impl Window {
         again.or((!self.is_full(rules)).then(|| self.end()))
     }
 
-    /// Acquires the available ones among consecutive records of one batch, and returns whether there were any. The calls must
-    /// ascend, with [`skip`](Self::skip) for the offsets between them.
+    /// Acquires available records of one batch. Batches must follow each other, with [`skip`](Self::skip) for what lies between.
+    ///
+    /// A part of a batch begins and ends with a record, because librdkafka does not acknowledge a response that has only gaps.
+    /// It includes the gaps between its records, so it takes only one run.
     pub fn acquire(
         &mut self,
-        records: Range<i64>,
+        batch: Range<i64>,
+        records: BatchRecords<'_>,
         taking: &mut Taking,
         rules: &Rules,
         now: Duration,
-    ) -> bool {
-        let (mut at, mut has_taken) = (records.start.max(self.start), false);
+    ) -> Took {
+        let (mut at, mut took) = (batch.start.max(self.start), Took::Nothing);
         let mut wants_more = taking.wanted > 0;
-        while at < records.end && wants_more {
+        while at < batch.end && wants_more {
             let index = self.runs.partition_point(|run| run.end <= at);
             let Run { end, state, deliveries } = match self.runs.get(index) {
                 Some(run) => *run,
                 None if at > self.end() || self.is_full(rules) => break,
-                None => Run {
-                    end: at.saturating_add(rules.unfinished_max),
-                    state: State::Available,
-                    deliveries: 0,
-                },
+                None => Run { end: batch.end, state: State::Available, deliveries: 0 },
             };
-            let (mut end, known_end) = (end.min(records.end), self.end());
-            if state == State::Available {
-                let is_suspect = deliveries >= rules.deliveries_max.div_ceil(2).max(2);
-                if is_suspect && taking.has_records {
-                    taking.wanted = 0;
-                    break;
-                } else if is_suspect {
-                    // One bad record must not take its neighbours with it. So each attempt has half of them, and the last has none.
-                    let is_last = deliveries + 1 >= rules.deliveries_max;
-                    end = at + if is_last { 1 } else { ((end - at) / 2).max(1) };
-                }
-                if taking.is_exact {
-                    end = end.min(at + taking.wanted);
-                }
-                let deliveries = deliveries.saturating_add(1);
-                self.set(at..end, |_| (State::Held(taking.holder, now + rules.lock), deliveries));
-                // A fetch may have thousands of batches, so it must not tidy the whole window for each.
-                self.join(at);
-                self.join(end);
-                self.unfinished += (end - known_end).max(0);
-                taking.add(at..end, deliveries);
-                has_taken = true;
-                taking.wanted *= i64::from(!is_suspect);
-                wants_more = taking.wanted > 0 || !(taking.is_exact || is_suspect);
+            let run = at..end.min(batch.end);
+            if state != State::Available {
+                at = run.end;
+                continue;
             }
-            at = end;
+            let first = records.nth(&run, 0);
+            if first > at {
+                self.skip(at..first);
+                at = first.max(self.start);
+                continue;
+            }
+            let is_suspect = deliveries >= rules.deliveries_max.div_ceil(2).max(2);
+            if is_suspect && taking.has_records {
+                taking.wanted = 0;
+                break;
+            }
+            let (available, known_end) = (records.count(&run), self.end());
+            let mut count = match is_suspect {
+                // One bad record must not take its neighbours with it. So each attempt has half of them, and the last has none.
+                true if deliveries + 1 >= rules.deliveries_max => 1,
+                true => (available / 2).max(1),
+                false if at == known_end => available.min(rules.unfinished_max),
+                false => available,
+            };
+            if taking.is_exact {
+                count = count.min(taking.wanted);
+            }
+            let (end, next) = (records.nth(&run, count - 1) + 1, records.nth(&run, count));
+            if records == BatchRecords::Unknown && (at..end) != batch {
+                return Took::NeedsOffsets;
+            }
+            let deliveries = deliveries.saturating_add(1);
+            self.set(at..end, |_| (State::Held(taking.holder, now + rules.lock), deliveries));
+            // A fetch may have thousands of batches, so it must not tidy the whole window for each.
+            self.join(at);
+            self.join(end);
+            self.unfinished += (end - known_end).max(0);
+            self.skip(end..next);
+            taking.add(at..end, deliveries);
+            taking.wanted = if is_suspect { 0 } else { taking.wanted - count };
+            wants_more = taking.wanted > 0 || !(taking.is_exact || is_suspect);
+            (at, took) = (next, Took::Records);
         }
-        has_taken
+        took
     }
 
     /// Finishes offsets whose dead letters are stored.
@@ -399,10 +433,24 @@ impl Run {
     }
 }
 
+impl BatchRecords<'_> {
+    /// The number of records among some offsets. Unknown gaps count as records.
+    fn count(self, offsets: &Range<i64>) -> i64 {
+        let Self::At(all) = self else { return offsets.end - offsets.start };
+        (all.partition_point(|it| *it < offsets.end) - all.partition_point(|it| *it < offsets.start)) as i64
+    }
+
+    /// The offset of the record with this index among some offsets, or their end.
+    fn nth(self, offsets: &Range<i64>, index: i64) -> i64 {
+        let Self::At(all) = self else { return offsets.start + index };
+        let first = all.partition_point(|it| *it < offsets.start);
+        all.get(first + index as usize).map_or(offsets.end, |it| offsets.end.min(*it))
+    }
+}
+
 impl Taking {
     fn add(&mut self, offsets: Range<i64>, deliveries: u16) {
         self.has_records = true;
-        self.wanted -= offsets.end - offsets.start;
         match self.acquired.last_mut() {
             Some(last) if last.offsets.end == offsets.start && last.deliveries == deliveries => {
                 last.offsets.end = offsets.end

@@ -1,31 +1,29 @@
-//! Reads the next available records of a queue, and acquires them.
+//! Reads the next available records of a queue, and acquires them. It decodes only a compacted batch that it must divide.
 
 use std::ops::Range;
 
-use ottla_coordinator::share::{Acquired, Holder, Taking};
-use ottla_records::Offset;
-use ottla_storage::{Read, ReadError, ReadRequest};
+use ottla_coordinator::share::{Acquired, BatchRecords, Holder, Taking, Took};
+use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
+use ottla_storage::{Read, ReadError, ReadPiece, ReadRequest};
 
-use super::{
-    Queue, QueueError,
-    queue::Loaded,
-    spans::{self, Span},
-};
+use super::{Queue, QueueError, queue::Loaded, survivors::Survivors};
 use crate::{
     Broker,
     read::{AbortedList, Isolation, read_stored},
 };
 
-/// The least bytes that a read asks for.
+/// The least bytes that a read asks for, and the bytes of a file that are copied to find the next headers.
 const READ_BYTES_MIN: usize = 4096;
 /// The most reads in a row that find only markers and aborted records.
 const EMPTY_READS_MAX: usize = 8;
+/// The most batches that one fetch looks at.
+const BATCHES_MAX: usize = 4096;
 
 /// A session's request for records. Each queue deducts what it gives.
 #[derive(Clone, Copy, Debug)]
 pub struct QueueRequest {
     pub holder: Holder,
-    /// Without `is_exact`, it also takes the rest of the last batch, up to a gap.
+    /// Without `is_exact`, it also takes the rest of the last batch.
     pub records: i64,
     pub is_exact: bool,
     /// Whether another queue has given records.
@@ -53,7 +51,8 @@ impl Queue {
         if let Ok(None) = self.wanted_offsets(broker) {
             return Ok(None);
         }
-        let _turn = self.turn.lock().await;
+        let mut turn = self.turn.lock().await;
+        let mut survivors = turn.take();
         self.load(broker).await?;
         for _ in 0..EMPTY_READS_MAX {
             let Some((offsets, isolation)) = self.wanted_offsets(broker)? else { return Ok(None) };
@@ -67,25 +66,28 @@ impl Queue {
                 Err(ReadError::OutOfRange { offset, bounds }) if offset < bounds.log_start => continue,
                 read => read?,
             };
-            let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
-            let end = offsets.end.min(aborted.end.0);
-            let (read, spans) = spans::find(broker, read, offsets.start, aborted).await?;
-            if spans.is_empty() && !asked.at_least_one {
+            let headers = headers(&read)?;
+            if headers.is_empty() && !asked.at_least_one {
                 // The next fetch must begin here. If later queues gave records, it would begin behind them, and pass this one again.
                 asked.records = 0;
                 return Ok(None);
             }
+            let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
             let now = broker.clock().monotonic();
-            let (bytes, acquired) = self.with(broker, |it| {
+            let Found { bytes, acquired, to_decode } = self.with(broker, |it| {
                 if read.pieces.is_empty() {
                     // Compaction has removed them all.
-                    it.is_dirty |= it.window.skip(offsets.start..end);
+                    it.is_dirty |= it.window.skip(offsets.start..offsets.end.min(aborted.end.0));
                 }
-                acquire(it, offsets.start, spans, asked, now)
+                acquire(it, offsets.start, &headers, survivors.as_deref(), aborted, asked, now)
             })?;
-            if !acquired.is_empty() {
+            if let Some(last) = acquired.last() {
+                survivors.take_if(|it| it.offsets.last() < Some(&last.offsets.end));
+                *turn = survivors.and_then(|it| it.kept(broker));
                 (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(bytes), false);
                 return Ok(Some(Taken { read, bytes, acquired }));
+            } else if let Some(batch) = to_decode {
+                survivors = Some(Box::new(Survivors::find(broker, read, batch, offsets.start).await?));
             } else if asked.records <= 0 {
                 // The next record must be delivered alone.
                 return Ok(None);
@@ -121,14 +123,25 @@ impl Queue {
     }
 }
 
-/// Returns the length of the batches up to the last one with an acquired record, and those records.
+/// The result of [`acquire`].
+struct Found {
+    /// The length of the batches up to the last one with an acquired record.
+    bytes: usize,
+    acquired: Vec<Acquired>,
+    /// The position and the header of the next batch, if it cannot be divided without its survivors.
+    to_decode: Option<(usize, BatchHeader)>,
+}
+
+/// Acquires records of a read from the offset `start`.
 fn acquire(
     it: &mut Loaded,
-    mut next: i64,
-    spans: Vec<Span>,
+    start: i64,
+    headers: &[BatchHeader],
+    survivors: Option<&Survivors>,
+    mut aborted: AbortedList,
     asked: &mut QueueRequest,
     now: std::time::Duration,
-) -> (usize, Vec<Acquired>) {
+) -> Found {
     let mut taking = Taking {
         holder: asked.holder,
         wanted: asked.records,
@@ -136,19 +149,54 @@ fn acquire(
         has_records: asked.has_records,
         acquired: Vec::new(),
     };
-    let mut bytes = 0;
-    for Span { offsets, batch, .. } in spans {
-        it.is_dirty |= it.window.skip(next..offsets.start);
+    let (mut next, mut passed, mut bytes, mut to_decode) = (start, 0, 0, None);
+    let finished_before = (it.window.start(), it.window.finished());
+    for header in headers {
+        let offsets = header.base_offset.0..header.next_offset().0;
+        passed += header.length;
+        let is_visible = aborted.is_visible(header);
+        it.window.skip(next..if is_visible { offsets.start } else { offsets.end });
         next = offsets.end;
-        if offsets.is_empty() {
+        if !is_visible {
             continue;
         }
-        if it.window.acquire(offsets, &mut taking, &it.settings.rules, now) {
-            bytes = batch.end;
-        } else if taking.wanted <= 0 || next > it.window.end() {
-            break;
+        let (offsets, records) = match survivors.filter(|it| it.are_next_in(header, start)) {
+            _ if header.record_count > header.last_offset_delta => (offsets, BatchRecords::All),
+            Some(known) => (known.part.clone(), BatchRecords::At(&known.offsets)),
+            None => (offsets, BatchRecords::Unknown),
+        };
+        match it.window.acquire(offsets, records, &mut taking, &it.settings.rules, now) {
+            Took::Records => bytes = passed,
+            Took::Nothing if taking.wanted <= 0 || next > it.window.end() => break,
+            Took::Nothing => {}
+            Took::NeedsOffsets => {
+                to_decode = Some((passed - header.length, *header));
+                break;
+            }
         }
     }
+    it.is_dirty |= finished_before != (it.window.start(), it.window.finished());
     (asked.records, asked.has_records) = (taking.wanted, taking.has_records);
-    (bytes, taking.acquired)
+    Found { bytes, acquired: taking.acquired, to_decode }
+}
+
+/// The headers of the whole batches in a read. The pages of its files are in memory, so this does not wait for the disk.
+fn headers(read: &Read) -> Result<Vec<BatchHeader>, ReadError> {
+    let (total, mut at, mut headers) = (read.bytes(), 0, Vec::new());
+    let (mut buffer, mut buffered) = ([0; READ_BYTES_MIN], 0..0);
+    while at + HEADER_SIZE <= total && headers.len() < BATCHES_MAX {
+        if at + HEADER_SIZE > buffered.end {
+            let is_large = headers.last().is_some_and(|it: &BatchHeader| it.length > READ_BYTES_MIN);
+            buffered = at..total.min(at + if is_large { HEADER_SIZE } else { READ_BYTES_MIN });
+            ReadPiece::copy(&read.pieces, at, &mut buffer[..buffered.len()])?;
+        }
+        let header = BatchHeader::parse(&buffer[at - buffered.start..buffered.len()]);
+        let header = header.map_err(|error| ReadError::Damaged {
+            offset: read.origin.offset,
+            detail: error.to_string().into(),
+        })?;
+        at += header.length;
+        headers.extend((at <= total).then_some(header));
+    }
+    Ok(headers)
 }

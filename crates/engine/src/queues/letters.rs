@@ -129,7 +129,7 @@ impl Queue {
             decoded = self.log.bounds().log_start.0..reached.end;
         }
         let letters = dead.iter().filter_map(|(offset, death)| {
-            // Compaction may have removed the record since its last delivery.
+            // The offsets that compaction has emptied are delivered with their batch, and run out of deliveries with it.
             let is_gap = death.0 == Cause::Exhausted && decoded.contains(offset);
             found.remove(offset).or_else(|| (!is_gap).then(|| self.letter(*offset, *death, &empty)))
         });

@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `queue` | [`Queue`]: one group in one partition, with its row |
-//! | `fetch` | reads records, and acquires them; `spans` finds their offsets |
+//! | `fetch` | reads records, and acquires them; `survivors` finds those of a compacted batch |
 //! | `start` | where a group begins |
 //! | `rewind` | moves rows back after a log was cut |
 //! | `rows` | a window as a row, and back |
@@ -28,8 +28,8 @@ mod queue;
 mod rewind;
 mod rows;
 mod schedules;
-mod spans;
 mod start;
+mod survivors;
 mod targets;
 mod upkeep;
 
@@ -87,6 +87,8 @@ enum Pressure {
     Medium,
     /// From a half on, windows make no room for overtaken records.
     High,
+    /// From three quarters on, large windows take no new records, so that a few of them cannot stop all other queues.
+    Severe,
     /// No queue opens. The last sixteenth is for sessions, and lets the open queues finish their records.
     Full,
 }
@@ -102,8 +104,8 @@ pub(crate) struct Queues {
     are_lanes_full: AtomicBool,
     /// Held from reading records of lanes until deleting them. It is closed when the broker stops.
     forwarding: Semaphore,
-    /// Held while a fetch decodes compacted batches, so that only one at a time takes memory for that.
-    finding_gaps: Arc<tokio::sync::Mutex<()>>,
+    /// Held while a fetch decodes a compacted batch, so that only one at a time takes memory for that.
+    finding_survivors: Arc<tokio::sync::Mutex<()>>,
     opened: Notify,
     has_dead_records: Notify,
     lanes_changed: Notify,
@@ -117,7 +119,7 @@ impl Queues {
             last_holder: AtomicU64::new(0),
             are_lanes_full: AtomicBool::new(false),
             forwarding: Semaphore::new(1),
-            finding_gaps: Arc::default(),
+            finding_survivors: Arc::default(),
             opened: Notify::new(),
             has_dead_records: Notify::new(),
             lanes_changed: Notify::new(),
@@ -132,7 +134,8 @@ impl Queues {
         match self.memory.used() / (self.memory.total() / 16).max(1) {
             ..4 => Pressure::Low,
             4..8 => Pressure::Medium,
-            8..15 => Pressure::High,
+            8..12 => Pressure::High,
+            12..15 => Pressure::Severe,
             _ => Pressure::Full,
         }
     }

@@ -20,13 +20,15 @@ use ottla_storage::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::{Pressure, QueueError, rows};
+use super::{Pressure, QueueError, rows, survivors::Survivors};
 use crate::{Broker, Topic, settings::QueueSettings};
 
 /// About the memory of a queue with its first runs and without its names, and how much the memory for further runs grows at a time.
 const QUEUE_BYTES: usize = 640 + FIRST_RUNS_BYTES;
 const FIRST_RUNS_BYTES: usize = 192;
 const GROWTH_BYTES: usize = 512;
+/// A window is large if its runs take more than this.
+const LARGE_BYTES: usize = 4096;
 /// How long a queue must be unchanged before it rests, unless others lack memory.
 const REST_AFTER: Duration = Duration::from_secs(5);
 
@@ -37,8 +39,9 @@ pub struct Queue {
     pub(super) key: ShareKey,
     pub(super) topic_name: Arc<str>,
     pub(super) log: Arc<dyn Log>,
-    /// Held while the row or the log is read, so that members do not read the same records.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    /// Held while the row or the log is read, so that members do not read the same records. It has the rest of the compacted
+    /// batch that the last fetch has begun.
+    pub(super) turn: tokio::sync::Mutex<Option<Box<Survivors>>>,
     state: Mutex<Option<Loaded>>,
     /// Of the sessions that fetch from it.
     waiters: Mutex<Vec<Weak<Notify>>>,
@@ -156,7 +159,7 @@ impl Queue {
     pub fn may_rest(&self, broker: &Broker) -> Option<Offset> {
         let wait = match broker.queues.pressure() {
             Pressure::Low => return None,
-            Pressure::Medium | Pressure::High => REST_AFTER,
+            Pressure::Medium | Pressure::High | Pressure::Severe => REST_AFTER,
             Pressure::Full => Duration::ZERO,
         };
         let (end, state) = (self.log.bounds().high_watermark, self.state.lock());
@@ -315,6 +318,9 @@ impl Loaded {
         self.memory.shrink(wanted);
         if wanted > self.memory.bytes() {
             self.memory.merge(broker.reserve_for_queues(wanted - self.memory.bytes())?);
+        }
+        if wanted > LARGE_BYTES && broker.queues.pressure() >= Pressure::Severe {
+            return Err(QueueError::NoMemory);
         }
         Ok(())
     }

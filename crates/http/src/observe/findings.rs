@@ -230,11 +230,12 @@ impl Findings<'_> {
                 more_memory(),
             );
         }
-        if facts.queue_bytes > facts.settings.memory_shares().queues / 10 * 9 {
+        // The first queues stop at three quarters.
+        if facts.queue_bytes > facts.settings.memory_shares().queues / 10 * 7 {
             self.add(
                 "queue_memory",
                 "warning",
-                "Queues have almost used up their memory",
+                "Queues have used up most of their memory",
                 "At the limit, members of share groups get no new records. Restart the broker with a larger budget.",
                 more_memory(),
             );

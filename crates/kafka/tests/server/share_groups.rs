@@ -410,6 +410,22 @@ fn a_group_without_memory_skips_no_record() {
 }
 
 #[test]
+fn only_small_windows_take_the_last_quarter_of_the_memory() {
+    let broker = TestBroker::start(&[]);
+    let (mut client, topic) = start(&broker, &[]);
+    produce(&mut client, 9, &topic, 0, &batch(&["x"; 494]));
+    let mut member = Member::join(&broker, "m", &topic);
+    assert_eq!(member.take(500), [(0, 499, 1)]);
+    let every_other = |first: i64| Vec::from_iter((first..500).step_by(2).map(|it| (it..=it, ACCEPT)));
+    assert_eq!(member.answer(&every_other(1)), ErrorCode::NONE);
+    let _taken = broker.broker().reserve_for_queues(broker.broker().queue_memory().total() / 4 * 3).unwrap();
+    produce(&mut client, 9, &topic, 0, &batch(&["new"]));
+    assert_eq!(member.send(&[], 500, 0).error_code, ErrorCode::KAFKA_STORAGE_ERROR);
+    assert_eq!(member.answer(&every_other(0)), ErrorCode::NONE);
+    assert_eq!(member.take(500), [(500, 500, 1)]);
+}
+
+#[test]
 fn deleted_and_undecodable_records_get_letters_even_while_the_lanes_are_full() {
     let broker = TestBroker::start(&["queue.waiting.bytes=1"]);
     let settings = [
@@ -450,8 +466,8 @@ fn the_gaps_of_compaction_get_no_letters() {
     produce(&mut client, 9, &topic, 0, &keyed);
     let mut member = Member::join(&broker, "m", &topic);
     for delivery in 1..=2 {
-        assert_eq!(member.take(500), [(0, 0, delivery), (3, 3, delivery)]);
-        member.answer(&[(0..=0, RELEASE), (3..=3, RELEASE)]);
+        assert_eq!(member.take(500), [(0, 3, delivery)]);
+        member.answer(&[(0..=3, RELEASE)]);
     }
     let expected = [0, 3].map(|it| format!("t 0 {it} q 2 Offset delivery count exceeded the threshold."));
     assert_eq!(records(&mut client, "dlq.t", 2), expected);
@@ -500,26 +516,38 @@ fn each_repeated_delivery_of_a_compacted_batch_has_a_record() {
 fn a_batch_with_thousands_of_gaps_delivers_each_record_once() {
     let broker = TestBroker::start(&[]);
     let mut member = member_after_compaction(&broker, Compression::None, |it| it % 3 == 1);
-    // The first record stays unfinished, so the window keeps its start.
-    assert_eq!(member.take(1), [(1, 1, 1)]);
     let mut delivered = Vec::new();
-    while let Some(taken) = Some(member.take_now()).filter(|it| !it.is_empty()) {
-        let answers = Vec::from_iter(taken.iter().map(|it| (it.0..=it.1, ACCEPT)));
-        assert_eq!(member.answer(&answers), ErrorCode::NONE);
-        delivered.extend(taken);
+    while let [(first, last, 1)] = member.take_now()[..] {
+        assert_eq!(member.answer(&[(first..=last, ACCEPT)]), ErrorCode::NONE);
+        delivered.extend((first..=last).step_by(3));
     }
-    assert_eq!(delivered, Vec::from_iter((4..30_000).step_by(3).map(|it| (it, it, 1))));
-    assert_eq!(progress(&mut member.client), [(1, 1)]);
+    assert_eq!(delivered, Vec::from_iter((1..30_000).step_by(3)));
+    assert_eq!(progress(&mut member.client), [(30_000, 0)]);
 }
 
 #[test]
-fn a_compacted_batch_that_cannot_be_decoded_is_delivered_whole() {
+fn the_last_deliveries_halve_the_records_of_a_compacted_batch() {
+    let broker = TestBroker::start(&[]);
+    let mut member =
+        member_after_compaction(&broker, Compression::None, |it| [10, 12, 14, 20_000].contains(&it));
+    for (last, delivery) in [(20_000, 1), (20_000, 2), (20_000, 3), (12, 4), (10, 5)] {
+        assert_eq!(member.take(500), [(10, last, delivery)]);
+        assert_eq!(member.answer(&[(10..=last, RELEASE)]), ErrorCode::NONE);
+    }
+    for (offset, delivery) in [(12, 5), (14, 4), (20_000, 4)] {
+        assert_eq!(member.take(500), [(offset, offset, delivery)]);
+    }
+}
+
+#[test]
+fn a_compacted_batch_that_cannot_be_decoded_is_delivered_with_its_gaps() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);
     configure(&mut client, &[]);
-    copy(&mut client, &topic, &[patched(&undecodable(), LAST_OFFSET_DELTA_AT, 9_i32.to_be_bytes())]).unwrap();
-    assert_eq!(Member::join(&broker, "m", &topic).take(500), [(0, 9, 1)]);
+    copy(&mut client, &topic, &[patched(&undecodable(), LAST_OFFSET_DELTA_AT, 4999_i32.to_be_bytes())])
+        .unwrap();
+    assert_eq!(Member::join(&broker, "m", &topic).take(500), [(0, 1999, 1)]);
 }
 
 #[test]

@@ -116,11 +116,12 @@ fn limits(cluster: &Cluster, check: &mut Check, ottla: Commands<'_>) {
             let detail = format!("in {} of broker {id}", counted(*partitions, "partition"));
             check.find(&STALLED, group, detail, ottla.run(&command));
         }
-        for (fault, Usage { bytes, limit }, command) in [
-            (&MEMORY, health.memory, "ottla serve --memory SIZE".into()),
-            (&SPACE, health.waiting, ottla.run(&format!("config set --broker {id} {WAITING_BYTES}=SIZE"))),
+        for (fault, Usage { bytes, limit }, tenths, command) in [
+            // The first queues stop at three quarters of the memory.
+            (&MEMORY, health.memory, 7, "ottla serve --memory SIZE".into()),
+            (&SPACE, health.waiting, 9, ottla.run(&format!("config set --broker {id} {WAITING_BYTES}=SIZE"))),
         ] {
-            if bytes > limit / 10 * 9 {
+            if bytes > limit / 10 * tenths {
                 check.find(
                     fault,
                     &format!("broker {id}"),
