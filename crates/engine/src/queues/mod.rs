@@ -81,13 +81,13 @@ pub enum QueueError {
 
 /// How much of their memory the queues use. Each level adds a measure.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-enum Pressure {
+pub(crate) enum Pressure {
     Low,
     /// From a quarter on, idle queues rest.
     Medium,
     /// From a half on, windows make no room for overtaken records.
     High,
-    /// From three quarters on, large windows take no new records, so that a few of them cannot stop all other queues.
+    /// From three quarters on, windows stay small, so that a few of them cannot stop all other queues.
     Severe,
     /// No queue opens. The last sixteenth is for sessions, and lets the open queues finish their records.
     Full,

@@ -27,8 +27,6 @@ use crate::{Broker, Topic, settings::QueueSettings};
 const QUEUE_BYTES: usize = 640 + FIRST_RUNS_BYTES;
 const FIRST_RUNS_BYTES: usize = 192;
 const GROWTH_BYTES: usize = 512;
-/// A window is large if its runs take more than this.
-const LARGE_BYTES: usize = 4096;
 /// How long a queue must be unchanged before it rests, unless others lack memory.
 const REST_AFTER: Duration = Duration::from_secs(5);
 
@@ -224,7 +222,7 @@ impl Queue {
                 (broker.settings_version(), broker.queue_settings(&self.key.group));
         }
         let before = it.window.next_available(&it.settings.rules);
-        it.settings.adapt_to_memory(broker.queues.pressure() < Pressure::High);
+        it.settings.adapt_to_memory(broker.queues.pressure());
         let done = work(it);
         if it.window.next_available(&it.settings.rules).is_some_and(|next| before.is_none_or(|it| next < it))
         {
@@ -318,9 +316,6 @@ impl Loaded {
         self.memory.shrink(wanted);
         if wanted > self.memory.bytes() {
             self.memory.merge(broker.reserve_for_queues(wanted - self.memory.bytes())?);
-        }
-        if wanted > LARGE_BYTES && broker.queues.pressure() >= Pressure::Severe {
-            return Err(QueueError::NoMemory);
         }
         Ok(())
     }

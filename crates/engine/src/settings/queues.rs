@@ -9,7 +9,7 @@ use super::{
     group::Resolved,
     value::{Value, Values},
 };
-use crate::read::Isolation;
+use crate::{queues::Pressure, read::Isolation};
 
 /// The topic setting that lets a topic take dead letters.
 pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -20,6 +20,8 @@ pub const SCHEDULE_TARGET: &str = "schedule.target";
 
 /// Each acknowledgement stores the whole window, which then has about 140 kB.
 const OVERTAKEN_MAX: i64 = 20_000;
+/// While memory is very short, this limit keeps a window below 16 KiB, even if its failures are scattered.
+const SMALL_UNFINISHED_MAX: i64 = 100;
 
 /// The broker's settings for all queues.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,6 +52,8 @@ pub struct QueueSettings {
     pub dead_letters: Option<Arc<str>>,
     /// Whether dead letters have the keys and values of their records.
     pub copies_records: bool,
+    /// The group's own limit of unfinished records. The rules have a lower one while memory is short.
+    record_locks_max: i64,
 }
 
 impl QueueLimits {
@@ -64,9 +68,11 @@ impl QueueLimits {
 }
 
 impl QueueSettings {
-    /// Without spare memory, all waiting records count against the limit of the window.
-    pub(crate) fn adapt_to_memory(&mut self, has_spare_memory: bool) {
-        self.rules.overtaken_max = if has_spare_memory { OVERTAKEN_MAX } else { 0 };
+    /// Lowers the limits of the window while memory is short.
+    pub(crate) fn adapt_to_memory(&mut self, pressure: Pressure) {
+        self.rules.overtaken_max = if pressure < Pressure::High { OVERTAKEN_MAX } else { 0 };
+        let affordable = if pressure < Pressure::Severe { i64::MAX } else { SMALL_UNFINISHED_MAX };
+        self.rules.unfinished_max = self.record_locks_max.min(affordable);
     }
 
     pub(crate) fn of(group: &OwnGroupSettings, broker: &BrokerSettings) -> Self {
@@ -74,6 +80,7 @@ impl QueueSettings {
         let time = |name| Duration::from_millis(values.number(name));
         let dead_letters = text(&values, DEAD_LETTERS_TOPIC);
         let backoff = time("share.retry.backoff.ms");
+        let record_locks_max = values.number("share.partition.max.record.locks");
         let is_committed = values.has("share.isolation.level", "read_committed");
         Self {
             members: MemberSettings {
@@ -85,7 +92,7 @@ impl QueueSettings {
             rules: Rules {
                 lock: time("share.record.lock.duration.ms"),
                 deliveries_max: values.number("share.delivery.count.limit"),
-                unfinished_max: values.number("share.partition.max.record.locks"),
+                unfinished_max: record_locks_max,
                 overtaken_max: OVERTAKEN_MAX,
                 backoff,
                 backoff_max: time("share.retry.backoff.max.ms").max(backoff),
@@ -98,6 +105,7 @@ impl QueueSettings {
             may_renew: values.boolean("share.renew.acknowledge.enable"),
             dead_letters,
             copies_records: values.boolean("errors.deadletterqueue.copy.record.enable"),
+            record_locks_max,
         }
     }
 }

@@ -230,7 +230,7 @@ impl Findings<'_> {
                 more_memory(),
             );
         }
-        // The first queues stop at three quarters.
+        // Queues slow down at three quarters.
         if facts.queue_bytes > facts.settings.memory_shares().queues / 10 * 7 {
             self.add(
                 "queue_memory",

@@ -414,15 +414,13 @@ fn only_small_windows_take_the_last_quarter_of_the_memory() {
     let broker = TestBroker::start(&[]);
     let (mut client, topic) = start(&broker, &[]);
     produce(&mut client, 9, &topic, 0, &batch(&["x"; 494]));
+    let taken = broker.broker().reserve_for_queues(broker.broker().queue_memory().total() / 4 * 3).unwrap();
     let mut member = Member::join(&broker, "m", &topic);
-    assert_eq!(member.take(500), [(0, 499, 1)]);
-    let every_other = |first: i64| Vec::from_iter((first..500).step_by(2).map(|it| (it..=it, ACCEPT)));
-    assert_eq!(member.answer(&every_other(1)), ErrorCode::NONE);
-    let _taken = broker.broker().reserve_for_queues(broker.broker().queue_memory().total() / 4 * 3).unwrap();
-    produce(&mut client, 9, &topic, 0, &batch(&["new"]));
-    assert_eq!(member.send(&[], 500, 0).error_code, ErrorCode::KAFKA_STORAGE_ERROR);
-    assert_eq!(member.answer(&every_other(0)), ErrorCode::NONE);
-    assert_eq!(member.take(500), [(500, 500, 1)]);
+    // These are two batches of three records, and a part of the third.
+    assert_eq!(member.take(500), [(0, 105, 1)]);
+    assert_eq!(member.take_now(), []);
+    drop(taken);
+    assert_eq!(member.take(500), [(106, 499, 1)]);
 }
 
 #[test]
