@@ -112,7 +112,7 @@ pub enum BatchRecords<'a> {
 pub enum Took {
     Records,
     Nothing,
-    /// Nothing, because it must divide a batch with unknown gaps.
+    /// The window has acquired nothing. It must divide the batch, and needs the offsets of its records for that.
     NeedsOffsets,
 }
 
@@ -440,7 +440,7 @@ impl BatchRecords<'_> {
         (all.partition_point(|it| *it < offsets.end) - all.partition_point(|it| *it < offsets.start)) as i64
     }
 
-    /// The offset of the record with this index among some offsets, or their end.
+    /// The offset of the record with this index in a range. After the last record, it is the end of the range.
     fn nth(self, offsets: &Range<i64>, index: i64) -> i64 {
         let Self::At(all) = self else { return offsets.start + index };
         let first = all.partition_point(|it| *it < offsets.start);

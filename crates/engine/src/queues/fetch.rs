@@ -1,4 +1,4 @@
-//! Reads the next available records of a queue, and acquires them. It decodes only a compacted batch that it must divide.
+//! Reads the next available records of a queue, and acquires them. A fetch decodes a batch only if it has gaps and must be divided.
 
 use std::ops::Range;
 
@@ -14,7 +14,7 @@ use crate::{
 
 /// The least bytes that a read asks for, and the bytes of a file that are copied to find the next headers.
 const READ_BYTES_MIN: usize = 4096;
-/// The most reads in a row that find only markers and aborted records.
+/// The most reads in a row that acquire nothing, because they find only markers, aborted records, or a batch to decode.
 const EMPTY_READS_MAX: usize = 8;
 /// The most batches that one fetch looks at.
 const BATCHES_MAX: usize = 4096;

@@ -37,8 +37,8 @@ pub struct Queue {
     pub(super) key: ShareKey,
     pub(super) topic_name: Arc<str>,
     pub(super) log: Arc<dyn Log>,
-    /// Held while the row or the log is read, so that members do not read the same records. It has the rest of the compacted
-    /// batch that the last fetch has begun.
+    /// Held while the row or the log is read, so that members do not read the same records. It also guards the decoded
+    /// offsets that the last fetch has left for the next one.
     pub(super) turn: tokio::sync::Mutex<Option<Box<Survivors>>>,
     state: Mutex<Option<Loaded>>,
     /// Of the sessions that fetch from it.

@@ -230,7 +230,7 @@ impl Findings<'_> {
                 more_memory(),
             );
         }
-        // Queues slow down at three quarters.
+        // The warning must come before queues slow down, at three quarters of their memory.
         if facts.queue_bytes > facts.settings.memory_shares().queues / 10 * 7 {
             self.add(
                 "queue_memory",

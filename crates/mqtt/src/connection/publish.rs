@@ -61,7 +61,7 @@ enum Treatment {
     Retry,
     /// It closes the connection, because clients of 0.2.0 learn of the refusal in that way, and keep the message.
     Close,
-    /// It logs the refusal. If the message gets an acknowledgement, that has the reason.
+    /// It logs the refusal. With QoS 1 or 2, the acknowledgement tells the client the reason.
     Drop,
     /// It stores the message in the topic for refused messages, and acknowledges it.
     SetAside,
@@ -146,6 +146,7 @@ impl Client {
                 return Ok(Flow::Wait(Box::pin(async move { drop(create_topic(&broker, &name).await) })));
             }
             Err(refusal) => {
+                // The name may borrow from `self.aliases`, and `refuse` changes `self`.
                 let topic = &topic.to_owned();
                 let message = &Publish { topic, ..*received };
                 if let wait @ Flow::Wait(_) = self.refuse(message, refusal, &mut answer)? {
@@ -227,7 +228,7 @@ impl Client {
                     let server = self.server.clone();
                     return Ok(Flow::Wait(Box::pin(async move { server.prepare_refused_topic().await })));
                 }
-                // The user of this bridge may write to no topic.
+                // The user of this bridge is not allowed to write to any topic.
                 Err(NotSetAside::Refused) if !is_invalid => self.log_refusal("an MQTT message", &why),
                 Err(_) => return Err(self.close_for(message, reason, why)),
             },

@@ -117,7 +117,7 @@ fn limits(cluster: &Cluster, check: &mut Check, ottla: Commands<'_>) {
             check.find(&STALLED, group, detail, ottla.run(&command));
         }
         for (fault, Usage { bytes, limit }, tenths, command) in [
-            // Queues slow down at three quarters of the memory.
+            // The warning must come before queues slow down, at three quarters of their memory.
             (&MEMORY, health.memory, 7, "ottla serve --memory SIZE".into()),
             (&SPACE, health.waiting, 9, ottla.run(&format!("config set --broker {id} {WAITING_BYTES}=SIZE"))),
         ] {
