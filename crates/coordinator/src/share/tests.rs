@@ -96,7 +96,7 @@ fn one_bad_record_is_given_up_alone() {
     }
     assert_eq!(deliveries, [(0..10, 1), (0..10, 2), (0..10, 3), (0..5, 4), (2..3, 5)]);
     let states = Vec::from_iter(window.runs().map(|(offsets, run)| (offsets, run.state)));
-    assert_eq!(states, [(2..3, State::Dead(Cause::Exhausted)), (3..10, State::Finished)]);
+    assert_eq!(states, [(2..3, State::Dead(Cause::Exhausted)), (3..10, State::Finished(7))]);
 }
 
 #[test]
@@ -150,7 +150,21 @@ fn waiting_records_stall_a_window_only_if_most_fail_or_at_the_limit() {
     assert_eq!(delivered(|it| it % 10 < 2), 5500);
     assert_eq!(delivered(|_| true), 120);
     assert_eq!(delivered(|it| it % 10 < 2 || it >= 2000), 2120);
-    assert_eq!(delivered(|it| it % 10 != 8), 170);
+    assert_eq!(delivered(|it| it % 10 != 8), 150);
+}
+
+#[test]
+fn a_finished_run_counts_its_records_but_not_its_gaps() {
+    let mut window = window();
+    take(&mut window, ONE, 10, false);
+    answer(&mut window, ONE, &[(1..4, Outcome::Accept), (4..8, Outcome::Gap), (8..10, Outcome::Accept)])
+        .unwrap();
+    // Two of these ranges begin inside the finished run.
+    for gap in [10..20, 3..30, 29..40] {
+        assert!(window.skip(gap.clone()));
+        let (offsets, run) = window.runs().last().unwrap();
+        assert_eq!((offsets, run.state), (1..gap.end, State::Finished(5)));
+    }
 }
 
 proptest! {
@@ -242,9 +256,9 @@ fn members_share_partitions_and_are_fenced_and_expire() {
 #[test]
 fn a_cut_keeps_the_state_of_the_offsets_before_it() {
     let run = |end, state| Run { end, state, deliveries: 0 };
-    let runs = vec![run(4, State::Available), run(8, State::Finished), run(9, State::Available)];
+    let runs = vec![run(4, State::Available), run(8, State::Finished(4)), run(9, State::Available)];
     let window = Window::new(2, 8, runs).unwrap();
-    assert_eq!(window.cut(6), Window::new(2, 6, vec![run(4, State::Available), run(6, State::Finished)]));
+    assert_eq!(window.cut(6), Window::new(2, 6, vec![run(4, State::Available), run(6, State::Finished(2))]));
     assert_eq!(window.cut(4), Window::new(2, 4, vec![run(4, State::Available)]));
     assert_eq!(window.cut(1), Window::new(1, 1, Vec::new()));
     assert_eq!([window.cut(9), window.cut(-1)], [None, None]);

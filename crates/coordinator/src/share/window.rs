@@ -12,6 +12,10 @@ use thiserror::Error;
 
 /// An empty window keeps the memory for this many runs.
 const SPARE_RUNS: usize = 4;
+/// Finished offsets that all had a record. [`Window::tidy`] lowers the count to their number.
+const FINISHED_RECORDS: State = State::Finished(u16::MAX);
+/// Finished offsets that had no record for the group.
+const FINISHED_GAPS: State = State::Finished(0);
 
 /// The group's settings for its records.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -48,7 +52,8 @@ pub enum State {
     Held(Holder, Duration),
     /// It is finished as soon as its dead letter is stored.
     Dead(Cause),
-    Finished,
+    /// The run had this many records, up to the limit of the type. Its other offsets were gaps, markers or aborted records.
+    Finished(u16),
 }
 
 /// Offsets with the same state. They begin where the previous run ends.
@@ -126,13 +131,16 @@ pub struct Window {
     /// How many of them are overtaken, and how many wait at all.
     overtaken: i64,
     waiting: i64,
+    /// The number of records in finished runs.
+    finished_records: i64,
     accepted_end: i64,
 }
 
 impl Window {
     /// `None` unless the runs ascend from the start.
     pub fn new(start: i64, accepted_end: i64, runs: Vec<Run>) -> Option<Self> {
-        let mut window = Self { start, runs, unfinished: 0, overtaken: 0, waiting: 0, accepted_end };
+        let mut window =
+            Self { start, runs, unfinished: 0, overtaken: 0, waiting: 0, finished_records: 0, accepted_end };
         (start >= 0 && window.runs().all(|(offsets, _)| !offsets.is_empty())).then_some(())?;
         window.tidy();
         Some(window)
@@ -171,7 +179,7 @@ impl Window {
 
     /// Each needs a finished record, so that a rare success does not hide an outage.
     fn uncounted(&self, rules: &Rules) -> i64 {
-        self.overtaken.min(self.finished()).min(rules.overtaken_max)
+        self.overtaken.min(self.finished_records).min(rules.overtaken_max)
     }
 
     /// The number of finished offsets behind the start.
@@ -273,7 +281,7 @@ impl Window {
 
     /// Finishes offsets whose dead letters are stored.
     pub fn finish(&mut self, offsets: impl IntoIterator<Item = i64>) {
-        offsets.into_iter().for_each(|offset| self.set(offset..offset + 1, |_| (State::Finished, 0)));
+        offsets.into_iter().for_each(|offset| self.set(offset..offset + 1, |_| (FINISHED_RECORDS, 0)));
         self.tidy();
     }
 
@@ -281,13 +289,13 @@ impl Window {
     /// not begin behind the end. Returns whether that has changed anything.
     pub fn skip(&mut self, offsets: Range<i64>) -> bool {
         let first = self.runs.get(self.runs.partition_point(|run| run.end <= offsets.start));
-        let is_finished = first.is_some_and(|run| run.state == State::Finished && run.end >= offsets.end);
+        let is_finished = first.is_some_and(|run| run.is_finished() && run.end >= offsets.end);
         if offsets.is_empty() || offsets.start > self.end() || is_finished {
             return false;
         }
         let (before, is_new) = ((self.start, self.finished()), first.is_none() && !self.runs.is_empty());
         self.set(offsets.clone(), |run| match run.state {
-            State::Available | State::Waiting(_) => (State::Finished, 0),
+            State::Available | State::Waiting(_) => (FINISHED_GAPS, 0),
             state => (state, run.deliveries),
         });
         if is_new {
@@ -320,7 +328,8 @@ impl Window {
                 self.accepted_end = self.accepted_end.max(offsets.end);
             }
             self.set(offsets.clone(), |run| match outcome {
-                Outcome::Gap | Outcome::Accept => (State::Finished, 0),
+                Outcome::Gap => (FINISHED_GAPS, 0),
+                Outcome::Accept => (FINISHED_RECORDS, 0),
                 Outcome::Release => (rules.after_failure(run.deliveries, now), run.deliveries),
                 Outcome::Reject => (rules.given_up(Cause::Rejected), run.deliveries),
                 Outcome::Renew => (State::Held(holder, now + rules.lock), run.deliveries),
@@ -382,7 +391,16 @@ impl Window {
         let index = self.runs.partition_point(|run| run.end < offset);
         match self.runs.get(index).copied() {
             _ if offset <= self.start => return 0,
-            Some(run) if run.end > offset => self.insert(index, Run { end: offset, ..run }),
+            Some(run) if run.end > offset => {
+                let mut first = Run { end: offset, ..run };
+                if let State::Finished(records) = run.state {
+                    // The two parts must not count the same records.
+                    let later = i64::from(records).min(run.end - offset) as u16;
+                    (first.state, self.runs[index].state) =
+                        (State::Finished(records - later), State::Finished(later));
+                }
+                self.insert(index, first);
+            }
             _ => {}
         }
         index + 1
@@ -399,23 +417,32 @@ impl Window {
     /// Joins the two runs that meet at an offset, if they are alike.
     fn join(&mut self, offset: i64) {
         let index = self.runs.partition_point(|run| run.end < offset);
-        if matches!(&self.runs[index..], [one, next, ..] if one.is_like(next)) {
-            self.runs.remove(index);
+        if let [one, next, ..] = &mut self.runs[index..]
+            && one.extend(next)
+        {
+            self.runs.remove(index + 1);
         }
     }
 
     fn tidy(&mut self) {
-        self.runs.dedup_by(|next, kept| {
-            let is_same = next.is_like(kept);
-            kept.end = if is_same { next.end } else { kept.end };
-            is_same
-        });
-        if self.runs.first().is_some_and(|it| it.state == State::Finished) {
+        let mut start = self.start;
+        for run in &mut self.runs {
+            if let State::Finished(records) = &mut run.state {
+                *records = i64::from(*records).min(run.end - start) as u16;
+            }
+            start = run.end;
+        }
+        self.runs.dedup_by(|next, kept| kept.extend(next));
+        if self.runs.first().is_some_and(Run::is_finished) {
             self.start = self.runs.remove(0).end;
         }
         self.runs.shrink_to(self.runs.len() + self.runs.len() / 4 + SPARE_RUNS);
-        let (mut unfinished, mut waiting, mut overtaken) = (0, 0, 0);
-        for (offsets, run) in self.runs().filter(|it| it.1.state != State::Finished) {
+        let (mut unfinished, mut waiting, mut overtaken, mut finished_records) = (0, 0, 0, 0);
+        for (offsets, run) in self.runs() {
+            if let State::Finished(records) = run.state {
+                finished_records += i64::from(records);
+                continue;
+            }
             let count = offsets.end - offsets.start;
             unfinished += count;
             if let State::Waiting(_) = run.state {
@@ -424,12 +451,24 @@ impl Window {
             }
         }
         (self.unfinished, self.waiting, self.overtaken) = (unfinished, waiting, overtaken);
+        self.finished_records = finished_records;
     }
 }
 
 impl Run {
-    fn is_like(&self, other: &Self) -> bool {
-        self.state == other.state && (self.state == State::Finished || self.deliveries == other.deliveries)
+    fn is_finished(&self) -> bool {
+        matches!(self.state, State::Finished(_))
+    }
+
+    /// Takes over the offsets of the next run if the two are alike, and returns whether they are.
+    fn extend(&mut self, next: &Self) -> bool {
+        match (&mut self.state, next.state) {
+            (State::Finished(records), State::Finished(more)) => *records = records.saturating_add(more),
+            (state, other) if *state == other && self.deliveries == next.deliveries => {}
+            _ => return false,
+        }
+        self.end = next.end;
+        true
     }
 }
 
@@ -474,6 +513,6 @@ impl Rules {
     }
 
     fn given_up(&self, cause: Cause) -> State {
-        if self.has_dead_letters { State::Dead(cause) } else { State::Finished }
+        if self.has_dead_letters { State::Dead(cause) } else { FINISHED_RECORDS }
     }
 }

@@ -15,7 +15,7 @@ const WAITING: u8 = 1;
 const REJECTED: u8 = 2;
 const EXHAUSTED: u8 = 3;
 const FINISHED: u8 = 4;
-/// The kind shares a number with the count of deliveries.
+/// The kind shares a number with the count of deliveries, or with the count of records in a finished run.
 const KIND_BITS: u32 = 3;
 
 /// How a row began.
@@ -59,16 +59,16 @@ pub(super) fn origin_of(row: &ShareRow) -> Option<Origin> {
 pub(super) fn encode(window: &Window, origin: Origin, clock: &dyn Clock) -> Vec<u8> {
     let (mut bytes, now) = (head(origin, window.accepted_end(), clock.wall()), clock.monotonic());
     for (offsets, Run { state, deliveries, .. }) in window.runs() {
-        let (kind, deliveries) = match state {
+        let (kind, count) = match state {
             State::Available => (AVAILABLE, deliveries),
             State::Held(..) => (AVAILABLE, deliveries.saturating_sub(1)),
             State::Waiting(_) => (WAITING, deliveries),
             State::Dead(Cause::Rejected) => (REJECTED, deliveries),
             State::Dead(Cause::Exhausted) => (EXHAUSTED, deliveries),
-            State::Finished => (FINISHED, 0),
+            State::Finished(records) => (FINISHED, records),
         };
         put_number(&mut bytes, offsets.end - offsets.start);
-        put_number(&mut bytes, (i64::from(deliveries) << KIND_BITS) | i64::from(kind));
+        put_number(&mut bytes, (i64::from(count) << KIND_BITS) | i64::from(kind));
         if let State::Waiting(until) = state {
             put_number(&mut bytes, until.saturating_sub(now).as_millis() as i64);
         }
@@ -84,7 +84,7 @@ pub(super) fn decode(row: &ShareRow, wait_max: Duration, clock: &dyn Clock) -> O
     while !bytes.is_empty() {
         end = end.checked_add(get_number(&mut bytes)?)?;
         let both = get_number(&mut bytes)?;
-        let deliveries = u16::try_from(both >> KIND_BITS).ok()?;
+        let mut deliveries = u16::try_from(both >> KIND_BITS).ok()?;
         let state = match (both % (1 << KIND_BITS)) as u8 {
             AVAILABLE => State::Available,
             WAITING => {
@@ -93,7 +93,7 @@ pub(super) fn decode(row: &ShareRow, wait_max: Duration, clock: &dyn Clock) -> O
             }
             REJECTED => State::Dead(Cause::Rejected),
             EXHAUSTED => State::Dead(Cause::Exhausted),
-            FINISHED => State::Finished,
+            FINISHED => State::Finished(std::mem::take(&mut deliveries)),
             _ => return None,
         };
         runs.push(Run { end, state, deliveries });
