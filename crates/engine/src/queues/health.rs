@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use ottla_storage::StateStoreError;
 use serde_json::{Value, json};
 
+use super::pressure;
 use crate::{Broker, operator::PAGE_ITEMS_MAX};
 
 impl Broker {
@@ -17,13 +18,26 @@ impl Broker {
         groups
     }
 
+    /// Whether queues use so much of their memory that they will soon slow down.
+    pub fn is_queue_memory_almost_full(&self) -> bool {
+        pressure::is_almost_full(self.queues.memory.used(), self.queues.memory.total())
+    }
+
     /// The answer to [`OperatorCall::Queues`](crate::operator::OperatorCall::Queues).
     pub(crate) async fn queue_health(&self) -> Result<Value, StateStoreError> {
         let waiting_bytes: u64 = self.lanes().await?.iter().map(|it| it.summary.disk_bytes()).sum();
-        let stalled = self.stalled_groups();
+        let (stalled, memory, limits) = (self.stalled_groups(), &self.queues.memory, &self.settings().queues);
         Ok(json!({
-            "memory": { "bytes": self.queues.memory.used(), "limit": self.queues.memory.total() },
-            "waiting": { "bytes": waiting_bytes, "limit": self.settings().queues.waiting_bytes_max },
+            "memory": {
+                "bytes": memory.used(),
+                "limit": memory.total(),
+                "is_almost_full": self.is_queue_memory_almost_full(),
+            },
+            "waiting": {
+                "bytes": waiting_bytes,
+                "limit": limits.waiting_bytes_max,
+                "is_almost_full": limits.is_space_almost_full(waiting_bytes),
+            },
             "stalled": Vec::from_iter(stalled.iter().map(|(group, count)| (&**group, count)).take(PAGE_ITEMS_MAX)),
         }))
     }

@@ -12,6 +12,7 @@
 //! | `due_time` | reads the header `deliver-at` |
 //! | `lanes` | appends the due records of lanes to their topics |
 //! | `targets` | moves or deletes waiting records when their topic appears, changes or goes |
+//! | `pressure` | how queues save memory when it is short |
 //! | `health` | the limits that queues have reached, for operators |
 //! | `upkeep` | runs all of that in the background, and ends locks |
 //!
@@ -23,6 +24,7 @@ mod fetch;
 mod health;
 mod lanes;
 mod letters;
+mod pressure;
 mod progress;
 mod queue;
 mod rewind;
@@ -48,6 +50,7 @@ use thiserror::Error;
 use tokio::sync::{Notify, Semaphore};
 
 pub(crate) use self::due_time::due_time;
+use self::pressure::Pressure;
 pub use self::{
     due_time::DELIVER_AT,
     fetch::{QueueRequest, Taken},
@@ -77,20 +80,6 @@ pub enum QueueError {
     Read(#[from] ReadError),
     #[error(transparent)]
     Store(#[from] StateStoreError),
-}
-
-/// How much of their memory the queues use. Each level adds a measure.
-#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
-pub(crate) enum Pressure {
-    Low,
-    /// From a quarter on, idle queues rest.
-    Medium,
-    /// From a half on, windows make no room for overtaken records.
-    High,
-    /// From three quarters on, windows stay small, so that a few of them cannot stop all other queues.
-    Severe,
-    /// No queue opens. The last sixteenth is for sessions, and lets the open queues finish their records.
-    Full,
 }
 
 /// The state that all queues of a broker share.
@@ -131,13 +120,7 @@ impl Queues {
     }
 
     fn pressure(&self) -> Pressure {
-        match self.memory.used() / (self.memory.total() / 16).max(1) {
-            ..4 => Pressure::Low,
-            4..8 => Pressure::Medium,
-            8..12 => Pressure::High,
-            12..15 => Pressure::Severe,
-            _ => Pressure::Full,
-        }
+        Pressure::of(self.memory.used(), self.memory.total())
     }
 
     fn all(&self) -> Vec<Arc<Queue>> {

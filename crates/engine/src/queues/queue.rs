@@ -222,7 +222,7 @@ impl Queue {
                 (broker.settings_version(), broker.queue_settings(&self.key.group));
         }
         let before = it.window.next_available(&it.settings.rules);
-        it.settings.adapt_to_memory(broker.queues.pressure());
+        broker.queues.pressure().limit(&mut it.settings);
         let done = work(it);
         if it.window.next_available(&it.settings.rules).is_some_and(|next| before.is_none_or(|it| next < it))
         {

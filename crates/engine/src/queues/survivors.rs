@@ -11,7 +11,7 @@ use crate::Broker;
 
 /// The most records that one search lists.
 const RECORDS_MAX: usize = 2048;
-/// Compaction may take this much to decompress a batch, beyond an eighth of the budget.
+/// Compaction may take this much to decompress a batch, beyond its share of the budget.
 const EXTRA_CODEC_BYTES: usize = 8 << 20;
 
 /// The records in a part of one batch.
@@ -32,7 +32,7 @@ impl Survivors {
         start: i64,
     ) -> Result<Self, ReadError> {
         let rest = start.max(header.base_offset.0)..header.next_offset().0;
-        let codec_bytes = 2 * broker.schedule_decoding_bytes() + EXTRA_CODEC_BYTES;
+        let codec_bytes = broker.settings().memory_shares().cleaner + EXTRA_CODEC_BYTES;
         let turn = broker.queues.finding_survivors.clone().lock_owned().await;
         let work = move || -> Result<Self, ReadError> {
             let (_turn, mut batch) = (turn, vec![0; header.length]);

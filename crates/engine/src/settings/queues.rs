@@ -9,7 +9,7 @@ use super::{
     group::Resolved,
     value::{Value, Values},
 };
-use crate::{queues::Pressure, read::Isolation};
+use crate::read::Isolation;
 
 /// The topic setting that lets a topic take dead letters.
 pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
@@ -17,11 +17,6 @@ pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 pub const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The topic setting that makes a topic pass its records on when they are due.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
-
-/// Each acknowledgement stores the whole window, which then has about 140 kB.
-const OVERTAKEN_MAX: i64 = 20_000;
-/// While memory is very short, this limit keeps a window below 16 KiB, even if its failures are scattered.
-const SMALL_UNFINISHED_MAX: i64 = 100;
 
 /// The broker's settings for all queues.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,7 +48,7 @@ pub struct QueueSettings {
     /// Whether dead letters have the keys and values of their records.
     pub copies_records: bool,
     /// The group's own limit of unfinished records. The rules have a lower one while memory is short.
-    record_locks_max: i64,
+    pub(crate) record_locks_max: i64,
 }
 
 impl QueueLimits {
@@ -65,15 +60,16 @@ impl QueueLimits {
             creates_dead_letter_topics: values.boolean("errors.deadletterqueue.auto.create.topics.enable"),
         }
     }
+
+    /// Whether the operator gets a warning, when scheduled records and dead letters of this size wait.
+    pub fn is_space_almost_full(&self, waiting_bytes: u64) -> bool {
+        waiting_bytes > self.waiting_bytes_max / 10 * 9
+    }
 }
 
 impl QueueSettings {
-    /// Lowers the limits of the window while memory is short.
-    pub(crate) fn adapt_to_memory(&mut self, pressure: Pressure) {
-        self.rules.overtaken_max = if pressure < Pressure::High { OVERTAKEN_MAX } else { 0 };
-        let affordable = if pressure < Pressure::Severe { i64::MAX } else { SMALL_UNFINISHED_MAX };
-        self.rules.unfinished_max = self.record_locks_max.min(affordable);
-    }
+    /// Each acknowledgement stores the whole window, which has about 140 kB with this many overtaken records.
+    pub(crate) const OVERTAKEN_MAX: i64 = 20_000;
 
     pub(crate) fn of(group: &OwnGroupSettings, broker: &BrokerSettings) -> Self {
         let values = Resolved { group, broker };
@@ -93,7 +89,7 @@ impl QueueSettings {
                 lock: time("share.record.lock.duration.ms"),
                 deliveries_max: values.number("share.delivery.count.limit"),
                 unfinished_max: record_locks_max,
-                overtaken_max: OVERTAKEN_MAX,
+                overtaken_max: Self::OVERTAKEN_MAX,
                 backoff,
                 backoff_max: time("share.retry.backoff.max.ms").max(backoff),
                 has_dead_letters: dead_letters.is_some(),

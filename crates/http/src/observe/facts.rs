@@ -51,6 +51,7 @@ pub(super) struct Facts<'a> {
     pub(super) transactions: TransactionMetrics,
     pub(super) group_bytes: usize,
     pub(super) queue_bytes: usize,
+    pub(super) is_queue_memory_almost_full: bool,
     /// Share groups, each with the number of its stalled partitions.
     pub(super) stalled_groups: Vec<(Arc<str>, usize)>,
     pub(super) registry: ottla_engine::registry::RegistrySize,
@@ -97,6 +98,7 @@ impl<'a> Facts<'a> {
             transactions: broker.transaction_metrics(),
             group_bytes: services.groups.memory_bytes(),
             queue_bytes: broker.queue_memory().used(),
+            is_queue_memory_almost_full: broker.is_queue_memory_almost_full(),
             stalled_groups: Vec::from_iter(broker.stalled_groups()),
             registry: broker.registry().size(),
             history_bytes: services.observed.history.borrow().bytes()

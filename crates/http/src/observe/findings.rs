@@ -230,8 +230,7 @@ impl Findings<'_> {
                 more_memory(),
             );
         }
-        // The warning must come before queues slow down, at three quarters of their memory.
-        if facts.queue_bytes > facts.settings.memory_shares().queues / 10 * 7 {
+        if facts.is_queue_memory_almost_full {
             self.add(
                 "queue_memory",
                 "warning",
@@ -393,7 +392,7 @@ impl Findings<'_> {
     fn waiting_limit(&mut self, facts: &Facts<'_>, waiting: &[Waiting]) {
         let (bytes, most) =
             (waiting.iter().map(|it| it.bytes).sum::<u64>(), facts.settings.queues.waiting_bytes_max);
-        if bytes > most / 10 * 9 {
+        if facts.settings.queues.is_space_almost_full(bytes) {
             let detail = format!(
                 "They take {} of {} MiB. At the limit, topics with a schedule refuse records, and a share group stalls if its dead letters cannot reach their topic.",
                 bytes >> 20,

@@ -32,6 +32,7 @@ pub struct Health {
 pub struct Usage {
     pub bytes: u64,
     pub limit: u64,
+    pub is_almost_full: bool,
 }
 
 /// A share group or a topic that sends records to another topic.

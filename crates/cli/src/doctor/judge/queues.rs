@@ -116,12 +116,11 @@ fn limits(cluster: &Cluster, check: &mut Check, ottla: Commands<'_>) {
             let detail = format!("in {} of broker {id}", counted(*partitions, "partition"));
             check.find(&STALLED, group, detail, ottla.run(&command));
         }
-        for (fault, Usage { bytes, limit }, tenths, command) in [
-            // The warning must come before queues slow down, at three quarters of their memory.
-            (&MEMORY, health.memory, 7, "ottla serve --memory SIZE".into()),
-            (&SPACE, health.waiting, 9, ottla.run(&format!("config set --broker {id} {WAITING_BYTES}=SIZE"))),
+        for (fault, Usage { bytes, limit, is_almost_full }, command) in [
+            (&MEMORY, health.memory, "ottla serve --memory SIZE".into()),
+            (&SPACE, health.waiting, ottla.run(&format!("config set --broker {id} {WAITING_BYTES}=SIZE"))),
         ] {
-            if bytes > limit / 10 * tenths {
+            if is_almost_full {
                 check.find(
                     fault,
                     &format!("broker {id}"),
