@@ -324,6 +324,11 @@ fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     assert!(!ottla(&["storage", "import", "/missing", "--data"], &data).status.success());
     assert_eq!(foreign(&data), "");
 
+    let data = owned("beyond-repair");
+    fs::write(data.join("state.db"), "not a database").unwrap();
+    expect(&ottla(&["storage", "repair", "--yes"], &data), 4, &["belong to its owner"]);
+    assert_eq!(foreign(&data), "");
+
     let data = owned("linked");
     std::os::unix::fs::symlink(owned("disk"), data.join("logs")).unwrap();
     expect(&ottla(&["storage", "restore", source, "--data"], &data), 0, &["logs is a symbolic link"]);
