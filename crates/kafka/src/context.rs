@@ -2,9 +2,10 @@
 
 use std::{net::SocketAddr, rc::Rc, sync::Arc};
 
-use ottla_engine::{Broker, BrokerHandle, groups::Groups};
+use ottla_engine::{Broker, BrokerHandle, Topics, groups::Groups};
 use ottla_network::Passwords;
-use ottla_protocol::{RequestHeader, Str};
+use ottla_protocol::{RequestHeader, Str, Uuid};
+use ottla_records::TopicId;
 use tokio::sync::watch;
 
 use crate::{
@@ -77,4 +78,18 @@ impl From<&RequestHeader> for Call {
     fn from(header: &RequestHeader) -> Self {
         Self { version: header.api_version, correlation_id: header.correlation_id }
     }
+}
+
+/// Whether these topics lack a topic or one of its partitions. If the request has an id, the name does not count.
+pub(crate) fn lacks_partitions(
+    topics: &Topics,
+    name: &str,
+    id: Option<Uuid>,
+    mut partitions: impl Iterator<Item = i32>,
+) -> bool {
+    let topic = match id {
+        Some(id) => topics.with_id(TopicId(id.into())),
+        None => topics.named(name),
+    };
+    topic.is_none_or(|topic| partitions.any(|index| topic.partition(index).is_none()))
 }

@@ -17,7 +17,7 @@ use ottla_protocol::{
 use ottla_records::ProducerInstance;
 
 use super::transactions::Codes;
-use crate::context::{Call, Context};
+use crate::context::{Call, Context, lacks_partitions};
 
 const CODES: Codes = Codes { fenced_from: 2, abortable_from: 5 };
 /// The first version for brokers.
@@ -78,6 +78,10 @@ async fn result(
 
 /// Returns the code of each partition, in order.
 async fn add(context: &Context, call: Call, asked: &AddPartitionsToTxnTransaction) -> Vec<ErrorCode> {
+    let has_unknown = |topics: &_| {
+        asked.topics.iter().any(|it| lacks_partitions(topics, &it.name, None, it.partitions.iter().copied()))
+    };
+    context.broker().look_for_topics(has_unknown).await;
     let found = find(context, call, asked);
     let Ok(partitions) = found.iter().copied().collect::<Result<Vec<_>, _>>() else {
         return found.iter().map(|it| it.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED)).collect();

@@ -29,7 +29,7 @@ use ottla_storage::{OffsetKey, OffsetRow};
 
 use super::groups::code;
 use crate::{
-    context::{Call, Context},
+    context::{Call, Context, lacks_partitions},
     reply::{Reply, RequestError, frame},
 };
 
@@ -47,6 +47,25 @@ pub(crate) fn handle(
     call: Call,
     request: OffsetCommitRequest,
 ) -> Result<Reply, RequestError> {
+    if !context.broker().may_lack_topics(|topics| has_unknown(topics, call, &request)) {
+        return handle_known(context, call, request);
+    }
+    let context = context.clone();
+    Ok(Reply::First(Box::pin(async move {
+        context.broker().look_for_topics(|topics| has_unknown(topics, call, &request)).await;
+        handle_known(&context, call, request)
+    })))
+}
+
+/// Whether the request has a partition that these topics lack.
+fn has_unknown(topics: &Topics, call: Call, request: &OffsetCommitRequest) -> bool {
+    request.topics.iter().any(|asked| {
+        let id = (call.version >= BY_ID_FROM).then_some(asked.topic_id);
+        lacks_partitions(topics, &asked.name, id, asked.partitions.iter().map(|it| it.partition_index))
+    })
+}
+
+fn handle_known(context: &Context, call: Call, request: OffsetCommitRequest) -> Result<Reply, RequestError> {
     let allowed = context.check(Operation::Read, ResourceKind::Group, &request.group_id);
     let mut commit = Commit::new(context, &request);
     let known = context.broker().topics();

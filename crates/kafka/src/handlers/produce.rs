@@ -39,7 +39,7 @@ use self::convert::Conversion;
 pub(crate) use self::parts::Parts;
 use super::storage_error_known_from;
 use crate::{
-    context::{Call, Context},
+    context::{Call, Context, lacks_partitions},
     conversion::Unconverted,
     errors, metrics,
     permissions::DENIED,
@@ -101,17 +101,10 @@ pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> 
 /// Whether the request has a partition that these topics lack.
 fn has_unknown(topics: &Topics, call: Call, request: &ProduceRequest) -> bool {
     let is_unknown = |data: &TopicProduceData| {
-        topic_of(topics, call, data)
-            .is_none_or(|topic| data.partition_data.iter().any(|it| topic.partition(it.index).is_none()))
+        let id = (call.version >= BY_ID_FROM).then_some(data.topic_id);
+        lacks_partitions(topics, &data.name, id, data.partition_data.iter().map(|it| it.index))
     };
     request.topic_data.iter().any(is_unknown)
-}
-
-fn topic_of<'a>(topics: &'a Topics, call: Call, data: &TopicProduceData) -> Option<&'a Arc<Topic>> {
-    match call.version {
-        BY_ID_FROM.. => topics.with_id(TopicId(data.topic_id.into())),
-        _ => topics.named(&data.name),
-    }
 }
 
 fn handle_known(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {

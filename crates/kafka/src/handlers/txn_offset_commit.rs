@@ -23,7 +23,7 @@ use super::{
     offset_commit::{find, fits},
     transactions::Codes,
 };
-use crate::context::{Call, Context};
+use crate::context::{Call, Context, lacks_partitions};
 
 const CODES: Codes = Codes { fenced_from: i16::MAX, abortable_from: 4 };
 /// The first version whose clients retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
@@ -38,6 +38,13 @@ pub(crate) async fn answer(
     call: Call,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
+    let has_unknown = |topics: &_| {
+        request.topics.iter().any(|asked| {
+            let id = (call.version >= BY_ID_FROM).then_some(asked.topic_id);
+            lacks_partitions(topics, &asked.name, id, asked.partitions.iter().map(|it| it.partition_index))
+        })
+    };
+    context.broker().look_for_topics(has_unknown).await;
     let (rows, mut topics) = accept(&context, call, &request);
     if !rows.is_empty()
         && let Err(code) = commit(&context, call, &request, rows).await

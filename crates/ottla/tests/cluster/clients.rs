@@ -3,11 +3,15 @@
 use std::{collections::BTreeSet, io::Write, process::Stdio};
 
 use ottla_protocol::{
-    ErrorCode,
+    ErrorCode, Str,
     messages::{
+        add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic},
+        create_topics::{CreatableTopic, CreateTopicsRequest},
         describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
         list_groups::ListGroupsRequest,
+        offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic},
         offset_fetch::OffsetFetchRequest,
+        txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic},
     },
 };
 use ottla_testing_internal::{TestClient, eventually};
@@ -108,4 +112,49 @@ fn three_brokers_act_as_one_cluster() {
     deployment.ask(1, "topic create orders --partitions 3");
     produce(&deployment, &["orders"], "f\n");
     assert_eq!(deployment.ask(2, "consume orders --group billing -n 1"), "f\n");
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn groups_and_transactions_find_a_topic_that_another_broker_has_just_created() {
+    let requests: [fn(&mut TestClient, Str) -> ErrorCode; 3] = [
+        |client, name| {
+            let topic =
+                OffsetCommitRequestTopic { name, partitions: vec![Default::default()], ..Default::default() };
+            let request = OffsetCommitRequest { topics: vec![topic], ..Default::default() };
+            client.call(8, &request).topics[0].partitions[0].error_code
+        },
+        |client, name| {
+            let topic = TxnOffsetCommitRequestTopic {
+                name,
+                partitions: vec![Default::default()],
+                ..Default::default()
+            };
+            let request = TxnOffsetCommitRequest { topics: vec![topic], ..Default::default() };
+            client.call(3, &request).topics[0].partitions[0].error_code
+        },
+        |client, name| {
+            let topic = AddPartitionsToTxnTopic { name, partitions: vec![0], ..Default::default() };
+            let request =
+                AddPartitionsToTxnRequest { v3_and_below_topics: vec![topic], ..Default::default() };
+            client.call(3, &request).results_by_topic_v3_and_below[0].results_by_partition[0]
+                .partition_error_code
+        },
+    ];
+    let deployment = Deployment::start(2);
+    let [mut creator, mut user] = [0, 1].map(|it| TestClient::connect(deployment.brokers[it].address));
+    for (number, request) in requests.iter().cycle().take(15).enumerate() {
+        let name = Str::from(format!("new-{number}"));
+        assert_eq!(request(&mut user, name.clone()), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+        let topic = CreatableTopic {
+            name: name.clone(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..Default::default()
+        };
+        let created = creator.call(7, &CreateTopicsRequest { topics: vec![topic], ..Default::default() });
+        assert_eq!(created.topics[0].error_code, ErrorCode::NONE);
+        // The broker checks the topic before it asks the coordinator, whose answer does not matter here.
+        assert_ne!(request(&mut user, name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "request {number}");
+    }
 }
