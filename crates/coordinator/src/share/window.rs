@@ -52,7 +52,7 @@ pub enum State {
     Held(Holder, Duration),
     /// It is finished as soon as its dead letter is stored.
     Dead(Cause),
-    /// The run had this many records, up to the limit of the type. Its other offsets were gaps, markers or aborted records.
+    /// The run had this many records; the count stops at 65,535. Its other offsets were gaps, markers or aborted records.
     Finished(u16),
 }
 

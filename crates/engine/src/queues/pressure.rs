@@ -5,11 +5,11 @@ use crate::settings::QueueSettings;
 /// While memory is very short, this limit keeps a window below 16 KiB, even if its failures are scattered.
 const SMALL_UNFINISHED_MAX: i64 = 100;
 
-/// How much of their memory the queues use. Each level adds a measure.
+/// How much of their memory the queues use. At each level, the rules of the lower levels apply too.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub(super) enum Pressure {
     Low,
-    /// From a quarter on, idle queues rest.
+    /// From a quarter on, sessions close their idle queues.
     Medium,
     /// From a half on, windows make no room for overtaken records.
     High,

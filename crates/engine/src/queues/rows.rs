@@ -15,8 +15,10 @@ const WAITING: u8 = 1;
 const REJECTED: u8 = 2;
 const EXHAUSTED: u8 = 3;
 const FINISHED: u8 = 4;
-/// The kind shares a number with the count of deliveries, or with the count of records in a finished run.
+/// The kind shares a number with the count of deliveries, or with the count of gaps in a finished run.
 const KIND_BITS: u32 = 3;
+/// A finished run counts at most this many records and gaps together.
+const COUNT_MAX: i64 = u16::MAX as i64;
 
 /// How a row began.
 #[derive(Clone, Copy)]
@@ -59,16 +61,17 @@ pub(super) fn origin_of(row: &ShareRow) -> Option<Origin> {
 pub(super) fn encode(window: &Window, origin: Origin, clock: &dyn Clock) -> Vec<u8> {
     let (mut bytes, now) = (head(origin, window.accepted_end(), clock.wall()), clock.monotonic());
     for (offsets, Run { state, deliveries, .. }) in window.runs() {
+        let (length, deliveries) = (offsets.end - offsets.start, i64::from(deliveries));
         let (kind, count) = match state {
             State::Available => (AVAILABLE, deliveries),
-            State::Held(..) => (AVAILABLE, deliveries.saturating_sub(1)),
+            State::Held(..) => (AVAILABLE, (deliveries - 1).max(0)),
             State::Waiting(_) => (WAITING, deliveries),
             State::Dead(Cause::Rejected) => (REJECTED, deliveries),
             State::Dead(Cause::Exhausted) => (EXHAUSTED, deliveries),
-            State::Finished(records) => (FINISHED, records),
+            State::Finished(records) => (FINISHED, length.min(COUNT_MAX) - i64::from(records)),
         };
-        put_number(&mut bytes, offsets.end - offsets.start);
-        put_number(&mut bytes, (i64::from(count) << KIND_BITS) | i64::from(kind));
+        put_number(&mut bytes, length);
+        put_number(&mut bytes, (count << KIND_BITS) | i64::from(kind));
         if let State::Waiting(until) = state {
             put_number(&mut bytes, until.saturating_sub(now).as_millis() as i64);
         }
@@ -82,10 +85,12 @@ pub(super) fn decode(row: &ShareRow, wait_max: Duration, clock: &dyn Clock) -> O
     let (accepted_end, written_at, mut end) =
         (bytes.try_get_i64().ok()?, bytes.try_get_i64().ok()?, row.start.0);
     while !bytes.is_empty() {
-        end = end.checked_add(get_number(&mut bytes)?)?;
+        let length = get_number(&mut bytes)?;
+        end = end.checked_add(length)?;
         let both = get_number(&mut bytes)?;
-        let mut deliveries = u16::try_from(both >> KIND_BITS).ok()?;
-        let state = match (both % (1 << KIND_BITS)) as u8 {
+        let count = u16::try_from(both >> KIND_BITS).ok()?;
+        let kind = (both % (1 << KIND_BITS)) as u8;
+        let state = match kind {
             AVAILABLE => State::Available,
             WAITING => {
                 let wait = until(TimestampMs(written_at.saturating_add(get_number(&mut bytes)?)), clock);
@@ -93,10 +98,10 @@ pub(super) fn decode(row: &ShareRow, wait_max: Duration, clock: &dyn Clock) -> O
             }
             REJECTED => State::Dead(Cause::Rejected),
             EXHAUSTED => State::Dead(Cause::Exhausted),
-            FINISHED => State::Finished(std::mem::take(&mut deliveries)),
+            FINISHED => State::Finished((length.min(COUNT_MAX) as u16).checked_sub(count)?),
             _ => return None,
         };
-        runs.push(Run { end, state, deliveries });
+        runs.push(Run { end, state, deliveries: if kind == FINISHED { 0 } else { count } });
     }
     Window::new(row.start.0, accepted_end, runs)
 }
@@ -118,4 +123,26 @@ fn put_number(bytes: &mut Vec<u8>, mut number: i64) {
 fn get_number(bytes: &mut &[u8]) -> Option<i64> {
     let last = bytes.iter().take(9).position(|byte| *byte < 0x80)?;
     Some(bytes.split_off(..=last)?.iter().rfold(0, |number, byte| (number << 7) | i64::from(byte & 0x7f)))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{PartitionIndex, TopicId};
+    use ottla_storage::{ManualClock, OffsetKey, SeededRandom};
+
+    use super::*;
+
+    #[test]
+    fn a_row_keeps_the_count_of_finished_records() {
+        let partition = OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
+        let mut row =
+            start_at(ShareKey { group: "g".into(), partition }, Offset(0), 1, &SeededRandom::new(1));
+        let (clock, run) = (ManualClock::default(), |end, state| Run { end, state, deliveries: 0 });
+        for (length, records) in [(10, 0), (10, 3), (10, 10), (1 << 20, 3), (1 << 20, u16::MAX)] {
+            let runs = vec![run(1, State::Available), run(1 + length, State::Finished(records))];
+            let window = Window::new(0, 0, runs).unwrap();
+            row.state = encode(&window, origin_of(&row).unwrap(), &clock).into();
+            assert_eq!(decode(&row, Duration::ZERO, &clock), Some(window));
+        }
+    }
 }

@@ -61,7 +61,7 @@ impl QueueLimits {
         }
     }
 
-    /// Whether the operator gets a warning, when scheduled records and dead letters of this size wait.
+    /// Whether the operator gets a warning. `waiting_bytes` is the total of all scheduled records and dead letters.
     pub fn is_space_almost_full(&self, waiting_bytes: u64) -> bool {
         waiting_bytes > self.waiting_bytes_max / 10 * 9
     }
