@@ -390,13 +390,18 @@ fn the_doctor_and_the_findings_name_a_stalled_group_and_full_lanes() {
     client(&web, "config set --broker 0 queue.waiting.bytes=1");
     let findings = web.get("/api/v1/findings").to_string();
     assert!(findings.contains("stalled_queue") && findings.contains("waiting_limit"), "{findings}");
-    let doctor = ["doctor", "-o", "plain", "-b", &web.broker.addresses[0].to_string()];
+    let doctor = ["doctor", "--max-lag", "1", "-o", "plain", "-b", &web.broker.addresses[0].to_string()];
     let report =
         String::from_utf8(Command::new(env!("CARGO_BIN_EXE_ottla")).args(doctor).output().unwrap().stdout)
             .unwrap();
-    let found = ["queue-stalled\tq\tin 1 partition of broker 0", "queue-space\tbroker 0", "queue-memory"]
-        .map(|it| report.contains(it));
-    assert_eq!(found, [true, true, false], "{report}");
+    let found = [
+        "queue-stalled\tq\tin 1 partition of broker 0",
+        "queue-space\tbroker 0",
+        "queue-memory",
+        "\tbacklog\t",
+    ]
+    .map(|it| report.contains(it));
+    assert_eq!(found, [true, true, false, false], "{report}");
 }
 
 #[test]

@@ -32,6 +32,7 @@ pub struct Health {
 pub struct Usage {
     pub bytes: u64,
     pub limit: u64,
+    #[serde(default)]
     pub is_almost_full: bool,
 }
 

@@ -90,9 +90,16 @@ pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check
         if unknown > 0 {
             check.skip(&[format!("the lag is unknown for {} of group {id}", counted(unknown, "partition"))]);
         }
+        // More members do not help a stalled group, which gets a finding of its own.
+        let is_stalled = cluster
+            .queue_health
+            .known
+            .iter()
+            .flat_map(|(_, it)| &it.stalled)
+            .any(|(stalled, _)| stalled == id);
         let (fault, command) = match members {
             0 if lag > 0 => (&BACKLOG_WITHOUT_MEMBERS, "group delete"),
-            _ if lag > lag_max => (&BACKLOG, "group describe"),
+            _ if lag > lag_max && !is_stalled => (&BACKLOG, "group describe"),
             _ => continue,
         };
         let detail = format!("{} behind, with {}", counted(lag, "record"), counted(members, "member"));
