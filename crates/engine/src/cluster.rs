@@ -7,9 +7,12 @@
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
+use bytes::Bytes;
+use futures_util::future::join_all;
 use ottla_records::LeaderEpoch;
 use ottla_storage::{
-    Cluster, ClusterView, Leader, Log, Node, SHARDS, Shard, StateStoreError, Tenure, TopicRow, TopicState,
+    Cluster, ClusterView, Leader, Log, Node, PeerCall, PeerService, SHARDS, Shard, StateStoreError, Tenure,
+    TopicRow, TopicState,
 };
 use tokio::{sync::watch, time::timeout};
 
@@ -22,6 +25,10 @@ use crate::{
 
 /// How long a request waits for the topics that other brokers have just created.
 const NEW_TOPICS_WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long the deletion of a topic waits for the other brokers. One of them may be frozen.
+const OTHER_BROKERS_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The call that asks another broker to catch up. All other calls of the engine are an operator's.
+const CATCH_UP: &str = "catch up";
 
 /// The data directory or the bucket.
 #[derive(Debug)]
@@ -202,6 +209,31 @@ impl Broker {
         self.change_topics(async |broker| broker.follow().await).await?
     }
 
+    /// Waits until the other brokers have caught up, but does not wait long.
+    pub(crate) async fn let_others_catch_up(&self) {
+        let Some(cluster) = self.cluster() else { return };
+        let (view, own) = (cluster.view(), self.settings().node_id);
+        let ask =
+            |node: &Node| cluster.ask(node.id, PeerService::Engine, CATCH_UP.into(), OTHER_BROKERS_WAIT_MAX);
+        let calls = Vec::from_iter(view.nodes.iter().filter(|node| node.id != own).map(ask));
+        join_all(calls).await;
+    }
+
+    /// Answers the calls of other brokers, until the storage closes.
+    async fn answer_peers(self: &Arc<Self>) {
+        let Some(mut calls) = self.cluster().map(|it| it.serve(PeerService::Engine)) else { return };
+        while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
+            let broker = self.clone();
+            tokio::spawn(async move {
+                if body != CATCH_UP {
+                    let _ = answer.send(broker.answer_passed_call(&body).await);
+                } else if broker.catch_up().await.is_ok() {
+                    let _ = answer.send(Bytes::new());
+                }
+            });
+        }
+    }
+
     /// Keeps the broker in step with its cluster. It must run as long as the broker serves clients, and never returns.
     pub async fn follow_cluster(self: Arc<Self>) {
         let following = async {
@@ -219,7 +251,7 @@ impl Broker {
                 let _ = timeout(CHECK_INTERVAL, watch.changed()).await;
             }
         };
-        tokio::join!(following, self.follow_transactions());
+        tokio::join!(following, self.follow_transactions(), self.answer_peers());
     }
 
     /// Reads the changes of other brokers. The caller must hold [`changing`](Self::changing).

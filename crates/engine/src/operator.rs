@@ -2,10 +2,11 @@
 //!
 //! The MQTT server answers most of them, on its own thread. In a cluster, a broker passes those to the one that runs the server.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
+use bytes::Bytes;
 use ottla_security::{CLUSTER, Operation, ResourceKind};
-use ottla_storage::{PeerCall, PeerService};
+use ottla_storage::PeerService;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -158,21 +159,15 @@ impl Broker {
         }))
     }
 
-    /// Answers the calls that other brokers pass on, until the storage closes. They have checked the permissions.
-    pub async fn answer_mqtt_calls_of_peers(self: Arc<Self>) {
-        let Some(mut calls) = self.cluster().map(|it| it.serve(PeerService::Engine)) else { return };
-        while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
-            let broker = self.clone();
-            tokio::spawn(async move {
-                let result = match serde_json::from_slice(&body) {
-                    Ok(call) => broker.ask_own_mqtt(call).await,
-                    Err(_) => Err(OperatorError::Invalid(
-                        "the broker that serves MQTT does not know this call".into(),
-                    )),
-                };
-                let _ = answer.send(json!(result).to_string().into());
-            });
-        }
+    /// Answers a call that another broker has passed on. That broker has checked the permissions.
+    pub(crate) async fn answer_passed_call(&self, body: &[u8]) -> Bytes {
+        let result = match serde_json::from_slice(body) {
+            Ok(call) => self.ask_own_mqtt(call).await,
+            Err(_) => {
+                Err(OperatorError::Invalid("the broker that serves MQTT does not know this call".into()))
+            }
+        };
+        json!(result).to_string().into()
     }
 
     /// Makes a call. The caller must check its [permission](OperatorCall::permission).

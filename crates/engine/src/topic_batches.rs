@@ -35,13 +35,23 @@ pub type TopicOutcome<E> = Result<Arc<Topic>, E>;
 pub struct TopicBatch<E> {
     len: usize,
     task: JoinHandle<Vec<TopicOutcome<E>>>,
+    /// The broker, if the batch deletes topics.
+    deleter: Option<Arc<Broker>>,
 }
 
 impl<E: From<StateStoreError>> TopicBatch<E> {
     /// Waits until the batch is complete. Returns an outcome for each topic, in the order of the requests.
     pub async fn outcomes(self) -> Vec<TopicOutcome<E>> {
         let all_failed = |error: StateStoreError| (0..self.len).map(|_| Err(error.clone().into())).collect();
-        finished(self.task).await.unwrap_or_else(all_failed)
+        let outcomes = finished(self.task).await.unwrap_or_else(all_failed);
+        // The client may create a topic again at once. A broker that still knew the old one would store offsets for that, and lose them.
+        // The task has released its lock by now, so two brokers that delete topics do not wait for each other.
+        if let Some(broker) = self.deleter
+            && outcomes.iter().any(Result::is_ok)
+        {
+            broker.let_others_catch_up().await;
+        }
+        outcomes
     }
 }
 
@@ -76,14 +86,14 @@ impl Broker {
     pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError> {
         let len = requests.len();
         let task = self.begin_topic_change(async move |broker| broker.create_batch(&requests).await).await;
-        TopicBatch { len, task }
+        TopicBatch { len, task, deleter: None }
     }
 
     /// Waits for earlier changes to topics, and begins to [delete](Self::delete) these.
     pub async fn begin_deleting(self: &Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<DeleteError> {
         let len = ids.len();
         let task = self.begin_topic_change(async move |broker| broker.delete_batch(&ids).await).await;
-        TopicBatch { len, task }
+        TopicBatch { len, task, deleter: Some(self.clone()) }
     }
 
     /// Checks a request as if the `claimed` topics existed, and adds it to them.

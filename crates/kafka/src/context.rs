@@ -80,7 +80,7 @@ impl From<&RequestHeader> for Call {
     }
 }
 
-/// Whether these topics lack a topic or one of its partitions. If the request has an id, the name does not count.
+/// Whether these topics lack a topic or one of its partitions. If the request has an id, the name is ignored.
 pub(crate) fn lacks_partitions(
     topics: &Topics,
     name: &str,

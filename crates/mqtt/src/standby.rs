@@ -9,7 +9,7 @@ use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, NetworkThread};
 use ottla_records::LogId;
 use ottla_storage::{Cluster, Shard};
-use tokio::{sync::watch, task::spawn_local, time::timeout};
+use tokio::{sync::watch, time::timeout};
 
 use crate::{
     server::{Calls, ListenerSecurity, MqttConfig, Server, Stored},
@@ -58,7 +58,6 @@ impl Standby {
     pub(crate) async fn run(self, mut incoming: Incoming<ListenerSecurity>) {
         let (broker, mut stopping) = (self.broker().clone(), self.network.stopping.clone());
         let Some(cluster) = broker.cluster() else { return };
-        spawn_local(broker.clone().answer_mqtt_calls_of_peers());
         loop {
             let (term, mut appends) = tokio::select! {
                 biased;

@@ -1,12 +1,13 @@
 //! Tests that clients see one cluster, and that changes on one broker reach the others.
 
-use std::{collections::BTreeSet, io::Write, process::Stdio};
+use std::{collections::BTreeSet, io::Write, process::Stdio, time::Duration};
 
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
         add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic},
         create_topics::{CreatableTopic, CreateTopicsRequest},
+        delete_topics::DeleteTopicsRequest,
         describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
         list_groups::ListGroupsRequest,
         offset_commit::{OffsetCommitRequest, OffsetCommitRequestTopic},
@@ -14,6 +15,7 @@ use ottla_protocol::{
         txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic},
     },
 };
+use ottla_testing::Direction;
 use ottla_testing_internal::{TestClient, eventually};
 use rustix::process::Signal;
 
@@ -116,7 +118,7 @@ fn three_brokers_act_as_one_cluster() {
 
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-fn groups_and_transactions_find_a_topic_that_another_broker_has_just_created() {
+fn groups_and_transactions_know_what_another_broker_has_just_created_or_deleted() {
     let requests: [fn(&mut TestClient, Str) -> ErrorCode; 3] = [
         |client, name| {
             let topic =
@@ -143,11 +145,11 @@ fn groups_and_transactions_find_a_topic_that_another_broker_has_just_created() {
     ];
     let deployment = Deployment::start(2);
     let [mut creator, mut user] = [0, 1].map(|it| TestClient::connect(deployment.brokers[it].address));
-    for (number, request) in requests.iter().cycle().take(15).enumerate() {
-        let name = Str::from(format!("new-{number}"));
-        assert_eq!(request(&mut user, name.clone()), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    deployment.await_balance();
+    deployment.brokers[1].to_postgres.delay(Direction::ToClient, Duration::from_millis(20));
+    for (number, request) in requests.iter().enumerate() {
         let topic = CreatableTopic {
-            name: name.clone(),
+            name: "orders".into(),
             num_partitions: 1,
             replication_factor: 1,
             ..Default::default()
@@ -155,6 +157,24 @@ fn groups_and_transactions_find_a_topic_that_another_broker_has_just_created() {
         let created = creator.call(7, &CreateTopicsRequest { topics: vec![topic], ..Default::default() });
         assert_eq!(created.topics[0].error_code, ErrorCode::NONE);
         // The broker checks the topic before it asks the coordinator, whose answer does not matter here.
-        assert_ne!(request(&mut user, name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "request {number}");
+        assert_ne!(
+            request(&mut user, "orders".into()),
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            "request {number}"
+        );
+        let deleted = creator.call(
+            5,
+            &DeleteTopicsRequest {
+                topic_names: vec!["orders".into()],
+                timeout_ms: 30_000,
+                ..Default::default()
+            },
+        );
+        assert_eq!(deleted.responses[0].error_code, ErrorCode::NONE);
+        assert_eq!(
+            request(&mut user, "orders".into()),
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            "request {number}"
+        );
     }
 }
