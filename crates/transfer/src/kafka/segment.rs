@@ -60,6 +60,9 @@ impl SegmentReader {
     /// `None` at the end, or if only the zeros of a preallocated file follow.
     pub(super) fn next(&mut self) -> io::Result<Option<Item>> {
         let at = self.at;
+        if at >= self.len {
+            return Ok(None);
+        }
         let head = self.bytes(at, HEADER_SIZE)?;
         let size = head.get(LENGTH_AT..).and_then(|it| usize::try_from(Fields(it).i32()?).ok());
         let size = size.map(|it| it + LENGTH_EXCLUDES).filter(|it| *it as u64 <= self.len - at).unwrap_or(0);

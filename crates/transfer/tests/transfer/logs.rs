@@ -84,6 +84,18 @@ async fn damage_in_the_middle_needs_consent() {
 }
 
 #[tokio::test]
+async fn an_import_ends_after_the_search_for_intact_batches_has_given_up() {
+    let mut too_long = batch(1);
+    too_long[8..12].copy_from_slice(&(60_i32 << 20).to_be_bytes());
+    let (kafka, ottla) = (Kafka::with(&["t"]), Ottla::new());
+    kafka.segment("t-0", 0, &[batch(0), too_long.repeat(10)]);
+    kafka.segment("t-0", 2, &[batch(2)]);
+    says(ottla.import(&[&kafka]).unwrap_err(), "0.log is damaged at byte 79, from offset 1 on");
+    says(ottla.import_the_rest(&kafka).unwrap(), "t-0 lacks 1 offset");
+    check(&ottla, (0, 3), &[0, 2]).await;
+}
+
+#[tokio::test]
 async fn open_transactions_end_as_the_coordinator_decided() {
     let kafka = Kafka::with(&["t", "__transaction_state"]);
     let first = [in_transaction(0, 7), in_transaction(2, 8), in_transaction(3, 9), in_transaction(4, 10)];
