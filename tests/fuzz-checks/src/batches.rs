@@ -171,7 +171,9 @@ fn check_built_again(checked: &Checked, records: &[Record<'_>]) {
         assert_eq!(builder.size(), size);
     }
     let built = builder.build().expect("there are records");
-    assert!(built.len() <= header.length, "a builder wastes no byte");
+    // A builder counts timestamps from the first record's. Another base can give shorter differences.
+    let has_same_base = records[0].timestamp == header.base_timestamp;
+    assert!(built.len() <= header.length || !has_same_base, "a builder wastes no byte");
     let again = check_produced(&built, &ProduceLimits::default()).expect("what is built is accepted");
     assert_eq!((again.min_timestamp, again.max_timestamp), (checked.min_timestamp, checked.max_timestamp));
     let batch = RecordBatch::parse(built).expect("what is accepted is a batch");
