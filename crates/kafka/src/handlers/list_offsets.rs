@@ -28,7 +28,7 @@ use ottla_protocol::{
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{FoundRecord, Log, TimeQuery};
 
-use super::{count, epoch_at, following::FollowedLogs, transactions::isolation};
+use super::{count, following::FollowedLogs, leader_epochs::epoch_at, transactions::isolation};
 use crate::{
     context::{Call, Context},
     errors,

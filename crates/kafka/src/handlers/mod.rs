@@ -35,6 +35,7 @@ mod groups;
 pub(crate) mod heartbeat;
 pub(crate) mod init_producer_id;
 pub(crate) mod join_group;
+mod leader_epochs;
 pub(crate) mod leave_group;
 pub(crate) mod list_config_resources;
 pub(crate) mod list_groups;
@@ -61,11 +62,9 @@ pub(crate) mod update_features;
 pub(crate) mod users;
 pub(crate) mod write_txn_markers;
 
-use std::{collections::HashMap, hash::Hash, sync::Arc};
+use std::{collections::HashMap, hash::Hash};
 
 use ottla_protocol::ErrorCode;
-use ottla_records::{LeaderEpoch, Offset};
-use ottla_storage::{EpochEnd, Log};
 
 use crate::context::Call;
 
@@ -85,34 +84,4 @@ fn storage_error_known_from(known_from: i16, call: Call, error: ErrorCode) -> Er
         ErrorCode::KAFKA_STORAGE_ERROR if call.version < known_from => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         error => error,
     }
-}
-
-/// The end of a leader epoch, like [`Log::end_of_epoch`], but including the `current` epoch. The log
-/// itself learns of an epoch only when its first record is written.
-fn end_of_epoch(log: &Arc<dyn Log>, current: LeaderEpoch, epoch: LeaderEpoch) -> Option<EpochEnd> {
-    if epoch < LeaderEpoch(0) || epoch > current {
-        return None;
-    }
-    // Records that are appended after this line do not matter: the bounds were correct when they were read.
-    let bounds = log.bounds();
-    let unwritten = || {
-        let last = bounds.leader_epoch;
-        let found = if epoch == current || last == LeaderEpoch::NONE { epoch } else { last };
-        EpochEnd { epoch: found, end_offset: bounds.high_watermark }
-    };
-    Some(log.end_of_epoch(epoch).unwrap_or_else(unwritten))
-}
-
-/// The leader epoch of the record at `offset`. At the end of the log, it is the epoch of the next record.
-/// `offset` must not be past the end.
-fn epoch_at(log: &Arc<dyn Log>, current: LeaderEpoch, offset: Offset) -> LeaderEpoch {
-    let mut epoch = current;
-    // Each step goes back one epoch. A log has one for each unclean restart or move.
-    while let Some(before) = end_of_epoch(log, current, LeaderEpoch(epoch.0 - 1)) {
-        if before.end_offset <= offset || before.epoch >= epoch {
-            break;
-        }
-        epoch = before.epoch;
-    }
-    epoch
 }

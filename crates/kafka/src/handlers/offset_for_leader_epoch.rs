@@ -13,7 +13,7 @@ use ottla_protocol::{
 use ottla_records::LeaderEpoch;
 use ottla_storage::Log;
 
-use super::{end_of_epoch, following::FollowedLogs};
+use super::{following::FollowedLogs, leader_epochs::end_of_epoch};
 use crate::{
     context::{Call, Context},
     permissions::CLUSTER,

@@ -33,8 +33,8 @@ mod convert;
 
 use self::convert::Readable;
 use super::{
-    end_of_epoch,
     following::{FollowedLogs, Role, is_near, preferred_replicas},
+    leader_epochs::end_of_epoch,
     storage_error_known_from,
     transactions::isolation,
 };
