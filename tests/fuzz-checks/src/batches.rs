@@ -59,7 +59,7 @@ fn check_as_they_are(bytes: &[u8]) {
     }
 }
 
-/// What a header tells agrees with its bytes and with itself.
+/// The fields of a header agree with its bytes and with each other.
 fn check_header(header: &BatchHeader, bytes: &[u8]) {
     let mut written = header.to_bytes();
     assert_eq!(written, bytes[..HEADER_SIZE], "a header is written as it was read");
@@ -114,7 +114,7 @@ fn walk(mut records: Records<'_>, size: usize) -> usize {
     count
 }
 
-/// What a broker accepts, consumers can read, and a builder makes a batch of that says the same.
+/// If a broker accepts a batch, consumers can read it, and a builder can rebuild it with the same records.
 fn check_as_produced(bytes: &[u8], limits: &ProduceLimits) {
     let (result, allocated) = peak_bytes(|| check_produced(bytes, limits));
     assert_eq!(allocated, 0, "checking a batch takes no memory");
@@ -171,7 +171,7 @@ fn check_built_again(checked: &Checked, records: &[Record<'_>]) {
         assert_eq!(builder.size(), size);
     }
     let built = builder.build().expect("there are records");
-    // A builder counts timestamps from the first record's. Another base can give shorter differences.
+    // A builder uses the first record's timestamp as the base. With another base, the deltas can take fewer bytes.
     let has_same_base = records[0].timestamp == header.base_timestamp;
     assert!(built.len() <= header.length || !has_same_base, "a builder wastes no byte");
     let again = check_produced(&built, &ProduceLimits::default()).expect("what is built is accepted");
