@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { after } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { orders } from "./support/shop.js";
 import { setUp } from "./support/user.js";
 
@@ -11,23 +12,17 @@ const FIELDS = [
   { name: "id", type: "long" },
   { name: "item", type: "string" },
 ];
-const AVRO = { schema: JSON.stringify({ type: "record", name: "Order", fields: FIELDS }) };
 /** @type {Record<number, object>} The answers of the mock registry, by id. */
 const SCHEMAS = {
-  1: AVRO,
-  2: AVRO,
+  1: { schema: JSON.stringify({ type: "record", name: "Order", fields: FIELDS }) },
   3: { schemaType: "PROTOBUF", schema: 'syntax = "proto3"; message Order { int32 id = 1; string item = 2; }' },
   4: { schemaType: "JSON", schema: '{"type": "object"}' },
 };
-/** The mock registry holds this schema back until the event "release", which keeps a search running. */
-const SLOW_ID = 2;
 
-const registry = createServer(async (request, response) => {
+const registry = createServer((request, response) => {
   const id = Number(request.url?.split("/").pop());
-  if (id === SLOW_ID) await released;
   response.writeHead(SCHEMAS[id] ? 200 : 404).end(JSON.stringify(SCHEMAS[id] ?? { error_code: 40403 }));
 });
-const released = once(registry, "release");
 await once(registry.listen(0, "127.0.0.1"), "listening");
 after(() => registry.close().closeAllConnections());
 const { port } = /** @type {import("node:net").AddressInfo} */ (registry.address());
@@ -45,6 +40,37 @@ const framed = (id, bytes) => ({ value: { base64: Buffer.from([0, 0, 0, 0, id, .
  * @param {number} id
  */
 const avro = (id) => framed(id, Buffer.from("feffffffffffffffff0106746561", "hex"));
+
+/**
+ * Creates a topic, and waits until the broker has fetched its schemas. A search waits only a second for a schema.
+ * @param {string} name
+ * @param {object[]} records
+ */
+async function topicWithSchemas(name, records) {
+  await broker.topic(name, records);
+  const signal = AbortSignal.timeout(15_000);
+  while ((await broker.messages(name)).some((it) => it.value?.decode_error?.includes("has not answered yet"))) {
+    await sleep(50, null, { signal });
+  }
+}
+
+/** Runs in the page. Its first search gets two messages, and then nothing until the user stops it. */
+function stallFirstSearch() {
+  const realFetch = window.fetch;
+  window.fetch = async (url, options) => {
+    const response = await realFetch(url, options);
+    if (!String(url).includes("/records")) return response;
+    window.fetch = realFetch;
+    const messages = (await response.text()).split("\n").filter((line) => line && JSON.parse(line).type === "record");
+    const body = new ReadableStream({
+      start(stream) {
+        stream.enqueue(new TextEncoder().encode(`${messages[0]}\n${messages[1]}\n`));
+        options?.signal?.addEventListener("abort", () => stream.error());
+      },
+    });
+    return new Response(body);
+  };
+}
 
 scenario("messages are paged, filtered and followed", async (user) => {
   await broker.topic("orders", orders(70), 3);
@@ -81,22 +107,20 @@ scenario("a search starts at an offset or a time", async (user) => {
 });
 
 scenario("a search is stopped and continued", async (user) => {
-  await broker.topic("slow", [...orders(10), avro(SLOW_ID), ...orders(10)]);
-  await Promise.all([
-    once(registry, "request", { signal: AbortSignal.timeout(15_000) }),
-    user.opens("topics/slow/messages?text=tea"),
-  ]);
-  await user.sees("Searching…");
+  await topicWithSchemas("slow", [...orders(10), avro(1), ...orders(10)]);
+  await user.page.evaluateOnNewDocument(stallFirstSearch);
+  await user.opens("topics/slow/messages?text=tea");
+  await user.sees("Searching… Found 2");
   await user.clicks("Stop");
   await user.sees("Stopped.");
-  registry.emit("release");
+  assert.deepEqual(await user.texts("td:nth-child(3)"), ["20", "17"]);
   await user.clicks("Continue");
   await user.sees("Reached the end.");
   assert.deepEqual(await user.texts("td:nth-child(3)"), ["20", "17", "13", "10", "9", "6", "2"]);
 });
 
 scenario("a record with a schema is found by its decoded text", async (user) => {
-  await broker.topic("encoded", [avro(1)]);
+  await topicWithSchemas("encoded", [avro(1)]);
   await user.opens("topics/encoded/messages?text=775807");
   await user.clicks("Partition 0, offset 0");
   await user.sees('{ "id": 9223372036854775807, "item": "tea" }');
@@ -107,7 +131,7 @@ scenario("a record with a schema is found by its decoded text", async (user) => 
 
 scenario("Protobuf and JSON Schema are decoded, and an unknown schema is reported", async (user) => {
   const protobuf = framed(3, Buffer.from("000896011203746561", "hex"));
-  await broker.topic("formats", [protobuf, framed(4, Buffer.from('{"item":"cake"}')), avro(9)]);
+  await topicWithSchemas("formats", [protobuf, framed(4, Buffer.from('{"item":"cake"}')), avro(9)]);
   await user.opens("topics/formats");
   await user.clicks("Partition 0, offset 0");
   await user.sees('{ "id": 150, "item": "tea" }');
