@@ -32,7 +32,13 @@ class Broker(NamedTuple):
         return time.clock_gettime(~self.pid << 3 | 2)
 
     def resident_mib(self) -> float:
-        return int(Path(f"/proc/{self.pid}/status").read_text().split("VmRSS:")[1].split()[0]) / 1024
+        return self._status_mib("VmRSS")
+
+    def peak_mib(self) -> float:
+        return self._status_mib("VmHWM")
+
+    def _status_mib(self, field: str) -> float:
+        return int(Path(f"/proc/{self.pid}/status").read_text().split(f"{field}:")[1].split()[0]) / 1024
 
 
 @contextmanager

@@ -18,6 +18,7 @@ mod power_cut;
 mod producers;
 mod read_again;
 mod read_ahead;
+mod read_memory;
 mod repair;
 mod repair_transactions;
 mod retention;

@@ -4,6 +4,7 @@
 pub(crate) mod fetch;
 pub(crate) mod follow;
 mod read;
+mod read_memory;
 mod search;
 
 use std::{
@@ -97,14 +98,12 @@ impl Log for ClusterLog {
     }
 
     fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
-        let log = self.clone();
-        Box::pin(self.run(async move { log.read_stored(request).await }))
+        Box::pin(async move { self.read_within_limit(request).await })
     }
 
     fn prepare_read(&self, request: ReadRequest) {
         if self.would_wait(request) {
-            let log = self.clone();
-            drop(self.run(async move { log.read_stored(request).await.map(drop) }));
+            drop(self.fill_cache(request));
         }
     }
 

@@ -17,10 +17,18 @@ use crate::{
 };
 
 /// The most that one read returns, besides its first batch. Copying this takes less than a millisecond.
-const READ_BYTES_MAX: usize = 4 << 20;
+pub(super) const READ_BYTES_MAX: usize = 4 << 20;
 /// The most runs that one read takes from memory, and that it downloads.
 const CACHED_RUNS_MAX: usize = 1024;
 pub(super) const DOWNLOADED_RUNS_MAX: usize = 32;
+
+/// Why runs are downloaded.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    Read,
+    /// The result has no batches.
+    FillCache,
+}
 
 /// The runs for a request.
 struct Located {
@@ -89,10 +97,10 @@ impl ClusterLog {
 
     /// Reads from wherever the batches are.
     pub(super) async fn read_stored(&self, request: ReadRequest) -> Result<Read, ReadError> {
-        let mut read = self.read_one_place(request).await?;
+        let mut read = self.read_one_place(request, Purpose::Read).await?;
         // A read ends with its segment, and some consumers fail on a response that has batches but no records.
         while let Some(offset) = after_empty(&read) {
-            match self.read_one_place(ReadRequest { offset, ..request }).await {
+            match self.read_one_place(ReadRequest { offset, ..request }, Purpose::Read).await {
                 Ok(later) if !later.pieces.is_empty() => read = later,
                 _ => break,
             }
@@ -100,23 +108,27 @@ impl ClusterLog {
         Ok(read)
     }
 
-    async fn read_one_place(&self, request: ReadRequest) -> Result<Read, ReadError> {
+    pub(super) async fn read_one_place(
+        &self,
+        request: ReadRequest,
+        purpose: Purpose,
+    ) -> Result<Read, ReadError> {
         if self.is_followed() {
-            return Box::pin(self.read_followed(request)).await;
+            return Box::pin(self.read_followed(request, purpose)).await;
         }
-        match self.try_read(request).await {
+        match self.try_read(request, purpose).await {
             // A merge or retention may have removed an object after the run was located.
             Err(ReadError::Damaged { .. }) => {
                 self.shared.cache.forget_segment(self.id());
-                self.try_read(request).await
+                self.try_read(request, purpose).await
             }
             result => result,
         }
     }
 
-    async fn try_read(&self, request: ReadRequest) -> Result<Read, ReadError> {
+    async fn try_read(&self, request: ReadRequest, purpose: Purpose) -> Result<Read, ReadError> {
         let incarnation = self.incarnation()?;
-        self.collect(&incarnation, request, self.plan(&incarnation, request).await?).await
+        self.collect(&incarnation, request, purpose, self.plan(&incarnation, request).await?).await
     }
 
     /// The runs of the largest read at this offset.
@@ -152,13 +164,20 @@ impl ClusterLog {
         &self,
         incarnation: &Incarnation,
         request: ReadRequest,
+        purpose: Purpose,
         Plan { bounds, end, runs }: Plan,
     ) -> Result<Read, ReadError> {
         let ahead = self.shared.cache.read_ahead(self.id(), self.shared.limits.read_ahead);
         let fetch = |spot: Spot| {
-            as_own_holder(
-                async move { (spot.placed, self.shared.fetch_spot(incarnation, &spot, ahead).await) },
-            )
+            as_own_holder(async move {
+                let bytes = match purpose {
+                    Purpose::Read => self.shared.fetch_spot(incarnation, &spot, ahead).await,
+                    Purpose::FillCache => {
+                        self.shared.load_block(incarnation, &spot, ahead).await.map(|_| Bytes::new())
+                    }
+                };
+                (spot.placed, bytes)
+            })
         };
         let mut collector = Collector::new(request, bounds, end);
         let mut fetched = stream::iter(runs).map(fetch).buffered(DOWNLOADED_RUNS_MAX);
@@ -166,6 +185,8 @@ impl ClusterLog {
         // Every download ends, even if its run is not needed: other readers may wait for its block.
         while let Some((placed, bytes)) = fetched.next().await {
             is_open = match bytes {
+                // The first run suffices for a read from the cache.
+                Ok(_) if matches!(purpose, Purpose::FillCache) => false,
                 Ok(bytes) => is_open && collector.add(&placed, &bytes)?,
                 Err(error) if is_open && collector.bytes == 0 => return Err(error.at(request.offset)),
                 Err(_) => false,

@@ -11,6 +11,7 @@ mod lanes;
 mod membership;
 mod races;
 mod random;
+mod read_memory;
 mod relays;
 mod size;
 mod upkeep;

@@ -9,6 +9,7 @@ mod reread;
 mod seek;
 mod tail;
 pub(crate) mod transactions;
+mod untaken;
 pub(crate) mod view;
 
 use std::{
@@ -23,7 +24,7 @@ use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
-    OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
+    OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, TimeQuery,
 };
 use parking_lot::{Mutex, MutexGuard};
 
@@ -196,7 +197,10 @@ impl Log for LocalLog {
     fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
         let (readers, log) = (self.readers.clone(), self);
         Box::pin(async move {
-            readers.on_reader_thread(move |readers| readers.read_blocking(&log, request)).await
+            let copied = |read: &Read| {
+                read.pieces.iter().filter(|it| matches!(it, ReadPiece::Memory(_))).map(ReadPiece::len).sum()
+            };
+            readers.copy_on_reader_thread(move |readers| readers.read_blocking(&log, request), copied).await
         })
     }
 

@@ -24,6 +24,7 @@ use crate::{
         content::{SegmentError, bring_to_memory, check_batches, resident},
         seek::{FoundBatch, Seek},
         tail,
+        untaken::Untaken,
         view::{LogView, Place},
     },
     segment::{
@@ -46,7 +47,7 @@ const COPY_MAX: u64 = 1 << 20;
 const EMPTY_BATCHES_MAX: usize = 10_000;
 
 /// A read for somebody who waits for the answer.
-type Request = Box<dyn FnOnce(&Readers) + Send>;
+type Request = Box<dyn FnOnce(&Readers, &mut Untaken) + Send>;
 
 /// Work for a reader thread.
 enum Job {
@@ -96,7 +97,9 @@ impl Readers {
     }
 
     fn run(&self) {
+        let mut untaken = Untaken::default();
         loop {
+            untaken.wait_for_room();
             let job = {
                 let mut queue = self.queue.lock();
                 loop {
@@ -116,7 +119,7 @@ impl Readers {
                 }
             };
             match job {
-                Job::Answer(request) => request(self),
+                Job::Answer(request) => request(self, &mut untaken),
                 Job::Ahead(segment) => self.read_ahead(segment),
                 Job::Rebuild(segment, settings) => self.rebuild(&segment, &settings),
             }
@@ -162,11 +165,22 @@ impl Readers {
         &self,
         read: impl FnOnce(&Self) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
+        self.copy_on_reader_thread(read, |_| 0).await
+    }
+
+    /// The same for a read whose memory nobody has reserved. `copied` gives the size of its result.
+    pub(super) async fn copy_on_reader_thread<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Self) -> Result<T, ReadError> + Send + 'static,
+        copied: fn(&T) -> usize,
+    ) -> Result<T, ReadError> {
         let (answer, result) = oneshot::channel();
-        let request = move |readers: &Self| {
+        let request = move |readers: &Self, untaken: &mut Untaken| {
             // Skip the read if nobody waits for it any more.
             if !answer.is_closed() {
-                let _ = answer.send(read(readers));
+                let result = read(readers);
+                let bytes = result.as_ref().map_or(0, copied);
+                let _ = answer.send((result, (bytes > 0).then(|| untaken.add(bytes))));
             }
         };
         {
@@ -177,7 +191,9 @@ impl Readers {
             queue.requests.push_back(Box::new(request));
         }
         self.wake.notify_one();
-        result.await.unwrap_or_else(|_| Err(ReadError::Failed("the store was shut down".into())))
+        let (result, _receipt) =
+            result.await.map_err(|_| ReadError::Failed("the store was shut down".into()))?;
+        result
     }
 
     /// Reads only what is in memory, or in resident pages of checked segments. `None` if the read would wait.
