@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap, HashSet, VecDeque},
     ops::Range,
-    sync::Arc,
+    sync::{Arc, Weak},
 };
 
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use tokio::sync::OnceCell;
 use crate::{content::Placed, format::Directory, meta::SegmentRow, objects::ObjectId, rope::Rope};
 
 /// The memory for a block, besides its bytes.
-const BLOCK_BYTES: usize = 320;
+const BLOCK_BYTES: usize = 352;
 /// How many logs have the directory of a segment in memory.
 const SEGMENTS_MAX: usize = 1024;
 /// Of how many downloads the logs are remembered.
@@ -47,6 +47,17 @@ pub(crate) struct Block {
     pub(crate) bytes: OnceCell<Rope>,
     /// Whether the bytes never left this process, so that they need no check.
     is_fresh: bool,
+    /// The copies that readers may still hold, each with the range of its run.
+    copies: Mutex<Vec<(Range<usize>, Weak<Bytes>)>>,
+}
+
+/// One reader's handle on a copy of a run.
+struct SharedCopy(Arc<Bytes>);
+
+impl AsRef<[u8]> for SharedCopy {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl Block {
@@ -56,6 +67,22 @@ impl Block {
         let bytes =
             self.bytes.get()?.extract(range.start - self.range.start..range.end - self.range.start)?;
         (self.is_fresh || crc32c(&bytes) == placed.run.crc).then_some(bytes)
+    }
+
+    /// The same, but simultaneous readers share one copy. Hundreds of consumers can wait for one download, and the memory
+    /// budget counts their records only when the network threads take them.
+    pub(crate) fn shared_run(&self, placed: &Placed) -> Option<Bytes> {
+        let (range, mut copies) = (placed.run.range(), self.copies.lock());
+        copies.retain(|(_, copy)| copy.strong_count() > 0);
+        let copy = match copies.iter().find(|(it, _)| *it == range).and_then(|(_, copy)| copy.upgrade()) {
+            Some(copy) => copy,
+            None => {
+                let copy = Arc::new(self.run(placed)?);
+                copies.push((range, Arc::downgrade(&copy)));
+                copy
+            }
+        };
+        Some(Bytes::from_owner(SharedCopy(copy)))
     }
 }
 
@@ -136,7 +163,13 @@ impl Cache {
 
     /// Keeps an object that this broker has just written.
     pub(crate) fn add_fresh(&self, object: ObjectId, bytes: Rope) {
-        let block = Arc::new(Block { object, range: 0..bytes.len(), bytes: bytes.into(), is_fresh: true });
+        let block = Arc::new(Block {
+            object,
+            range: 0..bytes.len(),
+            bytes: bytes.into(),
+            is_fresh: true,
+            copies: Mutex::default(),
+        });
         let mut blocks = self.blocks.lock();
         blocks.by_place.insert((object, 0), block.clone());
         blocks.count(block);
@@ -170,8 +203,13 @@ impl Cache {
         let mut blocks = self.blocks.lock();
         blocks.find(placed).inspect(|_| self.hits.add(1)).unwrap_or_else(|| {
             self.misses.add(1);
-            let block =
-                Arc::new(Block { object: placed.object, range, bytes: OnceCell::new(), is_fresh: false });
+            let block = Arc::new(Block {
+                object: placed.object,
+                range,
+                bytes: OnceCell::new(),
+                is_fresh: false,
+                copies: Mutex::default(),
+            });
             blocks.by_place.insert((block.object, block.range.start), block.clone());
             block
         })

@@ -91,7 +91,6 @@ impl Options {
             merged,
             merges: (third / merged).clamp(1, 8),
             loading: third / 4,
-            reading: third / 2,
             cache: third / 4 * 3,
             read_ahead: (third / 8).min(8 * MIB),
             runs: third / 4 / RUN_BYTES,
@@ -119,8 +118,6 @@ pub(crate) struct Limits {
     pub(crate) merges: usize,
     /// For downloads under way.
     pub(crate) loading: usize,
-    /// For records that were read, until their callers take them. This is a limit beside the three parts.
-    pub(crate) reading: usize,
     /// For the cache, the index of runs, and the producers.
     pub(crate) cache: usize,
     /// The largest download for a consumer.

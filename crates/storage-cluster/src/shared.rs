@@ -46,8 +46,6 @@ pub(crate) struct Shared {
     pub(crate) cache: Cache,
     /// The memory that merges and compaction share.
     pub(crate) merging: Budget,
-    /// The memory for records that were read, until their callers take them.
-    pub(crate) reading: Budget,
     pub(crate) cleaning: Cleaning,
     pub(crate) follower: Follower,
     pub(crate) peers: Peers,
@@ -216,7 +214,6 @@ impl Shared {
             bucket: Bucket::new(environment.objects.clone(), limits.loading),
             cache: Cache::new(limits.cache),
             merging: Budget::new(limits.merging),
-            reading: Budget::new(limits.reading),
             cleaning: Cleaning::default(),
             follower: Follower::default(),
             peers: Peers::default(),

@@ -137,20 +137,6 @@ impl Shared {
         spot: &Spot,
         ahead: usize,
     ) -> Result<Bytes, FetchError> {
-        let block = self.load_block(incarnation, spot, ahead).await?;
-        block.run(&spot.placed).ok_or_else(|| {
-            self.cache.discard(&block);
-            FetchError::damaged(&spot.placed)
-        })
-    }
-
-    /// Gets the block that has a run, without checking the run.
-    pub(super) async fn load_block(
-        &self,
-        incarnation: &Incarnation,
-        spot: &Spot,
-        ahead: usize,
-    ) -> Result<Arc<Block>, FetchError> {
         let (placed, Range { start, end }) = (&spot.placed, spot.placed.run.range());
         let size = end.max(spot.object_size as usize);
         let range = if placed.is_inline {
@@ -168,11 +154,13 @@ impl Shared {
             let bytes =
                 self.download(incarnation, block.object, placed.is_inline, block.range.clone()).await?;
             self.cache.loaded(block.clone());
-            Ok::<_, FetchError>(Rope::from_iter([bytes]))
+            Ok(Rope::from_iter([bytes]))
         };
-        block.bytes.get_or_try_init(|| load).await?;
+        let loaded = block.bytes.get_or_try_init(|| load).await;
+        let bytes =
+            loaded.and_then(|_| block.shared_run(placed).ok_or_else(|| FetchError::damaged(placed)))?;
         unfinished.1 = None;
-        Ok(block.clone())
+        Ok(bytes)
     }
 
     /// Gets the directory of a segment.

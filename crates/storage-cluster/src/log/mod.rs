@@ -4,7 +4,6 @@
 pub(crate) mod fetch;
 pub(crate) mod follow;
 mod read;
-mod read_memory;
 mod search;
 
 use std::{
@@ -19,7 +18,7 @@ use ottla_storage::{
     OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
 };
 
-use self::follow::Question;
+use self::{follow::Question, read::release_unread_bytes};
 use crate::{
     content::{Content, RUN_BYTES},
     shared::{Incarnation, Opened, Shared},
@@ -94,16 +93,19 @@ impl Log for ClusterLog {
     }
 
     fn read_now(&self, request: ReadRequest) -> Result<Option<Read>, ReadError> {
-        self.read_cached(request)
+        Ok(self.read_cached(request)?.map(release_unread_bytes))
     }
 
     fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
-        Box::pin(async move { self.read_within_limit(request).await })
+        let log = self.clone();
+        let reading = self.run(async move { log.read_stored(request).await });
+        Box::pin(async { reading.await.map(release_unread_bytes) })
     }
 
     fn prepare_read(&self, request: ReadRequest) {
         if self.would_wait(request) {
-            drop(self.fill_cache(request));
+            let log = self.clone();
+            drop(self.run(async move { log.read_stored(request).await.map(drop) }));
         }
     }
 

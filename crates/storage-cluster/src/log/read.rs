@@ -17,18 +17,10 @@ use crate::{
 };
 
 /// The most that one read returns, besides its first batch. Copying this takes less than a millisecond.
-pub(super) const READ_BYTES_MAX: usize = 4 << 20;
+const READ_BYTES_MAX: usize = 4 << 20;
 /// The most runs that one read takes from memory, and that it downloads.
 const CACHED_RUNS_MAX: usize = 1024;
 pub(super) const DOWNLOADED_RUNS_MAX: usize = 32;
-
-/// Why runs are downloaded.
-#[derive(Clone, Copy)]
-pub(super) enum Purpose {
-    Read,
-    /// The result has no batches.
-    FillCache,
-}
 
 /// The runs for a request.
 struct Located {
@@ -97,10 +89,10 @@ impl ClusterLog {
 
     /// Reads from wherever the batches are.
     pub(super) async fn read_stored(&self, request: ReadRequest) -> Result<Read, ReadError> {
-        let mut read = self.read_one_place(request, Purpose::Read).await?;
+        let mut read = self.read_one_place(request).await?;
         // A read ends with its segment, and some consumers fail on a response that has batches but no records.
         while let Some(offset) = after_empty(&read) {
-            match self.read_one_place(ReadRequest { offset, ..request }, Purpose::Read).await {
+            match self.read_one_place(ReadRequest { offset, ..request }).await {
                 Ok(later) if !later.pieces.is_empty() => read = later,
                 _ => break,
             }
@@ -108,27 +100,23 @@ impl ClusterLog {
         Ok(read)
     }
 
-    pub(super) async fn read_one_place(
-        &self,
-        request: ReadRequest,
-        purpose: Purpose,
-    ) -> Result<Read, ReadError> {
+    async fn read_one_place(&self, request: ReadRequest) -> Result<Read, ReadError> {
         if self.is_followed() {
-            return Box::pin(self.read_followed(request, purpose)).await;
+            return Box::pin(self.read_followed(request)).await;
         }
-        match self.try_read(request, purpose).await {
+        match self.try_read(request).await {
             // A merge or retention may have removed an object after the run was located.
             Err(ReadError::Damaged { .. }) => {
                 self.shared.cache.forget_segment(self.id());
-                self.try_read(request, purpose).await
+                self.try_read(request).await
             }
             result => result,
         }
     }
 
-    async fn try_read(&self, request: ReadRequest, purpose: Purpose) -> Result<Read, ReadError> {
+    async fn try_read(&self, request: ReadRequest) -> Result<Read, ReadError> {
         let incarnation = self.incarnation()?;
-        self.collect(&incarnation, request, purpose, self.plan(&incarnation, request).await?).await
+        self.collect(&incarnation, request, self.plan(&incarnation, request).await?).await
     }
 
     /// The runs of the largest read at this offset.
@@ -164,20 +152,13 @@ impl ClusterLog {
         &self,
         incarnation: &Incarnation,
         request: ReadRequest,
-        purpose: Purpose,
         Plan { bounds, end, runs }: Plan,
     ) -> Result<Read, ReadError> {
         let ahead = self.shared.cache.read_ahead(self.id(), self.shared.limits.read_ahead);
         let fetch = |spot: Spot| {
-            as_own_holder(async move {
-                let bytes = match purpose {
-                    Purpose::Read => self.shared.fetch_spot(incarnation, &spot, ahead).await,
-                    Purpose::FillCache => {
-                        self.shared.load_block(incarnation, &spot, ahead).await.map(|_| Bytes::new())
-                    }
-                };
-                (spot.placed, bytes)
-            })
+            as_own_holder(
+                async move { (spot.placed, self.shared.fetch_spot(incarnation, &spot, ahead).await) },
+            )
         };
         let mut collector = Collector::new(request, bounds, end);
         let mut fetched = stream::iter(runs).map(fetch).buffered(DOWNLOADED_RUNS_MAX);
@@ -185,8 +166,6 @@ impl ClusterLog {
         // Every download ends, even if its run is not needed: other readers may wait for its block.
         while let Some((placed, bytes)) = fetched.next().await {
             is_open = match bytes {
-                // The first run suffices for a read from the cache.
-                Ok(_) if matches!(purpose, Purpose::FillCache) => false,
                 Ok(bytes) => is_open && collector.add(&placed, &bytes)?,
                 Err(error) if is_open && collector.bytes == 0 => return Err(error.at(request.offset)),
                 Err(_) => false,
@@ -323,6 +302,20 @@ impl ClusterLog {
     }
 }
 
+/// Copies the pieces that are only a part of their run. A response counts only the bytes that it has, so it must not keep many
+/// more alive. This runs on the caller's thread, so that no copy waits to be counted.
+pub(super) fn release_unread_bytes(mut read: Read) -> Read {
+    let source = read.origin.source.as_ref().and_then(|source| source.downcast_ref::<Source>());
+    for (piece, placed) in read.pieces.iter_mut().zip(source.iter().flat_map(|(runs, _)| runs)) {
+        if let ReadPiece::Memory(bytes) = piece
+            && bytes.len() <= placed.run.len as usize / 4 * 3
+        {
+            *bytes = Bytes::copy_from_slice(bytes);
+        }
+    }
+    read
+}
+
 /// The offset after a read that has only batches without records, if the log goes on.
 fn after_empty(read: &Read) -> Option<Offset> {
     let mut next = None;
@@ -391,10 +384,7 @@ impl Collector {
                 self.source.1 = start;
             }
             self.source.0.push(*placed);
-            // The response counts only the bytes that it has, so it must not keep many more alive.
-            let is_most = at - start > run.len() / 4 * 3;
-            let piece = if is_most { run.slice(start..at) } else { Bytes::copy_from_slice(&run[start..at]) };
-            self.read.pieces.push(ReadPiece::Memory(piece));
+            self.read.pieces.push(ReadPiece::Memory(run.slice(start..at)));
         }
         Ok(at == run.len())
     }

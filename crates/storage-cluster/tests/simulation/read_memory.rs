@@ -1,38 +1,40 @@
-//! The limit for records that were read, and that their callers have not taken yet.
+//! The memory of records that many consumers read at the same moment.
 
-use std::task::{Context, Waker};
+use std::collections::HashSet;
 
+use futures_util::future::join_all;
 use ottla_records::Offset;
-use ottla_storage::{ReadRequest, Storage};
-use ottla_storage_cluster::Options;
-use tokio::time::{sleep, timeout};
+use ottla_storage::{ReadPiece, ReadRequest};
 
-use super::broker::{Broker, LARGE, batch, cluster, millis, options, seconds};
+use super::broker::{Broker, LARGE, batch, cluster, options};
+
+/// Lets 200 consumers wait for the download of a run with two batches. Returns how many different buffers they get.
+async fn buffers_of_reads(batches: usize) -> usize {
+    let (cluster, topic) = cluster(2).await;
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    // The other log makes the download larger than the run.
+    for appended in join_all([0, 0, 1].map(|log| broker.append(topic.logs[log], batch(0, LARGE)))).await {
+        appended.unwrap();
+    }
+    assert_eq!(cluster.keys().len(), 1);
+    broker.host.kill();
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let bytes = batches * batch(0, LARGE).bytes.len();
+    let log = &broker.logs[&topic.logs[0]];
+    let reads = join_all((0..200).map(|_| log.clone().read(ReadRequest::new(Offset(0), bytes)))).await;
+    let buffers = reads.iter().map(|read| match &read.as_ref().unwrap().pieces[..] {
+        [ReadPiece::Memory(only)] if only.len() == bytes => only.as_ptr(),
+        pieces => panic!("pieces of {:?} bytes", Vec::from_iter(pieces.iter().map(ReadPiece::len))),
+    });
+    buffers.collect::<HashSet<_>>().len()
+}
 
 #[tokio::test(start_paused = true)]
-async fn a_download_is_not_copied_for_all_waiting_consumers_at_once() {
-    let (cluster, topic) = cluster(1).await;
-    let (broker, id) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
-    broker.write(id, batch(0, LARGE)).await.unwrap();
-    broker.host.kill();
-    let broker = Broker::start(&cluster, &topic, Options { memory_bytes: 96 << 20, ..options(1) }).await;
-    let (log, request) = (&broker.logs[&id], ReadRequest::new(Offset(0), 1 << 20));
-    let mut reads = Vec::from_iter((0..200).map(|_| log.clone().read(request)));
-    for read in &mut reads {
-        assert!(read.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-    }
+async fn consumers_that_wait_for_one_download_share_one_copy() {
+    assert_eq!(buffers_of_reads(2).await, 1);
+}
 
-    // The last read finds no memory, and still does not wait for the others.
-    let last = timeout(millis(500), reads.pop().unwrap()).await;
-    assert!(last.unwrap().unwrap().bytes() > LARGE);
-
-    // Only reads that have already got their records succeed after the deletion.
-    sleep(seconds(2)).await;
-    broker.storage.topics().mark_deleting(topic.id).await.unwrap();
-    broker.storage.delete_log(log).await.unwrap();
-    let mut early = 0;
-    for read in reads {
-        early += usize::from(read.await.is_ok());
-    }
-    assert_eq!(early, 16);
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_takes_half_of_a_run_does_not_keep_the_rest() {
+    assert_eq!(buffers_of_reads(1).await, 200);
 }

@@ -13,7 +13,7 @@ use super::{
 use crate::log::{
     ClusterLog,
     fetch::Spot,
-    read::{DOWNLOADED_RUNS_MAX, Plan, Purpose, select},
+    read::{DOWNLOADED_RUNS_MAX, Plan, select},
 };
 
 /// The leader may need several downloads for an answer.
@@ -62,14 +62,10 @@ impl ClusterLog {
     }
 
     /// Reads as a follower. After a failure, the leader keeps its readers for a while.
-    pub(in crate::log) async fn read_followed(
-        &self,
-        request: ReadRequest,
-        purpose: Purpose,
-    ) -> Result<Read, ReadError> {
+    pub(in crate::log) async fn read_followed(&self, request: ReadRequest) -> Result<Read, ReadError> {
         let (leader, mut last_damage) = (self.leader(), None);
         for _ in 0..READ_ATTEMPTS {
-            match self.try_read_followed(request, purpose).await {
+            match self.try_read_followed(request).await {
                 // An object is damaged only if the leader names it again. Otherwise a merge has replaced it.
                 Err(ReadError::Damaged { detail, .. }) if last_damage.as_ref() != Some(&detail) => {
                     last_damage = Some(detail);
@@ -85,7 +81,7 @@ impl ClusterLog {
         Err(ReadError::Moved)
     }
 
-    async fn try_read_followed(&self, request: ReadRequest, purpose: Purpose) -> Result<Read, ReadError> {
+    async fn try_read_followed(&self, request: ReadRequest) -> Result<Read, ReadError> {
         // The reader may come from a broker that knows more.
         if request.offset > self.look_followed(|it| it.bounds.high_watermark)? {
             self.shared.follow_log(self.id()).await.map_err(|_| ReadError::Moved)?;
@@ -105,7 +101,7 @@ impl ClusterLog {
         };
         let (incarnation, needs_bucket) =
             (self.incarnation()?, plan.runs.iter().any(|it| !it.placed.is_inline));
-        let reading = self.collect(&incarnation, request, purpose, plan);
+        let reading = self.collect(&incarnation, request, plan);
         let read =
             if needs_bucket { self.shared.unless_bucket_fails(reading).await } else { Some(reading.await) };
         read.unwrap_or_else(|| Err(ReadError::Failed("this broker cannot reach the bucket".into())))
