@@ -33,6 +33,10 @@ struct Entry {
     taken: Receiver<Infallible>,
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a result must expire even while the clock of a test stands still"
+)]
 impl Untaken {
     pub(super) fn add(&mut self, bytes: usize) -> Receipt {
         let ((receipt, taken), bytes) = (mpsc::channel(), bytes.max(RESULT_BYTES_MIN));
