@@ -16,6 +16,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -23,7 +24,7 @@ from typing import Any
 
 from confluent_kafka import Producer
 
-POSTGRES = max(glob.glob("/usr/lib/postgresql/*/bin"), default="/usr/bin")
+POSTGRES = os.environ.get("POSTGRES_BIN") or max(glob.glob("/usr/lib/postgresql/*/bin"), default="/usr/bin")
 POSTGRES_USER = "postgres" if os.getuid() == 0 else None
 # The settings that docs/run/postgres-alone.md recommends.
 SETTINGS = {"shared_buffers": "256MB", "max_wal_size": "4GB", "autovacuum_naptime": "15s", "unix_socket_directories": ""}
@@ -149,7 +150,7 @@ def sustained(stack: ExitStack, options: argparse.Namespace) -> None:
     postgres, broker = Machine(stack, options), Machine(stack, options)
     database, address = free_addresses(2)
     postgres.start([f"{POSTGRES}/initdb", "-N", "-U", "ottla", "-A", "trust", "data"]).wait()
-    settings = [f"--{name}={value}" for name, value in SETTINGS.items()]
+    settings = [f"--{name}={value}" for name, value in SETTINGS.items()] + [f"--{setting}" for setting in options.set]
     postgres.start([f"{POSTGRES}/postgres", "-D", "data", "-h", "127.0.0.1", "-p", database.split(":")[1], *settings])
     until("Postgres", lambda: sql(database, "SELECT 1"))
     broker.start_broker(0, address, [database])
@@ -157,17 +158,21 @@ def sustained(stack: ExitStack, options: argparse.Namespace) -> None:
     load = Load(stack, address, options.megabytes * 200, [5000], options.batch_bytes)
     began, peak = time.monotonic(), 0
     tables = "SELECT sum(pg_total_relation_size(oid)) FROM pg_class WHERE relnamespace = 'ottla'::regnamespace AND relkind = 'r'"
+    vacuum = "SELECT coalesce(wait_event, 'CPU') FROM pg_stat_activity WHERE query LIKE 'autovacuum: %ottla.chunk%'"
+    vacuum_waits: Counter[str] = Counter()
     print("| s | MB acknowledged | longest wait, s | tables, MB | WAL written, MB | broker, MB | Postgres, MB |\n" + "|---" * 7 + "|")
     for row in range(1, 11):
         memory = [(broker.memory(), postgres.memory())]
         while time.monotonic() < began + options.seconds * row / 10:
             time.sleep(2)
+            vacuum_waits[sql(database, vacuum) or "not running"] += 1
             memory.append((broker.memory(), postgres.memory()))
         peak = max(peak, *map(sum, memory))
         sizes = [int(sql(database, text)) // 10**6 for text in [tables, "SELECT pg_current_wal_lsn() - '0/0'"]]
         cells = [round(time.monotonic() - began), len(load.acknowledged) // 200, round(load.take_longest(), 2), *sizes, *map(max, zip(*memory))]
         print("|", " | ".join(map(str, cells)), "|", flush=True)
     print(f"{len(load.acknowledged) / 200 / (time.monotonic() - began):.1f} MB/s; broker and Postgres together took at most {peak} MB")
+    print("samples of what autovacuum waited for:", ", ".join(f"{event} {count}" for event, count in vacuum_waits.most_common()))
     load.finish()
     broker.kill()
     print(ottla(options, "cluster", "check", "--records", "--cluster", f"postgres://ottla@{database}/postgres"), end="")
@@ -246,6 +251,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=int, default=600, help="sustained: the length of the run")
     parser.add_argument("--retention", type=int, default=60, help="sustained: the topic's retention in seconds")
     parser.add_argument("--batch-bytes", type=int, default=1_000_000, help="sustained: the producer's batch.size")
+    parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="sustained: a further setting of Postgres")
     parser.add_argument("--rounds", type=int, default=1, help="patroni: how often each machine is killed")
     parser.add_argument("--verbose", action="store_true", help="show the output of the servers")
     options = parser.parse_args()
