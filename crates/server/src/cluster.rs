@@ -196,6 +196,12 @@ pub(crate) async fn open_in_memory(
     ClusterStorage::open(environment, Box::new(host.stores()), options(config, node)).await
 }
 
+/// The size of the largest batch that the storage takes, if these are the settings of a cluster's broker.
+pub(crate) fn batch_bytes_max(settings: &BrokerSettings) -> Option<u32> {
+    database_url(settings)?;
+    Options::batch_bytes_max(settings.memory_shares().arena).try_into().ok()
+}
+
 fn options(config: &Config, node: Node) -> Options {
     let settings = &config.settings;
     Options {

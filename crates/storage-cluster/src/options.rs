@@ -77,13 +77,18 @@ impl Options {
         }
     }
 
+    /// The size of the largest batch that a storage with this memory takes.
+    pub fn batch_bytes_max(memory_bytes: usize) -> usize {
+        memory_bytes / 3
+    }
+
     /// The limits that follow from the memory. It has three equal parts: for batches until they are acknowledged, for
     /// merging and compaction, and for reading. The index of runs and the producers take their memory from the cache.
     pub(crate) fn limits(&self) -> Limits {
         let third = self.memory_bytes / 3;
         let merged = self.segment_bytes.min(third);
         Limits {
-            pending: third,
+            pending: Self::batch_bytes_max(self.memory_bytes),
             calls: (third / 2).max(MIB),
             upload: (third / 4).min(8 * MIB),
             inline: (third / 16).clamp(64 << 10, 4 * MIB),

@@ -337,15 +337,16 @@ impl BrokerSettings {
         GivenOrDefault(&self.given).number(name)
     }
 
-    /// The given sizes that were reduced. They are printed at startup.
-    pub fn reduced(&self) -> Vec<Reduced> {
-        let batch_cause = match self.batch_bytes_max < self.socket_request_max_bytes {
+    /// The given sizes that were reduced. They are printed at startup. A storage may have a limit of its own for batches.
+    pub fn reduced(&self, storage_limit: Option<u32>) -> Vec<Reduced> {
+        let batch_bytes_max = self.batch_bytes_max.min(storage_limit.unwrap_or(u32::MAX));
+        let batch_cause = match batch_bytes_max < self.socket_request_max_bytes {
             true => "this memory.budget limits batches",
             false => "socket.request.max.bytes limits requests",
         };
         let sizes = [
             ("socket.request.max.bytes", self.socket_request_max_bytes, "Ottla limits requests"),
-            ("message.max.bytes", self.message_max_bytes, batch_cause),
+            ("message.max.bytes", batch_bytes_max, batch_cause),
         ];
         let reduced = sizes.into_iter().filter_map(|(name, counts, cause)| match self.given(name) {
             Some(Value::Number(given)) => {
@@ -559,7 +560,7 @@ mod tests {
         assert_eq!(settings.memory_budget, 256 << 20);
         assert_eq!(settings.connections_max_idle, Some(Duration::from_secs(600)));
         assert_eq!((settings.wal_max, settings.network_threads), (None, None));
-        assert!(settings.reduced().is_empty());
+        assert!(settings.reduced(None).is_empty());
     }
 
     #[test]
@@ -594,7 +595,7 @@ mod tests {
         let settings = with(&[("message.max.bytes", "50000000"), ("memory.budget", "32MiB")]);
         assert_eq!(settings.message_max_bytes, 8 << 20);
         assert_eq!(
-            settings.reduced().iter().map(Reduced::to_string).collect::<Vec<_>>(),
+            settings.reduced(None).iter().map(Reduced::to_string).collect::<Vec<_>>(),
             ["message.max.bytes is 50000000, but this memory.budget limits batches to 8388608 bytes"],
         );
     }

@@ -175,7 +175,8 @@ impl Config {
     /// Notes for the user: values that were reduced, settings without an effect, and
     /// notes about the file.
     pub fn notes(&self) -> impl Iterator<Item = String> {
-        let reduced = self.settings.reduced().into_iter().map(|reduced| reduced.to_string());
+        let storage_limit = crate::cluster::batch_bytes_max(&self.settings);
+        let reduced = self.settings.reduced(storage_limit).into_iter().map(|reduced| reduced.to_string());
         let without_effect = BROKER.iter().filter(|setting| !setting.acts).filter_map(|setting| {
             let value = self.settings.given(setting.name)?;
             (setting.default_value().as_ref() != Some(value))

@@ -79,6 +79,18 @@ fn addresses(config: &Config) -> Vec<String> {
 }
 
 #[test]
+fn a_broker_of_a_cluster_notes_its_lower_limit_for_batches() {
+    let config = load_file("", |args| {
+        args.cluster = Some("postgres://127.0.0.1/unused".into());
+        args.set = vec!["message.max.bytes=50000000".into()];
+    });
+    assert_eq!(
+        Vec::from_iter(config.unwrap().notes()),
+        ["message.max.bytes is 50000000, but this memory.budget limits batches to 33554432 bytes"]
+    );
+}
+
+#[test]
 fn a_broker_of_a_cluster_notes_that_it_ignores_a_data_directory() {
     let join = |args: &mut Flags| args.cluster = Some("postgres://127.0.0.1/unused".into());
     let notes =
