@@ -26,7 +26,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
 /// The wait of a record that is too large for the memory budget.
-const POSTPONEMENT_MS: i64 = 60_000;
+const POSTPONEMENT: Duration = Duration::from_secs(60);
 const FORWARDING: &str = "forwarding dead letters or scheduled records";
 
 /// Why the records of a lane stay there.
@@ -260,7 +260,8 @@ impl BrokerHandle {
         let why =
             format!("one of {} bytes needs a larger memory.budget or socket.request.max.bytes", batch.len());
         self.report(lane, &why);
-        let due = TimestampMs(self.broker.clock().wall().0.saturating_add(POSTPONEMENT_MS));
+        self.broker.note_oversized(&lane.topic, batch.len(), POSTPONEMENT * 3 / 2);
+        let due = TimestampMs(self.broker.clock().wall().0.saturating_add(POSTPONEMENT.as_millis() as i64));
         let changes = vec![
             QueueChange::Take(lane.clone(), vec![number]),
             QueueChange::Add(lane.clone(), vec![Forward { due, batch }]),
@@ -298,11 +299,10 @@ impl BrokerHandle {
     /// Joins records into batches of the topic's size. They get the present time, so that its retention counts from now.
     fn batches(&self, topic: &Topic, forwards: &[(i64, Forward)]) -> Result<Vec<Joined>, Box<dyn Error>> {
         let (now, mut batches, mut batch) = (self.broker.clock().wall(), Vec::new(), BatchBuilder::new());
+        let bytes_max = self.broker.batch_bytes_max(topic).min(topic.settings.max_message_bytes as usize);
         let mut numbers = Vec::new();
         for (number, forward) in forwards {
-            if batch.record_count() > 0
-                && batch.size() + forward.batch.len() > topic.settings.max_message_bytes as usize
-            {
+            if batch.record_count() > 0 && batch.size() + forward.batch.len() > bytes_max {
                 batches
                     .push((mem::replace(&mut batch, BatchBuilder::new()).build()?, mem::take(&mut numbers)));
             }

@@ -91,6 +91,8 @@ pub(crate) struct Queues {
     last_holder: AtomicU64,
     /// Whether the lanes have reached `queue.waiting.bytes`.
     are_lanes_full: AtomicBool,
+    /// By the name of the topic that they wait for.
+    oversized: Mutex<BTreeMap<Arc<str>, health::Oversized>>,
     /// Held from reading records of lanes until deleting them. It is closed when the broker stops.
     forwarding: Semaphore,
     /// Held while a fetch decodes a compacted batch, so that only one at a time takes memory for that.
@@ -107,6 +109,7 @@ impl Queues {
             memory: Budget::new(memory_bytes),
             last_holder: AtomicU64::new(0),
             are_lanes_full: AtomicBool::new(false),
+            oversized: Mutex::default(),
             forwarding: Semaphore::new(1),
             finding_survivors: Arc::default(),
             opened: Notify::new(),

@@ -54,6 +54,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_queue_memory_almost_full: bool,
     /// Share groups, each with the number of its stalled partitions.
     pub(super) stalled_groups: Vec<(Arc<str>, usize)>,
+    /// Topics, each with the size of a waiting record that is too large for it.
+    pub(super) oversized_records: Vec<(Arc<str>, usize)>,
     pub(super) registry: ottla_engine::registry::RegistrySize,
     pub(super) history_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
@@ -100,6 +102,7 @@ impl<'a> Facts<'a> {
             queue_bytes: broker.queue_memory().used(),
             is_queue_memory_almost_full: broker.is_queue_memory_almost_full(),
             stalled_groups: Vec::from_iter(broker.stalled_groups()),
+            oversized_records: broker.oversized_records(),
             registry: broker.registry().size(),
             history_bytes: services.observed.history.borrow().bytes()
                 + services.observed.trends.borrow().bytes(),

@@ -59,6 +59,7 @@ pub(super) fn report(
     findings.refused_messages(facts);
     findings.stalled_groups(facts);
     findings.held_records(waiting);
+    findings.oversized_records(facts);
     findings.waiting_limit(facts, waiting);
     if let Some(lag) = lag {
         findings.group_limit(lag);
@@ -386,6 +387,21 @@ impl Findings<'_> {
                 &detail,
                 command,
             );
+        }
+    }
+
+    fn oversized_records(&mut self, facts: &Facts<'_>) {
+        let records = Vec::from_iter(
+            facts.oversized_records.iter().filter(|it| (self.visible)(ResourceKind::Topic, &it.0)),
+        );
+        self.fold("oversized_record", records.len(), "topics have waiting records that are too large");
+        for (topic, bytes) in records.into_iter().take(KIND_ITEMS_MAX) {
+            let title =
+                format!("A scheduled record or dead letter is too large to reach the topic {topic:?}");
+            let detail = format!(
+                "It has {bytes} bytes, and waits for a larger memory.budget or socket.request.max.bytes. The other records pass it."
+            );
+            self.add("oversized_record", "warning", &title, &detail, None);
         }
     }
 

@@ -15,6 +15,7 @@ use ottla_storage_cluster::Options;
 use serde_json::{Value, json};
 
 use super::site::{Member, Site, until};
+use crate::cli::shell::Shell;
 
 fn create(member: &Member, name: &str, partitions: usize, settings: Value) {
     let topic = json!({"name": name, "partitions": partitions, "settings": settings});
@@ -78,18 +79,38 @@ fn retention_stops_at_the_position_of_a_schedule_also_after_a_takeover() {
     });
 }
 
+/// The doctor needs real sockets.
 #[test]
-fn a_record_that_is_too_large_for_the_storage_lets_later_ones_pass() {
+fn a_record_that_is_too_large_for_the_storage_is_reported_and_lets_later_ones_pass() {
+    let site = Site::new();
+    // An ordered topic then takes batches of 512 KiB.
+    let member = site.join(1, &[], |node| Options { memory_bytes: 3 << 20, ..Options::new(node) });
+    create(&member, "now", 1, json!({"order.view": "view"}));
+    create(&member, "later", 1, json!({"schedule.target": "now"}));
+    for bytes in [600_000, 1] {
+        until(|| produce(&member, "later", vec![json!({"value": "x".repeat(bytes)})]));
+    }
+    until(|| bounds(&member, "now") == Some((0, 1)));
+    let findings = member.get("/api/v1/findings").1;
+    assert!(findings.contains(r#"too large to reach the topic \"now\""#), "{findings}");
+    let report = Shell::new(member.kafka.address()).run("ottla doctor -o plain");
+    assert!(report.contains("queue-oversized\tnow\tone of 600"), "{report}");
+}
+
+#[test]
+fn due_records_are_joined_only_up_to_the_limit_of_the_storage() {
     simulate(1, |_| {
         let site = Site::new();
         // An ordered topic then takes batches of 512 KiB.
         let member = site.join(1, &[], |node| Options { memory_bytes: 3 << 20, ..Options::new(node) });
         create(&member, "now", 1, json!({"order.view": "view"}));
-        create(&member, "later", 1, json!({"schedule.target": "now"}));
-        for bytes in [600_000, 1] {
+        create(&member, "later", 1, json!({}));
+        for bytes in [100_000, 500_000, 1] {
             until(|| produce(&member, "later", vec![json!({"value": "x".repeat(bytes)})]));
         }
-        until(|| bounds(&member, "now") == Some((0, 1)));
+        let schedule = change("schedule.target", "now");
+        site.runtime.block_on(member.kafka.broker().alter_topic("later", schedule, false)).unwrap();
+        until(|| bounds(&member, "now") == Some((0, 3)));
     });
 }
 

@@ -26,6 +26,9 @@ pub struct Health {
     pub waiting: Usage,
     /// Share groups, each with the number of partitions that records in back-off have stalled.
     pub stalled: Vec<(String, usize)>,
+    /// Topics, each with the size of a waiting record that is too large for it.
+    #[serde(default)]
+    pub oversized: Vec<(String, usize)>,
 }
 
 #[derive(Clone, Copy, Deserialize)]

@@ -19,6 +19,7 @@ use crate::{
 const ENABLE: &str = "errors.deadletterqueue.group.enable";
 const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 const AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+const LARGER_BUDGET: &str = "ottla serve --memory SIZE";
 
 const BACKLOG: Fault = Fault {
     code: "backlog",
@@ -54,6 +55,13 @@ const STALLED: Fault = Fault {
     what: "Share groups get no new records, because too many have failed and wait for their next attempt.",
     why: "The broker holds the backlog back, so that an outage cannot use up its deliveries.",
     fix: "Mend the members. If so many failures are normal, shorten the wait:",
+};
+const OVERSIZED: Fault = Fault {
+    code: "queue-oversized",
+    severity: Status::Problem,
+    what: "Scheduled records or dead letters are too large to reach their topic.",
+    why: "Nobody gets them. The broker keeps them, and the other records pass them.",
+    fix: "Restart the broker with a larger budget, and raise socket.request.max.bytes if you have lowered it:",
 };
 const MEMORY: Fault = Fault {
     code: "queue-memory",
@@ -123,8 +131,12 @@ fn limits(cluster: &Cluster, check: &mut Check, ottla: Commands<'_>) {
             let detail = format!("in {} of broker {id}", counted(*partitions, "partition"));
             check.find(&STALLED, group, detail, ottla.run(&command));
         }
+        for (topic, bytes) in &health.oversized {
+            let detail = format!("one of {bytes} bytes waits at broker {id}");
+            check.find(&OVERSIZED, topic, detail, LARGER_BUDGET.into());
+        }
         for (fault, Usage { bytes, limit, is_almost_full }, command) in [
-            (&MEMORY, health.memory, "ottla serve --memory SIZE".into()),
+            (&MEMORY, health.memory, LARGER_BUDGET.into()),
             (&SPACE, health.waiting, ottla.run(&format!("config set --broker {id} {WAITING_BYTES}=SIZE"))),
         ] {
             if is_almost_full {
