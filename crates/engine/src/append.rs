@@ -10,7 +10,10 @@ use bytes::Bytes;
 use ottla_coordinator::transaction::Refusal;
 use ottla_records::{
     BatchError, BatchHeader, Checked, Compression, ProduceLimits, ProducerInstance, RecordBatch, TimestampMs,
-    TimestampType, check_produced, check_produced_with, copied::check_copied,
+    TimestampType, check_produced, check_produced_with,
+    compression::Level,
+    convert::{recompress_produced, usual_recompression_memory},
+    copied::check_copied,
 };
 use ottla_storage::{Log, Produced, Stamp, Ticket};
 use thiserror::Error;
@@ -58,6 +61,14 @@ pub enum Reach {
     Led,
     /// All of them: the broker relays a batch to its leader.
     Anywhere,
+}
+
+/// Gives a topic's codec to an uncompressed batch that the broker has built. The batch stays as it is if the codec needs
+/// too much memory, or makes it too large.
+pub fn compressed_if_possible(batch: Bytes, level: Level, limits: &ProduceLimits) -> Bytes {
+    let memory = usual_recompression_memory(level, batch.len()).min(4 << 20);
+    let compressed = recompress_produced(&batch, level, limits, memory).ok();
+    compressed.filter(|it| it.len() <= limits.size_max).unwrap_or(batch)
 }
 
 impl Broker {

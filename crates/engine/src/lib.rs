@@ -38,7 +38,7 @@ pub mod transactions;
 
 pub use alter_settings::AlterError;
 pub use alter_topics::AddPartitionsError;
-pub use append::{ProduceError, Reach, holds_back_later_batches};
+pub use append::{ProduceError, Reach, compressed_if_possible, holds_back_later_batches};
 pub use broker::{Broker, StartError};
 pub use broker_handle::{Advances, BrokerHandle, Watch};
 /// The state machines of groups, with the types of their requests and answers.

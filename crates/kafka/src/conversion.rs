@@ -6,7 +6,7 @@
 
 use std::{panic::resume_unwind, sync::Arc, thread::available_parallelism, time::Duration};
 
-use ottla_engine::{Broker, MemoryFor};
+use ottla_engine::{Broker, MemoryFor, settings::CONVERSION_BYTES_MIN};
 use ottla_records::convert::ConvertError;
 use ottla_storage::{Budget, Reservation};
 use thiserror::Error;
@@ -24,9 +24,6 @@ const SHARE: usize = 2;
 const WAITED_FOR: usize = 4;
 /// How long a conversion waits for more than that. Responses drop their records within this time.
 const LARGE_WAIT_MAX: Duration = Duration::from_secs(3);
-/// A conversion that holds the whole share may use this much, even if the share is smaller. Batches of the default size need
-/// that with some pairs of codecs.
-const ALONE_BYTES_MIN: usize = 8 << 20;
 /// Uncompressed input below this size is converted on the network thread, which takes less than a
 /// millisecond.
 const INLINE_BYTES: usize = 64 << 10;
@@ -132,7 +129,7 @@ impl ConversionPermit {
         }
         let mut room = self.reserve(bytes).await?;
         loop {
-            let allowed = if bytes == most { most.max(ALONE_BYTES_MIN) } else { bytes } - input.loaded;
+            let allowed = if bytes == most { most.max(CONVERSION_BYTES_MIN) } else { bytes } - input.loaded;
             let converted = if input.codec_memory.is_none() && input.size <= INLINE_BYTES {
                 convert(allowed)
             } else {

@@ -12,11 +12,9 @@ use std::{
     task::{Context, Waker},
 };
 
-use ottla_engine::{BrokerHandle, Topic, partition_for, schemas::ValidationError};
+use ottla_engine::{BrokerHandle, Topic, compressed_if_possible, partition_for, schemas::ValidationError};
 use ottla_mqtt_protocol::{Publish, Reason};
-use ottla_records::{
-    BatchBuilder, Compression, LogId, NewRecord, convert::usual_recompression_memory, recompress_produced,
-};
+use ottla_records::{BatchBuilder, Compression, LogId, NewRecord};
 use ottla_storage::Ticket;
 use tokio::{
     sync::Notify,
@@ -251,10 +249,7 @@ impl Outbox {
         let (mut batch, mut limits) = (builder.build()?, self.handle.limits(topic));
         limits.size_max = limits.size_max.max(batch.len());
         if let Some(level) = topic.settings.compression.filter(|it| it.compression() != Compression::None) {
-            // A batch that the codec makes too large is stored as it is.
-            let memory = usual_recompression_memory(level, batch.len()).min(4 << 20);
-            let compressed = recompress_produced(&batch, level, &limits, memory).ok();
-            batch = compressed.filter(|it| it.len() <= limits.size_max).unwrap_or(batch);
+            batch = compressed_if_possible(batch, level, &limits);
         }
         let permit = self.term.permit(topic.partitions[partition].id())?;
         Ok((permit, self.handle.append_validated(topic, i32::try_from(partition)?, &batch, &limits, None)?))

@@ -11,6 +11,7 @@ use ottla_storage::{FORWARDS_MAX, Forward, Log, ReadError};
 use crate::{
     Broker,
     read::{Isolation, read_visible},
+    settings::CONVERSION_BYTES_MIN,
 };
 
 /// About the most bytes that are read, and that are copied, at a time.
@@ -27,7 +28,7 @@ pub(super) struct Reached {
 impl Broker {
     /// The memory within which a compressed batch must be readable, if its topic has a schedule.
     pub fn schedule_decoding_bytes(&self) -> usize {
-        self.settings().memory_shares().stored
+        self.settings().memory_shares().stored.max(CONVERSION_BYTES_MIN)
     }
 }
 

@@ -4,31 +4,50 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_storage::StateStoreError;
 use serde_json::{Value, json};
+use thiserror::Error;
 
 use super::pressure;
 use crate::{Broker, operator::PAGE_ITEMS_MAX};
 
-/// A waiting record that is too large for this broker.
-#[derive(Debug)]
-pub(super) struct Oversized {
-    bytes: usize,
-    /// The monotonic time at which the broker stops reporting it.
-    expires_at: Duration,
+/// What is too large for this broker's memory budget.
+#[derive(Clone, Copy, Debug, Error)]
+pub(super) enum Oversized {
+    #[error(
+        "a record of {bytes} bytes waits for this topic, whose batches may have {limit}. The other records pass it. The broker tries \
+         it once a minute, also after a restart"
+    )]
+    Record { bytes: usize, limit: usize },
+    #[error(
+        "partition {partition} waits at a compressed batch that needs a larger memory.budget. To give that batch up, delete the \
+         records before offset {end}"
+    )]
+    Batch { partition: i32, end: i64 },
+}
+
+impl Oversized {
+    /// The size of a waiting record.
+    fn bytes(self) -> usize {
+        if let Self::Record { bytes, .. } = self { bytes } else { 0 }
+    }
 }
 
 impl Broker {
-    /// The topics to which this broker cannot append a waiting record because it is too large, with the size of one such record.
-    pub fn oversized_records(&self) -> Vec<(Arc<str>, usize)> {
-        let (now, records) = (self.clock().monotonic(), self.queues.oversized.lock());
-        let current = records.iter().filter(|(_, it)| it.expires_at > now);
-        current.map(|(topic, it)| (topic.clone(), it.bytes)).collect()
+    /// The topics whose scheduled records or dead letters this broker cannot pass on because of their size, each with a description.
+    pub fn oversized_records(&self) -> Vec<(Arc<str>, String)> {
+        let (now, topics) = (self.clock().monotonic(), self.topics());
+        let reports = self.queues.oversized.lock();
+        let current =
+            reports.iter().filter(|(topic, (_, until))| *until > now && topics.named(topic).is_some());
+        current.map(|(topic, (what, _))| (topic.clone(), what.to_string())).collect()
     }
 
-    /// Reports a record for this long. Each further attempt to append it renews the report.
-    pub(super) fn note_oversized(&self, topic: &Arc<str>, bytes: usize, lifetime: Duration) {
-        let (now, mut records) = (self.clock().monotonic(), self.queues.oversized.lock());
-        records.retain(|_, it| it.expires_at > now);
-        records.insert(topic.clone(), Oversized { bytes, expires_at: now + lifetime });
+    /// Reports it for this long, unless the topic has a larger record. Each further attempt renews the report.
+    pub(super) fn note_oversized(&self, topic: &Arc<str>, what: Oversized, lifetime: Duration) {
+        let (now, mut reports) = (self.clock().monotonic(), self.queues.oversized.lock());
+        reports.retain(|_, (_, until)| *until > now);
+        if reports.get(topic).is_none_or(|(known, _)| known.bytes() <= what.bytes()) {
+            reports.insert(topic.clone(), (what, now + lifetime));
+        }
     }
 
     /// The share groups whose records in back-off keep new ones from the members, with the number of such partitions on this broker.
@@ -61,7 +80,7 @@ impl Broker {
                 "is_almost_full": limits.is_space_almost_full(waiting_bytes),
             },
             "stalled": Vec::from_iter(stalled.iter().map(|(group, count)| (&**group, count)).take(PAGE_ITEMS_MAX)),
-            "oversized": Vec::from_iter(self.oversized_records().iter().map(|(topic, bytes)| (&**topic, bytes)).take(PAGE_ITEMS_MAX)),
+            "oversized": Vec::from_iter(self.oversized_records().iter().map(|(topic, what)| (&**topic, what)).take(PAGE_ITEMS_MAX)),
         }))
     }
 }

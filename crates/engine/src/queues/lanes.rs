@@ -12,13 +12,20 @@ use std::{
 use ottla_records::{BatchBuilder, ProduceLimits, RecordBatch, TimestampMs};
 use ottla_storage::{Forward, Lane, LaneSummary, QueueChange, StateStoreError, Ticket};
 use thiserror::Error;
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::spawn_blocking,
+    time::{sleep, timeout},
+};
 
-use super::{copies, rows};
-use crate::{Broker, BrokerHandle, Topic, TopicRequest, settings::DEAD_LETTERS_ENABLE};
+use super::{copies, health::Oversized, rows};
+use crate::{
+    Broker, BrokerHandle, Topic, TopicRequest, compressed_if_possible, settings::DEAD_LETTERS_ENABLE,
+};
 
 /// About the most bytes of all lanes that are appended together, and then deleted in one commit.
 const ROUND_BYTES: usize = 2 * copies::STEP_BYTES;
+/// A larger batch stays uncompressed, because listing its letters and sending them again would need more memory otherwise.
+const COMPRESSED_BYTES_MAX: usize = 1 << 20;
 /// How often a broker of a cluster looks for the records of others: if topics have queue settings, and otherwise.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -236,10 +243,17 @@ impl BrokerHandle {
         let (due, too_large): (Vec<_>, Vec<_>) =
             due.into_iter().partition(|it| it.1.batch.len() <= bytes_max);
         for (number, forward) in too_large {
-            self.postpone(lane, number, forward).await?;
+            self.postpone(lane, number, forward, bytes_max).await?;
         }
         let mut tickets = Vec::new();
-        for (batch, numbers) in self.batches(topic, &due)? {
+        for (mut batch, numbers) in self.batches(topic, &due)? {
+            if let Some(level) = topic.settings.compression {
+                let limits = ProduceLimits {
+                    size_max: bytes_max.min(COMPRESSED_BYTES_MAX),
+                    ..ProduceLimits::default()
+                };
+                batch = spawn_blocking(move || compressed_if_possible(batch, level, &limits)).await?;
+            }
             self.ready(batch.len()).await;
             // The source has accepted the records, and refusing one now would block its lane for ever.
             tickets.push((
@@ -256,11 +270,18 @@ impl BrokerHandle {
         lane: &Lane,
         number: i64,
         Forward { batch, .. }: Forward,
+        limit: usize,
     ) -> Result<(), StateStoreError> {
-        let why =
-            format!("one of {} bytes needs a larger memory.budget or socket.request.max.bytes", batch.len());
+        let why = format!(
+            "a record of {} bytes needs a larger memory.budget or socket.request.max.bytes",
+            batch.len()
+        );
         self.report(lane, &why);
-        self.broker.note_oversized(&lane.topic, batch.len(), POSTPONEMENT * 3 / 2);
+        self.broker.note_oversized(
+            &lane.topic,
+            Oversized::Record { bytes: batch.len(), limit },
+            POSTPONEMENT * 3 / 2,
+        );
         let due = TimestampMs(self.broker.clock().wall().0.saturating_add(POSTPONEMENT.as_millis() as i64));
         let changes = vec![
             QueueChange::Take(lane.clone(), vec![number]),

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_coordinator::share::{Cause, State};
-use ottla_records::{NewHeader, NewRecord, Record};
+use ottla_records::{NewHeader, NewRecord, Record, convert::ConvertError};
 use ottla_storage::{FORWARDS_MAX, Forward, Lane, QueueChange, ReadError};
 use tokio::time::{sleep, timeout};
 
@@ -14,6 +14,10 @@ use crate::{Broker, read::Isolation};
 const PAUSE: Duration = Duration::from_secs(1);
 /// The beginning of the names of the headers that a letter adds.
 const PREFIX: &str = "__dlq.errors.";
+/// The remarks that end the message of a letter whose record cannot be decoded.
+const TOO_LARGE: &str =
+    " The letter has no copy, because decompressing the batch needs a larger memory.budget.";
+const DAMAGED: &str = " The letter has no copy, because the batch is damaged.";
 
 /// The cause and the number of deliveries of dead offsets.
 type Dead = BTreeMap<i64, (Cause, u16)>;
@@ -100,7 +104,7 @@ impl Queue {
     }
 
     /// The letters of the first dead offsets. It removes the other offsets from `dead`. A record that is deleted or cannot be
-    /// decoded gets a letter without a copy.
+    /// decoded gets a letter without a copy, because waiting for it would stop the queue.
     async fn letters(
         &self,
         broker: &Broker,
@@ -110,7 +114,7 @@ impl Queue {
         let Some((&first, &last)) = dead.keys().next().zip(dead.keys().last()) else { return Ok(Vec::new()) };
         let timestamp = broker.clock().wall();
         let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
-        let (mut found, mut decoded) = (BTreeMap::new(), 0..0);
+        let (mut found, mut decoded, mut remark) = (BTreeMap::new(), 0..0, "");
         let is_compacted = broker
             .topics()
             .with_id(self.key.partition.topic)
@@ -119,24 +123,39 @@ impl Queue {
             let keep = |record: &Record<'_>| {
                 let Some((&offset, &death)) = dead.get_key_value(&record.offset.0) else { return };
                 let letter = |copy: &NewRecord<'_>| {
-                    self.letter(offset, death, if copies_records { copy } else { &empty })
+                    self.letter(offset, death, if copies_records { copy } else { &empty }, "")
                 };
                 found.insert(offset, copies::renewed(record, timestamp, letter));
             };
             let reached =
                 copies::read(broker, &self.log, first..last + 1, Isolation::Uncommitted, keep).await?;
-            dead.split_off(&reached.undecodable.map_or(reached.end, |(end, _)| end));
+            dead.split_off(&reached.undecodable.as_ref().map_or(reached.end, |(end, _)| *end));
+            if let Some((_, error)) = reached.undecodable.filter(|_| copies_records)
+                && let Some((offset, _)) = dead.range(reached.end..).next()
+            {
+                remark = if error == ConvertError::Memory { TOO_LARGE } else { DAMAGED };
+                let why =
+                    format!("group {:?}, offset {offset} of {}.{remark}", self.key.group, self.log.name());
+                broker.notices().failed("copying a record into its dead letter", &why);
+            }
             decoded = self.log.bounds().log_start.0..reached.end;
         }
         let letters = dead.iter().filter_map(|(offset, death)| {
             // The offsets that compaction has emptied are delivered with their batch, and run out of deliveries with it.
             let is_gap = death.0 == Cause::Exhausted && decoded.contains(offset);
-            found.remove(offset).or_else(|| (!is_gap).then(|| self.letter(*offset, *death, &empty)))
+            let remark = if *offset >= decoded.start.max(decoded.end) { remark } else { "" };
+            found.remove(offset).or_else(|| (!is_gap).then(|| self.letter(*offset, *death, &empty, remark)))
         });
         Ok(letters.collect())
     }
 
-    fn letter(&self, offset: i64, (cause, deliveries): (Cause, u16), record: &NewRecord<'_>) -> Forward {
+    fn letter(
+        &self,
+        offset: i64,
+        (cause, deliveries): (Cause, u16),
+        record: &NewRecord<'_>,
+        remark: &str,
+    ) -> Forward {
         let message = match cause {
             Cause::Rejected => "Offset rejected by client.",
             Cause::Exhausted => "Offset delivery count exceeded the threshold.",
@@ -147,7 +166,7 @@ impl Queue {
             ("offset", offset.to_string()),
             ("group", self.key.group.to_string()),
             ("delivery.count", deliveries.to_string()),
-            ("message", message.into()),
+            ("message", [message, remark].concat()),
         ]
         .map(|(name, text)| ([PREFIX, name].concat(), text));
         let own = record.headers.iter().filter(|it| !it.key.starts_with(PREFIX)).copied();

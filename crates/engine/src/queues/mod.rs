@@ -41,6 +41,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 
 use ottla_coordinator::share::{Holder, NotHeld};
@@ -91,8 +92,8 @@ pub(crate) struct Queues {
     last_holder: AtomicU64,
     /// Whether the lanes have reached `queue.waiting.bytes`.
     are_lanes_full: AtomicBool,
-    /// By the name of the topic that they wait for.
-    oversized: Mutex<BTreeMap<Arc<str>, health::Oversized>>,
+    /// By the name of the topic, each with the monotonic time at which its report ends.
+    oversized: Mutex<BTreeMap<Arc<str>, (health::Oversized, Duration)>>,
     /// Held from reading records of lanes until deleting them. It is closed when the broker stops.
     forwarding: Semaphore,
     /// Held while a fetch decodes a compacted batch, so that only one at a time takes memory for that.

@@ -7,12 +7,14 @@ use ottla_records::{Offset, Record, TimestampMs, convert::ConvertError};
 use ottla_storage::{Log, QueueChange, ReadError, ShareKey, ShareRow};
 use tokio::time::sleep;
 
-use super::{QueueError, copies, due_time, rows, targets::Sorter};
+use super::{QueueError, copies, due_time, health::Oversized, rows, targets::Sorter};
 use crate::{Broker, BrokerHandle, Topic, cluster::ShardWatch, read::Isolation};
 
 /// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a batch that needs too much memory stays a finding after the last attempt.
+const REPORT_LIFETIME: Duration = Duration::from_secs(10);
 const READING: &str = "reading scheduled records";
 
 /// A partition with scheduled records that this broker leads.
@@ -143,10 +145,9 @@ impl Source {
         match reached.undecodable.filter(|_| reached.end == offsets.start) {
             None => Ok(reached.end),
             Some((end, ConvertError::Memory)) => {
-                let why = format!(
-                    "a batch needs more memory; raise memory.budget, or delete the records before offset {end}"
-                );
-                Err(ReadError::Failed(why.into()).into())
+                let batch = Oversized::Batch { partition: self.partition, end };
+                broker.note_oversized(&self.topic.name, batch, REPORT_LIFETIME);
+                Err(ReadError::Failed(batch.to_string().into()).into())
             }
             Some((end, error)) => {
                 let why =

@@ -1,5 +1,8 @@
 //! How `memory.budget` is divided. Frames and conversions divide their shares further.
 
+/// A single conversion may use this much memory with any budget. Batches of the default size need that with some codecs.
+pub const CONVERSION_BYTES_MIN: usize = 8 << 20;
+
 /// The shares of `memory.budget`, in bytes. `mqtt`, `arena`, `responses`, `small_responses`, `frames` and `large_frames`
 /// add up to the budget. `producers`, `cleaner` and `groups` are parts of them. The others are limits, whose memory is not reserved.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -54,8 +54,8 @@ pub(super) struct Facts<'a> {
     pub(super) is_queue_memory_almost_full: bool,
     /// Share groups, each with the number of its stalled partitions.
     pub(super) stalled_groups: Vec<(Arc<str>, usize)>,
-    /// Topics, each with the size of a waiting record that is too large for it.
-    pub(super) oversized_records: Vec<(Arc<str>, usize)>,
+    /// Topics, each with a description of a record or a batch that is too large to be passed on.
+    pub(super) oversized_records: Vec<(Arc<str>, String)>,
     pub(super) registry: ottla_engine::registry::RegistrySize,
     pub(super) history_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,

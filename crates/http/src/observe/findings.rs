@@ -395,11 +395,10 @@ impl Findings<'_> {
             facts.oversized_records.iter().filter(|it| (self.visible)(ResourceKind::Topic, &it.0)),
         );
         self.fold("oversized_record", records.len(), "topics have waiting records that are too large");
-        for (topic, bytes) in records.into_iter().take(KIND_ITEMS_MAX) {
-            let title =
-                format!("A scheduled record or dead letter is too large to reach the topic {topic:?}");
+        for (topic, what) in records.into_iter().take(KIND_ITEMS_MAX) {
+            let title = format!("A scheduled record or dead letter of the topic {topic:?} is too large");
             let detail = format!(
-                "It has {bytes} bytes, and waits for a larger memory.budget or socket.request.max.bytes. The other records pass it."
+                "At this broker, {what}. Raise memory.budget, and socket.request.max.bytes if you have lowered it."
             );
             self.add("oversized_record", "warning", &title, &detail, None);
         }

@@ -38,7 +38,7 @@ pub fn scheduled(all: &[(Option<&str>, &str, i64)]) -> Bytes {
     builder.build().unwrap()
 }
 
-fn zstd(value: &str) -> Bytes {
+pub fn zstd(value: &str) -> Bytes {
     recompress(&RecordBatch::parse(batch(&[value])).unwrap(), Compression::Zstd, 1 << 30).unwrap()
 }
 
@@ -158,10 +158,39 @@ fn a_batch_that_cannot_be_passed_on_is_refused_and_an_earlier_one_blocks_nothing
     let (later, _) = (create(&mut client, "later", 1), create(&mut client, "now", 1));
     assert_eq!(produce(&mut client, 9, &later, 0, &undecodable()).error_code, ErrorCode::NONE);
     set_target(&mut client, "now");
-    let codes = [undecodable(), zstd(&"x".repeat(3 << 20)), zstd("good")]
+    let codes = [undecodable(), zstd(&"x".repeat(9 << 20)), zstd("good")]
         .map(|it| produce(&mut client, 9, &later, 0, &it).error_code);
     assert_eq!(codes, [ErrorCode::INVALID_RECORD, ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::NONE]);
     assert_eq!(records(&mut client, "now", 1), ["good"]);
+}
+
+#[test]
+fn a_compressed_record_of_the_default_size_passes_with_the_smallest_budget_and_gets_the_codec_of_its_target()
+{
+    let (broker, value) = (TestBroker::start(&["memory.budget=32MiB"]), "x".repeat(1_000_000));
+    let mut client = broker.client();
+    let later = create_with(&mut client, "later", 1, &[("schedule.target", "now")]);
+    create_with(&mut client, "now", 1, &[("compression.type", "lz4")]);
+    assert_eq!(produce(&mut client, 9, &later, 0, &zstd(&value)).error_code, ErrorCode::NONE);
+    assert!(records(&mut client, "now", 1) == [value]);
+    assert!(broker.broker().topics().named("now").unwrap().partitions[0].size() < 20_000);
+}
+
+#[test]
+fn an_earlier_batch_that_needs_too_much_memory_is_reported_until_its_topic_is_deleted() {
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let mut client = broker.client();
+    let (later, _) = (create(&mut client, "later", 1), create(&mut client, "now", 1));
+    produce(&mut client, 9, &later, 0, &zstd(&"x".repeat(17 << 20)));
+    set_target(&mut client, "now");
+    assert!(eventually(|| !broker.broker().oversized_records().is_empty()));
+    let (topic, what) = broker.broker().oversized_records().remove(0);
+    assert!(
+        &*topic == "later" && what.starts_with("partition 0 waits") && what.ends_with("offset 1"),
+        "{topic}: {what}"
+    );
+    client.call(4, &DeleteTopicsRequest { topic_names: vec!["later".into()], ..Default::default() });
+    assert_eq!(broker.broker().oversized_records(), []);
 }
 
 #[test]

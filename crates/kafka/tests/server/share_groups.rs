@@ -30,7 +30,7 @@ use crate::{
     delete_records::delete,
     members::entering,
     produce_copies::copy,
-    schedules::{scheduled, undecodable},
+    schedules::{scheduled, undecodable, zstd},
     support::{Topic, batch, builder, create, create_with, patched, produce},
     transactions::producer::Producer,
 };
@@ -191,6 +191,7 @@ pub fn records(client: &mut TestClient, topic: &str, count: usize) -> Vec<String
             return false;
         };
         for batch in Batches::new(bytes).map(Result::unwrap) {
+            let batch = RecordBatch::parse(recompress(&batch, Compression::None, 1 << 30).unwrap()).unwrap();
             for record in batch.records().unwrap().map(Result::unwrap) {
                 let parts = record.value.into_iter().chain(record.headers.filter_map(|it| it.value));
                 found.push(Vec::from_iter(parts.map(String::from_utf8_lossy)).join(" "));
@@ -443,8 +444,32 @@ fn deleted_and_undecodable_records_get_letters_even_while_the_lanes_are_full() {
     delete(&mut client, 2, "t", &[(0, 3)]);
     assert_eq!(member.take_now(), []);
     assert_eq!(member.answer(&[(0..=0, REJECT), (1..=5, ACCEPT), (6..=7, REJECT)]), ErrorCode::NONE);
-    let expected = ["t 0 0", "t 0 6", "h 42 t 0 7"].map(|it| format!("{it} q 1 Offset rejected by client."));
+    let mut expected =
+        ["t 0 0", "t 0 6", "h 42 t 0 7"].map(|it| format!("{it} q 1 Offset rejected by client."));
+    expected[1] += " The letter has no copy, because the batch is damaged.";
     assert_eq!(records(&mut client, "dlq.t", 3), expected);
+}
+
+#[test]
+fn the_letter_of_a_large_compressed_record_has_a_copy_or_says_why_not() {
+    let no_copy = " The letter has no copy, because decompressing the batch needs a larger memory.budget.";
+    for (bytes, copied, remark) in [(3 << 20, 3 << 20, ""), (17 << 20, 0, no_copy)] {
+        let broker = TestBroker::start(&["memory.budget=32MiB"]);
+        let settings = [
+            ("errors.deadletterqueue.topic.name", "dlq.t"),
+            ("errors.deadletterqueue.copy.record.enable", "true"),
+        ];
+        let (mut client, topic) = start(&broker, &settings);
+        create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+        produce(&mut client, 9, &topic, 0, &zstd(&"x".repeat(bytes)));
+        let mut member = Member::join(&broker, "m", &topic);
+        assert_eq!(member.take(500), [(0, 6, 1)]);
+        member.answer(&[(0..=5, ACCEPT), (6..=6, REJECT)]);
+        let letter = records(&mut client, "dlq.t", 1).remove(0);
+        let headers = letter.trim_start_matches('x');
+        assert_eq!(letter.len() - headers.len(), copied);
+        assert_eq!(headers.trim_start(), format!("t 0 6 q 1 Offset rejected by client.{remark}"));
+    }
 }
 
 #[test]

@@ -87,14 +87,14 @@ fn a_record_that_is_too_large_for_the_storage_is_reported_and_lets_later_ones_pa
     let member = site.join(1, &[], |node| Options { memory_bytes: 3 << 20, ..Options::new(node) });
     create(&member, "now", 1, json!({"order.view": "view"}));
     create(&member, "later", 1, json!({"schedule.target": "now"}));
-    for bytes in [600_000, 1] {
+    for bytes in [700_000, 600_000, 1] {
         until(|| produce(&member, "later", vec![json!({"value": "x".repeat(bytes)})]));
     }
     until(|| bounds(&member, "now") == Some((0, 1)));
     let findings = member.get("/api/v1/findings").1;
-    assert!(findings.contains(r#"too large to reach the topic \"now\""#), "{findings}");
+    assert!(findings.contains(r#"of the topic \"now\" is too large"#), "{findings}");
     let report = Shell::new(member.kafka.address()).run("ottla doctor -o plain");
-    assert!(report.contains("queue-oversized\tnow\tone of 600"), "{report}");
+    assert!(report.contains("queue-oversized\tnow\tat broker 1, a record of 700"), "{report}");
 }
 
 #[test]

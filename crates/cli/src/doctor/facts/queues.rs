@@ -26,9 +26,9 @@ pub struct Health {
     pub waiting: Usage,
     /// Share groups, each with the number of partitions that records in back-off have stalled.
     pub stalled: Vec<(String, usize)>,
-    /// Topics, each with the size of a waiting record that is too large for it.
+    /// Topics, each with a description of a record or a batch that is too large to be passed on.
     #[serde(default)]
-    pub oversized: Vec<(String, usize)>,
+    pub oversized: Vec<(String, String)>,
 }
 
 #[derive(Clone, Copy, Deserialize)]

@@ -60,7 +60,7 @@ const OVERSIZED: Fault = Fault {
     code: "queue-oversized",
     severity: Status::Problem,
     what: "Scheduled records or dead letters are too large to reach their topic.",
-    why: "Nobody gets them. The broker keeps them, and the other records pass them.",
+    why: "Nobody gets them. The broker keeps them.",
     fix: "Restart the broker with a larger budget, and raise socket.request.max.bytes if you have lowered it:",
 };
 const MEMORY: Fault = Fault {
@@ -131,8 +131,8 @@ fn limits(cluster: &Cluster, check: &mut Check, ottla: Commands<'_>) {
             let detail = format!("in {} of broker {id}", counted(*partitions, "partition"));
             check.find(&STALLED, group, detail, ottla.run(&command));
         }
-        for (topic, bytes) in &health.oversized {
-            let detail = format!("one of {bytes} bytes waits at broker {id}");
+        for (topic, what) in &health.oversized {
+            let detail = format!("at broker {id}, {what}");
             check.find(&OVERSIZED, topic, detail, LARGER_BUDGET.into());
         }
         for (fault, Usage { bytes, limit, is_almost_full }, command) in [
