@@ -24,8 +24,6 @@ use crate::{
 
 /// About the most bytes of all lanes that are appended together, and then deleted in one commit.
 const ROUND_BYTES: usize = 2 * copies::STEP_BYTES;
-/// A larger batch stays uncompressed, because listing its letters and sending them again would need more memory otherwise.
-const COMPRESSED_BYTES_MAX: usize = 1 << 20;
 /// How often a broker of a cluster looks for the records of others: if topics have queue settings, and otherwise.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -247,11 +245,9 @@ impl BrokerHandle {
         }
         let mut tickets = Vec::new();
         for (mut batch, numbers) in self.batches(topic, &due)? {
-            if let Some(level) = topic.settings.compression {
-                let limits = ProduceLimits {
-                    size_max: bytes_max.min(COMPRESSED_BYTES_MAX),
-                    ..ProduceLimits::default()
-                };
+            // Letters stay uncompressed, because a small budget could otherwise lack the memory to send them again.
+            if let Some(level) = topic.settings.compression.filter(|_| !lane.has_dead_letters) {
+                let limits = ProduceLimits { size_max: bytes_max, ..ProduceLimits::default() };
                 batch = spawn_blocking(move || compressed_if_possible(batch, level, &limits)).await?;
             }
             self.ready(batch.len()).await;

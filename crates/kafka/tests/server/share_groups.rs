@@ -460,7 +460,12 @@ fn the_letter_of_a_large_compressed_record_has_a_copy_or_says_why_not() {
             ("errors.deadletterqueue.copy.record.enable", "true"),
         ];
         let (mut client, topic) = start(&broker, &settings);
-        create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+        create_with(
+            &mut client,
+            "dlq.t",
+            1,
+            &[("errors.deadletterqueue.group.enable", "true"), ("compression.type", "lz4")],
+        );
         produce(&mut client, 9, &topic, 0, &zstd(&"x".repeat(bytes)));
         let mut member = Member::join(&broker, "m", &topic);
         assert_eq!(member.take(500), [(0, 6, 1)]);
@@ -468,6 +473,8 @@ fn the_letter_of_a_large_compressed_record_has_a_copy_or_says_why_not() {
         let letter = records(&mut client, "dlq.t", 1).remove(0);
         let headers = letter.trim_start_matches('x');
         assert_eq!(letter.len() - headers.len(), copied);
+        let stored = broker.broker().topics().named("dlq.t").unwrap().partitions[0].size();
+        assert!(stored > copied as u64, "letters must stay uncompressed");
         assert_eq!(headers.trim_start(), format!("t 0 6 q 1 Offset rejected by client.{remark}"));
     }
 }
