@@ -102,8 +102,21 @@ class Topics:
         consumer.close()
         return found
 
+    def wait_for_leaders(self) -> None:
+        """librdkafka calls a partition unknown while its cached metadata, which may be from a takeover, names no leader."""
+        end = time.monotonic() + PATIENCE_SECONDS
+        for watcher in (self.watcher, self.stable_watcher):
+            while True:
+                partitions = watcher.list_topics(OUTPUT, PATIENCE_SECONDS).topics[OUTPUT].partitions
+                assert len(partitions) == PARTITIONS, f"the output has the partitions {partitions}"
+                if all(it.leader >= 0 for it in partitions.values()):
+                    break
+                assert time.monotonic() < end, "a partition has no leader"
+                time.sleep(0.05)
+
     def open_transactions(self) -> set[tuple[int, int]]:
         """The partitions of the output that have an open transaction, each with the offset where the oldest starts."""
+        self.wait_for_leaders()
         found = set()
         for number in range(PARTITIONS):
             (_, end), (_, stable) = (it.get_watermark_offsets(TopicPartition(OUTPUT, number), PATIENCE_SECONDS)

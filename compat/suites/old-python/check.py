@@ -12,7 +12,7 @@ sys.path.insert(1, str(Path(__file__).parent.parent / "python"))
 from checks import wanted
 from clients import CLIENTS, MODERN, Client, ClientError, Program, Unavailable
 
-LONG_AGO = 1_600_000_000_000                               # a timestamp that no clock gives by chance
+LONG_AGO = (int(time.time()) - 86_400) * 1000              # no clock gives it by chance, and retention keeps its records
 QUIET_LINES = 100                                          # a library may log this many lines in all checks together
 run, count = uuid.uuid4().hex[:8], 0
 

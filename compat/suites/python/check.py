@@ -81,9 +81,10 @@ async def produce_consume():
 async def fields():
     t = await topic()
     async with AIOKafkaProducer(bootstrap_servers=addr) as p:
-        await p.send_and_wait(t, None, key=b"k", headers=[("h", b"1"), ("h", b"\x00\xff")], timestamp_ms=1600000000000)
+        yesterday = (int(time.time()) - 86_400) * 1000
+        await p.send_and_wait(t, None, key=b"k", headers=[("h", b"1"), ("h", b"\x00\xff")], timestamp_ms=yesterday)
     r, = await read(t, 1)
-    assert (r.key, r.value, r.timestamp, r.headers) == (b"k", None, 1600000000000, (("h", b"1"), ("h", b"\x00\xff"))), r
+    assert (r.key, r.value, r.timestamp, r.headers) == (b"k", None, yesterday, (("h", b"1"), ("h", b"\x00\xff"))), r
 
 async def codec(c):
     t = await topic()
