@@ -63,7 +63,7 @@ pub enum Reach {
     Anywhere,
 }
 
-/// Gives a topic's codec to an uncompressed batch that the broker has built. The batch stays as it is if the codec needs
+/// Compresses a batch that the broker has built. The batch stays as it is if the codec needs
 /// too much memory, or makes it too large.
 pub fn compressed_if_possible(batch: Bytes, level: Level, limits: &ProduceLimits) -> Bytes {
     let memory = usual_recompression_memory(level, batch.len()).min(4 << 20);

@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::pressure;
 use crate::{Broker, operator::PAGE_ITEMS_MAX};
 
-/// What is too large for this broker's memory budget.
+/// A waiting record, or a compressed batch of a schedule, that is too large for this broker's memory budget.
 #[derive(Clone, Copy, Debug, Error)]
 pub(super) enum Oversized {
     #[error(
@@ -25,7 +25,7 @@ pub(super) enum Oversized {
 }
 
 impl Oversized {
-    /// The size of a waiting record.
+    /// The size of a waiting record. A batch counts as 0, because its decompressed size is unknown.
     fn bytes(self) -> usize {
         if let Self::Record { bytes, .. } = self { bytes } else { 0 }
     }
@@ -41,7 +41,7 @@ impl Broker {
         current.map(|(topic, (what, _))| (topic.clone(), what.to_string())).collect()
     }
 
-    /// Reports it for this long, unless the topic has a larger record. Each further attempt renews the report.
+    /// Reports a record or a batch for `lifetime`, unless the topic's report names a larger record. Each attempt renews the report.
     pub(super) fn note_oversized(&self, topic: &Arc<str>, what: Oversized, lifetime: Duration) {
         let (now, mut reports) = (self.clock().monotonic(), self.queues.oversized.lock());
         reports.retain(|_, (_, until)| *until > now);

@@ -92,7 +92,7 @@ pub(crate) struct Queues {
     last_holder: AtomicU64,
     /// Whether the lanes have reached `queue.waiting.bytes`.
     are_lanes_full: AtomicBool,
-    /// By the name of the topic, each with the monotonic time at which its report ends.
+    /// The oversized record or batch of each topic, with the monotonic time at which its report ends.
     oversized: Mutex<BTreeMap<Arc<str>, (health::Oversized, Duration)>>,
     /// Held from reading records of lanes until deleting them. It is closed when the broker stops.
     forwarding: Semaphore,

@@ -13,7 +13,7 @@ use crate::{Broker, BrokerHandle, Topic, cluster::ShardWatch, read::Isolation};
 /// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a batch that needs too much memory stays a finding after the last attempt.
+/// The broker reports an oversized batch for this long after its last attempt to read it.
 const REPORT_LIFETIME: Duration = Duration::from_secs(10);
 const READING: &str = "reading scheduled records";
 
