@@ -6,7 +6,8 @@ use rustix::process::Signal;
 
 use super::{deployment::Deployment, faults::Trial};
 
-const NEW_BROKERS: &str =
+/// Counts the brokers that answer calls from other brokers. All versions after 0.2.0 do.
+const CALLABLE_BROKERS: &str =
     "SELECT count(*) FROM ottla.broker JOIN ottla.counter ON name = 'calls:' || node AND value = life";
 
 #[test]
@@ -17,6 +18,7 @@ fn no_record_is_lost_and_no_group_rebalances() {
     let mut deployment = Deployment::prepare(3, "64MiB");
     deployment.brokers.iter_mut().for_each(|broker| broker.binary = Some(old.clone()));
     deployment.start_missing();
+    let old_answers_calls = deployment.sql(CALLABLE_BROKERS).trim() != "0";
     let mut trial = Trial::on(deployment);
     // Each release takes over from the other after a stop and after a crash. One broker goes back on the way.
     for (at, signal, is_new, new_brokers) in [
@@ -32,7 +34,8 @@ fn no_record_is_lost_and_no_group_rebalances() {
             |it| assert_eq!(it.brokers[at].end(signal), (signal == Signal::TERM).then_some(0)),
             |it| it.brokers[at].binary = (!is_new).then(|| old.clone()),
         );
-        assert_eq!(trial.deployment.sql(NEW_BROKERS).trim(), new_brokers);
+        let callable = if old_answers_calls { "3" } else { new_brokers };
+        assert_eq!(trial.deployment.sql(CALLABLE_BROKERS).trim(), callable);
         println!(
             "{signal:?} to broker {}: a stall of {:.2?}, then {new_brokers} new brokers",
             at + 1,
