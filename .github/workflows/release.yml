@@ -24,7 +24,7 @@ jobs:
           - { platform: darwin-amd64, runner: macos-15-intel }
           - { platform: darwin-arm64, runner: macos-15 }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 90
+    timeout-minutes: 180
     env:
       BINARY: target/dist/${{ matrix.platform }}/ottla
     steps:
