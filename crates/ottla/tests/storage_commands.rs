@@ -170,14 +170,16 @@ const LOST: &str = "events-0: offset 4 is lost (1)\n";
 #[test]
 fn a_repair_needs_a_confirmation() {
     let dir = damaged();
-    let path = dir.path().to_str().unwrap();
     expect(&ottla(&["storage", "repair"], dir.path()), 6, &[LOST, "Nothing was changed", "add --yes"]);
     expect(&serve(dir.path()), 4, &["is damaged"]);
-    // Only a terminal can answer the question. `script` provides one.
-    if !Command::new("script").arg("--version").output().is_ok_and(|output| output.status.success()) {
-        println!("skipped the question: there is no `script`");
-        return;
-    }
+}
+
+/// Only a terminal can answer the question. `script` provides one.
+#[test]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
+fn a_terminal_can_confirm_a_repair() {
+    let dir = damaged();
+    let path = dir.path().to_str().unwrap();
     let answer = |answer: &str| {
         let command = format!("{} storage repair {path}", env!("CARGO_BIN_EXE_ottla"));
         let script = format!("printf '{answer}\\n' | script -qec '{command}' /dev/null");
@@ -205,47 +207,35 @@ fn clients_read_past_lost_records() {
 }
 
 /// Runs a script in its own mount namespace, which disappears with the process. `$0` is the binary, and `$1` the
-/// data directory. `None` if nothing can be mounted here.
-fn mounting(mount: &str, command: &str, dir: &Path) -> Option<Output> {
-    let run = |command: &str| {
-        let script = format!("{mount} && {command}");
-        let bin = env!("CARGO_BIN_EXE_ottla");
-        Command::new("unshare").args(["-m", "sh", "-c", &script, bin]).arg(dir).output()
-    };
-    match run("true") {
-        Ok(output) if output.status.success() => Some(run(command).unwrap()),
-        Ok(output) => {
-            println!("skipped: nothing can be mounted: {}", String::from_utf8_lossy(&output.stderr));
-            None
-        }
-        Err(error) => {
-            println!("skipped: unshare cannot be run: {error}");
-            None
-        }
-    }
+/// data directory.
+fn mounting(mount: &str, command: &str, dir: &Path) -> Output {
+    let script = format!("{mount} && {command}");
+    let bin = env!("CARGO_BIN_EXE_ottla");
+    Command::new("unshare").args(["-m", "sh", "-c", &script, bin]).arg(dir).output().unwrap()
 }
 
 /// A repair renames files, which does not work between file systems.
 #[test]
+#[ignore = "needs root with mount namespaces: run .ci/check-ignored"]
 fn a_part_on_another_file_system_cannot_be_repaired() {
     let dir = damaged();
     let repair = "exec \"$0\" storage repair --yes \"$1\"";
-    if let Some(output) = mounting("mount --bind \"$1/wal\" \"$1/wal\"", repair, dir.path()) {
-        expect(&output, 4, &["wal lies on another file system", "repair the copy"]);
-        expect(&serve(dir.path()), 4, &["is damaged"]);
-    }
+    let output = mounting("mount --bind \"$1/wal\" \"$1/wal\"", repair, dir.path());
+    expect(&output, 4, &["wal lies on another file system", "repair the copy"]);
+    expect(&serve(dir.path()), 4, &["is damaged"]);
 }
 
 #[test]
+#[ignore = "needs root with mount namespaces: run .ci/check-ignored"]
 fn a_read_only_file_system_can_only_be_inspected() {
     let dir = data();
     let mount = "mount --bind \"$1\" \"$1\" && mount -o remount,bind,ro \"$1\"";
     let run = |command: &str| mounting(mount, command, dir.path());
-    let Some(refused) = run("exec \"$0\" serve --listen 127.0.0.1:0 --data \"$1\"") else { return };
+    let refused = run("exec \"$0\" serve --listen 127.0.0.1:0 --data \"$1\"");
     let shown = dir.path().display().to_string();
     expect(&refused, 4, &["cannot write to the data directory", &shown, "Read-only file system"]);
-    expect(&run("exec \"$0\" storage check \"$1\"").unwrap(), 0, &["all is well"]);
-    expect(&run("exec \"$0\" storage dump \"$1\"").unwrap(), 0, &["topic name=\"orders\""]);
+    expect(&run("exec \"$0\" storage check \"$1\""), 0, &["all is well"]);
+    expect(&run("exec \"$0\" storage dump \"$1\""), 0, &["topic name=\"orders\""]);
 }
 
 #[test]
@@ -269,20 +259,11 @@ fn a_backup_and_a_restore_succeed_if_nobody_reads_their_output() {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/check-ignored"]
 fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     const OWNER: u32 = 12345;
     let (dir, others) = (damaged(), tempfile::tempdir().unwrap());
-    if !Command::new("chown")
-        .args(["-R", &OWNER.to_string()])
-        .arg(dir.path())
-        .output()
-        .unwrap()
-        .status
-        .success()
-    {
-        println!("skipped: only root can give files away");
-        return;
-    }
+    expect(&Command::new("chown").args(["-R", &OWNER.to_string()]).arg(dir.path()).output().unwrap(), 0, &[]);
     let foreign = |dir: &Path| {
         let found =
             Command::new("find").current_dir(dir).args([".", "!", "-uid", &OWNER.to_string()]).output();

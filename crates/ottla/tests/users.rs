@@ -110,11 +110,8 @@ fn mistakes_change_nothing() {
 
 /// Only a terminal hides the input. `script` provides one.
 #[test]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
 fn a_terminal_asks_twice_and_shows_nothing() {
-    if !Command::new("script").arg("--version").output().is_ok_and(|output| output.status.success()) {
-        println!("skipped: there is no `script`");
-        return;
-    }
     let dir = tempfile::tempdir().unwrap();
     let ask = |answers: &[&str]| {
         let path = dir.path().display();

@@ -72,14 +72,21 @@ fn profiles_files_and_flags_give_the_address_and_the_credentials() {
 }
 
 #[test]
-fn a_cluster_that_is_down_or_silent_ends_the_command() {
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
+fn a_cluster_that_is_silent_ends_the_command() {
     let broker = Broker::start();
     let shell = Shell::new(broker.bootstrap_servers());
     let _silence = broker.on_request(Filter::any(), Action::Hold);
     let output = on_terminal(&shell, "", "ottla topic list --timeout 2s");
     assert!(output.starts_with("\r\x1b[KWaiting for the cluster: 1 s\r\x1b[K"), "{output:?}");
     assert!(output.ends_with("--timeout allows more time.\n[exit 3]\n"), "{output:?}");
+}
 
+#[test]
+fn a_cluster_that_is_down_ends_the_command() {
+    // The flag overrides the address of this broker.
+    let broker = Broker::start();
+    let shell = Shell::new(broker.bootstrap_servers());
     // The port is ours, but nothing listens on it.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -90,6 +97,7 @@ fn a_cluster_that_is_down_or_silent_ends_the_command() {
 }
 
 #[test]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
 fn a_table_fits_the_terminal_and_names_cannot_control_it() {
     let broker = TestBroker::start(&[]);
     let shell = Shell::new(broker.address());
@@ -102,6 +110,7 @@ fn a_table_fits_the_terminal_and_names_cannot_control_it() {
 }
 
 #[test]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
 fn a_terminal_is_asked_before_something_is_deleted() {
     let broker = TestBroker::start(&[]);
     let shell = Shell::new(broker.address());

@@ -92,6 +92,7 @@ fn an_outage_is_not_taken_for_the_end() {
 
 #[test]
 #[cfg(target_os = "linux")]
+#[ignore = "needs util-linux's script: run .ci/check-ignored"]
 fn records_cannot_control_a_terminal() {
     let (_cluster, shell) = start(1);
     shell.check(r"printf '\xff\a:\e[2J\xc2\x9b' | ottla produce t -q -K: -H $'\e=\r'", "");

@@ -26,7 +26,8 @@ fn check_accounted(web: &Web) {
 fn an_idle_connection_takes_at_most_8_kib() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
-    let count = maximum.map_or(8000, |files| (files as usize / 2).min(8000));
+    // The broker gives less than half of its open-file limit to connections.
+    let count = maximum.map_or(8000, |files| (files as usize / 2 - 300).min(8000));
     let web = Web::start(&[]);
     let connect = || {
         let mut client = web.broker.client();

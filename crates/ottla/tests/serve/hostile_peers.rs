@@ -43,6 +43,7 @@ fn hostile_bytes(number: u32, half: usize) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs 16384 open files: run .ci/check-ignored"]
 fn hostile_connections_cost_little_memory_and_few_log_lines() {
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();

@@ -19,7 +19,7 @@ mod temporary;
 use std::{
     fs,
     io::{ErrorKind, Read},
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream},
+    net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream},
     path::Path,
     process::Stdio,
 };
@@ -239,17 +239,22 @@ fn each_listener_is_printed_with_its_port() {
 
 #[test]
 fn clients_get_the_address_they_connected_to() {
+    check_advertised_hosts(&["127.0.0.1", "127.0.0.2"]);
+}
+
+#[test]
+#[ignore = "needs IPv6: run .ci/check-ignored"]
+fn clients_get_the_ipv6_address_they_connected_to() {
+    check_advertised_hosts(&["127.0.0.1", "127.0.0.2", "::1"]);
+}
+
+fn check_advertised_hosts(hosts: &[&str]) {
     let dir = dir();
-    let mut hosts = vec!["127.0.0.1", "127.0.0.2"];
-    // If the host has IPv6.
-    if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
-        hosts.push("::1");
-    }
     let at = |host: &&str| SocketAddr::new(host.parse().unwrap(), 0).to_string();
     let listen: Vec<String> = hosts.iter().map(at).collect();
     let args: Vec<&str> = listen.iter().flat_map(|at| ["--listen", at]).collect();
     let broker = Ottla::start_on(dir.path(), &args);
-    for (address, host) in broker.addresses.iter().zip(hosts) {
+    for (address, &host) in broker.addresses.iter().zip(hosts) {
         let mut client = TestClient::connect(*address);
         let metadata = client.call(13, &MetadataRequest::default());
         let cluster = client.call(2, &DescribeClusterRequest::default());
