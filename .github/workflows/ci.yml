@@ -1,0 +1,61 @@
+# Runs .ci/run for pull requests. The job has no secrets, and its token can only read the repository.
+name: ci
+
+on:
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: true
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # The checks install Debian's packages as root, and the old clients need Python 3.11 or earlier. The tests of storage and of the
+    # images create mounts and network devices in their own namespaces, which Docker forbids by default.
+    container:
+      image: rust:1.95-bookworm
+      options: >-
+        --init --shm-size 4g --ulimit nofile=65536 --sysctl net.ipv6.conf.lo.disable_ipv6=0
+        --cap-add SYS_ADMIN --cap-add NET_ADMIN --security-opt apparmor=unconfined --security-opt seccomp=unconfined
+    env:
+      DEBIAN_FRONTEND: noninteractive
+      LANG: C.UTF-8
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install the tools that the checks do not install themselves
+        run: |
+          # The checkout belongs to the runner's user.
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+          apt-get update
+          apt-get install -y --no-install-recommends cmake iproute2 maven openjdk-17-jdk-headless procps \
+            python-is-python3 python3-dev python3-pip python3-venv systemd
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+          package-manager-cache: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+      - run: .ci/run 2>&1 | tee "$RUNNER_TEMP/ci.log"
+      # .ci/run succeeds even if it skips a step.
+      - name: Warn about skipped steps
+        run: sed -n 's/^SKIPPED:/::warning::Skipped steps:/p' "$RUNNER_TEMP/ci.log"
