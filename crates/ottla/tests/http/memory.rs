@@ -26,7 +26,7 @@ fn check_accounted(web: &Web) {
 fn an_idle_connection_takes_at_most_8_kib() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
-    // The broker gives less than half of its open-file limit to connections.
+    // With a low open-file limit, the broker gives less than half of it to connections.
     let count = maximum.map_or(8000, |files| (files as usize / 2 - 300).min(8000));
     let web = Web::start(&[]);
     let connect = || {
