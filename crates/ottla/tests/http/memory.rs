@@ -27,7 +27,7 @@ fn an_idle_connection_takes_at_most_8_kib() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     // With a low open-file limit, the broker gives less than half of it to connections.
-    let count = maximum.map_or(8000, |files| (files as usize / 2 - 300).min(8000));
+    let count = maximum.map_or(8000, |files| (files as usize * 7 / 16 - 150).min(8000));
     let web = Web::start(&[]);
     let connect = || {
         let mut client = web.broker.client();

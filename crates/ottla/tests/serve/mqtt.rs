@@ -110,7 +110,7 @@ fn an_idle_client_takes_at_most_4_kib() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
-    let count = maximum.map_or(5000, |files| (files as usize / 2 - 300).min(5000));
+    let count = maximum.map_or(5000, |files| (files as usize * 7 / 16 - 150).min(5000));
     let dir = dir();
     let broker = Ottla::start(dir.path(), &MQTT);
     let connect = |number: usize| {
