@@ -88,10 +88,8 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs IPv6: run .ci/check-ignored"]
     fn all_interfaces_of_ipv4_and_ipv6_can_share_a_port() {
-        if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-            return;
-        }
         // Another process can take the port in between, but not each time.
         let bound = (0..20).find_map(|_| {
             let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|it| it.local_addr()).unwrap();

@@ -682,6 +682,7 @@ fn a_panic_of_a_thread_is_a_fault() {
 /// SQLite reads the last commit of a killed broker without syncing it. Unless the start syncs it, a power cut
 /// can remove topics that have records.
 #[test]
+#[ignore = "needs cachestat: run .ci/check-ignored"]
 fn what_a_killed_broker_has_committed_is_synced_at_the_start() {
     let (killed, fixture) = (Fixture::new(), Fixture::new());
     let db = killed.open();
@@ -692,9 +693,7 @@ fn what_a_killed_broker_has_committed_is_synced_at_the_start() {
     db.close();
     let wal = fs::File::open(fixture.dir.path().join("state.db-wal")).unwrap();
     // Some systems lack this call, and some directories have no page cache.
-    if dirty_pages(&wal).is_none_or(|pages| pages == 0) {
-        return;
-    }
+    assert!(dirty_pages(&wal).is_some_and(|pages| pages > 0), "cachestat shows no dirty pages");
     let db = fixture.open();
     assert_eq!(dirty_pages(&wal), Some(0));
     db.close();
