@@ -8,11 +8,11 @@
 mod balance;
 mod clients;
 mod costs;
-mod data_of_3d8350f;
 pub(crate) mod deployment;
 mod faults;
 mod load;
 mod registry;
+mod released_data;
 mod start;
 mod upgrade;
 mod without_bucket;

@@ -1,6 +1,6 @@
 //! A new broker can use the data of commit 3d8350f, whose broker was killed.
 //!
-//! `released/make-3d8350f.py` wrote a data directory, and a cluster's database with its bucket. Both have the same
+//! `released/make.py` wrote a data directory, and a cluster's database with its bucket. Both have the same
 //! topics, which were written in three equal stages:
 //!
 //! | stage | in the data directory | in the cluster |
@@ -41,6 +41,8 @@ pub const SETTINGS: &[&str] = &[
     "--set=super.users=User:ANONYMOUS",
     "--set=offsets.retention.minutes=2147483647",
 ];
+/// The arguments for MQTT. The stored sessions last for a century.
+pub const MQTT: &[&str] = &["--mqtt=127.0.0.1:0", "--set=mqtt.max.session.expiry.ms=3153600000000"];
 /// Outside `sarama`, a record's timestamp is this plus its offset.
 const FIRST_TIME: i64 = 1_700_000_000_000;
 
@@ -66,11 +68,13 @@ pub fn restart_producer(broker: SocketAddr) {
     ask(broker, "produce payments --transactional-id payer");
 }
 
-/// Checks all that both archives have. Call [`restart_producer`] first.
-pub fn check_whole(broker: SocketAddr) {
+/// Checks all that both archives have, and ignores `more_topics`. Call [`restart_producer`] first.
+pub fn check_whole(broker: SocketAddr, more_topics: &[&str]) {
     let topics = ask(broker, "topic list");
     let names = topics.iter().filter_map(|line| line.split(' ').next());
-    let shared = Vec::from_iter(names.filter(|name| !["mirrored", "mqtt"].contains(name)));
+    let shared = Vec::from_iter(
+        names.filter(|name| !["mirrored", "mqtt"].contains(name) && !more_topics.contains(name)),
+    );
     assert_eq!(shared, ["large", "orders", "payments", "prices", "sarama"]);
     check_records(broker);
 
@@ -145,33 +149,31 @@ fn offsets(broker: SocketAddr, group: &str) -> Vec<String> {
     lines.iter().filter_map(|line| Some(line.split_once(" offsets ")?.1.to_owned())).collect()
 }
 
-fn ask(broker: SocketAddr, command: &str) -> Vec<String> {
+pub fn ask(broker: SocketAddr, command: &str) -> Vec<String> {
     run(&format!("{command} -b {broker} --timeout 60s -o plain"))
 }
 
 /// Runs a command of `ottla` that must succeed. Returns its lines, with spaces between the columns.
-fn run(command: &str) -> Vec<String> {
+pub fn run(command: &str) -> Vec<String> {
     let mut ottla = Command::new(env!("CARGO_BIN_EXE_ottla"));
     let output = ottla.args(command.split(' ')).env_clear().stdin(Stdio::null()).output().unwrap();
     assert!(output.status.success(), "{command}: {output:?}");
     String::from_utf8(output.stdout).unwrap().lines().map(|line| line.replace('\t', " ")).collect()
 }
 
-fn start(dir: &Path) -> Ottla {
-    let own = ["--listen=SASL_PLAINTEXT://127.0.0.1:0", "--mqtt=127.0.0.1:0", "--set=http.listen=off"];
-    // The stored sessions last for a century.
-    Ottla::start(dir, &[SETTINGS, &own, &["--set=mqtt.max.session.expiry.ms=3153600000000"]].concat())
+pub fn start(dir: &Path) -> Ottla {
+    let own = ["--listen=SASL_PLAINTEXT://127.0.0.1:0", "--set=http.listen=off"];
+    Ottla::start(dir, &[SETTINGS, MQTT, &own].concat())
 }
 
-fn check_login(broker: &Ottla) {
+pub fn check_login(broker: &Ottla) {
     let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=alice";
     let arguments = format!("orders -p 0 -n 1 {login} -X sasl.password=password-of-alice");
     assert_eq!(read(broker.addresses[1], &arguments), named("order", [0]));
 }
 
 /// The first message of each kind is in a segment, and the second only in the write-ahead log.
-fn check_mqtt(broker: &Ottla) {
-    let address = super::mqtt::address(broker);
+pub fn check_mqtt(address: SocketAddr) {
     let (mut display, has_session) = Client::resume(address, &Hello::persistent("display"));
     assert!(has_session);
     display.expect(&["first", "second"]);
@@ -182,7 +184,7 @@ fn check_mqtt(broker: &Ottla) {
     }
 }
 
-fn check_mirror(dir: &Path, target: SocketAddr) {
+pub fn check_mirror(dir: &Path, target: SocketAddr) {
     assert_eq!(offsets(target, "ottla-mirror"), ["mirrored 0 10 10 0 -"]);
     let source = Ottla::start(dir, &[SETTINGS, &["--data=source", "--set=http.listen=off"]].concat());
     run(&format!("mirror run --until-equal --from {} --to {target} --timeout 60s", source.addresses[0]));
@@ -194,14 +196,14 @@ fn a_data_directory_opens_completely() {
     let dir = unpack("3d8350f.tar.gz");
     let broker = start(dir.path());
     restart_producer(broker.addresses[0]);
-    check_whole(broker.addresses[0]);
+    check_whole(broker.addresses[0], &[]);
     check_login(&broker);
-    check_mqtt(&broker);
+    check_mqtt(super::mqtt::address(&broker));
     check_mirror(dir.path(), broker.addresses[0]);
     broker.stop(Signal::TERM);
     run(&format!("storage check {}", dir.path().join("ottla-data").display()));
 
     // The first start may have converted files to a newer format.
     let broker = start(dir.path());
-    check_whole(broker.addresses[0]);
+    check_whole(broker.addresses[0], &[]);
 }

@@ -3,6 +3,7 @@
 mod backup;
 mod configuration;
 pub(crate) mod data_of_3d8350f;
+pub(crate) mod data_of_445ca8d;
 mod health;
 mod hostile_groups;
 mod hostile_peers;

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Writes 3d8350f.tar.gz and 3d8350f-cluster.tar.gz beside this file. ../data_of_3d8350f.rs lists their contents.
+"""Writes the archives of a release beside this file. ../data_of_COMMIT.rs lists their contents.
 
-    make-3d8350f.py OTTLA MINIO POSTGRES_BIN
+    make.py COMMIT OTTLA MINIO POSTGRES_BIN
 
-OTTLA is the binary of commit 3d8350f, and POSTGRES_BIN the directory of initdb. The script also needs curl.
+COMMIT is 3d8350f or 445ca8d, OTTLA its binary, and POSTGRES_BIN the directory of initdb. The script also needs curl.
 It starts its own servers on loopback. The archives stand for data that users have, so do not replace them
 with those of a later commit.
 """
@@ -13,6 +13,7 @@ import os
 import re
 import shutil
 import socket
+import sqlite3
 import struct
 import subprocess
 import sys
@@ -21,7 +22,9 @@ import tempfile
 import time
 from pathlib import Path
 
-OTTLA, MINIO, POSTGRES_BIN = (Path(word).resolve() for word in sys.argv[1:])
+COMMIT = sys.argv[1]
+OTTLA, MINIO, POSTGRES_BIN = (Path(word).resolve() for word in sys.argv[2:])
+SINCE_0_3 = COMMIT != "3d8350f"
 HOUR = 3_600_000
 CENTURY = 100 * 365 * 24 * HOUR
 FIRST_TIME = 1_700_000_000_000
@@ -109,9 +112,20 @@ def one_partition(topic, partition):
     return struct.pack(">i", 1) + string(topic) + struct.pack(">ii", 1, partition)
 
 
+def compact(text):
+    """A short string of a flexible request."""
+    return bytes([len(text) + 1]) + text.encode()
+
+
+def array(*items):
+    """A short array of a flexible request."""
+    return bytes([len(items) + 1]) + b"".join(items)
+
+
 class Broker:
     def __init__(self, port, process):
         self.port, self.process = port, process
+        self.connection = connect(port)
 
     def ask(self, command, lines=""):
         return run(OTTLA, *command.split(), "-b", f"127.0.0.1:{self.port}", input=lines, text=True, env={})
@@ -120,8 +134,8 @@ class Broker:
         """Repeats a request until it succeeds, and returns the body of the response."""
         request = struct.pack(">hhi", key, version, 1) + string("fixture") + body
         for _ in range(600):
-            with connect(self.port) as connection, connection.makefile("rb") as reader:
-                connection.sendall(struct.pack(">i", len(request)) + request)
+            with self.connection.makefile("rb") as reader:
+                self.connection.sendall(struct.pack(">i", len(request)) + request)
                 response = reader.read(int.from_bytes(reader.read(4), "big"))[4:]
             (error,) = struct.unpack_from(">h", response, error_at)
             if error not in RETRIABLE:
@@ -129,6 +143,11 @@ class Broker:
             time.sleep(0.1)
         assert error == 0, f"API {key}: error {error}"
         return response
+
+    def call_as_member(self, key, group, epoch, body):
+        """Sends version 1 of a flexible request for the member `one`."""
+        member = compact(group) + compact("one") + struct.pack(">i", epoch)
+        return self.call(key, 1, b"\0" + member + body + b"\0", error_at=5)
 
     def produce(self, topic, partition, offsets, record, attributes=0, producer=(-1, -1, -1)):
         """Writes one batch. The function `record` gives the record for each offset."""
@@ -208,8 +227,90 @@ def write(broker, stage):
     broker.transact("aborted", stage * 6 + 3, 20)
 
 
+def add_schemas(broker):
+    order = '{"type":"record","name":"Order","fields":[{"name":"item","type":"string"}%s]}'
+    broker.ask("schema add typed-value -", order % "")
+    broker.ask("produce typed --schema", '{"item":"tea"}')
+    broker.ask("schema add typed-value -", order % ',{"name":"count","type":"int","default":1}')
+    broker.ask("produce typed --schema", '{"item":"jam","count":2}')
+    broker.ask("schema delete typed-value 1 --yes")
+    broker.ask("schema config typed-value --level full --mode readonly")
+    broker.ask("schema add money -", 'syntax = "proto3"; message Money { int32 cents = 1; }')
+    paid = 'syntax = "proto3"; import "money.proto"; message Paid { Money sum = 1; }'
+    broker.ask("schema add paid - -r money.proto=money", paid)
+    broker.ask("schema add document -", '{"type":"object","required":["a"]}')
+    broker.ask("schema add removed -", '"string"')
+    broker.ask("schema delete removed --permanent --yes")
+
+
+def add_members(broker):
+    """Leaves members in a streams group, a share group, and a KIP-848 group that also has a classic member."""
+    for kind in ["streams", "share", "consumer"]:
+        broker.ask(f"config set --all-brokers group.{kind}.max.session.timeout.ms={HOUR}")
+        broker.ask(f"config set --all-brokers group.{kind}.session.timeout.ms={HOUR}")
+    broker.ask("config set -g app streams.initial.rebalance.delay.ms=0")
+    null, no_tags, timeout, orders = b"\0", b"\0", struct.pack(">i", HOUR), array(compact("orders"))
+    topology = b"\1" + bytes(4) + array(compact("0") + orders + array() * 5 + no_tags) + no_tags
+    process = compact("process") + b"\xff" + null * 3 + b"\0"
+    broker.call_as_member(88, "app", 0, bytes(4) + null * 2 + timeout + topology + array() * 3 + process)
+    broker.call_as_member(76, "workers", 0, null + array(compact("jobs")))
+    broker.call_as_member(68, "mixed", 0, null * 2 + timeout + orders + null * 2 + array())
+    subscription = struct.pack(">hi", 0, 1) + string("prices") + bytes(4)
+    protocols = struct.pack(">i", 1) + string("range") + struct.pack(">i", len(subscription)) + subscription
+    timeouts = struct.pack(">ii", HOUR // 2, HOUR)
+    broker.call(11, 1, string("mixed") + timeouts + string("") + string("consumer") + protocols, error_at=0)
+
+
+def add_queues(broker):
+    """The topics `dlq.jobs` and `reminders` do not exist, so their records wait in the database."""
+    for setting in [
+        "share.auto.offset.reset=earliest",
+        f"share.retry.backoff.ms={HOUR} share.retry.backoff.max.ms={HOUR}",
+        "errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true",
+    ]:
+        broker.ask(f"config set -g workers {setting}")
+    broker.produce("jobs", 0, range(6), named("job"))
+    metadata = broker.call(3, 13, b"\0" + array(bytes(16) + compact("jobs") + b"\0") + bytes(3), error_at=-3)
+    topic_id = metadata.split(compact("jobs"))[1][:16]
+
+    def jobs(*acknowledgements):
+        return array(topic_id + array(bytes(4) + array(*acknowledgements) + b"\0") + b"\0")
+
+    fetch = struct.pack(">5i", 30_000, 1, 1 << 20, 10, 10) + jobs() + array()
+    assert b"job 5" in broker.call_as_member(78, "workers", 0, fetch)
+    accept, release, reject = b"\1", b"\2", b"\3"
+    first = struct.pack(">qq", 0, 3) + array(accept, release, accept, reject) + b"\0"
+    broker.call_as_member(79, "workers", 1, jobs(first, struct.pack(">qq", 5, 5) + array(accept) + b"\0"))
+    broker.ask(f"produce later --header deliver-at={FIRST_TIME + CENTURY}", "not due")
+    broker.ask(f"produce later --header deliver-at={FIRST_TIME}", "due")
+    # The broker moves both kinds of records into its database in the background.
+    time.sleep(3)
+
+
+def use_features_of_0_3(broker):
+    for topic in [
+        "jobs",
+        "later --set schedule.target=reminders",
+        "transfers -p 2 --set order.view=all-transfers",
+        "typed --set confluent.value.schema.validation=true",
+    ]:
+        broker.ask(f"topic create {topic} --set retention.ms=-1")
+    for place, partition in enumerate([1, 0, 0, 1]):
+        broker.ask(f"produce transfers -p {partition}", f"transfer {place}")
+    add_schemas(broker)
+    add_members(broker)
+    add_queues(broker)
+
+
+def backdate_letter(forwards, lanes):
+    """A dead letter is due when it is written. This statement lets the tests pass on a machine with an earlier clock."""
+    return f"UPDATE {forwards} SET due = {FIRST_TIME} WHERE lane IN (SELECT number FROM {lanes} WHERE has_dead_letters)"
+
+
 def finish(broker):
-    """Makes the last changes, and kills the broker."""
+    """Makes the last changes."""
+    if SINCE_0_3:
+        use_features_of_0_3(broker)
     broker.ask("consume orders -g billing --until end -q")
     broker.ask("group reset-offsets audit -t orders:1 --to 7 --yes")
     broker.ask("topic delete-records orders -p 1 --before 5 --yes")
@@ -217,11 +318,11 @@ def finish(broker):
     broker.ask("config unset -t sarama segment.ms")
     broker.transact("open", 18, 30)
     broker.produce("payments", 0, [20], named("plain"))
-    broker.process.kill()
 
 
 def mqtt(port, client, packets):
     """Sends packets of MQTT 3.1.1 in a session that stays, and waits for the answer to each."""
+    wait_until(lambda: listens(port))
     with connect(port) as connection, connection.makefile("rb") as reader:
         for first, body in [(0x10, string("MQTT") + b"\4\0\0\0" + string(client)), *packets]:
             connection.sendall(bytes([first, len(body)]) + body)
@@ -232,6 +333,31 @@ def mqtt(port, client, packets):
 
 def publish(topic, payload, retain=False):
     return 0x32 | retain, string(topic) + b"\0\1" + payload.encode()
+
+
+def mqtt_flags(port):
+    return [f"--mqtt=127.0.0.1:{port}", f"--set=mqtt.max.session.expiry.ms={CENTURY}"]
+
+
+def begin_mqtt(broker, port):
+    def has_saved(key):
+        return key in broker.ask("consume __mqtt_state --until end -q -f %k")
+
+    wait_until(lambda: listens(port))
+    broker.ask("topic create mqtt --if-not-exists")
+    broker.ask("config set -t mqtt retention.ms=-1")
+    mqtt(port, "display", [(0x82, b"\0\1" + string("alarms/#") + b"\1")])
+    if SINCE_0_3:
+        mqtt(port, "guard", [(0x82, b"\0\1" + string("$share/guards/alarms/#") + b"\1")])
+        # The journal parks the sessions within ten seconds. Only then does it store matches for their filters.
+        time.sleep(11)
+    mqtt(port, "sensor", [publish("alarms/door", "first"), publish("state/door", "open", retain=True)])
+    if SINCE_0_3:
+        wait_until(lambda: has_saved("matches:") and has_saved("retained:"))
+
+
+def finish_mqtt(port):
+    mqtt(port, "sensor", [publish("alarms/door", "second"), publish("state/lamp", "on", retain=True)])
 
 
 def without_owner(entry):
@@ -256,8 +382,7 @@ def flush(broker, data):
 
 def make_directory(folder):
     port, small = free_port(), "--set=wal.max=16MiB"
-    flags = [f"--data={folder}/ottla-data", small, f"--mqtt=127.0.0.1:{port}"]
-    flags += [f"--set=mqtt.max.session.expiry.ms={CENTURY}", "--set=wal.bypass.bytes=1GiB"]
+    flags = [f"--data={folder}/ottla-data", small, *mqtt_flags(port), "--set=wal.bypass.bytes=1GiB"]
     with serve(flags) as broker, serve([f"--data={folder}/source", small]) as source:
         create(broker)
         write(broker, 0)
@@ -266,62 +391,90 @@ def make_directory(folder):
         ends = [f"--from=127.0.0.1:{source.port}", f"--to=127.0.0.1:{broker.port}"]
         run(OTTLA, "mirror", "run", "--until-equal", *ends, env={})
         source.produce("mirrored", 0, range(10, 15), named("copy"))
-        broker.ask("topic create mqtt --if-not-exists")
-        broker.ask("config set -t mqtt retention.ms=-1")
-        mqtt(port, "display", [(0x82, b"\0\1" + string("alarms/#") + b"\1")])
-        mqtt(port, "sensor", [publish("alarms/door", "first"), publish("state/door", "open", retain=True)])
+        begin_mqtt(broker, port)
         write(broker, 1)
         flush(broker, folder / "ottla-data")
         write(broker, 2)
-        mqtt(port, "sensor", [publish("alarms/door", "second"), publish("state/lamp", "on", retain=True)])
         finish(broker)
-    pack("3d8350f.tar.gz", folder)
+        finish_mqtt(port)
+        if SINCE_0_3:
+            with contextlib.closing(sqlite3.connect(folder / "ottla-data/state.db")) as state, state:
+                state.execute(backdate_letter("forwards", "lanes"))
+            run(OTTLA, "storage", "backup", "backup", cwd=folder, env={})
+        broker.process.kill()
+    # The reserve has no content, and a start creates it again.
+    for reserve in folder.glob("*/state.db-reserve"):
+        reserve.unlink()
+    pack(f"{COMMIT}.tar.gz", folder)
 
 
-def make_cluster(folder, database_port, bucket_port):
+def make_cluster(folder, database_port, bucket_port=None):
     database = f"postgres://ottla@127.0.0.1:{database_port}/postgres"
     endpoint = f"http://127.0.0.1:{bucket_port}"
-    flags = [f"--cluster={database}", "--bucket=s3://ottla/fixture", "--node-id=7"]
+    flags = [f"--cluster={database}", "--node-id=7"] + (["--bucket=s3://ottla/fixture"] if bucket_port else [])
+    port = free_port()
+    if SINCE_0_3:
+        flags += [*mqtt_flags(port), "--set=cluster.balance.interval.ms=1000"]
     keys = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
-    variables = {"AWS_ENDPOINT_URL": endpoint, "AWS_REGION": "us-east-1", **keys}
+    variables = {"AWS_ENDPOINT_URL": endpoint, "AWS_REGION": "us-east-1", **keys} if bucket_port else {}
 
     def sql(statement):
         return run(POSTGRES_BIN / "psql", "-XAtq", database, "-c", statement, text=True).strip()
+
+    def count_aged(condition):
+        """Ignores new objects, because MQTT writes its state after a start."""
+        before = int(time.time() * 1000) - HOUR
+        return sql(f"SELECT count(*) FROM ottla.object WHERE written_at < {before} AND {condition}")
 
     def get(path):
         login = ["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{KEY}:{SECRET}"]
         unsigned = ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
         return run("curl", "-fsS", "--noproxy", "*", "--retry", "5", *login, *unsigned, f"{endpoint}/ottla{path}")
 
-    get("")
-    with serve(flags, variables) as broker:
-        create(broker)
-        write(broker, 0)
+    def begin(flags):
+        with serve(flags, variables) as broker:
+            create(broker)
+            write(broker, 0)
+            if SINCE_0_3:
+                begin_mqtt(broker, port)
+
+    sql("DROP SCHEMA IF EXISTS ottla CASCADE")
+    if bucket_port:
+        get("")
+        begin(flags)
+    else:
+        single = folder.with_name("single")
+        begin([f"--data={single}", *mqtt_flags(port)])
+        run(OTTLA, "cluster", "import", single, f"--cluster={database}", env={})
     # A broker makes segments of runs after six hours, and merges fresh runs after ten minutes. These two
-    # updates save the wait. Nothing else writes to the database behind the broker's back.
+    # updates save the wait. Only they and `backdate_letter` change what the broker has written.
     sql(f"UPDATE ottla.object SET written_at = written_at - {7 * HOUR}")
     with serve(flags, variables) as broker:
-        wait_until(lambda: sql("SELECT count(*) FROM ottla.object") == "0")
+        wait_until(lambda: count_aged("true") == "0")
         write(broker, 1)
     sql(f"UPDATE ottla.object SET written_at = written_at - {HOUR}")
     with serve(flags, variables) as broker:
-        wait_until(lambda: sql("SELECT count(*) FROM ottla.object WHERE level = 0") == "0")
+        wait_until(lambda: count_aged("level = 0") == "0")
         write(broker, 2)
         finish(broker)
+        if SINCE_0_3:
+            finish_mqtt(port)
+            sql(backdate_letter("ottla.forward", "ottla.lane"))
+        broker.process.kill()
 
-    options = ["--schema=ottla", "--no-owner", "--rows-per-insert=1024"]
+    options = ["--schema=ottla", "--no-owner", "--rows-per-insert=1024", "--exclude-table-data=ottla.reserve"]
     dump = run(POSTGRES_BIN / "pg_dump", *options, database, text=True)
-    # The test sends the dump as one query, which cannot contain commands of psql.
+    # Older versions of psql do not know these commands.
     (folder / "database.sql").write_text(re.sub(r"(?m)^\\(un)?restrict .*\n", "", dump))
-    for key in re.findall("<Key>fixture/(.*?)</Key>", get("").decode()):
+    for key in re.findall("<Key>fixture/(.*?)</Key>", get("").decode() if bucket_port else ""):
         path = folder / "bucket" / key
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(get(f"/fixture/{key}"))
-    pack("3d8350f-cluster.tar.gz", folder)
+    pack(f"{COMMIT}-{folder.name}.tar.gz", folder)
 
 
 def main(work):
-    for name in ["directory", "cluster", "postgres", "minio/ottla"]:
+    for name in ["directory", "cluster", "without-bucket", "postgres", "minio/ottla"]:
         (work / name).mkdir(parents=True)
     make_directory(work / "directory")
 
@@ -339,6 +492,8 @@ def main(work):
     variables.update(MINIO_UPDATE="off", MINIO_BROWSER="off", MINIO_CALLHOME_ENABLE="off", MINIO_CI_CD="on")
     with server(database, *postgres, **owner), server(bucket, *minio, env=variables):
         make_cluster(work / "cluster", database, bucket)
+        if SINCE_0_3:
+            make_cluster(work / "without-bucket", database)
 
 
 with tempfile.TemporaryDirectory() as temporary:

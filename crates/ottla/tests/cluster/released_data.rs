@@ -1,0 +1,96 @@
+//! New brokers can use the databases and buckets of released versions. `serve::data_of_3d8350f` and
+//! `serve::data_of_445ca8d` list their contents.
+
+use std::{
+    fs,
+    net::{SocketAddr, TcpStream},
+    os::unix::fs::PermissionsExt,
+    path::Path,
+};
+
+use ottla_storage_cluster::{S3, S3Options, objects::Objects};
+use ottla_testing_internal::{Signal, eventually};
+
+use super::deployment::Deployment;
+use crate::serve::{
+    data_of_3d8350f::{MQTT, SETTINGS, check_whole, restart_producer, unpack},
+    data_of_445ca8d::{check_deliveries, check_stored},
+};
+
+/// Fills new servers from the archive, and starts a broker.
+fn restore(archive: &str, arguments: &'static [&'static str]) -> Deployment {
+    let (dir, mut deployment) = (unpack(archive), Deployment::prepare(1, "64MiB"));
+    let (dump, objects) = (dir.path().join("database.sql"), dir.path().join("bucket"));
+    // A dump can be too long for an argument, so psql reads the file. It may run as another user.
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(&dump, format!("SET ROLE ottla;\n{}", fs::read_to_string(&dump).unwrap())).unwrap();
+    deployment.sql(&format!(r"\i '{}'", dump.display()));
+    if objects.exists() {
+        let options = S3Options {
+            url: deployment.bucket.clone(),
+            variables: deployment.s3.variables(),
+            ..S3Options::default()
+        };
+        upload(&S3::new(&options).unwrap(), &objects);
+    } else {
+        deployment.bucket.clear();
+    }
+    deployment.arguments = arguments;
+    deployment.check_storage();
+    deployment.start_missing();
+    deployment
+}
+
+/// Stores each file below `root` as an object.
+fn upload(bucket: &S3, root: &Path) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let mut paths = vec![root.to_path_buf()];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else {
+            let key = path.strip_prefix(root).unwrap().to_str().unwrap();
+            runtime.block_on(bucket.put(key, vec![fs::read(&path).unwrap().into()])).unwrap();
+        }
+    }
+}
+
+fn check_before_and_after_a_restart(deployment: &mut Deployment, check: fn(SocketAddr)) {
+    restart_producer(deployment.brokers[0].address);
+    check(deployment.brokers[0].address);
+
+    // The first broker may have converted the tables, and has merged old runs.
+    assert_eq!(deployment.brokers[0].end(Signal::TERM), Some(0));
+    deployment.check_storage();
+    deployment.start_missing();
+    check(deployment.brokers[0].address);
+}
+
+fn check_445ca8d(archive: &str) {
+    let mut deployment = restore(archive, [SETTINGS, MQTT].concat().leak());
+    check_before_and_after_a_restart(&mut deployment, check_stored);
+    let output = deployment.brokers[0].output();
+    let line = output.lines().find_map(|line| line.trim().strip_prefix("mqtt ")).unwrap();
+    let mqtt: SocketAddr = line.trim().parse().unwrap();
+    assert!(eventually(|| TcpStream::connect(mqtt).is_ok()), "the broker serves MQTT");
+    check_deliveries(deployment.brokers[0].address, mqtt);
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_3d8350f_with_its_bucket_opens_completely() {
+    let mut deployment = restore("3d8350f-cluster.tar.gz", SETTINGS);
+    check_before_and_after_a_restart(&mut deployment, |broker| check_whole(broker, &[]));
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_445ca8d_with_its_bucket_opens_completely() {
+    check_445ca8d("445ca8d-cluster.tar.gz");
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_445ca8d_without_a_bucket_opens_completely() {
+    check_445ca8d("445ca8d-without-bucket.tar.gz");
+}
