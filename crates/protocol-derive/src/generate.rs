@@ -59,6 +59,8 @@ fn wire_impl(parsed: &Struct) -> TokenStream {
                 #write
             }
 
+            // Few structs are ever measured, and an inline function is compiled only where it is used.
+            #[inline]
             fn size(&self, __version: ::ottla_protocol::wire::Version) -> usize {
                 #size
             }
@@ -150,6 +152,13 @@ fn read(Struct { fields, .. }: &Struct) -> TokenStream {
         };
         quote! { let #mutable #name: #ty = #value; }
     });
+    if tagged(fields).next().is_none() {
+        return quote! {
+            #(#steps)*
+            let #unknown = ::ottla_protocol::field::read_unknown(__reader, __version)?;
+            ::core::result::Result::Ok(Self { #(#names,)* #unknown })
+        };
+    }
     let known = tagged(fields).map(|(field, Tagged { versions, tag })| {
         let name = &field.name;
         let test = contains(*versions).test();
@@ -177,6 +186,9 @@ fn write(Struct { fields, .. }: &Struct) -> TokenStream {
         let refuse = refuse_where_absent(field);
         quote! { #write #refuse }
     });
+    if tagged(fields).next().is_none() {
+        return quote! { #(#steps)* ::ottla_protocol::field::write_unknown(&self.#unknown, __out, __version) };
+    }
     let flags: Vec<_> = tagged(fields).map(|(_, tagged)| format_ident!("__has_tag_{}", tagged.tag)).collect();
     let tests = tagged(fields).map(|(field, tagged)| {
         let name = &field.name;
@@ -253,39 +265,24 @@ fn tagged(fields: &[Field]) -> impl Iterator<Item = (&Field, &Tagged)> {
 fn read_value(field: &Field) -> TokenStream {
     let text = field.name.to_string();
     let version = version_for(field);
-    let plain = quote! { ::ottla_protocol::wire::Wire::read(__reader, #version) };
-    let read = match field.nullable {
-        None => plain,
-        Some(nullable) => {
-            let test = contains(nullable).test();
-            quote! {
-                if #test { #plain } else { ::ottla_protocol::wire::read_present(__reader, #version) }
-            }
+    match field.nullable.map(|versions| contains(versions).test()) {
+        None => quote! { ::ottla_protocol::field::read(__reader, #version, #text)? },
+        Some(allows_null) => {
+            quote! { ::ottla_protocol::field::read_optional(__reader, #version, #text, #allows_null)? }
         }
-    };
-    // This needs parentheses instead of braces: a block at the start of a statement would end the statement.
-    quote! { (#read).map_err(|__error| __error.in_field(#text))? }
+    }
 }
 
 fn write_value(field: &Field) -> TokenStream {
     let name = &field.name;
     let text = name.to_string();
     let version = version_for(field);
-    let plain = quote! { ::ottla_protocol::wire::Wire::write(&self.#name, __out, #version) };
-    let write = match field.nullable {
-        None => plain,
-        Some(nullable) => {
-            let test = contains(nullable).test();
-            quote! {
-                if #test {
-                    #plain
-                } else {
-                    ::ottla_protocol::wire::write_present(&self.#name, __out, #version)
-                }
-            }
-        }
-    };
-    quote! { (#write).map_err(|__error| __error.in_field(#text))?; }
+    match field.nullable.map(|versions| contains(versions).test()) {
+        None => quote! { ::ottla_protocol::field::write(&self.#name, __out, #version, #text)?; },
+        Some(allows_null) => quote! {
+            ::ottla_protocol::field::write_optional(&self.#name, __out, #version, #text, #allows_null)?;
+        },
+    }
 }
 
 fn size_value(field: &Field) -> TokenStream {

@@ -110,7 +110,7 @@ impl Encoder {
     /// unchanged.
     pub(crate) fn frame(
         &mut self,
-        write: impl FnOnce(&mut Self) -> Result<(), EncodeError>,
+        write: &dyn Fn(&mut Self) -> Result<(), EncodeError>,
     ) -> Result<(), EncodeError> {
         let start = self.buffer.len();
         let (splices, spliced_bytes) = (self.splices.len(), self.spliced_bytes);
@@ -302,7 +302,7 @@ mod tests {
         let small = Bytes::from(vec![2; SPLICE_BYTES_MIN - 1]);
         let mut encoder = Encoder::new();
         encoder
-            .frame(|out| {
+            .frame(&|out| {
                 out.put_bytes(&small);
                 out.put_bytes(&large);
                 out.put_external(9, 70_000);
@@ -329,19 +329,19 @@ mod tests {
     #[test]
     fn a_frame_that_cannot_be_encoded_leaves_no_bytes_behind() {
         let mut encoder = Encoder::new();
-        encoder.frame(|out| out.put_length(1)).unwrap();
-        let failed = encoder.frame(|out| {
+        encoder.frame(&|out| out.put_length(1)).unwrap();
+        let failed = encoder.frame(&|out| {
             out.put_i64(-1);
             out.put_external(1, 10);
             Err(EncodeError::null())
         });
         assert_eq!(failed, Err(EncodeError::null()));
-        let too_large = encoder.frame(|out| {
+        let too_large = encoder.frame(&|out| {
             out.put_external(1, u32::MAX);
             Ok(())
         });
         assert_eq!(too_large, Err(EncodeError::too_large(u32::MAX as usize)));
-        encoder.frame(|out| out.put_length(200)).unwrap();
+        encoder.frame(&|out| out.put_length(200)).unwrap();
         assert_eq!(flatten(encoder.finish()), [0, 0, 0, 1, 1, 0, 0, 0, 2, 200, 1]);
         assert_eq!(encoder.finish().next(), None);
     }

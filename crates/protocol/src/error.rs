@@ -101,6 +101,7 @@ pub enum DecodeErrorKind {
 
 impl DecodeError {
     #[cold]
+    #[inline(never)]
     pub(crate) fn new(kind: DecodeErrorKind, position: usize) -> Self {
         Self { inner: Box::new(DecodeErrorInner { kind, position, path: Vec::new() }) }
     }
@@ -117,18 +118,21 @@ impl DecodeError {
 
     /// Adds the field that contains the error.
     #[cold]
+    #[inline(never)]
     pub fn in_field(mut self, name: &'static str) -> Self {
         self.inner.path.push(Step::Field(name));
         self
     }
 
     #[cold]
+    #[inline(never)]
     pub(crate) fn at_index(mut self, index: usize) -> Self {
         self.inner.path.push(Step::Index(index));
         self
     }
 
     #[cold]
+    #[inline(never)]
     pub(crate) fn in_message(mut self, name: &'static str, version: i16) -> Self {
         self.inner.path.push(Step::Message { name, version });
         self
@@ -189,27 +193,32 @@ pub enum EncodeErrorKind {
 
 impl EncodeError {
     #[cold]
+    #[inline(never)]
     pub(crate) fn new(kind: EncodeErrorKind) -> Self {
         Self { inner: Box::new(EncodeErrorInner { kind, path: Vec::new() }) }
     }
 
     /// This version does not have the field, so its value would be lost.
     #[cold]
+    #[inline(never)]
     pub fn not_in_version() -> Self {
         Self::new(EncodeErrorKind::NotInVersion)
     }
 
     #[cold]
+    #[inline(never)]
     pub(crate) fn null() -> Self {
         Self::new(EncodeErrorKind::Null)
     }
 
     #[cold]
+    #[inline(never)]
     pub(crate) fn string_too_long(length: usize) -> Self {
         Self::new(EncodeErrorKind::StringTooLong { length })
     }
 
     #[cold]
+    #[inline(never)]
     pub(crate) fn too_large(length: usize) -> Self {
         Self::new(EncodeErrorKind::TooLarge { length })
     }
@@ -221,18 +230,21 @@ impl EncodeError {
 
     /// Adds the field that contains the error.
     #[cold]
+    #[inline(never)]
     pub fn in_field(mut self, name: &'static str) -> Self {
         self.inner.path.push(Step::Field(name));
         self
     }
 
     #[cold]
+    #[inline(never)]
     pub(crate) fn at_index(mut self, index: usize) -> Self {
         self.inner.path.push(Step::Index(index));
         self
     }
 
     #[cold]
+    #[inline(never)]
     pub(crate) fn in_message(mut self, name: &'static str, version: i16) -> Self {
         self.inner.path.push(Step::Message { name, version });
         self

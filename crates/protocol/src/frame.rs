@@ -122,7 +122,7 @@ pub fn encode_response<R: Response>(
     response: &R,
 ) -> Result<(), EncodeError> {
     let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
-    out.frame(|out| {
+    out.frame(&|out| {
         header.encode(out, response_header_version::<R>(version))?;
         response.encode(out, version)
     })
@@ -146,7 +146,7 @@ pub fn encode_request<R: Request>(
         client_id: client_id.cloned(),
         unknown_tagged_fields: TaggedFields::default(),
     };
-    out.frame(|out| {
+    out.frame(&|out| {
         header.encode(out, if version >= R::FLEXIBLE_FROM { 2 } else { 1 })?;
         request.encode(out, version)
     })

@@ -41,6 +41,8 @@ mod api_key;
 mod encoder;
 mod error;
 mod error_code;
+#[doc(hidden)]
+pub mod field;
 mod frame;
 mod message;
 pub mod messages;

@@ -397,13 +397,22 @@ impl<T: Wire> Wire for Vec<T> {
 
     #[inline]
     fn read(reader: &mut Reader<'_>, version: Version) -> Result<Self, DecodeError> {
-        Self::read_nullable(reader, version)?.ok_or_else(|| reader.null_error())
+        match Self::read_nullable(reader, version) {
+            Ok(Some(elements)) => Ok(elements),
+            Ok(None) => Err(reader.null_error()),
+            Err(error) => Err(error),
+        }
     }
 
     fn write(&self, out: &mut Encoder, version: Version) -> Result<(), EncodeError> {
         put_long_length(self.len(), out, version)?;
-        for (index, element) in self.iter().enumerate() {
-            element.write(out, version).map_err(|error| error.at_index(index))?;
+        // An iterator would be compiled for each type of element.
+        let mut rest = self.as_slice();
+        while let [element, later @ ..] = rest {
+            if let Err(error) = element.write(out, version) {
+                return Err(error.at_index(self.len() - rest.len()));
+            }
+            rest = later;
         }
         Ok(())
     }
@@ -417,11 +426,15 @@ impl<T: Wire> Wire for Vec<T> {
 impl<T: Wire> Nullable for Vec<T> {
     #[inline]
     fn read_nullable(reader: &mut Reader<'_>, version: Version) -> Result<Option<Self>, DecodeError> {
-        let Some(count) = read_long_length(reader, version)? else { return Ok(None) };
-        reader.allow_elements(count, T::min_size(version), size_of::<T>())?;
+        let Some(count) = read_count(reader, version, T::min_size(version), size_of::<T>())? else {
+            return Ok(None);
+        };
         let mut elements = Vec::with_capacity(count);
         for index in 0..count {
-            elements.push(T::read(reader, version).map_err(|error| error.at_index(index))?);
+            match T::read(reader, version) {
+                Ok(element) => elements.push(element),
+                Err(error) => return Err(error.at_index(index)),
+            }
         }
         Ok(Some(elements))
     }
@@ -441,6 +454,20 @@ fn read_long_length(reader: &mut Reader<'_>, version: Version) -> Result<Option<
     if version.flexible { reader.compact_length() } else { reader.length_i32() }
 }
 
+/// Reads the length of an array, and checks that its elements fit into the frame and into the reader's memory limit.
+#[inline(never)]
+fn read_count(
+    reader: &mut Reader<'_>,
+    version: Version,
+    min_size: usize,
+    element_size: usize,
+) -> Result<Option<usize>, DecodeError> {
+    let Some(count) = read_long_length(reader, version)? else { return Ok(None) };
+    reader.allow_elements(count, min_size, element_size)?;
+    Ok(Some(count))
+}
+
+#[inline(never)]
 fn put_long_length(length: usize, out: &mut Encoder, version: Version) -> Result<(), EncodeError> {
     if version.flexible {
         out.put_compact_length(length)
