@@ -1,8 +1,9 @@
 //! The options that all commands have, and the cluster and output that they select.
 
-use std::{cell::Cell, collections::BTreeMap, env, path::PathBuf, sync::Arc, time::Duration};
+use std::{cell::Cell, env, path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config, tls_extension};
+use ottla_lean::{SortedMap, boxed};
 use tokio::net::TcpStream;
 
 use crate::{
@@ -68,7 +69,7 @@ pub struct Context {
     /// Whether the command ignores that profile only because the user gave an address.
     has_only_address: bool,
     /// The user's properties by source. Later sources win.
-    layers: Vec<BTreeMap<String, String>>,
+    layers: Vec<SortedMap<String, String>>,
     exit: Cell<Exit>,
 }
 
@@ -103,7 +104,7 @@ impl Context {
             Vec::from_iter(options.timeout.map(|it| (TIMEOUT.to_owned(), it.as_millis().to_string()))),
         ];
         let layers =
-            Vec::from(layers.map(|layer| layer.into_iter().map(plain_property).collect::<BTreeMap<_, _>>()));
+            Vec::from(layers.map(|layer| layer.into_iter().map(plain_property).collect::<SortedMap<_, _>>()));
         let addresses = layers.iter().rev().find_map(|it| it.get(BOOTSTRAP).or(it.get(BROKER_LIST)));
         let seeds = seeds(addresses.map_or("localhost", String::as_str));
         let (format, cluster_flags) = (options.output, options.cluster_flags());
@@ -151,7 +152,7 @@ impl Context {
 
     /// All properties that the user gave, with the addresses first.
     pub fn properties(&self) -> Vec<Pair> {
-        let mut all = BTreeMap::from_iter(self.layers.iter().flat_map(BTreeMap::clone));
+        let mut all = SortedMap::from_iter(self.layers.iter().flat_map(SortedMap::clone));
         all.retain(|name, _| name != BOOTSTRAP && name != BROKER_LIST);
         [(BOOTSTRAP.to_owned(), self.seeds.join(","))].into_iter().chain(all).collect()
     }
@@ -196,6 +197,7 @@ impl Context {
 
     /// Like [`Context::client`], and waits for a broker. It fails early if nothing listens, unless the user has set a
     /// time limit.
+    #[boxed(?Send)]
     pub async fn connect(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Kafka> {
         let kafka = self.client(defaults, flags)?;
         tokio::select! {

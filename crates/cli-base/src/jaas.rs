@@ -1,13 +1,12 @@
 //! The options in a value of `sasl.jaas.config`.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::SortedMap;
 use regex_lite::Regex;
 
 pub(crate) const JAAS: &str = "sasl.jaas.config";
 
 /// Reads all options in turn, so that no part of a password counts as one. `None` if a quote is not closed.
-pub(crate) fn options(text: &str) -> Option<BTreeMap<String, String>> {
+pub(crate) fn options(text: &str) -> Option<SortedMap<String, String>> {
     let option =
         Regex::new(r#"([^\s=]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))"#).ok()?;
     let escape = Regex::new(r"\\(.)").ok()?;

@@ -6,6 +6,7 @@ use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigResource, TopicDescription},
 };
+use ottla_lean::{LeanSort, boxed};
 
 use crate::failure::{Exit, Failure, Result};
 
@@ -13,6 +14,7 @@ use crate::failure::{Exit, Failure, Result};
 pub type Partition = (Arc<str>, i32);
 
 /// Describes topics, each once. Fails if one of them is missing.
+#[boxed(?Send)]
 pub async fn topics(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescription>> {
     let mut topics = Vec::new();
     for (name, topic) in admin.describe_topics(distinct(names)).await? {
@@ -25,6 +27,7 @@ pub async fn topics(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescript
 }
 
 /// Describes one topic.
+#[boxed(?Send)]
 pub async fn topic(admin: &Admin, name: &str) -> Result<TopicDescription> {
     Ok(topics(admin, &[name.to_owned()]).await?.remove(0))
 }
@@ -35,6 +38,7 @@ pub const ORDER_VIEW: &str = "order.view";
 pub const ORDER_TOPIC: &str = "order.topic";
 
 /// The name of a topic's view, if the topic is ordered.
+#[boxed(?Send)]
 pub async fn view(admin: &Admin, name: &str) -> Result<Option<String>> {
     match admin.describe_named_configs([ConfigResource::topic(name)], &[ORDER_VIEW]).await?.remove(0).1 {
         Ok(settings) => Ok(settings.get(ORDER_VIEW).and_then(|it| it.value.clone())),
@@ -51,12 +55,13 @@ pub fn partitions(topic: &TopicDescription, chosen: &[i32]) -> Result<Vec<Partit
         return Err(failure.hint(format!("Its partitions are 0 to {}.", all.len().saturating_sub(1))));
     }
     let mut numbers = if chosen.is_empty() { all } else { chosen.to_vec() };
-    numbers.sort_unstable();
+    numbers.lean_sort();
     numbers.dedup();
     Ok(numbers.into_iter().map(|number| (name.clone(), number)).collect())
 }
 
 /// Converts an error about a topic. If the topic is missing, the failure suggests a similar one.
+#[boxed(?Send)]
 pub async fn topic_failure(admin: &Admin, name: &str, error: ottla_client::Error) -> Failure {
     if error.kind() != ErrorKind::UnknownTopic {
         return error.into();

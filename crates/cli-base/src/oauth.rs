@@ -3,13 +3,13 @@
 //! The properties are those of Java and librdkafka. Errors repeat no secret, no token and no provider's URL.
 
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
 use ottla_client::config::{CallbackError, Sasl, Token, Unavailable};
+use ottla_lean::SortedMap;
 use ottla_outbound::{HttpClient, RootCertStore, read_file, trusted_with_password};
 use serde_json::Value;
 
@@ -103,7 +103,7 @@ enum Source {
 }
 
 impl Source {
-    fn of(context: &Context, options: &BTreeMap<String, String>) -> Result<Self> {
+    fn of(context: &Context, options: &SortedMap<String, String>) -> Result<Self> {
         let url = context.property(URL).unwrap_or_default().trim();
         let option = |name: &str| options.get(name).map(String::as_str);
         let given =
@@ -179,7 +179,7 @@ fn issued(status: u16, body: &[u8]) -> Result<Token, String> {
     Ok(Token::new(token).expires_in(Duration::from_secs(seconds.unwrap_or(0))))
 }
 
-fn extensions(context: &Context, options: &BTreeMap<String, String>) -> Result<Vec<(String, String)>> {
+fn extensions(context: &Context, options: &SortedMap<String, String>) -> Result<Vec<(String, String)>> {
     let of_java = options
         .iter()
         .filter_map(|(name, value)| Some((name.strip_prefix("extension_")?.to_owned(), value.clone())));

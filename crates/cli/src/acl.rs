@@ -1,12 +1,13 @@
 //! `ottla acl`: permissions.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::net::IpAddr;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use ottla_client::{
     Admin,
     admin::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType},
 };
+use ottla_lean::SortedSet;
 
 use crate::{
     context::Context,
@@ -120,7 +121,7 @@ pub(crate) fn has_mqtt_wildcard(topic: &str) -> bool {
 }
 
 /// The permissions that let a user produce to these topics, and consume them in these groups.
-pub(crate) fn for_program(user: &str, topic: Vec<String>, group: Vec<String>) -> Result<BTreeSet<Acl>> {
+pub(crate) fn for_program(user: &str, topic: Vec<String>, group: Vec<String>) -> Result<SortedSet<Acl>> {
     if let Some(name) = topic.iter().chain(&group).find(|it| it.ends_with('*') && *it != "*") {
         return Err(Failure::usage(format!(
             "{name} is not a pattern: * stands for all names only on its own"
@@ -180,7 +181,7 @@ impl Flags {
         self.prefixed && kind != AclResourceType::Cluster
     }
 
-    fn new_acls(&self) -> Result<BTreeSet<Acl>> {
+    fn new_acls(&self) -> Result<SortedSet<Acl>> {
         let missing = |what: &str| {
             Failure::usage(format!("name {what}"))
                 .hint("An example: ottla acl add --user shop --consumer --topic orders --group billing")
@@ -189,7 +190,7 @@ impl Flags {
         if principals.is_empty() || resources.is_empty() {
             return Err(missing("a user and a resource"));
         }
-        let mut acls = BTreeSet::new();
+        let mut acls = SortedSet::new();
         for (kind, name) in resources {
             if name.ends_with('*') && (name != "*" || self.prefixed) {
                 return Err(Failure::usage(format!(
@@ -218,7 +219,7 @@ impl Flags {
         admin: &Admin,
         pattern: AclPattern,
         permission: Option<AclPermission>,
-    ) -> Result<BTreeSet<Acl>> {
+    ) -> Result<SortedSet<Acl>> {
         let any_resource = AclFilter {
             host: self.host.clone(),
             permission: self.deny.then_some(AclPermission::Deny).or(permission),
@@ -234,7 +235,7 @@ impl Flags {
         if filters.is_empty() {
             filters.push(any_resource);
         }
-        let mut acls = BTreeSet::new();
+        let mut acls = SortedSet::new();
         for filter in filters {
             acls.extend(admin.describe_acls(filter).await?);
         }
@@ -264,7 +265,7 @@ fn host(text: &str) -> Result<String, &'static str> {
     }
 }
 
-fn table(acls: &BTreeSet<Acl>) -> Table {
+fn table(acls: &SortedSet<Acl>) -> Table {
     let rows = acls.iter().map(|acl| {
         let permission = if acl.permission == AclPermission::Allow { "allow" } else { "deny" };
         let operation = OPERATIONS.into_iter().find(|(_, it)| *it == acl.operation).map(|(name, _)| name);

@@ -1,6 +1,7 @@
 //! `ottla cluster`: the brokers, and the APIs that they support.
 
 use ottla_client::Admin;
+use ottla_lean::LeanSort;
 
 use crate::{
     context::Context,
@@ -46,7 +47,7 @@ async fn describe(admin: &Admin, context: &Context) -> Result {
     let brokers = cluster.brokers.into_iter().map(|it| row![it.id, it.address, it.rack]);
     let brokers = Table::of(&["broker", "address", "rack"], brokers);
     let mut features = context.check(admin.describe_features().await).unwrap_or_default();
-    features.sort_by(|one, other| one.name.cmp(&other.name));
+    features.lean_sort_by(|one, other| one.name.cmp(&other.name));
     let features = Table::of(&["feature", "level"], features.into_iter().map(|it| row![it.name, it.level]));
     let row = row![cluster.cluster_id, cluster.controller, brokers, features];
     context.print(&Table::of(&["cluster", "controller", "brokers", "features"], [row]))
@@ -56,7 +57,7 @@ async fn api_versions(admin: &Admin, broker: Option<i32>, context: &Context) -> 
     let mut table = Table::new(&["broker", "key", "api", "min", "max"]);
     for (broker, apis) in admin.describe_api_versions(brokers(admin, broker).await?).await? {
         let mut apis = context.check(apis).unwrap_or_default();
-        apis.sort_by_key(|api| api.key);
+        apis.lean_sort_by_key(|api| api.key);
         for api in apis {
             table.push(row![broker, api.key, api.name(), *api.versions.start(), *api.versions.end()]);
         }

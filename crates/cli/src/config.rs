@@ -4,6 +4,7 @@ use ottla_client::{
     Admin,
     admin::{ConfigChanges, ConfigEntry, ConfigResource, ConfigSource},
 };
+use ottla_lean::LeanSort;
 
 use crate::{
     cluster,
@@ -187,7 +188,7 @@ async fn entries(admin: &Admin, resource: ConfigResource, names: &[String]) -> R
         let named = admin.describe_named_configs([resource], &unlisted).await?.remove(0).1?.entries;
         entries.extend(named.into_iter().filter(|it| unlisted.contains(&it.name.as_str())));
     }
-    entries.sort_by(|one, other| one.name.cmp(&other.name));
+    entries.lean_sort_by(|one, other| one.name.cmp(&other.name));
     Ok(entries)
 }
 

@@ -30,6 +30,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use ottla_cli_base::{consume, context, failure, interrupt, lookup, position, produce, table};
 pub use ottla_cli_base::{home, profile_file, properties, properties_file, terminal, text};
+use ottla_lean::task::spawn_on;
 
 pub use context::Context;
 use context::Options;
@@ -124,7 +125,7 @@ fn execute<C>(options: &Options, command: C, run: impl AsyncFnOnce(C, &Context) 
     let outcome = Context::new(options).and_then(|context| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::other(format!("cannot start: {error}")))?;
-        runtime.spawn(terminal::show_waiting());
+        spawn_on(runtime.handle(), terminal::show_waiting());
         context.check(runtime.block_on(run(command, &context)));
         // A name lookup cannot be cancelled, and must not delay the exit.
         runtime.shutdown_background();

@@ -11,6 +11,7 @@ use ottla_client::{
     Admin,
     admin::{ScramMechanism, UserChange},
 };
+use ottla_lean::LeanSort;
 use serde_json::json;
 
 use crate::{
@@ -136,7 +137,7 @@ impl Outcome {
                 if users.is_empty() && format == Format::Table {
                     terminal::note("There are no users. `ottla user add` adds one.");
                 }
-                users.sort();
+                users.lean_sort();
                 let rows = users.into_iter().map(|(name, mechanisms)| row![name, mechanisms]);
                 return Table::of(&["user", "mechanisms"], rows).render(format);
             }

@@ -1,7 +1,7 @@
 //! The coordinator of a group or transactional id: finding it, sending requests to it, and the offsets of a group.
 
 use std::{
-    collections::BTreeMap,
+    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -9,8 +9,9 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::{Erased, SortedMap, boxed};
 use ottla_protocol::{
-    ErrorCode, Request, Str,
+    ErrorCode, Str,
     messages::{
         find_coordinator::FindCoordinatorRequest,
         offset_commit::{
@@ -27,13 +28,17 @@ use crate::{
     jitter::Jitter,
     kafka::{Kafka, Whom},
     net::{
+        call::{Call, Request},
         pool::Purpose,
         versions::{Wanted, api_name},
     },
 };
 
 /// Values by topic and partition.
-pub(crate) type ByPartition<T> = BTreeMap<(Arc<str>, i32), T>;
+pub(crate) type ByPartition<T> = SortedMap<(Arc<str>, i32), T>;
+
+/// One attempt of a call with any result.
+type Attempt<'a> = Pin<Box<dyn Future<Output = Result<Erased, Error>> + Send + Sync + 'a>>;
 
 /// The kinds of coordinators, with their numbers in the protocol.
 #[derive(Clone, Copy)]
@@ -124,7 +129,11 @@ impl Coordinator {
 
     /// The error for a code in the response to `R`.
     pub(crate) fn refusal<R: Request>(&self, code: ErrorCode, reason: Option<&str>) -> Error {
-        Error::refused(code, &format!("{} for {}", api_name::<R>(), self.key_type.name(&self.key)), reason)
+        self.refusal_of(api_name::<R>(), code, reason)
+    }
+
+    fn refusal_of(&self, api: &str, code: ErrorCode, reason: Option<&str>) -> Error {
+        Error::refused(code, &format!("{api} for {}", self.key_type.name(&self.key)), reason)
     }
 
     /// Sends a request once. `code` finds the error code in the response. The caller handles all codes but those that
@@ -135,7 +144,7 @@ impl Coordinator {
     pub(crate) async fn ask<R: Request>(
         &self,
         wanted: impl Into<Wanted>,
-        request: impl Fn(i16) -> R,
+        request: impl Fn(i16) -> R + Send + Sync,
         code: fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
         self.ask_on(self.purpose, wanted, request, code).await
@@ -149,17 +158,28 @@ impl Coordinator {
         &self,
         purpose: Purpose,
         wanted: impl Into<Wanted>,
-        request: impl Fn(i16) -> R,
+        request: impl Fn(i16) -> R + Send + Sync,
         code: fn(&R::Response) -> ErrorCode,
     ) -> Result<R::Response, Error> {
+        self.ask_erased(purpose, wanted.into(), &request, &|it| code(it.get())).await.map(Erased::take)
+    }
+
+    #[boxed(Sync)]
+    async fn ask_erased(
+        &self,
+        purpose: Purpose,
+        wanted: Wanted,
+        call: &dyn Call,
+        code: &(dyn Fn(&Erased) -> ErrorCode + Sync),
+    ) -> Result<Erased, Error> {
         let broker = self.find().await?;
         let wait = if let Purpose::Rebalance(_, wait) = purpose { wait } else { Duration::ZERO };
         let deadline = Instant::now() + wait + self.attempt_timeout;
-        let error = match self.kafka.ask_on(purpose, broker, wanted, request, deadline).await {
+        let error = match self.kafka.ask_erased(purpose, broker, wanted, call, deadline).await {
             Ok(answer) => match code(&answer) {
                 code @ (ErrorCode::NOT_COORDINATOR
                 | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => self.refusal::<R>(code, None),
+                | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => self.refusal_of(call.api().name, code, None),
                 _ => return Ok(answer),
             },
             Err(error) => error,
@@ -176,10 +196,25 @@ impl Coordinator {
     ///
     /// # Errors
     /// The attempt's error, or `Timeout` at the deadline.
-    pub(crate) async fn retry<T, F>(&self, deadline: Instant, attempt: impl Fn() -> F) -> Result<T, Error>
+    pub(crate) async fn retry<T, F>(
+        &self,
+        deadline: Instant,
+        attempt: impl Fn() -> F + Sync,
+    ) -> Result<T, Error>
     where
-        F: Future<Output = Result<T, Error>>,
+        T: Send + Sync + 'static,
+        F: Future<Output = Result<T, Error>> + Send + Sync,
     {
+        let attempt = || -> Attempt<'_> { Box::pin(async { attempt().await.map(Erased::new) }) };
+        self.retry_erased(deadline, &attempt).await.map(Erased::take)
+    }
+
+    #[boxed(Sync)]
+    async fn retry_erased<'a>(
+        &'a self,
+        deadline: Instant,
+        attempt: &(dyn Fn() -> Attempt<'a> + Sync),
+    ) -> Result<Erased, Error> {
         let runtime = &self.kafka.running()?.runtime;
         let mut last = None;
         let attempts = async {
@@ -215,12 +250,14 @@ impl Coordinator {
     ///
     /// # Errors
     /// The same as [`ask`](Self::ask), and the error of the group or of any partition.
+    #[boxed(Sync)]
     pub(crate) async fn committed(&self) -> Result<ByPartition<i64>, Error> {
         let commits = self.commits(None, false).await?;
         Ok(commits.into_iter().map(|(key, commit)| (key, commit.offset)).collect())
     }
 
     /// The same with metadata, for these partitions or for all. With `stable`, it fails while an open transaction changes an offset.
+    #[boxed(Sync)]
     pub(crate) async fn commits(
         &self,
         partitions: Option<&[(Arc<str>, i32)]>,
@@ -231,6 +268,7 @@ impl Coordinator {
     }
 
     /// The same with the leader epoch of each commit that has one.
+    #[boxed(Sync)]
     pub(crate) async fn commits_with_epochs(
         &self,
         partitions: Option<&[(Arc<str>, i32)]>,
@@ -277,6 +315,7 @@ impl Coordinator {
     ///
     /// # Errors
     /// The same as [`ask`](Self::ask).
+    #[boxed(Sync)]
     pub(crate) async fn commit(
         &self,
         member: &Identity,
@@ -286,6 +325,7 @@ impl Coordinator {
     }
 
     /// The same with the leader epochs that are known.
+    #[boxed(Sync)]
     pub(crate) async fn commit_with_epochs(
         &self,
         member: &Identity,
@@ -300,6 +340,7 @@ impl Coordinator {
     }
 
     /// The same with metadata.
+    #[boxed(Sync)]
     pub(crate) async fn commit_with_metadata(
         &self,
         member: &Identity,
@@ -392,7 +433,7 @@ pub(crate) fn is_temporary(error: &Error) -> bool {
 pub(crate) fn by_topic<T>(
     values: impl IntoIterator<Item = (Arc<str>, T)>,
 ) -> impl Iterator<Item = (Str, Vec<T>)> {
-    let mut topics = BTreeMap::<_, Vec<T>>::new();
+    let mut topics = SortedMap::<_, Vec<T>>::new();
     for (topic, value) in values {
         topics.entry(topic).or_default().push(value);
     }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_protocol::Request;
+use ottla_lean::{Erased, boxed};
 use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
@@ -21,6 +21,7 @@ use crate::{
     metrics::{Counters, Metrics},
     net::{
         address::Address,
+        call::{Call, Request},
         connector::Connector,
         pool::{Peer, Pool, Purpose},
         versions::Wanted,
@@ -170,6 +171,7 @@ impl Kafka {
     }
 
     /// Fetches the metadata of the cluster again.
+    #[boxed(Sync)]
     pub(crate) async fn refresh(&self, deadline: Instant) -> Result<Arc<Cluster>, Error> {
         self.metadata()?.refresh(&[], deadline, 0).await
     }
@@ -185,7 +187,7 @@ impl Kafka {
         least: i16,
         request: &R,
         deadline: Instant,
-        judge: impl Fn(&R::Response) -> Result<(), Error>,
+        judge: impl Fn(&R::Response) -> Result<(), Error> + Sync,
     ) -> Result<R::Response, Error> {
         self.call_with(whom, least, |_| request.clone(), deadline, judge).await
     }
@@ -199,15 +201,29 @@ impl Kafka {
         &self,
         whom: Whom,
         least: i16,
-        request: impl Fn(i16) -> R,
+        request: impl Fn(i16) -> R + Send + Sync,
         deadline: Instant,
-        judge: impl Fn(&R::Response) -> Result<(), Error>,
+        judge: impl Fn(&R::Response) -> Result<(), Error> + Sync,
     ) -> Result<R::Response, Error> {
+        self.call_erased(whom, least, &request, deadline, &|it| judge(it.get())).await.map(Erased::take)
+    }
+
+    /// Like [`Kafka::call_with`], for any API.
+    #[boxed(Sync)]
+    pub(crate) async fn call_erased(
+        &self,
+        whom: Whom,
+        least: i16,
+        call: &dyn Call,
+        deadline: Instant,
+        judge: &(dyn Fn(&Erased) -> Result<(), Error> + Sync),
+    ) -> Result<Erased, Error> {
         let mut cluster = self.cluster(&[], deadline).await?;
         let mut failures = 0;
         loop {
             let attempt = async {
-                let answer = self.ask(whom.find(&cluster, failures)?, least, &request, deadline).await?;
+                let broker = whom.find(&cluster, failures)?;
+                let answer = self.ask_erased(Purpose::Calls, broker, least.into(), call, deadline).await?;
                 judge(&answer).map(|()| answer)
             };
             match attempt.await {
@@ -229,7 +245,7 @@ impl Kafka {
         &self,
         broker: i32,
         least: i16,
-        request: impl Fn(i16) -> R,
+        request: impl Fn(i16) -> R + Send + Sync,
         deadline: Instant,
     ) -> Result<R::Response, Error> {
         self.ask_on(Purpose::Calls, broker, least, request, deadline).await
@@ -244,13 +260,26 @@ impl Kafka {
         purpose: Purpose,
         broker: i32,
         wanted: impl Into<Wanted>,
-        request: impl Fn(i16) -> R,
+        request: impl Fn(i16) -> R + Send + Sync,
         deadline: Instant,
     ) -> Result<R::Response, Error> {
+        self.ask_erased(purpose, broker, wanted.into(), &request, deadline).await.map(Erased::take)
+    }
+
+    /// Like [`Kafka::ask_on`], for any API.
+    #[boxed(Sync)]
+    pub(crate) async fn ask_erased(
+        &self,
+        purpose: Purpose,
+        broker: i32,
+        wanted: Wanted,
+        call: &dyn Call,
+        deadline: Instant,
+    ) -> Result<Erased, Error> {
         let Running { pool, runtime, .. } = self.running()?;
         let connection = pool.connection(&Peer::Broker(broker), purpose, Instant::now())?;
         tokio::select! {
-            answer = connection.call(wanted, request, ANSWER_MAX, deadline) => answer.map_err(|failure| failure.error),
+            answer = connection.call_erased(wanted, call, ANSWER_MAX, deadline) => answer.map_err(|failure| failure.error),
             // The connection may still be being established.
             () = runtime.sleep_until(deadline) => {
                 let what = format!("broker {broker} did not respond in time");
@@ -263,6 +292,7 @@ impl Kafka {
     ///
     /// # Errors
     /// No broker responded before the deadline.
+    #[boxed(Sync)]
     pub(crate) async fn cluster(
         &self,
         topics: &[Arc<str>],
@@ -276,6 +306,7 @@ impl Kafka {
     ///
     /// # Errors
     /// `Timeout` with `error` as its cause, if the deadline has passed or no broker responded before it.
+    #[boxed(Sync)]
     pub(crate) async fn again(
         &self,
         topics: &[Arc<str>],

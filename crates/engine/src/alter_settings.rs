@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_lean::boxed;
 use ottla_storage::StateStoreError;
 use thiserror::Error;
 
@@ -45,6 +46,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`AlterError`]. Then no setting changes.
+    #[boxed]
     pub async fn alter_topic(
         self: &Arc<Self>,
         topic: &str,
@@ -58,6 +60,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`AlterError`]. Then no setting changes.
+    #[boxed]
     pub async fn alter_broker(
         self: &Arc<Self>,
         whose: Brokers,
@@ -71,6 +74,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`AlterError`]. Then no setting changes.
+    #[boxed]
     pub async fn alter_group(
         self: &Arc<Self>,
         group: &str,
@@ -85,6 +89,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`AlterError`]. Then no setting changes.
+    #[boxed]
     pub async fn alter_client_metrics(
         self: &Arc<Self>,
         name: &str,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_lean::boxed;
 use ottla_storage::StateStoreError;
 use thiserror::Error;
 
@@ -78,6 +79,7 @@ impl Broker {
 
     /// Gives a topic more partitions, `count` in total, or only checks that if `validate_only` is set. The change
     /// completes even if the caller is dropped.
+    #[boxed]
     pub async fn add_partitions(
         self: &Arc<Self>,
         topic: &str,
@@ -147,6 +149,7 @@ fn check_count(count: i32, present: usize, all: usize) -> Result<u32, AddPartiti
 mod tests {
     use std::time::Duration;
 
+    use ottla_lean::SortedSet;
     use ottla_records::LogId;
     use ottla_storage::{ManualClock, SeededRandom};
     use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
@@ -258,7 +261,7 @@ mod tests {
             topic.partitions[4].clone().downcast::<MemoryLog>().settings().retention_age,
             Some(Duration::from_secs(5))
         );
-        let ids: std::collections::BTreeSet<LogId> = topic.partitions.iter().map(|log| log.id()).collect();
+        let ids: SortedSet<LogId> = topic.partitions.iter().map(|log| log.id()).collect();
         assert_eq!(ids.len(), 5);
         let next = start(MemoryStorage::of(broker.storage()).restart()).await;
         assert_eq!(next.topics().named("a").unwrap().partitions.len(), 5);

@@ -6,6 +6,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use ottla_lean::boxed;
 use ottla_records::{LeaderEpoch, ProducerId, TimestampMs, TopicId};
 use ottla_registry::Registry;
 use ottla_storage::{
@@ -237,6 +238,7 @@ impl Broker {
     }
 
     /// Waits until each thread with a handle has answered. Returns `false` if one has ended.
+    #[boxed]
     pub async fn ping_threads(&self) -> bool {
         let threads = self.threads.lock().clone();
         for thread in threads {
@@ -306,6 +308,7 @@ impl Broker {
     }
 
     /// A new producer id, unique forever. Even a restored copy does not give it out again.
+    #[boxed]
     pub async fn next_producer_id(&self) -> Result<ProducerId, StateStoreError> {
         let mut ids = self.producer_ids.lock().await;
         if ids.1 == 0 {

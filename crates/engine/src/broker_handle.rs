@@ -6,6 +6,7 @@
 
 use std::{cell::RefCell, collections::HashMap, rc::Rc, sync::Arc};
 
+use ottla_lean::task::spawn;
 use ottla_records::LogId;
 use ottla_storage::{Appender, DeliveryReceiver, Log};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -110,7 +111,7 @@ pub struct Advances {
 impl Advances {
     /// Completes tickets and wakes waiting tasks until the storage is closed.
     pub async fn run(mut self) {
-        tokio::spawn(async move {
+        spawn(async move {
             while let Some(ping) = self.pings.recv().await {
                 let _ = ping.send(());
             }

@@ -3,14 +3,12 @@
 //!
 //! Invariant: a change is stored before it acts.
 
-use std::{
-    collections::BTreeMap,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
 };
 
+use ottla_lean::SortedMap;
 use ottla_storage::{SettingsOwner, StateStoreError, Storage, StoredSettings};
 use parking_lot::RwLock;
 
@@ -34,7 +32,7 @@ const NAME_BYTES_MAX: usize = 1000;
 const VALUES_BYTES_MAX: usize = 4000;
 
 /// The settings that clients gave to groups, by group.
-pub(crate) type OwnSettingsOfGroups = Arc<RwLock<BTreeMap<Arc<str>, OwnGroupSettings>>>;
+pub(crate) type OwnSettingsOfGroups = Arc<RwLock<SortedMap<Arc<str>, OwnGroupSettings>>>;
 
 #[derive(Debug)]
 pub(crate) struct ClientSettings {
@@ -44,7 +42,7 @@ pub(crate) struct ClientSettings {
     pub(crate) configurations: RwLock<Configurations>,
     broker: RwLock<Arc<BrokerSettings>>,
     groups: OwnSettingsOfGroups,
-    client_metrics: RwLock<BTreeMap<Arc<str>, ClientMetricsSettings>>,
+    client_metrics: RwLock<SortedMap<Arc<str>, ClientMetricsSettings>>,
     /// Rises with each change to the settings of the broker or of a group.
     version: AtomicU64,
 }
@@ -57,7 +55,7 @@ impl ClientSettings {
         configured: BrokerSettings,
     ) -> Result<Self, StateStoreError> {
         let (mut broker, mut configurations) = (configured.clone(), Configurations::new());
-        let (mut groups, mut client_metrics) = (BTreeMap::new(), BTreeMap::new());
+        let (mut groups, mut client_metrics) = (SortedMap::new(), SortedMap::new());
         let ignored = |whose: &str, error: &SettingError| {
             tracing::warn!("a stored setting of {whose} is ignored: {error}");
         };
@@ -261,7 +259,7 @@ pub(crate) fn configure_storage(storage: &dyn Storage, settings: &BrokerSettings
 
 /// Whether there is room for these settings of an owner.
 fn check_room<T>(
-    owners: &BTreeMap<Arc<str>, T>,
+    owners: &SortedMap<Arc<str>, T>,
     most: usize,
     name: &Arc<str>,
     settings: &StoredSettings,

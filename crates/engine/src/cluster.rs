@@ -5,10 +5,11 @@
 //! Every broker has all topics, settings, users and permissions in memory. Any broker may change them in the store. The
 //! others notice a new version, and read what has changed.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use ottla_lean::{SortedMap, boxed, task::spawn};
 use ottla_records::LeaderEpoch;
 use ottla_storage::{
     Cluster, ClusterView, Leader, Log, Node, PeerCall, PeerService, SHARDS, Shard, StateStoreError, Tenure,
@@ -98,8 +99,8 @@ impl Broker {
     pub fn reading_zones<'a>(
         &self,
         brokers: impl Iterator<Item = (i32, Option<&'a str>)>,
-    ) -> Option<(BTreeMap<String, Vec<i32>>, usize)> {
-        let (mut by_zone, settings) = (BTreeMap::<String, Vec<i32>>::new(), self.settings());
+    ) -> Option<(SortedMap<String, Vec<i32>>, usize)> {
+        let (mut by_zone, settings) = (SortedMap::<String, Vec<i32>>::new(), self.settings());
         let cluster = self.cluster().filter(|_| settings.cluster.reads_in_zone)?;
         for (node, zone) in brokers {
             if node != settings.node_id && !cluster.answers_calls(node) {
@@ -200,6 +201,7 @@ impl Broker {
     }
 
     /// Adopts all changes that other brokers have completed before this call.
+    #[boxed]
     pub async fn catch_up(self: &Arc<Self>) -> Result<(), StateStoreError> {
         let Some(cluster) = self.cluster() else { return Ok(()) };
         let current = cluster.versions().await?;
@@ -224,7 +226,7 @@ impl Broker {
         let Some(mut calls) = self.cluster().map(|it| it.serve(PeerService::Engine)) else { return };
         while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
             let broker = self.clone();
-            tokio::spawn(async move {
+            spawn(async move {
                 if body != CATCH_UP {
                     let _ = answer.send(broker.answer_passed_call(&body).await);
                 } else if broker.catch_up().await.is_ok() {
@@ -235,6 +237,7 @@ impl Broker {
     }
 
     /// Keeps the broker in step with its cluster. It must run as long as the broker serves clients, and never returns.
+    #[boxed]
     pub async fn follow_cluster(self: Arc<Self>) {
         let following = async {
             let (mut watch, mut configurations) = (ShardWatch::new(&self), ConfigurationWatch::default());

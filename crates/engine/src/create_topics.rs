@@ -3,6 +3,7 @@
 
 use std::{panic::resume_unwind, sync::Arc};
 
+use ottla_lean::boxed;
 use ottla_storage::StateStoreError;
 use tokio::task::JoinSet;
 
@@ -25,6 +26,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`CreateError`]. The number is the index of the refused topic.
+    #[boxed]
     pub async fn create_all(
         self: &Arc<Self>,
         requests: Vec<TopicRequest>,

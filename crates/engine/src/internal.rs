@@ -9,6 +9,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use ottla_lean::boxed;
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{Storage, TopicRow, TopicState};
 use thiserror::Error;
@@ -53,6 +54,7 @@ pub enum OwnTopicError {
 impl Broker {
     /// Creates an internal topic with one partition, or gives an existing one these settings. Until the broker stops, clients
     /// can neither change nor delete it.
+    #[boxed]
     pub async fn own_topic(
         self: &Arc<Self>,
         name: &str,

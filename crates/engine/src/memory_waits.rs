@@ -8,6 +8,7 @@ use std::{
     task::Poll,
 };
 
+use ottla_lean::LeanSort;
 use ottla_storage::{LONG_WAIT, Waiter, report_long_wait};
 
 use crate::{broker::Broker, metrics::ConnectionUsage};
@@ -66,7 +67,7 @@ impl Broker {
         let all = self.metrics().connections.all().into_iter();
         let mut holders: Vec<_> = all.map(|it| (bytes(&it.usage).load(Ordering::Relaxed), it)).collect();
         holders.retain(|(bytes, _)| *bytes >= 1 << 10);
-        holders.sort_unstable_by_key(|(bytes, _)| Reverse(*bytes));
+        holders.lean_sort_by_key(|(bytes, _)| Reverse(*bytes));
         let named = holders.iter().take(HOLDERS_NAMED).map(|(bytes, connection)| {
             let client = connection.names.lock().client_id.clone();
             let client = client.map_or("a client".into(), |id| format!("client {id:?}"));

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_lean::boxed;
 use ottla_security::{CLUSTER, Operation, ResourceKind};
 use ottla_storage::PeerService;
 use serde::{Deserialize, Serialize};
@@ -171,6 +172,7 @@ impl Broker {
     }
 
     /// Makes a call. The caller must check its [permission](OperatorCall::permission).
+    #[boxed]
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
         if let OperatorCall::DisconnectUser(user) = &call {
             return Ok(json!({ "connections": self.disconnect_users(std::slice::from_ref(user)) }));

@@ -5,7 +5,7 @@
 mod quotas;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashSet},
+    collections::HashSet,
     fmt,
     sync::{
         Arc,
@@ -13,6 +13,7 @@ use std::{
     },
 };
 
+use ottla_lean::{LeanSort, SortedMap, SortedSet, boxed};
 use ottla_security::{
     Acl, AclFilter, Acls, Client, Credential, ITERATIONS_DEFAULT, Mechanism, Operation, Pattern, Permission,
     Policy, Reason, ResourceKind, text_salt,
@@ -43,7 +44,7 @@ pub enum SecurityError {
 }
 
 /// The passwords of each user, in the order in which they were set.
-type Users = BTreeMap<String, Vec<Credential>>;
+type Users = SortedMap<String, Vec<Credential>>;
 
 /// The users, permissions and quotas.
 pub(crate) struct Security {
@@ -250,6 +251,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
+    #[boxed]
     pub async fn add_acls(self: &Arc<Self>, new: Vec<Acl>) -> Result<(), SecurityError> {
         if new.is_empty() {
             return Ok(());
@@ -259,7 +261,7 @@ impl Broker {
         new.iter().try_for_each(|acl| acl.mqtt_filter().map(drop)).map_err(SecurityError::Limit)?;
         let changed = self.change_topics(async move |broker| {
             let mut new = new;
-            new.sort();
+            new.lean_sort();
             new.dedup();
             let count = {
                 let acls = broker.security.acls.read();
@@ -291,6 +293,7 @@ impl Broker {
     ///
     /// # Errors
     /// If storage fails, or if the filters overlap so much that the lists get too large. Then nothing changes.
+    #[boxed]
     pub async fn remove_acls(
         self: &Arc<Self>,
         filters: Vec<AclFilter>,
@@ -310,7 +313,7 @@ impl Broker {
                 removed.push(selected);
                 yield_now().await;
             }
-            let gone: BTreeSet<&Acl> = removed.iter().flatten().collect();
+            let gone: SortedSet<&Acl> = removed.iter().flatten().collect();
             if !gone.is_empty() {
                 let changes = gone.iter().map(|acl| SecurityChange::RemoveAcl(to_row(acl))).collect();
                 broker.storage().security().change_security(changes).await?;
@@ -332,7 +335,7 @@ impl Broker {
             .iter()
             .flat_map(|(name, all)| all.iter().map(|it| (name.clone(), it.mechanism, it.iterations)));
         let mut listed: Vec<_> = each.collect();
-        listed.sort();
+        listed.lean_sort();
         listed
     }
 
@@ -359,7 +362,7 @@ impl Broker {
 
     /// Ends the connections of these users to this broker, in every protocol. Returns how many there were.
     pub fn disconnect_users(&self, users: &[String]) -> usize {
-        let users = BTreeSet::from_iter(users.iter().filter_map(|user| ClientNames::cut(user)));
+        let users = SortedSet::from_iter(users.iter().filter_map(|user| ClientNames::cut(user)));
         let lists = [&self.metrics().connections, &self.metrics().http_requests];
         if users.is_empty() { 0 } else { lists.into_iter().map(|list| list.revoke(&users)).sum() }
     }
@@ -368,6 +371,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
+    #[boxed]
     pub async fn alter_users(
         self: &Arc<Self>,
         changes: Vec<(String, UserChange)>,

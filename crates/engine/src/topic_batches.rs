@@ -9,9 +9,9 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use ottla_lean::{boxed, task::JoinHandle};
 use ottla_records::TopicId;
 use ottla_storage::StateStoreError;
-use tokio::task::JoinHandle;
 
 use crate::{
     broker::Broker,
@@ -39,7 +39,7 @@ pub struct TopicBatch<E> {
     deleter: Option<Arc<Broker>>,
 }
 
-impl<E: From<StateStoreError>> TopicBatch<E> {
+impl<E: 'static + From<StateStoreError>> TopicBatch<E> {
     /// Waits until the batch is complete. Returns an outcome for each topic, in the order of the requests.
     pub async fn outcomes(self) -> Vec<TopicOutcome<E>> {
         let all_failed = |error: StateStoreError| (0..self.len).map(|_| Err(error.clone().into())).collect();
@@ -83,6 +83,7 @@ impl Claimed {
 
 impl Broker {
     /// Waits for earlier changes to topics, and begins to [create](Self::create) these.
+    #[boxed]
     pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError> {
         let len = requests.len();
         let task = self.begin_topic_change(async move |broker| broker.create_batch(&requests).await).await;
@@ -90,6 +91,7 @@ impl Broker {
     }
 
     /// Waits for earlier changes to topics, and begins to [delete](Self::delete) these.
+    #[boxed]
     pub async fn begin_deleting(self: &Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<DeleteError> {
         let len = ids.len();
         let task = self.begin_topic_change(async move |broker| broker.delete_batch(&ids).await).await;

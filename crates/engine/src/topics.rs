@@ -5,17 +5,15 @@
 //! Invariant: a change that has begun is completed even if its caller is dropped, as happens to the handler
 //! of a closed connection. Otherwise the store and the snapshot would differ until the next start.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    fmt,
-    panic::resume_unwind,
-    sync::Arc,
-};
+use std::{collections::HashMap, fmt, panic::resume_unwind, sync::Arc};
 
+use ottla_lean::{
+    SortedMap, boxed,
+    task::{JoinHandle, spawn},
+};
 use ottla_records::{LogId, TopicId};
 use ottla_storage::{CreateTopicError, Log, NewTopic, Random, StateStoreError, Storage, TopicRow};
 use thiserror::Error;
-use tokio::task::JoinHandle;
 
 use crate::{
     broker::Broker,
@@ -144,7 +142,7 @@ impl fmt::Debug for Topic {
 /// A snapshot of all topics.
 #[derive(Clone)]
 pub struct Topics {
-    by_name: BTreeMap<Arc<str>, Arc<Topic>>,
+    by_name: SortedMap<Arc<str>, Arc<Topic>>,
     by_id: HashMap<TopicId, Arc<Topic>>,
     /// The topics with a dot in their name, by their [metric name](names::metric_name).
     dotted: HashMap<String, Arc<Topic>>,
@@ -159,7 +157,7 @@ pub struct Topics {
 impl Topics {
     pub(crate) fn new(topics: impl IntoIterator<Item = Arc<Topic>>, built_in: Vec<Arc<Topic>>) -> Self {
         let mut all = Self {
-            by_name: BTreeMap::new(),
+            by_name: SortedMap::new(),
             by_id: HashMap::new(),
             dotted: HashMap::new(),
             partitions: 0,
@@ -360,6 +358,7 @@ impl Broker {
 
     /// Creates a topic. Clients can write to it when this returns. Once the topic's row is being written, the
     /// creation completes even if the caller is dropped.
+    #[boxed]
     pub async fn create(self: &Arc<Self>, request: TopicRequest) -> Result<Arc<Topic>, CreateError> {
         self.begin_creating(vec![request]).await.outcomes().await.remove(0)
     }
@@ -404,6 +403,7 @@ impl Broker {
     }
 
     /// The same, with this number of partitions instead of `num.partitions`.
+    #[boxed]
     pub async fn get_or_create_with(
         self: &Arc<Self>,
         name: &str,
@@ -423,6 +423,7 @@ impl Broker {
     /// Deletes a topic. When this returns, clients no longer see the topic, not even after a restart, and its
     /// committed offsets are deleted. Once the topic's row is being marked, the deletion completes even if
     /// the caller is dropped.
+    #[boxed]
     pub async fn delete(self: &Arc<Self>, id: TopicId) -> Result<(), DeleteError> {
         self.begin_deleting(vec![id]).await.outcomes().await.remove(0).map(drop)
     }
@@ -450,7 +451,7 @@ impl Broker {
     {
         let lock = self.changing.clone().lock_owned().await;
         let (broker, change) = (self.clone(), change(self.clone()));
-        tokio::spawn(async move {
+        spawn(async move {
             let _lock = lock;
             // The change builds on those of other brokers. If the store fails here, it fails for the change too.
             let _ = broker.follow().await;
@@ -459,13 +460,14 @@ impl Broker {
     }
 
     /// Waits until all changes to topics that have begun are complete.
+    #[boxed]
     pub async fn finish_topic_changes(&self) {
         drop(self.changing.lock().await);
     }
 }
 
 /// Waits for the task of a change to topics.
-pub(crate) async fn finished<T>(task: JoinHandle<T>) -> Result<T, StateStoreError> {
+pub(crate) async fn finished<T: 'static>(task: JoinHandle<T>) -> Result<T, StateStoreError> {
     task.await.map_err(|error| match error.try_into_panic() {
         Ok(panic) => resume_unwind(panic),
         Err(_) => StateStoreError::Failed("the broker is stopping".into()),
@@ -476,6 +478,7 @@ pub(crate) async fn finished<T>(task: JoinHandle<T>) -> Result<T, StateStoreErro
 mod tests {
     use std::time::Duration;
 
+    use ottla_lean::LeanSort;
     use ottla_storage::{ManualClock, SeededRandom};
     use ottla_storage_memory::{MemoryOptions, MemoryStorage};
     use tokio::time::timeout;
@@ -547,7 +550,7 @@ mod tests {
         let random = SeededRandom::new(3);
         let mut ids: Vec<String> = (0..1000).map(|_| fresh_id(&random).to_string()).collect();
         assert!(ids.iter().all(|id| !id.starts_with('-')));
-        ids.sort_unstable();
+        ids.lean_sort();
         ids.dedup();
         assert_eq!(ids.len(), 1000);
     }

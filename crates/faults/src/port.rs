@@ -7,11 +7,12 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::task::{JoinHandle, spawn};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpSocket, TcpStream},
     sync::{oneshot, watch},
-    task::{JoinHandle, JoinSet},
+    task::JoinSet,
     time::sleep,
 };
 
@@ -72,7 +73,7 @@ impl Port {
         };
         self.set_frozen(false);
         let (stop, stopped) = oneshot::channel();
-        let task = tokio::spawn(accept(listener, upstream, self.is_frozen.subscribe(), stopped));
+        let task = spawn(accept(listener, upstream, self.is_frozen.subscribe(), stopped));
         self.socket = Some(Socket::Open(stop, task));
         Ok(())
     }
@@ -101,14 +102,14 @@ pub fn balance<F: Future<Output = Option<SocketAddr>> + Send + 'static>(
 ) -> io::Result<JoinHandle<()>> {
     listener.set_nonblocking(true)?;
     let listener = TcpListener::from_std(listener)?;
-    Ok(tokio::spawn(async move {
+    Ok(spawn(async move {
         loop {
             let Ok((client, _)) = listener.accept().await else {
                 sleep(FAILURE_PAUSE).await;
                 continue;
             };
             let choice = choose();
-            tokio::spawn(async move {
+            spawn(async move {
                 if let Some(address) = choice.await {
                     serve(client, Upstream { address, kafka: None }).await;
                 }

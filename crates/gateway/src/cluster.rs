@@ -9,8 +9,8 @@ use std::{
 };
 
 use ottla_client::{ErrorKind, link::Links};
+use ottla_lean::task::spawn_blocking;
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 
 use crate::{
     error::{Error, Result},

@@ -3,6 +3,7 @@
 use std::{fmt, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_client::{ErrorKind, link::Links};
+use ottla_lean::{boxed, task::spawn};
 use rustls::ServerConfig;
 use tokio::{
     net::TcpListener,
@@ -93,6 +94,7 @@ impl Gateway {
     ///
     /// # Errors
     /// An address, the TLS settings or the credentials are wrong.
+    #[boxed]
     pub async fn check_cluster(&self) -> Result<(), ottla_client::Error> {
         let Cluster { links, seeds, .. } = &self.shared.cluster;
         for seed in seeds {
@@ -109,7 +111,7 @@ impl Gateway {
     /// Serves clients until the runtime ends.
     pub fn spawn(self) {
         for (port, listener) in self.listeners.into_iter().enumerate() {
-            tokio::spawn(accept(self.shared.clone(), port, listener));
+            spawn(accept(self.shared.clone(), port, listener));
         }
     }
 }
@@ -167,7 +169,7 @@ async fn accept(shared: Arc<Shared>, port: usize, listener: TcpListener) {
         };
         memory.hand_over();
         let shared = shared.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             if let Err(error) = connection::serve(&shared, port, socket, client).await {
                 shared.notices.warn(Some(client), &error);
             }

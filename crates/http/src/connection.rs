@@ -4,11 +4,11 @@ use std::{cell::Cell, convert::Infallible, io, net::SocketAddr, pin::Pin, rc::Rc
 
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ottla_lean::task::{JoinHandle, spawn_local};
 use ottla_network::next_connection;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    task::{JoinHandle, spawn_local},
     time::{Instant, timeout},
 };
 use tokio_rustls::TlsAcceptor;

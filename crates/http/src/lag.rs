@@ -12,7 +12,6 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BTreeMap,
     pin::Pin,
     rc::Rc,
     sync::Arc,
@@ -25,12 +24,12 @@ use ottla_engine::{
     is_internal,
     queues::Progress,
 };
+use ottla_lean::{SortedMap, task::spawn_local};
 use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
 use ottla_storage::{GroupKind, GroupListing, Log, OffsetRow, ReadRequest};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Mutex,
-    task::spawn_local,
     time::{Instant, timeout, timeout_at},
 };
 
@@ -349,7 +348,7 @@ async fn measure(broker: Arc<Broker>, groups: Groups, others: Rc<Others>) -> Res
         drop(own);
         groups.list().await?
     };
-    let mut overviews = BTreeMap::new();
+    let mut overviews = SortedMap::new();
     for GroupListing { id, kind, protocol_type, has_members } in foreign {
         let (kind, members) = (kind.unwrap_or(GroupKind::Classic), has_members.into());
         let state = if has_members { UNKNOWN_STATE } else { "Empty" };

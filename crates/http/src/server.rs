@@ -11,6 +11,7 @@ use std::{
 };
 
 use ottla_engine::{Broker, groups::Groups};
+use ottla_lean::task::spawn_local;
 use ottla_network::Passwords;
 use tokio::{
     runtime::{Builder, Runtime},
@@ -120,14 +121,7 @@ async fn run(
     let shortage: Shortage = Rc::new(move || shared.services.borrow().as_ref().is_ok_and(|it| it.is_short()));
     for (port, listener) in listeners {
         let (most, tls) = (config.connections_max, config.tls.clone());
-        tokio::task::spawn_local(connection::accept(
-            listener,
-            port,
-            most,
-            tls,
-            answering.clone(),
-            shortage.clone(),
-        ));
+        spawn_local(connection::accept(listener, port, most, tls, answering.clone(), shortage.clone()));
     }
     let mut idle = None;
     while let Some(phase) = phases.recv().await {

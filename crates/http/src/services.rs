@@ -3,12 +3,10 @@
 use std::{rc::Rc, sync::Arc};
 
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
+use ottla_lean::task::spawn_local;
 use ottla_network::Passwords;
 use ottla_storage::PeerService;
-use tokio::{
-    sync::{Mutex, Semaphore},
-    task::spawn_local,
-};
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::{
     api::{body::BodyMemory, records::Searches},

@@ -7,12 +7,12 @@
 use std::{panic::resume_unwind, sync::Arc, thread::available_parallelism, time::Duration};
 
 use ottla_engine::{Broker, MemoryFor, settings::CONVERSION_BYTES_MIN};
+use ottla_lean::task::spawn_blocking;
 use ottla_records::convert::ConvertError;
 use ottla_storage::{Budget, Reservation};
 use thiserror::Error;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    task::spawn_blocking,
     time::timeout,
 };
 

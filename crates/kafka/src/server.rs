@@ -6,9 +6,10 @@ use ottla_engine::{
     groups::Groups,
     metrics::{AdapterMemory, Listed},
 };
+use ottla_lean::task::spawn_local;
 use ottla_network::{Accepted, Incoming, Network, NetworkThread, Threads};
 use ottla_storage::Budget;
-use tokio::{sync::mpsc, task::spawn_local};
+use tokio::sync::mpsc;
 
 use crate::{
     connection::{self, Limits, Patience},

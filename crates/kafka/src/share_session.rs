@@ -3,7 +3,7 @@
 //! A session ends with the connection that has opened it, and its records then become available again.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     net::SocketAddr,
     sync::{
         Arc,
@@ -16,6 +16,7 @@ use ottla_engine::{
     coordinator::share::Holder,
     queues::{Queue, QueueError},
 };
+use ottla_lean::SortedMap;
 use ottla_protocol::ErrorCode;
 use ottla_records::Offset;
 use ottla_storage::{Log, OffsetKey, Reservation};
@@ -59,7 +60,7 @@ pub(crate) struct ShareSession {
 
 #[derive(Default)]
 struct Partitions {
-    all: BTreeMap<OffsetKey, Partition>,
+    all: SortedMap<OffsetKey, Partition>,
     /// The one that has given records last. The next fetch begins behind it.
     last_served: Option<OffsetKey>,
 }

@@ -5,7 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::VecDeque,
     mem,
     time::{Duration, Instant},
 };
@@ -20,6 +20,7 @@ use ottla_client::{
     admin::RecordsToDelete,
     consumer::{StartAt, StoredBatches},
 };
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::copied::BATCHES_MAX;
 use tokio::{
     sync::{mpsc, oneshot},
@@ -46,7 +47,7 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(600);
 pub struct Copied {
     pub progresses: RefCell<Progresses>,
     /// The partitions that are being copied.
-    pub running: RefCell<BTreeSet<Partition>>,
+    pub running: RefCell<SortedSet<Partition>>,
     pub records: Cell<u64>,
     pub bytes: Cell<u64>,
 }
@@ -68,8 +69,8 @@ pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiv
         mirror,
         copied,
         consumer,
-        unsaved: BTreeSet::new(),
-        out_of_range: BTreeSet::new(),
+        unsaved: SortedSet::new(),
+        out_of_range: SortedSet::new(),
         renewed: Instant::now(),
     };
     let mut saves = interval(if mirror.keeps_offsets { SAVE_INTERVAL_WITH_OFFSETS } else { SAVE_INTERVAL });
@@ -95,9 +96,9 @@ struct Copier<'a> {
     copied: &'a Copied,
     consumer: Consumer,
     /// The partitions that have advanced since the last save.
-    unsaved: BTreeSet<Partition>,
+    unsaved: SortedSet<Partition>,
     /// The partitions that have stopped because the source no longer has their position.
-    out_of_range: BTreeSet<Partition>,
+    out_of_range: SortedSet<Partition>,
     renewed: Instant,
 }
 
@@ -149,7 +150,7 @@ impl Copier<'_> {
     async fn copy(&mut self, first: Result<StoredBatches, Error>) -> Result {
         let mut queues = self.pack(first)?;
         while !queues.is_empty() {
-            let (mut writes, mut bytes, mut batches) = (BTreeMap::new(), 0, 0);
+            let (mut writes, mut bytes, mut batches) = (SortedMap::new(), 0, 0);
             for (partition, queue) in &mut queues {
                 let fits = |it: &mut Write| {
                     bytes == 0
@@ -168,8 +169,8 @@ impl Copier<'_> {
         Ok(())
     }
 
-    fn pack(&mut self, first: Result<StoredBatches, Error>) -> Result<BTreeMap<Partition, VecDeque<Write>>> {
-        let (mut fetched, mut bytes, mut next) = (BTreeMap::<_, (Vec<_>, i64)>::new(), 0, Some(first));
+    fn pack(&mut self, first: Result<StoredBatches, Error>) -> Result<SortedMap<Partition, VecDeque<Write>>> {
+        let (mut fetched, mut bytes, mut next) = (SortedMap::<_, (Vec<_>, i64)>::new(), 0, Some(first));
         while let Some(result) = next {
             match result {
                 Ok(mut stored) => {
@@ -190,7 +191,7 @@ impl Copier<'_> {
             }
             next = if bytes < REQUEST_BYTES / 2 { self.consumer.recv_stored().now_or_never() } else { None };
         }
-        let (mut queues, progresses) = (BTreeMap::new(), self.copied.progresses.borrow());
+        let (mut queues, progresses) = (SortedMap::new(), self.copied.progresses.borrow());
         for (partition, (mut batches, end)) in fetched {
             let Some(progress) = progresses.get(&partition) else { continue };
             let (offsets, log_start) = (progress.position()..end, progress.source.start);
@@ -219,9 +220,9 @@ impl Copier<'_> {
         Ok(queues)
     }
 
-    async fn write(&mut self, mut writes: BTreeMap<Partition, Write>) {
+    async fn write(&mut self, mut writes: SortedMap<Partition, Write>) {
         let Self { mirror, copied, .. } = *self;
-        let mut request = BTreeMap::new();
+        let mut request = SortedMap::new();
         for (partition, write) in writes.iter_mut().filter(|(_, it)| it.batches > 0) {
             request.insert(
                 copied.progresses.borrow()[partition].topic.copy_of(partition.1),

@@ -2,8 +2,6 @@
 //!
 //! A group may have moved to the target already, and its offsets there must then stay. [`decide`] has the rules.
 
-use std::collections::BTreeMap;
-
 use futures_util::{StreamExt, stream};
 use ottla_cli_base::{
     failure::{Failure, Result},
@@ -11,13 +9,14 @@ use ottla_cli_base::{
     terminal::quoted,
 };
 use ottla_client::{Error, ErrorKind, admin::Commit};
+use ottla_lean::SortedMap;
 
 use super::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target, progress::Progresses, read};
 
 const GROUPS_AT_ONCE: usize = 16;
 
 /// The committed offsets of a group.
-pub type Commits = BTreeMap<Partition, Commit>;
+pub type Commits = SortedMap<Partition, Commit>;
 
 /// Why offsets are copied.
 #[derive(Clone, Copy, PartialEq)]
@@ -32,18 +31,18 @@ pub enum Occasion {
 
 /// For each partition of a group: its last copied commit, and the offset that this means in the target.
 #[derive(Default)]
-pub struct CopiedOffsets(BTreeMap<Partition, (Commit, i64)>);
+pub struct CopiedOffsets(SortedMap<Partition, (Commit, i64)>);
 
 /// The selected groups that have offsets in these partitions, with those offsets.
 pub async fn find(
     mirror: &Mirror,
     progresses: &Progresses,
     occasion: Occasion,
-) -> Result<BTreeMap<String, Commits>> {
+) -> Result<SortedMap<String, Commits>> {
     let listed = match mirror.source.admin().list_groups().await {
         Err(error) if error.kind() == ErrorKind::UnsupportedVersion => {
             mirror.notes.warn(format!("groups are not copied: {error}"));
-            return Ok(BTreeMap::new());
+            return Ok(SortedMap::new());
         }
         listed => listed.map_err(in_source)?,
     };
@@ -63,7 +62,7 @@ pub async fn find(
     let mut results = stream::iter(selected)
         .map(|group| async move { (offsets_of(mirror, &group.id, progresses, occasion).await, group.id) })
         .buffer_unordered(GROUPS_AT_ONCE);
-    let mut groups = BTreeMap::new();
+    let mut groups = SortedMap::new();
     while let Some((commits, group)) = results.next().await {
         groups.extend(mirror.notes.check_one(commits)?.filter(|it| !it.is_empty()).map(|it| (group, it)));
     }
@@ -146,7 +145,7 @@ pub async fn copy(
         }
     }
     let is_in_use = |error: &Error| error.kind() == ErrorKind::Fenced && occasion != Occasion::SwitchOfGroup;
-    let (mut refused, mut has_members) = (BTreeMap::new(), false);
+    let (mut refused, mut has_members) = (SortedMap::new(), false);
     for changes in changes.chunks(OBJECTS_PER_REQUEST) {
         match mirror.target.admin().write_commits(group, &changes.iter().cloned().collect()).await {
             Err(error) if is_in_use(&error) => has_members = true,
@@ -210,8 +209,8 @@ async fn translate(
     commits: &Commits,
     progresses: &Progresses,
     occasion: Occasion,
-) -> Result<BTreeMap<Partition, i64>> {
-    let (mut offsets, mut uncounted) = (BTreeMap::new(), BTreeMap::new());
+) -> Result<SortedMap<Partition, i64>> {
+    let (mut offsets, mut uncounted) = (SortedMap::new(), SortedMap::new());
     for (partition, commit) in commits {
         let translation = progresses[partition].map.translate(commit.offset);
         offsets.insert(partition.clone(), translation.target);

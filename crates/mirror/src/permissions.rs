@@ -1,15 +1,13 @@
 //! Copies ACLs, and names the users that the target lacks. No broker reveals passwords, so the mirror cannot copy those.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use ottla_cli_base::{failure::Result, terminal::quoted};
 use ottla_client::{
     Error, ErrorKind,
     admin::{Acl, AclFilter, AclPattern, AclPermission, AclResourceType},
 };
+use ottla_lean::{SortedMap, SortedSet};
 
 use super::{Mirror, in_source, in_target, topics::Topics};
 
@@ -19,10 +17,10 @@ const UNCHECKED: &str = "the source has ACLs, but the target checks no permissio
 #[derive(Default)]
 pub struct CopiedAcls {
     /// The names of all topics so far, with those of their copies. A copy needs its ACLs even if its source is deleted.
-    names: BTreeMap<Arc<str>, Arc<str>>,
-    copied: BTreeSet<Acl>,
+    names: SortedMap<Arc<str>, Arc<str>>,
+    copied: SortedSet<Acl>,
     /// The denials that the target did not have before. The mirror lifts no others.
-    added_denials: BTreeSet<Acl>,
+    added_denials: SortedSet<Acl>,
 }
 
 impl CopiedAcls {
@@ -48,7 +46,7 @@ impl CopiedAcls {
         mirror: &Mirror,
         selected: &Topics,
         admitted: &Topics,
-    ) -> Result<Option<BTreeSet<Acl>>> {
+    ) -> Result<Option<SortedSet<Acl>>> {
         let mut acls = match mirror.source.admin().describe_acls(AclFilter::all()).await {
             Err(error) if has_no_acls(&error) => return Ok(None),
             Err(error) if error.kind() == ErrorKind::Auth => {
@@ -73,9 +71,9 @@ impl CopiedAcls {
     }
 
     /// Restrictions come first, so that no step grants more than the old or the new state.
-    async fn change(&mut self, mirror: &Mirror, wanted: &BTreeSet<Acl>) -> Result<(), Error> {
+    async fn change(&mut self, mirror: &Mirror, wanted: &SortedSet<Acl>) -> Result<(), Error> {
         let admin = mirror.target.admin();
-        let current = BTreeSet::from_iter(admin.describe_acls(AclFilter::all()).await?);
+        let current = SortedSet::from_iter(admin.describe_acls(AclFilter::all()).await?);
         let (denials, grants): (Vec<_>, _) =
             wanted.difference(&current).cloned().partition(|it| it.permission == AclPermission::Deny);
         self.added_denials.extend(denials.clone());
@@ -104,7 +102,7 @@ pub async fn count_missing_acls(mirror: &Mirror, topics: &Topics) -> Result {
         return Ok(());
     };
     let current = mirror.target.admin().describe_acls(AclFilter::all()).await;
-    match current.map(|it| wanted.difference(&BTreeSet::from_iter(it)).count()) {
+    match current.map(|it| wanted.difference(&SortedSet::from_iter(it)).count()) {
         Ok(0) => {}
         Ok(count) => mirror.notes.warn(format!("the target lacks {count} of the source's ACLs")),
         Err(error) if has_no_acls(&error) => mirror.notes.warn(UNCHECKED.into()),
@@ -117,7 +115,7 @@ pub async fn count_missing_acls(mirror: &Mirror, topics: &Topics) -> Result {
 pub async fn name_missing_users(mirror: &Mirror) {
     let Ok(users) = mirror.source.admin().list_users().await else { return };
     let Ok(known) = mirror.target.admin().list_users().await else { return };
-    let known = BTreeSet::from_iter(known.into_iter().map(|it| it.name));
+    let known = SortedSet::from_iter(known.into_iter().map(|it| it.name));
     for user in users.into_iter().map(|it| it.name).filter(|it| !known.contains(it)) {
         mirror.notes.warn(format!(
             "passwords cannot be copied; run `ottla user add {}` for the target",
@@ -127,8 +125,8 @@ pub async fn name_missing_users(mirror: &Mirror) {
 }
 
 /// If only some topics move, or under other names, their ACLs must grant nothing on the target's other topics.
-fn narrow(names: &BTreeMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> BTreeSet<Acl> {
-    let mut selected = BTreeSet::new();
+fn narrow(names: &SortedMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> SortedSet<Acl> {
+    let mut selected = SortedSet::new();
     for acl in acls.iter().filter(|it| it.resource_type == AclResourceType::Topic) {
         let is_wildcard = acl.pattern == AclPattern::Literal && &*acl.name == "*";
         let matches = |name: &str| {
@@ -143,7 +141,7 @@ fn narrow(names: &BTreeMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> BTreeSet<Acl>
             selected.insert(acl);
         }
     }
-    let principals = BTreeSet::from_iter(selected.iter().map(|it| it.principal.clone()));
+    let principals = SortedSet::from_iter(selected.iter().map(|it| it.principal.clone()));
     selected.extend(acls.into_iter().filter(|it| {
         matches!(it.resource_type, AclResourceType::Group | AclResourceType::TransactionalId)
             && (principals.contains(&it.principal) || it.permission == AclPermission::Deny)

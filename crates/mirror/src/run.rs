@@ -1,9 +1,6 @@
 //! `ottla mirror run`. Beside the copier, it works in rounds: topics, ACLs, stopped partitions, groups, and a report.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use ottla_cli_base::{
     failure::{Exit, Failure, Result},
@@ -12,6 +9,7 @@ use ottla_cli_base::{
     table::Format,
     terminal,
 };
+use ottla_lean::SortedMap;
 use tokio::{
     sync::{mpsc, oneshot},
     time::sleep,
@@ -78,7 +76,7 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
         ready: Topics::new(),
         conflicts: Conflicts::default(),
         acls: CopiedAcls::default(),
-        groups: BTreeMap::new(),
+        groups: SortedMap::new(),
     };
     // The copier finishes its write and saves its progress, however the rounds end.
     let rounds = async {
@@ -100,7 +98,7 @@ struct Rounds<'a> {
     ready: Topics,
     conflicts: Conflicts,
     acls: CopiedAcls,
-    groups: BTreeMap<String, CopiedOffsets>,
+    groups: SortedMap<String, CopiedOffsets>,
 }
 
 impl Rounds<'_> {

@@ -1,15 +1,13 @@
 //! The settings of copied topics.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-};
+use std::rc::Rc;
 
 use ottla_cli_base::failure::Result;
 use ottla_client::{
     Error,
     admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource},
 };
+use ottla_lean::{SortedMap, SortedSet};
 
 use super::{
     Mirror, OBJECTS_PER_REQUEST, in_source, in_target, left_behind,
@@ -62,7 +60,7 @@ type Change<'a> = (&'a str, Option<&'a str>);
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
 pub struct Settings {
     /// The settings to copy, each with its value and whether the topic sets it itself.
-    copied: BTreeMap<String, (String, bool)>,
+    copied: SortedMap<String, (String, bool)>,
     pub has_schedule: bool,
 }
 
@@ -82,7 +80,7 @@ impl Settings {
 
 /// Reads settings from the source. Topics with equal settings share their memory.
 #[derive(Default)]
-pub struct Reader(BTreeSet<Rc<Settings>>);
+pub struct Reader(SortedSet<Rc<Settings>>);
 
 impl Reader {
     /// The settings of these topics, in their order.

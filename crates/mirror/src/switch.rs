@@ -1,9 +1,6 @@
 //! `ottla mirror status`, `switch-group` and `switch`. They look only at the two clusters, so they work on any machine.
 
-use std::{
-    collections::BTreeMap,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use ottla_cli_base::{
     context::Context,
@@ -13,6 +10,7 @@ use ottla_cli_base::{
     table::{Table, row},
     terminal,
 };
+use ottla_lean::SortedMap;
 use tokio::time::sleep;
 
 use super::{
@@ -105,7 +103,7 @@ pub async fn finish(
     mirror: &Mirror,
     topics: &Topics,
     progresses: &Progresses,
-    groups: BTreeMap<String, Commits>,
+    groups: SortedMap<String, Commits>,
 ) -> Result {
     group_settings::copy(mirror, &Vec::from_iter(groups.keys().map(String::as_str))).await?;
     for (group, commits) in groups {
@@ -141,7 +139,7 @@ async fn try_group(mirror: &Mirror, group: &str) -> Result {
 }
 
 /// The ends of the source's partitions, and the offsets of its groups.
-type SourceState = (Vec<i64>, BTreeMap<String, Commits>);
+type SourceState = (Vec<i64>, SortedMap<String, Commits>);
 
 async fn try_all(
     mirror: &Mirror,

@@ -1,6 +1,6 @@
 //! Finds the selected topics in both clusters, and creates the topics and partitions that the target lacks.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{rc::Rc, sync::Arc};
 
 use ottla_cli_base::{
     failure::{Failure, Result},
@@ -10,6 +10,7 @@ use ottla_client::{
     ErrorKind,
     admin::{NewPartitions, NewTopic, TopicDescription},
 };
+use ottla_lean::SortedMap;
 
 use super::{
     Mirror, OBJECTS_PER_REQUEST, in_source, in_target, left_behind,
@@ -17,7 +18,7 @@ use super::{
 };
 
 /// The selected topics by their names in the source.
-pub type Topics = BTreeMap<Arc<str>, Rc<Topic>>;
+pub type Topics = SortedMap<Arc<str>, Rc<Topic>>;
 
 /// A topic of the source, and its copy.
 pub struct Topic {
@@ -112,8 +113,8 @@ pub async fn create(mirror: &Mirror, topics: &Topics, replicas: Option<i16>) -> 
 }
 
 /// The names in the source, by the names in the target.
-async fn select(mirror: &Mirror) -> Result<BTreeMap<String, String>> {
-    let mut names = BTreeMap::new();
+async fn select(mirror: &Mirror) -> Result<SortedMap<String, String>> {
+    let mut names = SortedMap::new();
     for topic in mirror.source.admin().list_topics().await.map_err(in_source)? {
         left_behind::warn_of_mqtt(mirror, &topic.name);
         let Some(target) = mirror.selection.target_of(&topic.name).filter(|_| !topic.is_internal) else {

@@ -1,13 +1,9 @@
 //! Reads each new record of the routed topics once, and gives its message to the hub.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque, btree_map::Entry},
-    ops::Range,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use ottla_engine::read::Isolation;
+use ottla_lean::{SortedMap, SortedSet, map::Entry};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Log, ReadError};
 use tokio::{
@@ -52,7 +48,7 @@ impl Server {
         loop {
             self.find_logs(|_| true);
             let watch = self.network.handle.watch(self.logs.borrow().values());
-            let (mut due, mut failed) = (self.all_logs(), BTreeSet::new());
+            let (mut due, mut failed) = (self.all_logs(), SortedSet::new());
             let mut retry_at = Instant::now();
             loop {
                 let mut work = WorkSinceYield::default();
@@ -78,7 +74,7 @@ impl Server {
                     advanced = watch.advanced() => due.extend(advanced.into_iter().map(|log| self.ids.of(log))),
                     () = self.outbox.finished.notified() => {}
                     () = sleep_until(retry_at), if !failed.is_empty() => {
-                        due.append(&mut failed);
+                        due.extend(std::mem::take(&mut failed));
                         retry_at = Instant::now() + RETRY_PAUSE;
                     }
                     () = async {}, if !due.is_empty() => {}
@@ -118,7 +114,7 @@ impl Server {
         self.outbox.order.borrow_mut().is_needed |= logs.len() > 1;
     }
 
-    pub(crate) fn all_logs(&self) -> BTreeSet<LogId> {
+    pub(crate) fn all_logs(&self) -> SortedSet<LogId> {
         self.logs.borrow().keys().copied().collect()
     }
 
@@ -145,9 +141,9 @@ impl Server {
 
     /// Gives the durable messages of MQTT clients to the hub in the order of their arrival, whatever their logs. Adds those logs
     /// to `due`, which also leaves failed reads and open transactions to [`advance`](Self::advance).
-    async fn follow_runs(&self, due: &mut BTreeSet<LogId>, work: &mut WorkSinceYield) {
+    async fn follow_runs(&self, due: &mut SortedSet<LogId>, work: &mut WorkSinceYield) {
         // For each log: the messages that were read ahead, and the offset after them. They belong to one flush of the outbox.
-        let mut read = BTreeMap::<LogId, (VecDeque<Message>, Offset)>::new();
+        let mut read = SortedMap::<LogId, (VecDeque<Message>, Offset)>::new();
         let count = self.outbox.order.borrow().runs.len();
         for _ in 0..count {
             let run = self.outbox.order.borrow_mut().runs.pop_front_if(|run| run.commit.outcome().is_some());

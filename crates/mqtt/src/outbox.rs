@@ -5,7 +5,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     error::Error,
     rc::Rc,
     sync::Arc,
@@ -13,13 +13,11 @@ use std::{
 };
 
 use ottla_engine::{BrokerHandle, Topic, compressed_if_possible, partition_for, schemas::ValidationError};
+use ottla_lean::{SortedMap, task::spawn_local};
 use ottla_mqtt_protocol::{Publish, Reason};
 use ottla_records::{BatchBuilder, Compression, LogId, NewRecord};
 use ottla_storage::Ticket;
-use tokio::{
-    sync::Notify,
-    task::{coop::unconstrained, spawn_local},
-};
+use tokio::{sync::Notify, task::coop::unconstrained};
 
 use crate::{
     commit::Commit,
@@ -40,7 +38,7 @@ pub(crate) struct Outbox {
     handle: Rc<BrokerHandle>,
     ids: LogIds,
     term: Rc<Term>,
-    open: RefCell<BTreeMap<LogId, OpenBatch>>,
+    open: RefCell<SortedMap<LogId, OpenBatch>>,
     open_bytes: Cell<usize>,
     /// The commits of open and appended batches, the oldest first.
     pending: RefCell<VecDeque<Commit>>,

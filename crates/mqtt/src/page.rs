@@ -3,9 +3,9 @@
 use std::{ops::Range, sync::Arc};
 
 use ottla_engine::read::{Isolation, VisibleRead, read_visible};
+use ottla_lean::task::spawn_blocking;
 use ottla_records::{Compression, Offset, Record, RecordBatch, convert::BatchFilter};
 use ottla_storage::{Log, ReadError};
-use tokio::task::spawn_blocking;
 
 /// How many bytes one read asks for.
 const READ_BYTES: usize = 64 << 10;

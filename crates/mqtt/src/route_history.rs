@@ -1,8 +1,9 @@
 //! The routes of earlier runs of the server. Sessions may still wait for the records that those routes have placed.
 
-use std::{collections::BTreeSet, mem, sync::Arc};
+use std::{mem, sync::Arc};
 
 use ottla_engine::Broker;
+use ottla_lean::SortedSet;
 
 use crate::{backlog::Positions, journal::LogIds, record::Place, routes::Routes};
 
@@ -47,7 +48,7 @@ impl RouteHistory {
     }
 
     /// The Kafka topics of all these routes.
-    pub(crate) fn topics(&self) -> BTreeSet<&Arc<str>> {
+    pub(crate) fn topics(&self) -> SortedSet<&Arc<str>> {
         self.former.iter().flat_map(|former| former.routes.topics()).chain(self.current.topics()).collect()
     }
 

@@ -1,8 +1,9 @@
 //! The start of the MQTT server, and the state that its tasks share.
 
-use std::{cell::RefCell, collections::BTreeMap, error, fmt, io, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, error, fmt, io, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic, operator::MqttCall};
+use ottla_lean::{SortedMap, task::spawn_local};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, Network, NetworkThread, Threads};
 use ottla_records::LogId;
@@ -10,7 +11,7 @@ use ottla_storage::{BoxFuture, Log, ReadError, StateStoreError};
 use thiserror::Error;
 use tokio::{
     sync::{Mutex, Notify, Semaphore, mpsc, oneshot},
-    task::{JoinSet, spawn_local},
+    task::JoinSet,
     time::sleep,
 };
 
@@ -224,7 +225,7 @@ pub(crate) struct Server {
     /// A permit for each worker that validates a message.
     pub(crate) validating: Arc<Semaphore>,
     /// The partitions of the topics of the current and the former routes.
-    pub(crate) logs: RefCell<BTreeMap<LogId, Arc<dyn Log>>>,
+    pub(crate) logs: RefCell<SortedMap<LogId, Arc<dyn Log>>>,
     /// Signals that the follower has moved.
     pub(crate) progress: Notify,
     pub(crate) filter_permissions: RefCell<FilterPermissions>,
@@ -365,7 +366,8 @@ impl Server {
 
     fn spawn(self: &Rc<Self>, tasks: &mut JoinSet<()>, work: impl AsyncFnOnce(&Self) + 'static) {
         let server = self.clone();
-        tasks.spawn_local(async move { work(&server).await });
+        let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(async move { work(&server).await });
+        tasks.spawn_local(task);
     }
 
     /// Publishes the wills and events that are due. Call it after each change that can end a connection or a session, so that a will

@@ -2,9 +2,10 @@
 //!
 //! Each run begins like a start after a crash, and shares no state with the run before it.
 
-use std::{cell::RefCell, collections::BTreeSet, error::Error, pin::pin, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, error::Error, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, MQTT_REFUSED_TOPIC, MQTT_STATE_TOPIC, Topic};
+use ottla_lean::SortedSet;
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, NetworkThread};
 use ottla_records::LogId;
@@ -62,7 +63,7 @@ impl Standby {
             let (term, mut appends) = tokio::select! {
                 biased;
                 () = self.leaves() => break,
-                begun = self.until(cluster, || Term::begin(cluster, &self.offer(cluster, BTreeSet::new())?)) => begun,
+                begun = self.until(cluster, || Term::begin(cluster, &self.offer(cluster, SortedSet::new())?)) => begun,
                 // The gate has closed behind this connection.
                 Some(_) = incoming.next() => continue,
             };
@@ -157,7 +158,7 @@ impl Standby {
     }
 
     /// Offers to lead MQTT's logs, and these shards. Returns all shards of the offer if the cluster has chosen this broker.
-    fn offer(&self, cluster: &dyn Cluster, mut shards: BTreeSet<Shard>) -> Option<BTreeSet<Shard>> {
+    fn offer(&self, cluster: &dyn Cluster, mut shards: SortedSet<Shard>) -> Option<SortedSet<Shard>> {
         shards.extend(self.logs().into_iter().map(Shard::of_log).chain([Shard::ANCHOR]));
         cluster.offer_together(&Vec::from_iter(shards.iter().copied()));
         let is_chosen = cluster.owner_of_together() == Some(self.broker().settings().node_id);

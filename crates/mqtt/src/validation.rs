@@ -3,9 +3,9 @@
 use std::error::Error;
 
 use ottla_engine::schemas::{ValidationError, Validator};
+use ottla_lean::task::spawn_blocking;
 use ottla_mqtt_protocol::Publish;
 use ottla_records::{BatchBuilder, RecordBatch};
-use tokio::task::spawn_blocking;
 
 use crate::{
     memory::Use,

@@ -10,6 +10,7 @@ use std::{
 };
 
 use ottla_engine::Broker;
+use ottla_lean::task::spawn_local;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
@@ -80,7 +81,7 @@ impl ConnectionLimits {
                 &format!("{ip} opens more connections per second than its quota allows"),
             );
             // Most clients connect again as soon as the connection closes.
-            tokio::task::spawn_local(async move {
+            spawn_local(async move {
                 sleep(wait).await;
                 drop((stream, connection));
             });

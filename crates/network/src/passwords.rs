@@ -14,11 +14,14 @@ use std::{
 };
 
 use ottla_engine::{AUDIT, Broker, rules::Credential};
+use ottla_lean::{
+    boxed,
+    task::{spawn_blocking, spawn_on},
+};
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
     sync::{OwnedSemaphorePermit, Semaphore},
-    task::spawn_blocking,
     time::sleep,
 };
 
@@ -110,6 +113,7 @@ impl Passwords {
 
 impl Attempt<'_> {
     /// Whether a user has this password. Remembered passwords need a turn too. Otherwise a quick answer would confirm a guess.
+    #[boxed]
     pub async fn check(&self, user: &str, password: &[u8]) -> bool {
         let Passwords { broker, checks, remembered, .. } = self.passwords;
         let credential = broker.password_credential(user);
@@ -156,7 +160,7 @@ impl Drop for Attempt<'_> {
             && let Ok(runtime) = Handle::try_current()
         {
             let (turns, delay) = (std::mem::take(&mut self.turns), self.failure_delay);
-            runtime.spawn(async move {
+            spawn_on(&runtime, async move {
                 sleep(delay).await;
                 drop(turns);
             });

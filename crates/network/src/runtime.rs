@@ -12,11 +12,9 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::BoxFuture;
 use tokio::{
     runtime::{Builder, Handle, Runtime},
     sync::oneshot,
-    task::JoinHandle,
 };
 
 /// How long the end of a [`RuntimeThread`] waits for blocking work. Resolving a host name can take much longer.
@@ -80,11 +78,6 @@ pub fn block_on<T>(runtime: &Runtime, future: impl Future<Output = T>) -> T {
     let mut output = None;
     run(runtime, pin!(async { output = Some(future.await) }));
     output.expect("the future has ended")
-}
-
-/// Works like [`Handle::spawn`].
-pub fn spawn(runtime: &Handle, task: BoxFuture<()>) -> JoinHandle<()> {
-    runtime.spawn(task)
 }
 
 fn run(runtime: &Runtime, future: Pin<&mut dyn Future<Output = ()>>) {

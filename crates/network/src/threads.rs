@@ -13,10 +13,11 @@ use std::{
 };
 
 use ottla_engine::{Broker, BrokerHandle};
+use ottla_lean::task::spawn_local;
 use tokio::{
     runtime::Builder,
     sync::{Semaphore, mpsc, oneshot, watch},
-    task::{JoinSet, LocalSet, spawn_local},
+    task::{JoinSet, LocalSet},
     time::timeout,
 };
 

@@ -13,6 +13,7 @@ use ottla_engine::{
     metrics::ListenerCertificate,
     rules::{NameRules, distinguished_name},
 };
+use ottla_lean::boxed;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
 use tokio::{
@@ -60,6 +61,7 @@ impl Tls {
     }
 
     /// Does the handshake. Returns the stream, and the user if the client has a certificate.
+    #[boxed(?Send)]
     pub async fn accept(
         &self,
         stream: TcpStream,

@@ -1,7 +1,6 @@
 //! `ottla user --data`: creates, lists and removes users in a data directory that no broker is using.
 
 use std::{
-    collections::BTreeMap,
     fs,
     io::{self, Write},
     path::Path,
@@ -14,6 +13,7 @@ use ottla_cli::{
     user::{Command, Outcome, warn_of_prefix},
 };
 use ottla_engine::{SECURITY_TEXT_MAX, USERS_MAX, rules::Mechanism, user_row};
+use ottla_lean::SortedMap;
 use ottla_server::credentials;
 use ottla_storage::{SecurityChange, SecurityStore, StateStoreError, SystemRandom, UserRow};
 use ottla_storage_local::LocalStorageError;
@@ -136,7 +136,7 @@ async fn remove(name: &str, data: &Path) -> Result<Outcome, UserError> {
 /// Lists the users with the mechanisms for which they have a password.
 async fn list(data: &Path) -> Result<Outcome, UserError> {
     let state = IdleState::open(data).map_err(|error| opening(data, error))?;
-    let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut users: SortedMap<String, Vec<String>> = SortedMap::new();
     for user in state.security().load_security().await?.users {
         users.entry(user.name).or_default().push(user.mechanism);
     }

@@ -4,6 +4,7 @@ use std::{fmt, str::FromStr};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use md5::{Digest as _, Md5};
+use ottla_lean::LeanSort;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use serde_json::Value;
 
@@ -53,7 +54,7 @@ impl Schema {
     /// The order of references means nothing, and clients differ in it.
     fn fingerprint(&self, canonical: &[u8]) -> Digest {
         let mut references = Vec::from_iter(&self.references);
-        references.sort();
+        references.lean_sort();
         let mut hash = Context::new(&SHA256);
         hash.update(
             to_json(&(self.schema_type, references, self.lasting_metadata(), &self.rule_set)).as_bytes(),

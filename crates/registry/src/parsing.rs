@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use ottla_lean::task::spawn_blocking;
 use ottla_schema::{Definition, Import, ReferenceWalk};
 use ottla_storage::BoxFuture;
-use tokio::{sync::OwnedSemaphorePermit, task::spawn_blocking};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
     Error, Registry,

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use ottla_lean::{boxed, task::spawn};
 use ottla_schema::Definition;
 use ottla_storage::{BoxFuture, SchemaChange, SchemaRow, StateStoreError, Storage};
 use parking_lot::{RwLock, RwLockReadGuard};
@@ -90,6 +91,7 @@ impl Registry {
     }
 
     /// In a cluster, learns of the schemas that other brokers have just registered. Call it before you call a schema unknown.
+    #[boxed]
     pub async fn catch_up(self: &Arc<Self>) -> Result<(), Error> {
         if self.storage.cluster().is_none() {
             return Ok(());
@@ -178,7 +180,7 @@ impl Registry {
         }
         let registry = self.clone();
         // The index must learn of the change even if the caller leaves.
-        let committing = tokio::spawn(async move {
+        let committing = spawn(async move {
             let is_committed = registry.storage.schemas().change_schemas(seen, rows).await?;
             if is_committed {
                 registry.follow().await?;

@@ -2,6 +2,8 @@
 
 use std::{ops::Range, str::FromStr};
 
+use ottla_lean::LeanSort;
+
 use crate::{Filter, Headers, Host, Key, Pattern, Record, choose};
 
 /// The part of a record in which a pattern is sought.
@@ -56,7 +58,7 @@ impl Query {
         let patterns =
             self.patterns.iter_mut().filter(|(wanted, it)| it.is_highlighted && wanted.includes(place));
         let mut ranges = Vec::from_iter(patterns.flat_map(|(_, pattern)| pattern.matches(shown, host)));
-        ranges.sort_by_key(|it| it.start);
+        ranges.lean_sort_by_key(|it| it.start);
         ranges.dedup_by(|next, kept| {
             let overlaps = next.start < kept.end;
             kept.end = if overlaps { kept.end.max(next.end) } else { kept.end };

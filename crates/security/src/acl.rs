@@ -8,10 +8,12 @@
 //! lengths of prefixes, not to the number of all permissions.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     hash::{BuildHasherDefault, Hasher},
     net::IpAddr,
 };
+
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use crate::resource::{CLUSTER, Operation, Pattern, ResourceKind};
 
@@ -241,7 +243,7 @@ impl Rule {
 }
 
 /// Rules by the name of the resource.
-type Rules = HashMap<String, BTreeSet<Rule>, BuildHasherDefault<NameHasher>>;
+type Rules = HashMap<String, SortedSet<Rule>, BuildHasherDefault<NameHasher>>;
 
 /// FNV-1a, which takes half the time of the standard hasher for short names. That one resists names that were chosen to
 /// collide, but only administrators choose the names in permissions.
@@ -271,7 +273,7 @@ struct OfKind {
     literal: Rules,
     prefixed: Rules,
     /// The lengths of the prefixes, with the number of prefixes that have each.
-    lengths: BTreeMap<usize, usize>,
+    lengths: SortedMap<usize, usize>,
 }
 
 impl OfKind {
@@ -283,7 +285,7 @@ impl OfKind {
     }
 
     /// The sets of rules that count for a name.
-    fn of_name<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a BTreeSet<Rule>> {
+    fn of_name<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a SortedSet<Rule>> {
         let literal = [ANY, name].into_iter().filter_map(|name| self.literal.get(name));
         let prefixes = self.lengths.range(..=name.len()).filter_map(|(len, _)| name.get(..*len));
         literal.chain(prefixes.filter_map(|prefix| self.prefixed.get(prefix)))
@@ -371,7 +373,7 @@ impl Acls {
             }
             for pattern in Pattern::ALL {
                 let all = of_kind.rules(pattern);
-                let mut add = |(name, rules): (&String, &BTreeSet<Rule>)| {
+                let mut add = |(name, rules): (&String, &SortedSet<Rule>)| {
                     let acl = |rule: &Rule| Acl {
                         kind,
                         pattern,
@@ -391,7 +393,7 @@ impl Acls {
                 }
             }
         }
-        found.sort();
+        found.lean_sort();
         found
     }
 
@@ -483,10 +485,10 @@ impl Acls {
             return true;
         }
         let of_kind = &self.kinds[kind as usize];
-        let decides = |rules: &BTreeSet<Rule>, wanted| {
+        let decides = |rules: &SortedSet<Rule>, wanted| {
             rules.iter().any(|rule| rule.decides(client, operation) == Some(wanted))
         };
-        let denied = |rules: Option<&BTreeSet<Rule>>| rules.is_some_and(|it| decides(it, Permission::Deny));
+        let denied = |rules: Option<&SortedSet<Rule>>| rules.is_some_and(|it| decides(it, Permission::Deny));
         if denied(of_kind.literal.get(ANY)) {
             return false;
         }

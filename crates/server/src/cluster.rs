@@ -3,7 +3,8 @@
 use std::{env, net::SocketAddr, sync::Arc, time::Duration};
 
 use ottla_engine::settings::BrokerSettings;
-use ottla_network::runtime::{RuntimeThread, spawn};
+use ottla_lean::task::spawn_on;
+use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Endpoint, Node, Random};
 use ottla_storage_cluster::{
     ClusterStorage, Environment, JoinError, Options, Postgres, S3Options,
@@ -139,16 +140,13 @@ pub(crate) async fn open(
     let objects_of = |database: &Postgres| bucket.clone().unwrap_or_else(|| Arc::new(database.blobs()));
     let heartbeats = RuntimeThread::start("heartbeats").map_err(Error::System)?;
     let for_heartbeats = heartbeats.handle().clone();
-    let for_heartbeats = Arc::new(move |task| drop(spawn(&for_heartbeats, task)));
+    let for_heartbeats = Arc::new(move |task| drop(spawn_on(&for_heartbeats, task)));
     // The end of the storage's thread drops this task, and so ends the other thread.
-    spawn(
-        &thread,
-        Box::pin(async move {
-            let _heartbeats = heartbeats;
-            std::future::pending().await
-        }),
-    );
-    let spawn = Arc::new(move |task| drop(spawn(&thread, task)));
+    spawn_on(&thread, async move {
+        let _heartbeats = heartbeats;
+        std::future::pending::<()>().await
+    });
+    let spawn = Arc::new(move |task| drop(spawn_on(&thread, task)));
     let environment = Environment {
         database: Arc::new(reader.clone()),
         objects: objects_of(&reader),

@@ -9,6 +9,7 @@ use ottla_engine::{
     AlterError, Broker, CreateError, Topic,
     settings::{BrokerSettings, Described, Kind, SettingChange, SettingChanges, describe_topic},
 };
+use ottla_lean::LeanSort;
 use thiserror::Error;
 
 use crate::config::{DeclaredTopic, Place};
@@ -145,7 +146,7 @@ fn meaning(setting: &Described) -> Option<Vec<&str>> {
     Some(match setting.kind {
         Kind::List => {
             let mut elements: Vec<&str> = value.split(',').collect();
-            elements.sort_unstable();
+            elements.lean_sort();
             elements
         }
         _ => vec![value],

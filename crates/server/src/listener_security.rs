@@ -4,11 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_engine::{metrics::ListenerCertificate, rules::NameRules, settings::BrokerSettings};
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
+use ottla_lean::{
+    LeanSort,
+    task::{spawn, spawn_blocking},
+};
 use ottla_network::Tls;
 use ottla_outbound::Expiry;
 use ottla_storage::Clock;
 use rustls::pki_types::UnixTime;
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 
 use crate::{
     certificates::{Certificates, Fault, Presented},
@@ -126,7 +130,7 @@ pub fn start_tls(listener: &str, settings: &BrokerSettings) -> Result<Arc<Tls>, 
     let Presented { config, expiry } = certificates.open(settings)?;
     let tls = Arc::new(Tls::new(config, rules));
     note_expiry(listener, &tls, expiry);
-    tokio::spawn(renew(listener.to_owned(), Arc::new(settings.clone()), certificates, tls.clone()));
+    spawn(renew(listener.to_owned(), Arc::new(settings.clone()), certificates, tls.clone()));
     Ok(tls)
 }
 
@@ -189,7 +193,7 @@ fn warn_of_expiry(tls: &Tls, warned: &mut Option<(Expiry, i64)>) {
 pub(crate) fn certificates(all: Vec<Arc<Tls>>) -> Box<dyn Fn() -> Vec<ListenerCertificate> + Send + Sync> {
     Box::new(move || {
         let mut found = Vec::from_iter(all.iter().filter_map(|tls| tls.certificate()));
-        found.sort_by(|a, b| (&a.listener, a.expiry_seconds).cmp(&(&b.listener, b.expiry_seconds)));
+        found.lean_sort_by(|a, b| (&a.listener, a.expiry_seconds).cmp(&(&b.listener, b.expiry_seconds)));
         found.dedup_by(|a, b| a.listener == b.listener);
         found
     })

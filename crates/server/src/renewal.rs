@@ -4,7 +4,6 @@
 //! A certificate from another authority is never replaced. A missing file is written again.
 
 use std::{
-    collections::BTreeSet,
     fmt::Display,
     fs::{self, File},
     io::{self, Write},
@@ -15,11 +14,15 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::{
+    SortedSet,
+    task::{spawn, spawn_blocking},
+};
 use ottla_outbound::{Pem, PemError, RENEWAL_DAYS, read_file, to_pem};
 use ottla_storage::Clock;
 use ottla_text::{Fallback, decode};
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use tokio::{task::spawn_blocking, time::sleep};
+use tokio::time::sleep;
 use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::{
@@ -39,10 +42,10 @@ pub(crate) fn start(config: &Config, clock: &Arc<dyn Clock>) {
         let dir = file.parent().filter(|_| file.ends_with(BROKER_FILE))?;
         dir.join(NAMES_FILE).exists().then(|| dir.to_owned())
     });
-    for dir in BTreeSet::from_iter(directories) {
+    for dir in SortedSet::from_iter(directories) {
         let mut renewal = Renewal { dir, clock: clock.clone(), failure: None };
         renewal.check();
-        tokio::spawn(async move {
+        spawn(async move {
             loop {
                 sleep(CHECK_INTERVAL).await;
                 let checked = spawn_blocking(move || {

@@ -16,17 +16,12 @@ use ottla_engine::{
 };
 use ottla_http::HttpServer;
 use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, ServerConfig, subscription_topics};
+use ottla_lean::task::{JoinHandle, spawn_blocking, spawn_on};
 use ottla_mqtt::{Handover, Mqtt, MqttConfig};
-use ottla_network::{
-    Network, NetworkConfig,
-    runtime::{RuntimeThread, spawn},
-};
+use ottla_network::{Network, NetworkConfig, runtime::RuntimeThread};
 use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom};
 use rustix::process::{Resource, getrlimit};
-use tokio::{
-    runtime::Handle,
-    task::{JoinHandle, spawn_blocking},
-};
+use tokio::runtime::Handle;
 
 use crate::{
     Error, Kept, Listeners, MqttAddress, Parts, Secured, admin,
@@ -116,7 +111,7 @@ impl Running {
         }
         let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
         let (owner, groups) = Owner::load(broker.clone(), groups).await?;
-        self.group_owner = Some(spawn(&Handle::current(), owner.run()));
+        self.group_owner = Some(spawn_on(&Handle::current(), owner.run()));
 
         let settings = &config.settings;
         let threads =

@@ -15,6 +15,8 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use ottla_lean::{Erased, boxed};
 use ottla_records::crc::crc32c_append;
 use ottla_storage::{BucketCall, BucketCalls, Budget, Counter, LONG_WAIT, Reservation, report_long_wait};
 use parking_lot::Mutex;
@@ -66,6 +68,9 @@ pub(crate) struct Bucket {
     usual_times: Mutex<[[Option<Duration>; SIZE_CLASSES]; BucketCall::ALL.len()]>,
     pub(crate) calls: Mutex<[BucketCalls; BucketCall::ALL.len()]>,
 }
+
+/// A request to the bucket with any result.
+type Request<'a> = BoxFuture<'a, Result<Erased, ObjectError>>;
 
 impl Bucket {
     pub(crate) fn new(objects: Arc<dyn Objects>, loading_bytes: usize) -> Self {
@@ -156,17 +161,29 @@ impl Bucket {
     }
 
     /// Makes up to this many attempts of a call that moves about this many bytes.
-    pub(crate) async fn call<T, F: Future<Output = Result<T, ObjectError>>>(
+    pub(crate) async fn call<T: Send + Sync + 'static, F: Future<Output = Result<T, ObjectError>> + Send>(
         &self,
         kind: BucketCall,
         bytes: usize,
         attempts: usize,
-        request: impl Fn() -> F,
+        request: impl Fn() -> F + Sync,
     ) -> Result<T, ObjectError> {
+        let request = || -> Request<'_> { Box::pin(async { request().await.map(Erased::new) }) };
+        self.call_erased(kind, bytes, attempts, &request).await.map(Erased::take)
+    }
+
+    #[boxed]
+    async fn call_erased<'a>(
+        &'a self,
+        kind: BucketCall,
+        bytes: usize,
+        attempts: usize,
+        request: &(dyn Fn() -> Request<'a> + Sync),
+    ) -> Result<Erased, ObjectError> {
         let mut patience = FIRST_PATIENCE + Duration::from_secs_f64(bytes as f64 / SLOW_BYTES_PER_SECOND);
         let (mut pause, mut left) = (FIRST_PAUSE, attempts);
         loop {
-            let mut attempt = pin!(self.attempt(kind, bytes, &request));
+            let mut attempt = pin!(self.attempt(kind, bytes, request));
             let mut outcome = timeout(SUSPICIOUS, &mut attempt).await;
             if outcome.is_err() {
                 self.doubts.notify_one();
@@ -198,12 +215,12 @@ impl Bucket {
     }
 
     /// Sends a request. While it is late, sends others beside it, one at a time.
-    async fn attempt<T, F: Future<Output = Result<T, ObjectError>>>(
+    async fn attempt<'a>(
         &self,
         kind: BucketCall,
         bytes: usize,
-        request: &impl Fn() -> F,
-    ) -> Result<T, ObjectError> {
+        request: &(dyn Fn() -> Request<'a> + Sync),
+    ) -> Result<Erased, ObjectError> {
         let class = ((bytes >> 12).max(1).ilog2() as usize / 2).min(SIZE_CLASSES - 1);
         let send = async || {
             self.calls.lock()[kind as usize].requests += 1;

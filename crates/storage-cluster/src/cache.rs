@@ -1,12 +1,13 @@
 //! Parts of objects in memory: fresh objects for consumers that keep up, and downloads for the others.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
     ops::Range,
     sync::{Arc, Weak},
 };
 
 use bytes::Bytes;
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, crc::crc32c};
 use ottla_storage::Counter;
 use parking_lot::Mutex;
@@ -120,7 +121,7 @@ impl Drop for Swap<'_> {
 
 #[derive(Debug, Default)]
 struct Blocks {
-    by_place: BTreeMap<(ObjectId, usize), Arc<Block>>,
+    by_place: SortedMap<(ObjectId, usize), Arc<Block>>,
     /// The blocks that are loaded, the oldest first.
     by_age: VecDeque<Arc<Block>>,
     /// The logs of the last downloads.

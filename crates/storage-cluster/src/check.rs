@@ -2,9 +2,10 @@
 //!
 //! It only reads, and works while brokers run. A log that changes meanwhile is checked again.
 
-use std::{collections::BTreeMap, ops::Range, time::Duration};
+use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{Batches, LogId, Offset, crc::crc32c};
 use ottla_storage::Shard;
 use tokio::time::timeout;
@@ -39,7 +40,7 @@ pub struct CheckReport {
     /// The length of the batches in both.
     pub bytes: u64,
     /// The first problem of each log that has one.
-    pub problems: BTreeMap<LogId, String>,
+    pub problems: SortedMap<LogId, String>,
 }
 
 struct Checker<'a> {
@@ -79,9 +80,9 @@ pub async fn check(
 
 impl Checker<'_> {
     async fn check(&mut self, shards: ShardSet) -> Result<(), JoinError> {
-        let mut runs: BTreeMap<LogId, Vec<Range<Offset>>> = BTreeMap::new();
+        let mut runs: SortedMap<LogId, Vec<Range<Offset>>> = SortedMap::new();
         let mut unreadable: Vec<(ShardSet, String)> = Vec::new();
-        let mut damaged: BTreeMap<LogId, String> = BTreeMap::new();
+        let mut damaged: SortedMap<LogId, String> = SortedMap::new();
         let mut after = ObjectId::default();
         while let rows @ [.., last] = &self.meta.objects(shards, after).await?[..] {
             after = last.id;
@@ -151,7 +152,7 @@ impl Checker<'_> {
                 next = segment.end;
             }
         }
-        runs.sort_by_key(|run| run.start);
+        runs.lean_sort_by_key(|run| run.start);
         for run in runs {
             if run.start > next {
                 return Ok(gap(next, run.start));

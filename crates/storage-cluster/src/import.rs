@@ -9,12 +9,15 @@
 use std::{collections::VecDeque, mem, sync::Arc};
 
 use bytes::Bytes;
+use ottla_lean::{
+    boxed,
+    task::{JoinHandle, spawn},
+};
 use ottla_records::{
     BatchHeader, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerInstance, TimestampMs,
 };
 use ottla_storage::{OpenTransactions, ProducerEntry, Random, StateStoreError};
 use thiserror::Error;
-use tokio::task::JoinHandle;
 
 use crate::{
     bucket::Bucket,
@@ -137,6 +140,7 @@ impl Import {
     }
 
     /// Appends an intact batch. A batch that `is_committed` needs no marker.
+    #[boxed]
     pub async fn append(
         &mut self,
         log: &mut ImportedLog,
@@ -154,6 +158,7 @@ impl Import {
     }
 
     /// Appends a marker.
+    #[boxed]
     pub async fn end_transaction(
         &mut self,
         log: &mut ImportedLog,
@@ -169,6 +174,7 @@ impl Import {
     }
 
     /// Gives a batch the next offsets of a log, and appends it.
+    #[boxed]
     pub async fn append_new(&mut self, log: &mut ImportedLog, mut batch: Vec<u8>) -> Result<(), ImportError> {
         let header = BatchHeader::parse(&batch).map_err(|error| ImportError::Refused(error.to_string()))?;
         // The CRC covers neither field.
@@ -179,6 +185,7 @@ impl Import {
     }
 
     /// Stores the rest of a log. Its transactions must have ended.
+    #[boxed]
     pub async fn end_log(&mut self, mut log: ImportedLog) -> Result<(), ImportError> {
         self.write_segment(&mut log).await?;
         self.epoch = self.epoch.max(log.last_epoch());
@@ -243,7 +250,7 @@ impl Import {
         bytes: usize,
         work: impl Future<Output = Result<(), ImportError>> + Send + 'static,
     ) -> Result<(), ImportError> {
-        self.pending.push_back((tokio::spawn(work), bytes));
+        self.pending.push_back((spawn(work), bytes));
         while self.pending.len() > PENDING_MAX
             || self.pending.iter().map(|(_, bytes)| bytes).sum::<usize>() > PENDING_BYTES_MAX
         {

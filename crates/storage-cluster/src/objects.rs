@@ -1,9 +1,10 @@
 //! The bucket as a trait, and the names of its objects.
 
-use std::{collections::BTreeSet, fmt, ops::Range, sync::Arc};
+use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ottla_lean::SortedSet;
 use ottla_storage::Random;
 use thiserror::Error;
 
@@ -71,7 +72,7 @@ pub enum ObjectError {
     Failed(Arc<str>),
     /// A deletion has left the objects with these keys. The others are gone.
     #[error("{why}")]
-    Undeleted { keys: BTreeSet<String>, why: Arc<str> },
+    Undeleted { keys: SortedSet<String>, why: Arc<str> },
 }
 
 /// A small object that is replaced again and again.

@@ -1,7 +1,7 @@
 //! The state that the network threads and the storage's tasks share. One lock guards it, and is never held during I/O.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
     AppendError, BucketMetrics, Budget, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers,
@@ -171,8 +172,8 @@ pub(crate) struct StorageState {
     pub(crate) served: ShardSet,
     pub(crate) opened: HashMap<LogId, Arc<Opened>>,
     /// The logs of loaded shards. Empty ones may be missing.
-    pub(crate) logs: BTreeMap<LogId, Content>,
-    pub(crate) objects: BTreeMap<ObjectId, Stored>,
+    pub(crate) logs: SortedMap<LogId, Content>,
+    pub(crate) objects: SortedMap<ObjectId, Stored>,
     /// The number of runs in all logs.
     pub(crate) runs: usize,
     /// How many changes of logs have begun.
@@ -198,8 +199,8 @@ impl Shared {
             shards: vec![None; SHARDS],
             served: ShardSet::EMPTY,
             opened: HashMap::new(),
-            logs: BTreeMap::new(),
-            objects: BTreeMap::new(),
+            logs: SortedMap::new(),
+            objects: SortedMap::new(),
             runs: 0,
             changes: 0,
             producers: Producers::new(limits.producers),

@@ -7,6 +7,7 @@
 
 use std::{env, fs, sync::Arc, time::Duration};
 
+use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
     Clock, GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, OffsetKey, OffsetRow, OffsetStore,
@@ -104,7 +105,7 @@ impl Bench {
         }
         let mut latencies = tasks.join_all().await.concat();
         let (took, cpu) = (self.clock.monotonic() - start, cpu_time() - cpu);
-        latencies.sort_unstable();
+        latencies.lean_sort();
         let count = latencies.len();
         let (p50, p99) = (latencies[count / 2], latencies[count * 99 / 100]);
         println!(

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::BytesMut;
+use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{BLOCK, Disk, LogSettings};
 use rusqlite::Connection;
@@ -33,7 +34,7 @@ fn golden(part: &str) -> PathBuf {
 fn files(part: &str) -> Vec<PathBuf> {
     let mut paths: Vec<PathBuf> =
         fs::read_dir(golden(part)).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.sort();
+    paths.lean_sort();
     paths
 }
 

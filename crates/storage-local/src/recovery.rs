@@ -8,12 +8,13 @@ mod error;
 mod log;
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::{BLOCK, Disk, Producers, clock_numbers::lowest_epoch};
 
@@ -192,7 +193,7 @@ fn make_found_durable(
 /// Reads and ignores the write errors of the previous run. Linux keeps the failed write-back of a file until
 /// somebody reads it, even across a restart of the broker, and a checkpoint would stop the store for it. The
 /// lost bytes lie beyond the lengths in the last checkpoint, so they are written again from the WAL.
-fn clear_write_errors(files: &SegmentFiles, logs: &BTreeMap<LogId, RecoveringLog>) {
+fn clear_write_errors(files: &SegmentFiles, logs: &SortedMap<LogId, RecoveringLog>) {
     let mut failed = 0_usize;
     for (id, log) in logs {
         if let Some(active) = log.view.active {
@@ -212,7 +213,7 @@ fn clear_write_errors(files: &SegmentFiles, logs: &BTreeMap<LogId, RecoveringLog
 
 /// The combined state of the checkpoint and the write-ahead log, before any repair.
 pub struct Replay {
-    pub logs: BTreeMap<LogId, RecoveringLog>,
+    pub logs: SortedMap<LogId, RecoveringLog>,
     pub producers: Producers,
     pub(crate) wal: Scan,
     /// Number of replayed entries of the write-ahead log.
@@ -230,7 +231,7 @@ pub fn replay(
 ) -> Result<Replay, RecoveryError> {
     let checkpoint = checkpoints.current();
     let live = || checkpoint.logs.iter().filter(|(id, _)| known.live.contains(id));
-    let mut logs: BTreeMap<LogId, RecoveringLog> =
+    let mut logs: SortedMap<LogId, RecoveringLog> =
         live().map(|(id, log)| (*id, RecoveringLog::from_checkpoint(log))).collect();
     let entries = live().flat_map(|(id, log)| log.producers.iter().map(|producer| (*id, producer.clone())));
     let pinned =

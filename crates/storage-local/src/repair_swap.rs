@@ -11,11 +11,11 @@
 //! finishes it first. While a new file is still in `new/`, a file in its place is the old one.
 
 use std::{
-    collections::BTreeSet,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
 
+use ottla_lean::SortedSet;
 use ottla_storage::Disk;
 
 /// Where new files are written.
@@ -120,12 +120,12 @@ pub fn kept_dir(disk: &dyn Disk, root: &Path) -> Result<PathBuf, Failure> {
 /// single files of segments.
 struct NewFiles {
     /// The directories of these files. Each comes after the one that contains it.
-    dirs: BTreeSet<PathBuf>,
+    dirs: SortedSet<PathBuf>,
     files: Vec<PathBuf>,
 }
 
 fn new_files(disk: &dyn Disk, new: &Path) -> Result<NewFiles, Failure> {
-    let (mut dirs, mut files) = (BTreeSet::from([PathBuf::new()]), Vec::new());
+    let (mut dirs, mut files) = (SortedSet::from([PathBuf::new()]), Vec::new());
     for name in names(disk, new)? {
         if name != Path::new("logs") {
             files.push(name);

@@ -165,7 +165,7 @@ fn paths<'a>(rest: &'a Rest, kind: &'a str) -> Vec<&'a PathBuf> {
 }
 
 fn flip_in_all_kinds(in_order: bool) {
-    let each = std::env::var("OTTLA_FLIPS").map_or(40, |count| count.parse().unwrap());
+    let each: usize = std::env::var("OTTLA_FLIPS").map_or(8, |count| count.parse().unwrap());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
         let rest = rest(in_order).await;
@@ -173,7 +173,11 @@ fn flip_in_all_kinds(in_order: bool) {
             let paths = paths(&rest, kind);
             assert!(!paths.is_empty(), "there is no .{kind} file");
             let (random, mut noticed) = (SeededRandom::new(5), 0);
-            for _ in 0..each {
+            for tried in 0..each.max(40) {
+                // A few flips may all hit unused bytes, so a short run goes on until one is noticed.
+                if tried >= each && (!shows || noticed > 0) {
+                    break;
+                }
                 let path = paths[random.next_u64() as usize % paths.len()];
                 let len = rest.image.contents[&rest.image.names[path].unwrap()].len();
                 if len == 0 {

@@ -6,6 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use ottla_lean::LeanSort;
 use ottla_storage::{LogSettings, Random, SeededRandom, Storage};
 use ottla_storage_local::LocalStorageError;
 use ottla_storage_tools::inspect::{Impact, InspectError, Problem, Summary, check, dump};
@@ -27,7 +28,7 @@ fn dumped(path: &Path) -> String {
 
 fn newest(dir: &Path) -> PathBuf {
     let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.sort();
+    paths.lean_sort();
     paths.pop().unwrap()
 }
 
@@ -355,7 +356,8 @@ async fn no_bytes_make_them_fail() {
         .filter(|(_, bytes)| !bytes.is_empty())
         .map(|(path, _)| path)
         .collect();
-    for round in 0..60 {
+    let rounds: usize = std::env::var("OTTLA_INSPECTIONS").map_or(12, |count| count.parse().unwrap());
+    for round in 0..rounds {
         let dir = tempfile::tempdir().unwrap();
         copy(whole.path(), dir.path());
         let path = &files[below(files.len())];

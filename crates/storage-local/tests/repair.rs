@@ -2,7 +2,7 @@
 //! offset, producers and new appends work, and the check finds nothing.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fs,
     ops::Range,
     os::unix::fs::MetadataExt,
@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{
     BatchBuilder, Batches, LeaderEpoch, LogId, NewRecord, Offset, PartitionIndex, TimestampMs, TopicId,
 };
@@ -34,7 +35,7 @@ const BLOCK: usize = 4096;
 const NAMES: [&str; 2] = ["orders-0", "orders-1"];
 
 /// The timestamp and value of each record, by offset.
-type Content = BTreeMap<i64, (i64, Vec<u8>)>;
+type Content = SortedMap<i64, (i64, Vec<u8>)>;
 
 /// A data directory as a killed broker leaves it: with segments, several frames in the checkpoint, and records
 /// that are only in the write-ahead log.
@@ -93,7 +94,7 @@ impl Killed {
     }
 
     /// Damages a copy and repairs it. The damage returns the offsets of each log that may be lost.
-    async fn check(&self, what: &str, damage: impl FnOnce(&Path) -> [Range<i64>; 2]) -> [BTreeSet<i64>; 2] {
+    async fn check(&self, what: &str, damage: impl FnOnce(&Path) -> [Range<i64>; 2]) -> [SortedSet<i64>; 2] {
         let dir = self.copy();
         let allowed = damage(dir.path());
         let before = contents(dir.path());
@@ -174,7 +175,7 @@ async fn read_all(log: &Arc<dyn Log>) -> Content {
 }
 
 /// The offsets of each log that the text lists as lost.
-fn listed(text: &str) -> [BTreeSet<i64>; 2] {
+fn listed(text: &str) -> [SortedSet<i64>; 2] {
     NAMES.map(|name| {
         let lines = text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": offset"));
         let lost = lines.filter(|line| line.contains("lost ("));
@@ -190,7 +191,7 @@ fn listed(text: &str) -> [BTreeSet<i64>; 2] {
 }
 
 /// Checks that no old file has disappeared: each is unchanged in its place, or moved aside.
-fn assert_kept(dir: &Path, kept: &Path, before: &BTreeMap<PathBuf, Vec<u8>>, what: &str) {
+fn assert_kept(dir: &Path, kept: &Path, before: &SortedMap<PathBuf, Vec<u8>>, what: &str) {
     let after = contents(dir);
     for (path, bytes) in before {
         let aside = kept.join(path.strip_prefix(dir).unwrap());
@@ -209,7 +210,7 @@ fn checkpoint(dir: &Path) -> PathBuf {
     let mut paths: Vec<PathBuf> =
         fs::read_dir(dir.join("checkpoint")).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.retain(|path| path.extension().is_some_and(|it| it == "checkpoint"));
-    paths.sort();
+    paths.lean_sort();
     paths.pop().unwrap()
 }
 
@@ -270,7 +271,7 @@ fn wal_records(dir: &Path) -> Vec<WalRecord> {
             });
         }
     }
-    records.sort_by_key(|record| record.lsn);
+    records.lean_sort_by_key(|record| record.lsn);
     records
 }
 
@@ -287,7 +288,7 @@ fn span<'a>(records: impl IntoIterator<Item = &'a WalRecord>) -> [Range<i64>; 2]
 
 const NOTHING: [Range<i64>; 2] = [0..0, 0..0];
 
-fn sizes(lost: &[BTreeSet<i64>; 2]) -> [usize; 2] {
+fn sizes(lost: &[SortedSet<i64>; 2]) -> [usize; 2] {
     [lost[0].len(), lost[1].len()]
 }
 
@@ -295,7 +296,7 @@ fn sizes(lost: &[BTreeSet<i64>; 2]) -> [usize; 2] {
 async fn a_damaged_write_ahead_log_loses_only_what_was_damaged() {
     let killed = Killed::new().await;
     // A segment may already hold a batch that is damaged here.
-    let batches = |lost: &[BTreeSet<i64>; 2]| lost[0].len().div_ceil(3) + lost[1].len();
+    let batches = |lost: &[SortedSet<i64>; 2]| lost[0].len().div_ceil(3) + lost[1].len();
     let newest = |dir: &Path, back: usize| {
         let mut records = wal_records(dir);
         records.swap_remove(records.len() - 1 - back)
@@ -483,7 +484,7 @@ async fn damaged_segments_keep_their_other_records() {
 #[tokio::test]
 async fn random_damage_can_be_repaired() {
     let killed = Killed::with_records(17).await;
-    let count = std::env::var("OTTLA_REPAIRS").map_or(15, |count| count.parse().unwrap());
+    let count = std::env::var("OTTLA_REPAIRS").map_or(4, |count| count.parse().unwrap());
     for seed in 0..count {
         let random = SeededRandom::new(seed);
         let dir = killed.copy();

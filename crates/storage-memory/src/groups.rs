@@ -7,13 +7,14 @@ mod queues;
 mod transactions;
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     future::ready,
     ops::Bound,
     sync::Arc,
 };
 
 use async_trait::async_trait;
+use ottla_lean::SortedMap;
 use ottla_records::TopicId;
 use ottla_storage::{
     BoxFuture, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing, GroupRow, GroupStore,
@@ -73,13 +74,13 @@ impl MemoryGroups {
 
 /// The groups by id. A group without a row and without offsets is removed.
 #[derive(Debug, Default)]
-struct Groups(BTreeMap<Arc<str>, Group>);
+struct Groups(SortedMap<Arc<str>, Group>);
 
 #[derive(Debug, Default)]
 struct Group {
     row: Option<GroupRow>,
-    members: BTreeMap<Arc<str>, MemberRow>,
-    offsets: BTreeMap<OffsetKey, OffsetRow>,
+    members: SortedMap<Arc<str>, MemberRow>,
+    offsets: SortedMap<OffsetKey, OffsetRow>,
     /// The offsets of open transactions with their ids, in the order of their arrival.
     pending: Vec<(Arc<str>, OffsetRow)>,
 }
@@ -229,7 +230,7 @@ impl Groups {
     fn topics(&self, group: Option<&str>) -> Vec<OffsetTopic> {
         let all = self.0.iter().filter(|(id, _)| group.is_none_or(|group| &***id == group));
         let rows = all.flat_map(|(_, group)| group.offsets.values());
-        let topics: BTreeMap<TopicId, OffsetTopic> = rows
+        let topics: SortedMap<TopicId, OffsetTopic> = rows
             .map(|row| (row.key.topic, OffsetTopic { id: row.key.topic, name: row.topic_name.clone() }))
             .collect();
         topics.into_values().collect()

@@ -1,11 +1,9 @@
 //! Users, permissions and quotas in memory.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_storage::{
     AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
 };
@@ -17,10 +15,10 @@ pub struct MemorySecurity(Arc<Mutex<Rows>>);
 
 #[derive(Debug, Default)]
 struct Rows {
-    users: BTreeMap<String, Vec<UserRow>>,
+    users: SortedMap<String, Vec<UserRow>>,
     decoy_secret: Option<Vec<u8>>,
-    acls: BTreeSet<AclRow>,
-    quotas: BTreeMap<(QuotaEntity, String), f64>,
+    acls: SortedSet<AclRow>,
+    quotas: SortedMap<(QuotaEntity, String), f64>,
 }
 
 #[async_trait]

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use async_trait::async_trait;
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
     CreateTopicError, NewTopic, ORDER_VIEW, ProducerIdBlock, Shard, StateStoreError, TopicRow, TopicState,
@@ -21,7 +22,7 @@ pub struct MemoryTopics {
 
 #[derive(Debug, Default)]
 struct TopicsState {
-    topics: BTreeMap<TopicId, TopicRow>,
+    topics: SortedMap<TopicId, TopicRow>,
     /// The highest log id that was ever assigned.
     last_log_id: u64,
     next_producer_id: i64,

@@ -19,9 +19,10 @@ mod session;
 mod stores;
 mod tables;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_lean::SortedMap;
 use ottla_storage::{Node, SeededRandom};
 use ottla_storage_cluster::{CheckReport, ClusterStorage, JoinError, Options, check};
 use parking_lot::Mutex;
@@ -39,7 +40,7 @@ pub use self::{
 #[derive(Clone, Debug)]
 pub struct SimCluster {
     tables: Arc<Mutex<Tables>>,
-    objects: Arc<Mutex<BTreeMap<String, Bytes>>>,
+    objects: Arc<Mutex<SortedMap<String, Bytes>>>,
     chance: Arc<Chance>,
     began: Instant,
     /// Whether the objects count as a part of the database.

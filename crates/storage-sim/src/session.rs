@@ -3,7 +3,6 @@
 //! Calls that overlap may take effect in any order, which is less than Postgres promises.
 
 use std::{
-    collections::BTreeMap,
     future::{pending, ready},
     sync::{
         Arc,
@@ -14,6 +13,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ottla_lean::{Erased, SortedMap, boxed};
 use ottla_records::{LeaderEpoch, LogId, ProducerInstance};
 use ottla_storage::{
     Admission, BoxFuture, ClusterCall, Node, PendingOffsets, Shard, TransactionChange, TransactionStore,
@@ -59,6 +59,9 @@ pub(crate) struct Connections {
     is_terminated: AtomicBool,
     ending: Notify,
 }
+
+/// A call with any result.
+type Call = Box<dyn FnOnce(&mut Tables) -> Result<Erased, Lost> + Send>;
 
 impl Connections {
     pub(crate) fn deliver(&self, parcel: Parcel) {
@@ -152,10 +155,15 @@ impl Session {
         }
     }
 
-    async fn call<T: Send + 'static>(
+    async fn call<T: Send + Sync + 'static>(
         &self,
         call: impl FnOnce(&mut Tables) -> Result<T, Lost> + Send + 'static,
     ) -> Result<T, Lost> {
+        self.call_erased(Box::new(|tables| call(tables).map(Erased::new))).await.map(Erased::take)
+    }
+
+    #[boxed]
+    async fn call_erased(&self, call: Call) -> Result<Erased, Lost> {
         let apply = self.statement(call);
         let answer = async {
             let chance = &self.host.cluster.chance;
@@ -193,7 +201,7 @@ impl Session {
         result.inspect_err(|_| self.close())
     }
 
-    async fn read<T: Send + 'static>(
+    async fn read<T: Send + Sync + 'static>(
         &self,
         call: impl FnOnce(&mut Tables) -> T + Send + 'static,
     ) -> Result<T, Lost> {
@@ -201,7 +209,7 @@ impl Session {
     }
 
     /// Makes a change behind the fence.
-    async fn write<T: Send + 'static>(
+    async fn write<T: Send + Sync + 'static>(
         &self,
         call: impl FnOnce(&mut Tables, IncarnationId) -> T + Send + 'static,
     ) -> Result<T, Lost> {
@@ -247,7 +255,7 @@ impl Meta for Session {
         self.host.spawn_unless(task, |state| state.is_frozen);
     }
 
-    async fn send_parcels(&self, parcels: BTreeMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
+    async fn send_parcels(&self, parcels: SortedMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
         self.write(|tables, incarnation| tables.send_parcels(incarnation, parcels)).await
     }
 

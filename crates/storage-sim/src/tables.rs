@@ -1,13 +1,9 @@
 //! The rows of `schema.sql`. Each method does what the statements of the same name do in Postgres.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::Bound,
-    sync::Arc,
-    time::Duration,
-};
+use std::{ops::Bound, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{LeaderEpoch, LogId, Marker, Offset, Outcome, PartitionIndex, ProducerInstance, TopicId};
 use ottla_storage::{Admission, Node, OffsetKey, SHARDS, Shard, TransactionRow, Versions};
 use ottla_storage_cluster::{
@@ -69,35 +65,35 @@ pub(crate) struct Tables {
     /// Whether the server refuses connections.
     pub(crate) is_down: bool,
     /// The connections that the server knows.
-    pub(crate) connections: BTreeMap<IncarnationId, Arc<Connections>>,
+    pub(crate) connections: SortedMap<IncarnationId, Arc<Connections>>,
     /// The size of all parcels so far.
     pub(crate) call_bytes: usize,
     pub(crate) work: DatabaseWork,
     plan: StoredPlan,
-    pub(crate) traffic: BTreeMap<IncarnationId, Bytes>,
+    pub(crate) traffic: SortedMap<IncarnationId, Bytes>,
     pub(crate) bucket_token: Option<(String, bool)>,
     /// It differs in a backup.
     pub(crate) location: u64,
     pub(crate) noted_location: Option<u64>,
     pub(crate) versions: Versions,
-    pub(crate) incarnations: BTreeMap<IncarnationId, IncarnationRow>,
-    brokers: BTreeMap<i32, BrokerRow>,
+    pub(crate) incarnations: SortedMap<IncarnationId, IncarnationRow>,
+    brokers: SortedMap<i32, BrokerRow>,
     /// Empty until the first broker joins.
     shards: Vec<(Option<IncarnationId>, LeaderEpoch)>,
-    logs: BTreeMap<LogId, (OffsetKey, LogRow)>,
-    pub(crate) objects: BTreeMap<ObjectId, ObjectRow>,
-    segments: BTreeMap<(LogId, Offset), SegmentRow>,
-    pub(crate) dead: BTreeMap<ObjectId, Instant>,
-    pub(crate) transactions: BTreeMap<Arc<str>, (TransactionRow, BTreeSet<OffsetKey>)>,
-    markers: BTreeMap<i64, (Arc<str>, MarkerRow)>,
+    logs: SortedMap<LogId, (OffsetKey, LogRow)>,
+    pub(crate) objects: SortedMap<ObjectId, ObjectRow>,
+    segments: SortedMap<(LogId, Offset), SegmentRow>,
+    pub(crate) dead: SortedMap<ObjectId, Instant>,
+    pub(crate) transactions: SortedMap<Arc<str>, (TransactionRow, SortedSet<OffsetKey>)>,
+    markers: SortedMap<i64, (Arc<str>, MarkerRow)>,
     last_marker: i64,
     /// The written markers that [`Flaw::MarkerTwice`] brings back.
     written_markers: Vec<(Arc<str>, MarkerRow)>,
     pub(crate) topics: MemoryTopics,
     /// The version of topics at which the settings of a topic changed last.
-    pub(crate) settings_changed: BTreeMap<TopicId, u64>,
+    pub(crate) settings_changed: SortedMap<TopicId, u64>,
     /// The log of each ordered topic's view.
-    pub(crate) order_views: BTreeMap<TopicId, LogId>,
+    pub(crate) order_views: SortedMap<TopicId, LogId>,
     pub(crate) groups: MemoryGroups,
     pub(crate) settings: MemorySettings,
     pub(crate) security: MemorySecurity,
@@ -179,7 +175,7 @@ impl Tables {
             .for_each(|row| row.heartbeat += 1);
     }
 
-    pub(crate) fn send_parcels(&mut self, sender: IncarnationId, parcels: BTreeMap<IncarnationId, Vec<u8>>) {
+    pub(crate) fn send_parcels(&mut self, sender: IncarnationId, parcels: SortedMap<IncarnationId, Vec<u8>>) {
         let node_of = |id| self.brokers.values().find(|row| row.incarnation == id).map(|row| row.node.id);
         let Some(node) = node_of(sender) else { return };
         for (receiver, bytes) in parcels {
@@ -361,7 +357,7 @@ impl Tables {
     pub(crate) fn dead_objects(&self, age: Duration, skip: usize) -> Vec<ObjectId> {
         let age = if self.flaw == Some(Flaw::EarlyDeletion) { Duration::ZERO } else { age };
         let mut dead = Vec::from_iter(self.dead.iter().filter(|(_, since)| since.elapsed() >= age));
-        dead.sort_by_key(|(_, since)| **since);
+        dead.lean_sort_by_key(|(_, since)| **since);
         dead.into_iter().skip(skip).take(PAGE).map(|(object, _)| *object).collect()
     }
 

@@ -1,10 +1,11 @@
 //! The transactions of one log: which are open, and which were aborted. This follows from the batches alone.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    collections::BinaryHeap,
     ops::{ControlFlow, Range},
 };
 
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, Offset, Outcome, ProducerId, ProducerInstance};
 
 /// A transaction that has records in a log, but no marker yet.
@@ -31,8 +32,8 @@ pub struct Aborted {
 /// The open transactions of a log.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct OpenTransactions {
-    by_producer: BTreeMap<ProducerId, OpenTransaction>,
-    firsts: BTreeSet<Offset>,
+    by_producer: SortedMap<ProducerId, OpenTransaction>,
+    firsts: SortedSet<Offset>,
 }
 
 impl OpenTransactions {

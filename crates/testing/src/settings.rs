@@ -5,8 +5,7 @@
 //! requires records to have keys. All other settings, including those of brokers, are only stored and
 //! returned.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::SortedMap;
 use ottla_protocol::ErrorCode;
 
 use crate::state::Refusal;
@@ -35,7 +34,7 @@ pub(crate) enum Source {
 }
 
 /// The values that were set for a resource, by name.
-pub(crate) type Given = BTreeMap<String, String>;
+pub(crate) type Given = SortedMap<String, String>;
 
 /// The type of a setting, with Kafka's numbers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -2,11 +2,9 @@
 //!
 //! A transaction ends in one step, with all its markers and offsets. There are no timers.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-};
+use std::mem;
 
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::ErrorCode;
 use ottla_records::{
     LeaderEpoch, Offset, ProducerEpoch, ProducerId, RecordBatch, TimestampMs,
@@ -32,9 +30,9 @@ pub(crate) struct Transaction {
     previous: Option<Producer>,
     /// Whether the last transaction of this epoch was committed.
     outcome: Option<bool>,
-    pub(crate) partitions: BTreeSet<PartitionId>,
+    pub(crate) partitions: SortedSet<PartitionId>,
     /// The pending offsets of each group.
-    pub(crate) offsets: BTreeMap<String, BTreeMap<PartitionId, Committed>>,
+    pub(crate) offsets: SortedMap<String, SortedMap<PartitionId, Committed>>,
 }
 
 impl Transaction {

@@ -1,7 +1,6 @@
 //! The steps after copying batches, which are the same in both directions.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, Marker, Outcome, ProducerInstance, TopicId};
 use ottla_storage_tools::offline::{GroupOffsets, LogWriter, WrittenLog};
 
@@ -10,7 +9,7 @@ use crate::{Job, Result, Summary, counted};
 /// The logs that have been copied.
 #[derive(Default)]
 pub(crate) struct Copied {
-    topics: BTreeMap<TopicId, Vec<WrittenLog>>,
+    topics: SortedMap<TopicId, Vec<WrittenLog>>,
     pub(crate) summary: Summary,
 }
 

@@ -1,9 +1,10 @@
 //! Queues in an export. The export writes none of Kafka's records for share groups, because Kafka 3.9 must be able to start.
 //! Each share group gets a file with its start offsets instead, for Kafka's own tool.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use ottla_engine::settings::SCHEDULE_TARGET;
+use ottla_lean::SortedMap;
 use ottla_storage::ShareRow;
 use ottla_storage_tools::offline::{OfflineError, StoredData};
 
@@ -43,7 +44,7 @@ pub(crate) fn write_starts(job: &Job<'_>, source: &StoredData, copied: &Copied, 
 
 /// Warns about the records that wait for the exported topics, and for topics that do not exist.
 pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<()> {
-    let mut counts = BTreeMap::<_, u64>::new();
+    let mut counts = SortedMap::<_, u64>::new();
     for summary in source.lanes()?.into_iter().filter(|it| job.wants(&it.lane.topic)) {
         *counts.entry((summary.lane.topic, summary.lane.has_dead_letters)).or_default() += summary.records;
     }
@@ -63,7 +64,7 @@ pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<()> {
 
 /// Warns about the records that a schedule has not read yet, as behind an open transaction. No lane has them.
 pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -> Result<()> {
-    let mut positions = BTreeMap::new();
+    let mut positions = SortedMap::new();
     source.shares::<OfflineError>(|group, rows| {
         let rows = rows.iter().filter(|_| group.is_empty());
         positions.extend(rows.map(|it| ((it.key.partition.topic, it.key.partition.partition.0), it.start)));

@@ -1,7 +1,7 @@
 //! A disk in memory that records all operations in order.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     fmt,
     fs::File,
     io::{self, IoSlice},
@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Random, SeededRandom, SyncError};
 use parking_lot::{Condvar, Mutex};
@@ -97,7 +98,7 @@ pub enum Op {
 #[derive(Clone, Debug, Default)]
 pub struct Image {
     /// Directories (`None`) and files, by path.
-    pub names: BTreeMap<PathBuf, Option<Inode>>,
+    pub names: SortedMap<PathBuf, Option<Inode>>,
     /// The contents of the files.
     pub contents: HashMap<Inode, Vec<u8>>,
 }
@@ -346,7 +347,9 @@ impl Image {
             Op::Write { inode, at, data, .. } => self.write(*inode, *at, data),
             Op::SetLen { inode, len } => {
                 if let Some(content) = self.contents.get_mut(inode) {
-                    content.resize(usize::try_from(*len).expect("a test's file fits memory"), 0);
+                    let len = usize::try_from(*len).expect("a test's file fits memory");
+                    content.truncate(len);
+                    grow(content, len);
                 }
             }
             Op::Create { path, inode } => {
@@ -368,10 +371,7 @@ impl Image {
         let content = self.contents.entry(inode).or_default();
         let at = usize::try_from(at).expect("a test's file fits memory");
         let end = at + data.len();
-        if content.len() < end {
-            // Without optimization, `resize` writes byte by byte.
-            content.append(&mut vec![0; end - content.len()]);
-        }
+        grow(content, end);
         match data {
             Data::Zeros(_) => content[at..end].fill(0),
             Data::Bytes(bytes) => content[at..end].copy_from_slice(bytes),
@@ -386,6 +386,15 @@ impl Image {
                 self.names.insert(path, node);
             }
         }
+    }
+}
+
+/// Appends zeros up to `len`. Without optimization, `resize` writes byte by byte.
+fn grow(content: &mut Vec<u8>, len: usize) {
+    if content.is_empty() {
+        *content = vec![0; len];
+    } else if content.len() < len {
+        content.append(&mut vec![0; len - content.len()]);
     }
 }
 

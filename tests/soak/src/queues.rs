@@ -1,12 +1,13 @@
 //! The readers of a share group, of its dead letters, and of scheduled records. Records reach them in any order.
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::cell::RefCell;
 
 use anyhow::{Context, Result, ensure};
 use ottla_client::{
     ShareConsumer,
     admin::{ConfigChanges, ConfigResource},
 };
+use ottla_lean::SortedSet;
 use tokio::{
     select,
     time::{Instant, timeout_at},
@@ -70,7 +71,7 @@ struct Queue<'a> {
     lane: &'a Lane,
     finished: RefCell<Arrivals>,
     /// The newest records whose accepts the broker has confirmed.
-    confirmed: RefCell<BTreeSet<u64>>,
+    confirmed: RefCell<SortedSet<u64>>,
 }
 
 impl Queue<'_> {

@@ -1,7 +1,8 @@
 //! The output: events as they happen, and a summary. Its memory does not grow with the length of the run.
 
-use std::{cell::RefCell, collections::BTreeMap, fmt::Display};
+use std::{cell::RefCell, fmt::Display};
 
+use ottla_lean::SortedMap;
 use tokio::time::Instant;
 
 /// The number of problems that the summary repeats.
@@ -10,7 +11,7 @@ const PROBLEMS_MAX: usize = 20;
 /// The counts and problems of a run.
 pub struct Report {
     start: Instant,
-    counts: RefCell<BTreeMap<String, u64>>,
+    counts: RefCell<SortedMap<String, u64>>,
     problems: RefCell<Vec<String>>,
 }
 

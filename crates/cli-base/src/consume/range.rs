@@ -1,8 +1,9 @@
 //! Finds the partitions to read, and the offsets at which each starts and stops.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use ottla_client::{Admin, Kafka, consumer::StartAt};
+use ottla_lean::SortedMap;
 use regex_lite::Regex;
 
 use super::Flags;
@@ -25,7 +26,7 @@ pub struct Range {
 }
 
 /// Looks up the range of each chosen partition.
-pub async fn find(kafka: &Kafka, flags: &Flags, context: &Context) -> Result<BTreeMap<Partition, Range>> {
+pub async fn find(kafka: &Kafka, flags: &Flags, context: &Context) -> Result<SortedMap<Partition, Range>> {
     let admin = &kafka.admin();
     let names = match &flags.include {
         Some(pattern) => matching(admin, pattern).await?,

@@ -3,10 +3,7 @@
 //! The last offset before the limit may have no record, because of transactions or compaction. So a partition also
 //! ends at a later record, and at the end of its log.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use ottla_client::{
     Admin, Consumer, Error, ErrorKind, GroupConsumer,
@@ -14,6 +11,7 @@ use ottla_client::{
     config::IsolationLevel,
     consumer::{Event, Rebalance, Record, StartAt},
 };
+use ottla_lean::{SortedMap, SortedSet};
 
 use super::{
     Flags,
@@ -33,9 +31,9 @@ const GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Source {
     reader: Reader,
     pub admin: Admin,
-    ranges: BTreeMap<Partition, Range>,
+    ranges: SortedMap<Partition, Range>,
     /// The partitions that have not reached `--until`. `None` without that flag.
-    unfinished: Option<BTreeSet<Partition>>,
+    unfinished: Option<SortedSet<Partition>>,
     /// The partition of the last record, and its limit. This saves a lookup for each record.
     current: Option<(Partition, i64)>,
     /// The number of records before `--until` so far.
@@ -111,7 +109,7 @@ impl Source {
 
     /// Whether all partitions have reached `--until`.
     pub fn has_ended(&self) -> bool {
-        self.unfinished.as_ref().is_some_and(BTreeSet::is_empty)
+        self.unfinished.as_ref().is_some_and(SortedSet::is_empty)
     }
 
     /// Whether any partition is assigned.
@@ -151,7 +149,7 @@ impl Source {
         let partitions = Vec::from_iter(self.ranges.keys().cloned());
         let Ok(ends) = Position::End.offsets(&self.admin, &partitions).await else { return };
         let grown = self.ranges.iter().zip(ends).filter(|((_, range), end)| *end > range.until);
-        for topic in BTreeSet::from_iter(grown.map(|(((topic, _), _), _)| topic)) {
+        for topic in SortedSet::from_iter(grown.map(|(((topic, _), _), _)| topic)) {
             let described =
                 self.admin.describe_named_configs([ConfigResource::topic(&**topic)], &[POLICY]).await;
             if let Ok([(_, Ok(settings))]) = described.as_deref()

@@ -1,11 +1,10 @@
 //! How far groups are behind the ends of their partitions.
 
-use std::collections::BTreeMap;
-
 use ottla_client::{
     Admin, Error,
     admin::{GroupOffsets, ShareOffset},
 };
+use ottla_lean::SortedMap;
 
 use crate::{failure::Result, lookup::Partition, position};
 
@@ -21,7 +20,7 @@ pub struct Progress {
 }
 
 /// Where a group stands in each of its partitions.
-pub type GroupProgress = BTreeMap<Partition, Progress>;
+pub type GroupProgress = SortedMap<Partition, Progress>;
 
 impl Progress {
     /// The backlog, or else the distance from the committed offset to the end.
@@ -73,7 +72,7 @@ pub async fn of_groups(
             progress.entry(partition.clone()).or_default();
         }
     }
-    let partitions: Vec<_> = all.iter().flatten().flat_map(BTreeMap::keys).cloned().collect();
+    let partitions: Vec<_> = all.iter().flatten().flat_map(SortedMap::keys).cloned().collect();
     let bounds = position::bounds(admin, &partitions).await?;
     for (((topic, _), progress), bounds) in all.iter_mut().flatten().flatten().zip(bounds) {
         progress.bounds = bounds;

@@ -11,6 +11,7 @@ use ottla_client::{
     Admin,
     admin::{GroupDescription, MemberToRemove},
 };
+use ottla_lean::LeanSort;
 
 use crate::{
     context::Context,
@@ -218,7 +219,7 @@ async fn selected(admin: &Admin, selections: &[Selection]) -> Result<Vec<lookup:
     for selection in selections {
         partitions.extend(lookup::partitions(topics[&selection.topic], &selection.partitions)?);
     }
-    partitions.sort();
+    partitions.lean_sort();
     partitions.dedup();
     Ok(partitions)
 }

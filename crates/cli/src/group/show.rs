@@ -6,6 +6,7 @@ use ottla_client::{
     Admin, ErrorKind,
     admin::{GroupDescription, GroupListing},
 };
+use ottla_lean::LeanSort;
 
 use super::{
     group_failure, is_missing,
@@ -66,7 +67,7 @@ pub async fn describe(admin: &Admin, named: &[String], context: &Context) -> Res
     let progress = lag::of_groups(admin, &assigned).await?;
     let rows = groups.into_iter().zip(progress).map(|((id, mut group), progress)| {
         let progress = context.check(progress).unwrap_or_default();
-        group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
+        group.members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
         let (members, offsets) = (members(&group), offsets(&group, &progress));
         row![id, group.group_type, group.state, group.assignor, lag::total(&progress), members, offsets]
     });
@@ -79,7 +80,7 @@ pub async fn describe(admin: &Admin, named: &[String], context: &Context) -> Res
 async fn all(admin: &Admin, context: &Context) -> Result<Vec<GroupListing>> {
     let mut list = admin.list_groups().await?;
     list.failures.into_iter().for_each(|(_, error)| context.fail(error.into()));
-    list.groups.sort_by(|one, other| one.id.cmp(&other.id));
+    list.groups.lean_sort_by(|one, other| one.id.cmp(&other.id));
     Ok(list.groups)
 }
 

@@ -1,12 +1,13 @@
 //! `ottla topic list` and `describe`.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigResource, ConfigSource, TopicDescription},
 };
+use ottla_lean::{LeanSort, SortedSet};
 
 use crate::{
     context::Context,
@@ -44,7 +45,7 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
     );
     let mut logs = partitions.into_iter().zip(bounds?);
     let mut table = Table::new(&["topic", "id", "partitions", "settings"]);
-    let mut views = BTreeSet::new();
+    let mut views = SortedSet::new();
     for (topic, (_, settings)) in topics.into_iter().zip(settings?) {
         let rows = topic.partitions.into_iter().zip(&mut logs).map(|(it, (partition, bounds))| {
             let (start, end) = bounds.unzip();
@@ -71,7 +72,7 @@ pub async fn describe(admin: &Admin, names: Vec<String>, context: &Context) -> R
                 ));
             }
         }
-        settings.sort_by(|one, other| one.name.cmp(&other.name));
+        settings.lean_sort_by(|one, other| one.name.cmp(&other.name));
         let settings =
             Table::of(&["setting", "value"], settings.into_iter().map(|it| row![it.name, it.value]));
         table.push(row![
@@ -97,7 +98,7 @@ async fn all(admin: &Admin, internal: bool, context: &Context) -> Result<Vec<Top
 
 /// The size of each partition's largest replica. Empty for users who may not describe the cluster.
 async fn sizes(admin: &Admin, topics: &[TopicDescription]) -> HashMap<Partition, i64> {
-    let leaders: BTreeSet<_> =
+    let leaders: SortedSet<_> =
         topics.iter().flat_map(|it| &it.partitions).filter_map(|it| it.leader).collect();
     let brokers = admin.describe_log_dirs(leaders).await.unwrap_or_default();
     let mut sizes = HashMap::new();

@@ -1,12 +1,11 @@
 //! Finds the open transactions of partitions, and which of them hang: no coordinator will ever end those.
 
-use std::collections::BTreeMap;
-
 use ottla_client::{
     Admin, Error,
     admin::{OffsetSpec, ProducerDescription, TransactionDescription},
     config::IsolationLevel,
 };
+use ottla_lean::SortedMap;
 
 use crate::lookup::Partition;
 
@@ -33,7 +32,7 @@ pub async fn find(admin: &Admin, partitions: &[Partition]) -> Result<Vec<OpenTra
         return Err(error);
     }
     list.transactions.retain(|listed| before.values().any(|producer| producer.id == listed.producer_id));
-    let mut owners = BTreeMap::new();
+    let mut owners = SortedMap::new();
     for (id, described) in admin.describe_transactions(list.transactions.iter().map(|it| &it.id)).await? {
         let described = described?;
         owners.insert(described.producer_id, (id, described));
@@ -65,8 +64,8 @@ async fn held_back(admin: &Admin, partitions: &[Partition]) -> Result<Vec<Partit
 async fn in_partitions(
     admin: &Admin,
     partitions: &[Partition],
-) -> Result<BTreeMap<(Partition, i64), ProducerDescription>, Error> {
-    let mut open = BTreeMap::new();
+) -> Result<SortedMap<(Partition, i64), ProducerDescription>, Error> {
+    let mut open = SortedMap::new();
     for (topic, number, producers) in admin.describe_producers(partitions.iter().cloned()).await? {
         open.extend(
             producers?

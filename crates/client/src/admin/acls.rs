@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_lean::LeanSort;
 use ottla_protocol::messages::{
     create_acls::{AclCreation, CreateAclsRequest, CreateAclsResponse},
     delete_acls::{DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse},
@@ -76,7 +77,7 @@ impl Admin {
                 permission: AclPermission::numbered(told.permission_type),
             }));
         }
-        acls.sort();
+        acls.lean_sort();
         Ok(acls)
     }
 
@@ -199,6 +200,6 @@ fn deleted(told: DeleteAclsFilterResult) -> Result<Vec<Acl>, Error> {
         })?;
         acls.push(acl);
     }
-    acls.sort();
+    acls.lean_sort();
     Ok(acls)
 }

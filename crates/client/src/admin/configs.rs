@@ -1,7 +1,6 @@
 //! Reading the configurations of topics, groups and brokers.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_protocol::{
     Str,
     messages::describe_configs::{
@@ -293,13 +292,13 @@ impl SplitRequest for DescribeConfigs {
         response: DescribeConfigsResponse,
         part: &[(&ConfigResource, &Vec<Str>)],
     ) -> Result<Answers<Self>, Error> {
-        let asked: BTreeMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
+        let asked: SortedMap<_, _> = part.iter().map(|(resource, _)| (resource.wire(), *resource)).collect();
         let answers = response.results.into_iter().filter_map(|told| {
             let resource = *asked.get(&(told.resource_type, told.resource_name.into()))?;
             let doing = || format!("describing the configuration of {}", resource.name());
             let result = check(told.error_code, told.error_message.as_deref(), doing);
             let mut entries: Vec<_> = told.configs.iter().map(entry).collect();
-            entries.sort_by(|one, other| one.name.cmp(&other.name));
+            entries.lean_sort_by(|one, other| one.name.cmp(&other.name));
             Some((resource.clone(), result.map(|()| ConfigDescription { entries })))
         });
         Ok(answers.collect())

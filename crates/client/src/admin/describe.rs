@@ -1,7 +1,6 @@
 //! Describing clusters, brokers and topics.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::{LeanSort, SortedMap, boxed};
 use ottla_protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -88,7 +87,7 @@ impl Admin {
             Some(TopicListing { name: topic.name?.to_string(), is_internal: topic.is_internal })
         };
         let mut topics: Vec<_> = answer.topics.into_iter().filter_map(listing).collect();
-        topics.sort_by(|one, other| one.name.cmp(&other.name));
+        topics.lean_sort_by(|one, other| one.name.cmp(&other.name));
         Ok(topics)
     }
 
@@ -102,7 +101,7 @@ impl Admin {
     ) -> Result<Vec<(String, Result<TopicDescription, Error>)>, Error> {
         let names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
         let answer = self.metadata(Some(&names)).await?;
-        let told: BTreeMap<_, _> =
+        let told: SortedMap<_, _> =
             answer.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect();
         let described = names.into_iter().map(|name| {
             let description = match told.get(&*name) {
@@ -117,6 +116,7 @@ impl Admin {
         Ok(described.collect())
     }
 
+    #[boxed(Sync)]
     async fn metadata(&self, names: Option<&[String]>) -> Result<MetadataResponse, Error> {
         let topic =
             |name: &String| MetadataRequestTopic { name: Some(name.as_str().into()), ..Default::default() };
@@ -137,7 +137,7 @@ fn description(name: &str, topic: &MetadataResponseTopic) -> TopicDescription {
         in_sync: told.isr_nodes.clone(),
     };
     let mut partitions: Vec<_> = topic.partitions.iter().map(partition).collect();
-    partitions.sort_by_key(|partition| partition.partition);
+    partitions.lean_sort_by_key(|partition| partition.partition);
     let id = Some(topic.topic_id).filter(|id| !id.is_zero()).map(|id| *id.as_bytes());
     TopicDescription { name: name.to_owned(), id, is_internal: topic.is_internal, partitions }
 }

@@ -5,6 +5,7 @@ mod streams;
 use std::sync::Arc;
 
 use futures_util::future::join;
+use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -86,7 +87,7 @@ impl Admin {
                 _ => classic,
             };
             if let Ok(group) = &mut result {
-                group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
+                group.members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
             }
             (id, result)
         });
@@ -233,6 +234,6 @@ fn kip848_member(told: Member) -> MemberDescription {
 
 pub(super) fn sorted(topics: impl Iterator<Item = (Str, Vec<i32>)>) -> Vec<Partition> {
     let mut partitions: Vec<_> = flatten(topics).collect();
-    partitions.sort();
+    partitions.lean_sort();
     partitions
 }

@@ -37,9 +37,9 @@ impl Admin {
             let coordinator = Coordinator::new(&self.kafka, &group);
             let attempt = || async {
                 let _place = places.acquire().await;
-                Box::pin(coordinator.committed()).await
+                coordinator.committed().await
             };
-            (group, coordinator.retry(deadline, attempt).await)
+            (group, coordinator.retry(deadline, attempt).await.map(GroupOffsets::from))
         });
         Ok(join_all(listed).await)
     }

@@ -1,9 +1,10 @@
 //! The calls that only `ottla mirror` needs. They are no part of the client's API, and may change in any version.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use ottla_lean::{SortedMap, boxed};
 use ottla_protocol::{
     KEEP_OFFSETS, Records,
     messages::{
@@ -56,7 +57,7 @@ impl Admin {
     ) -> Result<ByPartition<Result<i64, Error>>, Error> {
         let topics = topics_of(batches.keys());
         let cluster = self.kafka.cluster(&topics, self.kafka.deadline()).await?;
-        let (mut results, mut parts) = (ByPartition::new(), BTreeMap::<_, Vec<_>>::new());
+        let (mut results, mut parts) = (ByPartition::new(), SortedMap::<_, Vec<_>>::new());
         for (key, bytes) in batches {
             match cluster.leader(&key.0, key.1) {
                 Ok(leader) => parts.entry(leader).or_default().push((key, bytes)),
@@ -103,6 +104,7 @@ impl Admin {
         Ok(outcomes.filter_map(|(key, result)| Some((key, result.err()?))).collect())
     }
 
+    #[boxed(Sync)]
     async fn write_to(
         &self,
         leader: i32,

@@ -1,7 +1,6 @@
 //! Adding partitions to topics.
 
-use std::collections::BTreeSet;
-
+use ottla_lean::SortedSet;
 use ottla_protocol::messages::create_partitions::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
     CreatePartitionsTopicResult,
@@ -70,7 +69,7 @@ impl Admin {
             ..CreatePartitionsRequest::default()
         };
         let names = topics.into_iter().map(|topic| topic.topic).collect();
-        let request = |_, left: &BTreeSet<&str>| {
+        let request = |_, left: &SortedSet<&str>| {
             let topics =
                 request.topics.iter().filter(|topic| left.contains(&&*topic.name)).cloned().collect();
             CreatePartitionsRequest { topics, ..request.clone() }

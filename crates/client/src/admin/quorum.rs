@@ -1,5 +1,6 @@
 //! The quorum of controllers that stores the cluster's metadata (KIP-595).
 
+use ottla_lean::LeanSort;
 use ottla_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, PartitionRequest, ReplicaState, TopicRequest,
 };
@@ -80,6 +81,6 @@ fn replicas(told: &[ReplicaState]) -> Vec<QuorumReplica> {
         last_caught_up_timestamp: known(told.last_caught_up_timestamp),
     };
     let mut replicas: Vec<_> = told.iter().map(replica).collect();
-    replicas.sort_by_key(|it| it.id);
+    replicas.lean_sort_by_key(|it| it.id);
     replicas
 }

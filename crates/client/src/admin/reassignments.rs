@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_lean::LeanSort;
 use ottla_protocol::messages::{
     alter_partition_reassignments::{
         AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
@@ -53,7 +54,7 @@ impl Admin {
                 removing: it.removing_replicas,
             })
             .collect();
-        all.sort_by_key(|it| (it.topic.clone(), it.partition));
+        all.lean_sort_by_key(|it| (it.topic.clone(), it.partition));
         Ok(all)
     }
 

@@ -4,14 +4,11 @@
 //! All brokers are asked in parallel, so a silent one does not delay the others. If it does not respond
 //! before the deadline, only its part fails.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    iter,
-    sync::Arc,
-};
+use std::{iter, sync::Arc};
 
 use futures_util::future::join_all;
-use ottla_protocol::{Request, Str};
+use ottla_lean::{Erased, LeanSort, SortedMap, SortedSet, boxed};
+use ottla_protocol::Str;
 use tokio::time::Instant;
 
 use super::{coordinators, unanswered};
@@ -20,27 +17,28 @@ use crate::{
     error::{Error, ErrorKind},
     kafka::{Kafka, Whom},
     metadata::cluster::Cluster,
+    net::{
+        call::{Call, Request},
+        pool::Purpose,
+    },
 };
 
 /// A partition: topic name and number.
 pub(super) type Partition = (Arc<str>, i32);
 
-/// The part of a request that goes to one broker.
-pub(super) type Part<'a, S> = Vec<(&'a <S as SplitRequest>::Key, &'a <S as SplitRequest>::Question)>;
-
 /// The results that a response contains.
-pub(super) type Answers<S> = BTreeMap<<S as SplitRequest>::Key, Result<<S as SplitRequest>::Answer, Error>>;
+pub(super) type Answers<S> = SortedMap<<S as SplitRequest>::Key, Result<<S as SplitRequest>::Answer, Error>>;
 
 /// A request about many objects, such as partitions, each of which belongs to one broker.
 pub(super) trait SplitRequest {
     /// Identifies an object.
-    type Key: Clone + Ord;
+    type Key: Clone + Ord + Sync;
     /// The question about an object.
-    type Question;
+    type Question: Sync;
     /// How brokers are asked.
-    type Request: Request;
+    type Request: Request + 'static;
     /// The answer for an object.
-    type Answer: Clone;
+    type Answer: Clone + Send + Sync + 'static;
 
     /// The first version that can express the request.
     const VERSION_MIN: i16;
@@ -65,7 +63,7 @@ pub(super) trait SplitRequest {
 
     /// Extracts the answers from the response for `part`. An error applies to all its objects.
     fn answers(
-        response: <Self::Request as Request>::Response,
+        response: <Self::Request as ottla_protocol::Request>::Response,
         part: &[(&Self::Key, &Self::Question)],
     ) -> Result<Answers<Self>, Error>;
 }
@@ -94,24 +92,126 @@ pub(super) async fn ask_all<S: SplitRequest>(
     topics: &[Arc<str>],
     asked: Vec<(S::Key, S::Question)>,
 ) -> Result<Vec<(S::Key, Result<S::Answer, Error>)>, Error> {
+    let (objects, numbers) = Typed::<S>::new(&asked);
+    let found = ask_objects(kafka, topics, &objects).await?;
+    let mut answers = Vec::with_capacity(asked.len());
+    for number in numbers {
+        let answer = match &found[&number] {
+            Ok(answer) => Ok(answer.get::<S::Answer>().clone()),
+            Err(error) => Err(error.clone()),
+        };
+        answers.push((objects.0[number].0.clone(), answer));
+    }
+    Ok(answers)
+}
+
+/// The result for one object.
+type Outcome = Result<Erased, Error>;
+
+/// The objects of a [`SplitRequest`] by their numbers. It hides their types, so that the retries are compiled once.
+trait Objects: Sync {
+    fn count(&self) -> usize;
+    fn version_min(&self) -> i16;
+    fn part_max(&self) -> usize;
+    fn coordinator(&self, number: usize) -> Option<(KeyType, &str)>;
+    fn broker(&self, cluster: &Cluster, number: usize, failures: u32) -> Result<i32, Error>;
+    fn request<'a>(&'a self, part: &'a [usize]) -> Box<dyn Call + 'a>;
+    /// Returns an outcome for each object of the part.
+    fn outcomes(&self, response: Erased, part: &[usize]) -> Result<Vec<Outcome>, Error>;
+}
+
+/// Each object with its last question, sorted by key.
+struct Typed<'a, S: SplitRequest>(Vec<(&'a S::Key, &'a S::Question)>);
+
+impl<'a, S: SplitRequest> Typed<'a, S> {
+    /// Also returns the number of each object in `asked`.
+    fn new(asked: &'a [(S::Key, S::Question)]) -> (Self, Vec<usize>) {
+        let mut order = Vec::from_iter(0..asked.len());
+        order.lean_sort_by(|one, other| asked[*one].0.cmp(&asked[*other].0));
+        let (mut objects, mut numbers) = (Vec::new(), vec![0; asked.len()]);
+        for index in order {
+            let (key, question) = &asked[index];
+            match objects.as_mut_slice() {
+                [.., (last, earlier)] if key == *last => *earlier = question,
+                _ => objects.push((key, question)),
+            }
+            numbers[index] = objects.len() - 1;
+        }
+        (Self(objects), numbers)
+    }
+
+    fn select(&self, part: &[usize]) -> Vec<(&'a S::Key, &'a S::Question)> {
+        let mut selected = Vec::with_capacity(part.len());
+        for number in part {
+            selected.push(self.0[*number]);
+        }
+        selected
+    }
+}
+
+impl<S: SplitRequest> Objects for Typed<'_, S> {
+    fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    fn version_min(&self) -> i16 {
+        S::VERSION_MIN
+    }
+
+    fn part_max(&self) -> usize {
+        S::PART_MAX
+    }
+
+    fn coordinator(&self, number: usize) -> Option<(KeyType, &str)> {
+        S::coordinator(self.0[number].0)
+    }
+
+    fn broker(&self, cluster: &Cluster, number: usize, failures: u32) -> Result<i32, Error> {
+        S::broker(cluster, self.0[number].0, failures)
+    }
+
+    fn request<'a>(&'a self, part: &'a [usize]) -> Box<dyn Call + 'a> {
+        Box::new(move |_| S::request(&self.select(part)))
+    }
+
+    fn outcomes(&self, response: Erased, part: &[usize]) -> Result<Vec<Outcome>, Error> {
+        let mut answers = S::answers(response.take(), &self.select(part))?;
+        let mut outcomes = Vec::with_capacity(part.len());
+        for number in part {
+            let key = self.0[*number].0;
+            outcomes.push(match answers.remove(key) {
+                Some(answer) => answer.map(Erased::new),
+                None => Err(unanswered(&S::name(key))),
+            });
+        }
+        Ok(outcomes)
+    }
+}
+
+/// Returns an outcome for every object.
+#[boxed(Sync)]
+async fn ask_objects(
+    kafka: &Kafka,
+    topics: &[Arc<str>],
+    objects: &dyn Objects,
+) -> Result<SortedMap<usize, Outcome>, Error> {
     let (deadline, mut failures) = (kafka.deadline(), 0);
-    let keys: Vec<S::Key> = asked.iter().map(|(key, _)| key.clone()).collect();
-    let mut wanted: BTreeMap<S::Key, S::Question> = asked.into_iter().collect();
-    let mut found = BTreeMap::new();
+    let mut wanted = Vec::from_iter(0..objects.count());
+    let mut found = SortedMap::new();
     let mut cluster = kafka.cluster(topics, deadline).await?;
     // The metadata may be outdated, so an unknown topic or partition may exist by now.
     let mut is_new = false;
     loop {
-        let mut open = BTreeMap::new();
-        for (key, told) in ask_once::<S>(kafka, &cluster, &wanted, failures, deadline).await {
+        let mut open = SortedMap::new();
+        for (number, told) in ask_once(kafka, &cluster, objects, &wanted, failures, deadline).await {
             match told {
                 Err(error)
                     if error.kind() == ErrorKind::Retriable
                         || (!is_new && error.kind() == ErrorKind::UnknownTopic) =>
                 {
-                    open.insert(key, error);
+                    open.insert(number, error);
                 }
-                told => drop(found.insert(key, told)),
+                told => drop(found.insert(number, told)),
             }
         }
         let Some(last) = open.values().next_back().cloned() else { break };
@@ -122,51 +222,48 @@ pub(super) async fn ask_all<S: SplitRequest>(
         match kafka.again(topics, deadline, failures, last).await {
             Ok(refreshed) => cluster = refreshed,
             Err(late) => {
-                found.extend(open.into_iter().map(|(key, error)| (key, Err(given_up(&late, error)))));
+                found.extend(open.into_iter().map(|(number, error)| (number, Err(given_up(&late, error)))));
                 break;
             }
         }
-        wanted.retain(|key, _| open.contains_key(key));
+        wanted.retain(|number| open.contains_key(number));
     }
-    // Every object has a result now.
-    Ok(keys.into_iter().map(|key| (key.clone(), found[&key].clone())).collect())
+    Ok(found)
 }
 
-async fn ask_once<S: SplitRequest>(
+async fn ask_once(
     kafka: &Kafka,
     cluster: &Cluster,
-    wanted: &BTreeMap<S::Key, S::Question>,
+    objects: &dyn Objects,
+    wanted: &[usize],
     failures: u32,
     deadline: Instant,
-) -> Vec<(S::Key, Result<S::Answer, Error>)> {
-    let mut parts: BTreeMap<i32, Part<'_, S>> = BTreeMap::new();
+) -> Vec<(usize, Outcome)> {
+    let mut parts: SortedMap<i32, Vec<usize>> = SortedMap::new();
     let mut all = Vec::with_capacity(wanted.len());
     let places = &coordinators::places();
-    let brokers = wanted.keys().map(|key| async move {
-        let broker = S::broker(cluster, key, failures)?;
-        let Some(key) = S::coordinator(key) else { return Ok(broker) };
+    let brokers = wanted.iter().map(|&number| async move {
+        let broker = objects.broker(cluster, number, failures)?;
+        let Some(key) = objects.coordinator(number) else { return Ok(broker) };
         let _place = places.acquire().await;
         // Boxed, so that only the searches in flight take much memory.
         Box::pin(coordinators::find(kafka, broker, key, deadline)).await
     });
     let brokers = join_all(brokers).await;
-    for ((key, what), broker) in wanted.iter().zip(brokers) {
+    for (&number, broker) in wanted.iter().zip(brokers) {
         match broker {
-            Ok(broker) => parts.entry(broker).or_default().push((key, what)),
-            Err(error) => all.push((key.clone(), Err(error))),
+            Ok(broker) => parts.entry(broker).or_default().push(number),
+            Err(error) => all.push((number, Err(error))),
         }
     }
     let answers = parts.into_iter().map(|(broker, part)| async move {
         let mut told = Vec::with_capacity(part.len());
-        for part in part.chunks(S::PART_MAX) {
-            let response = kafka.ask(broker, S::VERSION_MIN, |_| S::request(part), deadline).await;
-            let mut answers = response.and_then(|response| S::answers(response, part));
-            for &(key, _) in part {
-                let answer = match &mut answers {
-                    Ok(answers) => answers.remove(key).unwrap_or_else(|| Err(unanswered(&S::name(key)))),
-                    Err(error) => Err(error.clone()),
-                };
-                told.push((key.clone(), answer));
+        for part in part.chunks(objects.part_max()) {
+            let (versions, request) = (objects.version_min().into(), objects.request(part));
+            let response = kafka.ask_erased(Purpose::Calls, broker, versions, &*request, deadline).await;
+            match response.and_then(|response| objects.outcomes(response, part)) {
+                Ok(outcomes) => told.extend(part.iter().copied().zip(outcomes)),
+                Err(error) => told.extend(part.iter().map(|number| (*number, Err(error.clone())))),
             }
         }
         told
@@ -188,13 +285,13 @@ pub(super) fn given_up(late: &Error, last: Error) -> Error {
 
 /// The topics of partitions, without duplicates.
 pub(super) fn topics_of<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Vec<Arc<str>> {
-    let topics: BTreeSet<Arc<str>> = partitions.map(|(topic, _)| topic.clone()).collect();
+    let topics: SortedSet<Arc<str>> = partitions.map(|(topic, _)| topic.clone()).collect();
     topics.into_iter().collect()
 }
 
 /// Groups partitions and their questions by topic.
-pub(super) fn by_topic<'a, W>(part: &[(&'a Partition, &'a W)]) -> BTreeMap<&'a Arc<str>, Vec<(i32, &'a W)>> {
-    let mut topics: BTreeMap<_, Vec<_>> = BTreeMap::new();
+pub(super) fn by_topic<'a, W>(part: &[(&'a Partition, &'a W)]) -> SortedMap<&'a Arc<str>, Vec<(i32, &'a W)>> {
+    let mut topics: SortedMap<_, Vec<_>> = SortedMap::new();
     for ((topic, partition), what) in part {
         topics.entry(topic).or_default().push((*partition, *what));
     }

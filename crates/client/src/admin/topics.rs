@@ -1,9 +1,8 @@
 //! Creating, listing and deleting topics.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::{
-    ErrorCode, Request,
+    ErrorCode,
     messages::{
         create_topics::{
             CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
@@ -17,6 +16,7 @@ use super::{Admin, BROKER_TIMEOUT_MS, split_request::given_up, unanswered};
 use crate::{
     error::{Error, ErrorKind},
     kafka::{Kafka, Whom},
+    net::call::Request,
 };
 
 /// The first version of CreateTopics that accepts the broker's defaults for partitions and replicas (KIP-464,
@@ -112,7 +112,7 @@ impl Admin {
         };
         let least = if topics.iter().any(NewTopic::wants_defaults) { DEFAULTS_FROM } else { 0 };
         let names = topics.into_iter().map(|topic| topic.name).collect();
-        let request = |_, left: &BTreeSet<&str>| {
+        let request = |_, left: &SortedSet<&str>| {
             let topics =
                 request.topics.iter().filter(|topic| left.contains(&&*topic.name)).cloned().collect();
             CreateTopicsRequest { topics, ..request.clone() }
@@ -145,7 +145,7 @@ impl Admin {
         let state =
             |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
         // Older versions have a list of names, newer ones a list of structs.
-        let request = |version, left: &BTreeSet<&str>| {
+        let request = |version, left: &SortedSet<&str>| {
             let left = names.iter().filter(|name| left.contains(&name.as_str()));
             let request =
                 DeleteTopicsRequest { timeout_ms: BROKER_TIMEOUT_MS, ..DeleteTopicsRequest::default() };
@@ -183,11 +183,11 @@ pub(super) async fn by_controller<R: Request>(
     least: i16,
     names: Vec<String>,
     doing: &str,
-    request: impl Fn(i16, &BTreeSet<&str>) -> R,
-    told: impl Fn(&R::Response) -> Vec<Told>,
+    request: impl Fn(i16, &SortedSet<&str>) -> R + Sync,
+    told: impl Fn(&R::Response) -> Vec<Told> + Sync,
 ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
     let (deadline, mut failures) = (kafka.deadline(), 0);
-    let mut done: BTreeMap<&str, Result<(), Error>> = BTreeMap::new();
+    let mut done: SortedMap<&str, Result<(), Error>> = SortedMap::new();
     let is_for_another = |answer: &R::Response| match told(answer)
         .iter()
         .any(|(_, code, _)| *code == ErrorCode::NOT_CONTROLLER)
@@ -197,7 +197,7 @@ pub(super) async fn by_controller<R: Request>(
     };
     loop {
         let is_left = |name: &&str| done.get(name).is_none_or(|done| done.as_ref().is_err_and(may_pass));
-        let left: BTreeSet<&str> = names.iter().map(String::as_str).filter(is_left).collect();
+        let left: SortedSet<&str> = names.iter().map(String::as_str).filter(is_left).collect();
         let asked = |version| request(version, &left);
         let answer = match kafka.call_with(Whom::Controller, least, asked, deadline, is_for_another).await {
             Ok(answer) => told(&answer),
@@ -207,7 +207,7 @@ pub(super) async fn by_controller<R: Request>(
                 break;
             }
         };
-        let answer: BTreeMap<_, _> =
+        let answer: SortedMap<_, _> =
             answer.iter().map(|(name, code, why)| (name.as_str(), (*code, why.as_deref()))).collect();
         for name in left {
             done.insert(name, outcome(name, doing, answer.get(name).copied()));

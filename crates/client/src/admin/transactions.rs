@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_lean::LeanSort;
 use ottla_protocol::messages::{
     describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse},
     init_producer_id::COPIED_IDS,
@@ -62,7 +63,7 @@ impl Admin {
     /// No broker returns its ids. If only some fail, [`TransactionList::failures`] names them.
     pub async fn list_transactions(&self) -> Result<TransactionList, Error> {
         let (mut transactions, failures) = self.list_of_brokers::<ListTransactions<false>, _>().await?;
-        transactions.sort_by(|one, other| one.id.cmp(&other.id));
+        transactions.lean_sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list an id while it moves.
         transactions.dedup_by(|one, other| one.id == other.id);
         Ok(TransactionList { transactions, failures })
@@ -142,7 +143,7 @@ impl<const TO_COPY: bool> SplitRequest for DescribeTransactions<TO_COPY> {
             let id = String::from(told.transactional_id);
             let mut partitions: Vec<_> =
                 flatten(told.topics.into_iter().map(|it| (it.topic, it.partitions))).collect();
-            partitions.sort();
+            partitions.lean_sort();
             let description = TransactionDescription {
                 state: told.transaction_state.into(),
                 producer_id: told.producer_id,

@@ -1,7 +1,6 @@
 //! [`Consumer`]: the public interface for reading partitions.
 
 use std::{
-    collections::BTreeSet,
     fmt,
     future::poll_fn,
     pin::Pin,
@@ -14,6 +13,7 @@ use std::{
 };
 
 use futures_util::{future::BoxFuture, stream::Stream};
+use ottla_lean::SortedSet;
 use tokio::time::Instant;
 
 use super::{
@@ -560,7 +560,7 @@ impl Drop for Consumer {
 
 impl fmt::Debug for Consumer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let topics: BTreeSet<Arc<str>> = self.assignment().into_iter().map(|(topic, _)| topic).collect();
+        let topics: SortedSet<Arc<str>> = self.assignment().into_iter().map(|(topic, _)| topic).collect();
         f.debug_struct("Consumer").field("topics", &topics).finish_non_exhaustive()
     }
 }

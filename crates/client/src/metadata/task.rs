@@ -7,6 +7,7 @@
 use std::{collections::HashMap, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::future::poll_fn;
+use ottla_lean::{LeanSort, task::spawn_on};
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use tokio::{
     runtime::Handle,
@@ -72,7 +73,7 @@ impl Metadata {
             error: None,
             trouble: FailureLog::default(),
         };
-        runtime.spawn(task.run());
+        spawn_on(runtime, task.run());
         Self { requests, found }
     }
 
@@ -222,7 +223,7 @@ impl Task {
                 peers.rotate_left(first);
             }
         }
-        brokers.sort_by_key(|broker| !self.pool.is_up(broker, Purpose::Calls));
+        brokers.lean_sort_by_key(|broker| !self.pool.is_up(broker, Purpose::Calls));
         in_turn(brokers, seeds)
     }
 

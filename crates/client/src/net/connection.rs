@@ -17,8 +17,9 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::FutureExt;
+use ottla_lean::{Erased, task::spawn_on};
 use ottla_protocol::{
-    Encoder, Piece, Request, Str, decode_correlation_id, encode_request,
+    EncodeError, Encoder, Piece, Str, decode_correlation_id, encode_request,
     messages::sasl_handshake::SaslHandshakeRequest,
 };
 use tokio::{
@@ -31,12 +32,13 @@ use tracing::Instrument;
 
 use super::{
     address::Address,
+    call::{Call, Request},
     connector::Connector,
     handshake::shake_hands,
     sasl::session::Session,
     stream::Stream,
     versions::{Versions, Wanted, api_name},
-    wire::{LENGTH_BYTES, Wire, announced, read_answer, take_frame},
+    wire::{LENGTH_BYTES, Wire, announced, take_frame},
 };
 use crate::{
     config::ClientConfig,
@@ -158,7 +160,7 @@ impl Connection {
         let client_id = settings.client_id.clone();
         let span = tracing::debug_span!("connection", broker);
         let driver = Driver { address, broker, settings, jobs: taken, tell };
-        runtime.spawn(driver.run().instrument(span));
+        spawn_on(runtime, driver.run().instrument(span));
         Self { jobs, state, last_correlation_id: Arc::default(), client_id }
     }
 
@@ -189,19 +191,31 @@ impl Connection {
     pub(crate) async fn call<R: Request>(
         &self,
         wanted: impl Into<Wanted>,
-        request: impl Fn(i16) -> R,
+        request: impl Fn(i16) -> R + Send + Sync,
         answer_max: usize,
         deadline: Instant,
     ) -> Result<R::Response, Failure> {
+        self.call_erased(wanted.into(), &request, answer_max, deadline).await.map(Erased::take)
+    }
+
+    /// Like [`call`](Self::call), for any API.
+    pub(crate) async fn call_erased(
+        &self,
+        wanted: Wanted,
+        call: &dyn Call,
+        answer_max: usize,
+        deadline: Instant,
+    ) -> Result<Erased, Failure> {
+        let api = call.api();
         let calling = async {
-            let version = self.versions().await?.from::<R>(wanted)?;
-            let frame = self
-                .send(version, &request(version), &[], Some(answer_max), deadline)?
-                .await
-                .unwrap_or_else(|_| Err(Failure { sent: Sent::Maybe, error: ended() }))?;
-            read_answer::<R>(&frame, version).map_err(|error| Failure { sent: Sent::Maybe, error })
+            let version = self.versions().await?.choose(api, wanted)?;
+            let encode = |out: &mut Encoder, id| call.encode(out, id, &self.client_id, version);
+            let answered = self.queue(api.name, version, &encode, &[], Some(answer_max), deadline)?;
+            let frame =
+                answered.await.unwrap_or_else(|_| Err(Failure { sent: Sent::Maybe, error: ended() }))?;
+            call.decode(&frame, version).map_err(|error| Failure { sent: Sent::Maybe, error })
         };
-        calling.instrument(tracing::debug_span!("call", api = api_name::<R>())).await
+        calling.instrument(tracing::debug_span!("call", api = api.name)).await
     }
 
     /// Queues a request, and returns a receiver for the frame of its response. If `answer_max` is `None`, no
@@ -217,14 +231,26 @@ impl Connection {
         answer_max: Option<usize>,
         deadline: Instant,
     ) -> Result<oneshot::Receiver<Result<Bytes, Failure>>, Error> {
+        let encode = |out: &mut Encoder, id| encode_request(out, id, Some(&self.client_id), version, request);
+        self.queue(api_name::<R>(), version, &encode, records, answer_max, deadline)
+    }
+
+    /// `encode` writes the request's frame with a correlation id.
+    fn queue(
+        &self,
+        api: &'static str,
+        version: i16,
+        encode: &dyn Fn(&mut Encoder, i32) -> Result<(), EncodeError>,
+        records: &[[Bytes; 2]],
+        answer_max: Option<usize>,
+        deadline: Instant,
+    ) -> Result<oneshot::Receiver<Result<Bytes, Failure>>, Error> {
         let correlation_id = self.last_correlation_id.fetch_add(1, Ordering::Relaxed);
         let mut encoder = Encoder::new();
-        encode_request(&mut encoder, correlation_id, Some(&self.client_id), version, request).map_err(
-            |error| {
-                let what = format!("{} version {version} cannot express this request", api_name::<R>());
-                Error::because(ErrorKind::UnsupportedVersion, what, error)
-            },
-        )?;
+        encode(&mut encoder, correlation_id).map_err(|error| {
+            let what = format!("{api} version {version} cannot express this request");
+            Error::because(ErrorKind::UnsupportedVersion, what, error)
+        })?;
         let mut pieces = Vec::new();
         for piece in encoder.finish() {
             match piece {
@@ -235,7 +261,6 @@ impl Connection {
             }
         }
         let (answer, answered) = oneshot::channel();
-        let api = api_name::<R>();
         let job = Job { correlation_id, api, pieces, answer_max, deadline, answer };
         self.jobs.send(job).map_err(|_| match self.state() {
             ConnectionState::Down { error, .. } => error,

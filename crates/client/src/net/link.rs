@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_lean::boxed;
 use tokio::time::{Instant, timeout};
 
 pub use super::stream::Transport;
@@ -59,6 +60,7 @@ impl Links {
         self.connect(address, true).await.map(drop)
     }
 
+    #[boxed]
     async fn connect(&self, address: &str, shakes_hands: bool) -> Result<Link, Error> {
         let settings = &self.settings;
         let within = settings.connect_timeout;

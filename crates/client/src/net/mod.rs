@@ -9,12 +9,14 @@
 //! | `sasl` | authentication, and the renewal of sessions |
 //! | `versions` | the API versions that a broker supports |
 //! | `handshake` | the steps from an open socket to a connection that is ready for requests |
+//! | `call` | a request without its type |
 //! | `connection` | requests in flight to a broker, and their responses |
 //! | `wire` | frames, and requests during the handshake |
 //! | `pool` | the connections of a client, opened on first use |
 //! | `link` | connections for the gateway, which writes its own frames |
 
 pub(crate) mod address;
+pub(crate) mod call;
 pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod handshake;

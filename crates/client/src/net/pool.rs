@@ -3,12 +3,9 @@
 //! Requests that a broker may delay have separate connections. Otherwise, all requests behind them would be
 //! delayed too.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, time::Instant};
 
@@ -73,7 +70,7 @@ pub(crate) struct Pool {
 struct Open {
     connections: HashMap<(Peer, Purpose), Kept>,
     /// The addresses of the cluster's brokers.
-    addresses: BTreeMap<i32, Address>,
+    addresses: SortedMap<i32, Address>,
     jitter: Jitter,
 }
 
@@ -94,7 +91,7 @@ impl Pool {
         jitter: Jitter,
     ) -> Self {
         let settings = ConnectionSettings::new(&config, connector);
-        let open = Open { connections: HashMap::new(), addresses: BTreeMap::new(), jitter };
+        let open = Open { connections: HashMap::new(), addresses: SortedMap::new(), jitter };
         Self { runtime, settings, config, open: Mutex::new(open) }
     }
 
@@ -169,7 +166,7 @@ impl Pool {
 
     /// Updates the addresses of the brokers. Drops connections to brokers that have disappeared or moved, and
     /// to bootstrap addresses, which are no longer needed. Each ends after its pending requests.
-    pub(crate) fn set_brokers(&self, addresses: BTreeMap<i32, Address>) {
+    pub(crate) fn set_brokers(&self, addresses: SortedMap<i32, Address>) {
         let mut open = self.open.lock();
         open.connections.retain(|(peer, _), kept| match peer {
             Peer::Seed(_) => false,

@@ -26,6 +26,20 @@ impl From<i16> for Wanted {
     }
 }
 
+/// The constants of a request's type.
+#[derive(Clone, Copy)]
+pub(crate) struct Api {
+    key: ApiKey,
+    pub(crate) name: &'static str,
+    last_version: i16,
+}
+
+impl Api {
+    pub(super) fn of<R: Request>() -> Self {
+        Self { key: R::API_KEY, name: api_name::<R>(), last_version: *R::VERSIONS.end() }
+    }
+}
+
 impl Versions {
     /// `broker` is the name used in errors.
     pub(crate) fn new(broker: String, told: &[ApiVersion]) -> Self {
@@ -46,20 +60,24 @@ impl Versions {
     /// # Errors
     /// `UnsupportedVersion`. The text names the API and the versions of both sides.
     pub(crate) fn from<R: Request>(&self, wanted: impl Into<Wanted>) -> Result<i16, Error> {
-        let Wanted { least, most } = wanted.into();
-        let (first, last) = (least.max(oldest(R::API_KEY)), most.min(newest::<R>()));
+        self.choose(Api::of::<R>(), wanted.into())
+    }
+
+    /// Like [`from`](Self::from), for any API.
+    pub(super) fn choose(&self, api: Api, Wanted { least, most }: Wanted) -> Result<i16, Error> {
+        let (first, last) = (least.max(oldest(api.key)), most.min(newest(api)));
         let unsupported = |has: String| {
-            let (api, broker) = (api_name::<R>(), &self.broker);
+            let (api, broker) = (api.name, &self.broker);
             let what =
                 format!("{broker} {has}; this client needs version {first} to {last} of {api} for this");
             Error::new(ErrorKind::UnsupportedVersion, what)
         };
-        let Some((min, max)) = self.apis.get(&R::API_KEY) else {
-            return Err(unsupported(format!("does not have the API {}", api_name::<R>())));
+        let Some((min, max)) = self.apis.get(&api.key) else {
+            return Err(unsupported(format!("does not have the API {}", api.name)));
         };
         let newest = last.min(*max);
         if newest < first.max(*min) {
-            return Err(unsupported(format!("has versions {min} to {max} of {}", api_name::<R>())));
+            return Err(unsupported(format!("has versions {min} to {max} of {}", api.name)));
         }
         Ok(newest)
     }
@@ -79,12 +97,12 @@ fn oldest(api: ApiKey) -> i16 {
 
 /// The newest version of a request that this client uses. Later versions of these three only name groups and topics in
 /// other ways.
-fn newest<R: Request>() -> i16 {
-    match R::API_KEY {
+fn newest(api: Api) -> i16 {
+    match api.key {
         ApiKey::FIND_COORDINATOR => 3,
         ApiKey::OFFSET_COMMIT => 9,
         ApiKey::OFFSET_FETCH => 7,
-        _ => *R::VERSIONS.end(),
+        _ => api.last_version,
     }
 }
 

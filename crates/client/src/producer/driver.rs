@@ -1,14 +1,10 @@
 //! The background work of a producer. It sends batches that are full or due to the leaders, and handles all
 //! timeouts.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    pin::Pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::messages::{
     init_producer_id::{InitProducerIdRequest, InitProducerIdResponse},
     produce::ProduceRequest,
@@ -51,7 +47,7 @@ pub(super) struct Driver {
     config: Arc<ProducerConfig>,
     compressor: Option<Compressor>,
     events: FuturesUnordered<Pin<Box<dyn Future<Output = Event> + Send>>>,
-    links: BTreeMap<i32, Link>,
+    links: SortedMap<i32, Link>,
     refresh: Refresh,
     /// Limits log messages about missing topics and partitions.
     missing: OncePerMinute,
@@ -107,7 +103,7 @@ impl Driver {
             config,
             compressor,
             events: FuturesUnordered::new(),
-            links: BTreeMap::new(),
+            links: SortedMap::new(),
             refresh: Refresh::default(),
             missing: OncePerMinute::default(),
             is_asking_for_identity: false,
@@ -322,7 +318,7 @@ impl Driver {
         let (now, wall) = (self.shared.now(), super::shared_producer::wall());
         // The brokers may have new addresses, so connect again at once.
         self.links.values_mut().for_each(|link| link.down_until = link.down_until.map(|_| Instant::now()));
-        let known: BTreeSet<i32> = cluster.brokers.keys().copied().collect();
+        let known: SortedSet<i32> = cluster.brokers.keys().copied().collect();
         self.links.retain(|broker, link| known.contains(broker) || link.is_connecting);
         let missing = self.shared.change(|state| {
             state.accumulator.learn(&cluster, wall, now);

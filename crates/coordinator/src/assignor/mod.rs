@@ -23,6 +23,7 @@ mod uniform;
 
 use std::{collections::HashMap, fmt};
 
+use ottla_lean::LeanSort;
 use ottla_records::{PartitionIndex, TopicId};
 
 pub use self::partitions::{Assignment, Partitions, TopicPartition};
@@ -100,7 +101,7 @@ impl<'a> AssignedGroup<'a> {
     /// A group with these topics and no members. Of two topics with the same id, the first is kept.
     pub fn new(topics: impl IntoIterator<Item = AssignedTopic>) -> Self {
         let mut topics: Vec<_> = topics.into_iter().collect();
-        topics.sort_by_key(|topic| topic.id);
+        topics.lean_sort_by_key(|topic| topic.id);
         topics.dedup_by_key(|topic| topic.id);
         Self { topics, ..Self::default() }
     }
@@ -115,7 +116,7 @@ impl<'a> AssignedGroup<'a> {
         target: &'a Assignment,
     ) {
         let mut wanted: Vec<_> = topics.into_iter().filter_map(|topic| self.topic(topic)).collect();
-        wanted.sort_unstable();
+        wanted.lean_sort();
         wanted.dedup();
         let subscription = match self.index_of.get(&wanted) {
             Some(known) => *known,

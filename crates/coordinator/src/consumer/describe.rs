@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use ottla_lean::LeanSort;
 use ottla_records::{PartitionIndex, TopicId};
 
 use super::{
@@ -95,7 +96,7 @@ impl ConsumerGroup {
     pub fn describe(&self, topics: &dyn Topics) -> GroupDescription {
         let mut members: Vec<_> =
             self.members.iter().map(|(id, member)| member.describe(id, topics)).collect();
-        members.sort_unstable_by(|one, other| one.member_id.cmp(&other.member_id));
+        members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
         GroupDescription {
             state: self.state(),
             group_epoch: self.row.epoch,

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::LeanSort;
 use thiserror::Error;
 
 use super::{
@@ -291,7 +292,7 @@ impl ConsumerGroup {
     fn assign(&mut self, topics: &dyn Topics, changes: &mut Vec<Change>) {
         // Sorted by id, so that the same group always gets the same target assignment.
         let mut ids: Vec<_> = self.members.keys().cloned().collect();
-        ids.sort_unstable();
+        ids.lean_sort();
         let targets = self.assignor().assign(&self.to_assign(&ids, topics));
         self.awaits_revocations = false;
         self.set_targets(ids.into_iter().zip(targets).collect(), changes);

@@ -3,7 +3,9 @@
 //! The rows are small, so that a heartbeat only writes rows of its own member. Sessions and other deadlines
 //! are not stored: they start again.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
+
+use ottla_lean::SortedMap;
 
 use super::{
     classic_members::ClassicMember,
@@ -127,11 +129,11 @@ pub struct Stored {
     pub group: GroupRow,
     /// The epoch of the target assignment.
     pub assigned: GroupEpoch,
-    pub members: BTreeMap<MemberId, MemberRow>,
-    pub targets: BTreeMap<MemberId, Assignment>,
-    pub currents: BTreeMap<MemberId, CurrentRow>,
+    pub members: SortedMap<MemberId, MemberRow>,
+    pub targets: SortedMap<MemberId, Assignment>,
+    pub currents: SortedMap<MemberId, CurrentRow>,
     /// The topics that each regular expression matches.
-    pub patterns: BTreeMap<Arc<str>, Vec<Arc<str>>>,
+    pub patterns: SortedMap<Arc<str>, Vec<Arc<str>>>,
 }
 
 /// The current rows of a member.

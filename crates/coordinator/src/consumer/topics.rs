@@ -1,7 +1,8 @@
 //! The topics of the broker, and the subscriptions of a group's members.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::TopicId;
 
 use super::stored::MemberRow;
@@ -27,8 +28,8 @@ pub trait Topics {
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     /// For each topic, the number of members and regular expressions that select it.
-    topics: BTreeMap<Arc<str>, usize>,
-    patterns: BTreeMap<Arc<str>, MatchedTopics>,
+    topics: SortedMap<Arc<str>, usize>,
+    patterns: SortedMap<Arc<str>, MatchedTopics>,
 }
 
 /// The topics that a regular expression matches.
@@ -159,7 +160,7 @@ impl Subscriptions {
 
 /// Sorts names and removes duplicates.
 pub(super) fn sorted(mut names: Vec<Arc<str>>) -> Vec<Arc<str>> {
-    names.sort_unstable();
+    names.lean_sort();
     names.dedup();
     names
 }

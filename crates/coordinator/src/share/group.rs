@@ -3,8 +3,9 @@
 //! Members may share partitions, so none has to give one up before another gets it. The assignment follows from the members and
 //! the topics alone, and is not stored.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::PartitionIndex;
 use thiserror::Error;
 
@@ -90,7 +91,7 @@ struct Member {
 pub struct ShareGroup {
     pub settings: MemberSettings,
     epoch: GroupEpoch,
-    members: BTreeMap<MemberId, Member>,
+    members: SortedMap<MemberId, Member>,
     /// Whether the members have assignments. After a restart, they have none.
     is_assigned: bool,
     is_dead: bool,
@@ -181,7 +182,7 @@ impl ShareGroup {
     pub fn changed_profile(&self, heartbeat: &Heartbeat) -> Option<MemberProfile> {
         let known = self.profile(&heartbeat.member_id);
         let mut topics = heartbeat.topics.as_ref().or(known.map(|it| &it.topics))?.clone();
-        topics.sort_unstable();
+        topics.lean_sort();
         topics.dedup();
         let rack = heartbeat.rack.clone().or_else(|| known?.rack.clone());
         let (client_id, client_host) = (heartbeat.client_id.clone(), heartbeat.client_host.clone());
@@ -200,7 +201,7 @@ impl ShareGroup {
 
     /// Gives every partition a member, and every member a partition of each of its topics.
     fn assign(&mut self, members: Vec<MemberId>, topics: &dyn Topics) -> Changed {
-        let mut subscribers = BTreeMap::<&str, Vec<usize>>::new();
+        let mut subscribers = SortedMap::<&str, Vec<usize>>::new();
         for (at, member) in self.members.values().enumerate() {
             member.profile.topics.iter().for_each(|name| subscribers.entry(name).or_default().push(at));
         }

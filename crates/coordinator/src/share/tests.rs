@@ -1,5 +1,6 @@
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
+use ottla_lean::SortedMap;
 use ottla_records::TopicId;
 use proptest::prelude::*;
 
@@ -171,7 +172,7 @@ proptest! {
     /// The model has one entry for each record that a member holds, and one for each finished record.
     #[test]
     fn no_record_has_two_holders_and_none_returns_or_vanishes(steps in prop::collection::vec((0..6_u8, 0..3_u64, 1..30_i64), 0..80)) {
-        let (mut window, mut held, mut finished) = (window(), BTreeMap::new(), Vec::new());
+        let (mut window, mut held, mut finished) = (window(), SortedMap::new(), Vec::new());
         for (step, holder, number) in steps {
             let holder = Holder(holder);
             if step < 2 {

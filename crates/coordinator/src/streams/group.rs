@@ -1,12 +1,8 @@
 //! A streams group: its epochs, its deadlines, and when it computes a target assignment.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    sync::Arc,
-    time::Duration,
-};
+use std::{mem, sync::Arc, time::Duration};
 
+use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -54,7 +50,7 @@ pub struct GroupRow {
 pub struct Changed {
     pub group: bool,
     /// These include removed members.
-    pub members: BTreeSet<MemberId>,
+    pub members: SortedSet<MemberId>,
 }
 
 #[derive(Debug)]
@@ -62,7 +58,7 @@ pub struct StreamsGroup {
     pub settings: StreamsSettings,
     pub(super) epoch: GroupEpoch,
     pub(super) row: GroupRow,
-    pub(super) members: BTreeMap<MemberId, Member>,
+    pub(super) members: SortedMap<MemberId, Member>,
     /// `None` if it must be computed again.
     pub(super) plan: Option<Plan>,
     /// The earliest time of the next target assignment.
@@ -73,11 +69,11 @@ pub struct StreamsGroup {
     pub(super) lacks_memory: bool,
     // `insert` and `take` derive the remaining fields from the members.
     pub(super) holders: Holders,
-    pub(super) instances: BTreeMap<InstanceId, MemberId>,
+    pub(super) instances: SortedMap<InstanceId, MemberId>,
     /// The members that have not reached their targets.
-    pub(super) unsettled: BTreeSet<MemberId>,
+    pub(super) unsettled: SortedSet<MemberId>,
     pub(super) endpoints_hash: u32,
-    deadlines: BTreeSet<(Duration, MemberId)>,
+    deadlines: SortedSet<(Duration, MemberId)>,
 }
 
 impl StreamsGroup {
@@ -86,17 +82,17 @@ impl StreamsGroup {
             settings,
             epoch: GroupEpoch(0),
             row: GroupRow::default(),
-            members: BTreeMap::new(),
+            members: SortedMap::new(),
             plan: None,
             assign_from: Duration::ZERO,
             changed: Changed::default(),
             is_dead: false,
             lacks_memory: false,
             holders: Holders::default(),
-            instances: BTreeMap::new(),
-            unsettled: BTreeSet::new(),
+            instances: SortedMap::new(),
+            unsettled: SortedSet::new(),
             endpoints_hash: 0,
-            deadlines: BTreeSet::new(),
+            deadlines: SortedSet::new(),
         }
     }
 
@@ -126,7 +122,7 @@ impl StreamsGroup {
         &self.row
     }
 
-    pub fn members(&self) -> &BTreeMap<MemberId, Member> {
+    pub fn members(&self) -> &SortedMap<MemberId, Member> {
         &self.members
     }
 

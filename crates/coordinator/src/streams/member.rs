@@ -1,12 +1,12 @@
 //! A member, and its steps towards its target: it first revokes the tasks that it loses, and then gets those that are free.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
     time::Duration,
 };
 
+use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use super::topology::entry_bytes;
@@ -32,7 +32,7 @@ pub enum Role {
     Standby,
 }
 
-pub type Tasks = BTreeMap<Task, Role>;
+pub type Tasks = SortedMap<Task, Role>;
 
 /// The address at which a process answers interactive queries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -54,12 +54,12 @@ pub struct MemberRow {
     pub process: Arc<str>,
     pub rack: Option<Arc<str>>,
     pub endpoint: Option<Endpoint>,
-    pub tags: BTreeMap<Arc<str>, Arc<str>>,
+    pub tags: SortedMap<Arc<str>, Arc<str>>,
     pub target: Tasks,
     pub(super) rebalance_timeout_ms: u32,
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
-    pub(super) held: BTreeMap<Task, Holding>,
+    pub(super) held: SortedMap<Task, Holding>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,8 +77,8 @@ pub struct Member {
     pub client: Client,
     pub row: MemberRow,
     /// The positions in the changelogs that the member has reported.
-    pub offsets: BTreeMap<Task, i64>,
-    pub end_offsets: BTreeMap<Task, i64>,
+    pub offsets: SortedMap<Task, i64>,
+    pub end_offsets: SortedMap<Task, i64>,
     pub(super) session_ends: Duration,
     pub(super) revoke_by: Option<Duration>,
     /// Whether it has had an answer since it joined, or since the group was loaded.
@@ -88,8 +88,8 @@ pub struct Member {
 /// The tasks that the members of a group hold.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
-    active: BTreeSet<Task>,
-    in_process: BTreeSet<(Task, Arc<str>)>,
+    active: SortedSet<Task>,
+    in_process: SortedSet<(Task, Arc<str>)>,
 }
 
 impl From<Task> for String {

@@ -1,15 +1,14 @@
 //! Computes how many tasks a topology has, and how many partitions its internal topics need.
 
-use std::{
-    collections::{BTreeMap, BinaryHeap},
-    sync::Arc,
-};
+use std::{collections::BinaryHeap, sync::Arc};
+
+use ottla_lean::SortedMap;
 
 use super::{InternalTopic, InternalTopics, Status, Subtopology, Topology};
 use crate::consumer::Topics;
 
 /// Numbers of partitions, by topic.
-pub(super) type Counts = BTreeMap<Arc<str>, u32>;
+pub(super) type Counts = SortedMap<Arc<str>, u32>;
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {

@@ -1,7 +1,8 @@
 //! The heartbeats of members and their answers.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use ottla_lean::SortedMap;
 use thiserror::Error;
 
 use super::{Client, Endpoint, EndpointPartitions, InternalTopics, Role, Tasks, Topology};
@@ -26,7 +27,7 @@ pub struct Heartbeat {
     pub endpoint: Option<Endpoint>,
     /// The value of the last answer.
     pub endpoints_version: i32,
-    pub tags: Option<BTreeMap<Arc<str>, Arc<str>>>,
+    pub tags: Option<SortedMap<Arc<str>, Arc<str>>>,
     pub offsets: Option<Vec<(NamedTask, i64)>>,
     pub end_offsets: Option<Vec<(NamedTask, i64)>>,
     /// Whether the member asks all others to stop.
@@ -44,7 +45,7 @@ pub struct Accepted {
     pub assignment: Option<Tasks>,
     pub endpoints_version: i32,
     /// `None` if the member knows this version.
-    pub endpoints: Option<BTreeMap<Endpoint, EndpointPartitions>>,
+    pub endpoints: Option<SortedMap<Endpoint, EndpointPartitions>>,
 }
 
 /// A condition of the group that members learn from accepted heartbeats. Kafka Streams processes no record while it has one.

@@ -1,10 +1,8 @@
 //! The topology of an application. All its parts are sorted, so the order in a request does not matter.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
+use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use super::{NamedTask, Task, plan::inherit_counts};
@@ -23,15 +21,15 @@ pub struct Topology {
 pub struct Subtopology {
     pub id: Arc<str>,
     /// The topics that it reads and that the user creates.
-    pub sources: BTreeSet<Arc<str>>,
+    pub sources: SortedSet<Arc<str>>,
     pub repartition_sources: InternalTopics,
-    pub repartition_sinks: BTreeSet<Arc<str>>,
+    pub repartition_sinks: SortedSet<Arc<str>>,
     pub changelogs: InternalTopics,
     /// Sets of its inputs that must have the same number of partitions.
-    pub copartitioned: BTreeSet<BTreeSet<Arc<str>>>,
+    pub copartitioned: SortedSet<SortedSet<Arc<str>>>,
 }
 
-pub type InternalTopics = BTreeMap<Arc<str>, InternalTopic>;
+pub type InternalTopics = SortedMap<Arc<str>, InternalTopic>;
 
 /// A topic that the broker creates for the application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +37,7 @@ pub struct InternalTopic {
     /// `None` if the broker computes the number.
     pub partitions: Option<u32>,
     pub replication_factor: Option<i16>,
-    pub settings: BTreeMap<Arc<str>, Arc<str>>,
+    pub settings: SortedMap<Arc<str>, Arc<str>>,
 }
 
 /// Approximately how many bytes a text takes as an entry of a small map.
@@ -65,7 +63,7 @@ impl Topology {
     }
 
     /// The index of the subtopology that reads each topic.
-    pub(super) fn readers(&self) -> BTreeMap<&Arc<str>, usize> {
+    pub(super) fn readers(&self) -> SortedMap<&Arc<str>, usize> {
         let indexed = self.subtopologies.iter().enumerate();
         indexed.flat_map(|(index, it)| it.inputs().map(move |name| (name, index))).collect()
     }
@@ -75,7 +73,7 @@ impl Topology {
         if !self.subtopologies.is_sorted_by(|one, next| one.id < next.id) {
             return Err("two subtopologies have the same id".into());
         }
-        let (counts, mut read) = (inherit_counts(self, |_| 1), BTreeSet::new());
+        let (counts, mut read) = (inherit_counts(self, |_| 1), SortedSet::new());
         for subtopology in &self.subtopologies {
             if subtopology.id.len() > ID_BYTES_MAX {
                 return Err(format!("the id of a subtopology has more than {ID_BYTES_MAX} bytes"));

@@ -4,7 +4,7 @@
 //! database can read it. Bytes that only clients understand are encoded as base64. If a document cannot be
 //! read, the error names the group, and no value is guessed.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD_NO_PAD as BASE64};
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use ottla_coordinator::{
     share::MemberProfile,
     streams,
 };
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{GroupKind, GroupRow, MemberRow, StoredGroup};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned, de::Error as _};
@@ -92,7 +93,7 @@ struct ClassicMemberDocument {
 struct ConsumerDocument {
     topics_hash: u64,
     assignment_epoch: i32,
-    patterns: BTreeMap<Arc<str>, Vec<Arc<str>>>,
+    patterns: SortedMap<Arc<str>, Vec<Arc<str>>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -102,12 +103,12 @@ struct ConsumerMemberDocument {
     pattern: Option<Arc<str>>,
     assignor: Option<String>,
     rebalance_timeout_ms: u64,
-    target: BTreeMap<String, Vec<i32>>,
+    target: SortedMap<String, Vec<i32>>,
     epoch: i32,
     previous_epoch: i32,
     state: MemberStateDocument,
-    assigned: BTreeMap<String, Vec<(i32, i32)>>,
-    pending: BTreeMap<String, Vec<(i32, i32)>>,
+    assigned: SortedMap<String, Vec<(i32, i32)>>,
+    pending: SortedMap<String, Vec<(i32, i32)>>,
     /// Additional data of a member that uses the classic protocol. Since version 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     classic: Option<ClassicInConsumerDocument>,
@@ -158,7 +159,7 @@ pub(super) fn classic_rows(
         ),
     };
     let mut members: Vec<MemberRow> = stored.members.iter().map(member).collect();
-    members.sort_unstable_by(|one, other| one.member_id.cmp(&other.member_id));
+    members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
     StoredGroup {
         row: GroupRow {
             id: id.clone(),
@@ -410,19 +411,19 @@ fn at(topic: TopicId, index: i32) -> TopicPartition {
 }
 
 /// Groups values of partitions by topic id.
-fn topics_of<V>(partitions: impl Iterator<Item = (TopicPartition, V)>) -> BTreeMap<String, Vec<V>> {
-    let mut topics: BTreeMap<String, Vec<V>> = BTreeMap::new();
+fn topics_of<V>(partitions: impl Iterator<Item = (TopicPartition, V)>) -> SortedMap<String, Vec<V>> {
+    let mut topics: SortedMap<String, Vec<V>> = SortedMap::new();
     for (partition, value) in partitions {
         topics.entry(partition.topic.to_string()).or_default().push(value);
     }
     topics
 }
 
-fn epochs_of(partitions: &Partitions<MemberEpoch>) -> BTreeMap<String, Vec<(i32, i32)>> {
+fn epochs_of(partitions: &Partitions<MemberEpoch>) -> SortedMap<String, Vec<(i32, i32)>> {
     topics_of(partitions.entries().map(|(partition, epoch)| (partition, (partition.partition.0, epoch.0))))
 }
 
-fn partitions_of<V>(topics: BTreeMap<String, Vec<V>>) -> impl Iterator<Item = Result<(TopicId, V), String>> {
+fn partitions_of<V>(topics: SortedMap<String, Vec<V>>) -> impl Iterator<Item = Result<(TopicId, V), String>> {
     topics.into_iter().flat_map(|(topic, values)| {
         let id: Result<TopicId, String> =
             topic.parse().map_err(|error| format!("'{topic}' is not a topic id: {error}"));
@@ -430,7 +431,7 @@ fn partitions_of<V>(topics: BTreeMap<String, Vec<V>>) -> impl Iterator<Item = Re
     })
 }
 
-fn with_epochs(topics: BTreeMap<String, Vec<(i32, i32)>>) -> Result<Partitions<MemberEpoch>, String> {
+fn with_epochs(topics: SortedMap<String, Vec<(i32, i32)>>) -> Result<Partitions<MemberEpoch>, String> {
     partitions_of(topics)
         .map(|found| found.map(|(topic, (index, epoch))| (at(topic, index), MemberEpoch(epoch))))
         .collect()

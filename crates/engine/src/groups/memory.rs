@@ -121,6 +121,8 @@ impl Share {
 
 #[cfg(test)]
 mod tests {
+    use ottla_lean::task::spawn;
+
     use super::*;
 
     /// The total of the pool, and the part of groups.
@@ -156,7 +158,7 @@ mod tests {
         let responses = pool.try_reserve(16 * PIECE).unwrap();
         let mut share = Share::new(pool, GROUPS);
         assert_eq!(share.check(10), Err(Short::ForNow));
-        let asked = tokio::spawn(share.ask(10).unwrap());
+        let asked = spawn(share.ask(10).unwrap());
         assert!(share.ask(10).is_none(), "only one reservation is pending at a time");
         drop(responses);
         share.grant(asked.await.unwrap());

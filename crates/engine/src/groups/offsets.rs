@@ -6,6 +6,7 @@ use ottla_coordinator::{
     InstanceId, MemberEpoch, MemberId, classic,
     consumer::{CommitVia, Topics as _},
 };
+use ottla_lean::boxed;
 use ottla_storage::{GroupKind, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
 
 use super::{error::GroupError, group::CONSUMER, handle::Groups};
@@ -70,12 +71,14 @@ impl Groups {
 
     /// The partitions for which open transactions have offsets of the group, sorted. Ask before you fetch offsets:
     /// a transaction may commit in between.
+    #[boxed]
     pub async fn unstable_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, GroupError> {
         Ok(self.store().pending_offsets(group).await?)
     }
 
     /// The group's committed offsets for these partitions (OffsetFetch), in the order of `keys`. Partitions
     /// without an offset are left out. If there is a `claim`, it must name a member in its current epoch.
+    #[boxed]
     pub async fn fetch_offsets(
         &self,
         group: &str,
@@ -87,6 +90,7 @@ impl Groups {
     }
 
     /// One page of all the group's offsets: at most `max`, beginning at `from`.
+    #[boxed]
     pub async fn fetch_offset_page(
         &self,
         group: &str,
@@ -110,6 +114,7 @@ impl Groups {
 
     /// Deletes the group's offsets for these partitions (OffsetDelete). Returns for each, in the same order,
     /// whether it was deleted. Offsets of a topic that a member subscribes to are kept. After an error, all are kept.
+    #[boxed]
     pub async fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Result<Vec<bool>, GroupError> {
         self.check_exists(group).await?;
         let begun = self.run(group, move |group, step| {

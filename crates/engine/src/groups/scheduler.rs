@@ -1,13 +1,9 @@
 //! The owner's work on single groups: it loads them, runs their steps, stores the changes, and evicts them.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    mem,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
 use futures_util::stream::FuturesUnordered;
+use ottla_lean::SortedSet;
 use ottla_storage::{BoxFuture, StateStoreError, StoredGroup};
 
 use super::{
@@ -29,7 +25,7 @@ pub(super) struct Scheduler {
     pub(super) context: StepContext,
     /// The changes that are being stored. Each group has at most one write here.
     pub(super) writes: FuturesUnordered<BoxFuture<Event>>,
-    deadlines: BTreeSet<(Duration, Arc<str>)>,
+    deadlines: SortedSet<(Duration, Arc<str>)>,
     /// Groups that must handle changed topics.
     topic_change_queue: VecDeque<Arc<str>>,
     /// Groups that had no members when they were added, the oldest first. Some may have members again.
@@ -43,7 +39,7 @@ impl Scheduler {
             table,
             context,
             writes: FuturesUnordered::new(),
-            deadlines: BTreeSet::new(),
+            deadlines: SortedSet::new(),
             topic_change_queue: VecDeque::new(),
             memberless: VecDeque::new(),
             memberless_max: MEMBERLESS_MAX,
@@ -181,8 +177,8 @@ impl Scheduler {
     }
 
     /// The regular expressions in the subscriptions of all groups.
-    pub(super) fn patterns(&self) -> BTreeSet<SubscribedPattern> {
-        let mut patterns = BTreeSet::new();
+    pub(super) fn patterns(&self) -> SortedSet<SubscribedPattern> {
+        let mut patterns = SortedSet::new();
         self.table
             .for_each(|_, entry| patterns.extend(entry.group.iter().flat_map(|it| it.machine.patterns())));
         patterns

@@ -8,6 +8,7 @@ use ottla_coordinator::{
     consumer::{Accepted, Topics},
     share::{Changed, Heartbeat, ShareGroup},
 };
+use ottla_lean::boxed;
 use ottla_records::{Offset, TopicId};
 use ottla_storage::{
     GroupChange, GroupKind, OffsetKey, OffsetRow, QueueChange, ShareKey, ShareRow, StoredGroup,
@@ -27,6 +28,7 @@ use crate::queues::start_at;
 
 impl Groups {
     /// Handles the heartbeat of a member, which joins, stays or leaves (ShareGroupHeartbeat).
+    #[boxed]
     pub async fn share_heartbeat(&self, group: &str, heartbeat: Heartbeat) -> Result<Accepted, GroupError> {
         let may_create = heartbeat.member_epoch == MemberEpoch::JOINS;
         self.run_as_share(group, may_create, move |shares, step| {
@@ -42,6 +44,7 @@ impl Groups {
     }
 
     /// Lets a group without members start again at these offsets (AlterShareGroupOffsets). It creates a missing group.
+    #[boxed]
     pub async fn reset_share_offsets(
         &self,
         group: &str,
@@ -62,6 +65,7 @@ impl Groups {
     }
 
     /// Makes a group without members forget these topics (DeleteShareGroupOffsets).
+    #[boxed]
     pub async fn delete_share_offsets(&self, group: &str, topics: Vec<TopicId>) -> Result<(), GroupError> {
         self.change_share_offsets(group, false, move |step| {
             topics

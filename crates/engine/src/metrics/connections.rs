@@ -1,7 +1,7 @@
 //! The list of open connections.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::HashMap,
     net::SocketAddr,
     ops::Deref,
     sync::{
@@ -10,6 +10,7 @@ use std::{
     },
 };
 
+use ottla_lean::SortedSet;
 use ottla_records::TimestampMs;
 use ottla_storage::Counter;
 use parking_lot::Mutex;
@@ -65,7 +66,7 @@ impl Connections {
     }
 
     /// Tells the connections of these users to close, and those that are logging in as one of them. Returns how many.
-    pub(crate) fn revoke(&self, users: &BTreeSet<Box<str>>) -> usize {
+    pub(crate) fn revoke(&self, users: &SortedSet<Box<str>>) -> usize {
         let mut revoked = self.all();
         revoked.retain(|connection| {
             let names = connection.names.lock();

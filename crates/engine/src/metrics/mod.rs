@@ -13,6 +13,7 @@ use std::sync::{
     atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
+use ottla_lean::boxed;
 use ottla_storage::Counter;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -101,6 +102,7 @@ impl Metrics {
     }
 
     /// Waits for the next request or append. Only one task may call this.
+    #[boxed]
     pub async fn activity(&self) {
         self.is_activity_awaited.store(true, Ordering::Relaxed);
         self.activity.notified().await;

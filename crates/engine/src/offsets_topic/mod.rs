@@ -19,6 +19,7 @@ mod scan;
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_lean::{boxed, task::spawn};
 use ottla_storage::Log;
 use tokio::time::{Instant, timeout};
 
@@ -46,6 +47,7 @@ impl Broker {
     }
 
     /// Brings a log up to date, if it [needs that](Self::needs_refresh).
+    #[boxed]
     pub async fn refresh(self: &Arc<Self>, log: &Arc<dyn Log>) {
         if self.needs_refresh(log) {
             self.begin_refresh(log);
@@ -63,6 +65,7 @@ impl Broker {
 
     /// Like [`refresh`](Self::refresh), for a client that asks only for the end of the log. While the log has no reader, this
     /// reserves offsets instead of scanning.
+    #[boxed]
     pub async fn refresh_end(self: &Arc<Self>, log: &Arc<dyn Log>) {
         if !self.needs_refresh(log) {
             return;
@@ -95,7 +98,7 @@ impl Broker {
             && next.is_none_or(|(scanned, due)| scanned != epoch || due <= Instant::now())
         {
             let broker = self.clone();
-            tokio::spawn(async move {
+            spawn(async move {
                 let begun = Instant::now();
                 scan::run(&broker, epoch).await;
                 let pause = (begun.elapsed() * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX);

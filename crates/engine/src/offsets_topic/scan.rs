@@ -4,10 +4,11 @@
 
 use std::{mem, sync::Arc};
 
+use ottla_lean::task::spawn_blocking;
 use ottla_records::LeaderEpoch;
 use ottla_storage::{GroupKind, GroupListing, ReadError, StateStoreError};
 use thiserror::Error;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 
 use super::{
     format::{self, GroupMetadata},

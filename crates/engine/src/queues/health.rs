@@ -1,7 +1,8 @@
 //! The limits that queues have reached, for the findings and for `ottla doctor`.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use ottla_lean::SortedMap;
 use ottla_storage::StateStoreError;
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -51,8 +52,8 @@ impl Broker {
     }
 
     /// The share groups whose records in back-off keep new ones from the members, with the number of such partitions on this broker.
-    pub fn stalled_groups(&self) -> BTreeMap<Arc<str>, usize> {
-        let mut groups = BTreeMap::new();
+    pub fn stalled_groups(&self) -> SortedMap<Arc<str>, usize> {
+        let mut groups = SortedMap::new();
         for queue in self.queues.all().iter().filter(|it| it.is_stalled()) {
             *groups.entry(queue.key.group.clone()).or_default() += 1;
         }

@@ -9,13 +9,11 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::{LeanSort, boxed, task::spawn_blocking};
 use ottla_records::{BatchBuilder, ProduceLimits, RecordBatch, TimestampMs};
 use ottla_storage::{Forward, Lane, LaneSummary, QueueChange, StateStoreError, Ticket};
 use thiserror::Error;
-use tokio::{
-    task::spawn_blocking,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 use super::{copies, health::Oversized, rows};
 use crate::{
@@ -77,6 +75,7 @@ struct Appending<'a> {
 
 impl Broker {
     /// The dead letters and scheduled records of the whole cluster that have not reached their topics yet.
+    #[boxed]
     pub async fn lanes(&self) -> Result<Vec<LaneStatus>, StateStoreError> {
         let status =
             |summary: LaneSummary| LaneStatus { obstacle: self.target_of(&summary.lane).err(), summary };
@@ -85,6 +84,7 @@ impl Broker {
     }
 
     /// Waits until no appended record is still in its lane, and appends no more. So a clean stop repeats no record.
+    #[boxed]
     pub async fn stop_forwarding(&self) {
         let _turn = timeout(STOP_PATIENCE, self.queues.forwarding.acquire()).await;
         self.queues.forwarding.close();
@@ -189,7 +189,7 @@ impl BrokerHandle {
             }
         }
         // A round has one step of a move, so that a large lane delays neither due records nor small lanes.
-        wrong.sort_by_key(|it| it.0.records);
+        wrong.lean_sort_by_key(|it| it.0.records);
         for lane in wrong.iter().map(|it| &it.0.lane).filter(|it| broker.coordinates(&it.topic)) {
             let Ok(_turn) = broker.queues.forwarding.acquire().await else { return Ok(None) };
             match broker.move_some(lane).await {

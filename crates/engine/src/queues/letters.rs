@@ -1,8 +1,9 @@
 //! Dead letters (KIP-1191). One commit finishes dead records and puts their letters into a lane, so a crash loses none.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use ottla_coordinator::share::{Cause, State};
+use ottla_lean::SortedMap;
 use ottla_records::{NewHeader, NewRecord, Record, convert::ConvertError};
 use ottla_storage::{FORWARDS_MAX, Forward, Lane, QueueChange, ReadError};
 use tokio::time::{sleep, timeout};
@@ -20,12 +21,12 @@ const TOO_LARGE: &str =
 const DAMAGED: &str = " The letter has no copy, because the batch is damaged.";
 
 /// The cause and the number of deliveries of dead offsets.
-type Dead = BTreeMap<i64, (Cause, u16)>;
+type Dead = SortedMap<i64, (Cause, u16)>;
 
 impl Broker {
     /// Never returns.
     pub(super) async fn write_letters(&self) {
-        let (mut paused, mut next_disk_check) = (BTreeMap::new(), Duration::ZERO);
+        let (mut paused, mut next_disk_check) = (SortedMap::new(), Duration::ZERO);
         loop {
             let has_dead_records = self.queues.has_dead_records.notified();
             if paused.is_empty() {
@@ -114,7 +115,7 @@ impl Queue {
         let Some((&first, &last)) = dead.keys().next().zip(dead.keys().last()) else { return Ok(Vec::new()) };
         let timestamp = broker.clock().wall();
         let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
-        let (mut found, mut decoded, mut remark) = (BTreeMap::new(), 0..0, "");
+        let (mut found, mut decoded, mut remark) = (SortedMap::new(), 0..0, "");
         let is_compacted = broker
             .topics()
             .with_id(self.key.partition.topic)

@@ -36,7 +36,6 @@ mod targets;
 mod upkeep;
 
 use std::{
-    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -45,6 +44,7 @@ use std::{
 };
 
 use ottla_coordinator::share::{Holder, NotHeld};
+use ottla_lean::SortedMap;
 use ottla_storage::{Budget, ReadError, ShareKey, StateStoreError};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -87,13 +87,13 @@ pub enum QueueError {
 #[derive(Debug)]
 pub(crate) struct Queues {
     /// The queues that sessions use, or that have work left.
-    table: Mutex<BTreeMap<ShareKey, Arc<Queue>>>,
+    table: Mutex<SortedMap<ShareKey, Arc<Queue>>>,
     memory: Budget,
     last_holder: AtomicU64,
     /// Whether the lanes have reached `queue.waiting.bytes`.
     are_lanes_full: AtomicBool,
     /// The oversized record or batch of each topic, with the monotonic time at which its report ends.
-    oversized: Mutex<BTreeMap<Arc<str>, (health::Oversized, Duration)>>,
+    oversized: Mutex<SortedMap<Arc<str>, (health::Oversized, Duration)>>,
     /// Held from reading records of lanes until deleting them. It is closed when the broker stops.
     forwarding: Semaphore,
     /// Held while a fetch decodes a compacted batch, so that only one at a time takes memory for that.

@@ -1,7 +1,8 @@
 //! How far a share group has come. Any broker can tell, because the leaders note the ends of their logs in the rows.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use ottla_lean::{SortedMap, boxed};
 use ottla_records::{Offset, TimestampMs, TopicId};
 use ottla_storage::{OffsetKey, QueueChange, ShareRow, StateStoreError};
 use tokio::time::sleep;
@@ -30,6 +31,7 @@ pub struct Progress {
 
 impl Broker {
     /// The partitions that a share group has begun, sorted by the ids of their topics.
+    #[boxed]
     pub async fn queue_progress(&self, group: &str) -> Result<Vec<Progress>, StateStoreError> {
         // The empty name belongs to schedules.
         let rows =
@@ -61,7 +63,7 @@ impl Broker {
 
     /// Deletes the rows of deleted topics. In a cluster, it also notes how the logs grow. Never returns.
     pub(super) async fn follow_shared_topics(self: &Arc<Self>) {
-        let (mut changes, mut noted) = (self.topic_changes(), BTreeMap::new());
+        let (mut changes, mut noted) = (self.topic_changes(), SortedMap::new());
         loop {
             let topics = self.shared_topics().await.unwrap_or_default();
             for _ in 0..ROUNDS {
@@ -90,7 +92,7 @@ impl Broker {
         Ok(found)
     }
 
-    async fn note_logs(&self, ids: &[TopicId], noted: &mut BTreeMap<OffsetKey, (Offset, Offset)>) {
+    async fn note_logs(&self, ids: &[TopicId], noted: &mut SortedMap<OffsetKey, (Offset, Offset)>) {
         let (topics, mut changes) = (self.topics(), Vec::new());
         for topic in ids.iter().filter_map(|id| topics.with_id(*id)) {
             for (index, log) in (0..).zip(&topic.partitions).filter(|(_, log)| self.leads(log)) {

@@ -13,6 +13,7 @@ use std::{
 
 use futures_util::{FutureExt, future::Shared};
 use ottla_coordinator::share::{Acknowledgement, Holder, State, Window};
+use ottla_lean::boxed;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     BoxFuture, Log, QueueChange, ReadError, Reservation, ShareKey, ShareRow, StateStoreError,
@@ -107,6 +108,7 @@ impl Queue {
     }
 
     /// Reads the row, or notices that it was reset or deleted. A session calls this before its first fetch.
+    #[boxed]
     pub async fn refresh(&self, broker: &Broker) -> Result<(), QueueError> {
         let _turn = self.turn.lock().await;
         if self.state.lock().is_some() {

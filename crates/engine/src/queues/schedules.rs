@@ -1,8 +1,9 @@
 //! Schedules. The leader reads the committed records of a topic with `schedule.target`. One commit puts their copies into lanes and
 //! moves its position, which is the row of the empty group. Retention and compaction stop at that position.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{Offset, Record, TimestampMs, convert::ConvertError};
 use ottla_storage::{Log, QueueChange, ReadError, ShareKey, ShareRow};
 use tokio::time::sleep;
@@ -29,7 +30,7 @@ impl BrokerHandle {
     pub(super) async fn read_schedules(&self) {
         let broker = &self.broker;
         let (mut topics, mut shards, mut positions) =
-            (broker.topic_changes(), ShardWatch::new(broker), BTreeMap::new());
+            (broker.topic_changes(), ShardWatch::new(broker), SortedMap::new());
         loop {
             let sources = sources(broker);
             positions.retain(|key, _| sources.binary_search_by_key(&key, |it| &it.0).is_ok());
@@ -37,7 +38,7 @@ impl BrokerHandle {
                 sleep(IDLE_INTERVAL).await;
             }
             let watch = self.watch(sources.iter().map(|(_, it)| it.log()));
-            let mut paused = BTreeMap::new();
+            let mut paused = SortedMap::new();
             loop {
                 let mut has_more = false;
                 paused.retain(|_, until| *until > broker.clock().monotonic());
@@ -79,7 +80,7 @@ fn sources(broker: &Broker) -> Vec<(ShareKey, Source)> {
             sources.push((key, Source { topic: topic.clone(), partition, target: target.clone() }));
         }
     }
-    sources.sort_by(|one, other| one.0.cmp(&other.0));
+    sources.lean_sort_by(|one, other| one.0.cmp(&other.0));
     sources
 }
 

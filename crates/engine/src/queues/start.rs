@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_lean::boxed;
 use ottla_records::{PartitionIndex, TimestampMs};
 use ottla_storage::{Log, OffsetKey, ReadError, ShareKey, ShareRow, TimeQuery};
 
@@ -11,6 +12,7 @@ use crate::{Broker, Topic, settings::StartRule};
 impl Broker {
     /// Stores the start of a group whose member cannot be served now. Otherwise a group that starts at the end would skip all
     /// records until then. After a failure, the member's next request tries again.
+    #[boxed]
     pub async fn keep_start(&self, group: &Arc<str>, topic: &Topic, partition: i32) {
         let key = ShareKey { group: group.clone(), partition: topic.offset_key(partition) };
         let store = self.storage().groups();

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
+use ottla_lean::task::spawn_blocking;
 use ottla_records::{BatchHeader, RecordBatch, convert::BatchFilter};
 use ottla_storage::{Read, ReadError, ReadPiece, Reservation};
-use tokio::task::spawn_blocking;
 
 use super::Pressure;
 use crate::Broker;

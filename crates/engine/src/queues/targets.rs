@@ -2,8 +2,9 @@
 //!
 //! Records whose topic cannot take them follow the topic that their source names now. Only the deletion of a topic cancels any.
 
-use std::{collections::BTreeMap, error::Error, sync::Arc};
+use std::{error::Error, sync::Arc};
 
+use ottla_lean::SortedMap;
 use ottla_records::{RecordBatch, TimestampMs};
 use ottla_storage::{Forward, Lane, QueueChange};
 
@@ -17,13 +18,13 @@ const UNDECIDED: i32 = -1;
 pub(super) struct Sorter {
     undecided: Lane,
     partitions: Option<usize>,
-    lanes: BTreeMap<i32, Vec<Forward>>,
+    lanes: SortedMap<i32, Vec<Forward>>,
 }
 
 impl Sorter {
     pub(super) fn new(broker: &Broker, source: &Arc<str>, target: &Arc<str>) -> Self {
         let partitions = broker.topics().named(target).map(|it| it.partitions.len());
-        Self { undecided: undecided(source.clone(), target.clone()), partitions, lanes: BTreeMap::new() }
+        Self { undecided: undecided(source.clone(), target.clone()), partitions, lanes: SortedMap::new() }
     }
 
     /// `number` spreads the records without a key over the partitions.

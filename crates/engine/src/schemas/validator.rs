@@ -3,8 +3,9 @@
 //! [`append`](crate::BrokerHandle::append) accepts known ids in uncompressed batches by itself. For all other records of such a
 //! topic, a protocol calls [`Validator::check`] on a worker, and then [`append_validated`](crate::BrokerHandle::append_validated).
 
-use std::{collections::BTreeSet, fmt::Display, sync::Arc, time::Duration};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
+use ottla_lean::{SortedSet, task::spawn};
 use ottla_records::Record;
 use ottla_registry::{Definition, Digest, Format, Framed, Part, Registry, SchemaName};
 use ottla_storage::Reservation;
@@ -68,7 +69,7 @@ struct Rule {
     /// Accepted schemas with their ids.
     known: Vec<(SchemaName, i32)>,
     /// The ids that are in the subject with the name of their record.
-    named: BTreeSet<i32>,
+    named: SortedSet<i32>,
     /// The schemas of the last payloads. Large ones could push each other out of the registry's cache.
     parsed: Vec<(i32, Arc<Definition>)>,
 }
@@ -196,7 +197,7 @@ impl Rule {
                 strategy,
                 reads_payloads,
                 known: Vec::new(),
-                named: BTreeSet::new(),
+                named: SortedSet::new(),
                 parsed: Vec::new(),
             })
         })
@@ -370,7 +371,7 @@ fn wait<T: Send + 'static>(
     what: &str,
     future: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, ValidationError> {
-    let outcome = Handle::current().block_on(tokio::spawn(async move { timeout(WAIT_MAX, future).await }));
+    let outcome = Handle::current().block_on(spawn(async move { timeout(WAIT_MAX, future).await }));
     outcome.map_err(unavailable)?.map_err(|_| unavailable(format!("it has waited too long for {what}")))
 }
 

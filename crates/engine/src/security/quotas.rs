@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::boxed;
 use ottla_security::{Bucket, QuotaChange, QuotaEntity, QuotaKind, QuotaUsage, Quotas};
 use ottla_storage::{QuotaRow, SecurityChange, StateStoreError};
 use parking_lot::{Mutex, RwLock};
@@ -178,6 +179,7 @@ impl Broker {
     ///
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
+    #[boxed]
     pub async fn alter_quotas(self: &Arc<Self>, changes: Vec<QuotaChange>) -> Result<(), SecurityError> {
         if changes.is_empty() {
             return Ok(());

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_lean::SortedMap;
 use ottla_storage::{SettingsOwner, StoredSettings};
 
 use super::{
@@ -18,7 +19,7 @@ use super::{
 };
 
 /// The stored configuration of each broker, by node id.
-pub type Configurations = BTreeMap<i32, StoredSettings>;
+pub type Configurations = SortedMap<i32, StoredSettings>;
 
 /// With different values, one broker would send clients to another that refuses them.
 const ZONES: [&str; 4] =
@@ -52,7 +53,7 @@ impl BrokerSettings {
     /// Replaces the configured values that yield to those of other brokers. Returns a sentence for each.
     pub fn agree_with(&mut self, brokers: &Configurations) -> Vec<String> {
         let unlimited = StoredSettings::from(UNLIMITED.map(|(name, text)| (name.into(), text.into())));
-        let mut reasons = BTreeMap::new();
+        let mut reasons = SortedMap::new();
         for (node, stored) in brokers {
             let is_unknown = stored.contains_key(UNKNOWN);
             let stored = if is_unknown { &unlimited } else { stored };

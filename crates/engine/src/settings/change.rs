@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use ottla_lean::SortedMap;
+
 use super::{
     SCHEDULE_TARGET,
     error::{Scope, SettingError},
@@ -76,14 +78,14 @@ pub fn schedule_target(settings: &[(String, Option<String>)]) -> Option<&str> {
 }
 
 /// Checked settings by name.
-pub(super) type Given = BTreeMap<&'static str, Value>;
+pub(super) type Given = SortedMap<&'static str, Value>;
 
 /// Checks settings with Kafka's names. If a setting is given twice, the later value counts.
 pub(super) fn check<N: AsRef<str>, V: AsRef<str>>(
     scope: Scope,
     settings: impl IntoIterator<Item = (N, Option<V>)>,
 ) -> Result<Given, SettingError> {
-    let mut given = BTreeMap::new();
+    let mut given = SortedMap::new();
     for (name, text) in settings {
         let name = name.as_ref();
         let setting = scope.find(name).ok_or_else(|| SettingError::unknown(scope, name))?;

@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 
+use ottla_lean::LeanSort;
+
 use super::{
     DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, VALIDATION_SETTINGS,
     broker::BrokerSettings,
@@ -150,7 +152,7 @@ fn broker_synonyms(setting: &'static Setting, broker: &BrokerSettings) -> Vec<Sy
         let values = broker.sources(unit.name).chain(default.as_ref().map(|it| (Source::DefaultConfig, it)));
         synonyms.extend(values.map(|(source, value)| Synonym::new(unit, unit.name, value, source)));
     }
-    synonyms.sort_by_key(|synonym| synonym.source);
+    synonyms.lean_sort_by_key(|synonym| synonym.source);
     synonyms.into_iter().skip_while(|synonym| synonym.name != setting.name).collect()
 }
 
@@ -166,7 +168,7 @@ pub fn describe_all_brokers(broker: &BrokerSettings) -> impl Iterator<Item = Des
 
 fn sorted(table: impl IntoIterator<Item = &'static Setting>) -> impl Iterator<Item = &'static Setting> {
     let mut settings: Vec<_> = table.into_iter().collect();
-    settings.sort_by_key(|setting| setting.name);
+    settings.lean_sort_by_key(|setting| setting.name);
     settings.into_iter()
 }
 

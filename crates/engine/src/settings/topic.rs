@@ -407,7 +407,8 @@ impl Values for Resolved<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
+
+    use ottla_lean::SortedSet;
 
     use super::*;
 
@@ -635,7 +636,7 @@ mod tests {
     fn logs_begin_their_segments_at_different_times() {
         let effective = topic(&[("segment.ms", "1000"), ("segment.jitter.ms", "5000")]);
         let effective = effective.resolve(&BrokerSettings::default());
-        let ages: BTreeSet<_> =
+        let ages: SortedSet<_> =
             (1..100).map(|log| effective.log_settings("t", 0, LogId(log)).segment_age).collect();
         assert!(ages.len() > 50, "{ages:?}");
         assert!(ages.iter().all(|age| !age.is_zero() && *age <= Duration::from_secs(1)), "{ages:?}");

@@ -9,6 +9,7 @@ use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{Adding, Refusal},
 };
+use ottla_lean::task::spawn;
 use ottla_records::{BatchHeader, ProducerInstance, Sequence};
 use ottla_storage::{Admission, Log, ProducerEntry, Refusals, StateStoreError, Ticket, follows};
 
@@ -67,7 +68,7 @@ impl Broker {
         }
         let own = own().map(|(partition, log, header)| (partition, log.clone(), header)).collect();
         // The abort must not be interrupted.
-        let checked = tokio::spawn(lock.check_inherited(own)).await;
+        let checked = spawn(lock.check_inherited(own)).await;
         Ok(Some(checked.unwrap_or(Err(TransactionError::Stopping))?))
     }
 }
@@ -86,7 +87,7 @@ impl TransactionLock {
     /// Makes the decision wait for an append, even if the producer does not.
     pub(crate) fn track(&self, append: Ticket) -> Ticket {
         let (appending, (answer, ticket)) = (self.slot.appending.subscribe(), Ticket::new());
-        tokio::spawn(async move {
+        spawn(async move {
             let _ = answer.send(append.await);
             drop(appending);
         });

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_coordinator::transaction::{Change, Now, Refusal, Transaction};
+use ottla_lean::task::spawn;
 use ottla_records::{BatchHeader, Marker, ProducerInstance};
 use ottla_storage::{AppendError, Log, Produced, Refusals, Stamp, StateStoreError, Ticket};
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
@@ -34,7 +35,7 @@ impl Broker {
         F: Future<Output = Result<T, TransactionError>> + Send,
     {
         let (broker, id) = (self.clone(), id.into());
-        let task = tokio::spawn(async move { work(TransactionLock::take(broker, id).await?).await });
+        let task = spawn(async move { work(TransactionLock::take(broker, id).await?).await });
         task.await.unwrap_or(Err(TransactionError::Stopping)).inspect_err(|error| {
             if matches!(
                 error,

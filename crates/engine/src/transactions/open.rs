@@ -7,6 +7,7 @@ use std::{
 };
 
 use ottla_coordinator::{assignor::TopicPartition, transaction::Transaction};
+use ottla_lean::{LeanSort, boxed};
 use ottla_records::ProducerId;
 use ottla_storage::OpenTransaction;
 
@@ -32,7 +33,7 @@ impl Topics {
         let in_view = |it: TopicPartition| Some(partition_of(self.view_of(self.with_id(it.topic)?)?, 0));
         let mut partitions =
             Vec::from_iter(transaction.partitions().chain(transaction.partitions().filter_map(in_view)));
-        partitions.sort_unstable();
+        partitions.lean_sort();
         partitions.dedup();
         partitions
     }
@@ -43,6 +44,7 @@ impl Broker {
     ///
     /// # Errors
     /// If the store fails.
+    #[boxed]
     pub async fn open_transactions(
         &self,
         topics: &[Arc<Topic>],

@@ -1,15 +1,12 @@
 //! The transactional ids in memory, and how a start finds the unfinished transactions.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{State, Transaction},
 };
+use ottla_lean::SortedSet;
 use ottla_storage::{Budget, Clock, Refusals, Reservation, StateStoreError, Storage, Tenure};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -42,7 +39,7 @@ pub(super) struct Slot {
     /// The batches of the open transaction that were refused and have not been sent again. At most one for each partition.
     pub(super) refusals: Refusals,
     /// Set while a transaction is open that this start has found. It has the partitions whose sequences were checked since.
-    pub(super) inherited: Option<BTreeSet<TopicPartition>>,
+    pub(super) inherited: Option<SortedSet<TopicPartition>>,
     /// Has a receiver for each batch that is not durable yet.
     pub(super) appending: watch::Sender<()>,
     _memory: Option<Reservation>,
@@ -81,7 +78,7 @@ impl Slot {
                 inherited: transaction
                     .as_ref()
                     .filter(|it| it.state() == State::Ongoing)
-                    .map(|_| BTreeSet::new()),
+                    .map(|_| SortedSet::new()),
                 transaction,
                 is_unsure: false,
                 awaits_markers: false,

@@ -1,5 +1,6 @@
 //! Addresses, and clusters that change.
 
+use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{describe_cluster::*, find_coordinator::*, metadata::*},
@@ -16,7 +17,7 @@ use crate::{
 /// The port of each broker, in the order of their ids.
 fn ports(client: &mut TestClient, version: i16) -> Vec<u16> {
     let mut brokers = client.call(version, &new!(MetadataRequest { topics: Some(Vec::new()) })).brokers;
-    brokers.sort_by_key(|it| it.node_id);
+    brokers.lean_sort_by_key(|it| it.node_id);
     brokers.iter().map(|it| it.port as u16).collect()
 }
 

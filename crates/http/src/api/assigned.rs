@@ -8,6 +8,7 @@ use ottla_engine::{
     groups::GroupDescription,
     rules::ResourceKind,
 };
+use ottla_lean::LeanSort;
 use ottla_records::Offset;
 
 use crate::{lag::Position, request::Request};
@@ -34,6 +35,6 @@ pub(super) fn add(request: &Request, group: &GroupDescription, positions: &mut V
             .extend(numbers.iter().filter_map(|it| Position::new(request.broker(), topic, it.0, Offset(-1))));
     }
     // The sort is stable, so a committed offset stays.
-    positions.sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    positions.lean_sort_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
     positions.dedup_by(|one, other| one.topic == other.topic && one.partition == other.partition);
 }

@@ -26,6 +26,7 @@ pub(crate) mod waiting;
 use std::{pin::Pin, time::Duration};
 
 use ottla_engine::rules::ResourceKind;
+use ottla_lean::LeanSort;
 use ottla_storage::{Budget, Reservation};
 use serde_json::{Value, json};
 use tokio::{
@@ -70,7 +71,7 @@ fn ranked_list(query: &Query, ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Valu
 
 /// The body of that answer.
 fn ranked(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Value) -> Result<Value, Error> {
-    ranks.sort_unstable();
+    ranks.lean_sort();
     query.listing(&mut ranks, |rank| item(rank.2))
 }
 

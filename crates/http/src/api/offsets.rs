@@ -9,6 +9,7 @@ use ottla_engine::{
     groups::{CommitClaim, GroupDescription, GroupError},
     rules::{Operation, ResourceKind},
 };
+use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_storage::{OffsetKey, OffsetRow, Shard};
 use serde::Deserialize;
@@ -96,7 +97,7 @@ fn page<'a>(
         let found = positions.iter().enumerate().filter(|(_, it)| query.finds(&it.topic));
         let mut ranks: Vec<Rank<'_>> =
             found.map(|(at, it)| (if by_lag { it.lag().unwrap_or(-1) } else { 0 }, &*it.topic, at)).collect();
-        ranks.sort_unstable();
+        ranks.lean_sort();
         let shown = Vec::from_iter(query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]));
         let ages = ages_ms(broker, &shown, None, &mut missing).await?;
         let (mut items, peers) = (Vec::new(), Peers::of(broker));

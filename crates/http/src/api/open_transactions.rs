@@ -7,6 +7,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     transactions::OpenInPartition,
 };
+use ottla_lean::LeanSort;
 use ottla_records::{Marker, Outcome};
 use ottla_storage::Shard;
 use serde::{Deserialize, Serialize};
@@ -57,7 +58,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         (covered, total) = (covered.saturating_add(partitions), total.saturating_add(count));
         items.extend(first);
     }
-    items.sort_unstable_by_key(|it| {
+    items.lean_sort_by_key(|it| {
         (it.held.filter(|_| by_held), it.topic.clone(), it.partition, it.first_offset)
     });
     if request.is_part() {

@@ -1,8 +1,7 @@
 //! Lists, sets and removes the quotas of users, client ids and addresses.
 
-use std::collections::BTreeMap;
-
 use ottla_engine::rules::{Operation, QuotaChange, QuotaEntity, QuotaKind, ResourceKind};
+use ottla_lean::SortedMap;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -48,7 +47,7 @@ pub(crate) async fn change(request: Request) -> Answer {
     struct Body {
         clients: Clients,
         /// `null` removes a quota.
-        quotas: BTreeMap<String, Option<f64>>,
+        quotas: SortedMap<String, Option<f64>>,
     }
     request.check(Operation::AlterConfigs, ResourceKind::Cluster, CLUSTER)?;
     let Body { clients, quotas } = parse_json(&request.body)?;

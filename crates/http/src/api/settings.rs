@@ -1,7 +1,5 @@
 //! The settings of the broker, and the JSON of all settings. The engine's descriptions never contain a secret.
 
-use std::collections::BTreeMap;
-
 use ottla_engine::{
     rules::{Operation, ResourceKind},
     settings::{
@@ -9,6 +7,7 @@ use ottla_engine::{
         describe_broker,
     },
 };
+use ottla_lean::SortedMap;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
@@ -20,7 +19,7 @@ use crate::{
 
 /// Settings in a request. A value is text, a number, a boolean, or `null` for the default.
 #[derive(Default, Deserialize)]
-pub(super) struct NewSettings(BTreeMap<String, Option<Box<RawValue>>>);
+pub(super) struct NewSettings(SortedMap<String, Option<Box<RawValue>>>);
 
 impl NewSettings {
     pub(super) fn texts(&self) -> Vec<(String, Option<String>)> {

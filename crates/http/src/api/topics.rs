@@ -9,6 +9,7 @@ use ottla_engine::{
     settings::schedule_target,
     settings::{TOPIC, describe_topic},
 };
+use ottla_lean::LeanSort;
 use ottla_storage::Shard;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -265,7 +266,7 @@ impl<'a> Usage<'a> {
     fn item(&self, topic: &Topic) -> Value {
         // Running groups come first. An unknown lag ranks last.
         let mut groups = self.groups(topic).to_vec();
-        groups.sort_unstable_by_key(|(is_running, lag, id)| (Reverse((*is_running, *lag)), *id));
+        groups.lean_sort_by_key(|(is_running, lag, id)| (Reverse((*is_running, *lag)), *id));
         let shown = groups.iter().take(GROUPS_SHOWN).map(|(_, lag, id)| json!({ "id": id, "lag": lag }));
         let mut item = json!({
             "name": &*topic.name,

@@ -8,6 +8,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     transactions::{TransactionError, TransactionOverview},
 };
+use ottla_lean::LeanSort;
 use ottla_records::TimestampMs;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -73,7 +74,7 @@ pub(crate) async fn get(request: Request) -> Answer {
         request.sees(ResourceKind::Topic, name).then_some((name, numbers))
     });
     let mut visible = Vec::from_iter(visible);
-    visible.sort_unstable();
+    visible.lean_sort();
     let now = request.broker().clock().wall();
     let mut item = item(&request.names[0], transaction.record(), transaction.state(), now);
     item["topics"] =

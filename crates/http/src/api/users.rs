@@ -5,9 +5,9 @@ use ottla_engine::{
     UserChange, credentials,
     rules::{Mechanism, Operation, ResourceKind, check_password},
 };
+use ottla_lean::task::spawn_blocking;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::task::spawn_blocking;
 
 use super::{complete, done, ranked_list};
 use crate::{

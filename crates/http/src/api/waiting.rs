@@ -1,12 +1,13 @@
 //! The scheduled records and dead letters that have not reached their topics yet.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use ottla_engine::{
     Broker,
     queues::{LaneStatus, Obstacle},
     rules::ResourceKind,
 };
+use ottla_lean::SortedMap;
 use ottla_records::TimestampMs;
 use ottla_storage::StateStoreError;
 use serde_json::{Value, json};
@@ -37,7 +38,7 @@ pub(crate) async fn list(request: Request) -> Answer {
 impl Waiting {
     /// Sorted by topic.
     pub(crate) async fn all(broker: &Broker) -> Result<Vec<Self>, StateStoreError> {
-        let mut sums = BTreeMap::new();
+        let mut sums = SortedMap::new();
         for LaneStatus { summary, obstacle } in broker.lanes().await? {
             let (topic, has_dead_letters, first_due) =
                 (summary.lane.topic.clone(), summary.lane.has_dead_letters, summary.first_due);

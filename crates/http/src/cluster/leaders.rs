@@ -1,12 +1,9 @@
 //! Asks the leaders of some partitions for their current figures. This broker answers for its own partitions in the same way.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, Topic};
+use ottla_lean::SortedMap;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Log, Shard, TimeQuery};
 use serde::{Deserialize, Serialize};
@@ -106,7 +103,7 @@ pub(crate) async fn ask(
     places: &[Place],
     detail: &Detail,
 ) -> Result<(Vec<Option<Led>>, Missing), Error> {
-    let (topics, peers, mut by_leader) = (broker.topics(), Peers::of(broker), BTreeMap::<_, Vec<_>>::new());
+    let (topics, peers, mut by_leader) = (broker.topics(), Peers::of(broker), SortedMap::<_, Vec<_>>::new());
     let log = |(name, partition, _): &Place| topics.named(name)?.partitions.get(*partition);
     for (at, place) in places.iter().enumerate() {
         if let Some(node) = log(place).and_then(|log| peers.other_leader(Shard::of_log(log.id()))) {

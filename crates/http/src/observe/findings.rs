@@ -1,6 +1,6 @@
 //! Finds problems for the operator. Each comes with a command that fixes it or narrows it down. The limits are those of `ottla doctor`.
 
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
 
 use ottla_engine::{
     MQTT_REFUSED_TOPIC,
@@ -8,6 +8,7 @@ use ottla_engine::{
     rules::ResourceKind,
     settings::{DEAD_LETTERS_ENABLE, Durability, SCHEDULE_TARGET},
 };
+use ottla_lean::{LeanSort, SortedSet};
 use ottla_outbound::Expiry;
 use ottla_storage::BucketMetrics;
 use serde_json::{Map, Value, json};
@@ -152,7 +153,7 @@ impl Findings<'_> {
         let mut certificates = facts.gauges.counters.listener_certificates();
         certificates
             .retain(|it| Expiry(it.expiry_seconds).has_passed(now) || Expiry(it.expiry_seconds).is_near(now));
-        certificates.sort_by_key(|it| it.expiry_seconds);
+        certificates.lean_sort_by_key(|it| it.expiry_seconds);
         self.fold("certificate", certificates.len(), "listeners need a new certificate");
         for certificate in certificates.iter().take(KIND_ITEMS_MAX) {
             let expiry = Expiry(certificate.expiry_seconds);
@@ -178,7 +179,7 @@ impl Findings<'_> {
     fn full_windows(&mut self, facts: &Facts<'_>) {
         let limited = facts.gauges.connections.iter().filter(|it| it.usage.window.is_limit());
         let clients =
-            BTreeSet::from_iter(limited.map(|it| {
+            SortedSet::from_iter(limited.map(|it| {
                 (it.names.lock().client_id.as_deref().unwrap_or_default().to_owned(), it.peer.ip())
             }));
         self.fold("limited_producer", clients.len(), "producers are limited by their own settings");

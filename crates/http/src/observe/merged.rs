@@ -1,7 +1,6 @@
 //! Joins the findings of all brokers.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::{LeanSort, SortedMap};
 use serde_json::{Value, json};
 
 use super::findings::KIND_ITEMS_MAX;
@@ -17,10 +16,10 @@ pub(super) fn findings(own: &Value, others: &[(i32, Value)], missing: &Missing) 
     let silent = json!({ "items": Value::from_iter(silent) });
     let reports = || [&silent, own].into_iter().chain(others.iter().map(|(_, report)| report));
     let mut items = Vec::from_iter(reports().filter_map(|it| it["items"].as_array()).flatten());
-    items.sort_by_key(|it| (it["severity"] != "error", it["severity"] == "note"));
+    items.lean_sort_by_key(|it| (it["severity"] != "error", it["severity"] == "note"));
 
     // The first finding of each kind, and their number.
-    let mut kinds = BTreeMap::new();
+    let mut kinds = SortedMap::new();
     items.retain(|&item| {
         let (_, count) = kinds.entry(item["kind"].as_str().unwrap_or_default()).or_insert((item, 0));
         *count += 1;

@@ -2,8 +2,9 @@
 //!
 //! The newest steps of all brokers count as simultaneous, so their clocks need not agree.
 
-use std::{collections::BTreeMap, rc::Weak, sync::Arc};
+use std::{rc::Weak, sync::Arc};
 
+use ottla_lean::SortedMap;
 use ottla_storage::ClusterView;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -19,7 +20,7 @@ pub(super) struct Plots {
     pub(super) step_ms: i64,
     /// The end of each step.
     pub(super) time: Vec<i64>,
-    pub(super) series: BTreeMap<String, Vec<Option<f64>>>,
+    pub(super) series: SortedMap<String, Vec<Option<f64>>>,
     /// Only for a topic or a group: whether values were lost. If not, `None` in a series means that there was nothing to measure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) incomplete: Option<bool>,

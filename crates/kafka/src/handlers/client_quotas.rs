@@ -1,12 +1,10 @@
 //! DescribeClientQuotas (48) and AlterClientQuotas (49), versions 0 and 1 (KIP-546): list, set and remove the quotas of
 //! users, client ids and addresses.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    net::IpAddr,
-};
+use std::{collections::HashMap, net::IpAddr};
 
 use ottla_engine::rules::{Operation, QuotaChange, QuotaEntity, QuotaKind};
+use ottla_lean::SortedMap;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::{
@@ -124,7 +122,7 @@ fn is_selected(entity: &QuotaEntity, filter: &HashMap<&str, Wanted>, is_strict: 
     })
 }
 
-fn entry(entity: &QuotaEntity, values: &BTreeMap<QuotaKind, f64>) -> EntryData {
+fn entry(entity: &QuotaEntity, values: &SortedMap<QuotaKind, f64>) -> EntryData {
     let parts = [(USER, &entity.user), (CLIENT_ID, &entity.client_id), (IP, &entity.ip)];
     let part = |(entity_type, name): (&str, &Option<Option<String>>)| {
         let name = name.as_ref()?;
@@ -219,7 +217,7 @@ fn entity(parts: &[alter_client_quotas::EntityData]) -> Result<QuotaEntity, Refu
 }
 
 fn changes_of(entity: &QuotaEntity, ops: &[OpData]) -> Result<Vec<QuotaChange>, Refusal> {
-    let mut changes = BTreeMap::new();
+    let mut changes = SortedMap::new();
     for OpData { key, value, remove, .. } in ops {
         let Some(kind) = QuotaKind::from_name(key).filter(|kind| entity.can_have(*kind)) else {
             // Like Kafka, this ignores the removal of a quota that cannot exist.

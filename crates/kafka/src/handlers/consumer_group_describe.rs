@@ -2,8 +2,6 @@
 //! this for classic groups. From version 1 on, the response includes the protocol of each member (KIP-1099).
 //! A group that is listed several times is described once.
 
-use std::collections::BTreeSet;
-
 use ottla_engine::{
     coordinator::{
         InstanceId,
@@ -12,6 +10,7 @@ use ottla_engine::{
     groups::GroupDescription,
     rules::{Operation, ResourceKind},
 };
+use ottla_lean::SortedSet;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::consumer_group_describe::{
@@ -73,7 +72,7 @@ async fn find(context: &Context, group_id: &str) -> Result<consumer::GroupDescri
         Ok(Some(GroupDescription::Consumer(group))) => {
             let assigned =
                 group.members.iter().flat_map(|member| member.assignment.iter().chain(&member.target));
-            for topic in assigned.map(|topic| &*topic.name).collect::<BTreeSet<_>>() {
+            for topic in assigned.map(|topic| &*topic.name).collect::<SortedSet<_>>() {
                 check(ResourceKind::Topic, topic)?;
             }
             Ok(group)

@@ -7,6 +7,7 @@ use ottla_engine::{
     settings::schedule_target,
     settings::{TopicSettings, describe_topic},
 };
+use ottla_lean::LeanSort;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str, Uuid,
     messages::create_topics::{
@@ -189,7 +190,7 @@ fn domain_request(
             return Err((ErrorCode::INVALID_REQUEST, why));
         }
         let mut indexes: Vec<i32> = topic.assignments.iter().map(|a| a.partition_index).collect();
-        indexes.sort_unstable();
+        indexes.lean_sort();
         let dense = indexes.iter().enumerate().all(|(i, index)| i as i32 == *index);
         let placement = context.placement();
         let ours = topic.assignments.iter().all(|it| placement.accepts(&it.broker_ids));

@@ -18,6 +18,7 @@ use ottla_engine::{
     groups::{FetchClaim, GroupError},
     rules::{Operation, ResourceKind},
 };
+use ottla_lean::LeanSort;
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
     messages::offset_fetch::{
@@ -175,7 +176,7 @@ impl Fetch {
         }
         let mut keys: Vec<OffsetKey> = places.keys().copied().collect();
         // A store reads fastest if the keys are sorted by topic.
-        keys.sort_unstable();
+        keys.lean_sort();
         let mut rest = keys.as_slice();
         loop {
             let (page, behind) = rest.split_at(rest.len().min(PAGE));

@@ -3,19 +3,20 @@
 use std::{future::pending, panic::resume_unwind};
 
 use ottla_engine::{TopicBatch, TopicOutcome};
+use ottla_lean::task::spawn_local;
 use ottla_storage::StateStoreError;
 
 use crate::context::Context;
 
 /// Waits for the outcomes of a batch, and records `change` in the audit log for each changed topic. A task of
 /// its own does that, because the batch completes even if the connection closes.
-pub(super) async fn audited<E: From<StateStoreError> + 'static>(
+pub(super) async fn audited<E: Send + From<StateStoreError> + 'static>(
     context: &Context,
     change: &'static str,
     batch: TopicBatch<E>,
 ) -> Vec<TopicOutcome<E>> {
     let context = context.clone();
-    let task = tokio::task::spawn_local(async move {
+    let task = spawn_local(async move {
         let outcomes = batch.outcomes().await;
         outcomes.iter().flatten().for_each(|topic| context.audit_change(change, &topic.name));
         outcomes

@@ -1,5 +1,6 @@
 //! ConsumerGroupHeartbeat, versions 0 and 1.
 
+use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Message, Str,
     messages::consumer_group_heartbeat::{
@@ -94,7 +95,7 @@ fn two_members_share_the_partitions() {
         got = assigned(&answer).filter(|topics| !topics.is_empty());
     }
     let mut all = [kept, got.unwrap().remove(0).1].concat();
-    all.sort_unstable();
+    all.lean_sort();
     assert_eq!(all, [0, 1, 2, 3]);
 }
 

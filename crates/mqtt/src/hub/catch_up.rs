@@ -1,7 +1,6 @@
 //! Gives a page of old records to all sessions whose backlog continues in it.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::{Options, QoS};
 use ottla_records::Offset;
 
@@ -40,7 +39,7 @@ impl Hub {
         if self.refills.round == Some(from) {
             self.refills.round = Some(next);
         }
-        let mut readers = BTreeMap::from_iter(
+        let mut readers = SortedMap::from_iter(
             waiting.iter().filter_map(|id| Some((*id, self.reader(*id, from, page.next)?))),
         );
         let mut matches = Vec::new();
@@ -113,7 +112,7 @@ impl Hub {
     fn find_readers(
         &self,
         message: &Message,
-        readers: &BTreeMap<SessionId, Reader>,
+        readers: &SortedMap<SessionId, Reader>,
         matches: &mut Vec<(SessionId, Options)>,
     ) {
         if message.qos == QoS::AtMostOnce {

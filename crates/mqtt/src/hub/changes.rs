@@ -1,7 +1,8 @@
 //! Tracks unsaved changes. The journal saves urgent ones at once, and the rest with the next checkpoint.
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::rc::Rc;
 
+use ottla_lean::SortedSet;
 use tokio::sync::Notify;
 
 use super::{Hub, Session, SessionId, Will};
@@ -11,7 +12,7 @@ use crate::{commit::Commit, journal::format};
 #[derive(Default)]
 pub(crate) struct Changes {
     /// The sessions to save now.
-    pub(crate) urgent: BTreeSet<SessionId>,
+    pub(crate) urgent: SortedSet<SessionId>,
     /// The keys of the journal to remove now, the last one first.
     pub(crate) ended: Vec<String>,
     /// The wills that were published. The journal waits for them, because it must keep a will until its record is durable.
@@ -21,7 +22,7 @@ pub(crate) struct Changes {
     /// Signals that there is something to save now.
     pub(crate) wanted: Rc<Notify>,
     /// The sessions for the next checkpoint.
-    pub(crate) dirty: BTreeSet<SessionId>,
+    pub(crate) dirty: SortedSet<SessionId>,
     last_token: u64,
 }
 
@@ -31,7 +32,7 @@ impl Changes {
         self.urgent.remove(&id);
         self.dirty.remove(&id);
         if session.is_stored {
-            let parts = BTreeSet::from_iter(&session.changed_parts);
+            let parts = SortedSet::from_iter(&session.changed_parts);
             self.ended.extend(parts.into_iter().map(|part| format::subscriptions_key(&session.key, *part)));
             self.ended.push([format::SESSION, &session.key].concat());
             self.wanted.notify_one();

@@ -30,13 +30,14 @@ mod shared;
 mod subscriptions;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::HashMap,
     ops::{Bound, Index, IndexMut},
     rc::Rc,
     sync::Arc,
 };
 
 use ottla_engine::metrics::MqttMetrics;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_mqtt_protocol::{FilterTree, Options};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::Clock;
@@ -77,13 +78,13 @@ pub(crate) struct Hub {
     /// Signals that the changes for the index take half of their memory.
     pub(crate) crowded: Rc<Notify>,
     /// How far the follower has read each routed log.
-    pub(crate) positions: BTreeMap<LogId, Position>,
+    pub(crate) positions: SortedMap<LogId, Position>,
     /// The journal's record of the routes, until a checkpoint has saved it.
     pub(crate) unsaved_routes: Option<Vec<u8>>,
     /// During the replay at a start: how far the follower was when each session was saved.
     pub(crate) saved_at: HashMap<SessionId, Positions>,
     /// When absent sessions end, or their wills are due.
-    deadlines: BTreeSet<(TimestampMs, SessionId)>,
+    deadlines: SortedSet<(TimestampMs, SessionId)>,
     /// The wills that must be published now.
     pub(crate) due_wills: Vec<Will>,
     /// The connects and disconnects that must be published now. `None` if nobody wants them.
@@ -121,10 +122,10 @@ impl Hub {
             retained: NewRetained::new(&memory),
             crowded: Rc::default(),
             events: None,
-            positions: BTreeMap::new(),
+            positions: SortedMap::new(),
             unsaved_routes: None,
             saved_at: HashMap::new(),
-            deadlines: BTreeSet::new(),
+            deadlines: SortedSet::new(),
             due_wills: Vec::new(),
             changes: Changes::default(),
             refills: Refills::default(),
@@ -166,7 +167,7 @@ impl Hub {
 pub(crate) struct Sessions {
     slots: Vec<Option<Box<Session>>>,
     free: Vec<SessionId>,
-    by_key: BTreeMap<Arc<str>, SessionId>,
+    by_key: SortedMap<Arc<str>, SessionId>,
     groups: usize,
 }
 

@@ -6,8 +6,9 @@
 //!
 //! Filters are known only by their hashes. A collision adds records to a backlog, and catching up leaves those out again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_mqtt_protocol::{QoS, Shape, names};
 use ottla_records::Offset;
 
@@ -45,7 +46,7 @@ pub(crate) struct Parked {
     counter_bytes: usize,
     counters_charge: Charge,
     /// The shapes of the watched filters, with the number of each.
-    shapes: BTreeMap<Shape, usize>,
+    shapes: SortedMap<Shape, usize>,
     /// The matches that the index has not taken yet, by the hash of their filter.
     matches: HashMap<u64, Backlog>,
     matches_charge: Charge,
@@ -59,7 +60,7 @@ impl Parked {
             counters: Vec::new(),
             counter_bytes: memory.sixteenth().max(1),
             counters_charge: memory.charge(Use::Index, 0),
-            shapes: BTreeMap::new(),
+            shapes: SortedMap::new(),
             matches: HashMap::new(),
             matches_charge: memory.charge(Use::Unindexed, 0),
         }
@@ -211,7 +212,7 @@ impl Hub {
         session.queue.recount();
         let has_stored_parts = std::mem::take(&mut session.has_stored_parts);
         let id = self.sessions.insert(session);
-        subscriptions.sort_unstable_by(|one, other| one.text.cmp(&other.text));
+        subscriptions.lean_sort_by(|one, other| one.text.cmp(&other.text));
         subscriptions.into_iter().for_each(|subscription| self.install(id, subscription));
         self.sessions[id].has_stored_parts = has_stored_parts;
         self.restore_scans(id, scans);

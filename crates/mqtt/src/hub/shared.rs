@@ -3,6 +3,7 @@
 //! A borrowed entry is saved with the group until it is acknowledged. So it survives the member, and a crash. An entry of
 //! QoS 2 becomes the member's own when it is sent.
 
+use ottla_lean::LeanSort;
 use ottla_mqtt_protocol::{Options, QoS, RetainHandling};
 
 use super::{Entry, Hub, Session, SessionId, Subscription};
@@ -189,7 +190,7 @@ impl Hub {
         let entries =
             self.sessions[group].members.iter().flat_map(|member| &self.sessions[*member].queue.entries);
         let mut lent = Vec::from_iter(entries.filter(|entry| entry.group == Some(group)));
-        lent.sort_by_key(|entry| entry.place);
+        lent.lean_sort_by_key(|entry| entry.place);
         lent
     }
 

@@ -1,9 +1,10 @@
 //! An import into a cluster gives the logs new ids, but the places in the journal have the old ones. So the import adds a record
 //! with both, and the server goes on using the old ids.
 
-use std::{collections::BTreeMap, error::Error, sync::Arc};
+use std::{error::Error, sync::Arc};
 
 use bytes::Bytes;
+use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, LogId, NewRecord, TimestampMs};
 
 use super::format::{IMPORTED, encode_imported};
@@ -13,7 +14,7 @@ const CREATED_LATER: u64 = 1 << 62;
 
 /// The id in places for each imported log. Empty without an import.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogIds(pub(super) Arc<BTreeMap<LogId, LogId>>);
+pub(crate) struct LogIds(pub(super) Arc<SortedMap<LogId, LogId>>);
 
 impl LogIds {
     /// The id that places have for this log of the storage.
@@ -28,7 +29,7 @@ impl LogIds {
 
 /// The batch that an import must append to `__mqtt_state`. `old_ids` has the former id of each new log.
 pub fn imported_logs(
-    old_ids: &BTreeMap<LogId, LogId>,
+    old_ids: &SortedMap<LogId, LogId>,
     timestamp: TimestampMs,
 ) -> Result<Bytes, Box<dyn Error>> {
     let (mut batch, value) = (BatchBuilder::new(), encode_imported(old_ids));

@@ -1,8 +1,9 @@
 //! Reads the journal at a start: once to check it, and once to fill the index.
 
-use std::{collections::BTreeMap, error::Error, ops::Range, sync::Arc};
+use std::{error::Error, ops::Range, sync::Arc};
 
 use ottla_engine::read::Isolation;
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::Log;
 
@@ -27,7 +28,7 @@ pub(super) const BEFORE_REPLAY: TimestampMs = TimestampMs(i64::MIN);
 
 /// The ends of the routed logs, before any client has written. A repair can have moved one before the saved places.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LogEnds(pub(crate) Arc<BTreeMap<LogId, Offset>>);
+pub(crate) struct LogEnds(pub(crate) Arc<SortedMap<LogId, Offset>>);
 
 /// Turns the records of the journal into rows of the index.
 struct Loader {
@@ -37,7 +38,7 @@ struct Loader {
     wall: TimestampMs,
     checkpoint: Vec<Followed>,
     /// The retained messages whose records a repair has removed, with their new values.
-    moved: BTreeMap<String, Option<Vec<u8>>>,
+    moved: SortedMap<String, Option<Vec<u8>>>,
 }
 
 /// A record of the journal, as the check sees it.
@@ -92,7 +93,7 @@ impl Server {
         index.run(move |db| db.set_cache_bytes(8 * cache_bytes)).await?;
         let (now, wall) = (self.hub.borrow().now(), broker.clock().wall());
         let mut loader =
-            Loader { ends: ends.clone(), now, wall, checkpoint: Vec::new(), moved: BTreeMap::new() };
+            Loader { ends: ends.clone(), now, wall, checkpoint: Vec::new(), moved: SortedMap::new() };
         let mut offsets = all_offsets(journal);
         while !offsets.is_empty() {
             let page = read_page(journal, request(&offsets), |record| {
@@ -218,7 +219,7 @@ mod tests {
 
         let (dir, now) = (tempfile::tempdir().unwrap(), TimestampMs(0));
         let mut db = Database::create(&dir.path().join("index")).unwrap();
-        let mut loader = Loader { ends, now, wall: now, checkpoint: Vec::new(), moved: BTreeMap::new() };
+        let mut loader = Loader { ends, now, wall: now, checkpoint: Vec::new(), moved: SortedMap::new() };
         let value =
             |place| Some(format::encode_retained(&Message::retained(place, "", QoS::AtMostOnce, b"on")));
         for (key, offset) in [("retained:lost", 7), ("retained:kept", 8), ("retained:kept", 4)] {

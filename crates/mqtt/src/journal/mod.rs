@@ -9,19 +9,13 @@ mod imported;
 mod load;
 mod restore;
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    error::Error,
-    mem,
-};
+use std::{collections::VecDeque, error::Error, mem};
 
 use ottla_engine::CreateError;
+use ottla_lean::{SortedSet, task::spawn_local};
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
-use tokio::{
-    task::spawn_local,
-    time::{Instant, sleep_until},
-};
+use tokio::time::{Instant, sleep_until};
 
 use self::format::{CHECKPOINT, Followed, ROUTES, SESSION};
 pub use self::imported::imported_logs;
@@ -44,7 +38,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// A checkpoint that is being written.
 struct Unfinished {
     positions: Vec<Followed>,
-    sessions: BTreeSet<SessionId>,
+    sessions: SortedSet<SessionId>,
     /// The next changes of the index.
     rows: VecDeque<Row>,
     /// The id of the last change of the index, until all are read.
@@ -200,7 +194,11 @@ impl Hub {
     }
 
     /// Some of the urgent changes. With the last of them comes the next part of the checkpoint, which is `None` after its end.
-    fn next_batch(&mut self, urgent: &mut BTreeSet<SessionId>, unfinished: &mut Option<Unfinished>) -> Batch {
+    fn next_batch(
+        &mut self,
+        urgent: &mut SortedSet<SessionId>,
+        unfinished: &mut Option<Unfinished>,
+    ) -> Batch {
         let mut batch =
             Batch::new(self.clock.wall(), self.current_positions(), mem::take(&mut self.changes.wills));
         // A new session may have the key of one that has ended, so the order matters.
@@ -237,7 +235,7 @@ impl Hub {
     }
 
     /// Adds a session, with its groups and members that are urgent too. An entry that has moved between them must be saved once.
-    fn add_with_partners(&mut self, batch: &mut Batch, id: SessionId, urgent: &mut BTreeSet<SessionId>) {
+    fn add_with_partners(&mut self, batch: &mut Batch, id: SessionId, urgent: &mut SortedSet<SessionId>) {
         let mut due = vec![id];
         while let Some(id) = due.pop() {
             // It may have ended since the first batch.
@@ -253,7 +251,7 @@ impl Hub {
         let session = &mut self.sessions[id];
         let is_kept = session.is_persistent() || session.will.is_some();
         let has_pending_receipts = session.receipts.update();
-        let mut parts = BTreeSet::from_iter(mem::take(&mut session.changed_parts));
+        let mut parts = SortedSet::from_iter(mem::take(&mut session.changed_parts));
         if session.has_stored_parts != session.is_persistent() {
             parts.extend(session.subscriptions.iter().map(Subscription::part));
         }

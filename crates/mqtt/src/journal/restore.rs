@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, error::Error, time::Duration};
 
+use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset};
 use ottla_storage::ReadError;
 use tokio::time::sleep;
@@ -135,7 +136,7 @@ impl Server {
             due.iter().for_each(|parked| index.note_unparked(&parked.key));
             needed.extend(due.iter().filter_map(|parked| decode(parked, &self.memory)));
         }
-        needed.sort_by_key(|saved| !saved.session.is_group());
+        needed.lean_sort_by_key(|saved| !saved.session.is_group());
         let (hub, mut publishers) = (&mut *self.hub.borrow_mut(), Publishers::new());
         for mut saved in needed {
             let (has_changed, seen) = (ends.clamp_session(&mut saved), saved.seen.clone());

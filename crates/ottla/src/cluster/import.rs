@@ -4,7 +4,7 @@
 //! decided gets its missing markers.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     error::Error,
     io::{self, Write},
     mem,
@@ -15,6 +15,7 @@ use std::{
 };
 
 use ottla_engine::MQTT_STATE_TOPIC;
+use ottla_lean::SortedMap;
 use ottla_network::runtime::RuntimeThread;
 use ottla_records::{LogId, Marker, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
@@ -93,7 +94,7 @@ impl Copier<'_> {
             }
             Ok(())
         })?;
-        let (mut created, mut old_ids) = (HashMap::new(), BTreeMap::new());
+        let (mut created, mut old_ids) = (HashMap::new(), SortedMap::new());
         for topic in &source.topics {
             if !created.contains_key(&topic.id) {
                 created.extend(self.create_topic(topic)?.into_iter().map(|row| (row.id, row.logs)));

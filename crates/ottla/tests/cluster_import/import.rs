@@ -19,6 +19,7 @@ use ottla_client::{
     config::IsolationLevel::{self, ReadCommitted, ReadUncommitted},
     consumer::{Event, StartAt},
 };
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::crc::crc32c;
 use ottla_testing_internal::eventually;
 
@@ -304,7 +305,7 @@ async fn transact(kafka: &Kafka) {
 
 /// Collects everything that clients can see, with a label for each item.
 async fn observe(kafka: &Kafka) -> BTreeMap<String, String> {
-    let (admin, mut seen) = (kafka.admin(), BTreeMap::new());
+    let (admin, mut seen) = (kafka.admin(), SortedMap::new());
     let mut note = |what: &str, value: &dyn std::fmt::Debug| seen.insert(what.into(), format!("{value:?}"));
     note("cluster id", &admin.describe_cluster().await.unwrap().cluster_id);
     note("offsets", &admin.list_group_offsets(["billing"]).await.unwrap());
@@ -356,13 +357,13 @@ async fn read(
             _ => {}
         }
     }
-    records.sort_unstable();
+    records.lean_sort();
     records
 }
 
 /// The CRC of each file below a directory.
-fn files(dir: &Path) -> BTreeMap<PathBuf, u32> {
-    let mut found = BTreeMap::new();
+fn files(dir: &Path) -> SortedMap<PathBuf, u32> {
+    let mut found = SortedMap::new();
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
             found.extend(files(&path));

@@ -1,7 +1,6 @@
 //! Reads records and committed offsets as a Kafka consumer does, and records what an application would get.
 
-use std::collections::BTreeSet;
-
+use ottla_lean::SortedSet;
 use ottla_protocol::{ErrorCode, Records, messages::fetch::PartitionData};
 use ottla_records::{BatchError, Batches, ControlRecord, RecordBatch};
 
@@ -62,7 +61,7 @@ impl Consumer {
     fn deliver(&mut self, data: &PartitionData) -> Vec<(i64, RecordId)> {
         let from = self.position;
         let mut ahead = data.aborted_transactions.clone().unwrap_or_default();
-        let mut aborting = BTreeSet::new();
+        let mut aborting = SortedSet::new();
         let mut delivered = Vec::new();
         for batch in batches(&data.records) {
             batch.check_crc().unwrap();

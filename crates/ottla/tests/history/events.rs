@@ -3,8 +3,9 @@
 //! A client records a request before it sends it, and an answer after it has arrived. So every prefix of a
 //! history is a history too, in which some requests have an unknown outcome.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::ops::Range;
 
+use ottla_lean::SortedMap;
 use ottla_testing_internal::SimDisk;
 use parking_lot::Mutex;
 
@@ -166,7 +167,7 @@ impl History {
     /// The last state of each producer.
     pub fn producers(&self) -> Vec<Producer> {
         let events = self.events.lock();
-        let mut last = BTreeMap::new();
+        let mut last = SortedMap::new();
         let (mut lossy_crash, mut restore) = (0, 0);
         for (at, event) in events.iter().enumerate() {
             match event {

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, process::Command};
 
+use ottla_lean::LeanSort;
 use ottla_protocol::{
     ErrorCode, Uuid,
     messages::{
@@ -233,7 +234,7 @@ fn a_finding_frees_the_letters_and_each_is_sent_again_once() {
     let send = || post(&web, RESEND, json!({}));
     let mut answers =
         std::thread::scope(|scope| [scope.spawn(send), scope.spawn(send)].map(|it| it.join().unwrap()));
-    answers.sort_by_key(|it| it["sent"].as_u64());
+    answers.lean_sort_by_key(|it| it["sent"].as_u64());
     let answer =
         |sent, skipped| json!({"sent": sent, "skipped": skipped, "more": false, "other_partitions": 0});
     assert_eq!(answers, [answer(0, 0), answer(3, 2)]);

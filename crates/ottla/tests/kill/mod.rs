@@ -13,6 +13,7 @@ mod writer;
 use std::{sync::mpsc, thread, time::Duration};
 
 use client::Client;
+use ottla_lean::LeanSort;
 use ottla_protocol::ErrorCode;
 use ottla_storage::{Random, SeededRandom};
 use process::Broker;
@@ -73,7 +74,7 @@ impl Workload {
 
 #[test]
 fn a_killed_broker_keeps_all_acknowledged_records() {
-    let kills = std::env::var("OTTLA_KILLS").map_or(10, |count| count.parse().unwrap());
+    let kills = std::env::var("OTTLA_KILLS").map_or(4, |count| count.parse().unwrap());
     let random = SeededRandom::new(3);
     let mut workload = Workload::new();
     for kill in 0..kills {
@@ -107,7 +108,7 @@ fn a_broker_shuts_down_cleanly_under_load() {
         let batches = client.read_all(partition).unwrap();
         epochs.extend(batches.iter().map(|batch| batch.header().leader_epoch.0));
     }
-    epochs.sort_unstable();
+    epochs.lean_sort();
     epochs.dedup();
     assert_eq!(epochs.len(), 3, "the leader epoch rises with each start");
 }

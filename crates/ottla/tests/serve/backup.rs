@@ -3,6 +3,7 @@
 use std::{fs, process::Command, thread};
 
 use ottla_client::{Kafka, Record, admin::NewTopic, block_on, consumer::StartAt};
+use ottla_lean::LeanSort;
 use ottla_testing_internal::eventually;
 use rustix::process::Signal;
 
@@ -100,6 +101,6 @@ fn a_backup_of_compacted_topics_needs_no_more_open_files_than_the_broker() {
     assert!(copied.status.success(), "{copied:?}");
     assert_eq!(files("copy", "cleaned"), files("ottla-data", "cleaned"));
     let mut values = read(&Ottla::start(dir.path(), &["--data", "copy"]), "state", 2 * PARTITIONS as usize);
-    values.sort();
+    values.lean_sort();
     assert_eq!(values, [["first"; PARTITIONS as usize], ["second"; PARTITIONS as usize]].concat());
 }

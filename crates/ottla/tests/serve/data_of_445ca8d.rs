@@ -15,6 +15,7 @@
 
 use std::{net::SocketAddr, path::Path};
 
+use ottla_lean::LeanSort;
 use ottla_protocol::messages::streams_group_describe::StreamsGroupDescribeRequest;
 use ottla_testing_internal::{Signal, TestClient};
 
@@ -105,7 +106,7 @@ pub fn check_deliveries(broker: SocketAddr, mqtt: SocketAddr) {
     }
     for &(command, expected) in RELEASED {
         let mut lines = ask(broker, command);
-        lines.sort();
+        lines.lean_sort();
         assert_eq!(lines, expected, "{command}");
     }
     check_mqtt(mqtt);

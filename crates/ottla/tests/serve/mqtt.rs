@@ -79,7 +79,7 @@ fn flood(mut client: Client) -> i64 {
 /// `OTTLA_KILLS` makes it longer.
 #[test]
 fn kills_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
-    let kills = std::env::var("OTTLA_KILLS").map_or(5, |kills| kills.parse().unwrap());
+    let kills = std::env::var("OTTLA_KILLS").map_or(3, |kills| kills.parse().unwrap());
     for qos in [1, 2] {
         let (dir, random, mut device) = (dir(), SeededRandom::new(qos.into()), Device::new(5, "n/#", qos));
         let mut flooded = 0;

@@ -10,6 +10,7 @@ use std::{
 };
 
 use ottla_client::{Kafka, Record, admin::NewTopic, block_on, config::Compression, consumer::StartAt};
+use ottla_lean::LeanSort;
 use ottla_protocol::messages::{
     fetch::{FetchPartition, FetchRequest, FetchTopic},
     metadata::MetadataRequest,
@@ -144,7 +145,7 @@ impl Case {
             assert!(value == self.value(number), "record {number} is damaged");
             numbers.push(number);
         }
-        numbers.sort_unstable();
+        numbers.lean_sort();
         assert_eq!(numbers, expected);
     }
 

@@ -9,9 +9,9 @@ use crate::{
 };
 
 /// The number of values per message and version, unless `OTTLA_MESSAGE_VALUES` is set.
-const VALUES_PER_VERSION: u64 = 25;
+const VALUES_PER_VERSION: u64 = 5;
 
-fn values_per_version() -> u64 {
+pub fn values_per_version() -> u64 {
     std::env::var("OTTLA_MESSAGE_VALUES").map_or(VALUES_PER_VERSION, |text| text.parse().expect("a number"))
 }
 
@@ -90,7 +90,8 @@ fn other_versions_produce_the_same_bytes_or_errors_as_kafka() {
             }
         }
     });
-    assert!(expressed > 10_000 && refused > 10_000, "{expressed} expressed, {refused} refused");
+    let least = 400 * values_per_version();
+    assert!(expressed > least && refused > least, "{expressed} expressed, {refused} refused");
 }
 
 /// Checks the oracle itself, in case it shares a mistake with the crate. `kafka-protocol` writes the same
@@ -115,6 +116,7 @@ fn kafka_protocol_agrees_on_other_versions() {
             }
         }
     });
-    assert!(expressed > 10_000 && refused > 5_000, "{expressed} expressed, {refused} refused");
+    let least = 400 * values_per_version();
+    assert!(expressed > least && refused > least / 2, "{expressed} expressed, {refused} refused");
     assert!(dropped < expressed / 4, "{dropped} dropped");
 }

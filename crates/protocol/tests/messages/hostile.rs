@@ -16,6 +16,7 @@ use ottla_protocol::{
 
 use crate::{
     checks::flat,
+    differential::values_per_version,
     registry::{Failure, cases},
     schema::SCHEMAS,
     value::{self, Random},
@@ -34,7 +35,7 @@ fn truncated_messages_and_additional_bytes_are_refused() {
     for case in cases() {
         let schema = &SCHEMAS[case.name];
         for version in case.versions.clone() {
-            for seed in 0..3 {
+            for seed in 0..values_per_version().div_ceil(10) {
                 let value = value::random(schema, version, &mut Random(seed));
                 let bytes = Bytes::from(value::encode(schema, &value, version).unwrap());
                 // Inside long records, the exact position of a cut does not matter.
@@ -59,7 +60,7 @@ fn damaged_messages_are_refused_or_encoded_unchanged() {
     for case in cases() {
         let schema = &SCHEMAS[case.name];
         for version in case.versions.clone() {
-            for _ in 0..40 {
+            for _ in 0..2 * values_per_version() {
                 let value = value::random(schema, version, &mut random);
                 let mut bytes = case.head(version);
                 let head = bytes.len() as u64;

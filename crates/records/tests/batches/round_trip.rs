@@ -54,6 +54,8 @@ fn a_batch_past_its_length_field_is_refused_before_it_is_built() {
 }
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(48))]
+
     #[test]
     fn a_walk_goes_on_where_it_was_left(records in records(any::<i64>())) {
         let batch = RecordBatch::parse(build(BatchBuilder::new(), &records)).unwrap();

@@ -5,6 +5,8 @@
 
 use std::mem;
 
+use ottla_lean::LeanSort;
+
 use super::{
     logical::Logical,
     schema::{Field, Names, Schema, Type, split_name},
@@ -168,7 +170,7 @@ impl Encoder<'_> {
             }
         }
         if !self.in_default {
-            attempts.sort_unstable_by_key(|it| (it.0, it.1));
+            attempts.lean_sort_by_key(|it| (it.0, it.1));
         }
         let (start, mut best) = (self.output.len(), None::<Mismatch>);
         for &(rank, index, value) in &attempts {

@@ -4,7 +4,9 @@
 //! for schemas from other parsers: `{"type": NAME}` is a reference, a namespace may have characters such as `-`, and a
 //! record counts as defined within its own fields when a short name is looked up.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
+
+use ottla_lean::{LeanSort, SortedMap};
 
 use super::{
     logical::Logical,
@@ -50,7 +52,7 @@ impl Schema {
 #[derive(Default)]
 struct Parser {
     is_strict: bool,
-    indexes: BTreeMap<String, usize>,
+    indexes: SortedMap<String, usize>,
     definitions: Vec<Option<Named>>,
     /// The types whose definitions have begun.
     declared: HashSet<usize>,
@@ -208,7 +210,7 @@ impl Parser {
                 _ => alias.into(),
             });
         }
-        aliases.sort_unstable();
+        aliases.lean_sort();
         aliases.dedup();
         aliases.shrink_to_fit();
         *list = Node::Array(aliases.iter().cloned().map(Node::String).collect());

@@ -3,7 +3,9 @@
 //! Both forms have the standard keys in a fixed order, and then the sorted properties. Registries store the hash of
 //! the canonical form, so its bytes must never change. For that reason no library writes this JSON.
 
-use std::{collections::BTreeMap, mem};
+use std::mem;
+
+use ottla_lean::SortedMap;
 
 use super::schema::split_name;
 use crate::json::node::Node;
@@ -32,7 +34,7 @@ pub(super) fn inlined(schema: &Node, imports: &[Node]) -> String {
         printer.uses.clear();
         printer.schema(document, "");
     }
-    let mut used = BTreeMap::new();
+    let mut used = SortedMap::new();
     while let Some(name) = printer.uses.pop() {
         if let Some((line, uses)) = printer.definitions.remove(name) {
             used.insert(name, line);
@@ -49,7 +51,7 @@ struct Printer<'a> {
     /// The names of the types in `text`.
     uses: Vec<&'a str>,
     /// The text and the uses of each named type.
-    definitions: BTreeMap<&'a str, (String, Vec<&'a str>)>,
+    definitions: SortedMap<&'a str, (String, Vec<&'a str>)>,
 }
 
 impl<'a> Printer<'a> {
@@ -140,7 +142,7 @@ impl<'a> Printer<'a> {
 
     /// Ends an object with all members but the standard ones.
     fn close(&mut self, object: &'a Node, standard: &[&str]) {
-        let mut sorted = BTreeMap::new();
+        let mut sorted = SortedMap::new();
         sorted
             .extend(object.members().iter().map(|it| (&*it.0, &it.1)).filter(|it| !standard.contains(&it.0)));
         for (key, value) in sorted {

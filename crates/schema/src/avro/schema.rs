@@ -1,5 +1,7 @@
 //! The types of a parsed Avro schema.
 
+use ottla_lean::LeanSort;
+
 use super::{heap, logical::Logical};
 use crate::json::node::Node;
 
@@ -126,7 +128,7 @@ impl Type {
 impl Names {
     pub fn new(list: Vec<String>) -> Self {
         let mut sorted: Vec<_> = (0..list.len()).collect();
-        sorted.sort_unstable_by_key(|&it| &list[it]);
+        sorted.lean_sort_by_key(|&it| &list[it]);
         Self { list: list.into(), sorted }
     }
 

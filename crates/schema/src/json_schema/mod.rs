@@ -14,8 +14,7 @@ mod pattern;
 mod resources;
 mod validate;
 
-use std::collections::BTreeMap;
-
+use ottla_lean::SortedMap;
 use serde_json::{Value, value::RawValue};
 
 use crate::{
@@ -168,7 +167,7 @@ fn sorted(text: &str, literal: fn(&str) -> String) -> serde_json::Result<String>
     let mut parts = Vec::new();
     Ok(match text.bytes().next() {
         Some(b'{') => {
-            for (key, value) in serde_json::from_str::<BTreeMap<String, &RawValue>>(text)? {
+            for (key, value) in serde_json::from_str::<SortedMap<String, &RawValue>>(text)? {
                 parts.push(format!("{}:{}", Value::from(key), sorted(value.get(), literal)?));
             }
             format!("{{{}}}", parts.join(","))

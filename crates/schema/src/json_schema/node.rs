@@ -1,10 +1,8 @@
 //! The compiled form of a schema. It is the same for all drafts.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BTreeSet, HashMap},
-};
+use std::{cmp::Ordering, collections::HashMap};
 
+use ottla_lean::{SortedMap, SortedSet};
 use serde_json::{Number, Value};
 
 use super::{instance::Instance, pattern::Pattern};
@@ -42,7 +40,7 @@ pub(super) struct Graph {
     pub nodes: Vec<Node>,
     pub patterns: Vec<Pattern>,
     /// By name, then by resource. `$recursiveAnchor` has the empty name.
-    pub dynamic_anchors: HashMap<String, BTreeMap<usize, Id>>,
+    pub dynamic_anchors: HashMap<String, SortedMap<usize, Id>>,
     /// Whether validation must track which properties and items it has evaluated.
     pub has_unevaluated: bool,
 }
@@ -52,7 +50,7 @@ pub(super) struct Node {
     pub resource: usize,
     pub types: Types,
     /// `enum` and `const`, as [`identity`] spells them.
-    pub values: Option<BTreeSet<String>>,
+    pub values: Option<SortedSet<String>>,
     pub has_default: bool,
 
     pub bounds: Vec<Bound>,
@@ -71,12 +69,12 @@ pub(super) struct Node {
     pub contains_evaluates: bool,
 
     pub property_count: Count,
-    pub properties: BTreeMap<String, Id>,
+    pub properties: SortedMap<String, Id>,
     pub pattern_properties: Vec<(usize, Id)>,
     pub other_properties: Option<Id>,
     pub unevaluated_properties: Option<Id>,
     pub property_names: Id,
-    pub required: BTreeSet<String>,
+    pub required: SortedSet<String>,
     /// The schema that an object must also match if it has the property.
     pub dependencies: Vec<(String, Id)>,
 

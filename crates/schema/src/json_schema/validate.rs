@@ -2,7 +2,9 @@
 //!
 //! Errors name fields and limits, but never quote values, because they go to the log.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
+
+use ottla_lean::SortedSet;
 
 use super::instance::{Instance, Member};
 use super::node::{ANYTHING, Choice, Count, Graph, Id, Node, identity, is_multiple, type_names, type_of};
@@ -24,7 +26,7 @@ pub(super) fn record(graph: &Graph, value: &Instance<'_>, bytes: usize) -> Resul
 }
 
 /// The positions of a value's properties or items that a schema has evaluated.
-type Evaluated = BTreeSet<usize>;
+type Evaluated = SortedSet<usize>;
 type Checked<T = ()> = Result<T, Mismatch>;
 
 struct Validator<'a> {

@@ -1,8 +1,9 @@
 //! Checks the rules of Protobuf that go beyond syntax, and completes a descriptor as `protoc` would: with full type
 //! names, the kind of each named type, and JSON names.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
+use ottla_lean::SortedMap;
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
     field_descriptor_proto::{Label, Type},
@@ -174,7 +175,7 @@ fn numbers(
     has_aliases: bool,
 ) -> Checked {
     let reserved: HashSet<_> = reserved.iter().map(String::as_str).collect();
-    let mut used = BTreeMap::new();
+    let mut used = SortedMap::new();
     for (number, name) in members {
         if reserved.contains(name) {
             return Err(format!("{scope}.{name}: the name is reserved").into());

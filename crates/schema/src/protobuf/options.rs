@@ -5,6 +5,7 @@
 
 use std::{iter, slice};
 
+use ottla_lean::LeanSort;
 use prost_types::{UninterpretedOption, field_descriptor_proto::Type, uninterpreted_option::NamePart};
 
 use super::{
@@ -244,7 +245,7 @@ impl Options<'_> {
             }
         }
         if self.schema.map(field).is_some() {
-            values.sort_unstable();
+            values.lean_sort();
         }
         Ok(values)
     }

@@ -9,6 +9,7 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use ottla_lean::LeanSort;
 use prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
     field_descriptor_proto::{Label, Type},
@@ -253,8 +254,8 @@ impl Schema {
             let fields: Vec<_> = message.field.iter().map(|it| file.field(it)).collect::<Result<_, _>>()?;
             let mut by_number: Vec<_> = (0..fields.len()).collect();
             let mut by_name = by_number.clone();
-            by_number.sort_unstable_by_key(|&it| fields[it].number);
-            by_name.sort_unstable_by_key(|&it| &fields[it].name);
+            by_number.lean_sort_by_key(|&it| fields[it].number);
+            by_name.lean_sort_by_key(|&it| &fields[it].name);
             let all_nested = message.nested_type.iter().map(|it| full_name(&name, it.name()));
             let message = Message {
                 required_count: fields.iter().filter(|it| it.is_required).count(),

@@ -1,7 +1,6 @@
 //! Checks a record in one pass. Unknown fields and enum numbers pass, because Protobuf's readers accept them.
 
-use std::collections::BTreeSet;
-
+use ottla_lean::SortedSet;
 use prost_types::field_descriptor_proto::Type;
 
 use super::{
@@ -24,7 +23,7 @@ struct Validator<'a> {
 
 impl Validator<'_> {
     fn message(&mut self, message: &Message, bytes: &[u8], depth: usize) -> Result<(), Mismatch> {
-        let (mut input, depth, mut required) = (Input(bytes), deeper(depth)?, BTreeSet::new());
+        let (mut input, depth, mut required) = (Input(bytes), deeper(depth)?, SortedSet::new());
         while let Some(tag) = input.0.first() {
             let (number, value) = next_field(&mut input, &mut self.budget)?;
             let Some(field) = message.numbered(number) else { continue };

@@ -11,6 +11,7 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, KAFKA_NAMES, Setting, nearest};
+use ottla_lean::LeanSort;
 use ottla_text::properties::{self, Property};
 
 use super::{
@@ -43,7 +44,7 @@ pub fn parse(path: &Path, text: &str) -> Result<Layer, ConfigError> {
     let mut layer = file.read(counts).map_err(|error| error.with_references(&references))?;
     layer.references = references;
     if !repeated.is_empty() {
-        repeated.sort_unstable();
+        repeated.lean_sort();
         repeated.dedup();
         layer.notes.push(format!(
             "{} sets more than once, so the last value counts: {}",

@@ -22,7 +22,6 @@ mod variables;
 mod warnings;
 
 use std::{
-    collections::BTreeMap,
     env,
     ffi::OsString,
     fmt,
@@ -34,6 +33,7 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, BrokerSettings};
+use ottla_lean::SortedMap;
 use ottla_text::{Fallback, decode, home};
 use thiserror::Error;
 
@@ -89,7 +89,7 @@ pub struct Config {
     pub advertise: Vec<Advertised>,
     pub settings: BrokerSettings,
     /// Settings that only some listeners have, by the name of the listener in lower case.
-    overrides: BTreeMap<String, Vec<Override>>,
+    overrides: SortedMap<String, Vec<Override>>,
     pub topics: Vec<DeclaredTopic>,
     /// The listeners and routes of MQTT.
     pub mqtt: MqttConfig,
@@ -104,7 +104,7 @@ pub struct Config {
     /// The values of the file that refer to Kafka's config providers.
     references: Vec<Reference>,
     /// Where each value was given, by name. Defaults have no place.
-    places: BTreeMap<&'static str, Place>,
+    places: SortedMap<&'static str, Place>,
 }
 
 /// A setting that only one listener has.
@@ -347,11 +347,11 @@ impl Layered {
 
     fn merge(self, machine: &impl Host) -> Result<Config, ConfigError> {
         let mut settings = BrokerSettings::default();
-        let mut places = BTreeMap::new();
+        let mut places = SortedMap::new();
         let mut data = PathBuf::from(DEFAULT_DATA);
         let (mut listen, mut advertise) = (Vec::new(), None);
         let (mut topics, mut notes, mut overrides) =
-            (Vec::new(), Vec::new(), BTreeMap::<_, Vec<Override>>::new());
+            (Vec::new(), Vec::new(), SortedMap::<_, Vec<Override>>::new());
         let mut routes = Vec::new();
         for layer in self.layers {
             for (name, Placed { value, place }) in layer.settings {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_engine::settings::BrokerSettings;
+use ottla_lean::SortedMap;
 use ottla_mqtt::{Route, Routes};
 
 use super::{ConfigError, Host, Listener, Place, layer::Placed, listeners};
@@ -59,7 +60,7 @@ impl MqttConfig {
     pub(super) fn resolve(
         settings: &BrokerSettings,
         declared: Vec<DeclaredRoute>,
-        places: &BTreeMap<&'static str, Place>,
+        places: &SortedMap<&str, Place>,
         machine: &impl Host,
     ) -> Result<Self, ConfigError> {
         let place = |name| places.get(name).cloned().unwrap_or(Place::Flag("--mqtt"));

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, Setting, TOPIC, Value};
+use ottla_lean::LeanSort;
 
 use super::{Config, Place, topics::DeclaredTopic, values};
 
@@ -29,7 +30,7 @@ pub fn show(config: &Config, out: &mut impl Write) -> io::Result<()> {
         _ => line(&format!("advertise = {}", string(&addresses.join(","))), "advertise")?,
     }
     let mut settings: Vec<&Setting> = BROKER.iter().filter(|setting| !setting.internal).collect();
-    settings.sort_by_key(|setting| setting.name);
+    settings.lean_sort_by_key(|setting| setting.name);
     for setting in settings {
         let value = config.settings.given(setting.name).cloned().or_else(|| setting.default_value());
         line(&assignment(&key(setting.name), value.as_ref()), setting.name)?;

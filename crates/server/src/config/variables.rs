@@ -2,6 +2,8 @@
 
 use std::ffi::{OsStr, OsString};
 
+use ottla_lean::LeanSort;
+
 use super::{ConfigError, Place, layer::Layer};
 
 const PREFIX: &str = "OTTLA_SET_";
@@ -19,7 +21,7 @@ pub fn of_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -
         |name: &OsStr| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) || name == ADMIN_PASSWORD;
     let mut ours: Vec<_> = variables.into_iter().filter(|(name, _)| is_ours(name)).collect();
     // The same error for the same variables, whatever their order.
-    ours.sort_unstable();
+    ours.lean_sort();
     let mut layer = Layer::default();
     for (name, value) in ours {
         let place = Place::Variable(name.to_string_lossy().into_owned());

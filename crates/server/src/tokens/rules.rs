@@ -1,10 +1,11 @@
 //! The check of one token, a JSON Web Token (RFC 7519), as Kafka does it. It does no I/O and reads no clock.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use jsonwebtoken::{Validation, decode, decode_header};
 use ottla_engine::SECURITY_TEXT_MAX;
 use ottla_kafka::TokenUser;
+use ottla_lean::SortedSet;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
@@ -135,7 +136,7 @@ fn check_scopes(scopes: Option<&Value>) -> Result<(), Refusal> {
         Some(Value::String(scope)) => vec![Some(scope.as_str())],
         _ => Vec::new(),
     };
-    let mut seen = BTreeSet::new();
+    let mut seen = SortedSet::new();
     let valid = scopes.into_iter().all(|scope| {
         let scope = scope.map_or("", str::trim);
         !scope.is_empty() && seen.insert(scope)

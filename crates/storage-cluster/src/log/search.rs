@@ -9,11 +9,11 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use ottla_lean::task::spawn_blocking;
 use ottla_records::{
     Batches, ConvertError, Offset, RecordBatch, TimestampMs, find_by_time, greatest_timestamp,
 };
 use ottla_storage::{AbortedSearch, FoundRecord, Log, ReadError, TimeQuery};
-use tokio::task::spawn_blocking;
 
 use super::ClusterLog;
 use crate::{

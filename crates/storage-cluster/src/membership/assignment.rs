@@ -1,10 +1,8 @@
 //! The owners of shards in a cluster without a plan, and the shards of new logs.
 
-use std::{
-    cmp::Reverse,
-    collections::{BTreeMap, BinaryHeap},
-};
+use std::{cmp::Reverse, collections::BinaryHeap};
 
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_storage::{Random, SHARDS, SeededRandom, Shard};
 
 /// The node for each shard. Each node gets the same number of shards, give or take one.
@@ -38,7 +36,7 @@ pub(crate) fn log_shards<'a>(
     first: u64,
     seed: u64,
 ) -> impl Iterator<Item = usize> + use<'a> {
-    let (mut nodes, random) = (BTreeMap::<_, (u32, BinaryHeap<_>)>::new(), SeededRandom::new(seed ^ first));
+    let (mut nodes, random) = (SortedMap::<_, (u32, BinaryHeap<_>)>::new(), SeededRandom::new(seed ^ first));
     for (shard, count) in partitions.iter().enumerate() {
         let (total, shards) = nodes.entry(owners.get(shard)).or_default();
         *total += count;
@@ -47,7 +45,7 @@ pub(crate) fn log_shards<'a>(
     let mut nodes = Vec::from_iter(nodes.into_values());
     let count = nodes.len();
     nodes.rotate_left((first % count as u64) as usize);
-    nodes.sort_by_key(|(total, _)| *total);
+    nodes.lean_sort_by_key(|(total, _)| *total);
     (0..count).cycle().map_while(move |node| {
         let mut emptiest = nodes[node].1.peek_mut()?;
         let Reverse((key, _, shard)) = &mut *emptiest;

@@ -3,12 +3,12 @@
 //! A wrong verdict costs a short stall and never data, because the database decides who may write.
 
 use std::{
-    collections::BTreeMap,
     convert::Infallible,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
+use ottla_lean::SortedMap;
 use ottla_storage::{ClusterView, Leader, Versions};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -40,7 +40,7 @@ pub(super) async fn heartbeat(
 ) -> Result<Infallible, Lost> {
     let born = Instant::now();
     // The last heartbeat of each other broker, and for how long this one has watched it stand still.
-    let mut silences: BTreeMap<IncarnationId, (i64, Duration)> = BTreeMap::new();
+    let mut silences: SortedMap<IncarnationId, (i64, Duration)> = SortedMap::new();
     loop {
         let began = Instant::now();
         let too_slow = |_| Lost(format!("the database has not answered for {GIVE_UP_AFTER:?}").into());

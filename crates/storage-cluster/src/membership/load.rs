@@ -2,9 +2,10 @@
 //!
 //! A log's row has its state at some offset. The directories of objects have its runs, and notes on the batches since then.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::cmp::Reverse;
 
 use futures_util::{StreamExt, stream};
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, TimestampMs, TimestampType};
 use ottla_storage::{ProducerEntry, Shard, Tenure, as_own_holder};
 
@@ -35,7 +36,7 @@ pub(super) async fn load(
     incarnation: &Incarnation,
     shards: ShardSet,
 ) -> Result<ShardSet, Lost> {
-    let (mut loaded, mut logs) = (shards, BTreeMap::new());
+    let (mut loaded, mut logs) = (shards, SortedMap::new());
     let mut after = LogId(0);
     while let rows @ [.., last] = &incarnation.meta.logs(shards, after).await?[..] {
         after = last.id;
@@ -103,7 +104,7 @@ async fn directory(
 }
 
 /// Gives the runs and notes of an object to their logs. Those of other shards and of deleted logs are left out.
-fn distribute(logs: &mut BTreeMap<LogId, Found>, row: &ObjectRow, directory: Directory) {
+fn distribute(logs: &mut SortedMap<LogId, Found>, row: &ObjectRow, directory: Directory) {
     // Without its shard's bit, all runs of a log in this object were merged.
     let is_needed = |log: LogId| row.shards.has_log(log);
     for (log, run) in directory.runs.into_iter().filter(|(log, _)| is_needed(*log)) {
@@ -131,10 +132,10 @@ fn install(
         return;
     }
     // A merged run contains those that it has replaced. Their objects remain while they have other runs of the shard.
-    runs.sort_by_key(|placed| (placed.run.base, Reverse(placed.run.next), Reverse(placed.level)));
+    runs.lean_sort_by_key(|placed| (placed.run.base, Reverse(placed.run.next), Reverse(placed.level)));
     runs.dedup_by(|later, kept| later.run.next <= kept.run.next);
     runs.shrink_to_fit();
-    notes.sort_by_key(|(note, _)| note.header.base_offset);
+    notes.lean_sort_by_key(|(note, _)| note.header.base_offset);
 
     let end = row.state_end.max(row.start).max(row.cut);
     let mut content = Content {

@@ -1,7 +1,8 @@
 //! The memory of waiting calls and replies. All queues share one limit, and the cache gives up what they use.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
+use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 
 use crate::shared::Shared;
@@ -21,7 +22,7 @@ pub(super) enum Queue {
 
 /// The bytes in each queue. `None` has the message that exceeds the limits.
 #[derive(Clone, Default)]
-pub(super) struct CallMemory(Arc<Mutex<BTreeMap<Option<Queue>, usize>>>);
+pub(super) struct CallMemory(Arc<Mutex<SortedMap<Option<Queue>, usize>>>);
 
 /// The memory of one message, until this is dropped.
 pub(super) struct Room {

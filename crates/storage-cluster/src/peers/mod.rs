@@ -6,17 +6,11 @@
 mod memory;
 mod message;
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    convert::Infallible,
-    future::ready,
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, convert::Infallible, future::ready, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use ottla_lean::SortedMap;
 use ottla_storage::{BoxFuture, PEER_BYTES_MAX, PeerCall, PeerError, PeerService};
 use parking_lot::Mutex;
 use tokio::{
@@ -50,10 +44,10 @@ pub(crate) struct Peers {
 #[derive(Default)]
 struct PeersState {
     incarnation: Option<Arc<Incarnation>>,
-    services: BTreeMap<u8, mpsc::Sender<PeerCall>>,
+    services: SortedMap<u8, mpsc::Sender<PeerCall>>,
     last_number: u64,
     /// The calls of this broker that wait for answers, with their receivers.
-    pending: BTreeMap<u64, (IncarnationId, oneshot::Sender<Outcome>)>,
+    pending: SortedMap<u64, (IncarnationId, oneshot::Sender<Outcome>)>,
     unsent: VecDeque<(IncarnationId, Message, Room)>,
 }
 
@@ -220,7 +214,7 @@ async fn send(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, 
     let peers = &shared.peers;
     loop {
         shared.cache.set_call_bytes(peers.bytes());
-        let (messages, mut parcels) = (peers.state.lock().take_unsent(), BTreeMap::new());
+        let (messages, mut parcels) = (peers.state.lock().take_unsent(), SortedMap::new());
         for (receiver, message, _room) in messages {
             message.encode(parcels.entry(receiver).or_default());
         }

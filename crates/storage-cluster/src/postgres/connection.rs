@@ -3,6 +3,7 @@
 use std::{collections::HashMap, error::Error as StdError, future::poll_fn, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ottla_lean::task::spawn;
 use ottla_records::TopicId;
 use ottla_storage::SHARDS;
 use parking_lot::Mutex;
@@ -65,7 +66,7 @@ impl Connection {
     pub(super) async fn open(address: &Address, ending: &Ending, inbox: &Arc<Inbox>) -> Result<Self, Error> {
         let (client, mut connection) = address.config.connect(address.tls.clone()).await?;
         let (ending, inbox) = (ending.clone(), inbox.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             let messages = async {
                 loop {
                     match poll_fn(|context| connection.poll_message(context)).await {

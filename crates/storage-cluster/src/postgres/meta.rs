@@ -1,9 +1,10 @@
 //! The statements for brokers, shards, logs and objects.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ottla_lean::{SortedMap, task::spawn};
 use ottla_records::{LeaderEpoch, LogId, Offset, ProducerInstance, TimestampMs};
 use ottla_storage::{Admission, BoxFuture, ClusterCall, Endpoint, Node, PendingOffsets, Shard, Versions};
 use tokio_postgres::{
@@ -136,11 +137,11 @@ impl Meta for Session {
     fn spawn_on_heartbeat_thread(&self, task: BoxFuture<()>) {
         match self.link.heartbeat_thread.get() {
             Some(spawn) => spawn(task),
-            None => drop(tokio::spawn(task)),
+            None => drop(spawn(task)),
         }
     }
 
-    async fn send_parcels(&self, parcels: BTreeMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
+    async fn send_parcels(&self, parcels: SortedMap<IncarnationId, Vec<u8>>) -> Result<(), Lost> {
         self.calls.send(self, parcels).await
     }
 

@@ -43,6 +43,7 @@ use std::{
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use ottla_lean::boxed;
 use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -140,6 +141,7 @@ impl Postgres {
     ///
     /// # Errors
     /// If it does not answer.
+    #[boxed]
     pub async fn facts(&self) -> Result<ServerFacts, StateStoreError> {
         let query = connection::sql!(
             "SELECT current_setting('server_version'), current_setting('fsync')::boolean,

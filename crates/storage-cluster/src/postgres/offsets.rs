@@ -1,8 +1,7 @@
 //! The store of committed offsets.
 
-use std::collections::BTreeMap;
-
 use async_trait::async_trait;
+use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
@@ -19,7 +18,7 @@ use super::{
 /// A statement whose parameters are the group and eight arrays with the columns of offsets. Of several offsets of a
 /// partition, only the last one is there.
 pub(super) fn with_offsets(text: &'static str, group: &str, offsets: &[OffsetRow]) -> Sql {
-    let last: BTreeMap<_, _> = offsets.iter().map(|row| (row.key, row)).collect();
+    let last: SortedMap<_, _> = offsets.iter().map(|row| (row.key, row)).collect();
     let rows = Vec::from_iter(last.into_values());
     sql!(
         text,

@@ -1,8 +1,7 @@
 //! The store of the schema registry. A change locks the counter `schemas`, so revisions become visible in their order.
 
-use std::collections::BTreeMap;
-
 use async_trait::async_trait;
+use ottla_lean::SortedMap;
 use ottla_storage::{SchemaChange, SchemaKey, SchemaRow, SchemaStore, StateStoreError};
 use tokio_postgres::Row;
 
@@ -31,7 +30,7 @@ impl SchemaStore for Postgres {
 
     async fn change_schemas(&self, seen: u64, changes: Vec<SchemaChange>) -> Result<bool, StateStoreError> {
         // One statement cannot write a row twice.
-        let mut last = BTreeMap::new();
+        let mut last = SortedMap::new();
         last.extend(changes.iter().zip(1_i64..).map(|(change, place)| (&change.key, (place, change))));
         let last = Vec::from_iter(last.into_values());
         let change = sql!(

@@ -1,6 +1,7 @@
 //! The store of users, permissions and quotas.
 
 use async_trait::async_trait;
+use ottla_lean::LeanSort;
 use ottla_storage::{
     AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
 };
@@ -42,7 +43,7 @@ impl SecurityStore for Postgres {
                 permission,
             });
         }
-        acls.sort_unstable();
+        acls.lean_sort();
         for row in self.read(sql!("SELECT texts, value FROM quota")).await? {
             let [user, client_id, ip, name] = row.texts(0).try_into().map_err(|_| invalid("quota"))?;
             let part = |text: String| (!text.is_empty()).then(|| text.strip_prefix('=').map(str::to_owned));

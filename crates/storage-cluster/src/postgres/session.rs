@@ -11,6 +11,7 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, TryFutureExt, try_join_all};
+use ottla_lean::task::spawn;
 use ottla_storage::StateStoreError;
 use parking_lot::Mutex;
 use tokio::{
@@ -91,7 +92,7 @@ impl Session {
     ) -> Arc<Self> {
         let ([reads, heartbeats, commits, writer], calls) = connections;
         let (writes, jobs) = mpsc::unbounded_channel();
-        tokio::spawn(writer::run(writer, incarnation, jobs, ending.clone()));
+        spawn(writer::run(writer, incarnation, jobs, ending.clone()));
         Arc::new_cyclic(|this| Self {
             incarnation,
             link,

@@ -1,10 +1,11 @@
 //! The calls that are the same for all stores: reading, listing and deleting below a cluster's prefix.
 
-use std::{collections::BTreeMap, future::ready, ops::Range};
+use std::{future::ready, ops::Range};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::{Error as StoreError, GetOptions, GetResult, ObjectStore, path::Path};
+use ottla_lean::SortedMap;
 
 use super::S3Error;
 use crate::objects::{ObjectError, Revision};
@@ -102,7 +103,7 @@ impl Prefix {
     }
 
     pub(super) async fn delete(&self, store: &dyn ObjectStore, keys: &[String]) -> Result<(), ObjectError> {
-        let mut left = BTreeMap::from_iter(keys.iter().map(|key| (self.path(key), key)));
+        let mut left = SortedMap::from_iter(keys.iter().map(|key| (self.path(key), key)));
         let mut results =
             store.delete_stream(stream::iter(Vec::from_iter(left.keys().cloned().map(Ok))).boxed());
         let mut refusal = None;

@@ -1,14 +1,10 @@
 //! Copies runs into a new object, and makes that the place of their batches. Merging never changes a batch.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    ops::Range,
-    time::Duration,
-};
+use std::{convert::Infallible, ops::Range, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LogId, TimestampMs, crc::crc32c};
 use ottla_storage::{Reservation, Shard, as_own_holder};
 use parking_lot::Mutex;
@@ -53,7 +49,7 @@ type Spare = Mutex<Option<(BytesMut, Reservation)>>;
 pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let (mut planner, spare) = (Planner::default(), Spare::default());
     // A damaged object must not keep the others from being merged.
-    let (mut damaged, mut damaged_at) = (BTreeSet::new(), Instant::now());
+    let (mut damaged, mut damaged_at) = (SortedSet::new(), Instant::now());
     loop {
         drop_unused(shared, incarnation).await?;
         if damaged_at.elapsed() > DAMAGE_PAUSE {
@@ -227,7 +223,7 @@ async fn gather(
     mut bytes: BytesMut,
 ) -> Result<Bytes, FetchError> {
     bytes.resize(runs.iter().map(|(_, placed)| placed.run.len as usize).sum(), 0);
-    let mut missing: BTreeMap<(ObjectId, u32), (Placed, usize)> = BTreeMap::new();
+    let mut missing: SortedMap<(ObjectId, u32), (Placed, usize)> = SortedMap::new();
     let mut at = 0;
     for (_, placed) in runs {
         match shared.cache.run(placed) {

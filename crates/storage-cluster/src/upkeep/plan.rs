@@ -7,8 +7,9 @@
 //! | join | short runs of one higher level | slow logs need few entries in the index |
 //! | condense | short runs in rows, while the bucket fails | the index has room for more small batches. The new object is a row too |
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, TimestampMs};
 
 use crate::{
@@ -193,7 +194,7 @@ impl MergeInput<'_> {
             let runs = logs.flat_map(|(log, content)| content.runs.iter().map(move |it| (log, it)));
             runs.filter(|(_, placed)| (placed.level == 0 || placed.is_inline) && needs_sort(placed))
         };
-        let mut objects: BTreeMap<ObjectId, &Stored> = BTreeMap::new();
+        let mut objects: SortedMap<ObjectId, &Stored> = SortedMap::new();
         for (_, placed) in fresh() {
             objects.extend(
                 self.state
@@ -204,7 +205,7 @@ impl MergeInput<'_> {
             );
         }
         let mut oldest = Vec::from_iter(objects);
-        oldest.sort_by_key(|(id, object)| (object.written_at, *id));
+        oldest.lean_sort_by_key(|(id, object)| (object.written_at, *id));
 
         let most = self.shared.options.merge_objects;
         let (mut uploads, mut rows, mut row_bytes) = (0, 0, 0);
@@ -227,7 +228,7 @@ impl MergeInput<'_> {
         };
         let fitting = if row_bytes >= INLINE_BYTES { oldest.iter().take_while(fits).count() } else { 0 };
         oldest.truncate(full_at.map_or(usize::MAX, |at| fitting.max(at + 1)));
-        let chosen: BTreeMap<_, _> = oldest.into_iter().collect();
+        let chosen: SortedMap<_, _> = oldest.into_iter().collect();
         pack(fresh().filter(|(_, placed)| chosen.contains_key(&placed.object)), self.shared.limits.merged).0
     }
 
@@ -248,7 +249,7 @@ impl MergeInput<'_> {
     /// The levels whose short runs are worth joining, in order. Each comes with the number of runs that this can save.
     fn crowded_levels(&self, rule: Joining) -> impl Iterator<Item = (u8, usize)> {
         // For each level, the number of joinable runs, and of their logs.
-        let mut levels: BTreeMap<u8, (usize, usize)> = BTreeMap::new();
+        let mut levels: SortedMap<u8, (usize, usize)> = SortedMap::new();
         for (_, content) in self.logs(LogId(0)) {
             let top = content.runs.iter().map(|placed| placed.level).max().unwrap_or(0);
             // Otherwise fresh runs are sorted, and not joined.

@@ -2,6 +2,7 @@
 //!
 //! Each change stores the state of its logs, because it may drop the objects whose notes that state follows from.
 
+use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::Shard;
 
@@ -87,7 +88,7 @@ pub(super) async fn save(
         None => {}
     }
     let mut existing = incarnation.meta.change(change).await?;
-    existing.sort_unstable();
+    existing.lean_sort();
 
     let mut state = shared.state.lock();
     // A handover has not dropped the logs yet, but the end of the incarnation has.

@@ -3,12 +3,10 @@
 //! Invariant: the pending batches of a log are, in order, in the small lane, in uploads or large lanes, and held. In an ordered
 //! topic, this holds for its view, and each twin directly follows its batch in the same lane.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId};
 use ottla_storage::{REMEMBERED_BATCHES, Refusals, Shard};
 use tokio::time::Instant;
@@ -75,18 +73,18 @@ pub(crate) struct Intake {
     /// The memory of those that this broker has appended to its own logs.
     pub(crate) pending_bytes: usize,
     /// The length of those that have their offsets, for each shard that has any. Their logs may be deleted.
-    pub(crate) placed_bytes: BTreeMap<Shard, usize>,
+    pub(crate) placed_bytes: SortedMap<Shard, usize>,
     /// Whether a handover waits for the large lane.
     pub(crate) is_hurried: bool,
     pub(super) small: Lane,
-    held: BTreeMap<LogId, Lane>,
+    held: SortedMap<LogId, Lane>,
     held_bytes: usize,
     /// Only the last lane is still filling.
     pub(super) large: VecDeque<Lane>,
     /// The objects that are in the bucket, and wait for their rows.
     pub(super) uploaded: Vec<Sealed>,
     /// The logs with parked appends.
-    pub(super) parked: BTreeSet<LogId>,
+    pub(super) parked: SortedSet<LogId>,
     pub(crate) allowance: Allowance,
     pub(crate) refusals: Refusals,
     /// The batches for the logs of other brokers.
@@ -99,14 +97,14 @@ impl Intake {
     pub(crate) fn new(inline_bytes_per_second: usize) -> Self {
         Self {
             pending_bytes: 0,
-            placed_bytes: BTreeMap::new(),
+            placed_bytes: SortedMap::new(),
             is_hurried: false,
             small: Lane::default(),
-            held: BTreeMap::new(),
+            held: SortedMap::new(),
             held_bytes: 0,
             large: VecDeque::new(),
             uploaded: Vec::new(),
-            parked: BTreeSet::new(),
+            parked: SortedSet::new(),
             allowance: Allowance::new(inline_bytes_per_second),
             refusals: Refusals::default(),
             relay: RelayQueue::default(),
@@ -199,7 +197,7 @@ impl Intake {
     }
 
     /// Moves the batches into the small lane whose logs no longer wait for an upload. Returns whether there were any.
-    pub(super) fn release_held(&mut self, logs: &mut BTreeMap<LogId, Content>) -> bool {
+    pub(super) fn release_held(&mut self, logs: &mut SortedMap<LogId, Content>) -> bool {
         let before = self.held_bytes;
         self.held.retain(|log, lane| {
             match logs.get_mut(log) {

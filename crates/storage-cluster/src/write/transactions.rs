@@ -6,9 +6,10 @@
 //! Invariant: one task does both, one after the other. So no marker comes between the confirmation of a batch and its append, and
 //! no batch follows the marker of its transaction.
 
-use std::{collections::BTreeMap, convert::Infallible, mem, time::Duration};
+use std::{convert::Infallible, mem, time::Duration};
 
 use futures_util::FutureExt;
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, ProducerInstance};
 use ottla_storage::{Admission, AppendError, Ticket};
 use tokio::time::timeout;
@@ -31,7 +32,7 @@ pub(crate) async fn follow_transactions(
     incarnation: &Incarnation,
 ) -> Result<Infallible, Lost> {
     // The markers that are being appended, by the numbers of their rows.
-    let mut appending: BTreeMap<i64, Ticket> = BTreeMap::new();
+    let mut appending: SortedMap<i64, Ticket> = SortedMap::new();
     let mut idle_rounds = BUSY_ROUNDS * 25;
     loop {
         let interval = (BUSY_INTERVAL * (1 + idle_rounds / BUSY_ROUNDS).pow(2)).min(IDLE_INTERVAL);
@@ -84,9 +85,9 @@ async fn admit_parked(shared: &Shared, incarnation: &Incarnation) -> Result<bool
         return Ok(false);
     }
     let key = |(log, producer): &(LogId, ProducerInstance)| (*log, producer.id, producer.epoch);
-    writers.sort_by_key(key);
+    writers.lean_sort_by_key(key);
     writers.dedup();
-    let answers: BTreeMap<_, _> =
+    let answers: SortedMap<_, _> =
         writers.iter().map(key).zip(incarnation.meta.admissions(&writers).await?).collect();
 
     let mut state = shared.state.lock();

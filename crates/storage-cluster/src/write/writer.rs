@@ -1,13 +1,9 @@
 //! Makes objects of the lanes, uploads the large ones, and commits their rows.
 
-use std::{
-    collections::{HashMap, btree_map::Entry},
-    convert::Infallible,
-    mem,
-    time::Duration,
-};
+use std::{collections::HashMap, convert::Infallible, mem, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesOrdered};
+use ottla_lean::map::Entry;
 use ottla_records::Outcome;
 use ottla_storage::{BucketMetrics, Counter, REMEMBERED_BATCHES, Shard};
 use tokio::time::{Instant, sleep_until};

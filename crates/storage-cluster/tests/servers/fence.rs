@@ -2,6 +2,7 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use ottla_lean::task::spawn;
 use ottla_records::{LeaderEpoch, ProducerId};
 use ottla_storage::{StateStoreError, TopicStore};
 use ottla_storage_cluster::meta::{Condition, Lost};
@@ -127,9 +128,9 @@ impl Freezer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, freezer) = (listener.local_addr().unwrap(), Arc::new(Self::default()));
         let shared = freezer.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(shared.clone().forward(client));
+                spawn(shared.clone().forward(client));
             }
         });
         (address, freezer)

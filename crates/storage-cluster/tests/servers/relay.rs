@@ -2,6 +2,7 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use ottla_lean::task::spawn;
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
@@ -22,9 +23,9 @@ impl Relay {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let relay = Self { address: listener.local_addr().unwrap(), heads: Arc::default() };
         let (heads, server) = (relay.heads.clone(), MINIO.address());
-        tokio::spawn(async move {
+        spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(serve(client, server, text, heads.clone()));
+                spawn(serve(client, server, text, heads.clone()));
             }
         });
         relay

@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_lean::task::spawn;
 use ottla_records::{BatchBuilder, BatchHeader, Batches, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Log, Node, Produced, ReadRequest, Shard, Stamp, Storage, SystemClock, SystemRandom,
@@ -75,7 +76,7 @@ impl Site {
             objects: Arc::new(self.s3()),
             clock: Arc::new(SystemClock::new()),
             random: Arc::new(SystemRandom::open().unwrap()),
-            spawn: Arc::new(|task| drop(tokio::spawn(task))),
+            spawn: Arc::new(|task| drop(spawn(task))),
             faults: Arc::new(|fault| panic!("{fault}")),
         };
         ClusterStorage::open(environment, Box::new(postgres), options).await
@@ -99,7 +100,7 @@ impl Site {
 
     pub async fn observer(&self) -> Observer {
         let (client, connection) = tokio_postgres::connect(&self.url, NoTls).await.unwrap();
-        tokio::spawn(connection);
+        spawn(connection);
         client.batch_execute("SET search_path = ottla").await.unwrap();
         Observer(client)
     }

@@ -1,7 +1,8 @@
 //! The balance of partitions and traffic while brokers come and go.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId};
 use ottla_storage::{SHARDS, Shard, Storage, TopicRow};
 use ottla_storage_cluster::{Options, meta::Database, objects::IncarnationId};
@@ -17,14 +18,14 @@ const INTERVAL: Duration = seconds(1);
 struct Site {
     cluster: SimCluster,
     topic: TopicRow,
-    brokers: BTreeMap<i32, Broker>,
+    brokers: SortedMap<i32, Broker>,
     interval: Duration,
 }
 
 impl Site {
     async fn new(brokers: i32, interval: Duration) -> Self {
         let (cluster, topic) = cluster(12).await;
-        let mut site = Self { cluster, topic, brokers: BTreeMap::new(), interval };
+        let mut site = Self { cluster, topic, brokers: SortedMap::new(), interval };
         for id in 1..=brokers {
             site.start(id, true).await;
         }

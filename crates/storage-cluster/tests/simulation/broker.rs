@@ -1,7 +1,8 @@
 //! A broker as the tests use it, and their batches.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
+use ottla_lean::SortedMap;
 use ottla_records::{
     BatchBuilder, BatchHeader, Batches, LeaderEpoch, LogId, NewRecord, Offset, Outcome, PartitionIndex,
     ProducerInstance, RecordBatch, Sequence, TimestampMs,
@@ -25,7 +26,7 @@ pub struct Broker {
     pub host: SimHost,
     pub storage: ClusterStorage,
     pub appender: Box<dyn Appender>,
-    pub logs: BTreeMap<LogId, Arc<dyn Log>>,
+    pub logs: SortedMap<LogId, Arc<dyn Log>>,
 }
 
 impl Broker {
@@ -129,8 +130,8 @@ pub fn builder(producer: ProducerInstance, sequence: i32) -> BatchBuilder {
 }
 
 pub fn build(mut builder: BatchBuilder, number: usize, len: usize, records: i32) -> Produced {
-    let mut value = number.to_be_bytes().to_vec();
-    value.resize(len.max(value.len()), 0);
+    let mut value = vec![0_u8; len.max(size_of::<usize>())];
+    value[..size_of::<usize>()].copy_from_slice(&number.to_be_bytes());
     for record in 0..records {
         let value = (record == 0).then_some(&value[..]);
         builder.push(&NewRecord { timestamp: CREATED, value, ..NewRecord::default() }).unwrap();

@@ -1,7 +1,6 @@
 //! The content of a checkpoint.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::ProducerEntry;
 
@@ -65,7 +64,7 @@ pub struct Checkpoint {
     pub epoch: LeaderEpochOrZero,
     /// Whether the broker was shut down cleanly.
     pub clean: bool,
-    pub logs: BTreeMap<LogId, LogCheckpoint>,
+    pub logs: SortedMap<LogId, LogCheckpoint>,
 }
 
 /// A leader epoch that starts at 0, so that an empty checkpoint has a valid one.

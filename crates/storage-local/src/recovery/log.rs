@@ -2,6 +2,7 @@
 
 use std::{io, path::PathBuf, sync::Arc};
 
+use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset, TimestampMs, TimestampType};
 use ottla_storage::{LogSettings, Producers};
 
@@ -158,7 +159,7 @@ impl RecoveringLog {
         }
         let mut bases: Vec<Offset> =
             names.iter().filter_map(|name| parse_name(name)).map(|(base, _)| base).collect();
-        bases.sort_unstable();
+        bases.lean_sort();
         bases.dedup();
         if self.view.log_start >= self.view.flushed_end {
             // Retention has expired all segments that the checkpoint lists, and some files may be gone.

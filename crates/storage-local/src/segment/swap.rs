@@ -8,11 +8,12 @@
 //! A start removes new files without a `.swap`. Otherwise it repeats steps 3 and 4.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, Disk, FileKind};
 
@@ -23,7 +24,7 @@ use super::{
 };
 
 /// The files of a log's segments, by base offset.
-pub type SegmentPaths = BTreeMap<Offset, HashMap<Part, PathBuf>>;
+pub type SegmentPaths = SortedMap<Offset, HashMap<Part, PathBuf>>;
 
 /// The path of a file before it gets its name.
 pub(crate) fn new_path(files: &SegmentFiles, log: LogId, base: Offset, part: Part) -> PathBuf {

@@ -4,8 +4,9 @@
 //! open files. If the flusher gets the report, a later sync of the file succeeds although bytes are lost. So
 //! a checkpoint calls [`Writeback::check`] after its syncs, and treats nothing as durable if that fails.
 
-use std::{collections::BTreeMap, io};
+use std::io;
 
+use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::SyncError;
 use parking_lot::{Condvar, Mutex};
@@ -20,7 +21,7 @@ pub(crate) struct Writeback {
 #[derive(Debug, Default)]
 struct State {
     /// The logs of each operation that runs, by its number.
-    running: BTreeMap<u64, Vec<LogId>>,
+    running: SortedMap<u64, Vec<LogId>>,
     next_number: u64,
     failed: Option<String>,
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, ProducerInstance, TimestampMs, TopicId};
 use ottla_storage::{
     NewTopic, OffsetRow, QueueChange, SecurityChange, TopicRow, TopicState, TransactionChange, TransactionRow,
@@ -18,7 +19,7 @@ use super::{
 pub const PLACEHOLDER: TopicId = TopicId(*b"unfinishedimport");
 
 /// Committed offsets, by group.
-pub type GroupOffsets = BTreeMap<String, Vec<OffsetRow>>;
+pub type GroupOffsets = SortedMap<String, Vec<OffsetRow>>;
 
 /// Everything that an import adds besides logs.
 #[derive(Debug, Default)]

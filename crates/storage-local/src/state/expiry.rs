@@ -1,7 +1,6 @@
 //! Finds expired committed offsets, in SQL (KIP-211). [`Expiry`] defines the rule.
 
-use std::collections::BTreeSet;
-
+use ottla_lean::SortedSet;
 use ottla_records::{PartitionIndex, TopicId};
 use ottla_storage::{Expirable, Expired, ExpiringGroups, Expiry, OffsetKey};
 use rusqlite::{Connection, OptionalExtension, params};
@@ -106,7 +105,7 @@ fn of_topics(
          AND (topic_number, partition_index) NOT IN
          (SELECT topic_number, partition_index FROM pending_offsets WHERE group_number = ?1) LIMIT ?5",
     )?;
-    for topic in topics.iter().collect::<BTreeSet<_>>() {
+    for topic in topics.iter().collect::<SortedSet<_>>() {
         let limit = limit((max - expired.len()).saturating_add(1));
         let (now, cutoff) = (expiry.now.0, expiry.cutoff().0);
         let keys = select.query_map(params![group, topic.0, now, cutoff, limit], |row| {

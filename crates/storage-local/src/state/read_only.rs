@@ -16,6 +16,7 @@ use std::{
     },
 };
 
+use ottla_lean::LeanSort;
 use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
     Forward, GroupRow, Lane, LaneSummary, MemberRow, OffsetKey, OffsetRow, SchemaKey, SchemaRow,
@@ -143,7 +144,7 @@ impl ReadOnlyStateDb {
         let read = self.db.unchecked_transaction().map_err(RequestError::from);
         let read = read.and_then(|db| {
             let mut topics = topics::load(&db)?;
-            topics.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
+            topics.lean_sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
             Ok(Contents {
                 version: self.version,
                 cluster_id: stored_cluster_id(&db)?,

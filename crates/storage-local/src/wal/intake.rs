@@ -4,9 +4,10 @@
 //! the append, both under the intake's lock. When the WAL thread begins a commit, it takes everything from
 //! all intakes. A piece with its appends is a [`Parcel`].
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use async_trait::async_trait;
+use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, BatchMut, LogId};
 use ottla_storage::{
     AppendError, Appended, Appender, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Refusals, Sender,
@@ -51,13 +52,13 @@ pub(crate) struct Parcel {
     pub(crate) appends: Vec<Append>,
     /// If the batches are already durable in segments: for each of their logs, the segment that ends with them. The piece then
     /// holds only their headers, one log after the other.
-    pub(crate) bypassed: BTreeMap<LogId, ActiveSegment>,
+    pub(crate) bypassed: SortedMap<LogId, ActiveSegment>,
 }
 
 impl Parcel {
     /// Creates a parcel of whole batches.
     pub(crate) fn new(piece: Piece, appends: Vec<Append>) -> Self {
-        Self { piece, appends, bypassed: BTreeMap::new() }
+        Self { piece, appends, bypassed: SortedMap::new() }
     }
 
     /// Whether it holds only the headers of batches that have bypassed the WAL.

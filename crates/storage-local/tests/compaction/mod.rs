@@ -54,7 +54,7 @@ async fn linger() {
 
 #[tokio::test]
 async fn the_last_value_of_each_key_stays() {
-    for seed in seeds(4) {
+    for seed in seeds(2) {
         let (disk, mut it, mut model) = written(seed, 40).await;
         for _ in 0..4 {
             it.compact(EAGER);

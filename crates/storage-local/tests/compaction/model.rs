@@ -1,7 +1,8 @@
 //! A compacted log, and everything that was written to it.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
+use ottla_lean::SortedMap;
 use ottla_records::{
     BatchBuilder, BatchHeader, Batches, Compression, LogId, Marker, NewRecord, Offset, Outcome,
     ProducerInstance, RecordBatch, Sequence, TimestampMs, convert::BatchFilter, recompress,
@@ -32,7 +33,7 @@ pub struct Entry {
     pub time: TimestampMs,
 }
 
-pub type Entries = BTreeMap<Offset, Entry>;
+pub type Entries = SortedMap<Offset, Entry>;
 
 pub struct Running {
     pub store: Store,
@@ -124,7 +125,8 @@ impl Running {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        panic!("{:?} is not {:?}", self.read().await.0.keys(), expected.keys());
+        let found = self.read().await.0;
+        panic!("{:?} is not {:?}", Vec::from_iter(found.keys()), Vec::from_iter(expected.keys()));
     }
 }
 
@@ -238,7 +240,7 @@ impl Model {
 
 /// The last record of each key, and all records without a key.
 pub fn last(all: &Entries) -> Entries {
-    BTreeMap::from_iter(all.iter().map(|(offset, entry)| (entry.key.ok_or(offset), (*offset, *entry))))
+    SortedMap::from_iter(all.iter().map(|(offset, entry)| (entry.key.ok_or(offset), (*offset, *entry))))
         .into_values()
         .collect()
 }

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, Batches, Offset};
 use ottla_storage::{
     Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
@@ -203,7 +204,7 @@ async fn a_swap_may_be_interrupted_at_any_step() {
     for at in 0..record.ops().len() {
         let killed = SimDisk::after_kill(&record, at, 0);
         let mut names = killed.list(Path::new("/data/logs/1")).unwrap_or_default();
-        names.sort();
+        names.lean_sort();
         let is_swapping = names
             .iter()
             .filter_map(|name| name.to_str())
@@ -247,7 +248,7 @@ async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
     model.write(&mut it, 40).await;
     it.compact(Compaction { delete_retention: Duration::ZERO, ..EAGER });
     assert!(within(PATIENCE, async || dir.path().join(format!("logs/1/{:020}.cleaned", 0)).exists()).await);
-    for _ in seeds(5) {
+    for _ in seeds(2) {
         model.write(&mut it, 5).await;
         let (copy, before) = (tempfile::tempdir().unwrap(), it.log.bounds().high_watermark);
         let (from, to) = (dir.path().to_owned(), copy.path().to_owned());

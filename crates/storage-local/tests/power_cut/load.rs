@@ -1,9 +1,10 @@
 //! The load: several kinds of appends, retention, deleted records, new and deleted logs, clean shutdowns, and runs that begin
 //! where a power cut or a kill ended the previous one.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, LogId, NewRecord, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use ottla_storage::{AppendError, Log, LogSettings, Random, SeededRandom, SystemClock, Ticket};
 use ottla_storage_local::{LocalLog, Options};
@@ -69,7 +70,7 @@ pub fn load_without_checkpoints(options: Options) -> Load {
     let mut user = User {
         recorder: &recorder,
         random: &SeededRandom::new(5),
-        logs: BTreeMap::new(),
+        logs: SortedMap::new(),
         ids: 3,
         is_buffered: false,
     };
@@ -204,7 +205,7 @@ async fn incarnation(
     .unwrap();
     let known = recorder.rows();
     let mut user =
-        User { recorder, random, logs: BTreeMap::new(), ids: known.ids, is_buffered: options.is_buffered };
+        User { recorder, random, logs: SortedMap::new(), ids: known.ids, is_buffered: options.is_buffered };
     for id in known.logs(Row::Live) {
         user.open(&store, id);
     }
@@ -234,7 +235,7 @@ struct User<'a> {
     recorder: &'a Recorder,
     random: &'a SeededRandom,
     /// The open logs, each with the number of its next batch.
-    logs: BTreeMap<u64, (Arc<LocalLog>, u64)>,
+    logs: SortedMap<u64, (Arc<LocalLog>, u64)>,
     ids: u64,
     is_buffered: bool,
 }

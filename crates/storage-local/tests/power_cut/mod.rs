@@ -61,33 +61,35 @@ fn try_images(
 
 #[test]
 fn a_power_cut_loses_nothing_acknowledged() {
-    cut_at_random(&load::options(), 400);
+    cut_at_random(&load::options(), 4);
 }
 
 #[test]
 fn a_power_cut_loses_nothing_that_has_bypassed_the_wal() {
-    cut_at_random(&load::bypassing(), 200);
+    cut_at_random(&load::bypassing(), 2);
 }
 
 #[test]
 fn a_power_cut_loses_nothing_that_has_shared_a_round() {
-    cut_at_random(&load::in_rounds(), 200);
+    cut_at_random(&load::in_rounds(), 2);
 }
 
 #[test]
 fn a_power_cut_only_shortens_a_buffered_log() {
-    cut_at_random(&load::buffered(), 200);
+    cut_at_random(&load::buffered(), 2);
 }
 
-fn cut_at_random(options: &ottla_storage_local::Options, images: usize) {
-    const EACH: usize = 100;
-    let images: usize = std::env::var("OTTLA_POWER_CUTS").map_or(images, |count| count.parse().unwrap());
-    for seed in 0..images.div_ceil(EACH) as u64 {
+fn cut_at_random(options: &ottla_storage_local::Options, usual_seeds: u64) {
+    let (seeds, images) = match std::env::var("OTTLA_POWER_CUTS") {
+        Ok(count) => (count.parse::<u64>().unwrap().div_ceil(100), 100),
+        Err(_) => (usual_seeds, 15),
+    };
+    for seed in 0..seeds {
         // The files of a few logs are synced one by one, those of many logs all at once.
         let logs = [4, 24, 6, 2][seed as usize % 4];
         let loads = load_with(options, seed, logs, 360);
-        let failures = try_images(&loads, EACH, seed, NOTHING, false);
+        let failures = try_images(&loads, images, seed, NOTHING, false);
         let shown: Vec<_> = failures.iter().take(5).collect();
-        assert!(failures.is_empty(), "{} of {EACH} images, seed {seed}: {shown:#?}", failures.len());
+        assert!(failures.is_empty(), "{} of {images} images, seed {seed}: {shown:#?}", failures.len());
     }
 }

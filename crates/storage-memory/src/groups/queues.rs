@@ -1,11 +1,9 @@
 //! The store of queues in memory.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::ready,
-};
+use std::future::ready;
 
 use async_trait::async_trait;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
     BoxFuture, FORWARDS_MAX, Forward, GroupKind, Lane, LaneSummary, OffsetKey, QueueChange, QueueStore,
@@ -16,17 +14,17 @@ use super::MemoryGroups;
 
 #[derive(Debug, Default)]
 pub(super) struct Queues {
-    shares: BTreeMap<ShareKey, ShareRow>,
+    shares: SortedMap<ShareKey, ShareRow>,
     /// The records of each lane, by their due times and numbers.
-    lanes: BTreeMap<Lane, BTreeMap<(TimestampMs, i64), Forward>>,
-    dues: BTreeMap<i64, TimestampMs>,
+    lanes: SortedMap<Lane, SortedMap<(TimestampMs, i64), Forward>>,
+    dues: SortedMap<i64, TimestampMs>,
     last_number: i64,
 }
 
 impl Queues {
     /// Whether each change that needs a version or records finds them.
     fn admits(&self, changes: &[QueueChange]) -> bool {
-        let mut versions = BTreeMap::new();
+        let mut versions = SortedMap::new();
         changes.iter().all(|change| {
             if let QueueChange::Take(lane, numbers) = change {
                 return numbers.iter().all(|number| self.has(lane, *number));
@@ -125,12 +123,14 @@ impl QueueStore for MemoryGroups {
 
     async fn shared_topics(&self) -> Result<Vec<TopicId>, StateStoreError> {
         self.read(|_| {
-            Vec::from_iter(BTreeSet::from_iter(self.queues.lock().shares.keys().map(|it| it.partition.topic)))
+            Vec::from_iter(SortedSet::from_iter(
+                self.queues.lock().shares.keys().map(|it| it.partition.topic),
+            ))
         })
     }
 
     async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
-        let summary = |(lane, records): (&Lane, &BTreeMap<_, Forward>)| {
+        let summary = |(lane, records): (&Lane, &SortedMap<_, Forward>)| {
             let (first_due, bytes) =
                 (records.values().next()?.due, records.values().map(|it| it.batch.len() as u64).sum());
             Some(LaneSummary { lane: lane.clone(), records: records.len() as u64, bytes, first_due })

@@ -1,13 +1,9 @@
 //! Transactional ids in memory. Their pending offsets lie with the groups.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    future::ready,
-    mem,
-    sync::Arc,
-};
+use std::{future::ready, mem, sync::Arc};
 
 use async_trait::async_trait;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::Outcome;
 use ottla_storage::{
     BoxFuture, OffsetKey, StateStoreError, TransactionChange, TransactionRow, TransactionStore,
@@ -16,7 +12,7 @@ use ottla_storage::{
 use super::{Group, MemoryGroups};
 
 /// The row and the partitions of each id.
-pub(super) type Transactions = BTreeMap<Arc<str>, (TransactionRow, BTreeSet<OffsetKey>)>;
+pub(super) type Transactions = SortedMap<Arc<str>, (TransactionRow, SortedSet<OffsetKey>)>;
 
 #[async_trait]
 impl TransactionStore for MemoryGroups {
@@ -77,7 +73,7 @@ impl TransactionStore for MemoryGroups {
     async fn pending_offsets(&self, group: &str) -> Result<Vec<OffsetKey>, StateStoreError> {
         self.read(|groups| {
             let pending = groups.0.get(group).into_iter().flat_map(|group| &group.pending);
-            Vec::from_iter(BTreeSet::from_iter(pending.map(|(_, row)| row.key)))
+            Vec::from_iter(SortedSet::from_iter(pending.map(|(_, row)| row.key)))
         })
     }
 }

@@ -4,7 +4,6 @@
 //! Segments of different moments do not fit together: a newer one may have lost the tombstone for a value in an older one.
 
 use std::{
-    collections::BTreeMap,
     fs::{self, File, Metadata},
     io::{self, ErrorKind},
     os::unix::fs::MetadataExt,
@@ -12,6 +11,7 @@ use std::{
     rc::Rc,
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::Offset;
 use ottla_storage::Disk;
 use ottla_storage_local::formats::segment::{
@@ -26,7 +26,7 @@ use super::{BackupError, error::failed, open_if_exists};
 const ATTEMPTS: u32 = 1000;
 
 /// The segments of a log, by base offset.
-pub(super) type PinnedLog = BTreeMap<Offset, PinnedSegment>;
+pub(super) type PinnedLog = SortedMap<Offset, PinnedSegment>;
 
 /// The files of a segment. The broker may still cut a large one after it has replaced it.
 pub(super) struct PinnedSegment(pub(super) Vec<PinnedFile>);

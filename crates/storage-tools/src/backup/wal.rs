@@ -6,7 +6,7 @@
 //! two reads of the end, and is taken again until no transaction began or ended in between.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::HashSet,
     fs::File,
     io::{self, Write},
     path::{Path, PathBuf},
@@ -14,6 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LogId, ProducerId};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 use ottla_storage_local::{
@@ -207,8 +208,8 @@ impl FileCopy {
 }
 
 /// The files that have a valid header, by sequence.
-fn in_use(dir: &Path) -> Result<BTreeMap<u64, (u64, FileHeader)>, BackupError> {
-    let mut files = BTreeMap::new();
+fn in_use(dir: &Path) -> Result<SortedMap<u64, (u64, FileHeader)>, BackupError> {
+    let mut files = SortedMap::new();
     for number in names(dir)?.iter().filter_map(|name| number_of(name)) {
         let path = path(dir, number);
         match open(&path).and_then(|file| read_header(file.as_ref())) {

@@ -1,13 +1,8 @@
 //! Checks a whole data directory. Reports each problem and its impact on a broker.
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    fs,
-    io::ErrorKind,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::HashSet, fs, io::ErrorKind, path::Path, sync::Arc};
 
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Access, Disk, FileKind, LogSettings, TopicState};
 use ottla_storage_local::{
@@ -80,7 +75,7 @@ struct Check<'a> {
 struct ExpectedLogs {
     known: KnownLogs,
     next_log: LogId,
-    intervals: BTreeMap<LogId, u64>,
+    intervals: SortedMap<LogId, u64>,
 }
 
 impl Check<'_> {
@@ -136,7 +131,7 @@ impl Check<'_> {
         self.summary.groups = groups;
         self.summary.topics =
             contents.topics.iter().filter(|topic| topic.state == TopicState::Live).count() as u64;
-        let mut intervals = BTreeMap::new();
+        let mut intervals = SortedMap::new();
         for topic in &contents.topics {
             let interval = topic.settings.get("index.interval.bytes").and_then(|bytes| bytes.parse().ok());
             let interval = interval.unwrap_or(u64::from(LogSettings::default().index_interval_bytes));
@@ -152,7 +147,7 @@ impl Check<'_> {
         &mut self,
         state: Option<&ExpectedLogs>,
         parts: &DataDirParts,
-    ) -> Result<Option<BTreeMap<LogId, LogView>>, InspectError> {
+    ) -> Result<Option<SortedMap<LogId, LogView>>, InspectError> {
         let (wal_dir, checkpoint_dir) = (self.dir.join("wal"), self.dir.join("checkpoint"));
         for dir in &parts.missing {
             self.refuses(dir, None, format!("it is missing or empty; {RESTORE_ALL}"));
@@ -214,7 +209,7 @@ impl Check<'_> {
     fn logs(
         &mut self,
         state: Option<&ExpectedLogs>,
-        views: Option<&BTreeMap<LogId, LogView>>,
+        views: Option<&SortedMap<LogId, LogView>>,
     ) -> Result<(), InspectError> {
         let root = self.dir.join("logs");
         let mut seen = HashSet::new();
@@ -267,9 +262,9 @@ impl Check<'_> {
         id: LogId,
         dir: &Path,
         state: Option<&ExpectedLogs>,
-        views: Option<&BTreeMap<LogId, LogView>>,
+        views: Option<&SortedMap<LogId, LogView>>,
     ) -> Result<(), InspectError> {
-        let mut bases: BTreeMap<Offset, HashSet<Part>> = BTreeMap::new();
+        let mut bases: SortedMap<Offset, HashSet<Part>> = SortedMap::new();
         for name in self.disk.list(dir).map_err(unreadable(dir))? {
             match parse_name(&name) {
                 Some((base, part)) => {

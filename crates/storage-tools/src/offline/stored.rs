@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
     Access, Disk, FileKind, Forward, GroupKind, Lane, LaneSummary, OffsetRow, ProducerEntry, Producers,
@@ -59,7 +60,7 @@ pub struct StoredData {
     dir: PathBuf,
     disk: Arc<dyn Disk>,
     db: ReadOnlyStateDb,
-    logs: BTreeMap<LogId, RecoveringLog>,
+    logs: SortedMap<LogId, RecoveringLog>,
     producers: Producers,
     _lock: Option<DirLock>,
 }
@@ -92,7 +93,7 @@ impl StoredData {
             return Err(LocalStorageError::PartsMissing { dir: dir.into(), missing }.into());
         } else {
             // No broker has started here yet, but there may be users.
-            (0, BTreeMap::new(), Producers::new(1))
+            (0, SortedMap::new(), Producers::new(1))
         };
         contents.topics.retain(|topic| topic.state == TopicState::Live);
         let mut committed = Vec::new();

@@ -4,8 +4,9 @@
 //! Kafka. Clients skip it, and every other record keeps its offset. The end of the log never moves back:
 //! otherwise new records would get offsets that consumers have already passed.
 
-use std::{collections::BTreeMap, ops::Range, slice};
+use std::{ops::Range, slice};
 
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset};
 use ottla_storage_local::formats::{
     checkpoint::LogCheckpoint,
@@ -94,7 +95,7 @@ pub(super) struct LogPlan {
     /// The segments before this offset are cleaned.
     pub(super) cleaned_end: Offset,
     /// The `.cleaned` files to write, by base offset.
-    pub(super) new_cleaned: BTreeMap<Offset, Cleaned>,
+    pub(super) new_cleaned: SortedMap<Offset, Cleaned>,
     /// The segments that stay, by base offset.
     kept: Vec<(Offset, Source)>,
     /// Segments that stay, but that the checkpoint does not record as durable.
@@ -121,7 +122,7 @@ pub(super) struct LogPlan {
     /// The number of the last WAL record about the log.
     pub(super) last_lsn: u64,
     /// The batches in the old write-ahead log.
-    batches: BTreeMap<Offset, WalBatch>,
+    batches: SortedMap<Offset, WalBatch>,
 }
 
 impl LogPlan {
@@ -184,7 +185,7 @@ impl LogPlan {
             missing_start,
             new_segments: Vec::new(),
             cleaned_end,
-            new_cleaned: BTreeMap::new(),
+            new_cleaned: SortedMap::new(),
             kept: Vec::from_iter(kept_active),
             unsynced: Vec::new(),
             active,
@@ -276,7 +277,7 @@ impl LogPlan {
     }
 
     /// The pieces of all segments after the repair, by base offset.
-    pub(super) fn segments(&self) -> BTreeMap<Offset, &[Source]> {
+    pub(super) fn segments(&self) -> SortedMap<Offset, &[Source]> {
         let kept = self.kept.iter().map(|(base, source)| (*base, slice::from_ref(source)));
         kept.chain(self.new_segments.iter().map(|it| (it.base, it.sources.as_slice()))).collect()
     }
@@ -364,7 +365,7 @@ impl LogPlan {
 }
 
 /// The start of the consecutive batches that end at `end`. The search stops at `log_start`.
-fn first_before(batches: &BTreeMap<Offset, WalBatch>, end: Offset, log_start: Offset) -> Offset {
+fn first_before(batches: &SortedMap<Offset, WalBatch>, end: Offset, log_start: Offset) -> Offset {
     let mut begin = end;
     for (base, batch) in batches.range(..end).rev() {
         if begin <= log_start || batch.next != begin {
@@ -376,7 +377,7 @@ fn first_before(batches: &BTreeMap<Offset, WalBatch>, end: Offset, log_start: Of
 }
 
 /// The base offset of the batch with this offset. If there is none, the offset itself.
-fn base_of(batches: &BTreeMap<Offset, WalBatch>, offset: Offset) -> Offset {
+fn base_of(batches: &SortedMap<Offset, WalBatch>, offset: Offset) -> Offset {
     let before = batches.range(..offset).next_back();
     before.filter(|(_, batch)| batch.next > offset).map_or(offset, |(base, _)| *base)
 }

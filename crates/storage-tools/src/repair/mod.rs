@@ -21,14 +21,14 @@ mod transactions;
 mod wal;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    fmt,
-    fs::{self},
+    collections::HashMap,
+    fmt, fs,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
 use ottla_storage::{
     Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SettingsOwner, SystemClock,
@@ -200,7 +200,7 @@ fn find_work(dir: &Path, state_path: &Path) -> Result<Work, RepairError> {
 /// The logs according to the state database.
 struct Topics {
     known: KnownLogs,
-    logs: BTreeMap<LogId, Partition>,
+    logs: SortedMap<LogId, Partition>,
     /// The offsets that groups and schedules have reached in each log.
     committed: HashMap<LogId, Vec<Offset>>,
     transactions: Vec<TransactionRow>,
@@ -225,7 +225,7 @@ fn damaged_topics(
     mut topics: Vec<TopicRow>,
     logs: &[LogPlan],
 ) -> Result<Vec<TopicRow>, StateError> {
-    let damaged = BTreeSet::from_iter(logs.iter().filter(|log| log.has_lost()).map(|log| log.id));
+    let damaged = SortedSet::from_iter(logs.iter().filter(|log| log.has_lost()).map(|log| log.id));
     topics.retain(|topic| topic.logs.iter().any(|log| damaged.contains(log)));
     let (changed, configured) = (state.settings()?, state.configured()?);
     let brokers = [

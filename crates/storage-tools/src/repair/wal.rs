@@ -4,12 +4,12 @@
 //! never gets another batch at the same offset, so an old copy is as good as a new one.
 
 use std::{
-    collections::BTreeMap,
     io::{self, ErrorKind},
     path::Path,
     sync::Arc,
 };
 
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, TimestampMs, TimestampType};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Producers};
 use ottla_storage_local::{
@@ -54,7 +54,7 @@ impl WalBatch {
 #[derive(Debug)]
 pub(super) struct LogRecords {
     /// The intact batches by base offset.
-    pub(super) batches: BTreeMap<Offset, WalBatch>,
+    pub(super) batches: SortedMap<Offset, WalBatch>,
     /// How many of them are in files that a start needs. Other files may still contain deleted logs.
     pub(super) needed: usize,
     /// The log start, if it moved.
@@ -71,7 +71,7 @@ impl LogRecords {
     /// For a log without entries in the write-ahead log.
     pub(super) fn none() -> Self {
         Self {
-            batches: BTreeMap::new(),
+            batches: SortedMap::new(),
             needed: 0,
             log_start: Offset::ZERO,
             end: Offset::ZERO,
@@ -84,10 +84,10 @@ impl LogRecords {
 /// The intact parts of the write-ahead log.
 #[derive(Debug)]
 pub(super) struct SavedWal {
-    pub(super) logs: BTreeMap<LogId, LogRecords>,
+    pub(super) logs: SortedMap<LogId, LogRecords>,
     /// The last record, if it is incomplete. A start takes it for one that was never acknowledged. But it may also
     /// be damaged.
-    pub(super) torn: BTreeMap<LogId, LogRecords>,
+    pub(super) torn: SortedMap<LogId, LogRecords>,
     /// The producers of the checkpoint, brought up to date.
     pub(super) producers: Producers,
     /// The number of a WAL record, if others before it are missing without a trace of their content. A log without a
@@ -176,7 +176,7 @@ impl SavedWal {
             .iter()
             .flat_map(|(id, log)| log.transactions.open.iter().map(|open| (*id, open.producer.id)));
         let producers = Producers::from_entries(entries, pinned, max_producers);
-        Self { logs: BTreeMap::new(), torn: BTreeMap::new(), producers, gap, epoch: 0 }
+        Self { logs: SortedMap::new(), torn: SortedMap::new(), producers, gap, epoch: 0 }
     }
 
     fn add(
@@ -257,7 +257,7 @@ fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<WalFile>>, RepairError
             }
         }
     }
-    files.sort_by_key(|file| file.header.sequence);
+    files.lean_sort_by_key(|file| file.header.sequence);
     Ok(Some(files))
 }
 

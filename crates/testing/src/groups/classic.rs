@@ -3,9 +3,10 @@
 //! A rebalance waits until all members have joined, starts a generation, and waits for the leader's assignment. The
 //! session of a member does not expire while it waits.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -31,9 +32,9 @@ pub(crate) struct ClassicGroup {
     generation: i32,
     leader: Str,
     protocol: Str,
-    members: BTreeMap<Str, Member>,
+    members: SortedMap<Str, Member>,
     /// The ids that have not joined yet, and when they expire.
-    pending: BTreeMap<Str, Instant>,
+    pending: SortedMap<Str, Instant>,
     last_id: u64,
 }
 

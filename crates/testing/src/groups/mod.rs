@@ -6,8 +6,9 @@ mod classic;
 mod control;
 mod kip848;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use ottla_lean::SortedMap;
 use ottla_protocol::{ErrorCode, Str, Uuid};
 use tokio::time::Instant;
 
@@ -29,7 +30,7 @@ pub(crate) struct Group {
     coordinator: Option<i32>,
     pub(crate) classic: ClassicGroup,
     pub(crate) consumer: ConsumerGroup,
-    pub(crate) offsets: BTreeMap<PartitionId, Committed>,
+    pub(crate) offsets: SortedMap<PartitionId, Committed>,
 }
 
 #[derive(Clone, Debug)]

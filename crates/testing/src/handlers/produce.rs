@@ -4,8 +4,7 @@
 //! Features by version: zstd since 7 (KIP-110), the leader in errors since 10 (KIP-951), and topic ids since
 //! 13.
 
-use std::collections::BTreeSet;
-
+use ottla_lean::SortedSet;
 use ottla_protocol::{
     ErrorCode, Records,
     messages::produce::{
@@ -45,7 +44,7 @@ pub(super) fn handle(
     call: &Call,
     request: ProduceRequest,
 ) -> Done<ProduceResponse> {
-    let mut leaders = BTreeSet::new();
+    let mut leaders = SortedSet::new();
     let mut failed = false;
     let transaction = request.transactional_id.as_deref().unwrap_or("");
     let mut responses = Vec::with_capacity(request.topic_data.len());

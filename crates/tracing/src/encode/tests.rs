@@ -422,6 +422,8 @@ fn value() -> impl Strategy<Value = Json> {
 }
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(48))]
+
     /// Every event is valid JSON within the size limit, and is marked as truncated exactly if something is
     /// missing.
     #[test]

@@ -33,8 +33,8 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// An event that contains its number.
 fn value(number: u64, bytes: usize) -> Vec<u8> {
-    let mut value = number.to_le_bytes().to_vec();
-    value.resize(bytes.max(8), b'.');
+    let mut value = vec![b'.'; bytes.max(8)];
+    value[..8].copy_from_slice(&number.to_le_bytes());
     value
 }
 

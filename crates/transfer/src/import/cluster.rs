@@ -1,7 +1,8 @@
 //! The topics that the given directories describe together, and the best replica of each partition.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::path::PathBuf;
 
+use ottla_lean::SortedMap;
 use ottla_records::{Offset, TopicId};
 use ottla_storage::StoredSettings;
 
@@ -23,7 +24,7 @@ pub(super) struct Cluster<'a> {
     pub(super) dirs: Vec<LogDir>,
     pub(super) metadata: Metadata,
     /// The ids of the topics, by name.
-    pub(super) ids: BTreeMap<String, TopicId>,
+    pub(super) ids: SortedMap<String, TopicId>,
     /// Whether there is a metadata log. Otherwise the settings of the topics are unknown.
     pub(super) has_settings: bool,
     accepts_loss: bool,
@@ -42,7 +43,7 @@ impl<'a> Cluster<'a> {
             job,
             dirs,
             metadata: Metadata::default(),
-            ids: BTreeMap::new(),
+            ids: SortedMap::new(),
             has_settings: false,
             accepts_loss,
         };
@@ -201,7 +202,7 @@ impl<'a> Cluster<'a> {
         }
         for (name, index) in found {
             let id = *self.ids.entry(name.clone()).or_insert_with(|| TopicId(self.job.random.next_16()));
-            let new = || Topic { name: name.clone(), partitions: BTreeMap::new() };
+            let new = || Topic { name: name.clone(), partitions: SortedMap::new() };
             let Topic { name: other, partitions } = self.metadata.topics.entry(id).or_insert_with(new);
             if *other != name {
                 return Err(Refused(format!(

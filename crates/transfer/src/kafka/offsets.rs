@@ -1,7 +1,8 @@
 //! The committed offsets in `__consumer_offsets`: `OffsetCommitKey` and `OffsetCommitValue`, versions 0 to 4.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
+use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, Offset, Outcome, ProducerId, Record, RecordBatch, TopicId};
 use ottla_storage::OffsetRow;
 
@@ -17,7 +18,7 @@ pub(crate) const TOPIC: &str = "__consumer_offsets";
 pub(crate) const PARTITIONS: usize = 50;
 
 /// Commits by group, topic and partition.
-type Commits = BTreeMap<(String, String, i32), Commit>;
+type Commits = SortedMap<(String, String, i32), Commit>;
 
 /// A committed offset.
 pub(crate) struct Commit {
@@ -34,7 +35,7 @@ pub(crate) struct Commit {
 #[derive(Default)]
 pub(crate) struct Offsets {
     pub(crate) committed: Commits,
-    pending: BTreeMap<ProducerId, Commits>,
+    pending: SortedMap<ProducerId, Commits>,
 }
 
 impl Offsets {

@@ -1,8 +1,7 @@
 //! The transactional ids in `__transaction_state`: `TransactionLogValue`, versions 0 and 1.
 
-use std::collections::BTreeMap;
-
 use ottla_engine::coordinator::transaction::Imported;
+use ottla_lean::SortedMap;
 use ottla_records::{Outcome, ProducerId, ProducerInstance, Record};
 
 use super::fields::Fields;
@@ -18,9 +17,9 @@ const DEAD: i8 = 6;
 #[derive(Default)]
 pub(crate) struct TransactionalIds {
     /// Their states after the import, which aborts open transactions.
-    pub(crate) all: BTreeMap<String, Imported>,
+    pub(crate) all: SortedMap<String, Imported>,
     /// The producers whose commits Kafka would complete at its next start.
-    committing: BTreeMap<String, ProducerId>,
+    committing: SortedMap<String, ProducerId>,
 }
 
 impl TransactionalIds {

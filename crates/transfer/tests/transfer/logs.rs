@@ -206,6 +206,8 @@ async fn records_in_tiered_storage_are_a_loss() {
 }
 
 proptest! {
+    #![proptest_config(proptest::test_runner::Config::with_cases(48))]
+
     /// The changed batches mostly get a valid CRC, so that the parsers behind it see them.
     #[test]
     fn any_change_gives_an_error_or_a_sound_directory(

@@ -7,7 +7,7 @@ pub mod probe;
 pub mod queues;
 pub mod watch;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use ottla_client::{
     Admin, Error, ErrorKind,
@@ -16,6 +16,7 @@ use ottla_client::{
         LogDirDescription, QuorumDescription, TopicDescription,
     },
 };
+use ottla_lean::{LeanSort, SortedSet};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -113,7 +114,7 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
 
     // A large cluster needs time, but the client would spend all of it on a dead broker, or on one whose address leads to another.
     let is_all_reached =
-        BTreeSet::from_iter(reached.iter().map(|it| &it.address)).len() == description.brokers.len();
+        SortedSet::from_iter(reached.iter().map(|it| &it.address)).len() == description.brokers.len();
     let (call, connect) =
         if is_all_reached { (context.timeout(), patience) } else { (patience, patience / 4) };
     let (call, connect) = (milliseconds(call), milliseconds(connect));
@@ -201,7 +202,7 @@ impl<T> Partial<T> {
 impl<T: DeserializeOwned> Partial<(i32, T)> {
     /// Sends one of Ottla's own calls to each broker. `noun` names the answer in messages.
     async fn of_brokers(admin: &Admin, mut ids: Vec<i32>, call: &str, noun: &str) -> Self {
-        ids.sort_unstable();
+        ids.lean_sort();
         let (mut all, call) = (Self::unknown(Vec::new()), serde_json::Value::from(call));
         let answers =
             futures_util::future::join_all(ids.iter().map(|id| operator::call(admin, *id, &call))).await;

@@ -1,12 +1,11 @@
 //! Finds the topics to which brokers append records themselves: dead letters of share groups, and scheduled records.
 //! It also asks Ottla's brokers about the limits of their queues.
 
-use std::collections::BTreeMap;
-
 use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigDescription, ConfigResource},
 };
+use ottla_lean::SortedMap;
 use serde::Deserialize;
 
 use super::{Group, Partial, text};
@@ -67,7 +66,7 @@ pub async fn routes(admin: &Admin, groups: &[Group], schedules: Vec<(String, Str
     // The list of topics cannot tell a missing topic from one that this user may not see.
     let targets = admin.describe_configs(all.iter().map(|(.., target)| ConfigResource::topic(target))).await;
     let targets = targets.map_err(|error| routes.gaps.push(error.to_string())).unwrap_or_default();
-    let targets = BTreeMap::from_iter(targets);
+    let targets = SortedMap::from_iter(targets);
     for (source, has_dead_letters, target) in all {
         let settings = match targets.get(&ConfigResource::topic(&target)) {
             Some(Ok(settings)) => Some(settings.clone()),

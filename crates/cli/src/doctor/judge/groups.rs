@@ -1,6 +1,8 @@
 //! Faults of groups: lag, offsets outside the log, and rebalances.
 
-use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, time::Duration};
+
+use ottla_lean::{LeanSort, SortedMap};
 
 use super::{Commands, numbered};
 use crate::{
@@ -64,7 +66,7 @@ const REBALANCE_STUCK: Fault = Fault {
 /// Checks the committed offsets of all groups. The worst lag comes first.
 pub fn lag(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Check {
     let mut groups: Vec<_> = cluster.groups.known.iter().map(|it| (it.lag(), it)).collect();
-    groups.sort_by_key(|(lag, _)| Reverse(*lag));
+    groups.lean_sort_by_key(|(lag, _)| Reverse(*lag));
     let largest = groups.first().map(|(lag, _)| format!(", the largest lag is {lag}")).unwrap_or_default();
     let mut check = Check::new("groups", format!("checked {}{largest}", counted(groups.len(), "group")));
     check.skip(&cluster.groups.gaps);
@@ -125,7 +127,7 @@ pub fn outside_the_log(
     ottla: Commands<'_>,
     is_wrong: fn(i64, (i64, i64)) -> bool,
 ) {
-    let mut found: BTreeMap<_, Vec<i32>> = BTreeMap::new();
+    let mut found: SortedMap<_, Vec<i32>> = SortedMap::new();
     for ((topic, partition), progress) in &group.progress {
         if let Some((committed, (start, end))) = progress.committed.zip(progress.bounds)
             && is_wrong(committed, (start, end))

@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 
+use ottla_lean::LeanSort;
+
 use super::{Commands, groups::outside_the_log};
 use crate::{
     doctor::{
@@ -90,7 +92,7 @@ pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check
     let mut check = Check::new("queues", format!("checked {}", checked.join(" and ")));
     check.skip(&gaps);
     let mut groups: Vec<_> = groups.known.iter().map(|it| (it.lag(), it)).collect();
-    groups.sort_by_key(|(lag, _)| Reverse(*lag));
+    groups.lean_sort_by_key(|(lag, _)| Reverse(*lag));
     for (lag, group @ Group { id, members, progress }) in groups {
         // A share group continues at the start of the log by itself.
         outside_the_log(&mut check, group, ottla, |start, (_, end)| start > end);

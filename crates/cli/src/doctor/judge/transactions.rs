@@ -1,6 +1,8 @@
 //! Faults of producers: transactions that hold back readers.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
+
+use ottla_lean::SortedSet;
 
 use super::Commands;
 use crate::{
@@ -29,7 +31,7 @@ const HANGING: Fault = Fault {
 /// Checks the open transactions.
 pub fn open(cluster: &Cluster, age_max: Duration, ottla: Commands<'_>) -> Check {
     let open = &cluster.transactions.known;
-    let mut producers: BTreeSet<_> = open.iter().map(|it| it.producer.id).collect();
+    let mut producers: SortedSet<_> = open.iter().map(|it| it.producer.id).collect();
     let mut check = Check::new("producers", counted(producers.len(), "open transaction"));
     check.skip(&cluster.transactions.gaps);
     let age = |since: Option<i64>| {

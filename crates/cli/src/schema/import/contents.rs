@@ -1,11 +1,9 @@
 //! Everything that the source of an import has.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
-};
+use std::ops::RangeInclusive;
 
 use ottla_cli_base::registry::{Reference, Version};
+use ottla_lean::{SortedMap, SortedSet};
 use serde_json::{Map, Value};
 
 use crate::schema::settings::{IMPORT, READWRITE};
@@ -16,12 +14,12 @@ pub type Place = (String, i32);
 /// The empty subject stands for the whole registry.
 #[derive(Default)]
 pub struct Contents {
-    pub versions: BTreeMap<Place, Version>,
-    pub configs: BTreeMap<String, Value>,
-    pub modes: BTreeMap<String, String>,
+    pub versions: SortedMap<Place, Version>,
+    pub configs: SortedMap<String, Value>,
+    pub modes: SortedMap<String, String>,
     /// It includes the ids of permanently deleted schemas, if the source tells them.
     pub highest_id: i32,
-    pub in_other_contexts: BTreeSet<String>,
+    pub in_other_contexts: SortedSet<String>,
 }
 
 impl Contents {
@@ -60,7 +58,7 @@ impl Contents {
         self.configs.retain(|subject, _| !is_in_other_context(subject));
         self.modes.retain(|subject, _| !is_in_other_context(subject));
         let live = self.versions.iter().filter(|(_, it)| !it.is_deleted);
-        let latest = BTreeMap::from_iter(live.map(|(place, _)| place.clone()));
+        let latest = SortedMap::from_iter(live.map(|(place, _)| place.clone()));
         for reference in self.versions.values_mut().flat_map(|it| &mut it.schema.references) {
             if let (Reference::LATEST, Some(number)) = (reference.version, latest.get(&reference.subject)) {
                 reference.version = *number;
@@ -69,7 +67,7 @@ impl Contents {
         self
     }
 
-    pub fn subjects(&self) -> BTreeSet<&str> {
+    pub fn subjects(&self) -> SortedSet<&str> {
         self.versions.keys().map(|it| &*it.0).collect()
     }
 

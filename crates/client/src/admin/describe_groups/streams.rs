@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
+use ottla_lean::LeanSort;
 use ottla_protocol::messages::streams_group_describe::{
     Assignment, DescribedGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
@@ -67,7 +68,7 @@ fn group(told: &DescribedGroup) -> GroupDescription {
         });
         let mut all = Vec::from_iter(all.take(room));
         room -= all.len();
-        all.sort();
+        all.lean_sort();
         all
     };
     let mut members = Vec::from_iter(told.members.iter().map(|it| MemberDescription {
@@ -78,7 +79,7 @@ fn group(told: &DescribedGroup) -> GroupDescription {
         assignment: partitions(&it.assignment),
         target_assignment: Some(partitions(&it.target_assignment)),
     }));
-    members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
+    members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
     GroupDescription {
         group_type: STREAMS.into(),
         protocol_type: STREAMS.into(),

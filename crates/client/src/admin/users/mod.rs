@@ -3,8 +3,7 @@
 #[cfg(feature = "scram")]
 mod password;
 
-use std::collections::BTreeMap;
-
+use ottla_lean::{LeanSort, SortedMap};
 use ottla_protocol::messages::{
     alter_user_scram_credentials::{
         AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ScramCredentialDeletion,
@@ -85,7 +84,7 @@ impl Admin {
         };
         let told = self.kafka.call(Whom::Any, 0, &request, self.kafka.deadline(), judge).await?;
         let mut users = told.results.into_iter().map(user).collect::<Result<Vec<_>, _>>()?;
-        users.sort_by(|one, other| one.name.cmp(&other.name));
+        users.lean_sort_by(|one, other| one.name.cmp(&other.name));
         Ok(users)
     }
 
@@ -104,10 +103,10 @@ impl Admin {
         let changes: Vec<_> = changes.into_iter().map(|change| (change.key, change.request)).collect();
         let order: Vec<Credential> = changes.iter().map(|(key, _)| key.clone()).collect();
         let (new, mut deletions): (Vec<_>, Vec<_>) =
-            BTreeMap::from_iter(changes).into_iter().partition(|(_, request)| request.deletions.is_empty());
+            SortedMap::from_iter(changes).into_iter().partition(|(_, request)| request.deletions.is_empty());
         let mut results =
-            BTreeMap::from_iter(ask_all::<AlterUserScramCredentials>(&self.kafka, &[], new).await?);
-        let failed: BTreeMap<_, _> = results
+            SortedMap::from_iter(ask_all::<AlterUserScramCredentials>(&self.kafka, &[], new).await?);
+        let failed: SortedMap<_, _> = results
             .iter()
             .filter_map(|((user, _), result)| Some((user.clone(), result.clone().err()?)))
             .collect();
@@ -127,7 +126,7 @@ fn user(told: DescribeUserScramCredentialsResult) -> Result<UserDescription, Err
         iterations: told.iterations,
     };
     let mut credentials: Vec<_> = told.credential_infos.iter().map(credential).collect();
-    credentials.sort_by_key(|it| it.mechanism);
+    credentials.lean_sort_by_key(|it| it.mechanism);
     Ok(UserDescription { name: told.user.into(), credentials })
 }
 

@@ -1,10 +1,8 @@
 //! Divides the partitions of a classic group among its members. The group's leader runs this.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    iter,
-    sync::Arc,
-};
+use std::{iter, sync::Arc};
+
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use super::racks::{Racks, reorder};
 use crate::{config::Assignor, consumer::partition::Key};
@@ -13,12 +11,12 @@ use crate::{config::Assignor, consumer::partition::Key};
 const CANDIDATES_MAX: usize = 512;
 
 /// The number of partitions of each topic.
-pub(super) type TopicSizes = BTreeMap<Arc<str>, i32>;
+pub(super) type TopicSizes = SortedMap<Arc<str>, i32>;
 
 /// A member, as the leader sees it.
 #[derive(Clone, Debug)]
 pub(super) struct Subscriber {
-    pub(super) topics: BTreeSet<Arc<str>>,
+    pub(super) topics: SortedSet<Arc<str>>,
     /// The partitions that it is still reading.
     pub(super) owned: Vec<Key>,
     /// The generation in which it got them.
@@ -55,7 +53,7 @@ struct Topic {
 
 /// Topics with the same size and subscribers are divided alike, because programs join their records.
 fn range(topics: &[Topic], members: &[Subscriber], racks: &Racks, shares: &mut [Vec<Key>]) {
-    let mut classes = BTreeMap::<_, Vec<&[Key]>>::new();
+    let mut classes = SortedMap::<_, Vec<&[Key]>>::new();
     for Topic { partitions, subscribers } in topics {
         classes.entry((partitions.len(), subscribers)).or_default().push(partitions);
     }
@@ -93,8 +91,8 @@ fn cooperative_sticky(
 ) {
     // If several members claim a partition, the newest claim counts.
     let mut by_age: Vec<_> = members.iter().enumerate().collect();
-    by_age.sort_by_key(|(_, member)| member.generation);
-    let mut owners = BTreeMap::new();
+    by_age.lean_sort_by_key(|(_, member)| member.generation);
+    let mut owners = SortedMap::new();
     for (index, member) in by_age {
         owners.extend(member.owned.iter().map(|key| (key, index)));
     }
@@ -105,9 +103,9 @@ fn cooperative_sticky(
         });
     }
     // Topics with few subscribers go first, because they leave the least choice.
-    topics.sort_by_key(|topic| topic.subscribers.len());
+    topics.lean_sort_by_key(|topic| topic.subscribers.len());
     for topic in topics {
-        let mut by_load: BTreeSet<_> =
+        let mut by_load: SortedSet<_> =
             topic.subscribers.iter().map(|member| (shares[*member].len(), *member)).collect();
         for key in topic.partitions {
             let Some((load, member)) = by_load.pop_first() else { break };
@@ -127,11 +125,11 @@ fn cooperative_sticky(
 /// Lets members with the same subscription exchange the partitions that nobody reads yet, so that more are in their racks.
 fn exchange_new(
     members: &[Subscriber],
-    owners: &BTreeMap<&Key, usize>,
+    owners: &SortedMap<&Key, usize>,
     racks: &Racks,
     shares: &mut [Vec<Key>],
 ) {
-    let mut classes = BTreeMap::<_, (Vec<Key>, Vec<usize>)>::new();
+    let mut classes = SortedMap::<_, (Vec<Key>, Vec<usize>)>::new();
     for (member, share) in shares.iter_mut().enumerate() {
         let (keys, takers) = classes.entry(&members[member].topics).or_default();
         keys.extend(share.iter().filter(|key| !owners.contains_key(key)).cloned());
@@ -148,11 +146,11 @@ fn exchange_new(
 /// Moves partitions from the fullest members to those that have at least two fewer. Returns whether any moved.
 fn balance(
     members: &[Subscriber],
-    owners: &BTreeMap<&Key, usize>,
+    owners: &SortedMap<&Key, usize>,
     racks: &Racks,
     shares: &mut [Vec<Key>],
 ) -> bool {
-    let mut by_load: BTreeSet<_> = shares.iter().map(Vec::len).zip(0_usize..).collect();
+    let mut by_load: SortedSet<_> = shares.iter().map(Vec::len).zip(0_usize..).collect();
     let mut has_moved = false;
     while let Some((load, giver)) = by_load.pop_last() {
         let mut takers = by_load.iter().take_while(|(other, _)| other + 1 < load);
@@ -231,7 +229,7 @@ mod tests {
 
     /// One cooperative round. Returns how many partitions the members had to give up.
     fn round(members: &mut [Subscriber], sizes: &TopicSizes) -> usize {
-        let busy: BTreeSet<Key> = members.iter().flat_map(|it| it.owned.clone()).collect();
+        let busy: SortedSet<Key> = members.iter().flat_map(|it| it.owned.clone()).collect();
         let shares = assign(Assignor::CooperativeSticky, members, sizes);
         let mut revoked = 0;
         for (member, share) in members.iter_mut().zip(shares) {

@@ -3,14 +3,9 @@
 //! Every heartbeat has all fields. So the coordinator always answers with the whole assignment, and a lost response loses
 //! nothing.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    future::pending,
-    sync::Arc,
-    time::Duration,
-};
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::{
     ErrorCode, Str, Uuid,
     messages::consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, TopicPartitions},
@@ -33,7 +28,7 @@ use crate::{
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 /// Partitions by topic id.
-type Assignment = BTreeMap<[u8; 16], BTreeSet<i32>>;
+type Assignment = SortedMap<[u8; 16], SortedSet<i32>>;
 
 /// Joins, and joins again whenever the member is expelled.
 pub(super) async fn run(member: &Member) -> Result<Infallible, Error> {
@@ -146,7 +141,7 @@ async fn reconcile(
     mut targets: watch::Receiver<Assignment>,
     held: &watch::Sender<Assignment>,
 ) -> Result<Infallible, Error> {
-    let mut names = BTreeMap::new();
+    let mut names = SortedMap::new();
     loop {
         let target = targets.borrow_and_update().clone();
         let gone;
@@ -169,7 +164,7 @@ async fn reconcile(
 }
 
 /// Finds out which of these topics were deleted, and discards the progress in them.
-async fn discard_deleted(member: &Member, topics: &BTreeMap<[u8; 16], Arc<str>>) -> Result<(), Error> {
+async fn discard_deleted(member: &Member, topics: &SortedMap<[u8; 16], Arc<str>>) -> Result<(), Error> {
     if topics.is_empty() {
         return Ok(());
     }
@@ -188,7 +183,7 @@ async fn discard_deleted(member: &Member, topics: &BTreeMap<[u8; 16], Arc<str>>)
 async fn acquire(
     member: &Member,
     target: &Assignment,
-    names: &mut BTreeMap<[u8; 16], Arc<str>>,
+    names: &mut SortedMap<[u8; 16], Arc<str>>,
 ) -> Result<(), Error> {
     let kafka = &member.kafka;
     for failures in 0.. {
@@ -213,7 +208,7 @@ async fn acquire(
 }
 
 /// The partitions of the topics whose names are known.
-fn keys(assignment: &Assignment, names: &BTreeMap<[u8; 16], Arc<str>>) -> BTreeSet<Key> {
+fn keys(assignment: &Assignment, names: &SortedMap<[u8; 16], Arc<str>>) -> SortedSet<Key> {
     let topics = assignment.iter().filter_map(|(id, partitions)| Some((names.get(id)?, partitions)));
     topics
         .flat_map(|(topic, all)| all.iter().map(|&partition| Key { topic: topic.clone(), partition }))

@@ -3,16 +3,10 @@
 //! Invariant: the member commits a partition only while it owns it. It hands a partition over only after the reader has
 //! stopped reading it.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    convert::Infallible,
-    future::pending,
-    mem,
-    sync::Arc,
-    time::Duration,
-};
+use std::{convert::Infallible, future::pending, mem, sync::Arc, time::Duration};
 
-use ottla_protocol::{ErrorCode, Request, Str};
+use ottla_lean::{SortedMap, SortedSet};
+use ottla_protocol::{ErrorCode, Str};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -36,7 +30,7 @@ use crate::{
     error::{Error, ErrorKind},
     kafka::Kafka,
     logging::{FailureLog, OncePerMinute},
-    net::pool::Purpose,
+    net::{call::Request, pool::Purpose},
 };
 
 /// How long a member tries to commit before it gives up its partitions anyway.
@@ -72,7 +66,7 @@ pub(super) struct Member {
     topics: watch::Sender<Option<Vec<Arc<str>>>>,
     number: u64,
     mailbox: Arc<Mailbox>,
-    owned: Mutex<BTreeMap<Key, Arc<Progress>>>,
+    owned: Mutex<SortedMap<Key, Arc<Progress>>>,
     /// Held during a commit, so that an older one cannot overtake a newer one.
     committing: tokio::sync::Mutex<()>,
     health: Mutex<Health>,
@@ -291,12 +285,12 @@ impl Member {
         (identity.member_id, identity.generation) = (member_id.detached(), generation);
     }
 
-    pub(super) fn owned(&self) -> BTreeSet<Key> {
+    pub(super) fn owned(&self) -> SortedSet<Key> {
         self.owned.lock().keys().cloned().collect()
     }
 
     /// Starts reading those of these partitions that are new. If this is dropped, none of them is owned.
-    pub(super) async fn acquire(&self, partitions: &BTreeSet<Key>) -> Result<(), Error> {
+    pub(super) async fn acquire(&self, partitions: &SortedSet<Key>) -> Result<(), Error> {
         let new: Vec<_> = partitions.difference(&self.owned()).map(Key::to_pair).collect();
         if new.is_empty() {
             return Ok(());
@@ -321,7 +315,7 @@ impl Member {
     }
 
     /// Hands over all other partitions: waits for the reader, and commits.
-    pub(super) async fn keep_only(&self, kept: &BTreeSet<Key>) {
+    pub(super) async fn keep_only(&self, kept: &SortedSet<Key>) {
         let others: Vec<Key> = self.owned().difference(kept).cloned().collect();
         if others.is_empty() {
             return;

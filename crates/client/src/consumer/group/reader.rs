@@ -1,7 +1,6 @@
 //! [`GroupConsumer`]: the public interface of a member.
 
 use std::{
-    collections::BTreeMap,
     fmt,
     future::poll_fn,
     pin::Pin,
@@ -11,6 +10,7 @@ use std::{
 };
 
 use futures_util::Stream;
+use ottla_lean::SortedMap;
 use tokio::sync::oneshot;
 
 use super::{
@@ -54,7 +54,7 @@ type Callback = Box<dyn FnMut(&Rebalance) + Send>;
 pub struct GroupConsumer {
     pub(super) consumer: Consumer,
     pub(super) member: Handle,
-    pub(super) partitions: BTreeMap<Key, Arc<Progress>>,
+    pub(super) partitions: SortedMap<Key, Arc<Progress>>,
     /// The partitions that were announced as `Revoking`. The background work waits until the sender is dropped.
     revoking: Option<(Vec<Key>, oneshot::Sender<()>)>,
     on_rebalance: Option<Callback>,
@@ -67,7 +67,7 @@ impl GroupConsumer {
         Ok(Self {
             consumer,
             member,
-            partitions: BTreeMap::new(),
+            partitions: SortedMap::new(),
             revoking: None,
             on_rebalance: None,
             ended: None,
@@ -345,7 +345,7 @@ impl fmt::Debug for GroupConsumer {
 }
 
 /// Checks that no partition was taken away before its acknowledged records were committed.
-fn check_committed(partitions: &BTreeMap<Key, Arc<Progress>>) -> Result<(), Error> {
+fn check_committed(partitions: &SortedMap<Key, Arc<Progress>>) -> Result<(), Error> {
     if partitions.values().any(|progress| progress.is_revoked() && progress.to_commit().is_some()) {
         return Err(Error::new(ErrorKind::Fenced, "the member has lost its partitions, so it cannot commit"));
     }

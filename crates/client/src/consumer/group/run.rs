@@ -3,7 +3,7 @@
 //! Invariant: a record is acknowledged only when it and all earlier records of its partition are finished.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     fmt,
     future::{IntoFuture, pending, poll_fn},
     pin::{Pin, pin},
@@ -17,6 +17,7 @@ use futures_util::{
     future::{BoxFuture, Join, Ready, join, ready},
     stream::FuturesUnordered,
 };
+use ottla_lean::SortedMap;
 use tokio::time::{Instant, Sleep};
 
 use super::reader::GroupConsumer;
@@ -153,7 +154,7 @@ where
             self.member.finish_revoking();
             let mut scheduler = Scheduler {
                 run: self,
-                lanes: BTreeMap::new(),
+                lanes: SortedMap::new(),
                 running: FuturesUnordered::new(),
                 retries: Vec::new(),
             };
@@ -178,7 +179,7 @@ impl<H, E> fmt::Debug for Run<'_, H, E> {
 struct Scheduler<'a, H, F: Future, E> {
     run: Run<'a, H, E>,
     /// The partitions with work. There are at most `concurrency`, because each new one needs a free handler.
-    lanes: BTreeMap<Key, Lane>,
+    lanes: SortedMap<Key, Lane>,
     running: FuturesUnordered<Join<F, Ready<Job>>>,
     retries: Vec<(Pin<Box<Sleep>>, Job)>,
 }

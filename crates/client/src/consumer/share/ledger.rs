@@ -3,13 +3,9 @@
 //! An acknowledgement belongs to the session that has acquired its record. It is sent at most once, and fails if that
 //! session has ended. A session fetches only after it has sent its acknowledgements, so they cannot pile up.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    mem,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
@@ -63,7 +59,7 @@ pub(super) struct SharedLedger {
 }
 
 pub(super) struct Ledger {
-    pub(super) leaders: BTreeMap<i32, Leader>,
+    pub(super) leaders: SortedMap<i32, Leader>,
     /// The records that wait for the reader, from at most one response of each leader.
     pub(super) arrived: VecDeque<Acquired>,
     /// The error that the reader gets next.
@@ -79,7 +75,7 @@ pub(super) struct Ledger {
     /// The number of acknowledgements so far.
     pub(super) count: u64,
     /// For each partition with finished acknowledgements since the last commit: the first failure, if any.
-    pub(super) results: BTreeMap<Key, Result<(), Error>>,
+    pub(super) results: SortedMap<Key, Result<(), Error>>,
     log: OncePerMinute,
 }
 
@@ -87,7 +83,7 @@ pub(super) struct Ledger {
 #[derive(Default)]
 pub(super) struct Leader {
     /// The assigned partitions that it leads.
-    pub(super) partitions: BTreeMap<PartitionId, Key>,
+    pub(super) partitions: SortedMap<PartitionId, Key>,
     /// Identifies the current session. It has clones while the member holds records of that session.
     pub(super) session: Arc<()>,
     /// The acknowledgements that are not sent yet, and those without a response.
@@ -102,19 +98,19 @@ pub(super) struct Leader {
 pub(super) struct Acks {
     /// The number and the time of the first one.
     pub(super) first: Option<(u64, Instant)>,
-    pub(super) partitions: BTreeMap<PartitionId, PartitionAcks>,
+    pub(super) partitions: SortedMap<PartitionId, PartitionAcks>,
 }
 
 pub(super) struct PartitionAcks {
     pub(super) key: Key,
     outcomes: Vec<Span>,
-    renewals: BTreeSet<i64>,
+    renewals: SortedSet<i64>,
 }
 
 impl SharedLedger {
     pub(super) fn new() -> Arc<Self> {
         let ledger = Ledger {
-            leaders: BTreeMap::new(),
+            leaders: SortedMap::new(),
             arrived: VecDeque::new(),
             error: None,
             wants_records: false,
@@ -123,7 +119,7 @@ impl SharedLedger {
             is_closing: false,
             has_ended: false,
             count: 0,
-            results: BTreeMap::new(),
+            results: SortedMap::new(),
             log: OncePerMinute::default(),
         };
         let (to_driver, to_reader) = (watch::Sender::new(()), watch::Sender::new(()));
@@ -225,7 +221,7 @@ impl Ledger {
 impl Acks {
     fn add(&mut self, origin: &Origin, span: Span) {
         let new =
-            || PartitionAcks { key: origin.key.clone(), outcomes: Vec::new(), renewals: BTreeSet::new() };
+            || PartitionAcks { key: origin.key.clone(), outcomes: Vec::new(), renewals: SortedSet::new() };
         let partition = self.partitions.entry(origin.id).or_insert_with(new);
         if span.outcome == Outcome::Renew {
             partition.renewals.insert(span.first);
@@ -241,10 +237,10 @@ impl Acks {
     }
 
     /// The outcomes of each partition, as brokers demand them: ascending, and each offset once.
-    pub(super) fn outcomes(&self) -> BTreeMap<PartitionId, Vec<Span>> {
+    pub(super) fn outcomes(&self) -> SortedMap<PartitionId, Vec<Span>> {
         self.spans(|partition| {
             let (mut spans, mut next) = (partition.outcomes.clone(), 0);
-            spans.sort_by_key(|it| it.first);
+            spans.lean_sort_by_key(|it| it.first);
             // The member can get a record again while the program still has the earlier delivery.
             spans.retain_mut(|span| {
                 span.first = span.first.max(next);
@@ -256,12 +252,12 @@ impl Acks {
     }
 
     /// The renewals of each partition.
-    pub(super) fn renewals(&self) -> BTreeMap<PartitionId, Vec<Span>> {
+    pub(super) fn renewals(&self) -> SortedMap<PartitionId, Vec<Span>> {
         let span = |offset| Span { first: offset, last: offset, outcome: Outcome::Renew };
         self.spans(|partition| partition.renewals.iter().copied().map(span).collect())
     }
 
-    fn spans(&self, of: impl Fn(&PartitionAcks) -> Vec<Span>) -> BTreeMap<PartitionId, Vec<Span>> {
+    fn spans(&self, of: impl Fn(&PartitionAcks) -> Vec<Span>) -> SortedMap<PartitionId, Vec<Span>> {
         self.partitions.iter().map(|(id, it)| (*id, of(it))).filter(|(_, it)| !it.is_empty()).collect()
     }
 }

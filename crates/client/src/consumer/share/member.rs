@@ -2,13 +2,10 @@
 //!
 //! Locks belong to sessions, and not to the membership. So a member that is expelled keeps its records, and joins again.
 
-use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use ottla_lean::{LeanSort, SortedMap, map::Entry};
 use ottla_protocol::{
     ErrorCode, Str, Uuid,
     messages::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse},
@@ -193,7 +190,7 @@ impl Member {
     }
 
     fn assign(&self, mut partitions: Vec<PartitionId>) {
-        partitions.sort_unstable();
+        partitions.lean_sort();
         let mut assignment = self.assignment.lock();
         if *assignment != partitions {
             *assignment = partitions;
@@ -218,7 +215,7 @@ impl Member {
 
     fn route(&self, cluster: &Cluster) -> (Vec<i32>, bool) {
         let known = self.topics.iter().filter_map(|it| Some((cluster.topics.get(it)?.as_ref().ok()?.id, it)));
-        let (names, assignment): (BTreeMap<_, _>, _) = (known.collect(), self.assignment.lock().clone());
+        let (names, assignment): (SortedMap<_, _>, _) = (known.collect(), self.assignment.lock().clone());
         let (mut new_leaders, mut is_complete) = (Vec::new(), true);
         self.shared.change(|ledger| {
             for (broker, leader) in &mut ledger.leaders {

@@ -3,16 +3,11 @@
 //! A session has its own connection. After any failure of a whole request it drops that connection, which makes the broker
 //! take back all of the session's records.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    mem,
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{mem, pin::pin, sync::Arc, time::Duration};
 
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::{
-    ErrorCode, Records, Request, Str, Uuid,
+    ErrorCode, Records, Str, Uuid,
     messages::{
         share_acknowledge::{self, AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest},
         share_fetch::{self, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest},
@@ -32,6 +27,7 @@ use crate::{
     kafka::ANSWER_MAX,
     logging::FailureLog,
     net::{
+        call::Request,
         connection::Connection,
         pool::{Peer, Purpose},
         wire::{TooLong, read_answer},
@@ -57,7 +53,7 @@ const FRAMING: usize = 64 << 10;
 const FRAMING_OF_PARTITION: usize = 512;
 const FRAMING_OF_RECORD: usize = 20;
 
-type Spans = BTreeMap<PartitionId, Vec<Span>>;
+type Spans = SortedMap<PartitionId, Vec<Span>>;
 
 pub(super) struct Session<'a> {
     member: &'a Member,
@@ -67,7 +63,7 @@ pub(super) struct Session<'a> {
     /// The epoch of the next request.
     epoch: i32,
     /// The partitions that the broker fetches from in this session.
-    named: BTreeSet<PartitionId>,
+    named: SortedSet<PartitionId>,
     failures: u32,
     /// No fetch starts before this time.
     rests_until: Instant,
@@ -90,7 +86,7 @@ impl<'a> Session<'a> {
             purpose: Purpose::Fetch(next_number()),
             connection: None,
             epoch: OPENS,
-            named: BTreeSet::new(),
+            named: SortedSet::new(),
             failures: 0,
             rests_until: Instant::now(),
             log: FailureLog::default(),
@@ -222,7 +218,7 @@ impl<'a> Session<'a> {
 
     fn fetch_request(
         &mut self,
-        assigned: &BTreeMap<PartitionId, Key>,
+        assigned: &SortedMap<PartitionId, Key>,
         outcomes: &Spans,
         wait: Duration,
         bytes: usize,
@@ -244,7 +240,7 @@ impl<'a> Session<'a> {
         let mut forgotten = mem::replace(&mut self.named, assigned.keys().copied().collect());
         forgotten.extend(outcomes.keys());
         forgotten.retain(|id| !assigned.contains_key(id));
-        let named: BTreeSet<_> = assigned.keys().chain(outcomes.keys()).collect();
+        let named: SortedSet<_> = assigned.keys().chain(outcomes.keys()).collect();
         let (member, config) = (self.member, &self.member.config);
         let max_bytes = bytes.min(config.fetch_max_bytes);
         ShareFetchRequest {
@@ -325,7 +321,7 @@ impl<'a> Session<'a> {
     }
 
     fn note_results(&self, sent: &Spans, told: Vec<(PartitionId, ErrorCode, Option<Str>)>) {
-        let told: BTreeMap<_, _> = told.into_iter().map(|(id, code, reason)| (id, (code, reason))).collect();
+        let told: SortedMap<_, _> = told.into_iter().map(|(id, code, reason)| (id, (code, reason))).collect();
         for id in sent.keys() {
             let Some(key) = self.leader(|it| Some(it.sent.partitions.get(id)?.key.clone())) else { continue };
             let doing = || format!("acknowledging records of {key}");
@@ -385,7 +381,7 @@ impl<'a> Session<'a> {
     fn fail(&mut self, error: Error) {
         let (member, too_long) = (self.member, TooLong::find(&error));
         self.disconnect();
-        (self.epoch, self.named) = (OPENS, BTreeSet::new());
+        (self.epoch, self.named) = (OPENS, SortedSet::new());
         self.back_off(true);
         let Some(bytes) = too_long.and_then(|it| usize::try_from(it.length).ok()) else {
             member.shared.change(|ledger| ledger.end_session(self.broker, &error));
@@ -441,7 +437,7 @@ async fn until(time: Instant) {
 }
 
 fn by_topic<'a, T>(all: impl Iterator<Item = (&'a PartitionId, T)>) -> impl Iterator<Item = (Uuid, Vec<T>)> {
-    let mut topics = BTreeMap::<_, Vec<T>>::new();
+    let mut topics = SortedMap::<_, Vec<T>>::new();
     for ((topic, _), value) in all {
         topics.entry(*topic).or_default().push(value);
     }

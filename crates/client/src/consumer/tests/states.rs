@@ -1,7 +1,8 @@
 //! What is fetched from which broker, and how responses are processed.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use ottla_lean::SortedMap;
 use tokio::time::Instant;
 
 use super::*;
@@ -53,7 +54,7 @@ impl TestConsumer {
         let led = |partition: i32| (partition, Leadership { leader: Some(leader(partition)), epoch });
         let topic = Topic { id: [1; 16], partitions: (0..100).map(led).collect() };
         let broker = |id: i32| (id, Broker { address: Address::new("localhost", 1), rack: None });
-        let topics = BTreeMap::from([(Arc::from("orders"), Ok(topic))]);
+        let topics = SortedMap::from([(Arc::from("orders"), Ok(topic))]);
         let cluster = Cluster { brokers: (0..100).map(broker).collect(), topics, ..Cluster::default() };
         self.state.refreshed(Some(Arc::new(cluster)), self.now);
     }

@@ -7,9 +7,10 @@ use hmac::{
     Mac, SimpleHmac,
     digest::{Digest, core_api::BlockSizeUser},
 };
+use ottla_lean::task::spawn_blocking;
 use pbkdf2::pbkdf2_hmac_array;
 use sha2::{Sha256, Sha512};
-use tokio::{sync::Mutex, task::spawn_blocking};
+use tokio::sync::Mutex;
 
 use super::{Dialogue, challenge::Challenge, refused};
 use crate::{

@@ -1,5 +1,7 @@
 //! Applies new metadata, and decides when more is needed.
 
+use ottla_lean::SortedSet;
+
 use super::*;
 
 /// The maximum number of missing topics to remember although no record waits for them.
@@ -179,7 +181,7 @@ impl Accumulator {
 
     /// The topics with pending records, and those that got records since the last call.
     pub(crate) fn topics_in_use(&mut self) -> Vec<Arc<str>> {
-        let mut in_use: BTreeSet<usize> =
+        let mut in_use: SortedSet<usize> =
             self.slots.iter().filter(|slot| slot.bytes > 0).map(|slot| slot.topic).collect();
         for (at, topic) in self.topics.iter_mut().enumerate() {
             if mem::take(&mut topic.is_in_use) || !topic.pending.is_empty() {

@@ -23,12 +23,13 @@ mod topic;
 mod transaction;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     mem,
     sync::Arc,
     time::Duration,
 };
 
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::ErrorCode;
 use ottla_records::{BatchHeader, TimestampMs};
 
@@ -81,7 +82,7 @@ pub(crate) struct Accumulator {
     topics: Vec<Topic>,
     by_name: HashMap<Arc<str>, usize>,
     /// Topics that records wait for: the topic itself is unknown, or a partition that a record names.
-    unknown: BTreeSet<usize>,
+    unknown: SortedSet<usize>,
     /// When brokers were last asked about missing topics that no record waits for any more.
     forgotten: HashMap<Arc<str>, RefreshSchedule>,
     /// Unused indexes in `topics`.
@@ -89,11 +90,11 @@ pub(crate) struct Accumulator {
     /// The topic of the last record. The next record often has the same.
     last_topic: usize,
     slots: Vec<Slot>,
-    queues: BTreeMap<i32, BrokerQueue>,
+    queues: SortedMap<i32, BrokerQueue>,
     /// Slots that wait for a new identity, or until they are part of the transaction.
     parked: Vec<usize>,
     /// When to look at a slot again. There is at most one entry per slot.
-    timers: BTreeSet<(Duration, usize)>,
+    timers: SortedSet<(Duration, usize)>,
     /// When the driver will call `tick` without being woken.
     looks_at: Duration,
     /// Incremented whenever a broker becomes reachable or unreachable.
@@ -207,7 +208,7 @@ pub(crate) enum Ended {
     /// Retrying cannot help.
     Failed(Written, Error),
     /// The broker refused the batch because of these records, by index. The other records are valid.
-    Invalid { records: BTreeMap<u32, Error>, others: Error },
+    Invalid { records: SortedMap<u32, Error>, others: Error },
     /// The batch is too large for the broker.
     TooLarge(Error),
 }
@@ -229,14 +230,14 @@ impl Accumulator {
             not_learnt: None,
             topics: Vec::new(),
             by_name: HashMap::new(),
-            unknown: BTreeSet::new(),
+            unknown: SortedSet::new(),
             forgotten: HashMap::new(),
             vacant: Vec::new(),
             last_topic: usize::MAX,
             slots: Vec::new(),
-            queues: BTreeMap::new(),
+            queues: SortedMap::new(),
             parked: Vec::new(),
-            timers: BTreeSet::new(),
+            timers: SortedSet::new(),
             looks_at: Duration::MAX,
             state: 1,
             identity,

@@ -1,5 +1,4 @@
-use std::collections::BTreeSet;
-
+use ottla_lean::{LeanSort, SortedSet};
 use ottla_protocol::messages::metadata::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -199,7 +198,7 @@ fn records_without_a_partition_avoid_silent_brokers() {
     let mut producer = TestProducer::new(Partitioning::Random);
     producer.learn(&[1, 2, 3, 0], 0);
     let chosen = |producer: &mut TestProducer, now| {
-        let mut chosen = BTreeSet::new();
+        let mut chosen = SortedSet::new();
         for _ in 0..50 {
             let record = Record::new("orders").value("x");
             let slot = producer.accumulator.topic(&record.topic);
@@ -209,24 +208,24 @@ fn records_without_a_partition_avoid_silent_brokers() {
         chosen.into_iter().map(|slot| producer.accumulator.slots[slot].index).collect::<Vec<_>>()
     };
     let mut all = chosen(&mut producer, 0);
-    all.sort_unstable();
+    all.lean_sort();
     assert_eq!(all, [0, 1, 2]);
     let _delivery = producer.send(0, 10, 0);
     let request = producer.ship(LINGER).remove(0);
     producer.accumulator.tick(at(1004));
     let mut all = chosen(&mut producer, 1004);
-    all.sort_unstable();
+    all.lean_sort();
     assert_eq!(all, [0, 1, 2]);
     assert_eq!(producer.accumulator.looks_at(at(1004)), Some(at(1005)));
     producer.accumulator.tick(at(1005));
     let mut all = chosen(&mut producer, 1005);
-    all.sort_unstable();
+    all.lean_sort();
     assert_eq!(all, [1, 2], "broker 1 is silent");
     producer.written(request, 1100);
     producer.accumulator.queues.entry(2).or_default();
     producer.accumulator.set_down(2, true);
     let mut all = chosen(&mut producer, 1100);
-    all.sort_unstable();
+    all.lean_sort();
     assert_eq!(all, [0, 2], "broker 2 cannot be reached");
 }
 

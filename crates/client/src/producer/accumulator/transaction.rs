@@ -2,6 +2,8 @@
 //!
 //! Invariant: after the first failure, no record is accepted or sent until the next transaction begins.
 
+use ottla_lean::SortedSet;
+
 use super::*;
 
 /// The state of the current transaction.
@@ -10,9 +12,9 @@ pub(super) struct Writes {
     /// Whether the coordinator must know a partition before it gets a batch.
     adds_partitions: bool,
     /// Slots that the coordinator knows.
-    added: BTreeSet<usize>,
+    added: SortedSet<usize>,
     /// Slots that wait for that.
-    wanted: BTreeSet<usize>,
+    wanted: SortedSet<usize>,
     /// Whether a broker may have heard of the transaction.
     has_begun: bool,
     failure: Option<Error>,

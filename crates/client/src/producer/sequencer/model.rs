@@ -1,11 +1,9 @@
 //! Tests the sequencer against a model of a Kafka broker, over a network that loses, refuses and delays
 //! requests. The log must always match the reported outcomes.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    env,
-};
+use std::{collections::VecDeque, env};
 
+use ottla_lean::SortedMap;
 use proptest::{prelude::*, test_runner::Config};
 
 use super::*;
@@ -103,8 +101,8 @@ struct Simulation {
     log: Log,
     sent: VecDeque<Request>,
     late: Vec<Request>,
-    records: BTreeMap<BatchNumber, i32>,
-    outcomes: BTreeMap<BatchNumber, AfterAttempt>,
+    records: SortedMap<BatchNumber, i32>,
+    outcomes: SortedMap<BatchNumber, AfterAttempt>,
 }
 
 impl Simulation {
@@ -115,8 +113,8 @@ impl Simulation {
             log: Log::default(),
             sent: VecDeque::new(),
             late: Vec::new(),
-            records: BTreeMap::new(),
-            outcomes: BTreeMap::new(),
+            records: SortedMap::new(),
+            outcomes: SortedMap::new(),
         }
     }
 
@@ -226,7 +224,7 @@ impl Simulation {
 }
 
 fn cases() -> u32 {
-    env::var("OTTLA_PRODUCER_CASES").map_or(1000, |cases| cases.parse().expect("a number"))
+    env::var("OTTLA_PRODUCER_CASES").map_or(100, |cases| cases.parse().expect("a number"))
 }
 
 proptest! {

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_protocol::{
-    ErrorCode, Request, Str,
+    ErrorCode, Str,
     messages::{
         add_offsets_to_txn::AddOffsetsToTxnRequest,
         add_partitions_to_txn::{
@@ -24,7 +24,7 @@ use crate::{
     coordinator::{self, ByPartition, Coordinator, by_topic, first_error},
     error::{Error, ErrorKind},
     kafka::Kafka,
-    net::{handshake, versions::Wanted},
+    net::{call::Request, handshake, versions::Wanted},
     producer::sequencer::Identity,
 };
 

@@ -24,6 +24,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::boxed;
 use ottla_protocol::ErrorCode;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -83,6 +84,7 @@ pub(super) enum Uncommitted {
 
 impl Session {
     /// Takes over a transactional id.
+    #[boxed(Sync)]
     pub(crate) async fn start(
         kafka: &Kafka,
         id: &str,
@@ -124,6 +126,7 @@ impl Session {
         }
     }
 
+    #[boxed(Sync)]
     pub(super) async fn begin(&self) -> Result<(), Error> {
         self.abort().await?;
         let (identity, adds_partitions) = (self.identity(), self.requests.protocol == Protocol::V1);
@@ -142,6 +145,7 @@ impl Session {
         self.shared.change(|state| state.accumulator.fail_transaction(cause, self.shared.now()))
     }
 
+    #[boxed(Sync)]
     pub(super) async fn send_offsets(
         &self,
         group: &GroupMetadata,
@@ -172,6 +176,7 @@ impl Session {
     }
 
     /// Commits the open transaction, or the one whose outcome is unknown.
+    #[boxed(Sync)]
     pub(super) async fn commit(&self) -> Result<(), Uncommitted> {
         if let Phase::Open = self.phase() {
             if let Err(error) = self.flush().await {
@@ -199,6 +204,7 @@ impl Session {
     }
 
     /// Aborts the open transaction, if there is one, and prepares for the next.
+    #[boxed(Sync)]
     pub(super) async fn abort(&self) -> Result<(), Error> {
         self.discard();
         self.settle().await
@@ -329,9 +335,9 @@ impl Session {
         }
     }
 
-    async fn retry<T, F: Future<Output = Result<T, Error>>>(
+    async fn retry<T: Send + Sync + 'static, F: Future<Output = Result<T, Error>> + Send + Sync>(
         &self,
-        attempt: impl Fn() -> F,
+        attempt: impl Fn() -> F + Sync,
     ) -> Result<T, Error> {
         self.requests.coordinator.retry(self.requests.kafka.deadline(), attempt).await
     }

@@ -13,13 +13,10 @@ mod stored;
 mod syncs;
 mod well_behaved;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_lean::{SortedMap, SortedSet};
 
 use super::*;
 use crate::{InstanceId, Token};
@@ -77,8 +74,8 @@ struct Fixture {
     now: Duration,
     requests: u64,
     /// Answers that the test has not checked yet.
-    answers: BTreeMap<Token, Answer>,
-    answered: BTreeSet<Token>,
+    answers: SortedMap<Token, Answer>,
+    answered: SortedSet<Token>,
     stored: Vec<Stored>,
 }
 
@@ -96,8 +93,8 @@ impl Fixture {
             group,
             now,
             requests: 0,
-            answers: BTreeMap::new(),
-            answered: BTreeSet::new(),
+            answers: SortedMap::new(),
+            answered: SortedSet::new(),
             stored: Vec::new(),
         }
     }

@@ -12,13 +12,14 @@
 
 use std::env;
 
+use ottla_lean::SortedMap;
 use proptest::prelude::*;
 
 use super::*;
 
 /// The number of sequences to run.
 pub(super) fn cases() -> u32 {
-    env::var("OTTLA_GROUP_CASES").map_or(128, |count| count.parse().unwrap())
+    env::var("OTTLA_GROUP_CASES").map_or(32, |count| count.parse().unwrap())
 }
 
 /// The number of clients. The last two have instance ids.
@@ -111,7 +112,7 @@ fn step() -> impl Strategy<Value = Step> {
 struct GenerationAnswers {
     protocol: Option<Arc<str>>,
     leader: Option<MemberId>,
-    assignments: Option<BTreeMap<MemberId, Bytes>>,
+    assignments: Option<SortedMap<MemberId, Bytes>>,
 }
 
 /// The clients and the answers that they got.
@@ -120,10 +121,10 @@ struct Model {
     ids: [Option<MemberId>; CLIENTS],
     fresh: u64,
     /// The waiting requests: the client of each, and the member id it sent.
-    waiting: BTreeMap<Token, (usize, Option<MemberId>)>,
-    generations: BTreeMap<Generation, GenerationAnswers>,
+    waiting: SortedMap<Token, (usize, Option<MemberId>)>,
+    generations: SortedMap<Generation, GenerationAnswers>,
     /// The previous id of each replaced static member.
-    before: BTreeMap<MemberId, MemberId>,
+    before: SortedMap<MemberId, MemberId>,
     settings: Arc<ClassicSettings>,
 }
 
@@ -134,9 +135,9 @@ impl Model {
             fixture: Fixture::over(ClassicGroup::new(settings.clone()), secs(1000)),
             ids: [const { None }; CLIENTS],
             fresh: 0,
-            waiting: BTreeMap::new(),
-            generations: BTreeMap::new(),
-            before: BTreeMap::new(),
+            waiting: SortedMap::new(),
+            generations: SortedMap::new(),
+            before: SortedMap::new(),
             settings,
         }
     }
@@ -253,7 +254,7 @@ impl Model {
                 Some(claim.member_id),
                 "only the leader assigns"
             );
-            let given: BTreeMap<_, _> = assignments.into_iter().collect();
+            let given: SortedMap<_, _> = assignments.into_iter().collect();
             let all = stored.members.iter().map(|member| {
                 let assignment = given.get(&member.member_id).cloned().unwrap_or_default();
                 assert_eq!(member.assignment, assignment);

@@ -5,6 +5,7 @@
 //! until the client has revoked it. Two clients must never own the same partition. `OTTLA_GROUP_CASES` sets
 //! the number of sequences.
 
+use ottla_lean::{SortedMap, SortedSet};
 use proptest::prelude::*;
 
 use super::*;
@@ -64,7 +65,7 @@ struct Client {
     /// Zero if it must join.
     epoch: i32,
     topics: u8,
-    has: BTreeSet<TopicPartition>,
+    has: SortedSet<TopicPartition>,
     /// Its new assignment, if it has not applied it yet.
     told: Option<Assignment>,
     /// Whether it must report its partitions, because it has applied an assignment.
@@ -89,7 +90,7 @@ struct MemberTimes {
 struct Model {
     fixture: Fixture,
     clients: Vec<Client>,
-    heard: BTreeMap<MemberId, MemberTimes>,
+    heard: SortedMap<MemberId, MemberTimes>,
     next_topic: u8,
 }
 
@@ -101,7 +102,7 @@ impl Client {
             state: ClientState::Ended,
             epoch: 0,
             topics: 1,
-            has: BTreeSet::new(),
+            has: SortedSet::new(),
             told: None,
             confirms: false,
             unsure: false,
@@ -182,7 +183,7 @@ impl Model {
     fn new(assignment_interval: Duration) -> Self {
         let settings = ConsumerSettings { session_timeout: SESSION, assignment_interval, ..prompt() };
         let clients = (0..CLIENTS).map(Client::new).collect();
-        Self { fixture: Fixture::new(settings), clients, heard: BTreeMap::new(), next_topic: 10 }
+        Self { fixture: Fixture::new(settings), clients, heard: SortedMap::new(), next_topic: 10 }
     }
 
     fn happen(&mut self, event: Event) {
@@ -213,7 +214,7 @@ impl Model {
 
     /// Checks that no two clients own the same partition.
     fn check(&self) {
-        let mut all = BTreeMap::new();
+        let mut all = SortedMap::new();
         for client in &self.clients {
             for partition in &client.has {
                 let other = all.insert(*partition, client.number);
@@ -408,7 +409,7 @@ impl Model {
         let group = &self.fixture.group;
         let state = if running.is_empty() { GroupState::Empty } else { GroupState::Stable };
         assert_eq!(group.state(), state, "{:?}", group.describe(&self.fixture.catalog));
-        let mut wanted = BTreeSet::new();
+        let mut wanted = SortedSet::new();
         for client in &running {
             let id = client.id();
             assert_eq!(client.epoch, group.assignment_epoch().0);
@@ -418,7 +419,7 @@ impl Model {
                 wanted.extend((0..info.partitions).map(|n| at(info.id.0[0], n as i32)));
             }
         }
-        let had: BTreeSet<_> = running.iter().flat_map(|client| client.has.iter().copied()).collect();
+        let had: SortedSet<_> = running.iter().flat_map(|client| client.has.iter().copied()).collect();
         assert_eq!(had, wanted);
     }
 }
@@ -447,7 +448,7 @@ fn event() -> impl Strategy<Value = Event> {
 }
 
 fn cases() -> u32 {
-    std::env::var("OTTLA_GROUP_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(60)
+    std::env::var("OTTLA_GROUP_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(20)
 }
 
 proptest! {

@@ -1,5 +1,7 @@
 //! Tests of committed offsets: fetching them, deleting them alone or with their topic, and expiry.
 
+use ottla_lean::task::spawn_blocking;
+
 use super::*;
 
 /// Longer than any offset is kept in these tests.
@@ -235,7 +237,7 @@ async fn concurrent_commits_are_stored_in_order() {
     let committing = (0..4).map(|partition| {
         let (groups, member) = (fixture.groups.clone(), member.clone());
         let offsets: Vec<_> = (1..=COMMITS).map(|offset| fixture.offset(partition, offset)).collect();
-        tokio::task::spawn_blocking(move || {
+        spawn_blocking(move || {
             let commit = async |offset| groups.commit(GROUP, claim(&member), vec![offset]).await.unwrap();
             let commits = offsets.into_iter().map(|offset| Box::pin(commit(offset))).collect();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();

@@ -75,7 +75,18 @@ impl Setting {
 
     /// Finds a setting by its name or an alias.
     pub fn find(table: &'static [Setting], name: &str) -> Option<&'static Setting> {
-        table.iter().find(|setting| setting.names().any(|it| it == name))
+        // A start looks up many names. In a debug build, iterators make that much slower.
+        let (mut rest, len) = (table, name.len());
+        while let [setting, others @ ..] = rest {
+            if setting.name.len() == len && setting.name == name {
+                return Some(setting);
+            }
+            if matches!(setting.aliases, [_, ..]) && setting.aliases.contains(&name) {
+                return Some(setting);
+            }
+            rest = others;
+        }
+        None
     }
 
     const fn new(name: &'static str, kind: Kind, default: Option<&'static str>) -> Self {
@@ -133,7 +144,9 @@ const MIB: i64 = 1 << 20;
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeSet, fmt::Write};
+    use std::fmt::Write;
+
+    use ottla_lean::SortedSet;
 
     use super::*;
 
@@ -272,7 +285,7 @@ mod tests {
             "allow.everyone.if.no.acl.found",
             "super.users",
         ];
-        let ours: BTreeSet<String> = BROKER
+        let ours: SortedSet<String> = BROKER
             .iter()
             .filter(|setting| !own.contains(&setting.name) && !setting.internal)
             .map(|setting| match differ.iter().find(|(name, _)| *name == setting.name) {
@@ -300,7 +313,7 @@ mod tests {
     #[test]
     fn names_are_unique() {
         for table in [TOPIC, BROKER, GROUP] {
-            let mut seen = BTreeSet::new();
+            let mut seen = SortedSet::new();
             assert!(table.iter().flat_map(Setting::names).all(|name| seen.insert(name)));
         }
     }

@@ -3,10 +3,10 @@
 use std::{ops::Range, str::FromStr, sync::Arc};
 
 use ottla_engine::{Broker, Topic, read::Isolation};
+use ottla_lean::task::{JoinHandle, spawn_blocking};
 use ottla_records::{Record, TimestampMs};
 use ottla_storage::Reservation;
 use serde_json::{Value, json};
-use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::{
     api::{

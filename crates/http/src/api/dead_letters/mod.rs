@@ -18,6 +18,7 @@ use ottla_engine::{
     Topic,
     rules::{Operation, ResourceKind},
 };
+use ottla_lean::LeanSort;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -63,7 +64,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         (covered, has_more) = (covered.saturating_add(partitions), has_more || may_have_more);
         items.extend(first);
     }
-    items.sort_by_key(|it| it["partition"].as_u64());
+    items.lean_sort_by_key(|it| it["partition"].as_u64());
     answer["more"] = (has_more || items.len() > LISTED_MAX).into();
     answer["items"] = items.into_iter().take(LISTED_MAX).collect();
     answer["other_partitions"] = topic.partitions.len().saturating_sub(covered).into();

@@ -1,7 +1,7 @@
 //! Sends dead letters again, in steps. Each step stores its records before it moves the mark. So a failure can repeat the records
 //! of one step, but loses none. Each leader of the dead-letter topic sends its own letters.
 
-use std::{cmp::Reverse, collections::BTreeMap, ops::Range, slice, sync::Arc, time::Duration};
+use std::{cmp::Reverse, ops::Range, slice, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -10,13 +10,11 @@ use ottla_engine::{
     queues::Progress,
     rules::{Operation, ResourceKind},
 };
+use ottla_lean::{LeanSort, SortedMap, task::spawn_blocking};
 use ottla_storage::Reservation;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 
 use super::{
     letter::{self, Found, Letter, STEP_BYTES, Source},
@@ -113,7 +111,7 @@ struct Resend<'a> {
     request: &'a Request,
     /// The dead-letter topic.
     topic: Arc<Topic>,
-    sources: BTreeMap<Arc<str>, Progress>,
+    sources: SortedMap<Arc<str>, Progress>,
     sent: usize,
     skipped: usize,
 }
@@ -130,7 +128,7 @@ struct Step {
 }
 
 /// The topics that the group reads, each with the partition that it has begun first. A forged letter must not make the user write to any other.
-async fn sources(request: &Request) -> Result<BTreeMap<Arc<str>, Progress>, Error> {
+async fn sources(request: &Request) -> Result<SortedMap<Arc<str>, Progress>, Error> {
     let mut progress = request.broker().queue_progress(&request.names[0]).await?;
     if progress.is_empty() {
         return Err(Error::new(
@@ -138,7 +136,7 @@ async fn sources(request: &Request) -> Result<BTreeMap<Arc<str>, Progress>, Erro
             "the group reads no topic, so it would not get the records",
         ));
     }
-    progress.sort_by_key(|it| it.since.map(Reverse));
+    progress.lean_sort_by_key(|it| it.since.map(Reverse));
     Ok(progress.into_iter().map(|it| (it.topic.name.clone(), it)).collect())
 }
 
@@ -231,7 +229,7 @@ impl Resend<'_> {
             let is_source = |it: &Source| *it.topic == *topic.name && it.partition < topic.partitions.len();
             let bare = letters.iter().filter(|it| !it.has_copy() && is_source(&it.source));
             let mut wanted = Vec::from_iter(bare.clone().map(|it| it.source.partition));
-            wanted.sort_unstable();
+            wanted.lean_sort();
             wanted.dedup();
             let lacking = followed.reach(self.request.broker(), topic, &wanted, cluster::PATIENCE).await;
             unreadable.extend(bare.filter(|it| lacking.contains(&it.source.partition)).map(|it| it.offset));

@@ -7,12 +7,12 @@ use ottla_engine::{
     Broker,
     schemas::{ValidationError, Validator},
 };
+use ottla_lean::task::{JoinHandle, spawn_blocking};
 use ottla_records::{
     BatchBuilder, Compression, Level, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs,
     convert::usual_recompression_memory, recompress_produced,
 };
 use ottla_storage::Reservation;
-use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::{
     Outcome,

@@ -262,13 +262,15 @@ impl WorkMemory {
 
 #[cfg(test)]
 mod tests {
+    use ottla_lean::task::spawn_blocking;
+
     use super::*;
 
     #[tokio::test]
     async fn a_step_waits_for_memory_only_once() {
         let memory = Budget::new(1 << 20);
         let (taken, shared) = (memory.try_reserve(700_000), memory.clone());
-        let first = tokio::task::spawn_blocking(move || {
+        let first = spawn_blocking(move || {
             let mut work = WorkMemory::default();
             assert!(!work.grow(200_000, &shared));
             work

@@ -33,13 +33,14 @@ use std::{panic::resume_unwind, sync::Arc, thread, time::Duration};
 
 use hyper::StatusCode;
 use ottla_engine::{Topic, rules::Operation, settings::BrokerSettings};
+use ottla_lean::task::spawn_blocking;
 use ottla_search::Analysis;
 use ottla_storage::{Budget, Shard};
 use serde_json::Value;
 use tokio::{
     runtime::Handle,
     sync::Semaphore,
-    task::{JoinSet, spawn_blocking},
+    task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 

@@ -8,6 +8,7 @@ use std::{collections::BinaryHeap, mem, ops::Range, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_engine::{Topic, read::Isolation};
+use ottla_lean::LeanSort;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Budget, Reservation, TimeQuery};
 use serde_json::{Value, json};
@@ -495,7 +496,7 @@ impl Search {
         selected: &mut [Selected],
     ) -> Result<Vec<Bytes>, Error> {
         let mut lines = Ok(vec![None; selected.len()]);
-        selected.sort_unstable();
+        selected.lean_sort();
         let partitions = Vec::from_iter(selected.chunk_by(|one, other| one.0 == other.0));
         for (at, mut rest) in partitions.iter().copied().enumerate() {
             if at % self.reads_at_once == 0 {

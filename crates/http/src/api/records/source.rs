@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_engine::{Topic, rules::Operation};
+use ottla_lean::LeanSort;
 use ottla_records::TopicId;
 use tokio::time::timeout;
 
@@ -44,7 +45,7 @@ impl Source {
             return Err(Error::unavailable("the database does not answer this broker; try again"));
         }
         let mut lacking = followed.reach(request.broker(), topic, &partitions, PATIENCE).await;
-        lacking.sort_unstable();
+        lacking.lean_sort();
         if let Some(first) = lacking.first() {
             let (error, all) = (Peers::of(request.broker()).not_leader(topic, *first), partitions.len());
             // A file has no place for a warning. And any candidate for a key may have its newest record.

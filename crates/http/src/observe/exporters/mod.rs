@@ -11,8 +11,9 @@ pub(super) mod kafka_exporter;
 mod requests;
 mod scrape;
 
-use std::{cell::RefCell, collections::BTreeSet};
+use std::cell::RefCell;
 
+use ottla_lean::SortedSet;
 use tokio::sync::Mutex;
 
 /// The state between scrapes.
@@ -20,7 +21,7 @@ use tokio::sync::Mutex;
 pub(super) struct Exporters {
     recent_requests: RefCell<requests::RecentRequests>,
     /// The listeners that have had a connection at a scrape. Their series stay when the last one closes.
-    listeners: RefCell<BTreeSet<Box<str>>>,
+    listeners: RefCell<SortedSet<Box<str>>>,
     /// Held while a scrape reads offsets, because those of the current group are not counted against the budget yet.
     reading_commits: Mutex<()>,
 }

@@ -1,11 +1,12 @@
 //! ShareAcknowledge (79), versions 1 and 2: a member tells the outcomes of its records. ShareFetch carries acknowledgements too.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use ottla_engine::{
     coordinator::share::{Acknowledgement, Outcome},
     settings::QueueSettings,
 };
+use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode,
     messages::share_acknowledge::{
@@ -28,7 +29,7 @@ const RANGES_MAX: usize = 1 << 16;
 pub(super) type Batch<'a> = (i64, i64, &'a [i8]);
 
 /// Acknowledgements that have taken effect, or were refused. They may not be durable yet.
-pub(super) struct Begun(BTreeMap<OffsetKey, Result<BoxFuture<Result<(), StateStoreError>>, Refusal>>);
+pub(super) struct Begun(SortedMap<OffsetKey, Result<BoxFuture<Result<(), StateStoreError>>, Refusal>>);
 
 pub(crate) async fn answer(
     context: Context,
@@ -45,7 +46,7 @@ pub(crate) async fn answer(
             return ShareAcknowledgeResponse { error_code, error_message, ..Default::default() };
         }
     };
-    let mut batches = BTreeMap::<_, Vec<_>>::new();
+    let mut batches = SortedMap::<_, Vec<_>>::new();
     for (topic, partition) in
         request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
     {
@@ -84,11 +85,11 @@ pub(crate) async fn answer(
 pub(super) async fn begin(
     context: &Context,
     session: &Arc<ShareSession>,
-    batches: BTreeMap<OffsetKey, Vec<Batch<'_>>>,
+    batches: SortedMap<OffsetKey, Vec<Batch<'_>>>,
     is_renewal: bool,
     settings: &QueueSettings,
 ) -> Begun {
-    let mut begun = BTreeMap::new();
+    let mut begun = SortedMap::new();
     for (key, batches) in batches {
         let apply = async {
             let (topic, acknowledgements) = (context.shared_topic(key)?, read(&batches, is_renewal)?);
@@ -113,8 +114,8 @@ impl Begun {
     }
 
     /// Waits until they are durable. Returns the result of each partition.
-    pub(super) async fn finish(self, context: &Context) -> BTreeMap<OffsetKey, Refusal> {
-        let mut results = BTreeMap::new();
+    pub(super) async fn finish(self, context: &Context) -> SortedMap<OffsetKey, Refusal> {
+        let mut results = SortedMap::new();
         for (key, begun) in self.0 {
             let done = async { begun?.await.map_err(|error| context.refusal_of(&error.into())) };
             results.insert(key, done.await.err().unwrap_or_default());

@@ -1,10 +1,11 @@
 //! ShareFetch (78), versions 1 and 2: applies acknowledgements, and then acquires records. It answers as soon as it has any, whatever
 //! `min_bytes` is, because their locks run while it waits.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use ottla_engine::queues::{Queue, QueueError, QueueRequest, Taken};
+use ottla_lean::SortedMap;
 use ottla_protocol::{
     EncodeError, ErrorCode, Records,
     messages::share_fetch::{
@@ -31,7 +32,7 @@ const RECORD_LIMIT: i8 = 1;
 /// The partitions of a response. Those without news are left out.
 #[derive(Default)]
 struct Results {
-    partitions: BTreeMap<OffsetKey, PartitionData>,
+    partitions: SortedMap<OffsetKey, PartitionData>,
     records: Vec<Vec<Part>>,
 }
 
@@ -79,7 +80,7 @@ async fn respond(
             .iter()
             .map(|it| (key_of(topic.topic_id, it.partition_index), &it.acknowledgement_batches))
     });
-    let mut batches = BTreeMap::<_, Vec<_>>::new();
+    let mut batches = SortedMap::<_, Vec<_>>::new();
     for (key, all) in named.clone().filter(|(_, all)| !all.is_empty()) {
         batches
             .entry(key)

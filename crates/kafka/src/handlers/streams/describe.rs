@@ -1,6 +1,6 @@
 //! StreamsGroupDescribe (89), versions 0 and 1: the topology, members and tasks of streams groups.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use ottla_engine::{
     coordinator::{
@@ -10,6 +10,7 @@ use ottla_engine::{
     groups::GroupDescription,
     rules::{Operation, ResourceKind},
 };
+use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -140,7 +141,7 @@ fn member(member: &MemberDescription, details: &Member, topology: &Topology) -> 
     }
 }
 
-fn pairs(pairs: &BTreeMap<Arc<str>, Arc<str>>) -> Vec<KeyValue> {
+fn pairs(pairs: &SortedMap<Arc<str>, Arc<str>>) -> Vec<KeyValue> {
     pairs
         .iter()
         .map(|(key, value)| KeyValue {

@@ -1,23 +1,21 @@
 //! Reads the topology of a heartbeat.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use ottla_engine::{
     NAME_LEN_MAX,
     coordinator::streams::{InternalTopic, InternalTopics, Refusal, Subtopology, Topology},
 };
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_protocol::messages::streams_group_heartbeat::{self as wire, KeyValue, TopicInfo};
 
 pub(super) fn read(sent: &wire::Topology) -> Result<Arc<Topology>, Refusal> {
     let mut subtopologies = sent.subtopologies.iter().map(subtopology).collect::<Result<Vec<_>, _>>()?;
-    subtopologies.sort_by(|one, other| one.id.cmp(&other.id));
+    subtopologies.lean_sort_by(|one, other| one.id.cmp(&other.id));
     Ok(Arc::new(Topology { epoch: sent.epoch, subtopologies }))
 }
 
-pub(super) fn read_pairs(pairs: &[KeyValue]) -> BTreeMap<Arc<str>, Arc<str>> {
+pub(super) fn read_pairs(pairs: &[KeyValue]) -> SortedMap<Arc<str>, Arc<str>> {
     pairs.iter().map(|it| (it.key.as_str().into(), it.value.as_str().into())).collect()
 }
 
@@ -42,7 +40,7 @@ fn subtopology(sent: &wire::Subtopology) -> Result<Subtopology, Refusal> {
             .iter()
             .map(|index| at(&sources, index))
             .chain(internal)
-            .collect::<Option<BTreeSet<_>>>()
+            .collect::<Option<SortedSet<_>>>()
     });
     let out_of_range = || Refusal::InvalidTopology("a copartition group has an index without a topic".into());
     Ok(Subtopology {

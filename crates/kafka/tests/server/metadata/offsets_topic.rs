@@ -1,7 +1,6 @@
 //! The records of `__consumer_offsets`. The suite `burrow` in `compat/` reads them with Kafka's own formatters.
 
-use std::collections::BTreeMap;
-
+use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, Records,
     messages::{
@@ -27,7 +26,7 @@ const TOPIC: &str = "__consumer_offsets";
 struct Reader {
     position: i64,
     epoch: Option<i32>,
-    values: BTreeMap<Vec<u8>, Vec<u8>>,
+    values: SortedMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Reader {

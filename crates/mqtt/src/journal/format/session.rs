@@ -1,8 +1,7 @@
 //! The values of a session, and of the parts of its subscriptions.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{Buf, BufMut};
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_mqtt_protocol::{Options, Properties, QoS, names};
 use ottla_records::{Offset, TimestampMs};
 
@@ -100,8 +99,8 @@ pub(crate) fn decode_session(key: &str, value: &[u8], memory: &Memory) -> Option
 }
 
 /// The values of these parts of a session's subscriptions. An empty part has none.
-pub(crate) fn encode_subscriptions(session: &Session, parts: &BTreeSet<u32>) -> Vec<(u32, Option<Vec<u8>>)> {
-    let mut parts = BTreeMap::from_iter(parts.iter().map(|part| (*part, Vec::new())));
+pub(crate) fn encode_subscriptions(session: &Session, parts: &SortedSet<u32>) -> Vec<(u32, Option<Vec<u8>>)> {
+    let mut parts = SortedMap::from_iter(parts.iter().map(|part| (*part, Vec::new())));
     if session.is_persistent() && !parts.is_empty() {
         session
             .subscriptions

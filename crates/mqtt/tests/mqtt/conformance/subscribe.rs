@@ -1,5 +1,7 @@
 //! Which messages a filter gets, and how subscriptions change and end.
 
+use ottla_lean::LeanSort;
+
 use super::{VERSIONS, narrow, persistent, transient};
 use crate::{
     client::{Got, Message, PUBACK, PUBCOMP, PUBREC, PUBREL},
@@ -87,7 +89,7 @@ fn each_copy_has_the_identifier_of_its_own_subscription() {
     }
     publish(&broker, "a", "");
     let mut properties = [(); 3].map(|()| client.take().properties);
-    properties.sort();
+    properties.lean_sort();
     assert_eq!(properties, [[0x0b, 1], [0x0b, 2], [0x0b, 3]]);
 }
 

@@ -1,6 +1,6 @@
 //! The events that the clients of a queue record, and the rules that these must follow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use ottla_lean::{SortedMap, SortedSet};
 
 /// A record in a partition of the queue. A crash may forward a scheduled record twice, so an id can have several places.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -45,8 +45,8 @@ pub enum Anomaly {
 }
 
 pub fn check(events: &[Event]) -> Vec<Anomaly> {
-    let (mut finished_at, mut anomalies) = (BTreeMap::new(), Vec::new());
-    let (mut unsettled, mut rejected) = (BTreeSet::new(), BTreeSet::new());
+    let (mut finished_at, mut anomalies) = (SortedMap::new(), Vec::new());
+    let (mut unsettled, mut rejected) = (SortedSet::new(), SortedSet::new());
     for (at, event) in events.iter().enumerate() {
         match *event {
             Event::Written(id) => _ = unsettled.insert(id),

@@ -3,6 +3,7 @@
 use std::{io, net::SocketAddr, sync::Arc};
 
 use ottla_client::config::Dialer;
+use ottla_lean::task::spawn;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, duplex, split},
     net::TcpStream,
@@ -61,7 +62,7 @@ impl Network {
         let (from_broker, to_broker) = TcpStream::connect(address).await?.into_split();
         let (client, relay) = duplex(64 << 10);
         let (from_client, to_client) = split(relay);
-        tokio::spawn(async move {
+        spawn(async move {
             tokio::select! {
                 biased;
                 _ = route.changed() => {}

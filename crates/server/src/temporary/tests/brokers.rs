@@ -2,6 +2,7 @@
 
 use std::{io::ErrorKind, time::Duration};
 
+use ottla_lean::LeanSort;
 use ottla_storage::{Clock, SystemClock};
 use ottla_testing_internal::{eventually, mqtt, time_limit};
 
@@ -47,7 +48,7 @@ fn a_cluster_is_ready_at_once_with_all_its_brokers() {
         assert_eq!(Vec::from_iter(known), temporary.brokers());
     }
     let mut leaders = fill(&temporary);
-    leaders.sort_unstable();
+    leaders.lean_sort();
     assert_eq!(leaders, [0, 1, 2]);
     block_thread_on(temporary.shutdown()).unwrap();
 }

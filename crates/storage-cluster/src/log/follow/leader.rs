@@ -3,12 +3,12 @@
 //! The leader watches followed logs as a network thread does. So an answer costs only as much as has changed.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use bytes::Bytes;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LeaderEpoch, LogId};
 use ottla_storage::{AbortedSearch, Log, LogBounds, PeerCall, PeerService, ReadError, TimeQuery};
 use tokio::{
@@ -33,9 +33,9 @@ const QUESTIONS_MAX: usize = 1024;
 struct Session {
     id: u64,
     /// The state of each log in the last answer.
-    told: BTreeMap<LogId, Told>,
+    told: SortedMap<LogId, Told>,
     /// The logs that may have changed since then.
-    changed: BTreeSet<LogId>,
+    changed: SortedSet<LogId>,
     /// The last of them in an answer. The next answer goes on behind it, so that all get their turn.
     turn: LogId,
     waiting: Option<oneshot::Sender<Bytes>>,
@@ -52,7 +52,7 @@ struct Told {
 
 struct Sessions<'a> {
     shared: &'a Arc<Shared>,
-    by_follower: BTreeMap<i32, Session>,
+    by_follower: SortedMap<i32, Session>,
     /// The bit of this task among the watchers of a log.
     watcher: u64,
     questions: Arc<Semaphore>,
@@ -64,7 +64,7 @@ pub(super) async fn answer_followers(shared: &Arc<Shared>) {
     let (appender, mut deliveries) = shared.state.lock().outbox.add_appender();
     let questions = Arc::new(Semaphore::new(QUESTIONS_MAX));
     let mut sessions =
-        Sessions { shared, by_follower: BTreeMap::new(), watcher: 1 << (appender % 64), questions };
+        Sessions { shared, by_follower: SortedMap::new(), watcher: 1 << (appender % 64), questions };
     sessions.take(first);
     let mut check_at = Instant::now();
     loop {

@@ -21,9 +21,10 @@ mod queries;
 mod recall;
 mod wire;
 
-use std::{collections::BTreeMap, convert::Infallible, future::ready, sync::Arc, time::Duration};
+use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
+use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::{ClusterCall, Following, PeerService, Shard, StateStoreError, Tenure};
 use parking_lot::Mutex;
@@ -64,16 +65,16 @@ pub(crate) struct Follower {
 
 #[derive(Default)]
 struct Table {
-    logs: BTreeMap<LogId, Followed>,
+    logs: SortedMap<LogId, Followed>,
     /// One entry for each leader whose link runs or is about to.
-    queues: BTreeMap<i32, Queue>,
+    queues: SortedMap<i32, Queue>,
     new_links: Vec<(i32, Arc<Notify>)>,
     /// When this broker last failed to read a log of each leader.
-    failed_at: BTreeMap<i32, Instant>,
+    failed_at: SortedMap<i32, Instant>,
     /// Whether each other broker takes this one's readers, and until when that counts.
-    consents: BTreeMap<i32, (bool, Instant)>,
+    consents: SortedMap<i32, (bool, Instant)>,
     /// The shards that need a new epoch when each follower leaves.
-    recalls: BTreeMap<IncarnationId, ShardSet>,
+    recalls: SortedMap<IncarnationId, ShardSet>,
 }
 
 /// The callers of [`Shared::follow_log`] whose poll has not been sent.
@@ -83,7 +84,7 @@ struct Queue {
     wake: Arc<Notify>,
 }
 
-type Waiters = BTreeMap<LogId, Vec<oneshot::Sender<Following>>>;
+type Waiters = SortedMap<LogId, Vec<oneshot::Sender<Following>>>;
 
 impl Default for Follower {
     fn default() -> Self {

@@ -16,6 +16,7 @@ use std::{fmt, ops::Range, sync::Arc};
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ottla_lean::boxed;
 use tokio_postgres::error::SqlState;
 
 pub use self::moving::Move;
@@ -62,6 +63,7 @@ impl Postgres {
     ///
     /// # Errors
     /// If the server does not answer.
+    #[boxed]
     pub async fn has_bucket(&self) -> Result<Option<bool>, Lost> {
         Ok(fact(&*self.open_session()?, "bucket_token").await?.map(|token| token != NO_BUCKET_TOKEN))
     }
@@ -70,6 +72,7 @@ impl Postgres {
     ///
     /// # Errors
     /// If several do.
+    #[boxed]
     pub async fn expect_one_primary(&self) -> Result<(), JoinError> {
         match self.servers() > 1 && pool::count_primaries(&self.0).await > 1 {
             true => Err(JoinError::SeveralPrimaries),

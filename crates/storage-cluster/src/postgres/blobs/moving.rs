@@ -9,6 +9,7 @@ use std::{sync::Arc, time::SystemTime};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use ottla_lean::boxed;
 use ottla_storage::{BucketCall, Random};
 use tokio::time::timeout;
 use tokio_postgres::Row;
@@ -48,6 +49,7 @@ impl Move {
     ///
     /// # Errors
     /// If the cluster has another bucket, the bucket has another cluster, or a call fails.
+    #[boxed]
     pub async fn begin(
         database: &Postgres,
         objects: Arc<dyn Objects>,
@@ -121,6 +123,7 @@ impl Move {
     ///
     /// # Errors
     /// If the database does not answer.
+    #[boxed]
     pub async fn running_brokers(&self) -> Result<Vec<i32>, JoinError> {
         let brokers = self.session.roster().await?.brokers;
         Ok(brokers.iter().filter(|row| row.is_connected).map(|row| row.node.id).collect())
@@ -130,6 +133,7 @@ impl Move {
     ///
     /// # Errors
     /// If a call fails. The switch may have happened.
+    #[boxed]
     pub async fn finish(&self) -> Result<bool, JoinError> {
         self.compare_keys().await?;
         self.renew_token().await?;

@@ -4,7 +4,6 @@
 //! name an object that only another server has.
 
 use std::{
-    collections::BTreeSet,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering},
@@ -13,6 +12,7 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, join_all, select_ok};
+use ottla_lean::{Erased, SortedSet, boxed, task::spawn};
 use parking_lot::Mutex;
 use tokio::{
     sync::Semaphore,
@@ -55,6 +55,9 @@ struct Pooled {
     session: Weak<Session>,
 }
 
+/// A call with any result.
+type Call = Box<dyn for<'a> FnOnce(&'a Connection) -> BoxFuture<'a, Result<Erased, Failure>> + Send>;
+
 impl Pool {
     pub(super) fn new(connections: usize) -> Self {
         Self {
@@ -78,12 +81,18 @@ impl Pool {
     ///
     /// Once a call has its turn, it goes on even if this future is dropped. A backend that waits for a standby does not notice a
     /// closed connection, so abandoned calls would use up the server's connections.
-    pub(super) async fn call<T: Send + 'static>(
+    pub(super) async fn call<T: Send + Sync + 'static>(
         &self,
         session: &Arc<Session>,
         bytes: u64,
         call: impl for<'a> FnOnce(&'a Connection) -> BoxFuture<'a, Result<T, Failure>> + Send + 'static,
     ) -> Result<T, Failure> {
+        let call: Call = Box::new(|connection| Box::pin(async { call(connection).await.map(Erased::new) }));
+        self.call_erased(session, bytes, call).await.map(Erased::take)
+    }
+
+    #[boxed]
+    async fn call_erased(&self, session: &Arc<Session>, bytes: u64, call: Call) -> Result<Erased, Failure> {
         let turn = self.turns.clone().acquire_owned().await;
         let (idle, session) = (self.idle.clone(), session.clone());
         let mut ending = session.ending.subscribe();
@@ -101,7 +110,7 @@ impl Pool {
         };
         let patience = CALL_MAX + Duration::from_secs(bytes / SLOW_BYTES_PER_SECOND);
         let has_failed = self.has_failed.clone();
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             // The result of the wait holds a lock. Dropping `work` may drop the session, which needs that lock.
             let ended = async { drop(ending.wait_for(Option::is_some).await) };
             let result = tokio::select! {
@@ -140,7 +149,7 @@ impl Pooled {
     fn put_back(self, idle: &Arc<Idle>) {
         idle.lock().push((self, Instant::now()));
         let idle = Arc::downgrade(idle);
-        tokio::spawn(async move {
+        spawn(async move {
             sleep(IDLE_MAX).await;
             idle.upgrade().inspect(|idle| idle.lock().retain(|(_, since)| since.elapsed() < IDLE_MAX));
         });
@@ -163,7 +172,7 @@ impl Pooled {
             select_ok((0..session.link.target.hosts()).map(attempt)).await.map_err(explain)?;
         pooled.session = session.this.clone();
         let (own, mut of_session) = (pooled.ending.clone(), session.ending.subscribe());
-        tokio::spawn(async move {
+        spawn(async move {
             let mut of_own = own.subscribe();
             tokio::select! {
                 _ = of_session.wait_for(Option::is_some) => {}
@@ -217,7 +226,7 @@ impl Drop for Pooled {
 /// How many different servers of the URL answer as primaries.
 pub(super) async fn count_primaries(link: &Link) -> usize {
     let found = join_all((0..link.target.hosts()).map(|host| Pooled::to_primary(link, host, None))).await;
-    BTreeSet::from_iter(found.into_iter().flatten().map(|(_, run)| run)).len()
+    SortedSet::from_iter(found.into_iter().flatten().map(|(_, run)| run)).len()
 }
 
 /// Creates the tables if they are missing.

@@ -16,7 +16,6 @@ mod round;
 mod source;
 
 use std::{
-    collections::BTreeMap,
     convert::Infallible,
     sync::{
         Arc,
@@ -25,6 +24,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     CleanerPace, Log, ReadError, StorageMetrics,
@@ -103,7 +103,7 @@ pub(super) async fn keep_compacting(
     shared: &Arc<Shared>,
     incarnation: &Incarnation,
 ) -> Result<Infallible, Lost> {
-    let (mut watched, mut passed_at) = (BTreeMap::<LogId, Watched>::new(), Instant::now());
+    let (mut watched, mut passed_at) = (SortedMap::<LogId, Watched>::new(), Instant::now());
     loop {
         let is_busy = watched.values().any(|it| it.next != Next::Pass);
         let pause = |pace: CleanerPace| {
@@ -302,7 +302,7 @@ impl Watched {
 }
 
 /// The compacted logs that this broker serves, each with its state from `known`.
-fn compacted_logs(shared: &Arc<Shared>, mut known: BTreeMap<LogId, Watched>) -> BTreeMap<LogId, Watched> {
+fn compacted_logs(shared: &Arc<Shared>, mut known: SortedMap<LogId, Watched>) -> SortedMap<LogId, Watched> {
     let state = shared.state.lock();
     let watch = |id: &LogId| {
         let (epoch, opened) = (state.epoch(*id)?, state.opened.get(id)?);

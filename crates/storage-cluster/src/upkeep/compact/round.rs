@@ -5,12 +5,13 @@
 
 use std::{mem, ops::Range};
 
+use ottla_lean::task::spawn_blocking;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     CleanerPace, Log, LogSettings, Reservation,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, retention_period},
 };
-use tokio::{task::spawn_blocking, time::Instant};
+use tokio::time::Instant;
 
 use super::{
     Counted, Served, Stop,

@@ -4,12 +4,13 @@
 //! stage joins that stage, but is not uploaded. In an ordered topic, this holds for its view.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::VecDeque,
     ops::RangeInclusive,
     sync::{Arc, atomic::Ordering},
 };
 
 use bytes::Bytes;
+use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LogId, ProducerId, crc::crc32c};
 use ottla_storage::{
     AppendError, Appended, Produced, REMEMBERED_BATCHES, Sender, Shard, Ticket, TicketSender, follows,
@@ -58,7 +59,7 @@ pub(super) struct Stage {
     number: u64,
     pub(super) batches: Vec<Unsent>,
     /// The bytes to upload, by their owners.
-    pub(super) pieces: BTreeMap<i32, Vec<Bytes>>,
+    pub(super) pieces: SortedMap<i32, Vec<Bytes>>,
     pub(super) bytes: usize,
     /// When the first batch came, and when the last. `None` once the upload has begun.
     pub(super) times: Option<(Instant, Instant)>,
@@ -83,8 +84,8 @@ struct StagedBatches {
 /// The batches that this broker relays.
 #[derive(Debug, Default)]
 pub(crate) struct RelayQueue {
-    unanswered: BTreeMap<BatchKey, Unanswered>,
-    staged: BTreeMap<LogId, StagedBatches>,
+    unanswered: SortedMap<BatchKey, Unanswered>,
+    staged: SortedMap<LogId, StagedBatches>,
     /// The small batches that wait for no upload.
     pub(super) ready: Vec<Unsent>,
     pub(super) stages: VecDeque<Stage>,

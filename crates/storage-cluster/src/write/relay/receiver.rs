@@ -3,10 +3,11 @@
 //! Calls proceed side by side, with two exceptions. A call appends after the earlier calls of its relay that share a log with
 //! it. And downloads get their memory in the order of their calls, so no call waits for memory that a later one holds.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use ottla_lean::SortedSet;
 use ottla_records::{LogId, crc::crc32c};
 use ottla_storage::{AppendError, Budget, PeerCall, PeerService, Reservation, Stamp, Ticket, as_own_holder};
 use tokio::{
@@ -37,7 +38,7 @@ type Passed = watch::Receiver<()>;
 struct WaitingCall {
     relay: i32,
     /// The logs of its batches, or the views of their topics.
-    queues: BTreeSet<LogId>,
+    queues: SortedSet<LogId>,
     bytes: usize,
     appended: Passed,
 }
@@ -124,7 +125,7 @@ impl<'a> Receiver<'a> {
         if self.waiting.len() >= WAITING_CALLS_MAX || waiting_bytes > shared.limits.pending / 2 {
             return Box::pin(async { Err(AppendError::Unavailable) });
         }
-        let queues = BTreeSet::from_iter(shipment.batches.iter().map(|it| it.order_view.unwrap_or(it.log)));
+        let queues = SortedSet::from_iter(shipment.batches.iter().map(|it| it.order_view.unwrap_or(it.log)));
         // Each call waits for its own predecessors, so the last call of each log is enough.
         let mut unseen = queues.clone();
         let earlier = self.waiting.iter().rev().filter(|call| {

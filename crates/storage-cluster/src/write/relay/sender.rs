@@ -9,6 +9,7 @@ use futures_util::{
     StreamExt,
     stream::{FuturesOrdered, FuturesUnordered},
 };
+use ottla_lean::LeanSort;
 use ottla_storage::AppendError;
 use parking_lot::Mutex;
 use tokio::{
@@ -158,7 +159,7 @@ fn take_stage(shared: &Shared, object: Option<ObjectId>) -> Vec<Outgoing> {
 
 /// Divides batches by their owners, in the order of [`seal`].
 fn into_calls(mut batches: Vec<Unsent>, object: Option<ObjectId>) -> Vec<Outgoing> {
-    batches.sort_by_key(|unsent| unsent.owner);
+    batches.lean_sort_by_key(|unsent| unsent.owner);
     let (mut calls, mut at) = (Vec::<Outgoing>::new(), 0);
     for Unsent { key, owner, batch } in batches {
         let filling = calls.pop_if(|call| call.owner == owner && call.keys.len() < CALL_BATCHES_MAX);

@@ -13,7 +13,6 @@ mod faults;
 mod history;
 
 use std::{
-    collections::BTreeSet,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -21,6 +20,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_lean::SortedSet;
 use ottla_storage::{Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
 use ottla_storage_memory::conformance::topic;
@@ -35,8 +35,8 @@ use tokio::{
 use self::history::{Anomaly, History};
 use super::broker::{Broker, millis, seconds, tiny};
 
-/// `.ci/long` tries eighty times as many.
-const DEFAULT_SEEDS: u64 = 25;
+/// `.ci/long` tries 2000.
+const DEFAULT_SEEDS: u64 = 4;
 const BROKERS: usize = 3;
 const LOGS: u32 = 4;
 /// How long clients work while faults happen.
@@ -182,7 +182,7 @@ fn random_runs_have_no_anomalies() {
     }
     println!("{count} seeds, {operations} operations, {batches} acknowledged batches, {faults} faults");
     assert!(failed.is_empty(), "these seeds have anomalies: {failed:?}");
-    assert!(count < 10 || batches > count as usize * 20, "the producers hardly got through");
+    assert!(count < DEFAULT_SEEDS || batches > count as usize * 20, "the producers hardly got through");
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn the_checker_catches_a_broken_database() {
     };
     // The search begins at a seed that is known to show the flaw soon. If a change moves it, the test only takes longer.
     let expected: [(_, u64, &[_]); _] = [
-        (Flaw::NoFence, 195, &[LostWrite]),
+        (Flaw::NoFence, 228, &[LostWrite]),
         (Flaw::EarlyAnswer, 14, &[LostWrite, Disagreement, Unwritten, FalseOutOfRange]),
         (Flaw::EarlyDeletion, 0, &[Damage]),
         (Flaw::MarkerTwice, 1, &[AbortedRead, OpenRead]),
@@ -209,7 +209,7 @@ fn the_checker_catches_a_broken_database() {
         (Flaw::NoChecksum, 1, &[Damage]),
     ];
     for (flaw, first, anomalies) in expected {
-        let mut found = BTreeSet::new();
+        let mut found = SortedSet::new();
         let is_caught = (first..first + 300).any(|seed| {
             found.extend(run(seed, Some(flaw)).anomalies.into_keys());
             println!("{flaw:?} up to seed {seed}: {found:?}");

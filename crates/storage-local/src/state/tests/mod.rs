@@ -5,7 +5,7 @@ mod model;
 mod registry;
 
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::HashSet,
     env,
     fs::{self, Permissions},
     future::Future,
@@ -19,6 +19,7 @@ use std::{
     },
 };
 
+use ottla_lean::{SortedSet, task::spawn};
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{CreateTopicError, NewTopic, TopicState, TopicStore};
 use ottla_storage_memory::conformance;
@@ -447,7 +448,7 @@ fn a_lock_of_another_program_is_waited_out() {
     let shell = Connection::open(fixture.path()).unwrap();
     shell.execute_batch("BEGIN IMMEDIATE").unwrap();
     let waiting = run(async {
-        let waiting = tokio::spawn({
+        let waiting = spawn({
             let db = db.clone();
             async move { db.create(numbered(1, 1)).await }
         });
@@ -622,12 +623,12 @@ fn a_failed_write_stops_it_for_good() {
     let output = again("a_failed_write_stops_it_for_good", &fixture.dir).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let said = String::from_utf8(output.stdout).unwrap();
-    let created: BTreeSet<String> =
+    let created: SortedSet<String> =
         said.lines().filter_map(|line| Some(line.strip_prefix("created ")?.to_owned())).collect();
     assert_eq!(created.len(), 20, "{said}");
     assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
     let db = fixture.open();
-    let there: BTreeSet<String> = run(db.load()).unwrap().into_iter().map(|row| row.name).collect();
+    let there: SortedSet<String> = run(db.load()).unwrap().into_iter().map(|row| row.name).collect();
     assert_eq!(there, created);
     db.close();
 }

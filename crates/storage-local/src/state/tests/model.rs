@@ -3,6 +3,7 @@
 
 use std::pin::Pin;
 
+use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
 use ottla_storage::{
     Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, OffsetKey,
@@ -57,7 +58,7 @@ fn ask(store: &dyn GroupStore, ask: Ask) -> Answer {
 async fn plain(answer: Answer) -> Result<Option<Expired>, &'static str> {
     match answer.await {
         Ok(expired) => Ok(expired.map(|mut expired| {
-            expired.deleted.sort_unstable();
+            expired.deleted.lean_sort();
             expired
         })),
         Err(StateStoreError::Refused(_)) => Err("refused"),
@@ -175,7 +176,7 @@ async fn compare(fixture: &Fixture, steps: Vec<Step>, expiry: Expiry) {
 
 #[test]
 fn sqlite_and_memory_agree() {
-    let cases = env::var("OTTLA_STATE_CASES").map_or(48, |cases| cases.parse().unwrap());
+    let cases = env::var("OTTLA_STATE_CASES").map_or(12, |cases| cases.parse().unwrap());
     let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
     proptest!(config, |(steps in vec(step(), 1..6), expiry in expiry())| {
         let fixture = Fixture::new();

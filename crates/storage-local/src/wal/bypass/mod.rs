@@ -13,12 +13,13 @@ pub(crate) mod threads;
 mod trial;
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{HashMap, VecDeque},
     io, mem,
     sync::Arc,
     time::Duration,
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::{BLOCK, Clock, Log};
 
@@ -210,7 +211,7 @@ impl Bypass {
             return;
         }
         // Small batches do not count, because their headers fill the WAL anyway.
-        let mut sizes: BTreeMap<LogId, (&Arc<LocalLog>, usize)> = BTreeMap::new();
+        let mut sizes: SortedMap<LogId, (&Arc<LocalLog>, usize)> = SortedMap::new();
         let counts =
             |it: &&Append| it.header.length >= BLOCK.min(least) && !it.is_paired() && !it.log.is_bypassing();
         for append in appends().filter(counts) {
@@ -286,7 +287,7 @@ impl Bypass {
                 None => backlog.push_back(parcel),
             };
         }
-        let mut groups: BTreeMap<_, Vec<Append>> = BTreeMap::new();
+        let mut groups: SortedMap<_, Vec<Append>> = SortedMap::new();
         parcel.appends.into_iter().for_each(|append| groups.entry(holder(&append)).or_default().push(append));
         for appends in groups.into_values() {
             let part = self.copy(&parcel.piece, appends);

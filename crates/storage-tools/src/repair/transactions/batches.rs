@@ -1,7 +1,8 @@
 //! Reads the transactional batches that a log has after its repair.
 
-use std::{collections::BTreeMap, io};
+use std::io;
 
+use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome};
 use ottla_storage_local::formats::{
     segment::{Part, SegmentFiles},
@@ -20,7 +21,7 @@ use crate::repair::{
 pub(super) fn for_each(
     files: &SegmentFiles,
     log: &LogPlan,
-    markers: &BTreeMap<Offset, RestoredMarker>,
+    markers: &SortedMap<Offset, RestoredMarker>,
     mut each: impl FnMut(&BatchHeader, Option<Outcome>),
 ) -> Result<(), RepairError> {
     // Takes the first bytes of a batch, and returns its length.

@@ -2,9 +2,10 @@
 //!
 //! A marker can be lost only between a batch and the next batch or marker of the same producer, or the end of the log.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
+use ottla_lean::SortedMap;
 use ottla_records::{
     BatchHeader, LeaderEpoch, Offset, Outcome, ProducerInstance, TimestampMs,
     control::{abort_batch, commit_batch},
@@ -59,9 +60,9 @@ pub(super) fn restore(
     let recorded = RecordedTransactions::read(files, log)?;
     let taken = recorded.markers().collect();
     let mut search =
-        Search { log, recorded, committed, taken, markers: BTreeMap::new(), unknown_outcomes: Vec::new() };
-    let mut open = BTreeMap::new();
-    batches::for_each(files, log, &BTreeMap::new(), |header, outcome| {
+        Search { log, recorded, committed, taken, markers: SortedMap::new(), unknown_outcomes: Vec::new() };
+    let mut open = SortedMap::new();
+    batches::for_each(files, log, &SortedMap::new(), |header, outcome| {
         if let Some(last) = open.remove(&header.producer_id) {
             search.between(&last, Some(header), outcome);
         }
@@ -83,7 +84,7 @@ pub(super) fn find_commits(
     committed: &mut TransactionEpochs,
 ) -> Result<(), RepairError> {
     let mut open = HashMap::new();
-    batches::for_each(files, log, &BTreeMap::new(), |header, outcome| {
+    batches::for_each(files, log, &SortedMap::new(), |header, outcome| {
         if let Some(last) = open.remove(&header.producer_id)
             && outcome == Some(Outcome::Commit)
             && epochs_between(&last, header) == 1
@@ -103,7 +104,7 @@ struct Search<'a> {
     committed: &'a TransactionEpochs,
     /// The offsets that belong to a marker.
     taken: HashSet<Offset>,
-    markers: BTreeMap<Offset, RestoredMarker>,
+    markers: SortedMap<Offset, RestoredMarker>,
     unknown_outcomes: Vec<UnknownOutcome>,
 }
 

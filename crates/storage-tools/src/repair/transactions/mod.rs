@@ -8,8 +8,9 @@ mod lost_markers;
 mod recorded;
 mod undecided;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
+use ottla_lean::SortedMap;
 use ottla_records::{Offset, ProducerEpoch, ProducerId};
 use ottla_storage_local::formats::{recovery::LogTransactions, segment::SegmentFiles};
 
@@ -36,7 +37,7 @@ pub(super) struct TransactionPlan {
     /// The segments whose `.txnindex` is missing or damaged.
     pub(super) damaged: Vec<Offset>,
     /// The markers that take the place of lost offsets.
-    pub(super) markers: BTreeMap<Offset, RestoredMarker>,
+    pub(super) markers: SortedMap<Offset, RestoredMarker>,
     pub(super) unknown_outcomes: Vec<UnknownOutcome>,
 }
 

@@ -1,11 +1,12 @@
 //! Reads the transactions of a log from the checkpoint and the old `.txnindex` files.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     io::{self, ErrorKind},
     ops::Range,
 };
 
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, ProducerId};
 use ottla_storage::Aborted;
 use ottla_storage_local::formats::{
@@ -31,7 +32,7 @@ pub(super) enum Recorded {
 /// The recorded transactions of a log.
 pub(super) struct RecordedTransactions {
     /// The first offsets of aborted transactions, by producer and marker.
-    aborted: BTreeMap<(ProducerId, Offset), Offset>,
+    aborted: SortedMap<(ProducerId, Offset), Offset>,
     /// The first offsets of the transactions that were open at `end`.
     open: HashMap<ProducerId, Offset>,
     /// The checkpoint accounts for the batches before this offset.
@@ -45,7 +46,7 @@ impl RecordedTransactions {
     /// of an open transaction and a lost offset.
     pub(super) fn read(files: &SegmentFiles, log: &LogPlan) -> Result<Self, RepairError> {
         let (saved, segments) = (&log.transactions.saved, log.segments());
-        let mut aborted = BTreeMap::new();
+        let mut aborted = SortedMap::new();
         for base in segments.keys() {
             let is_damaged = log.transactions.damaged.contains(base);
             let read = for_each_entry(files, log.id, *base, |it| {

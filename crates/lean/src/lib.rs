@@ -1,0 +1,42 @@
+//! Replacements for the generic code that costs the compiler most.
+//!
+//! The compiler generates a whole B-tree for each type of `BTreeMap`, a whole sort for each comparison, and a whole task
+//! for each spawned future. The replacements behave alike, but generate only a few small functions for each type.
+
+#![forbid(unsafe_code)]
+#![warn(missing_docs)]
+
+mod erased;
+pub mod map;
+#[cfg(feature = "serde")]
+mod serialization;
+mod set;
+mod sort;
+#[cfg(feature = "task")]
+pub mod task;
+
+pub use erased::Erased;
+pub use map::SortedMap;
+pub use ottla_lean_macros::boxed;
+pub use set::SortedSet;
+pub use sort::LeanSort;
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_boxed_function_owns_its_arguments_and_runs_when_it_is_awaited() {
+        #[super::boxed]
+        async fn push(_guard: Arc<()>, words: &mut Vec<&str>) -> usize {
+            words.push("word");
+            words.len()
+        }
+
+        let (guard, mut words) = (Arc::new(()), Vec::new());
+        drop(push(guard.clone(), &mut words));
+        let pushing = push(guard.clone(), &mut words);
+        assert_eq!(Arc::strong_count(&guard), 2);
+        assert_eq!((pushing.await, Arc::strong_count(&guard)), (1, 1));
+    }
+}

@@ -1,0 +1,424 @@
+//! A map that keeps its entries in sorted chunks.
+//!
+//! The code uses plain loops instead of iterator adapters, because the compiler generates each adapter again for each type.
+
+#![expect(missing_docs, reason = "the items work like those of `BTreeMap` with the same names")]
+
+mod entry;
+mod iter;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    borrow::Borrow,
+    cmp::Ordering,
+    collections::BTreeMap,
+    fmt,
+    hash::{Hash, Hasher},
+    mem,
+    ops::{Bound, Index, RangeBounds},
+};
+
+pub use entry::{Entry, OccupiedEntry, VacantEntry};
+pub use iter::{IntoKeys, IntoValues, Iter, IterMut, Keys, Range, RangeKeys, Values, ValuesMut};
+
+/// The most entries in a chunk.
+const CHUNK_MAX: usize = 64;
+
+/// A map with the interface and the order of a `BTreeMap`.
+///
+/// A lookup is a binary search. A change moves the entries of one chunk, and sometimes the list of chunks. That list gets
+/// slow with millions of entries, so such a map should be a `BTreeMap`.
+pub struct SortedMap<K, V> {
+    /// No chunk is empty, except that an empty map may keep one for its next entry.
+    chunks: Vec<Vec<(K, V)>>,
+    len: usize,
+}
+
+/// The place of an entry, or the place where it would be inserted.
+#[derive(Clone, Copy, Default, PartialEq, PartialOrd)]
+struct Place {
+    chunk: usize,
+    index: usize,
+}
+
+impl<K, V> SortedMap<K, V> {
+    pub const fn new() -> Self {
+        Self { chunks: Vec::new(), len: 0 }
+    }
+
+    pub const fn len(&self) -> usize {
+        self.len
+    }
+
+    pub const fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub fn clear(&mut self) {
+        *self = Self::new();
+    }
+
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.find(key).is_ok()
+    }
+
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        Some(self.at(self.find(key).ok()?).1)
+    }
+
+    pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        Some(self.at(self.find(key).ok()?))
+    }
+
+    pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        Some(self.value_at(self.find(key).ok()?))
+    }
+
+    pub fn first_key_value(&self) -> Option<(&K, &V)> {
+        if self.len == 0 { None } else { Some(self.at(Place::default())) }
+    }
+
+    pub fn last_key_value(&self) -> Option<(&K, &V)> {
+        Some(self.at(self.last()?))
+    }
+
+    pub fn insert(&mut self, key: K, value: V) -> Option<V>
+    where
+        K: Ord,
+    {
+        match self.find(&key) {
+            Ok(place) => Some(mem::replace(self.value_at(place), value)),
+            Err(place) => {
+                self.insert_at(place, (key, value));
+                None
+            }
+        }
+    }
+
+    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        Some(self.remove_at(self.find(key).ok()?).1)
+    }
+
+    pub fn remove_entry<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
+    where
+        K: Borrow<Q>,
+    {
+        Some(self.remove_at(self.find(key).ok()?))
+    }
+
+    pub fn pop_first(&mut self) -> Option<(K, V)> {
+        if self.len == 0 { None } else { Some(self.remove_at(Place::default())) }
+    }
+
+    pub fn pop_last(&mut self) -> Option<(K, V)> {
+        Some(self.remove_at(self.last()?))
+    }
+
+    pub fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
+        let mut place = Place::default();
+        while let Some(_removed) = self.remove_next(&mut place, &mut |key, value| Some(!keep(key, value))) {}
+    }
+
+    pub fn extract_if(
+        &mut self,
+        range: impl RangeBounds<K>,
+        mut matches: impl FnMut(&K, &mut V) -> bool,
+    ) -> impl Iterator<Item = (K, V)>
+    where
+        K: Ord,
+    {
+        let mut place = self.start(range.start_bound());
+        let mut matches = move |key: &K, value: &mut V| range.contains(key).then(|| matches(key, value));
+        std::iter::from_fn(move || self.remove_next(&mut place, &mut matches))
+    }
+
+    pub fn split_off(&mut self, key: &K) -> Self
+    where
+        K: Ord,
+    {
+        if self.is_empty() {
+            return Self::new();
+        }
+        let place = before(self.find(key));
+        let mut chunks = self.chunks.split_off(place.chunk + 1);
+        let first = self.chunks[place.chunk].split_off(place.index);
+        if !first.is_empty() {
+            chunks.insert(0, first);
+        }
+        if place.index == 0 {
+            self.chunks.pop();
+        }
+        let len = chunks.iter().map(Vec::len).sum();
+        self.len -= len;
+        Self { chunks, len }
+    }
+
+    /// Unlike with a `BTreeMap`, a range that ends before its start is empty, and causes no panic.
+    pub fn range<Q: Ord + ?Sized, R: RangeBounds<Q>>(&self, range: R) -> Range<'_, K, V>
+    where
+        K: Borrow<Q>,
+    {
+        let end = match range.end_bound() {
+            Bound::Included(key) => after(self.find(key)),
+            Bound::Excluded(key) => before(self.find(key)),
+            Bound::Unbounded => after(self.last().ok_or(Place::default())),
+        };
+        Range::between(&self.chunks, self.start(range.start_bound()), end)
+    }
+
+    fn start<Q: Ord + ?Sized>(&self, bound: Bound<&Q>) -> Place
+    where
+        K: Borrow<Q>,
+    {
+        match bound {
+            Bound::Included(key) => before(self.find(key)),
+            Bound::Excluded(key) => after(self.find(key)),
+            Bound::Unbounded => Place::default(),
+        }
+    }
+
+    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Place, Place>
+    where
+        K: Borrow<Q>,
+    {
+        if self.len == 0 {
+            return Err(Place { chunk: 0, index: 0 });
+        }
+        // The key belongs to the first chunk that does not end before it, or else to the last chunk.
+        let chunks = self.chunks.as_slice();
+        let (mut chunk, mut end) = (0, chunks.len() - 1);
+        while chunk < end {
+            let middle = (chunk + end) / 2;
+            let entries = chunks[middle].as_slice();
+            match entries[entries.len() - 1].0.borrow().cmp(key) {
+                Ordering::Less => chunk = middle + 1,
+                _ => end = middle,
+            }
+        }
+        let entries = chunks[chunk].as_slice();
+        let (mut index, mut end) = (0, entries.len());
+        while index < end {
+            let middle = (index + end) / 2;
+            match entries[middle].0.borrow().cmp(key) {
+                Ordering::Less => index = middle + 1,
+                Ordering::Equal => return Ok(Place { chunk, index: middle }),
+                Ordering::Greater => end = middle,
+            }
+        }
+        Err(Place { chunk, index })
+    }
+
+    fn last(&self) -> Option<Place> {
+        let [earlier @ .., last] = self.chunks.as_slice() else { return None };
+        Some(Place { chunk: earlier.len(), index: last.len().checked_sub(1)? })
+    }
+
+    fn at(&self, place: Place) -> (&K, &V) {
+        let (key, value) = &self.chunks.as_slice()[place.chunk].as_slice()[place.index];
+        (key, value)
+    }
+
+    fn value_at(&mut self, place: Place) -> &mut V {
+        &mut self.chunks.as_mut_slice()[place.chunk].as_mut_slice()[place.index].1
+    }
+
+    /// Returns the place of the entry, which differs from `place` if its chunk was split.
+    #[inline(never)]
+    fn insert_at(&mut self, mut place: Place, entry: (K, V)) -> Place {
+        if let [] = self.chunks.as_slice() {
+            self.chunks = Vec::with_capacity(1);
+            self.chunks.insert(0, Vec::new());
+        }
+        let chunk = &mut self.chunks.as_mut_slice()[place.chunk];
+        if chunk.len() == CHUNK_MAX {
+            // Ascending keys leave full chunks.
+            let kept = if place.index == CHUNK_MAX { CHUNK_MAX } else { CHUNK_MAX / 2 };
+            let rest = chunk.split_off(kept);
+            self.chunks.insert(place.chunk + 1, rest);
+            if place.index >= kept {
+                place = Place { chunk: place.chunk + 1, index: place.index - kept };
+            }
+        }
+        self.chunks.as_mut_slice()[place.chunk].insert(place.index, entry);
+        self.len += 1;
+        place
+    }
+
+    #[inline(never)]
+    fn remove_at(&mut self, place: Place) -> (K, V) {
+        let chunk = &mut self.chunks.as_mut_slice()[place.chunk];
+        let entry = chunk.remove(place.index);
+        self.len -= 1;
+        if chunk.is_empty() && self.len > 0 {
+            self.chunks.remove(place.chunk);
+            shrink_if_sparse(&mut self.chunks);
+        } else {
+            shrink_if_sparse(chunk);
+        }
+        entry
+    }
+
+    /// Removes the first entry from `place` on that matches. `place` then leads to the entry after it. The search
+    /// ends where `matches` returns `None`.
+    fn remove_next(
+        &mut self,
+        place: &mut Place,
+        matches: &mut dyn FnMut(&K, &mut V) -> Option<bool>,
+    ) -> Option<(K, V)> {
+        while place.chunk < self.chunks.len() {
+            let entries = self.chunks.as_mut_slice()[place.chunk].as_mut_slice();
+            while place.index < entries.len() {
+                let (key, value) = &mut entries[place.index];
+                if matches(key, value)? {
+                    return Some(self.remove_at(*place));
+                }
+                place.index += 1;
+            }
+            *place = Place { chunk: place.chunk + 1, index: 0 };
+        }
+        None
+    }
+}
+
+#[inline]
+fn before((Ok(place) | Err(place)): Result<Place, Place>) -> Place {
+    place
+}
+
+#[inline]
+fn after(found: Result<Place, Place>) -> Place {
+    match found {
+        Ok(place) => Place { index: place.index + 1, ..place },
+        Err(place) => place,
+    }
+}
+
+fn shrink_if_sparse<T>(items: &mut Vec<T>) {
+    let capacity = items.capacity();
+    if capacity > 4 && items.len() <= capacity / 3 {
+        items.shrink_to(capacity / 2);
+    }
+}
+
+impl<K, V> Default for SortedMap<K, V> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<K: Clone, V: Clone> Clone for SortedMap<K, V> {
+    fn clone(&self) -> Self {
+        Self { chunks: self.chunks.clone(), len: self.len }
+    }
+}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for SortedMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self).finish()
+    }
+}
+
+impl<K: PartialEq, V: PartialEq> PartialEq for SortedMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        if self.len != other.len {
+            return false;
+        }
+        let (mut ours, mut theirs) = (self.iter(), other.iter());
+        while let (Some(our), Some(their)) = (ours.next(), theirs.next()) {
+            if *our.0 != *their.0 || *our.1 != *their.1 {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl<K: Eq, V: Eq> Eq for SortedMap<K, V> {}
+
+impl<K: PartialOrd, V: PartialOrd> PartialOrd for SortedMap<K, V> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        self.iter().partial_cmp(other)
+    }
+}
+
+impl<K: Ord, V: Ord> Ord for SortedMap<K, V> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.iter().cmp(other)
+    }
+}
+
+impl<K: Hash, V: Hash> Hash for SortedMap<K, V> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_usize(self.len);
+        for entry in self {
+            entry.hash(state);
+        }
+    }
+}
+
+impl<K: Borrow<Q>, Q: Ord + ?Sized, V> Index<&Q> for SortedMap<K, V> {
+    type Output = V;
+
+    #[track_caller]
+    fn index(&self, key: &Q) -> &V {
+        self.get(key).expect("the map has the key")
+    }
+}
+
+impl<K: Ord, V> Extend<(K, V)> for SortedMap<K, V> {
+    fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
+        for (key, value) in entries {
+            self.insert(key, value);
+        }
+    }
+}
+
+impl<'a, K: Copy + Ord, V: Copy> Extend<(&'a K, &'a V)> for SortedMap<K, V> {
+    fn extend<I: IntoIterator<Item = (&'a K, &'a V)>>(&mut self, entries: I) {
+        for (key, value) in entries {
+            self.insert(*key, *value);
+        }
+    }
+}
+
+impl<K, V> From<SortedMap<K, V>> for BTreeMap<K, V>
+where
+    K: Ord,
+{
+    /// Unlike `collect`, this compiles no sort.
+    fn from(entries: SortedMap<K, V>) -> Self {
+        let mut map = Self::new();
+        map.extend(entries);
+        map
+    }
+}
+
+impl<K: Ord, V> FromIterator<(K, V)> for SortedMap<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
+        let mut map = Self::new();
+        map.extend(entries);
+        map
+    }
+}
+
+impl<K: Ord, V, const N: usize> From<[(K, V); N]> for SortedMap<K, V> {
+    fn from(entries: [(K, V); N]) -> Self {
+        Self::from_iter(entries)
+    }
+}
