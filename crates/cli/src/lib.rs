@@ -28,6 +28,7 @@ pub mod user;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use futures_util::FutureExt;
 use ottla_cli_base::{consume, context, failure, interrupt, lookup, position, produce, table};
 pub use ottla_cli_base::{home, profile_file, properties, properties_file, terminal, text};
 use ottla_lean::task::spawn_on;
@@ -99,34 +100,36 @@ pub struct Single<F: Args> {
 /// Runs a command and returns its exit code.
 pub fn run(command: Command) -> ExitCode {
     match command {
-        Command::Topic(it) => execute(&it.options, it.command, topic::run),
-        Command::Produce(it) => execute(&it.options, it.flags, produce::run),
-        Command::Consume(it) => execute(&it.options, it.flags, consume::run),
-        Command::Get(it) => execute(&it.options, it.flags, consume::get::run),
-        Command::Schema(it) => execute(&it.options, it.command, schema::run),
-        Command::Group(it) => execute(&it.options, it.command, group::run),
-        Command::Transaction(it) => execute(&it.options, it.command, transaction::run),
-        Command::Config(it) => execute(&it.options, it.command, config::run),
-        Command::Cluster(it) => execute(&it.options, it.command, cluster::run),
-        Command::User(it) => execute(&it.options, it.flags.command, user::run),
-        Command::Acl(it) => execute(&it.options, it.command, acl::run),
-        Command::Quota(it) => execute(&it.options, it.command, quota::run),
-        Command::Mqtt(it) => execute(&it.options, it.command, mqtt::run),
-        Command::Mirror(it) => execute(&it.source(), it, ottla_mirror::run),
+        Command::Topic(it) => execute(&it.options, async |context| topic::run(it.command, context).await),
+        Command::Produce(it) => execute(&it.options, async |context| produce::run(it.flags, context).await),
+        Command::Consume(it) => execute(&it.options, async |context| consume::run(it.flags, context).await),
+        Command::Get(it) => execute(&it.options, async |context| consume::get::run(it.flags, context).await),
+        Command::Schema(it) => execute(&it.options, async |context| schema::run(it.command, context).await),
+        Command::Group(it) => execute(&it.options, async |context| group::run(it.command, context).await),
+        Command::Transaction(it) => {
+            execute(&it.options, async |context| transaction::run(it.command, context).await)
+        }
+        Command::Config(it) => execute(&it.options, async |context| config::run(it.command, context).await),
+        Command::Cluster(it) => execute(&it.options, async |context| cluster::run(it.command, context).await),
+        Command::User(it) => execute(&it.options, async |context| user::run(it.flags.command, context).await),
+        Command::Acl(it) => execute(&it.options, async |context| acl::run(it.command, context).await),
+        Command::Quota(it) => execute(&it.options, async |context| quota::run(it.command, context).await),
+        Command::Mqtt(it) => execute(&it.options, async |context| mqtt::run(it.command, context).await),
+        Command::Mirror(it) => execute(&it.source(), async |context| ottla_mirror::run(it, context).await),
         Command::Profile(it) => {
             ExitCode::from(profile::run(it).map_or_else(Failure::report, |()| Exit::Success) as u8)
         }
-        Command::Doctor(it) => execute(&it.options, it.flags, doctor::run),
+        Command::Doctor(it) => execute(&it.options, async |context| doctor::run(it.flags, context).await),
     }
 }
 
 /// Runs a command on this thread. It may block, because the client has a thread of its own.
-fn execute<C>(options: &Options, command: C, run: impl AsyncFnOnce(C, &Context) -> Result) -> ExitCode {
+fn execute(options: &Options, run: impl AsyncFnOnce(&Context) -> Result) -> ExitCode {
     let outcome = Context::new(options).and_then(|context| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| Failure::other(format!("cannot start: {error}")))?;
         spawn_on(runtime.handle(), terminal::show_waiting());
-        context.check(runtime.block_on(run(command, &context)));
+        context.check(runtime.block_on(run(&context).boxed_local()));
         // A name lookup cannot be cancelled, and must not delay the exit.
         runtime.shutdown_background();
         Ok(context.exit())

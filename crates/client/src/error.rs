@@ -142,8 +142,12 @@ impl Error {
         what: impl Into<Box<str>>,
         source: impl Into<Box<dyn error::Error + Send + Sync>>,
     ) -> Self {
-        let source: Arc<dyn error::Error + Send + Sync> = source.into().into();
-        let what = with_cause(what.into(), &source.to_string());
+        Self::with_source(kind, what.into(), source.into())
+    }
+
+    fn with_source(kind: ErrorKind, what: Box<str>, source: Box<dyn error::Error + Send + Sync>) -> Self {
+        let source: Arc<dyn error::Error + Send + Sync> = source.into();
+        let what = with_cause(what, &source.to_string());
         let ours = source.downcast_ref::<Self>();
         let (topic, partition) = ours.map_or((None, None), |it| (it.inner.topic.clone(), it.partition()));
         let code = ours.and_then(|it| it.inner.code);

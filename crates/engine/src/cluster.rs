@@ -196,8 +196,13 @@ impl Broker {
     /// for this: if only the first were refused, the next could overtake it.
     pub async fn look_for_topics(self: &Arc<Self>, lacks: impl FnOnce(&Topics) -> bool) {
         if self.may_lack_topics(lacks) {
-            let _ = timeout(NEW_TOPICS_WAIT_MAX, self.catch_up()).await;
+            self.catch_up_briefly().await;
         }
+    }
+
+    #[boxed]
+    async fn catch_up_briefly(self: &Arc<Self>) {
+        let _ = timeout(NEW_TOPICS_WAIT_MAX, self.catch_up()).await;
     }
 
     /// Adopts all changes that other brokers have completed before this call.

@@ -221,9 +221,18 @@ pub(crate) fn frame_with<R: Response>(
     response: &R,
     externals: Vec<Vec<Part>>,
 ) -> Result<Frame, EncodeError> {
+    encode(R::API_KEY, &|out| encode_response(out, correlation_id, version, response), externals)
+}
+
+#[inline(never)]
+fn encode(
+    api: ApiKey,
+    write: &dyn Fn(&mut Encoder) -> Result<(), EncodeError>,
+    externals: Vec<Vec<Part>>,
+) -> Result<Frame, EncodeError> {
     let mut encoder = Encoder::new();
-    encode_response(&mut encoder, correlation_id, version, response)?;
-    Ok(finish(R::API_KEY, encoder, externals))
+    write(&mut encoder)?;
+    Ok(finish(api, encoder, externals))
 }
 
 /// Counts the errors of an encoded response, and puts its records in their places.

@@ -21,6 +21,12 @@ pub use ottla_lean_macros::boxed;
 pub use set::SortedSet;
 pub use sort::LeanSort;
 
+/// Works like `bytes.resize(len, 0)`, which writes byte by byte in a debug build. This crate is optimised in every profile.
+#[inline(never)]
+pub fn resize_zeroed(bytes: &mut Vec<u8>, len: usize) {
+    bytes.resize(len, 0);
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -37,7 +37,6 @@ mod transactions;
 
 use std::{path::PathBuf, time::Duration};
 
-use futures_util::future::LocalBoxFuture;
 use ottla_cli_base::{
     context::{Context, Options},
     failure::{Exit, Failure, Result},
@@ -46,6 +45,7 @@ use ottla_cli_base::{
     terminal,
 };
 use ottla_client::{Admin, Kafka};
+use ottla_lean::boxed;
 
 use self::{notes::Notes, selection::Selection};
 
@@ -144,13 +144,9 @@ impl Flags {
 }
 
 /// Runs the command. `context` is that of the source.
-///
-/// The future is boxed, so that this crate compiles it and not the caller.
-pub fn run(flags: Flags, context: &Context) -> LocalBoxFuture<'_, Result> {
-    Box::pin(connect_and_run(flags, context))
-}
-
-async fn connect_and_run(Flags { command, clusters: it, selection }: Flags, context: &Context) -> Result {
+#[boxed(?Send)]
+pub async fn run(flags: Flags, context: &Context) -> Result {
+    let Flags { command, clusters: it, selection } = flags;
     let of_target =
         Context::new(&Options::one_of_two(it.to, it.to_profile, it.to_properties, it.timeout, it.output))?;
     for (side, flag) in [(context, "--from"), (&of_target, "--to")] {

@@ -9,6 +9,7 @@ use http_body_util::BodyExt;
 use hyper::{Method, Request, Uri, body::Incoming, client::conn::http1, header};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
+use ottla_lean::boxed;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::{
     runtime::Builder,
@@ -81,6 +82,7 @@ impl HttpClient {
     }
 
     /// Sends an encoded form with basic authentication, and asks for JSON. It runs on the caller's runtime.
+    #[boxed]
     pub async fn post_form(&self, url: &str, login: &[u8], form: &str) -> Result<Response, HttpError> {
         self.call(url, "application/json", Some(login), Some(form)).await
     }

@@ -121,10 +121,21 @@ pub fn encode_response<R: Response>(
     version: i16,
     response: &R,
 ) -> Result<(), EncodeError> {
+    response_frame(out, correlation_id, response_header_version::<R>(version), &|out| {
+        response.encode(out, version)
+    })
+}
+
+fn response_frame(
+    out: &mut Encoder,
+    correlation_id: i32,
+    header_version: i16,
+    body: &dyn Fn(&mut Encoder) -> Result<(), EncodeError>,
+) -> Result<(), EncodeError> {
     let header = ResponseHeader { correlation_id, ..ResponseHeader::default() };
     out.frame(&|out| {
-        header.encode(out, response_header_version::<R>(version))?;
-        response.encode(out, version)
+        header.encode(out, header_version)?;
+        body(out)
     })
 }
 

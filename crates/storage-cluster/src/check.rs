@@ -5,7 +5,7 @@
 use std::{ops::Range, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::{LeanSort, SortedMap};
+use ottla_lean::{LeanSort, SortedMap, boxed};
 use ottla_records::{Batches, LogId, Offset, crc::crc32c};
 use ottla_storage::Shard;
 use tokio::time::timeout;
@@ -51,6 +51,7 @@ struct Checker<'a> {
 }
 
 /// Checks a cluster. With `reads_records`, it downloads all batches and checks their CRCs; otherwise only the directories.
+#[boxed(?Send)]
 pub async fn check(
     database: &dyn Database,
     objects: &dyn Objects,

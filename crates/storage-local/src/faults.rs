@@ -45,6 +45,15 @@ impl Faults {
         body: impl FnOnce() + Send + 'static,
         abandon: impl FnOnce() + Send + 'static,
     ) -> io::Result<JoinHandle<()>> {
+        self.spawn_boxed(name, Box::new(body), Box::new(abandon))
+    }
+
+    fn spawn_boxed(
+        &self,
+        name: &str,
+        body: Box<dyn FnOnce() + Send>,
+        abandon: Box<dyn FnOnce() + Send>,
+    ) -> io::Result<JoinHandle<()>> {
         let (faults, thread) = (self.clone(), name.to_owned());
         thread::Builder::new().name(name.into()).spawn(move || {
             // Unwind safe: nothing uses the thread's own data after a panic.

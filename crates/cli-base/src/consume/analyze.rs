@@ -1,6 +1,7 @@
 //! `ottla topic analyze`: sizes, keys, and the skew between partitions.
 
 use ottla_client::consumer::Record;
+use ottla_lean::boxed;
 use ottla_search::{Analysis, Encoding, Report};
 
 use super::{Sink, decode, matching, read_all};
@@ -48,7 +49,9 @@ impl Sink for Counter {
 }
 
 /// Reads the committed records to the end, and prints the report.
-pub async fn run(Flags { topic, from, key_as }: Flags, context: &Context) -> Result {
+#[boxed(?Send)]
+pub async fn run(flags: Flags, context: &Context) -> Result {
+    let Flags { topic, from, key_as } = flags;
     let partitions = lookup::partitions(&lookup::topic(&context.admin().await?, &topic).await?, &[])?;
     let mut counter = Counter { analysis: Analysis::new(partitions.iter().map(|it| it.1)), read: 0 };
     let (topics, until) = (vec![topic], Some(Position::End));

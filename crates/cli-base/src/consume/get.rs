@@ -6,6 +6,7 @@
 use std::{ops::Range, slice};
 
 use ottla_client::{Admin, consumer::Record};
+use ottla_lean::boxed;
 use ottla_search::{Encoding, Key, STRAY_KEY_WARNING};
 
 use super::{Sink, decode, output::Output, read_all, template::Template};
@@ -73,6 +74,7 @@ impl Sink for Last<'_> {
 }
 
 /// Prints the last committed record of a key. A missing or deleted key is a failure.
+#[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     let Flags { topic, key: text, partition, format, key_as, value_as, schema_registry } = flags;
     let key = Key::parse(&text, key_as.unwrap_or(Encoding::Raw)).map_err(Failure::usage)?;

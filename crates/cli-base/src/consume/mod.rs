@@ -22,6 +22,7 @@ use ottla_client::{
     Error,
     consumer::{Event, Record},
 };
+use ottla_lean::boxed;
 
 use ottla_search::Encoding;
 
@@ -139,6 +140,7 @@ impl Sink for &mut dyn FnMut(&Record) -> Result {
 }
 
 /// Calls `each` with all committed records that a topic has now.
+#[boxed(?Send)]
 pub async fn for_each(topic: &str, mut each: &mut dyn FnMut(&Record) -> Result, context: &Context) -> Result {
     let flags = Flags {
         topics: vec![topic.into()],
@@ -158,6 +160,7 @@ async fn read_all(flags: &Flags, sink: &mut dyn Sink, interrupt: &Interrupt, con
 }
 
 /// Prints records until a limit, a signal or a failure. Then it flushes, commits and leaves the group.
+#[boxed(?Send)]
 pub async fn run(mut flags: Flags, context: &Context) -> Result {
     if flags.ordered {
         flags.viewed = flags.topics.first().cloned();

@@ -16,11 +16,11 @@ use std::{
     sync::Arc,
 };
 
-use futures_util::future::LocalBoxFuture;
 use ottla_client::{
     Kafka,
     producer::{CommitError, Transaction},
 };
+use ottla_lean::boxed;
 
 use self::{
     input::{Next, Splitter},
@@ -100,6 +100,7 @@ pub struct Flags {
 }
 
 /// Sends the input up to its end or the first failure, and reports the outcomes.
+#[boxed(?Send)]
 pub async fn run(flags: Flags, context: &Context) -> Result {
     // A mistyped name must not leave half of the files sent.
     for path in flags.files.iter().filter(|path| *path != input::STANDARD) {
@@ -153,7 +154,7 @@ async fn send_all(mut sender: Sender<'_>, flags: &Flags, parser: &Parser<'_>, co
     let standard = [PathBuf::from(input::STANDARD)];
     for path in if flags.files.is_empty() { &standard[..] } else { &flags.files } {
         if context
-            .check(send_file_boxed(path, flags, parser, record_bytes_max(context), &mut sender).await)
+            .check(send_file(path, flags, parser, record_bytes_max(context), &mut sender).await)
             .is_none()
         {
             break;
@@ -189,17 +190,6 @@ async fn end(transaction: Transaction<'_>, records: usize, context: &Context) ->
         CommitError::Unknown(_) => Outcomes { maybe_written: records, ..none },
         CommitError::Aborted(_) | CommitError::Fenced(_) => Outcomes { not_written: records, ..none },
     }
-}
-
-/// Boxing makes this crate compile the loop, so that it is optimised.
-fn send_file_boxed<'a>(
-    path: &'a Path,
-    flags: &'a Flags,
-    parser: &'a Parser<'_>,
-    record_bytes_max: usize,
-    sender: &'a mut Sender<'_>,
-) -> LocalBoxFuture<'a, Result> {
-    Box::pin(send_file(path, flags, parser, record_bytes_max, sender))
 }
 
 async fn send_file(

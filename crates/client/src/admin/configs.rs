@@ -1,6 +1,6 @@
 //! Reading the configurations of topics, groups and brokers.
 
-use ottla_lean::{LeanSort, SortedMap};
+use ottla_lean::{LeanSort, SortedMap, boxed};
 use ottla_protocol::{
     Str,
     messages::describe_configs::{
@@ -201,6 +201,14 @@ impl Admin {
     ) -> Result<Vec<(ConfigResource, Result<ConfigDescription, Error>)>, Error> {
         let names = Vec::from_iter(names.iter().map(|name| Str::from(*name)));
         let asked = resources.into_iter().map(|resource| (resource, names.clone())).collect();
+        self.describe_configs_boxed(asked).await
+    }
+
+    #[boxed(Sync)]
+    async fn describe_configs_boxed(
+        &self,
+        asked: Vec<(ConfigResource, Vec<Str>)>,
+    ) -> Result<Vec<(ConfigResource, Result<ConfigDescription, Error>)>, Error> {
         ask_all::<DescribeConfigs>(&self.kafka, &[], asked).await
     }
 

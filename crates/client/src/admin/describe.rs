@@ -100,6 +100,14 @@ impl Admin {
         names: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<TopicDescription, Error>)>, Error> {
         let names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
+        self.describe_topics_boxed(names).await
+    }
+
+    #[boxed(Sync)]
+    async fn describe_topics_boxed(
+        &self,
+        names: Vec<String>,
+    ) -> Result<Vec<(String, Result<TopicDescription, Error>)>, Error> {
         let answer = self.metadata(Some(&names)).await?;
         let told: SortedMap<_, _> =
             answer.topics.iter().filter_map(|topic| Some((topic.name.as_deref()?, topic))).collect();

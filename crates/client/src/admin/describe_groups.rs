@@ -5,7 +5,7 @@ mod streams;
 use std::sync::Arc;
 
 use futures_util::future::join;
-use ottla_lean::LeanSort;
+use ottla_lean::{LeanSort, boxed};
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -77,6 +77,14 @@ impl Admin {
         groups: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<GroupDescription, Error>)>, Error> {
         let asked: Vec<_> = groups.into_iter().map(|id| (id.as_ref().to_owned(), ())).collect();
+        self.describe_groups_boxed(asked).await
+    }
+
+    #[boxed(Sync)]
+    async fn describe_groups_boxed(
+        &self,
+        asked: Vec<(String, ())>,
+    ) -> Result<Vec<(String, Result<GroupDescription, Error>)>, Error> {
         // Both run at once. Otherwise a silent coordinator would leave no time for the second.
         let kip848 = ask_all::<ConsumerGroupDescribe>(&self.kafka, &[], asked.clone());
         let (kip848, classic) = join(kip848, ask_all::<DescribeGroups>(&self.kafka, &[], asked)).await;

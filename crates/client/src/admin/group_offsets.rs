@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::join_all;
+use ottla_lean::boxed;
 use ottla_protocol::{
     ErrorCode,
     messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic},
@@ -31,6 +32,14 @@ impl Admin {
         groups: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
         let groups: Vec<String> = groups.into_iter().map(|id| id.as_ref().to_owned()).collect();
+        self.list_group_offsets_boxed(groups).await
+    }
+
+    #[boxed(Sync)]
+    async fn list_group_offsets_boxed(
+        &self,
+        groups: Vec<String>,
+    ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
         let (deadline, places) = (self.kafka.deadline(), &coordinators::places());
         self.kafka.cluster(&[], deadline).await?;
         let listed = groups.into_iter().map(|group| async move {
@@ -56,6 +65,15 @@ impl Admin {
         offsets: impl IntoIterator<Item = (N, i32, i64)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<(), Error>)>, Error> {
         let asked = non_negative(offsets)?;
+        self.alter_group_offsets_boxed(group, asked).await
+    }
+
+    #[boxed(Sync)]
+    async fn alter_group_offsets_boxed(
+        &self,
+        group: &str,
+        asked: Vec<((Arc<str>, i32), i64)>,
+    ) -> Result<Vec<(Arc<str>, i32, Result<(), Error>)>, Error> {
         if asked.is_empty() {
             return Ok(Vec::new());
         }

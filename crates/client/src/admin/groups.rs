@@ -1,6 +1,6 @@
 //! Listing and deleting groups, and removing their members.
 
-use ottla_lean::{LeanSort, SortedMap};
+use ottla_lean::{LeanSort, SortedMap, boxed};
 use ottla_protocol::messages::{
     delete_groups::{DeleteGroupsRequest, DeleteGroupsResponse},
     leave_group::{LeaveGroupRequest, MemberIdentity},
@@ -68,6 +68,11 @@ impl Admin {
     /// # Errors
     /// No broker returns its groups. If only some fail, [`GroupList::failures`] names them.
     pub async fn list_groups(&self) -> Result<GroupList, Error> {
+        self.list_groups_boxed().await
+    }
+
+    #[boxed(Sync)]
+    async fn list_groups_boxed(&self) -> Result<GroupList, Error> {
         let (mut groups, failures) = self.list_of_brokers::<ListGroups, _>().await?;
         groups.lean_sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list a group while it moves.

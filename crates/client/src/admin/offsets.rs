@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_lean::boxed;
 use ottla_protocol::messages::{
     delete_records::{
         DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -117,9 +118,20 @@ impl Admin {
         level: IsolationLevel,
         places: impl IntoIterator<Item = (N, i32, OffsetSpec)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
+        let places =
+            places.into_iter().map(|(topic, partition, spec)| (topic.into(), partition, spec)).collect();
+        self.list_offsets_boxed(level, places).await
+    }
+
+    #[boxed(Sync)]
+    async fn list_offsets_boxed(
+        &self,
+        level: IsolationLevel,
+        places: Vec<(Arc<str>, i32, OffsetSpec)>,
+    ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
         match level {
-            IsolationLevel::ReadUncommitted => self.ask_leaders::<ListOffsets<false>, N>(places).await,
-            IsolationLevel::ReadCommitted => self.ask_leaders::<ListOffsets<true>, N>(places).await,
+            IsolationLevel::ReadUncommitted => self.ask_leaders::<ListOffsets<false>, _>(places).await,
+            IsolationLevel::ReadCommitted => self.ask_leaders::<ListOffsets<true>, _>(places).await,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Creating, listing and deleting topics.
 
-use ottla_lean::{SortedMap, SortedSet};
+use ottla_lean::{SortedMap, SortedSet, boxed};
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -105,6 +105,14 @@ impl Admin {
         topics: impl IntoIterator<Item = NewTopic>,
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let topics: Vec<NewTopic> = topics.into_iter().collect();
+        self.create_topics_boxed(topics).await
+    }
+
+    #[boxed(Sync)]
+    async fn create_topics_boxed(
+        &self,
+        topics: Vec<NewTopic>,
+    ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let request = CreateTopicsRequest {
             topics: topics.iter().map(NewTopic::creatable).collect(),
             timeout_ms: BROKER_TIMEOUT_MS,
@@ -142,6 +150,14 @@ impl Admin {
         names: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let names: Vec<String> = names.into_iter().map(|name| name.as_ref().to_owned()).collect();
+        self.delete_topics_boxed(names).await
+    }
+
+    #[boxed(Sync)]
+    async fn delete_topics_boxed(
+        &self,
+        names: Vec<String>,
+    ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
         let state =
             |name: &String| DeleteTopicState { name: Some(name.as_str().into()), ..Default::default() };
         // Older versions have a list of names, newer ones a list of structs.

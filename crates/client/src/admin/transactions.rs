@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::LeanSort;
+use ottla_lean::{LeanSort, boxed};
 use ottla_protocol::messages::{
     describe_transactions::{DescribeTransactionsRequest, DescribeTransactionsResponse},
     init_producer_id::COPIED_IDS,
@@ -62,6 +62,11 @@ impl Admin {
     /// # Errors
     /// No broker returns its ids. If only some fail, [`TransactionList::failures`] names them.
     pub async fn list_transactions(&self) -> Result<TransactionList, Error> {
+        self.list_transactions_boxed().await
+    }
+
+    #[boxed(Sync)]
+    async fn list_transactions_boxed(&self) -> Result<TransactionList, Error> {
         let (mut transactions, failures) = self.list_of_brokers::<ListTransactions<false>, _>().await?;
         transactions.lean_sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list an id while it moves.

@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_records::TimestampMs;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     sync::{Notify, oneshot},
     time::Instant,
@@ -70,6 +70,11 @@ impl SharedProducer {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut ProducerState) -> T) -> T {
         let mut state = self.state.lock();
         let changed = change(&mut state);
+        self.unlock_and_tell(state);
+        changed
+    }
+
+    fn unlock_and_tell(&self, mut state: MutexGuard<'_, ProducerState>) {
         let after_unlock = std::mem::take(&mut state.accumulator.after_unlock);
         let has_news = after_unlock.has_news();
         state.telling += usize::from(has_news);
@@ -84,7 +89,6 @@ impl SharedProducer {
             drop(state);
             tell_flushed(flushed);
         }
-        changed
     }
 
     /// Sends all accepted records at once. The result completes when their outcomes are reported.

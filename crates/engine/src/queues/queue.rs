@@ -259,6 +259,7 @@ impl Queue {
     }
 
     /// Claims the row, unless the window is current. The caller must hold the turn.
+    #[boxed]
     pub(super) async fn load(&self, broker: &Broker) -> Result<(), QueueError> {
         match self.with(broker, |_| ()) {
             Err(QueueError::Outdated) if self.log.is_deleted() => return Err(ReadError::Deleted.into()),

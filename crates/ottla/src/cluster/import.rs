@@ -170,7 +170,7 @@ impl Copier<'_> {
         let source = self.source;
         let (start, producers) = (source.log_start(from), source.producers(from, self.now));
         let mut log = ImportedLog::new(to, start, source.epochs(from), producers);
-        source.read_log(from, |batch| -> Result {
+        source.read_log(from, &mut |batch| -> Result {
             if batch.begins_segment {
                 log.roll();
             }

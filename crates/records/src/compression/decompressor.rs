@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use ottla_lean::resize_zeroed;
 use thiserror::Error;
 
 use super::{Decode, Lz4Checksum, Room};
@@ -175,7 +176,7 @@ impl Pieces<'_> {
     fn append_to(mut self, out: &mut Vec<u8>, piece: usize) -> Result<usize, DecompressError> {
         loop {
             let end = out.len();
-            out.resize(end + piece, 0);
+            resize_zeroed(out, end + piece);
             let count = self.read(&mut out[end..])?;
             out.truncate(end + count);
             if count < piece {

@@ -1,5 +1,7 @@
 //! The input of a conversion, which is read piece by piece: [`Input`].
 
+use ottla_lean::resize_zeroed;
+
 use super::ConvertError;
 use crate::batch::Compression;
 use crate::compression::{DecompressError, Decompressor, Lz4Checksum, Pieces};
@@ -75,7 +77,8 @@ impl Decompressed<'_> {
         while self.end < size && !self.at_end {
             if self.end == self.buffer.len() {
                 self.memory.reserve(&mut self.buffer, PIECE_SIZE)?;
-                self.buffer.resize(self.buffer.capacity(), 0);
+                let capacity = self.buffer.capacity();
+                resize_zeroed(&mut self.buffer, capacity);
             }
             self.read()?;
         }

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
+use ottla_lean::resize_zeroed;
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::DiskFile;
 
@@ -66,7 +67,7 @@ impl<'a> Headers<'a> {
         if let Some(skip) = skip(self) {
             return Ok(&self.window[skip..]);
         }
-        self.window.resize(WINDOW, 0);
+        resize_zeroed(&mut self.window, WINDOW);
         let read = self.file.read_at(&mut self.window, at)?;
         self.window.truncate(read);
         self.window_at = at;

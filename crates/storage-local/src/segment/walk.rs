@@ -6,6 +6,7 @@
 
 use std::io;
 
+use ottla_lean::resize_zeroed;
 use ottla_records::{
     BatchHeader, Offset,
     batch::{ATTRIBUTES_AT, HEADER_SIZE},
@@ -192,7 +193,7 @@ impl<'a> Walk<'a> {
             return Ok(&self.window[skip..]);
         }
         let most = usize::try_from(self.len.saturating_sub(at)).unwrap_or(WINDOW).min(WINDOW);
-        self.window.resize(most, 0);
+        resize_zeroed(&mut self.window, most);
         let read = self.file.read_at(&mut self.window, at)?;
         self.window.truncate(read);
         self.window_at = at;

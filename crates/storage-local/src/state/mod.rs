@@ -40,6 +40,7 @@ use std::{
     thread::JoinHandle,
 };
 
+use ottla_lean::Erased;
 use ottla_records::LogId;
 use ottla_storage::{StateStoreError, TopicRow};
 use parking_lot::Mutex;
@@ -55,7 +56,7 @@ pub use self::{
 use self::{
     error::RequestError,
     reader::run_reader,
-    writer::{Job, MakeRoom, Request, Writer, run_checkpointer},
+    writer::{Job, MakeRoom, Work, Writer, run_checkpointer},
 };
 use crate::{
     faults::{FaultHandler, Faults},
@@ -80,8 +81,8 @@ struct Threads {
 
 /// The queues of the writer and the reader.
 struct Queues {
-    writer: Sender<Box<dyn Job>>,
-    reader: Sender<Box<dyn Job>>,
+    writer: Sender<Job>,
+    reader: Sender<Job>,
 }
 
 impl StateDb {
@@ -178,7 +179,7 @@ impl StateDb {
         work: W,
     ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
     where
-        T: Send + 'static,
+        T: Send + Sync + 'static,
         W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
     {
         self.ask(|queues| &queues.writer, Purpose::Groups, work)
@@ -190,7 +191,7 @@ impl StateDb {
         work: W,
     ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
     where
-        T: Send + 'static,
+        T: Send + Sync + 'static,
         W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
     {
         self.ask(|queues| &queues.writer, Purpose::Deletion, work)
@@ -202,7 +203,7 @@ impl StateDb {
         work: W,
     ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
     where
-        T: Send + 'static,
+        T: Send + Sync + 'static,
         W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
     {
         self.ask(|queues| &queues.writer, Purpose::Growth, work)
@@ -214,7 +215,7 @@ impl StateDb {
         work: W,
     ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
     where
-        T: Send + 'static,
+        T: Send + Sync + 'static,
         W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
     {
         self.ask(|queues| &queues.reader, Purpose::Growth, work)
@@ -222,18 +223,28 @@ impl StateDb {
 
     fn ask<T, W>(
         &self,
-        of: fn(&Queues) -> &Sender<Box<dyn Job>>,
+        of: fn(&Queues) -> &Sender<Job>,
         purpose: Purpose,
-        work: W,
+        mut work: W,
     ) -> impl Future<Output = Result<T, StateStoreError>> + Send + 'static + use<T, W>
     where
-        T: Send + 'static,
+        T: Send + Sync + 'static,
         W: FnMut(&Connection) -> Result<T, RequestError> + Send + 'static,
     {
+        let answer = self.ask_erased(of, purpose, Box::new(move |db| work(db).map(Erased::new)));
+        async { answer.await.map(Erased::take) }
+    }
+
+    fn ask_erased(
+        &self,
+        of: fn(&Queues) -> &Sender<Job>,
+        purpose: Purpose,
+        work: Work,
+    ) -> impl Future<Output = Result<Erased, StateStoreError>> + Send + use<> {
         let (answer, answered) = oneshot::channel();
         if let Some(queues) = self.queues.lock().as_ref() {
             // If the thread has ended, the request is dropped, which answers it.
-            let _ = of(queues).send(Box::new(Request { purpose, work, result: None, answer }));
+            let _ = of(queues).send(Job { purpose, work, result: None, answer });
         }
         let faults = self.faults.clone();
         async move {

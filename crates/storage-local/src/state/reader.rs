@@ -17,7 +17,7 @@ use crate::faults::Faults;
 const BATCH: usize = 64;
 
 /// Runs until all senders are gone, or until the database fails.
-pub(super) fn run_reader(db: Connection, jobs: &Receiver<Box<dyn Job>>, faults: &Faults) {
+pub(super) fn run_reader(db: Connection, jobs: &Receiver<Job>, faults: &Faults) {
     while let Ok(first) = jobs.recv() {
         let mut batch = vec![first];
         batch.extend(jobs.try_iter().take(BATCH - 1));
@@ -41,7 +41,7 @@ pub(super) fn run_reader(db: Connection, jobs: &Receiver<Box<dyn Job>>, faults: 
 }
 
 /// Serves all requests from one snapshot.
-fn read(db: &Connection, batch: &mut [Box<dyn Job>]) -> Result<(), RequestError> {
+fn read(db: &Connection, batch: &mut [Job]) -> Result<(), RequestError> {
     let snapshot = db.unchecked_transaction()?;
     for job in batch {
         match job.run(&snapshot) {

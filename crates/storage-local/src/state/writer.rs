@@ -10,6 +10,7 @@ use std::sync::{
     mpsc::{Receiver, Sender},
 };
 
+use ottla_lean::Erased;
 use ottla_storage::StateStoreError;
 use rusqlite::{Connection, config::DbConfig};
 use tokio::sync::oneshot;
@@ -29,47 +30,31 @@ const URGENT_FRAMES: i64 = 4 * CHECKPOINT_FRAMES;
 pub(crate) type MakeRoom = Arc<dyn Fn(Purpose) -> bool + Send + Sync>;
 
 /// A request in the queue of the writer or the reader.
-pub(super) trait Job: Send {
+pub(super) struct Job {
     /// The purpose for which it needs disk space.
-    fn purpose(&self) -> Purpose;
-
-    /// Executes the request in a transaction and stores the result. It may be called again after a rollback.
-    fn run(&mut self, db: &Connection) -> Result<(), RequestError>;
-
-    /// Stores an error as the result.
-    fn fail(&mut self, failure: RequestError);
-
-    /// Sends the result to the caller.
-    fn answer(self: Box<Self>);
-}
-
-/// A request that `work` executes.
-pub(super) struct Request<T, W> {
     pub(super) purpose: Purpose,
-    pub(super) work: W,
-    pub(super) result: Option<Result<T, RequestError>>,
-    pub(super) answer: oneshot::Sender<Result<T, StateStoreError>>,
+    pub(super) work: Work,
+    pub(super) result: Option<Result<Erased, RequestError>>,
+    pub(super) answer: oneshot::Sender<Result<Erased, StateStoreError>>,
 }
 
-impl<T, W> Job for Request<T, W>
-where
-    T: Send,
-    W: FnMut(&Connection) -> Result<T, RequestError> + Send,
-{
-    fn purpose(&self) -> Purpose {
-        self.purpose
-    }
+/// The statements of a request.
+pub(super) type Work = Box<dyn FnMut(&Connection) -> Result<Erased, RequestError> + Send>;
 
-    fn run(&mut self, db: &Connection) -> Result<(), RequestError> {
+impl Job {
+    /// Executes the request in a transaction and stores the result. It may be called again after a rollback.
+    pub(super) fn run(&mut self, db: &Connection) -> Result<(), RequestError> {
         self.result = Some(Ok((self.work)(db)?));
         Ok(())
     }
 
-    fn fail(&mut self, failure: RequestError) {
+    /// Stores an error as the result.
+    pub(super) fn fail(&mut self, failure: RequestError) {
         self.result = Some(Err(failure));
     }
 
-    fn answer(self: Box<Self>) {
+    /// Sends the result to the caller.
+    pub(super) fn answer(self) {
         if let Some(result) = self.result {
             // The caller may no longer wait.
             let _ = self.answer.send(result.map_err(|failure| failure.answer()));
@@ -80,7 +65,7 @@ where
 /// The writer thread.
 pub(super) struct Writer {
     pub(super) db: Connection,
-    pub(super) jobs: Receiver<Box<dyn Job>>,
+    pub(super) jobs: Receiver<Job>,
     pub(super) checkpointer: Sender<()>,
     pub(super) faults: Faults,
     pub(super) make_room: MakeRoom,
@@ -108,7 +93,7 @@ impl Writer {
 
     /// Executes these requests and those that arrive meanwhile, in one transaction if possible. An error
     /// applies to all of them.
-    fn do_batch(&self, batch: &mut Vec<Box<dyn Job>>) -> Result<(), RequestError> {
+    fn do_batch(&self, batch: &mut Vec<Job>) -> Result<(), RequestError> {
         if self.faults.first().is_some() {
             return Ok(());
         }
@@ -120,7 +105,7 @@ impl Writer {
     }
 
     /// Executes all requests except those that are refused.
-    fn do_each(&self, batch: &mut [Box<dyn Job>]) -> Result<(), RequestError> {
+    fn do_each(&self, batch: &mut [Job]) -> Result<(), RequestError> {
         match self.commit(|| self.each_for_itself(batch)) {
             Err(RequestError::Full) => self.do_on_full_disk(batch),
             done => done,
@@ -128,7 +113,7 @@ impl Writer {
     }
 
     /// Executes the requests one by one, as far as there is room.
-    fn do_on_full_disk(&self, batch: &mut [Box<dyn Job>]) -> Result<(), RequestError> {
+    fn do_on_full_disk(&self, batch: &mut [Job]) -> Result<(), RequestError> {
         // A checkpoint copies everything into the database, so that the -wal file can restart without
         // growing.
         if let Err(fatal @ RequestError::Fatal(_)) = checkpoint(&self.db) {
@@ -138,7 +123,7 @@ impl Writer {
             loop {
                 match self.commit(|| self.each_for_itself(single)) {
                     Err(fatal @ RequestError::Fatal(_)) => return Err(fatal),
-                    Err(RequestError::Full) if (self.make_room)(single[0].purpose()) => {}
+                    Err(RequestError::Full) if (self.make_room)(single[0].purpose) => {}
                     done => {
                         self.record_outcome(single, done);
                         break;
@@ -150,7 +135,7 @@ impl Writer {
     }
 
     /// Stores an error that applies to all of these requests. Reports a fatal one.
-    fn record_outcome(&self, batch: &mut [Box<dyn Job>], done: Result<(), RequestError>) {
+    fn record_outcome(&self, batch: &mut [Job], done: Result<(), RequestError>) {
         match done {
             Ok(()) => {}
             Err(RequestError::Fatal(error)) => report(&self.faults, &error),
@@ -171,7 +156,7 @@ impl Writer {
     }
 
     /// Executes the requests of the batch and those that arrive meanwhile. Stops at the first error.
-    fn all_or_none(&self, batch: &mut Vec<Box<dyn Job>>) -> Result<(), RequestError> {
+    fn all_or_none(&self, batch: &mut Vec<Job>) -> Result<(), RequestError> {
         let mut done = 0;
         loop {
             for job in batch.iter_mut().skip(done) {
@@ -185,7 +170,7 @@ impl Writer {
         }
     }
 
-    fn each_for_itself(&self, batch: &mut [Box<dyn Job>]) -> Result<(), RequestError> {
+    fn each_for_itself(&self, batch: &mut [Job]) -> Result<(), RequestError> {
         for job in batch {
             self.execute("SAVEPOINT request")?;
             match job.run(&self.db) {

@@ -65,6 +65,8 @@ pub struct StoredData {
     _lock: Option<DirLock>,
 }
 
+type AnyError = Box<dyn std::error::Error>;
+
 impl StoredData {
     /// Reads the state database, the checkpoint and the write-ahead log.
     ///
@@ -238,7 +240,7 @@ impl StoredData {
         let mut copy = LogWriter::create(to, self.log_start(id), None)?;
         // Compaction may have removed all batches of an epoch.
         copy.log.epochs = self.logs.get(&id).map(|log| log.view.epochs.clone()).unwrap_or_default();
-        self.read_log(id, |batch| {
+        self.each_batch(id, |batch| {
             if batch.begins_segment {
                 copy.roll();
             }
@@ -252,7 +254,16 @@ impl StoredData {
     ///
     /// # Errors
     /// If `each` fails, the log is damaged, or the disk fails.
-    pub fn read_log<E: From<OfflineError>>(
+    pub fn read_log(
+        &self,
+        id: LogId,
+        each: &mut dyn FnMut(StoredBatch<'_>) -> Result<(), AnyError>,
+    ) -> Result<(), AnyError> {
+        self.each_batch(id, each)
+    }
+
+    /// It is private, because the binary would compile this generic loop without optimisation.
+    fn each_batch<E: From<OfflineError>>(
         &self,
         id: LogId,
         mut each: impl FnMut(StoredBatch<'_>) -> Result<(), E>,

@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use ottla_lean::{LeanSort, SortedMap, map::Entry};
+use ottla_lean::{LeanSort, SortedMap, boxed, map::Entry};
 use ottla_protocol::{
     ErrorCode, Str, Uuid,
     messages::share_group_heartbeat::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse},
@@ -82,6 +82,7 @@ impl Member {
     }
 
     /// Runs until the consumer is closed.
+    #[boxed]
     pub(super) async fn run(self) {
         let (mut sessions, mut has_joined) = (FuturesUnordered::new(), false);
         let serving = async {

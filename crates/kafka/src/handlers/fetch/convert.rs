@@ -17,6 +17,7 @@
 use std::{rc::Rc, sync::Arc};
 
 use bytes::Bytes;
+use ottla_lean::resize_zeroed;
 use ottla_protocol::ErrorCode;
 use ottla_records::{
     BatchHeader, Batches, Compression, Offset,
@@ -288,7 +289,7 @@ fn load(pieces: &[ReadPiece]) -> Result<Bytes, ConvertError> {
             ReadPiece::Memory(bytes) => loaded.extend_from_slice(bytes),
             ReadPiece::File(range) => {
                 let at = loaded.len();
-                loaded.resize(at + range.len as usize, 0);
+                resize_zeroed(&mut loaded, at + range.len as usize);
                 let read = range.file.read_at(&mut loaded[at..], range.at).unwrap_or(0);
                 loaded.truncate(at + read);
             }

@@ -94,6 +94,7 @@ impl Move {
     ///
     /// # Errors
     /// If an object is damaged, or a call fails.
+    #[boxed(?Send)]
     pub async fn copy(&self, report: &mut dyn FnMut(u64)) -> Result<(), JoinError> {
         self.compare_keys().await?;
         let began: Option<SystemTime> =

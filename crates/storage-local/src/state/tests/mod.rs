@@ -98,7 +98,7 @@ fn set(db: &Connection, pragma: &str, value: impl ToSql) -> Result<(), RequestEr
 }
 
 /// Sends the requests while the writer is busy, so that it processes them together.
-async fn together<F: Future<Output = T> + Send + 'static, T: Send + 'static>(
+async fn together<F: Future<Output = T> + Send + 'static, T: Send + Sync + 'static>(
     db: &Arc<StateDb>,
     requests: impl IntoIterator<Item = F>,
 ) -> Vec<T> {
