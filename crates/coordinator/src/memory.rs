@@ -2,10 +2,6 @@
 
 use crate::classic::Protocol;
 
-/// The capacity of a `BTreeMap` node, and the average number of entries in it.
-const NODE_ENTRIES: usize = 11;
-const NODE_ENTRIES_USED: usize = 8;
-
 /// The reference counts that are stored with each shared value.
 pub(crate) const COUNTS_BYTES: usize = 16;
 
@@ -21,9 +17,10 @@ pub(crate) fn protocols_bytes(protocols: &[Protocol]) -> usize {
     protocols.iter().map(protocol).sum()
 }
 
-/// A `BTreeMap` with this many entries, without the data they point to.
-pub(crate) fn tree_bytes<K, V>(len: usize) -> usize {
-    len.div_ceil(NODE_ENTRIES_USED) * (NODE_ENTRIES * (size_of::<K>() + size_of::<V>()) + COUNTS_BYTES)
+/// A `SortedMap` with this many entries, without the data they point to.
+pub(crate) fn sorted_bytes<K, V>(len: usize) -> usize {
+    // It begins with room for four entries, and its chunks are on average two thirds full.
+    len.next_multiple_of(4) * 3 / 2 * size_of::<(K, V)>()
 }
 
 /// A `HashMap` or `HashSet` with this many entries, without the data they point to.

@@ -53,13 +53,15 @@ pub fn boxed(option: TokenStream, function: TokenStream) -> TokenStream {
     };
     sig.asyncness = None;
     sig.output = parse_quote!(-> ::std::pin::Pin<Box<dyn Future<Output = #output> #bounds + 'future>>);
+    arguments.reverse();
     let statements = block.stmts;
     quote! {
         #(#attrs)*
         #[allow(clippy::type_complexity)]
         #vis #sig {
             Box::pin(async move {
-                // Like an `async fn`, the future owns each whole argument, even one that it does not use.
+                // Like an `async fn`, the future owns each whole argument, even one that it does not use. It drops them in
+                // the order of these captures, which is the last argument first.
                 #(let _ = &#arguments;)*
                 #(#statements)*
             })

@@ -21,7 +21,7 @@ pub use ottla_lean_macros::boxed;
 pub use set::SortedSet;
 pub use sort::LeanSort;
 
-/// Works like `bytes.resize(len, 0)`, which writes byte by byte in a debug build. This crate is optimised in every profile.
+/// Works like `bytes.resize(len, 0)`, which writes byte by byte in a debug build. Ottla's debug builds optimise this crate.
 #[inline(never)]
 pub fn resize_zeroed(bytes: &mut Vec<u8>, len: usize) {
     bytes.resize(len, 0);
@@ -30,6 +30,22 @@ pub fn resize_zeroed(bytes: &mut Vec<u8>, len: usize) {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_boxed_function_drops_its_last_argument_first() {
+        struct Guard(u8, std::sync::mpsc::Sender<u8>);
+        impl Drop for Guard {
+            fn drop(&mut self) {
+                self.1.send(self.0).unwrap();
+            }
+        }
+        #[super::boxed]
+        async fn hold(_first: Guard, _second: Guard) {}
+
+        let (sender, dropped) = std::sync::mpsc::channel();
+        hold(Guard(1, sender.clone()), Guard(2, sender)).await;
+        assert_eq!(Vec::from_iter(dropped), [2, 1]);
+    }
 
     #[tokio::test]
     async fn a_boxed_function_owns_its_arguments_and_runs_when_it_is_awaited() {

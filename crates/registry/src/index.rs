@@ -19,7 +19,7 @@ pub(crate) const GLOBAL: &str = "";
 /// The version that stands for the latest one.
 pub(crate) const LATEST: i32 = -1;
 
-/// The memory of entries without their names, in trees whose nodes are half full.
+/// The memory of entries without their names, in maps that are half full.
 const SCHEMA_BYTES: usize = 140;
 const VERSION_BYTES: usize = 70;
 const SUBJECT_BYTES: usize = 140;

@@ -4,7 +4,7 @@
 //! All brokers are asked in parallel, so a silent one does not delay the others. If it does not respond
 //! before the deadline, only its part fails.
 
-use std::{iter, sync::Arc};
+use std::{cmp::Ordering, iter, sync::Arc};
 
 use futures_util::future::join_all;
 use ottla_lean::{Erased, LeanSort, SortedMap, SortedSet, boxed};
@@ -26,8 +26,8 @@ use crate::{
 /// A partition: topic name and number.
 pub(super) type Partition = (Arc<str>, i32);
 
-/// The results that a response contains.
-pub(super) type Answers<S> = SortedMap<<S as SplitRequest>::Key, Result<<S as SplitRequest>::Answer, Error>>;
+/// The results that a response contains. If it has an object twice, the last result counts.
+pub(super) type Answers<S> = Vec<(<S as SplitRequest>::Key, Result<<S as SplitRequest>::Answer, Error>)>;
 
 /// A request about many objects, such as partitions, each of which belongs to one broker.
 pub(super) trait SplitRequest {
@@ -113,11 +113,12 @@ trait Objects: Sync {
     fn count(&self) -> usize;
     fn version_min(&self) -> i16;
     fn part_max(&self) -> usize;
+    fn name(&self, number: usize) -> String;
     fn coordinator(&self, number: usize) -> Option<(KeyType, &str)>;
     fn broker(&self, cluster: &Cluster, number: usize, failures: u32) -> Result<i32, Error>;
     fn request<'a>(&'a self, part: &'a [usize]) -> Box<dyn Call + 'a>;
-    /// Returns an outcome for each object of the part.
-    fn outcomes(&self, response: Erased, part: &[usize]) -> Result<Vec<Outcome>, Error>;
+    /// The outcomes that the response has for a part, whose numbers ascend.
+    fn outcomes(&self, response: Erased, part: &[usize]) -> Result<SortedMap<usize, Outcome>, Error>;
 }
 
 /// Each object with its last question, sorted by key.
@@ -162,6 +163,10 @@ impl<S: SplitRequest> Objects for Typed<'_, S> {
         S::PART_MAX
     }
 
+    fn name(&self, number: usize) -> String {
+        S::name(self.0[number].0)
+    }
+
     fn coordinator(&self, number: usize) -> Option<(KeyType, &str)> {
         S::coordinator(self.0[number].0)
     }
@@ -174,15 +179,13 @@ impl<S: SplitRequest> Objects for Typed<'_, S> {
         Box::new(move |_| S::request(&self.select(part)))
     }
 
-    fn outcomes(&self, response: Erased, part: &[usize]) -> Result<Vec<Outcome>, Error> {
-        let mut answers = S::answers(response.take(), &self.select(part))?;
-        let mut outcomes = Vec::with_capacity(part.len());
-        for number in part {
-            let key = self.0[*number].0;
-            outcomes.push(match answers.remove(key) {
-                Some(answer) => answer.map(Erased::new),
-                None => Err(unanswered(&S::name(key))),
-            });
+    fn outcomes(&self, response: Erased, part: &[usize]) -> Result<SortedMap<usize, Outcome>, Error> {
+        let mut outcomes = SortedMap::new();
+        for (key, answer) in S::answers(response.take(), &self.select(part))? {
+            let compare: &dyn Fn(&usize) -> Ordering = &|number| self.0[*number].0.cmp(&key);
+            if let Ok(index) = part.binary_search_by(compare) {
+                outcomes.insert(part[index], answer.map(Erased::new));
+            }
         }
         Ok(outcomes)
     }
@@ -261,9 +264,15 @@ async fn ask_once(
         for part in part.chunks(objects.part_max()) {
             let (versions, request) = (objects.version_min().into(), objects.request(part));
             let response = kafka.ask_erased(Purpose::Calls, broker, versions, &*request, deadline).await;
-            match response.and_then(|response| objects.outcomes(response, part)) {
-                Ok(outcomes) => told.extend(part.iter().copied().zip(outcomes)),
-                Err(error) => told.extend(part.iter().map(|number| (*number, Err(error.clone())))),
+            let mut outcomes = response.and_then(|response| objects.outcomes(response, part));
+            for &number in part {
+                let outcome = match &mut outcomes {
+                    Ok(outcomes) => {
+                        outcomes.remove(&number).unwrap_or_else(|| Err(unanswered(&objects.name(number))))
+                    }
+                    Err(error) => Err(error.clone()),
+                };
+                told.push((number, outcome));
             }
         }
         told

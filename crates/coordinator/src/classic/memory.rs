@@ -3,7 +3,7 @@
 use super::{ClassicGroup, Joining, Syncing, member::Member, members::Members, sessions::Expiry};
 use crate::{
     InstanceId, MemberId,
-    memory::{COUNTS_BYTES, protocols_bytes, shared_bytes, tree_bytes},
+    memory::{COUNTS_BYTES, protocols_bytes, shared_bytes, sorted_bytes},
 };
 
 impl ClassicGroup {
@@ -13,7 +13,7 @@ impl ClassicGroup {
         let pending = self.pending.keys().map(|id| shared_bytes(id.as_str())).sum::<usize>();
         size_of::<Self>()
             + self.members.held_bytes()
-            + tree_bytes::<MemberId, Expiry>(self.pending.len())
+            + sorted_bytes::<MemberId, Expiry>(self.pending.len())
             + pending
             + self.sessions.held_bytes()
     }
@@ -44,9 +44,9 @@ impl Members {
         let statics = self.iter().filter(|(_, member)| member.instance_id.is_some()).count();
         let members = self.iter().map(|(id, member)| shared_bytes(id.as_str()) + member.held_bytes());
         members.sum::<usize>()
-            + tree_bytes::<MemberId, Box<Member>>(self.len())
-            + tree_bytes::<InstanceId, MemberId>(statics)
-            + tree_bytes::<Box<str>, usize>(self.protocol_names())
+            + sorted_bytes::<MemberId, Box<Member>>(self.len())
+            + sorted_bytes::<InstanceId, MemberId>(statics)
+            + sorted_bytes::<Box<str>, usize>(self.protocol_names())
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     InstanceId, MemberEpoch, MemberId,
     assignor::TopicPartition,
     classic::Joining,
-    memory::{protocols_bytes, shared_bytes, table_bytes, tree_bytes},
+    memory::{protocols_bytes, shared_bytes, sorted_bytes, table_bytes},
 };
 
 impl ConsumerGroup {
@@ -20,7 +20,7 @@ impl ConsumerGroup {
     pub fn held_bytes(&self) -> usize {
         let members = self.members.iter().map(|(id, member)| shared_bytes(id.as_str()) + member.held_bytes());
         let deadlines = table_bytes::<MemberId, Duration>(self.members.len())
-            + tree_bytes::<(Duration, MemberId), ()>(self.members.len());
+            + sorted_bytes::<(Duration, MemberId), ()>(self.members.len());
         let named = self.subscribed_topics().map(|name| shared_bytes(name)).sum::<usize>();
         let matched = self.stored_patterns().map(|(_, topics)| size_of_val(topics)).sum::<usize>();
         size_of::<Self>()
@@ -29,7 +29,7 @@ impl ConsumerGroup {
             + table_bytes::<InstanceId, MemberId>(self.instances.len())
             + table_bytes::<TopicPartition, ()>(self.held.len())
             + deadlines
-            + tree_bytes::<Arc<str>, usize>(self.subscribed_topics().count())
+            + sorted_bytes::<Arc<str>, usize>(self.subscribed_topics().count())
             + named
             + matched
     }

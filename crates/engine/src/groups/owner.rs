@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::join_all};
+use ottla_lean::boxed;
 use ottla_storage::{BoxFuture, Reservation, StateStoreError, StoredGroup};
 use tokio::{sync::mpsc, time::sleep};
 
@@ -101,11 +102,10 @@ impl Owner {
     }
 
     /// Serves requests until all handles are gone, then finishes pending changes.
-    pub fn run(mut self) -> BoxFuture<()> {
-        Box::pin(async move {
-            self.serve().await;
-            while self.scheduler.writes.next().await.is_some() {}
-        })
+    #[boxed]
+    pub async fn run(mut self) {
+        self.serve().await;
+        while self.scheduler.writes.next().await.is_some() {}
     }
 
     async fn serve(&mut self) {

@@ -112,7 +112,9 @@ impl Queue {
         dead: &mut Dead,
         copies_records: bool,
     ) -> Result<Vec<Forward>, ReadError> {
-        let Some((&first, &last)) = dead.keys().next().zip(dead.keys().last()) else { return Ok(Vec::new()) };
+        let Some((&first, &last)) = dead.keys().next().zip(dead.keys().next_back()) else {
+            return Ok(Vec::new());
+        };
         let timestamp = broker.clock().wall();
         let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
         let (mut found, mut decoded, mut remark) = (SortedMap::new(), 0..0, "");

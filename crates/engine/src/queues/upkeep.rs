@@ -2,7 +2,7 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-use futures_util::future::LocalBoxFuture;
+use ottla_lean::boxed;
 use tokio::time::sleep;
 
 use crate::{Broker, BrokerHandle};
@@ -12,20 +12,19 @@ const TICK: Duration = Duration::from_millis(50);
 
 impl BrokerHandle {
     /// It must run as long as the broker serves clients, and never returns.
-    pub fn keep_queues(self: Rc<Self>) -> LocalBoxFuture<'static, ()> {
-        Box::pin(async move {
-            let broker = &self.broker;
-            // Schedules must not add to lanes that were full before the start. `forward` reports a failure.
-            let _ = broker.measure_lanes().await;
-            let schedules = self.read_schedules();
-            tokio::join!(
-                broker.tick_queues(),
-                broker.write_letters(),
-                broker.follow_shared_topics(),
-                schedules,
-                self.forward()
-            );
-        })
+    #[boxed(?Send)]
+    pub async fn keep_queues(self: Rc<Self>) {
+        let broker = &self.broker;
+        // Schedules must not add to lanes that were full before the start. `forward` reports a failure.
+        let _ = broker.measure_lanes().await;
+        let schedules = self.read_schedules();
+        tokio::join!(
+            broker.tick_queues(),
+            broker.write_letters(),
+            broker.follow_shared_topics(),
+            schedules,
+            self.forward()
+        );
     }
 }
 

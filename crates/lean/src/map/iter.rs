@@ -106,7 +106,7 @@ impl<'a, K, V> Iterator for Range<'a, K, V> {
     type Item = (&'a K, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let [] = self.front {
+        if self.front.is_empty() {
             match self.middle {
                 [chunk, rest @ ..] => (self.front, self.middle) = (chunk.as_slice(), rest),
                 [] => (self.front, self.back) = (self.back, &[]),
@@ -120,7 +120,7 @@ impl<'a, K, V> Iterator for Range<'a, K, V> {
 
 impl<K, V> DoubleEndedIterator for Range<'_, K, V> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        if let [] = self.back {
+        if self.back.is_empty() {
             match self.middle {
                 [rest @ .., chunk] => (self.back, self.middle) = (chunk.as_slice(), rest),
                 [] => (self.back, self.front) = (self.front, &[]),

@@ -22,13 +22,10 @@ use std::{
 pub use entry::{Entry, OccupiedEntry, VacantEntry};
 pub use iter::{IntoKeys, IntoValues, Iter, IterMut, Keys, Range, RangeKeys, Values, ValuesMut};
 
-/// The most entries in a chunk.
-const CHUNK_MAX: usize = 64;
-
 /// A map with the interface and the order of a `BTreeMap`.
 ///
-/// A lookup is a binary search. A change moves the entries of one chunk, and sometimes the list of chunks. That list gets
-/// slow with millions of entries, so such a map should be a `BTreeMap`.
+/// A lookup is a binary search. A change moves the entries of one chunk, and sometimes the list of chunks, so its cost grows
+/// with the square root of the size. `into_iter` moves all entries into one new array. For millions of entries, use a `BTreeMap`.
 pub struct SortedMap<K, V> {
     /// No chunk is empty, except that an empty map may keep one for its next entry.
     chunks: Vec<Vec<(K, V)>>,
@@ -95,6 +92,7 @@ impl<K, V> SortedMap<K, V> {
         Some(self.at(self.last()?))
     }
 
+    #[inline(never)]
     pub fn insert(&mut self, key: K, value: V) -> Option<V>
     where
         K: Ord,
@@ -193,6 +191,7 @@ impl<K, V> SortedMap<K, V> {
         }
     }
 
+    #[inline(never)]
     fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Place, Place>
     where
         K: Borrow<Q>,
@@ -241,14 +240,13 @@ impl<K, V> SortedMap<K, V> {
     /// Returns the place of the entry, which differs from `place` if its chunk was split.
     #[inline(never)]
     fn insert_at(&mut self, mut place: Place, entry: (K, V)) -> Place {
-        if let [] = self.chunks.as_slice() {
+        if self.chunks.is_empty() {
             self.chunks = Vec::with_capacity(1);
             self.chunks.insert(0, Vec::new());
         }
+        let chunks = self.chunks.len();
         let chunk = &mut self.chunks.as_mut_slice()[place.chunk];
-        if chunk.len() == CHUNK_MAX {
-            // Ascending keys leave full chunks.
-            let kept = if place.index == CHUNK_MAX { CHUNK_MAX } else { CHUNK_MAX / 2 };
+        if let Some(kept) = split_point(chunks, chunk.len(), place.index) {
             let rest = chunk.split_off(kept);
             self.chunks.insert(place.chunk + 1, rest);
             if place.index >= kept {
@@ -307,6 +305,17 @@ fn after(found: Result<Place, Place>) -> Place {
         Ok(place) => Place { index: place.index + 1, ..place },
         Err(place) => place,
     }
+}
+
+/// Where to split a chunk of `len` entries before an insertion at `index`. `None` if it is not full.
+#[inline]
+fn split_point(chunks: usize, len: usize, index: usize) -> Option<usize> {
+    // A large map gets larger chunks. Otherwise moving the list of chunks would make filling it take quadratic time.
+    if len < 64 || len < (chunks / 16).next_power_of_two() {
+        return None;
+    }
+    // Ascending keys leave full chunks.
+    Some(if index == len { len } else { len / 2 })
 }
 
 fn shrink_if_sparse<T>(items: &mut Vec<T>) {

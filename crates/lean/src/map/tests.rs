@@ -41,6 +41,13 @@ fn a_map_frees_the_memory_of_removed_entries() {
 }
 
 #[test]
+fn descending_keys_give_a_large_map_few_chunks() {
+    let map = Map::from_iter((0..2_000_000).rev().map(|key| (key, 0)));
+    assert!(map.keys().copied().eq(0..2_000_000));
+    assert!(map.chunks.len() < 10_000 && map.chunks.iter().all(|chunk| chunk.len() <= 1_024));
+}
+
+#[test]
 fn a_range_that_ends_before_its_start_is_empty() {
     let map = Map::from_iter((0..200).map(|key| (key, 0)));
     for (start, end) in [(5, 5), (63, 63), (64, 63), (150, 3), (300, 250)] {
@@ -79,7 +86,7 @@ fn remove(map: &mut Map, model: &mut Model, key: u32, random: &mut Rng) {
 }
 
 fn compare(map: &mut Map, model: &mut Model, keys: u32, random: &mut Rng) {
-    assert!(map.chunks.len() == 1 || map.chunks.iter().all(|chunk| (1..=CHUNK_MAX).contains(&chunk.len())));
+    assert!(map.chunks.len() == 1 || map.chunks.iter().all(|chunk| (1..=64).contains(&chunk.len())));
     assert_eq!(
         (map.first_key_value(), map.last_key_value()),
         (model.first_key_value(), model.last_key_value())

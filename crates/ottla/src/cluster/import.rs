@@ -249,7 +249,7 @@ impl Copier<'_> {
         let (source, mut count) = (self.source, 0);
         for lane in source.lanes()?.into_iter().map(|it| it.lane) {
             let (mut forwards, mut bytes) = (Vec::new(), 0);
-            source.forwards(&lane, |forward| -> Result {
+            source.forwards(&lane, &mut |forward| -> Result {
                 (count, bytes) = (count + 1, bytes + forward.batch.len());
                 forwards.push(forward);
                 if forwards.len() < ROWS_AT_ONCE && bytes <= BYTES_AT_ONCE {

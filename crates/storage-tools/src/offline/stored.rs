@@ -188,11 +188,11 @@ impl StoredData {
     }
 
     /// Calls `each` with the records of a lane, in the order of their delivery.
-    pub fn forwards<E: From<StateError>>(
+    pub fn forwards(
         &self,
         lane: &Lane,
-        each: impl FnMut(Forward) -> Result<(), E>,
-    ) -> Result<(), E> {
+        each: &mut dyn FnMut(Forward) -> Result<(), AnyError>,
+    ) -> Result<(), AnyError> {
         self.db.forwards(lane, each)
     }
 

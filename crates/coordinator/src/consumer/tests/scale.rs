@@ -49,21 +49,21 @@ fn a_group_of_a_thousand_members_settles() {
 }
 
 /// The size of a group of two members: computed from the capacities of its collections and the maximum
-/// overhead of the standard library's maps.
+/// overhead of its maps.
 #[test]
 fn an_idle_group_of_two_members_takes_little_memory() {
     let fixture = Fixture::with_two_members(prompt());
     let group = &fixture.group;
     // A hash map with more than four slots is at least half full, and has one extra byte for each slot.
     let map = |capacity: usize, entry: usize| (capacity.next_power_of_two().max(4) * 2) * (entry + 1) + 16;
-    // A tree node has room for eleven entries.
-    let tree = |len: usize, entry: usize| len.div_ceil(5).max(1) * (11 * entry + 16);
+    // A sorted map with more than four slots is at least a third full.
+    let sorted = |len: usize, entry: usize| (3 * len).max(4) * entry + 4 * size_of::<Vec<u8>>();
     let text = |text: &str| text.len() + 16;
     let mut bytes = size_of::<ConsumerGroup>();
     bytes += map(group.members.len(), size_of::<(MemberId, group::Member)>());
     bytes += map(group.held.len(), size_of::<TopicPartition>());
-    bytes += map(2, size_of::<(MemberId, Duration)>()) + tree(2, size_of::<(Duration, MemberId)>());
-    bytes += tree(1, size_of::<(Arc<str>, usize)>());
+    bytes += map(2, size_of::<(MemberId, Duration)>()) + sorted(2, size_of::<(Duration, MemberId)>());
+    bytes += sorted(1, size_of::<(Arc<str>, usize)>());
     for (id, member) in &group.members {
         let entries = member.current.assigned.len() + member.target.len();
         bytes += entries * 2 * size_of::<(TopicPartition, MemberEpoch)>();
