@@ -1,7 +1,6 @@
 //! A cluster shows its clients what the single broker showed them.
 
 use std::{
-    collections::BTreeMap,
     fs,
     io::Write,
     os::{fd::OwnedFd, unix::net::UnixStream},
@@ -304,7 +303,7 @@ async fn transact(kafka: &Kafka) {
 }
 
 /// Collects everything that clients can see, with a label for each item.
-async fn observe(kafka: &Kafka) -> BTreeMap<String, String> {
+async fn observe(kafka: &Kafka) -> SortedMap<String, String> {
     let (admin, mut seen) = (kafka.admin(), SortedMap::new());
     let mut note = |what: &str, value: &dyn std::fmt::Debug| seen.insert(what.into(), format!("{value:?}"));
     note("cluster id", &admin.describe_cluster().await.unwrap().cluster_id);
