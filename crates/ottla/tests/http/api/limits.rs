@@ -145,6 +145,7 @@ fn simultaneous_appends_wait_for_memory() {
 }
 
 #[test]
+#[ignore = "needs 16384 open files: run .ci/check-ignored"]
 fn hundreds_of_simultaneous_appends_wait_for_their_places() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({}));
