@@ -37,7 +37,7 @@ use crate::{
 /// Values by topic and partition.
 pub(crate) type ByPartition<T> = SortedMap<(Arc<str>, i32), T>;
 
-/// One attempt of a call with any result.
+/// One attempt of a call. The type of its result is erased.
 type Attempt<'a> = Pin<Box<dyn Future<Output = Result<Erased, Error>> + Send + Sync + 'a>>;
 
 /// The kinds of coordinators, with their numbers in the protocol.

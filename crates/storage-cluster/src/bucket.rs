@@ -69,7 +69,7 @@ pub(crate) struct Bucket {
     pub(crate) calls: Mutex<[BucketCalls; BucketCall::ALL.len()]>,
 }
 
-/// A request to the bucket with any result.
+/// A request to the bucket. The type of its result is erased.
 type Request<'a> = BoxFuture<'a, Result<Erased, ObjectError>>;
 
 impl Bucket {

@@ -60,7 +60,7 @@ pub(crate) struct Connections {
     ending: Notify,
 }
 
-/// A call with any result.
+/// A database call. The type of its result is erased.
 type Call = Box<dyn FnOnce(&mut Tables) -> Result<Erased, Lost> + Send>;
 
 impl Connections {

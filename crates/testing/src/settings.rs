@@ -62,7 +62,7 @@ pub(crate) struct Setting {
 /// The settings for one type of resource.
 #[derive(Debug)]
 pub(crate) struct Table {
-    /// What one entry is called in error messages.
+    /// The name of one entry in error messages.
     of: &'static str,
     /// The error code for an invalid value. Changes to a list that is not one always return INVALID_CONFIG.
     refused: ErrorCode,

@@ -108,7 +108,7 @@ pub(super) async fn ask_all<S: SplitRequest>(
 /// The result for one object.
 type Outcome = Result<Erased, Error>;
 
-/// The objects of a [`SplitRequest`] by their numbers. It hides their types, so that the retries are compiled once.
+/// Identifies the objects of a [`SplitRequest`] by number instead of by key, so that the retry loop is compiled once.
 trait Objects: Sync {
     fn count(&self) -> usize;
     fn version_min(&self) -> i16;
@@ -117,7 +117,7 @@ trait Objects: Sync {
     fn coordinator(&self, number: usize) -> Option<(KeyType, &str)>;
     fn broker(&self, cluster: &Cluster, number: usize, failures: u32) -> Result<i32, Error>;
     fn request<'a>(&'a self, part: &'a [usize]) -> Box<dyn Call + 'a>;
-    /// The outcomes that the response has for a part, whose numbers ascend.
+    /// Extracts the outcomes from a response. `part` must be sorted.
     fn outcomes(&self, response: Erased, part: &[usize]) -> Result<SortedMap<usize, Outcome>, Error>;
 }
 

@@ -15,7 +15,7 @@ pub(crate) trait Request:
 
 impl<R: ottla_protocol::Request<Response: Send + Sync> + Send + Sync + 'static> Request for R {}
 
-/// A request of any API. Each function that builds a request for a version is one.
+/// A request of any API. Every function that builds a request for a given version implements this trait.
 pub(crate) trait Call: Send + Sync {
     fn api(&self) -> Api;
 

@@ -27,7 +27,7 @@ const SEARCH_PATIENCE: Duration = Duration::from_secs(20);
 /// A topic, a partition, and the offset for [`Detail::UnreadTime`].
 pub(crate) type Place = (Arc<str>, usize, i64);
 
-/// What a leader looks up besides the [`Extent`].
+/// The details that a leader looks up besides the [`Extent`].
 #[derive(Clone, Deserialize, Serialize)]
 pub(crate) enum Detail {
     None,

@@ -78,7 +78,7 @@ fn topics(context: &Context, asked: Option<&[DescribableLogDirTopic]>) -> Vec<De
             .collect();
     };
     // Each partition is described once, because a description is longer than its part of the request.
-    // A request can name millions, which are too many for a `SortedSet`.
+    // A request can name millions of partitions, which are too many for a `SortedSet`.
     let mut once: SortedMap<&Str, BTreeSet<i32>> = SortedMap::new();
     for topic in asked {
         once.entry(&topic.topic).or_default().extend(&topic.partitions);

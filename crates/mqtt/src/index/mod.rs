@@ -68,7 +68,7 @@ impl Index {
     }
 }
 
-/// Work with the database that has any result.
+/// A database operation. The type of its result is erased.
 type Work = Box<dyn FnOnce(&mut Database) -> rusqlite::Result<Erased> + Send>;
 
 impl IndexGuard<'_> {

@@ -195,7 +195,7 @@ pub(super) fn bytea(text: &str) -> Vec<u8> {
 
 /// One value of each item, as an array parameter.
 pub(super) fn column<T, V>(items: &[T], mut value: impl FnMut(&T) -> V) -> Vec<V> {
-    // Through a pointer, all columns of the same type share one loop.
+    // The trait object lets all columns of the same type share one compiled loop.
     items.iter().map(&mut value as &mut dyn FnMut(&T) -> V).collect()
 }
 

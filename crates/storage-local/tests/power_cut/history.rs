@@ -45,7 +45,7 @@ enum Event {
     Committed(usize),
 }
 
-/// What was guaranteed at some moment.
+/// The guarantees that held at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Promised {
     /// The rows of the database.

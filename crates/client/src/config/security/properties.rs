@@ -8,7 +8,7 @@ use ottla_lean::SortedMap;
 use super::{Hidden, PasswordMechanism, Sasl, SecurityConfig, Tls, jaas, tls::Source};
 use crate::error::{Error, ErrorKind};
 
-/// What a property sets.
+/// The setting that a property changes.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Key {
     Protocol,

@@ -33,7 +33,7 @@ const GRACE: Duration = Duration::from_secs(15);
 /// The limit for pauses and for the grace period.
 const WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// What to do when a handler has failed.
+/// The action to take when a handler has failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum OnError {

@@ -1,4 +1,4 @@
-//! What is fetched from which broker, and how responses are processed.
+//! Tests which partitions the consumer fetches from each broker, and how it processes responses.
 
 use std::time::Duration;
 

@@ -55,7 +55,7 @@ struct Pooled {
     session: Weak<Session>,
 }
 
-/// A call with any result.
+/// A database call. The type of its result is erased.
 type Call = Box<dyn for<'a> FnOnce(&'a Connection) -> BoxFuture<'a, Result<Erased, Failure>> + Send>;
 
 impl Pool {
