@@ -10,8 +10,8 @@ use ottla_lean::boxed;
 use ottla_records::{LeaderEpoch, ProducerId, TimestampMs, TopicId};
 use ottla_registry::Registry;
 use ottla_storage::{
-    BoxFuture, Budget, Capabilities, Clock, ClusterView, Random, StateStoreError, Storage, StorageError,
-    StoredSettings, TopicRow, TopicState, Versions, WallClock,
+    Budget, Capabilities, Clock, ClusterView, Random, StateStoreError, Storage, StorageError, StoredSettings,
+    TopicRow, TopicState, Versions, WallClock,
     clock_numbers::{lowest_epoch, lowest_producer_id},
 };
 use parking_lot::{Mutex, RwLock};
@@ -98,16 +98,8 @@ pub struct Broker {
 
 impl Broker {
     /// Starts a broker: loads its topics and opens their logs.
-    pub fn start(
-        storage: Arc<dyn Storage>,
-        settings: BrokerSettings,
-        clock: Arc<dyn Clock>,
-        random: Arc<dyn Random>,
-    ) -> BoxFuture<Result<Self, StartError>> {
-        Box::pin(Self::load(storage, settings, clock, random))
-    }
-
-    async fn load(
+    #[boxed]
+    pub async fn start(
         storage: Arc<dyn Storage>,
         mut settings: BrokerSettings,
         clock: Arc<dyn Clock>,

@@ -3,11 +3,11 @@
 use std::{cell::RefCell, error, fmt, io, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic, operator::MqttCall};
-use ottla_lean::{SortedMap, task::spawn_local};
+use ottla_lean::{SortedMap, boxed, task::spawn_local};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, Network, NetworkThread, Threads};
 use ottla_records::LogId;
-use ottla_storage::{BoxFuture, Log, ReadError, StateStoreError};
+use ottla_storage::{Log, ReadError, StateStoreError};
 use thiserror::Error;
 use tokio::{
     sync::{Mutex, Notify, Semaphore, mpsc, oneshot},
@@ -131,18 +131,15 @@ pub(crate) struct Stored {
 
 impl Mqtt {
     /// Creates the missing topics. A single broker also checks the stored sessions.
-    pub fn open(broker: &Arc<Broker>, config: MqttConfig) -> BoxFuture<Result<Self, StartError>> {
-        Box::pin(Self::restore(broker.clone(), config))
-    }
-
-    async fn restore(broker: Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
+    #[boxed]
+    pub async fn open(broker: &Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
         let stored = if broker.cluster().is_some() {
             // Otherwise this fault would show only when another broker has failed.
-            Index::check_directory(&broker).map_err(|error| StartError::Index(error.to_string()))?;
-            create_topics(&broker, &config).await?;
+            Index::check_directory(broker).map_err(|error| StartError::Index(error.to_string()))?;
+            create_topics(broker, &config).await?;
             None
         } else {
-            Some(Stored::read(&broker, &config).await?)
+            Some(Stored::read(broker, &config).await?)
         };
         let calls = Arc::new(Mutex::new(broker.receive_mqtt_calls(config.routes.to_string())));
         Ok(Self { config, stored, calls })

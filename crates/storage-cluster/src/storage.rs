@@ -9,6 +9,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ottla_lean::boxed;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     Admission, AppendError, Appender, BoxFuture, BucketMetrics, Capabilities, CleanerPace, Cluster,
@@ -50,15 +51,8 @@ pub struct ClusterStorage {
 
 impl ClusterStorage {
     /// Joins the cluster, and waits a moment for this broker's shards.
-    pub fn open(
-        environment: Environment,
-        stores: Box<dyn StateStores>,
-        options: Options,
-    ) -> BoxFuture<Result<Self, JoinError>> {
-        Box::pin(Self::join(environment, stores, options))
-    }
-
-    async fn join(
+    #[boxed]
+    pub async fn open(
         environment: Environment,
         stores: Box<dyn StateStores>,
         options: Options,

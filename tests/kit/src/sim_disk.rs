@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_lean::SortedMap;
+use ottla_lean::{SortedMap, resize_zeroed};
 use ottla_records::TimestampMs;
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Random, SeededRandom, SyncError};
 use parking_lot::{Condvar, Mutex};
@@ -348,8 +348,7 @@ impl Image {
             Op::SetLen { inode, len } => {
                 if let Some(content) = self.contents.get_mut(inode) {
                     let len = usize::try_from(*len).expect("a test's file fits memory");
-                    content.truncate(len);
-                    grow(content, len);
+                    resize_zeroed(content, len);
                 }
             }
             Op::Create { path, inode } => {
@@ -371,7 +370,7 @@ impl Image {
         let content = self.contents.entry(inode).or_default();
         let at = usize::try_from(at).expect("a test's file fits memory");
         let end = at + data.len();
-        grow(content, end);
+        resize_zeroed(content, end.max(content.len()));
         match data {
             Data::Zeros(_) => content[at..end].fill(0),
             Data::Bytes(bytes) => content[at..end].copy_from_slice(bytes),
@@ -386,15 +385,6 @@ impl Image {
                 self.names.insert(path, node);
             }
         }
-    }
-}
-
-/// Appends zeros up to `len`. Without optimization, `resize` writes byte by byte.
-fn grow(content: &mut Vec<u8>, len: usize) {
-    if content.is_empty() {
-        *content = vec![0; len];
-    } else if content.len() < len {
-        content.append(&mut vec![0; len - content.len()]);
     }
 }
 

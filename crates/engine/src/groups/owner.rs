@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::join_all};
 use ottla_lean::boxed;
-use ottla_storage::{BoxFuture, Reservation, StateStoreError, StoredGroup};
+use ottla_storage::{Reservation, StateStoreError, StoredGroup};
 use tokio::{sync::mpsc, time::sleep};
 
 use super::{
@@ -66,14 +66,8 @@ impl Owner {
     ///
     /// # Errors
     /// If the store fails, or if the stored state of a group cannot be read.
-    pub fn load(
-        broker: Arc<Broker>,
-        settings: GroupSettings,
-    ) -> BoxFuture<Result<(Self, Groups), GroupError>> {
-        Box::pin(Self::load_groups(broker, settings))
-    }
-
-    async fn load_groups(broker: Arc<Broker>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
+    #[boxed]
+    pub async fn load(broker: Arc<Broker>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
         let (to_owner, messages) = mpsc::unbounded_channel();
         let table = Arc::new(Table::new(broker.clone(), to_owner));
         let GroupSettings { expiry_interval, offsets_retention, .. } = settings;
