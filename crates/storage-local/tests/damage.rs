@@ -6,14 +6,17 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{BatchHeader, LogId, Offset, TopicId};
-use ottla_storage::{Log, ReadError, Storage};
-use ottla_storage_local::LocalStorage;
+use ottla_records::{BatchHeader, LogId, Offset, TimestampMs, TopicId};
+use ottla_storage::{Log, LogSettings, ReadError, Storage, TimeQuery};
+use ottla_storage_local::{KnownLogs, LocalStorage, Options, RealDisk};
 use ottla_storage_tools::inspect;
 use ottla_testing_internal::{PATIENCE, within};
 use tempfile::TempDir;
 
-use crate::fixture::{self, BATCHES, FIRST, RECORDS, batch, build, copy, files_of, open, read, settings};
+use crate::{
+    fixture::{self, BATCHES, FIRST, RECORDS, batch, build, copy, files_of, open, read, settings},
+    harness::Store,
+};
 
 /// The size of a small response, and of one that spans several batches.
 const SIZES: [usize; 2] = [1, 20_000];
@@ -153,6 +156,54 @@ async fn a_segment_that_was_cut_ends_early() {
         assert_eq!(assert_damaged(&log, offset, "cut").await, None);
     }
     store.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_search_by_time_does_not_skip_a_batch_with_a_damaged_timestamp() {
+    let dir = Whole::new().await.0;
+    let path = files_of(dir.path(), FIRST, "log").remove(0);
+    let all = batches(&path);
+    let hit = [9, all.len() - 1];
+    change(&path, |bytes| hit.iter().for_each(|number| bytes[all[*number].0..][27..43].fill(0)));
+    let (store, log) = open_first(dir.path());
+    let find = |number: usize| {
+        log.clone().find_by_time(TimeQuery::AtOrAfter(TimestampMs(1_700_000_000_000 + 10 * number as i64)))
+    };
+    for number in hit {
+        assert!(matches!(find(number).await, Err(ReadError::Damaged { .. })), "{number}");
+    }
+    for number in [8, 15, all.len()] {
+        assert_eq!(find(number).await.unwrap().unwrap().offset, Offset(number as i64 * RECORDS));
+    }
+    let lost = hit.map(|number| Some((FIRST, Offset(all[number].1)..Offset(all[number].1 + RECORDS))));
+    assert!(
+        within(PATIENCE, async || store.damage().unwrap().damage.iter().map(|it| &it.records).eq(&lost))
+            .await
+    );
+    store.close().await.unwrap();
+}
+
+/// Retention judges a segment by the same timestamp.
+#[tokio::test]
+async fn a_cut_time_index_does_not_hide_the_greatest_timestamp() {
+    let dir = tempfile::tempdir().unwrap();
+    let known = KnownLogs { live: [FIRST].into(), ..KnownLogs::default() };
+    let options = Options { run_bytes: 1, ..fixture::options() };
+    let open = || Store::on(Arc::new(RealDisk::new(false)), dir.path(), &known, &options).unwrap();
+    let mut store = open();
+    let log = store
+        .store
+        .open_log(FIRST, LogSettings { segment_bytes: 8000, index_interval_bytes: 1, ..settings() });
+    for time in [1, 5, 900, 2, 2, 2, 2, 2, 2] {
+        store.append(&log, fixture::plain(time)).await.unwrap();
+    }
+    assert!(within(PATIENCE, async || log.memory().records == 0).await);
+    store.close();
+    change(&files_of(dir.path(), FIRST, "timeindex")[0], |bytes| bytes.truncate(12));
+    let store = open();
+    assert_eq!(store.log(1).segments().await.unwrap()[0], (Offset(0), TimestampMs(1_700_000_000_900)));
+    assert_eq!(store.log(1).find_by_time(TimeQuery::Greatest).await.unwrap().unwrap().offset, Offset(2));
+    store.close();
 }
 
 type IndexDamage = fn(&Path);

@@ -22,9 +22,6 @@ use crate::harness::{Store, batch};
 
 const ROOT: &str = "/data";
 const LOGS: u64 = 2;
-/// The position of the leader epoch in a batch. No checksum covers it, neither in Kafka's format nor in this
-/// store.
-const LEADER_EPOCH: std::ops::Range<usize> = 12..16;
 
 fn options() -> Options {
     Options {
@@ -53,8 +50,8 @@ fn open_log(store: &Store, id: u64) -> Arc<LocalLog> {
 struct Rest {
     image: Image,
     logs: Vec<Vec<(i64, Bytes)>>,
-    /// The log of the last append. Only this append may be mistaken for a torn one.
-    last: u64,
+    /// The log of the last append before a kill. Only this append may be mistaken for a torn one.
+    last: Option<u64>,
 }
 
 async fn read(log: &Arc<LocalLog>, offset: i64) -> Result<Bytes, ReadError> {
@@ -96,7 +93,7 @@ async fn rest(in_order: bool) -> Rest {
         let killed = disk.image();
         store.close();
         let image = if in_order { disk.image() } else { killed };
-        rest = Some(Rest { image, logs: there, last: last + 1 });
+        rest = Some(Rest { image, logs: there, last: (!in_order).then_some(last + 1) });
     }
     rest.unwrap()
 }
@@ -116,7 +113,7 @@ async fn flip(rest: &Rest, path: &Path, bit: usize) -> Result<bool, String> {
         let log = open_log(&store, id);
         let batches = &rest.logs[id as usize - 1];
         let end = log.bounds().high_watermark.0;
-        let tail_is_torn = id == rest.last && path.extension().is_some_and(|of| of == "wal");
+        let tail_is_torn = Some(id) == rest.last && path.extension().is_some_and(|of| of == "wal");
         let may_end_at = batches.last().filter(|_| tail_is_torn).map(|(base, _)| *base);
         for (base, expected) in batches {
             if *base >= end {
@@ -127,7 +124,7 @@ async fn flip(rest: &Rest, path: &Path, bit: usize) -> Result<bool, String> {
                 return Err(format!("log {id} ends at {end}, {base} is lost"));
             }
             match read(&log, *base).await {
-                Ok(got) if same(&got, expected) => {}
+                Ok(got) if got == expected => {}
                 Ok(_) => return Err(format!("log {id} gives other bytes at {base}")),
                 Err(ReadError::Damaged { detail, .. }) => noticed |= named(&detail, path)?,
                 Err(other) => return Err(format!("log {id} at {base}: {other}")),
@@ -137,11 +134,6 @@ async fn flip(rest: &Rest, path: &Path, bit: usize) -> Result<bool, String> {
     // If a WAL record was damaged meanwhile, the flusher cannot write its batches, and the store stops.
     store.try_close().or_else(|fault| named(&fault, path).map(|_| ()))?;
     Ok(noticed)
-}
-
-fn same(got: &[u8], expected: &[u8]) -> bool {
-    let rest = |bytes: &[u8]| [&bytes[..LEADER_EPOCH.start], &bytes[LEADER_EPOCH.end..]].concat();
-    got.len() == expected.len() && rest(got) == rest(expected)
 }
 
 /// Returns `Ok` if the error names the file. For the write-ahead log its directory is enough, because a file

@@ -87,7 +87,8 @@ impl Model {
 
 #[tokio::test]
 async fn aborted_transactions_survive_starts_and_deletions_and_damage_is_noticed() {
-    let (dir, random, mut model) = (tempfile::tempdir().unwrap(), SeededRandom::new(1), Model::default());
+    let (dir, random, mut model) =
+        (tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(), SeededRandom::new(1), Model::default());
     let open = |segment_bytes| {
         let options = Options {
             run_bytes: 2000,
@@ -120,6 +121,16 @@ async fn aborted_transactions_survive_starts_and_deletions_and_damage_is_noticed
         .unwrap();
     let mut bytes = fs::read(&index).unwrap();
     bytes[9] ^= 1;
+    // The damage arrives after a check.
+    let (store, log) = open(3000);
+    let search = || log.clone().find_aborted(AbortedSearch::new(Offset(1000)..Offset(1100), 9));
+    search().await.unwrap();
+    fs::write(&index, &bytes).unwrap();
+    #[cfg(target_os = "linux")]
+    crate::eviction::evict(&index, 0, 0);
+    assert!(matches!(search().await, Err(ReadError::Damaged { .. })));
+    assert!(index.ends_with(&store.store.damage().damage[0].file));
+    store.close();
     for damage in [Some(&bytes[..]), Some(&[]), None] {
         damage.map_or_else(|| fs::remove_file(&index), |bytes| fs::write(&index, bytes)).unwrap();
         let (store, log) = open(3000);

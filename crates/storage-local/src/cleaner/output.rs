@@ -15,6 +15,7 @@ use crate::segment::{
     cleaned::Cleaned,
     files::Part,
     index_writer::{add_batch, add_time_entry},
+    seal::Seal,
     swap,
 };
 
@@ -31,6 +32,7 @@ pub(super) struct Output<'a> {
     log: LogId,
     settings: &'a LogSettings,
     reached: ActiveSegment,
+    seal: Seal,
     batches: NewFile,
     offsets: NewFile,
     times: NewFile,
@@ -62,6 +64,7 @@ impl<'a> Output<'a> {
             log,
             settings,
             reached: ActiveSegment::empty(base),
+            seal: Seal::EMPTY,
             batches: batches?,
             offsets: offsets?,
             times: times?,
@@ -74,13 +77,12 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn append(&mut self, header: &BatchHeader, mut bytes: &[u8]) -> io::Result<()> {
-        add_batch(
-            &mut self.reached,
-            self.settings,
-            &header.into(),
-            &mut self.offsets.pending,
-            &mut self.times.pending,
-        );
+        // The offset index lists every batch. Only the time index follows `index.interval.bytes`.
+        if let Some(entry) = self.seal.add(self.reached.base, self.reached.len, header) {
+            self.offsets.pending.extend_from_slice(&entry);
+        }
+        add_batch(&mut self.reached, self.settings, &header.into(), &mut Vec::new(), &mut self.times.pending);
+        self.reached.index_len = self.seal.index_len();
         while let Some(part) = bytes.split_off(..PIECE - self.batches.pending.len()) {
             self.batches.pending.extend_from_slice(part);
             self.write_piece()?;
@@ -98,6 +100,7 @@ impl<'a> Output<'a> {
             self.append(&empty, &empty.to_bytes())?;
         }
         add_time_entry(&mut self.reached, &mut self.times.pending);
+        let cleaned = Cleaned { seal: Some(self.seal), ..cleaned };
         let state = NewFile {
             pending: cleaned.encode(),
             ..NewFile::create(self.cleaner, self.log, self.reached.base, Part::Cleaned)?

@@ -12,7 +12,7 @@ use super::Cleaner;
 use crate::{
     full_disk::is_full,
     log::LocalLog,
-    segment::{Segment, files::Part, headers::Headers},
+    segment::{Segment, headers::Headers},
 };
 
 /// A closed segment.
@@ -45,7 +45,7 @@ pub(super) struct LogPlan {
 impl Cleaner {
     /// `None` if the log is no longer compacted.
     pub(super) fn plan(&mut self, log: &Arc<LocalLog>, now: TimestampMs) -> io::Result<Option<LogPlan>> {
-        let settings = log.settings();
+        let settings = self.writer.settings(log);
         let Some(compaction) = settings.compaction else { return Ok(None) };
         self.close_segments(log, &settings, &compaction, now).inspect_err(|error| {
             if !is_full(error) {
@@ -99,8 +99,9 @@ impl Cleaner {
 
     /// The time of a segment's first batch.
     fn first_time(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<TimestampMs> {
-        let file = self.files.of(segment, Part::Log)?;
-        match Headers::new(file.as_ref(), 0, segment.len()).next()? {
+        let file = self.readers.open_log(segment)?;
+        let first = Headers::new(&file, 0, segment.len()).next();
+        match first.inspect_err(|_| file.suspect())? {
             Some((_, header)) if header.max_timestamp != TimestampMs::NONE => Ok(header.max_timestamp),
             _ => self.readers.segment_time(log, segment),
         }

@@ -3,7 +3,6 @@
 use std::{
     fmt::Display,
     io::{self, ErrorKind},
-    sync::Arc,
 };
 
 use bytes::BytesMut;
@@ -13,10 +12,11 @@ use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError, compaction::BatchVi
 use super::{Cleaner, plan::Closed};
 use crate::{
     arena::Loan,
-    log::LocalLog,
+    log::{LocalLog, LogFile},
     segment::{
         files::{Part, file_name},
         may_follow,
+        seal::Seal,
         walk::crc_matches,
     },
 };
@@ -33,7 +33,9 @@ pub(super) struct Source<'a> {
     cleaner: &'a Cleaner,
     log: &'a LocalLog,
     closed: &'a Closed,
-    file: Arc<dyn DiskFile>,
+    file: LogFile,
+    /// The seal of the batches so far.
+    seal: Seal,
     log_start: Offset,
     /// The position of the next batch.
     at: u64,
@@ -57,7 +59,8 @@ impl<'a> Source<'a> {
             cleaner,
             log,
             closed,
-            file: cleaner.files.of(&closed.segment, Part::Log)?,
+            file: cleaner.readers.open_log(&closed.segment)?,
+            seal: Seal::EMPTY,
             log_start,
             at: 0,
             next: closed.segment.base(),
@@ -81,6 +84,9 @@ impl<'a> Source<'a> {
             if self.visibility.shows(header) {
                 return Ok(Some(batch));
             }
+        }
+        if self.closed.segment.seal().is_some_and(|seal| seal != self.seal) {
+            return Err(self.damaged(&"its batches are not those that compaction wrote"));
         }
         if self.next == self.closed.end { Ok(None) } else { Err(self.damaged(&"records are missing")) }
     }
@@ -106,6 +112,7 @@ impl<'a> Source<'a> {
         let batch = batch
             .and_then(|batch| batch.check_crc().map(|()| batch))
             .map_err(|error| self.damaged(&error))?;
+        self.seal.add(self.closed.segment.base(), self.at, &header);
         (self.at, self.next, self.epoch) =
             (self.at + header.length as u64, header.next_offset(), header.leader_epoch);
         Ok(batch)
@@ -142,6 +149,7 @@ impl<'a> Source<'a> {
     }
 
     fn damaged(&self, what: &dyn Display) -> io::Error {
+        self.file.suspect();
         let (name, log, at) = (file_name(self.closed.segment.base(), Part::Log), self.log.id(), self.at);
         io::Error::new(
             ErrorKind::InvalidData,

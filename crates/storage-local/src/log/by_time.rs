@@ -2,11 +2,12 @@
 //!
 //! Timestamps come from clients, so they need not increase. An entry of the time index names the first batch
 //! that has a greater timestamp than all batches before it in the segment. So the wanted batch lies after the
-//! last entry of the offset index before that batch, and the search reads a few headers only. Records are
+//! last entry of the offset index before that batch, and the search reads a few batches only. Records are
 //! decompressed only in a batch that can contain the wanted one.
 //!
 //! The indexes are hints here too. If an entry does not match the batch that it names, the whole segment is
-//! searched, and its indexes are rebuilt.
+//! searched, and its indexes are rebuilt. A search checks every batch that it passes, and fails if a damaged one may hide
+//! the answer.
 //!
 //! Versions up to 0.2.0 stored batches whose header [lacks the greatest timestamp](BatchHeader::lacks_max_timestamp). The time
 //! index ignores them. So a search reads on from the last entry before the wanted time, in each segment that was written since.
@@ -21,19 +22,23 @@ use ottla_records::{BatchHeader, Offset, RecordBatch, TimestampMs, find_by_time,
 use ottla_storage::{DiskFile, FoundRecord, Log, ReadError, TimeQuery};
 
 use super::{
-    LocalLog,
-    content::{SegmentError, ends_too_late, header_at},
-    read::{LARGE_BATCH, Readers},
+    LocalLog, LogFile,
+    content::{SegmentError, WRONG_CRC, ends_too_late, header_at},
+    read::Readers,
     seek::Seek,
-    tail::read_batch,
+    tail,
     view::TailEntry,
 };
-use crate::segment::{
-    Segment,
-    files::Part,
-    headers::Headers,
-    index::{TIME_ENTRY, read_time_entry},
-    walk::{Fault, Found, Walk, crc_matches},
+use crate::{
+    bad_blocks::read_around_bad_blocks,
+    segment::{
+        Segment,
+        files::Part,
+        headers::Headers,
+        index::{TIME_ENTRY, read_time_entry},
+        seal::BatchList,
+        walk::{Found, Walk},
+    },
 };
 
 /// The most memory for the decompressed part of a batch, in bytes.
@@ -89,7 +94,7 @@ impl Readers {
     }
 
     /// Whether all records of a segment are older than `limit`. If it was written later, its indexes are no proof: they ignore
-    /// batches without a greatest timestamp.
+    /// batches without a greatest timestamp. A damaged batch may be such a one.
     pub(crate) fn is_older(
         &self,
         log: &LocalLog,
@@ -102,11 +107,11 @@ impl Readers {
         if self.written_at(segment)? < limit {
             return Ok(true);
         }
-        let file = self.files.of(segment, Part::Log)?;
-        let young = each_intact_batch(segment, file.as_ref(), |at, header| {
+        let (search, mut has_young) = (Search::new(self, log, segment)?, false);
+        let walked = search.each_batch(None, Offset::ZERO, &mut |at, header| {
             let is_young = match header.lacks_max_timestamp() {
                 true => {
-                    greatest_in_batch(read_at(file.as_ref(), at, header)?, Offset::ZERO)
+                    greatest_in_batch(read_at(&search.file, at, header)?, Offset::ZERO)
                         .unwrap_or(header.base_timestamp)
                         >= limit
                 }
@@ -117,13 +122,15 @@ impl Readers {
                         && !segment.has_gaps()
                 }
             };
-            Ok(is_young.then_some(()))
-        })?;
-        Ok(young.is_none())
+            has_young = is_young || header.max_timestamp >= limit;
+            Ok(has_young)
+        });
+        Ok(is_valid(walked)? && !has_young)
     }
 
     fn written_at(&self, segment: &Segment) -> io::Result<TimestampMs> {
-        self.files.disk().modified(&self.files.path(segment.log(), segment.base(), Part::Log))
+        let path = self.files.path(segment.log(), segment.base(), Part::Log);
+        self.files.disk().modified(&path).inspect_err(|error| self.note_error(segment, error))
     }
 
     /// The greatest timestamp of a segment; [`TimestampMs::NONE`] if it has none.
@@ -131,43 +138,22 @@ impl Readers {
         if let Some(known) = segment.newest_timestamp() {
             return Ok(known);
         }
-        let file = self.files.of(segment, Part::Log)?;
-        let read = match self.read_newest_timestamp(log, segment, file.as_ref()) {
-            Err(error) if error.kind() == ErrorKind::InvalidData => {
+        let (search, mut newest) = (Search::new(self, log, segment)?, TimestampMs::NONE);
+        if !is_valid(search.indexed_newest().map(|time| newest = time))? {
+            let walked = search.each_batch(None, Offset::ZERO, &mut |_, header| {
+                newest = newest.max(header.max_timestamp);
+                Ok(false)
+            });
+            if is_valid(walked)? {
                 self.want_rebuild(log, segment);
-                let mut newest = TimestampMs::NONE;
-                each_intact_batch(segment, file.as_ref(), |_, header| {
-                    newest = newest.max(header.max_timestamp);
-                    Ok(None::<()>)
-                })?;
-                newest
+            } else {
+                // The time index still knows the timestamps of the damaged batches.
+                let last = search.time_entry(search.time_entries().saturating_sub(1));
+                newest = newest.max(last.map(|it| it.0).or_else(|_| self.written_at(segment))?);
             }
-            read => read?,
-        };
-        segment.set_newest_timestamp(read);
-        Ok(read)
-    }
-
-    /// Reads the greatest timestamp from the last index entries and the headers after them.
-    fn read_newest_timestamp(
-        &self,
-        log: &LocalLog,
-        segment: &Arc<Segment>,
-        file: &dyn DiskFile,
-    ) -> io::Result<TimestampMs> {
-        let indexes = self.open_indexes(segment)?;
-        let search = Search::new(log, segment, file, &indexes);
-        let last = match search.time_entries().checked_sub(1) {
-            None => TimestampMs::NONE,
-            Some(last) => search.checked_time_entry(last)?.0,
-        };
-        let mut newest = last;
-        let mut headers = search.headers_after(Offset(i64::MAX))?;
-        while let Some((_, header)) = headers.next()? {
-            newest = newest.max(header.max_timestamp);
         }
-        // The last entry of a closed segment has its greatest timestamp.
-        if newest == last { Ok(newest) } else { Err(invalid("the time index does not reach the end")) }
+        segment.set_newest_timestamp(newest);
+        Ok(newest)
     }
 
     fn find_at_or_after(&self, log: &LocalLog, time: TimestampMs) -> io::Result<Option<FoundRecord>> {
@@ -187,14 +173,18 @@ impl Readers {
                 (from, segments, view.tail.range(first..).find(fits).cloned())
             });
             for segment in &segments {
-                if (self.newest_timestamp(log, segment)? >= time || self.written_at(segment)? >= time)
-                    && let Some(found) = self.find_in_segment(log, segment, from, time)?
-                {
-                    return Ok(Some(found));
+                let reaches_time = self.newest_timestamp(log, segment)? >= time;
+                if reaches_time || self.written_at(segment)? >= time {
+                    match self.find_in_segment(log, segment, from, time) {
+                        Ok(None) => {}
+                        // Damage among earlier timestamps does not concern this search.
+                        Err(error) if error.kind() == ErrorKind::InvalidData && !reaches_time => {}
+                        found => return found,
+                    }
                 }
             }
             let Some(entry) = in_tail else { return Ok(None) };
-            if let Some(found) = find_in_batch(batch_of(&entry)?, from, time)? {
+            if let Some(found) = find_in_batch(parse(tail::bytes_of(log, &entry)?)?, from, time)? {
                 return Ok(Some(found));
             }
             // The header promised a timestamp that no record has, or only a deleted one.
@@ -209,38 +199,16 @@ impl Readers {
         from: Offset,
         time: TimestampMs,
     ) -> io::Result<Option<FoundRecord>> {
-        let file = self.files.of(segment, Part::Log)?;
-        match self.find_by_index(log, segment, file.as_ref(), from, time) {
-            Err(error) if error.kind() == ErrorKind::InvalidData => {
-                self.want_rebuild(log, segment);
-                each_intact_batch(segment, file.as_ref(), |at, header| {
-                    find_at(segment, file.as_ref(), (at, header), from, time)
-                })
-            }
-            found => found,
-        }
-    }
-
-    fn find_by_index(
-        &self,
-        log: &LocalLog,
-        segment: &Arc<Segment>,
-        file: &dyn DiskFile,
-        from: Offset,
-        time: TimestampMs,
-    ) -> io::Result<Option<FoundRecord>> {
-        let indexes = self.open_indexes(segment)?;
-        let search = Search::new(log, segment, file, &indexes);
-        let (named, mut headers) = search.begin(from, time)?;
-        while let Some((at, header)) = headers.next()? {
-            if let Some(found) = find_at(segment, file, (at, &header), from, time)? {
-                return Ok(Some(found));
-            }
-            if named == Some(header.last_offset()) && header.max_timestamp < time {
-                return Err(invalid("the time index names a batch with an earlier timestamp"));
-            }
-        }
-        Ok(None)
+        let (search, mut found) = (Search::new(self, log, segment)?, None);
+        search.run(search.start_for(from, time), from, &mut |at, header| {
+            found = find_at(&search.file, (at, header), from, time)?;
+            Ok(found.is_some())
+        })?;
+        // The CRC does not cover the epoch.
+        Ok(found.map(|found| {
+            let epoch = log.with(|view| view.epochs.at(found.offset));
+            FoundRecord { leader_epoch: epoch.unwrap_or(found.leader_epoch), ..found }
+        }))
     }
 
     /// The greatest timestamp of all records from the log start on.
@@ -255,7 +223,7 @@ impl Readers {
         });
         let mut greatest = tail.0.unwrap_or(TimestampMs::NONE);
         if let Some(entry) = tail.1 {
-            greatest = greatest.max(greatest_in_batch(batch_of(&entry)?, from)?);
+            greatest = greatest.max(greatest_in_batch(parse(tail::bytes_of(log, &entry)?)?, from)?);
         }
         for segment in &segments {
             let in_segment = if segment.base() < from {
@@ -270,108 +238,127 @@ impl Readers {
 
     /// The greatest timestamp in a segment that begins before the log start.
     fn greatest_from(&self, log: &LocalLog, segment: &Arc<Segment>, from: Offset) -> io::Result<TimestampMs> {
-        let file = self.files.of(segment, Part::Log)?;
-        match self.greatest_by_index(log, segment, file.as_ref(), from) {
-            Err(error) if error.kind() == ErrorKind::InvalidData => {
-                self.want_rebuild(log, segment);
-                let mut greatest = TimestampMs::NONE;
-                each_intact_batch(segment, file.as_ref(), |at, header| {
-                    if header.last_offset() >= from && header.max_timestamp > greatest {
-                        let batch = read_at(file.as_ref(), at, header)?;
-                        greatest = greatest.max(greatest_in_batch(batch, from)?);
-                    }
-                    Ok(None::<()>)
-                })?;
-                Ok(greatest)
-            }
-            found => found,
-        }
-    }
-
-    fn greatest_by_index(
-        &self,
-        log: &LocalLog,
-        segment: &Arc<Segment>,
-        file: &dyn DiskFile,
-        from: Offset,
-    ) -> io::Result<TimestampMs> {
-        let indexes = self.open_indexes(segment)?;
-        let search = Search::new(log, segment, file, &indexes);
-        let mut greatest = TimestampMs::NONE;
-        let mut headers = search.headers_after(from)?;
-        while let Some((at, header)) = headers.next()? {
-            let in_batch = if header.base_offset >= from {
-                header.max_timestamp
+        let (search, mut greatest) = (Search::new(self, log, segment)?, TimestampMs::NONE);
+        search.run(search.entry_before(from), from, &mut |at, header| {
+            if header.base_offset >= from {
+                greatest = greatest.max(header.max_timestamp);
             } else if header.last_offset() >= from {
-                greatest_in_batch(read_at(file, at, &header)?, from)?
-            } else {
-                continue;
-            };
-            greatest = greatest.max(in_batch);
-        }
+                greatest = greatest.max(greatest_in_batch(read_at(&search.file, at, header)?, from)?);
+            }
+            Ok(false)
+        })?;
         Ok(greatest)
     }
-
-    fn open_indexes(&self, segment: &Segment) -> io::Result<Indexes> {
-        let open = |part| match self.files.of(segment, part) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                // Without its batches, the segment was removed.
-                self.files.of(segment, Part::Log)?;
-                Err(invalid("an index is missing"))
-            }
-            file => file,
-        };
-        Ok(Indexes { offsets: open(Part::Index)?, times: open(Part::TimeIndex)? })
-    }
 }
 
-/// The open index files of a segment.
-struct Indexes {
-    offsets: Arc<dyn DiskFile>,
-    times: Arc<dyn DiskFile>,
-}
+/// The position of a batch that the offset index names. `None` stands for the first batch.
+type Start = Option<u64>;
 
-/// A search in one segment.
+/// Gets the position and the header of an intact batch. Returns `true` to end the search.
+type Look<'a> = &'a mut dyn FnMut(u64, &BatchHeader) -> io::Result<bool>;
+
+/// A search in one segment. Its functions fail with `InvalidData` if an index or a batch is damaged.
 struct Search<'a> {
-    segment: &'a Segment,
-    file: &'a dyn DiskFile,
-    times: &'a dyn DiskFile,
-    seek: Seek<'a>,
+    log: &'a LocalLog,
+    segment: &'a Arc<Segment>,
+    file: LogFile,
+    offsets: Option<Arc<dyn DiskFile>>,
+    times: Option<Arc<dyn DiskFile>>,
     len: u64,
+    /// The offset after the last record, unless the segment has left the log.
+    end: Option<Offset>,
 }
 
 impl<'a> Search<'a> {
-    fn new(log: &LocalLog, segment: &'a Segment, file: &'a dyn DiskFile, indexes: &'a Indexes) -> Self {
-        let interval = log.settings().index_interval_bytes.into();
-        let index = Some(indexes.offsets.as_ref());
-        let seek = Seek { segment, log: file, index, may_wait: true, interval };
-        Self { segment, file, times: indexes.times.as_ref(), seek, len: segment.len() }
+    fn new(readers: &Readers, log: &'a LocalLog, segment: &'a Arc<Segment>) -> io::Result<Self> {
+        let (len, end) =
+            log.with(|view| (segment.len(), view.end_of(segment).filter(|end| *end > view.log_start)));
+        let file = readers.open_log(segment)?;
+        let (offsets, times) =
+            (readers.index(segment, Part::Index)?, readers.index(segment, Part::TimeIndex)?);
+        Ok(Self { log, segment, file, offsets, times, len, end })
     }
 
-    /// Where to look for the first batch that has this time or a later one. Also returns the last offset of the
-    /// batch that the time index names for it.
-    fn begin(&self, from: Offset, time: TimestampMs) -> io::Result<(Option<Offset>, Headers<'a>)> {
+    /// Looks at the batches from `start` on. If the indexes gave no start, it looks at all batches.
+    fn run(&self, start: io::Result<Start>, from: Offset, look: Look<'_>) -> io::Result<()> {
+        match start {
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                self.each_batch(None, from, look)?;
+                self.log.readers.want_rebuild(self.log, self.segment);
+                Ok(())
+            }
+            start => self.each_batch(start?, from, look),
+        }
+    }
+
+    /// Looks at the intact batches. Afterwards it fails if it has passed damaged or missing offsets from `from` on.
+    fn each_batch(&self, start: Start, from: Offset, look: Look<'_>) -> io::Result<()> {
+        let base = self.segment.base();
+        let mut walk = Walk::new(&self.file, self.len, start.is_none().then_some(base))
+            .starting_at(start.unwrap_or(0))
+            .with_gaps(self.segment.has_gaps())
+            .with_list(BatchList::new(base, self.segment.seal(), self.offsets.clone()));
+        let (mut next, mut is_damaged) = (base, false);
+        loop {
+            match walk.next()? {
+                Some(Found::Batch { at, header, fault: None }) => {
+                    is_damaged &= header.base_offset > from;
+                    next = header.next_offset();
+                    if look(at, &header)? {
+                        break;
+                    }
+                }
+                Some(_) => is_damaged = true,
+                None => {
+                    is_damaged |= self.end.is_some_and(|end| end != next);
+                    break;
+                }
+            }
+        }
+        if is_damaged { Err(damaged(&self.file)) } else { Ok(()) }
+    }
+
+    /// The greatest timestamp of a closed segment, which is in the last entry of its time index. That index may be cut, so the
+    /// headers after the entry must confirm it.
+    fn indexed_newest(&self) -> io::Result<TimestampMs> {
+        let (newest, mut next) = self.last_time_entry_of(self.time_entries())?;
+        let at = self.entry_before(next)?.unwrap_or(0);
+        let mut headers = Headers::new(&self.file, at, self.len).with_gaps(self.segment.has_gaps());
+        while let Some((_, header)) = headers.next()? {
+            if header.max_timestamp > newest {
+                return Err(invalid("the time index does not reach the end"));
+            }
+            next = header.next_offset();
+        }
+        if self.end.is_some_and(|end| end != next) { Err(damaged(&self.file)) } else { Ok(newest) }
+    }
+
+    /// Where to look for the first batch that has this time or a later one.
+    fn start_for(&self, from: Offset, time: TimestampMs) -> io::Result<Start> {
         let (mut low, mut high) = (0, self.time_entries());
-        let entries = high;
         while low < high {
             let middle = low + (high - low) / 2;
             if self.time_entry(middle)?.0 < time { low = middle + 1 } else { high = middle }
         }
-        let earlier = low.checked_sub(1).map(|last| self.checked_time_entry(last)).transpose()?;
-        let named = if low < entries { Some(self.time_entry(low)?.1) } else { None };
-        Ok((named, self.headers_after(earlier.map_or(self.segment.base(), |(_, offset)| offset).max(from))?))
+        self.entry_before(self.last_time_entry_of(low)?.1.max(from))
     }
 
-    /// The headers from the last index entry on that is not above `offset`.
-    fn headers_after(&self, offset: Offset) -> io::Result<Headers<'a>> {
-        let entry = self.seek.entry_before(offset, self.len).map_err(as_io)?;
-        let from = |at| Headers::new(self.file, at, self.len).with_gaps(self.segment.has_gaps());
-        let Some((last, at)) = entry else { return Ok(from(0)) };
-        let named = from(at).next()?;
-        if named.is_none_or(|(_, header)| header.last_offset() != last) {
+    /// The batch of the last index entry that is not above `offset`.
+    fn entry_before(&self, offset: Offset) -> io::Result<Start> {
+        if self.offsets.is_none() || self.times.is_none() {
+            return Err(invalid("an index is missing"));
+        }
+        let Some((last, at)) = self.seek().entry_before(offset, self.len).map_err(as_io)? else {
+            return Ok(None);
+        };
+        if last > offset || header_at(&self.file, at)?.is_none_or(|header| header.last_offset() != last) {
             return Err(invalid("the offset index names another batch"));
         }
-        Ok(from(at))
+        Ok(Some(at))
+    }
+
+    fn seek(&self) -> Seek<'_> {
+        Seek { log: &self.file, index: self.offsets.as_ref(), may_wait: true, interval: u64::MAX }
     }
 
     fn time_entries(&self) -> u64 {
@@ -380,17 +367,19 @@ impl<'a> Search<'a> {
 
     fn time_entry(&self, number: u64) -> io::Result<(TimestampMs, Offset)> {
         let mut entry = [0; TIME_ENTRY];
-        if self.times.read_at(&mut entry, number * TIME_ENTRY as u64)? < TIME_ENTRY {
+        let times = self.times.as_deref().ok_or_else(|| invalid("an index is missing"))?;
+        if read_around_bad_blocks(times, &mut entry, number * TIME_ENTRY as u64)? < TIME_ENTRY {
             return Err(invalid("the time index is cut off"));
         }
         let (timestamp, offset) = read_time_entry(self.segment.base(), entry);
         Ok((TimestampMs(timestamp), offset))
     }
 
-    /// An entry of the time index, after comparing it with the batch that it names.
-    fn checked_time_entry(&self, number: u64) -> io::Result<(TimestampMs, Offset)> {
+    /// The last of the first `count` entries of the time index, after comparing it with the batch that it names.
+    fn last_time_entry_of(&self, count: u64) -> io::Result<(TimestampMs, Offset)> {
+        let Some(number) = count.checked_sub(1) else { return Ok((TimestampMs::NONE, self.segment.base())) };
         let entry = self.time_entry(number)?;
-        let named = self.seek.seek(entry.1, self.len).map_err(as_io)?.header;
+        let named = self.seek().seek(entry.1, self.len).map_err(as_io)?.header;
         if (named.max_timestamp, named.last_offset()) == entry {
             Ok(entry)
         } else {
@@ -420,27 +409,9 @@ fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> io::Result<T>) -> Resul
     Err(ReadError::Failed("the segments were deleted during the search".into()))
 }
 
-/// Calls `look` with the position and header of every intact batch, until it returns something.
-fn each_intact_batch<T>(
-    segment: &Segment,
-    file: &dyn DiskFile,
-    mut look: impl FnMut(u64, &BatchHeader) -> io::Result<Option<T>>,
-) -> io::Result<Option<T>> {
-    let mut walk = Walk::new(file, segment.len(), Some(segment.base())).with_gaps(segment.has_gaps());
-    while let Some(found) = walk.next()? {
-        if let Found::Batch { at, header, fault: None | Some(Fault::Offset { .. }) } = found
-            && let Some(found) = look(at, &header)?
-        {
-            return Ok(Some(found));
-        }
-    }
-    Ok(None)
-}
-
 /// Searches the batch at a position of a segment, if its header allows a match.
 fn find_at(
-    segment: &Segment,
-    file: &dyn DiskFile,
+    file: &LogFile,
     (at, header): (u64, &BatchHeader),
     from: Offset,
     time: TimestampMs,
@@ -450,8 +421,8 @@ fn find_at(
     }
     let Some(found) = find_in_batch(read_at(file, at, header)?, from, time)? else { return Ok(None) };
     // The CRC does not cover the offset, and a damaged one looks like a gap in a cleaned segment.
-    if ends_too_late(segment, header, None, || header_at(segment, file, at + header.length as u64))? {
-        return Err(invalid("a batch overlaps the next batch or segment"));
+    if ends_too_late(&file.segment, header, None, || header_at(file, at + header.length as u64))? {
+        return Err(damaged(file));
     }
     Ok(Some(found))
 }
@@ -466,28 +437,17 @@ fn greatest_in_batch(batch: RecordBatch, from: Offset) -> io::Result<TimestampMs
     greatest_timestamp(&batch, from, DECOMPRESS_MAX).map_err(io::Error::other)
 }
 
-/// Reads a batch of a segment, and checks its CRC.
+/// Reads a batch that a walk has found intact.
 fn read_at(file: &dyn DiskFile, at: u64, header: &BatchHeader) -> io::Result<RecordBatch> {
-    // A damaged header may claim any length, so check the batch before allocating that much memory.
-    if header.length > LARGE_BATCH && !crc_matches(|buf, at| file.read_at(buf, at), at, header)? {
-        return Err(invalid("a batch does not match its CRC"));
-    }
     let mut bytes = vec![0; header.length];
     let read = file.read_at(&mut bytes, at)?;
     bytes.truncate(read);
     parse(bytes.into())
 }
 
-fn batch_of(entry: &TailEntry) -> io::Result<RecordBatch> {
-    parse(match &entry.bytes {
-        Some(bytes) => bytes.clone(),
-        None => read_batch(entry)?,
-    })
-}
-
 fn parse(bytes: Bytes) -> io::Result<RecordBatch> {
     let batch = RecordBatch::parse(bytes).map_err(|_| invalid("a batch is damaged"))?;
-    batch.check_crc().map_err(|_| invalid("a batch does not match its CRC"))?;
+    batch.check_crc().map_err(|_| invalid(WRONG_CRC))?;
     Ok(batch)
 }
 
@@ -496,6 +456,20 @@ fn as_io(error: SegmentError) -> io::Error {
         SegmentError::Io(error) => error,
         SegmentError::WouldWait | SegmentError::Damaged { .. } => invalid("a batch is damaged"),
     }
+}
+
+/// Turns the error `InvalidData` into `false`.
+fn is_valid(result: io::Result<()>) -> io::Result<bool> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::InvalidData => Ok(false),
+        result => result.map(|()| true),
+    }
+}
+
+/// Lets the scrubber examine a segment with damaged batches, and returns the error of the search.
+fn damaged(file: &LogFile) -> io::Error {
+    file.suspect();
+    io::Error::new(ErrorKind::InvalidData, format!("segment {:020} is damaged", file.segment.base().0))
 }
 
 fn invalid(what: &'static str) -> io::Error {

@@ -1,15 +1,30 @@
-//! Checks on the bytes of segments: whether they are valid, whether they are in memory, and the errors of
-//! reading them.
+//! Checks the bytes that are read from segments, and describes the errors of reading them.
+//!
+//! The CRC of a batch covers neither its base offset nor its leader epoch. The offset must follow the previous batch, or match the
+//! [seal](crate::segment::seal). The epoch comes from the log's history, so a wrong one is corrected in the copy.
 
 use std::io;
 
-use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
+use ottla_records::{
+    BatchHeader, LeaderEpoch, Offset,
+    batch::{HEADER_SIZE, LEADER_EPOCH_AT, MAGIC_AT},
+};
 use ottla_storage::{DiskFile, ReadError};
 
-use crate::segment::{Segment, may_follow};
+use super::{LocalLog, LogFile, Readers, epochs::Epochs};
+use crate::{
+    bad_blocks::read_around_bad_blocks,
+    scrub::DamagedFile,
+    segment::{
+        Segment,
+        files::Part,
+        may_follow,
+        seal::{BatchList, UNLISTED},
+        walk::crc_matches,
+    },
+};
 
-/// The system loads at least this many bytes at a time when it reads ahead.
-const PIECE: usize = 64 << 10;
+pub(super) const WRONG_CRC: &str = "a batch does not match its CRC";
 
 /// Why a segment could not be read.
 pub(super) enum SegmentError {
@@ -26,17 +41,37 @@ pub(super) enum SegmentError {
 
 impl From<io::Error> for SegmentError {
     fn from(error: io::Error) -> Self {
-        Self::Io(error)
+        if error.kind() == io::ErrorKind::WouldBlock { Self::WouldWait } else { Self::Io(error) }
     }
 }
 
 impl SegmentError {
-    pub(super) fn at(self, segment: &Segment, offset: Offset) -> ReadError {
+    pub(super) fn damaged(at: u64, what: &'static str) -> Self {
+        Self::Damaged { at, what, readable: None }
+    }
+}
+
+impl Readers {
+    /// Makes known any damage that a read at `offset` has met. Returns the error for the reader.
+    pub(super) fn failure(&self, segment: &Segment, offset: Offset, error: SegmentError) -> ReadError {
         let file = format!("segment {:020} of log {}", segment.base().0, segment.log());
-        match self {
-            Self::WouldWait => ReadError::Failed("the bytes are not in memory".into()),
-            Self::Io(error) => ReadError::Failed(format!("{file}: {error}").into()),
-            Self::Damaged { at, what, readable } => {
+        match error {
+            SegmentError::WouldWait => ReadError::Failed("the bytes are not in memory".into()),
+            SegmentError::Io(error) => {
+                self.note_error(segment, &error);
+                ReadError::Failed(format!("{file}: {error}").into())
+            }
+            SegmentError::Damaged { at, what, readable } => {
+                // The name of a replaced segment belongs to an intact one now.
+                if segment.retired_file(Part::Log).is_none() {
+                    let offsets = offset..readable.unwrap_or(offset.plus(1));
+                    self.damage.found(
+                        segment.log(),
+                        DamagedFile::Segment(segment.base(), Part::Log),
+                        offsets,
+                        what,
+                    );
+                }
                 let detail = match readable {
                     Some(readable) => {
                         format!("{file}, position {at}: {what}; seek to offset {readable} to continue")
@@ -47,53 +82,138 @@ impl SegmentError {
             }
         }
     }
-}
 
-/// The valid part of the bytes that were read.
-pub(super) struct Checked {
-    /// The total length of the whole batches before the first invalid one.
-    pub(super) good: usize,
-    /// How many of these bytes need no further check. The batch before a wrong offset does: only it shows the fault.
-    pub(super) settled: usize,
-    /// The fault of the first invalid batch.
-    pub(super) fault: Option<&'static str>,
-}
-
-/// Checks all whole batches in `bytes`, which begin at position `at` of a segment. A batch that is cut off at the end is
-/// not an error.
-pub(super) fn check_batches(
-    segment: &Segment,
-    file: &dyn DiskFile,
-    at: u64,
-    bytes: &[u8],
-) -> io::Result<Checked> {
-    let (mut good, mut previous, mut expected) = (0, 0, None);
-    let bad = |good, settled, what| Ok(Checked { good, settled, fault: Some(what) });
-    while bytes.len() - good >= HEADER_SIZE {
-        let rest = &bytes[good..];
-        let Ok(header) = BatchHeader::parse(rest) else {
-            return bad(good, good, "a batch header is invalid");
-        };
-        if expected.is_some_and(|expected| !may_follow(expected, header.base_offset, segment.has_gaps())) {
-            return bad(good, previous, "a batch does not begin at the offset after the previous batch");
+    /// Reads from the batch at `at`, whose header is `first`, up to position `end` or to a damaged batch. Also returns the
+    /// length of the whole batches. Only they are checked; a client ignores the rest.
+    pub(super) fn read_checked(
+        &self,
+        log: &LocalLog,
+        file: &LogFile,
+        (at, first): (u64, &BatchHeader),
+        end: u64,
+    ) -> Result<(Vec<u8>, usize), SegmentError> {
+        let mut bytes = vec![0; usize::try_from(end - at).unwrap_or(usize::MAX)];
+        let read = read_around_bad_blocks(file, &mut bytes, at)?;
+        bytes.truncate(read);
+        let epochs = log.with(|view| view.epochs.since(first.base_offset));
+        let mut checker = BatchChecker { file, list: self.batch_list(&file.segment)?, epochs: &epochs };
+        let (good, fault) = checker.check(at, first.base_offset, &mut bytes)?;
+        if checker.list.is_wrong() {
+            self.want_rebuild(log, &file.segment);
+            file.suspect();
         }
-        let Some((batch, after)) = rest.split_at_checked(header.length) else { break };
-        if !header.crc_matches(batch) {
-            return bad(good, good, "a batch does not match its CRC");
+        if good == 0 {
+            return Err(SegmentError::damaged(at, fault.unwrap_or("the file ends here")));
         }
-        let next = || match after.get(..HEADER_SIZE) {
-            Some(next) => Ok(BatchHeader::parse(next).ok()),
-            None => header_at(segment, file, at + (good + header.length) as u64),
-        };
-        if ends_too_late(segment, &header, expected, next)? {
-            return bad(good, good, "a batch overlaps the next batch or segment");
+        if fault.is_some() {
+            // The next read starts at the damaged batch and returns the error.
+            bytes.truncate(good);
         }
-        (previous, good, expected) = (good, good + header.length, Some(header.next_offset()));
+        Ok((bytes, good))
     }
-    Ok(Checked { good, settled: good, fault: None })
+
+    pub(super) fn batch_list(&self, segment: &Segment) -> io::Result<BatchList> {
+        let index = if segment.seal().is_some() { self.index(segment, Part::Index)? } else { None };
+        Ok(BatchList::new(segment.base(), segment.seal(), index))
+    }
 }
 
-/// Whether damage may have raised the base offset of a batch in a cleaned segment, which looks like a gap before it.
+/// Checks consecutive batches, and marks those as checked that may be sent straight from the file.
+pub(super) struct BatchChecker<'a> {
+    pub(super) file: &'a LogFile,
+    pub(super) list: BatchList,
+    pub(super) epochs: &'a Epochs,
+}
+
+impl BatchChecker<'_> {
+    /// Checks the whole batches in `bytes`, and corrects their epochs. They begin at position `at`, where the offset `next` is
+    /// due. Returns the length of the intact batches, and the fault of the one after them. It is no fault to be cut off.
+    pub(super) fn check(
+        &mut self,
+        at: u64,
+        mut next: Offset,
+        bytes: &mut [u8],
+    ) -> io::Result<(usize, Option<&'static str>)> {
+        let (mut good, mut unchanged_from) = (0, at);
+        let fault = loop {
+            let (rest, position) = (&mut bytes[good..], at + good as u64);
+            let Ok(header) = BatchHeader::parse(rest) else {
+                break (rest.len() >= HEADER_SIZE).then_some("a batch header is invalid");
+            };
+            let Some((batch, after)) = rest.split_at_mut_checked(header.length) else { break None };
+            if !header.crc_matches(batch) {
+                break Some(WRONG_CRC);
+            }
+            if let Some(fault) = self.offset_fault(position, next, &header, after)? {
+                break Some(fault);
+            }
+            if let Some(epoch) = self.other_epoch(&header) {
+                set_epoch(batch, epoch);
+                self.file.segment.checked().add(unchanged_from, position, Some(next));
+                unchanged_from = position + header.length as u64;
+            }
+            (good, next) = (good + header.length, header.next_offset());
+        };
+        self.file.segment.checked().add(unchanged_from, at + good as u64, Some(next));
+        if fault.is_some() {
+            self.file.suspect();
+        }
+        Ok((good, fault))
+    }
+
+    /// Checks one batch without holding it in memory. Returns whether it may be sent from the file.
+    pub(super) fn check_long(&mut self, at: u64, next: Offset, header: &BatchHeader) -> io::Result<bool> {
+        let end = at + header.length as u64;
+        let is_good = end <= self.file.segment.len()
+            && crc_matches(|buf, at| self.file.read_at(buf, at), at, header)?
+            && self.offset_fault(at, next, header, &[])?.is_none()
+            && self.other_epoch(header).is_none();
+        if is_good {
+            self.file.segment.checked().add(at, end, Some(header.next_offset()));
+        }
+        Ok(is_good)
+    }
+
+    /// `after` has the bytes that were read after the batch.
+    fn offset_fault(
+        &mut self,
+        at: u64,
+        next: Offset,
+        header: &BatchHeader,
+        after: &[u8],
+    ) -> io::Result<Option<&'static str>> {
+        let segment = &self.file.segment;
+        if !may_follow(next, header.base_offset, segment.has_gaps()) {
+            return Ok(Some("a batch does not begin at the offset after the previous batch"));
+        }
+        let following = || match after.get(..HEADER_SIZE) {
+            Some(following) => Ok(BatchHeader::parse(following).ok()),
+            None => header_at(self.file, at + header.length as u64),
+        };
+        Ok(match self.list.has(at, header)? {
+            Some(is_listed) => (!is_listed).then_some(UNLISTED),
+            None => ends_too_late(segment, header, Some(next), following)?
+                .then_some("a batch overlaps the next batch or segment"),
+        })
+    }
+
+    /// The epoch of a batch according to the log, if its header has another one.
+    fn other_epoch(&self, header: &BatchHeader) -> Option<LeaderEpoch> {
+        self.epochs.at(header.last_offset()).filter(|epoch| *epoch != header.leader_epoch)
+    }
+}
+
+pub(super) fn set_epoch(batch: &mut [u8], epoch: LeaderEpoch) {
+    batch[LEADER_EPOCH_AT..MAGIC_AT].copy_from_slice(&epoch.0.to_be_bytes());
+}
+
+/// Checks the CRC of a batch in small steps. A damaged header may claim any length, so this comes before a large allocation.
+pub(super) fn check_crc(file: &LogFile, at: u64, header: &BatchHeader) -> Result<(), SegmentError> {
+    let matches = crc_matches(|buf, at| file.read_at(buf, at), at, header)?;
+    if matches { Ok(()) } else { Err(SegmentError::damaged(at, WRONG_CRC)) }
+}
+
+/// Whether damage may have raised the base offset of a batch in a cleaned segment without a seal. That looks like a gap before it.
 ///
 /// The previous batch ends at `expected`, if that is known. `next` reads the following header. If the two batches overlap,
 /// this one is suspect, unless it could not fit before the next one at any offset.
@@ -112,27 +232,8 @@ pub(super) fn ends_too_late<E>(
 }
 
 /// The header at a position of a segment, if a valid one is there.
-pub(super) fn header_at(segment: &Segment, file: &dyn DiskFile, at: u64) -> io::Result<Option<BatchHeader>> {
+pub(super) fn header_at(file: &LogFile, at: u64) -> io::Result<Option<BatchHeader>> {
     let mut bytes = [0; HEADER_SIZE];
-    let read = if at < segment.len() { file.read_at(&mut bytes, at)? } else { 0 };
+    let read = if at < file.segment.len() { file.read_at(&mut bytes, at)? } else { 0 };
     Ok(BatchHeader::parse(&bytes[..read]).ok())
-}
-
-/// Whether the range can probably be read without waiting: its first, middle and last page are in memory.
-pub(super) fn resident(file: &dyn DiskFile, at: u64, end: u64) -> bool {
-    [at, at + (end - at) / 2, end - 1].into_iter().all(|at| is_in_memory(file, at))
-}
-
-/// Whether the byte at `at` can be read without waiting.
-pub(super) fn is_in_memory(file: &dyn DiskFile, at: u64) -> bool {
-    file.read_at_nowait(&mut [0], at).is_ok_and(|read| read == 1)
-}
-
-/// Loads a range into memory, and waits until it is there.
-pub(super) fn bring_to_memory(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<()> {
-    file.start_reading(from, end - from)?;
-    for at in (from..end).step_by(PIECE).chain([end - 1]) {
-        file.read_at(&mut [0], at)?;
-    }
-    Ok(())
 }

@@ -29,6 +29,20 @@ impl Epochs {
         self.entries.last().map_or(LeaderEpoch::NONE, |entry| entry.0)
     }
 
+    /// The epoch of the record at an offset. `None` before the first known epoch.
+    pub(crate) fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        Some(self.entries[self.begun_by(offset).checked_sub(1)?].0)
+    }
+
+    /// A copy for the records from an offset on.
+    pub(crate) fn since(&self, offset: Offset) -> Self {
+        Self { entries: self.entries[self.begun_by(offset).saturating_sub(1)..].to_vec() }
+    }
+
+    fn begun_by(&self, offset: Offset) -> usize {
+        self.entries.partition_point(|entry| entry.1 <= offset)
+    }
+
     /// Records that a batch of this epoch was appended at this offset. Epochs without records are forgotten.
     pub fn note(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
         if epoch > self.latest() {

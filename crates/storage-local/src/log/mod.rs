@@ -3,6 +3,7 @@
 mod by_time;
 mod content;
 pub(crate) mod epochs;
+mod log_file;
 mod read;
 mod read_ahead;
 mod reread;
@@ -10,6 +11,7 @@ mod seek;
 mod tail;
 pub(crate) mod transactions;
 mod untaken;
+mod verify;
 pub(crate) mod view;
 
 use std::{
@@ -29,7 +31,7 @@ use ottla_storage::{
 use parking_lot::{Mutex, MutexGuard};
 
 use self::view::{LogView, TAIL_ENTRY_COST};
-pub(crate) use self::{read::Readers, tail::read_batch};
+pub(crate) use self::{log_file::LogFile, read::Readers, tail::read_batch};
 use crate::segment::padding::Padding;
 
 /// After a read of its segments, a log counts as recently read until it was flushed this many times.

@@ -1,8 +1,8 @@
 //! Reads a log: from the arena, from the WAL, or from segments.
 //!
 //! Bytes in memory are returned at once. A few reader threads do all other reads, so that no network thread
-//! waits for the disk. After each start, the CRC of every batch in a segment is checked once. Ranges that are
-//! checked and in memory are then returned as file ranges. If a batch is damaged, only that batch is refused;
+//! waits for the disk. They check every batch that they load. Ranges that are still [trusted](super::log_file) need no
+//! second check, and long ones are returned as file ranges. If a batch is damaged, only that batch is refused;
 //! the batches before it are returned.
 //!
 //! When they have no reads to do, reader threads also rebuild damaged indexes.
@@ -12,7 +12,8 @@ use std::{collections::VecDeque, fmt, io, sync::Arc, thread::JoinHandle};
 use bytes::Bytes;
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{
-    DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
+    Clock, DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece,
+    ReadRequest,
 };
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -20,18 +21,20 @@ use tokio::sync::oneshot;
 use crate::{
     faults::Faults,
     log::{
-        LocalLog,
-        content::{SegmentError, bring_to_memory, check_batches, resident},
-        seek::{FoundBatch, Seek},
+        LocalLog, LogFile,
+        content::{SegmentError, check_crc},
+        epochs::Epochs,
+        reread::SegmentOrigin,
+        seek::{FoundBatch, SCAN, Seek},
         tail,
         untaken::Untaken,
         view::{LogView, Place},
     },
+    scrub::KnownDamage,
     segment::{
         Segment,
         files::{Part, SegmentFiles},
-        rebuild::rebuild,
-        walk::crc_matches,
+        rebuild::rebuild_closed,
     },
 };
 
@@ -52,13 +55,15 @@ type Request = Box<dyn FnOnce(&Readers, &mut Untaken) + Send>;
 /// Work for a reader thread.
 enum Job {
     Answer(Request),
-    Ahead(Arc<Segment>),
+    Ahead(Arc<Segment>, Epochs),
     Rebuild(Arc<Segment>, LogSettings),
 }
 
 /// The reader threads and what they read from.
 pub(crate) struct Readers {
     pub(super) files: Arc<SegmentFiles>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) damage: Arc<KnownDamage>,
     queue: Mutex<Queue>,
     wake: Condvar,
 }
@@ -66,8 +71,8 @@ pub(crate) struct Readers {
 #[derive(Default)]
 struct Queue {
     requests: VecDeque<Request>,
-    /// Segments with a range to read ahead.
-    ahead: VecDeque<Arc<Segment>>,
+    /// Segments with a range to read ahead, and the epochs of their logs.
+    ahead: VecDeque<(Arc<Segment>, Epochs)>,
     /// Closed segments whose indexes must be rebuilt.
     rebuilds: VecDeque<(Arc<Segment>, LogSettings)>,
     stopped: bool,
@@ -75,8 +80,8 @@ struct Queue {
 
 impl Readers {
     /// Creates readers of these files. Starts no thread yet.
-    pub(crate) fn new(files: Arc<SegmentFiles>) -> Self {
-        Self { files, queue: Mutex::default(), wake: Condvar::new() }
+    pub(crate) fn new(files: Arc<SegmentFiles>, clock: Arc<dyn Clock>, damage: Arc<KnownDamage>) -> Self {
+        Self { files, clock, damage, queue: Mutex::default(), wake: Condvar::new() }
     }
 
     /// Starts a reader thread.
@@ -109,8 +114,8 @@ impl Readers {
                     if queue.stopped {
                         return;
                     }
-                    if let Some(segment) = queue.ahead.pop_front() {
-                        break Job::Ahead(segment);
+                    if let Some((segment, epochs)) = queue.ahead.pop_front() {
+                        break Job::Ahead(segment, epochs);
                     }
                     if let Some((segment, settings)) = queue.rebuilds.pop_front() {
                         break Job::Rebuild(segment, settings);
@@ -120,15 +125,15 @@ impl Readers {
             };
             match job {
                 Job::Answer(request) => request(self, &mut untaken),
-                Job::Ahead(segment) => self.read_ahead(segment),
+                Job::Ahead(segment, epochs) => self.read_ahead(segment, epochs),
                 Job::Rebuild(segment, settings) => self.rebuild(&segment, &settings),
             }
         }
     }
 
     /// Queues a segment for read-ahead. Reads have precedence.
-    pub(super) fn queue_read_ahead(&self, segment: Arc<Segment>) {
-        self.queue.lock().ahead.push_back(segment);
+    pub(super) fn queue_read_ahead(&self, segment: Arc<Segment>, epochs: Epochs) {
+        self.queue.lock().ahead.push_back((segment, epochs));
         self.wake.notify_one();
     }
 
@@ -141,10 +146,10 @@ impl Readers {
         }
     }
 
-    fn rebuild(&self, segment: &Segment, settings: &LogSettings) {
+    fn rebuild(&self, segment: &Arc<Segment>, settings: &LogSettings) {
         let (log, base) = (segment.log(), segment.base());
         let Some(_names) = segment.hold_names() else { return };
-        match rebuild(&self.files, log, base, segment.len(), settings, true) {
+        match self.open_log(segment).and_then(|file| rebuild_closed(&self.files, segment, &file, settings)) {
             Ok(rebuilt) => {
                 segment.set_index_lens(&rebuilt);
                 tracing::warn!(log = log.0, segment = base.0, "an index was missing or damaged; rebuilt it");
@@ -196,7 +201,7 @@ impl Readers {
         result
     }
 
-    /// Reads only what is in memory, or in resident pages of checked segments. `None` if the read would wait.
+    /// Reads only what is in memory, or in trusted ranges of segments. `None` if the read would wait.
     pub(crate) fn read_now(
         &self,
         log: &LocalLog,
@@ -208,7 +213,7 @@ impl Readers {
             Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Never) {
                 Ok(read) => Ok(Some(read)),
                 Err(SegmentError::WouldWait) => Ok(None),
-                Err(error) => Err(error.at(&place.segment, request.offset)),
+                Err(error) => Err(self.failure(&place.segment, request.offset, error)),
             },
         };
         Ok(read?.filter(|read| after_empty_batch(read, request).is_none()))
@@ -237,8 +242,10 @@ impl Readers {
                 }
                 Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Allowed) {
                     Ok(read) => return Ok(read),
-                    Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => return Err(error.at(&place.segment, request.offset)),
+                    Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                        self.note_error(&place.segment, &error)
+                    }
+                    Err(error) => return Err(self.failure(&place.segment, request.offset, error)),
                 },
             }
         }
@@ -270,7 +277,8 @@ impl Readers {
                     // Some clients handle empty batches badly, so they get one only if nothing else follows.
                     let (end, len) = match segment.cleaned() {
                         Some(it) if request.offset < it.records_end && it.records_end < end => {
-                            (it.records_end, segment.len().saturating_sub(HEADER_SIZE as u64))
+                            let written = it.seal.map_or(0, |seal| seal.len).max(segment.len());
+                            (it.records_end, segment.len().min(written.saturating_sub(HEADER_SIZE as u64)))
                         }
                         _ => (end, segment.len()),
                     };
@@ -294,12 +302,17 @@ impl Readers {
     ) -> Result<Read, SegmentError> {
         let &SegmentPlace { ref segment, len, end, bounds } = place;
         log.record_read();
-        let file = self.file(segment, Part::Log, waiting)?;
-        let index = self.index(segment, waiting)?;
+        let (file, index) = if waiting == Waiting::Allowed {
+            (self.files.of(segment, Part::Log)?, self.index(segment, Part::Index)?)
+        } else {
+            // Opening a file may wait for the disk.
+            let opened = |part| self.files.opened_of(segment, part).ok_or(SegmentError::WouldWait);
+            (opened(Part::Log)?, Some(opened(Part::Index)?))
+        };
+        let file = self.log_file(segment, file, COPY_MAX.min(request.max_bytes as u64) + SCAN as u64);
         let seek = Seek {
-            segment,
-            log: file.as_ref(),
-            index: index.as_deref(),
+            log: &file,
+            index: index.as_ref(),
             may_wait: waiting == Waiting::Allowed,
             interval: log.settings().index_interval_bytes.into(),
         };
@@ -307,62 +320,48 @@ impl Readers {
         if index.is_none() || segment.index_is_wrong() || found.as_ref().is_ok_and(|s| s.index_is_wrong) {
             self.want_rebuild(log, segment);
         }
-        let found = found?;
+        let mut found = found?;
         let len = match (request.end < end).then(|| seek.seek(request.end, len)) {
             None => len,
             Some(Err(SegmentError::Damaged { at, .. })) if at > found.at => at,
             Some(stop) => stop?.at,
         };
-        let (pieces, more) = match self.read_from(segment, &file, found, len, request, waiting) {
+        let (pieces, more) = match self.read_from(log, &file, found, len, request, waiting) {
             // The header of a damaged batch may claim offsets that belong to other batches.
             Err(SegmentError::Damaged { at, what, .. }) if waiting == Waiting::Allowed => {
-                let found = seek.seek_past(at, what, request.offset)?;
-                self.read_from(segment, &file, found, len, request, waiting)?
+                found = seek.seek_past(at, what, request.offset)?;
+                self.read_from(log, &file, found, len, request, waiting)?
             }
             read => read?,
         };
-        let origin = ReadOrigin { offset: request.offset, source: Some(segment.clone()) };
+        let file = matches!(pieces[..], [ReadPiece::File(_)]).then_some(file.inner);
+        let source =
+            SegmentOrigin { segment: segment.clone(), at: found.at, base: found.header.base_offset, file };
+        let origin = ReadOrigin { offset: request.offset, source: Some(Arc::new(source)) };
         Ok(Read { bounds, pieces, origin, more: more || end < bounds.high_watermark.min(request.end) })
     }
 
-    /// The offset index of a segment; `None` if it is missing. Without it, the segment is read from its
-    /// beginning.
-    pub(super) fn index(
-        &self,
-        segment: &Segment,
-        waiting: Waiting,
-    ) -> Result<Option<Arc<dyn DiskFile>>, SegmentError> {
-        match self.file(segment, Part::Index, waiting) {
-            Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            index => index.map(Some),
-        }
-    }
-
-    /// Returns a file of a segment. Opening a file may wait for the disk, so a network thread gets only files
-    /// that are already open.
-    pub(super) fn file(
-        &self,
-        segment: &Segment,
-        part: Part,
-        waiting: Waiting,
-    ) -> Result<Arc<dyn DiskFile>, SegmentError> {
-        match waiting {
-            Waiting::Never => self.files.opened_of(segment, part).ok_or(SegmentError::WouldWait),
-            Waiting::Allowed => Ok(self.files.of(segment, part)?),
-        }
+    /// An index of a segment; `None` if it is missing. Without it, the segment is read from its beginning.
+    pub(super) fn index(&self, segment: &Segment, part: Part) -> io::Result<Option<Arc<dyn DiskFile>>> {
+        unless_missing(self.files.of(segment, part))
     }
 
     /// Reads from the given batch on, up to position `segment_len`. Also returns whether there is more before that.
     fn read_from(
         &self,
-        segment: &Arc<Segment>,
-        file: &Arc<dyn DiskFile>,
+        log: &LocalLog,
+        file: &LogFile,
         FoundBatch { at, header, .. }: FoundBatch,
         segment_len: u64,
         request: ReadRequest,
         waiting: Waiting,
     ) -> Result<(Vec<ReadPiece>, bool), SegmentError> {
         let first_len = header.length;
+        // If a damaged header claims the offset at which the request ends, the consumer would wait for ever.
+        if at >= segment_len && header.base_offset < request.end {
+            waiting.allow()?;
+            check_crc(file, at, &header)?;
+        }
         if at >= segment_len || (first_len > request.max_bytes && !request.at_least_one) {
             return Ok((Vec::new(), true));
         }
@@ -370,56 +369,30 @@ impl Readers {
         // The caller skips an empty batch, and reads again.
         let wanted = if header.record_count == 0 { first_len } else { wanted };
         let end = segment_len.min(at.saturating_add(wanted as u64));
-        if end - at >= SEND_FILE_MIN && segment.is_checked(at, end) {
-            let mut there = resident(file.as_ref(), at, end);
-            if !there && waiting == Waiting::Allowed {
-                bring_to_memory(file.as_ref(), at, end)?;
-                there = resident(file.as_ref(), at, end);
-            }
-            if there {
-                self.request_read_ahead(segment, file.as_ref(), at, end);
-                let len = u32::try_from(end - at).unwrap_or(u32::MAX);
-                return Ok((
-                    vec![ReadPiece::File(FileRange { file: file.clone(), at, len })],
-                    end < segment_len,
-                ));
-            }
-        }
-        // A damaged header may claim any length, so check the batch before allocating that much memory.
-        let large = waiting == Waiting::Allowed && first_len > request.max_bytes.max(LARGE_BATCH);
-        if large && !crc_matches(|buf, at| file.read_at(buf, at), at, &header)? {
-            return Err(SegmentError::Damaged { at, what: "a batch does not match its CRC", readable: None });
+        if end - at >= SEND_FILE_MIN && file.is_trusted(at, end) {
+            self.request_read_ahead(log, &file.segment, at, end);
+            let len = u32::try_from(end - at).unwrap_or(u32::MAX);
+            return Ok((
+                vec![ReadPiece::File(FileRange { file: file.inner.clone(), at, len })],
+                end < segment_len,
+            ));
         }
         let end = end.min(at.saturating_add(COPY_MAX.max(first_len as u64)));
-        let mut bytes = vec![0; usize::try_from(end - at).unwrap_or(usize::MAX)];
-        let read = match waiting {
-            Waiting::Allowed => file.read_at(&mut bytes, at)?,
-            Waiting::Never if !segment.is_checked(at, end) => return Err(SegmentError::WouldWait),
-            Waiting::Never => nowait(file.read_at_nowait(&mut bytes, at))?,
-        };
-        if read < bytes.len() {
-            if waiting == Waiting::Never {
+        let bytes = if waiting == Waiting::Never && file.is_trusted(at, end) {
+            let mut bytes = vec![0; (end - at) as usize];
+            if file.read_at_nowait(&mut bytes, at)? < bytes.len() {
                 return Err(SegmentError::WouldWait);
             }
-            if read < first_len {
-                return Err(SegmentError::Damaged { at, what: "the file ends here", readable: None });
+            bytes
+        } else {
+            waiting.allow()?;
+            if first_len > request.max_bytes.max(LARGE_BATCH) {
+                check_crc(file, at, &header)?;
             }
-            bytes.truncate(read);
-        }
-        if !segment.is_checked(at, end) {
-            let checked = check_batches(segment, file.as_ref(), at, &bytes)?;
-            segment.set_checked(at, at + checked.settled as u64);
-            if let Some(what) = checked.fault {
-                if checked.good == 0 {
-                    return Err(SegmentError::Damaged { at, what, readable: None });
-                }
-                // The next read starts at the damaged batch and returns the error.
-                bytes.truncate(checked.good);
-            }
-        }
-        if waiting == Waiting::Allowed {
-            self.request_read_ahead(segment, file.as_ref(), at, end);
-        }
+            let (bytes, _) = self.read_checked(log, file, (at, &header), end)?;
+            self.request_read_ahead(log, &file.segment, at, end);
+            bytes
+        };
         let more = at + (bytes.len() as u64) < segment_len;
         Ok((vec![ReadPiece::Memory(Bytes::from(bytes))], more))
     }
@@ -457,15 +430,21 @@ struct SegmentPlace {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Waiting {
+enum Waiting {
     Never,
     Allowed,
 }
 
-fn nowait(read: io::Result<usize>) -> Result<usize, SegmentError> {
-    match read {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(SegmentError::WouldWait),
-        other => Ok(other?),
+impl Waiting {
+    fn allow(self) -> Result<(), SegmentError> {
+        if self == Self::Allowed { Ok(()) } else { Err(SegmentError::WouldWait) }
+    }
+}
+
+pub(super) fn unless_missing(file: io::Result<Arc<dyn DiskFile>>) -> io::Result<Option<Arc<dyn DiskFile>>> {
+    match file {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => file.map(Some),
     }
 }
 

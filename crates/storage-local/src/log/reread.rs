@@ -1,21 +1,31 @@
 //! Re-reads records that the caller has read before and dropped. Meanwhile they may have moved from the
-//! write-ahead log into a segment. Their bytes and their order are the same.
+//! write-ahead log into a segment. Their bytes and their order are the same, and they are checked like any other read.
 
-use std::{io, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::Offset;
-use ottla_storage::{Log as _, ReadError, ReadOrigin};
+use ottla_storage::{DiskFile, Log as _, ReadError, ReadOrigin};
 
 use super::{
     LocalLog,
-    content::SegmentError,
-    read::{Readers, Waiting},
+    content::{SegmentError, check_crc},
+    read::{LARGE_BATCH, Readers},
     seek::Seek,
-    tail::read_batch,
+    tail,
     view::{Place, TailEntry},
 };
-use crate::segment::{Segment, files::Part};
+use crate::segment::{Segment, files::Part, headers::Headers, may_follow};
+
+/// The batch of a segment at which a read began.
+pub(super) struct SegmentOrigin {
+    pub(super) segment: Arc<Segment>,
+    /// The position and the base offset of the batch.
+    pub(super) at: u64,
+    pub(super) base: Offset,
+    /// The `.log` file, if the read returned a range of it. Those bytes stay available after a deletion.
+    pub(super) file: Option<Arc<dyn DiskFile>>,
+}
 
 /// Where the requested bytes begin.
 enum StartPoint {
@@ -26,9 +36,9 @@ enum StartPoint {
 }
 
 /// The position of the requested bytes relative to a list of segments.
-enum SegmentPosition<'a> {
-    /// In this segment: the first position, and the end of the segment.
-    In(&'a Segment, u64, u64),
+enum SegmentPosition {
+    /// In a segment, this many bytes after the start of a batch.
+    In(SegmentOrigin, u64),
     /// After the last segment: the number of bytes to skip there.
     Behind(u64),
 }
@@ -42,16 +52,14 @@ impl Readers {
         mut skip: u64,
         len: usize,
     ) -> Result<Bytes, ReadError> {
-        if let Some(segment) = source.and_then(|source| source.downcast::<Segment>().ok()) {
-            let at =
-                self.position(&segment, segment.len(), offset).map_err(|error| error.at(&segment, offset))?;
-            return self.copy(&segment, at + skip, segment.len(), len);
+        if let Some(origin) = source.and_then(|source| source.downcast::<SegmentOrigin>().ok()) {
+            return self.copy(log, &origin, skip, len);
         }
         loop {
             match start(log, offset, skip)? {
-                StartPoint::Tail(entry, at) => return from_tail(&entry, at, len),
+                StartPoint::Tail(entry, at) => return from_tail(log, &entry, at, len),
                 StartPoint::Segments(segments, end) => match self.find(&segments, offset, skip)? {
-                    SegmentPosition::In(segment, at, end) => return self.copy(segment, at, end, len),
+                    SegmentPosition::In(origin, skip) => return self.copy(log, &origin, skip, len),
                     // The bytes are in the tail, or were there a moment ago.
                     SegmentPosition::Behind(left) => (offset, skip) = (end, left),
                 },
@@ -59,44 +67,103 @@ impl Readers {
         }
     }
 
-    fn find<'a>(
+    fn find(
         &self,
-        segments: &'a [(Arc<Segment>, u64)],
+        segments: &[(Arc<Segment>, u64)],
         offset: Offset,
-        skip: u64,
-    ) -> Result<SegmentPosition<'a>, ReadError> {
-        let Some((first, first_len)) = segments.first() else { return Ok(SegmentPosition::Behind(skip)) };
-        let at = self.position(first, *first_len, offset).map_err(|error| error.at(first, offset))?;
-        let mut at = at.saturating_add(skip);
+        mut skip: u64,
+    ) -> Result<SegmentPosition, ReadError> {
         for (segment, len) in segments {
-            if at < *len {
-                return Ok(SegmentPosition::In(segment, at, *len));
+            let (at, base) =
+                self.position(segment, *len, offset).map_err(|error| self.failure(segment, offset, error))?;
+            if skip < len - at {
+                return Ok(SegmentPosition::In(
+                    SegmentOrigin { segment: segment.clone(), at, base, file: None },
+                    skip,
+                ));
             }
-            at -= len;
+            skip -= len - at;
         }
-        Ok(SegmentPosition::Behind(at))
+        Ok(SegmentPosition::Behind(skip))
     }
 
-    /// The position of the batch that holds `offset` in the first `len` bytes of a segment.
-    fn position(&self, segment: &Segment, len: u64, offset: Offset) -> Result<u64, SegmentError> {
-        let file = self.files.of(segment, Part::Log)?;
-        let index = self.index(segment, Waiting::Allowed)?;
-        let (log, index) = (file.as_ref(), index.as_deref());
-        let seek = Seek { segment, log, index, may_wait: true, interval: u64::MAX };
-        Ok(seek.seek(offset, len)?.at)
+    /// The position and the base offset of the first batch from `offset` on, in the first `len` bytes of a segment.
+    fn position(
+        &self,
+        segment: &Arc<Segment>,
+        len: u64,
+        offset: Offset,
+    ) -> Result<(u64, Offset), SegmentError> {
+        if offset <= segment.base() {
+            return Ok((0, segment.base()));
+        }
+        let (log, index) = (&self.open_log(segment)?, self.index(segment, Part::Index)?);
+        let found =
+            Seek { log, index: index.as_ref(), may_wait: true, interval: u64::MAX }.seek(offset, len)?;
+        Ok((found.at, found.header.base_offset))
     }
 
-    fn copy(&self, segment: &Segment, at: u64, end: u64, len: usize) -> Result<Bytes, ReadError> {
-        let failed = |error: io::Error| {
-            ReadError::Failed(format!("a segment of log {}: {error}", segment.log()).into())
+    fn copy(
+        &self,
+        log: &LocalLog,
+        origin: &SegmentOrigin,
+        skip: u64,
+        len: usize,
+    ) -> Result<Bytes, ReadError> {
+        let (segment, mut offset) = (&origin.segment, origin.base);
+        let from = origin.at.saturating_add(skip);
+        let to = segment.len().min(from.saturating_add(len as u64));
+        if from >= to {
+            return Err(ReadError::OutOfRange { offset, bounds: log.bounds() });
+        }
+        self.copy_range(log, origin, from..to, &mut offset)
+            .map_err(|error| self.failure(segment, offset, error))
+    }
+
+    /// Reads the start of a range, or all of it. Moves `offset` past the batches before the range.
+    fn copy_range(
+        &self,
+        log: &LocalLog,
+        origin: &SegmentOrigin,
+        Range { start, end }: Range<u64>,
+        offset: &mut Offset,
+    ) -> Result<Bytes, SegmentError> {
+        let segment = &origin.segment;
+        let file = match &origin.file {
+            Some(file) => self.log_file(segment, file.clone(), 0),
+            None => self.open_log(segment)?,
         };
-        let file = self.files.of(segment, Part::Log).map_err(failed)?;
-        let len = usize::try_from(end - at).unwrap_or(usize::MAX).min(len);
-        let mut bytes = vec![0; len];
-        if file.read_at(&mut bytes, at).map_err(failed)? < len {
-            return Err(failed(io::ErrorKind::UnexpectedEof.into()));
+        if file.is_trusted(start, end) {
+            let mut bytes = vec![0; (end - start) as usize];
+            if file.read_at(&mut bytes, start)? == bytes.len() {
+                return Ok(bytes.into());
+            }
         }
-        Ok(Bytes::from(bytes))
+        // Only whole batches can be checked. The previous call has usually checked those up to here.
+        let mut at;
+        (at, *offset) =
+            segment.checked().end_of(start).filter(|it| it.0 == start).unwrap_or((origin.at, origin.base));
+        let mut headers = Headers::new(&file, at, segment.len()).with_gaps(segment.has_gaps());
+        let first = loop {
+            let header = match headers.next() {
+                Ok(Some((_, header))) if may_follow(*offset, header.base_offset, segment.has_gaps()) => {
+                    header
+                }
+                Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error.into()),
+                _ => return Err(SegmentError::damaged(at, "a batch header is invalid")),
+            };
+            if at + header.length as u64 > start {
+                break header;
+            }
+            (at, *offset) = (at + header.length as u64, header.next_offset());
+        };
+        if first.length > LARGE_BATCH {
+            check_crc(&file, at, &first)?;
+        }
+        let (bytes, good) = self.read_checked(log, &file, (at, &first), end.max(at + first.length as u64))?;
+        // The caller has reserved memory only for the range.
+        let wanted = bytes.get((start - at) as usize..good.min((end - at) as usize));
+        wanted.map(Bytes::copy_from_slice).ok_or(SegmentError::damaged(at, "a batch has changed"))
     }
 }
 
@@ -132,11 +199,8 @@ fn start(log: &LocalLog, offset: Offset, skip: u64) -> Result<StartPoint, ReadEr
     })
 }
 
-fn from_tail(entry: &TailEntry, at: usize, len: usize) -> Result<Bytes, ReadError> {
-    let bytes = match &entry.bytes {
-        Some(bytes) => bytes.clone(),
-        None => read_batch(entry)
-            .map_err(|error| ReadError::Damaged { offset: entry.base, detail: error.to_string().into() })?,
-    };
+fn from_tail(log: &LocalLog, entry: &TailEntry, at: usize, len: usize) -> Result<Bytes, ReadError> {
+    let bytes = tail::bytes_of(log, entry)
+        .map_err(|error| ReadError::Damaged { offset: entry.base, detail: error.to_string().into() })?;
     Ok(bytes.slice(at..bytes.len().min(at.saturating_add(len))))
 }

@@ -4,23 +4,29 @@
 //! From there on, each batch must begin at the offset after the previous one. If the index is wrong, an
 //! earlier entry leads to the batch. If the log is damaged, a later entry leads past the damage. Batches are
 //! never searched for at positions that no index entry names, because a producer can put bytes there that
-//! look like a batch.
+//! look like a batch. In a [sealed](crate::segment::seal) segment, the index leads past any damage.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::DiskFile;
 
-use super::content::{SegmentError, ends_too_late};
-use crate::segment::{
-    Segment,
-    index::{self, OFFSET_ENTRY, read_offset_entry},
-    may_follow,
-    walk::crc_matches,
+use super::{
+    LogFile,
+    content::{SegmentError, ends_too_late},
+};
+use crate::{
+    bad_blocks::read_around_bad_blocks,
+    segment::{
+        index::{self, OFFSET_ENTRY, read_offset_entry},
+        may_follow,
+        seal::{BatchList, ListedBatch},
+        walk::crc_matches,
+    },
 };
 
 /// How many bytes to read at a time.
-const SCAN: usize = 16 << 10;
+pub(super) const SCAN: usize = 16 << 10;
 /// How many later index entries to try after damage.
 const LATER_ENTRIES: u64 = 64;
 
@@ -36,10 +42,9 @@ pub(super) struct FoundBatch {
 
 /// The files of a segment, and whether reading them may wait for the disk.
 pub(super) struct Seek<'a> {
-    pub(super) segment: &'a Segment,
-    pub(super) log: &'a dyn DiskFile,
+    pub(super) log: &'a LogFile,
     /// The offset index, if it exists.
-    pub(super) index: Option<&'a dyn DiskFile>,
+    pub(super) index: Option<&'a Arc<dyn DiskFile>>,
     pub(super) may_wait: bool,
     /// The topic's `index.interval.bytes`.
     pub(super) interval: u64,
@@ -55,12 +60,57 @@ struct ChainBreak {
 impl Seek<'_> {
     /// Finds the batch that holds `wanted` in the first `len` bytes of the segment.
     pub(super) fn seek(&self, wanted: Offset, len: u64) -> Result<FoundBatch, SegmentError> {
-        let before = if wanted == self.segment.base() { 0 } else { self.entries_before(wanted, len)? };
-        match self.scan(before, wanted, len)? {
+        let before = if wanted == self.log.segment.base() { 0 } else { self.entries_before(wanted, len)? };
+        let found = self.scan(before, wanted, len).and_then(|scanned| match scanned {
             Ok(found) => Ok(found),
             Err(_) if !self.may_wait => Err(SegmentError::WouldWait),
             Err(broken) => self.seek_around(broken, before, wanted, len),
+        });
+        match found {
+            Err(damage @ SegmentError::Damaged { what, .. }) => {
+                self.seek_listed(what, wanted, len)?.ok_or(damage)
+            }
+            found => found,
         }
+    }
+
+    /// Finds a batch through the index alone, after the damage `what`. `None` unless a seal proves the index.
+    fn seek_listed(
+        &self,
+        what: &'static str,
+        wanted: Offset,
+        len: u64,
+    ) -> Result<Option<FoundBatch>, SegmentError> {
+        let mut list = self.list();
+        let Some(listed) = (if list.is_intact()? { list.find(wanted)? } else { None }) else {
+            return Ok(None);
+        };
+        let at = listed.at;
+        match self.whole_batch(at, len)?.filter(|header| ListedBatch::of(at, header) == listed) {
+            Some(header) => Ok(Some(FoundBatch { at, header, index_is_wrong: false })),
+            None => Err(SegmentError::Damaged { at, what, readable: Some(listed.last_offset.plus(1)) }),
+        }
+    }
+
+    /// Checks the batch before a gap that ends at `readable`. If its header is damaged, the gap may hide records.
+    fn check_skipped(&self, at: u64, header: &BatchHeader, readable: Offset) -> Result<(), SegmentError> {
+        let end = at + header.length as u64;
+        if self.log.is_trusted(at, at + HEADER_SIZE as u64) {
+            return Ok(());
+        }
+        if !self.may_wait {
+            return Err(SegmentError::WouldWait);
+        }
+        let is_intact = match self.list().has(at, header)? {
+            Some(is_listed) => is_listed,
+            None => self.whole_batch(at, end)?.is_some(),
+        };
+        let what = "the batch before a gap is damaged";
+        if is_intact { Ok(()) } else { Err(SegmentError::Damaged { at, what, readable: Some(readable) }) }
+    }
+
+    fn list(&self) -> BatchList {
+        BatchList::new(self.log.segment.base(), self.log.segment.seal(), self.index.cloned())
     }
 
     /// Finds a batch after the index entry for it failed.
@@ -96,7 +146,10 @@ impl Seek<'_> {
         what: &'static str,
         wanted: Offset,
     ) -> Result<FoundBatch, SegmentError> {
-        let len = self.segment.len();
+        let len = self.log.segment.len();
+        if let Some(found) = self.seek_listed(what, wanted, len)? {
+            return Ok(found);
+        }
         let before = self.entries_before(wanted, len)?;
         match self.seek_behind(at, what, before, wanted, len) {
             // If only the records are damaged, the header still tells where the next batch begins.
@@ -159,8 +212,8 @@ impl Seek<'_> {
     /// The number of index entries that are not above `wanted`.
     fn entries_before(&self, wanted: Offset, len: u64) -> Result<u64, SegmentError> {
         let read = |buf: &mut [u8], at| self.read_index(buf, at);
-        index::entries_before(read, self.index_len(), self.segment.base(), wanted, len)
-            .map_err(|error| self.failed(error))
+        index::entries_before(read, self.index_len(), self.log.segment.base(), wanted, len)
+            .map_err(SegmentError::from)
     }
 
     /// Follows the batches, starting at the one that index entry `number - 1` names, or at the first batch if
@@ -176,15 +229,16 @@ impl Seek<'_> {
             Some(number) => self.entry(number)?,
         };
         let start = first.map_or(0, |(_, position)| position);
-        let has_gaps = self.segment.has_gaps();
-        let (mut at, mut last, mut expected) = (start, start, None);
+        let has_gaps = self.log.segment.has_gaps();
+        let (mut at, mut last, mut skipped) = (start, start, None);
         let mut window = Window { bytes: vec![0; SCAN], len: 0, at: 0 };
         loop {
+            let expected = skipped.as_ref().map(BatchHeader::next_offset);
             let header = if at < len { self.header(&mut window, at, len)? } else { None };
             let fits = |header: &BatchHeader| match (expected, first) {
                 (Some(expected), _) => may_follow(expected, header.base_offset, has_gaps),
                 (None, Some((offset, position))) => position > 0 && header.last_offset() == offset,
-                (None, None) => may_follow(self.segment.base(), header.base_offset, has_gaps),
+                (None, None) => may_follow(self.log.segment.base(), header.base_offset, has_gaps),
             };
             let follows = header.filter(|header| {
                 fits(header) && (has_gaps || header.base_offset <= wanted) && header.last_offset_delta >= 0
@@ -195,11 +249,14 @@ impl Seek<'_> {
             if header.next_offset() > wanted {
                 let after = at + header.length as u64;
                 let next = || {
-                    let is_needed = after < len && !self.segment.is_checked(at, after);
+                    let is_needed = after < len && !self.log.is_trusted(at, after);
                     if is_needed { self.header(&mut window, after, len) } else { Ok(None) }
                 };
-                if ends_too_late(self.segment, &header, expected, next)? {
+                if ends_too_late(&self.log.segment, &header, expected, next)? {
                     return Ok(Err(ChainBreak { at, at_once: expected.is_none() && first.is_some() }));
+                }
+                if let Some(skipped) = skipped.filter(|_| header.base_offset > wanted) {
+                    self.check_skipped(last, &skipped, header.base_offset)?;
                 }
                 let index_is_wrong = last - start > self.interval;
                 return Ok(Ok(FoundBatch { at, header, index_is_wrong }));
@@ -209,7 +266,7 @@ impl Seek<'_> {
             if !self.may_wait && last - start > self.interval {
                 return Err(SegmentError::WouldWait);
             }
-            expected = Some(header.next_offset());
+            skipped = Some(header);
             at += header.length as u64;
         }
     }
@@ -225,7 +282,7 @@ impl Seek<'_> {
             window.at = at;
         }
         let header = within(window).and_then(|skip| BatchHeader::parse(&window.bytes[skip..window.len]).ok());
-        Ok(header.filter(|header| header.length as u64 <= len - at))
+        Ok(header.filter(|header| header.length as u64 <= len.saturating_sub(at)))
     }
 
     /// The batch that an index entry names, if it is intact.
@@ -243,7 +300,7 @@ impl Seek<'_> {
         let mut window = Window { bytes: vec![0; HEADER_SIZE], len: 0, at: 0 };
         let Some(header) = self.header(&mut window, at, len)? else { return Ok(None) };
         let matches = crc_matches(|buf, at| self.log.read_at(buf, at), at, &header);
-        Ok(matches.map_err(|error| self.failed(error))?.then_some(header))
+        Ok(matches?.then_some(header))
     }
 
     fn entry(&self, number: u64) -> Result<Option<(Offset, u64)>, SegmentError> {
@@ -252,26 +309,26 @@ impl Seek<'_> {
         if at + OFFSET_ENTRY as u64 > self.index_len() {
             return Ok(None);
         }
-        let read = self.read_index(&mut entry, at).map_err(|error| self.failed(error))?;
-        Ok((read == OFFSET_ENTRY).then(|| read_offset_entry(self.segment.base(), entry)))
+        let read = self.read_index(&mut entry, at)?;
+        Ok((read == OFFSET_ENTRY).then(|| read_offset_entry(self.log.segment.base(), entry)))
     }
 
     fn index_len(&self) -> u64 {
-        if self.index.is_some() { self.segment.index_len() } else { 0 }
+        if self.index.is_some() { self.log.segment.index_len() } else { 0 }
     }
 
     fn read_index(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         let Some(index) = self.index else { return Ok(0) };
-        if self.may_wait { index.read_at(buf, at) } else { index.read_at_nowait(buf, at) }
+        if self.may_wait {
+            read_around_bad_blocks(index.as_ref(), buf, at)
+        } else {
+            index.read_at_nowait(buf, at)
+        }
     }
 
     fn read_log(&self, buf: &mut [u8], at: u64) -> Result<usize, SegmentError> {
         let read = if self.may_wait { self.log.read_at(buf, at) } else { self.log.read_at_nowait(buf, at) };
-        read.map_err(|error| self.failed(error))
-    }
-
-    fn failed(&self, error: io::Error) -> SegmentError {
-        if error.kind() == io::ErrorKind::WouldBlock { SegmentError::WouldWait } else { error.into() }
+        read.map_err(SegmentError::from)
     }
 }
 

@@ -11,9 +11,10 @@ use ottla_storage::{BLOCK, Read, ReadError, ReadPiece, ReadRequest};
 
 use super::{
     LocalLog,
+    content::set_epoch,
     view::{Place, TailEntry},
 };
-use crate::arena::Piece;
+use crate::{arena::Piece, bad_blocks::is_bad_block, scrub::DamagedFile};
 
 /// The most bytes of the write-ahead log to read at once, unless one batch is longer.
 const WINDOW: u64 = 256 << 10;
@@ -41,9 +42,32 @@ pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>,
         return Ok(Some(Read { bounds, pieces: Vec::new(), more: true, origin: request.offset.into() }));
     }
     let (bytes, count) = read_batches(&entries)
+        .inspect_err(|error| note_error(log, first, error))
         .map_err(|error| ReadError::Damaged { offset: first.base, detail: error.to_string().into() })?;
     let more = entries[count - 1].next < bounds.high_watermark.min(request.end);
     Ok(Some(Read { bounds, pieces: vec![ReadPiece::Memory(bytes)], more, origin: request.offset.into() }))
+}
+
+/// A batch of the tail, from memory or from the write-ahead log.
+pub(super) fn bytes_of(log: &LocalLog, entry: &TailEntry) -> io::Result<Bytes> {
+    entry
+        .bytes
+        .clone()
+        .map_or_else(|| read_batch(entry), Ok)
+        .inspect_err(|error| note_error(log, entry, error))
+}
+
+/// Makes it known if a batch cannot be read because it is damaged.
+fn note_error(log: &LocalLog, entry: &TailEntry, error: &io::Error) {
+    if error.kind() == io::ErrorKind::InvalidData || is_bad_block(error) {
+        let file = DamagedFile::Wal(entry.wal.number);
+        log.readers.damage.found(
+            log.id,
+            file,
+            entry.base..entry.next,
+            "a batch differs from what was written",
+        );
+    }
 }
 
 /// Reads consecutive batches of a log, up to the first one that cannot be read. Returns their bytes and their
@@ -75,6 +99,8 @@ fn read_batches(entries: &[TailEntry]) -> io::Result<(Bytes, usize)> {
         match added {
             // The next read starts at this batch and returns the error.
             Err(_) if done > 0 => break,
+            // The bad block may belong to a later batch.
+            Err(error) if is_bad_block(&error) => return Ok((read_batch(entry)?, 1)),
             added => added?,
         }
     }
@@ -86,10 +112,9 @@ fn read_batches(entries: &[TailEntry]) -> io::Result<(Bytes, usize)> {
 /// # Errors
 /// If the disk fails, or if the bytes differ from what was written.
 pub(crate) fn read_batch(entry: &TailEntry) -> io::Result<Bytes> {
-    let (window, start) = read_window(entry, entry)?;
-    let window = window.freeze();
-    let range = check(&window, start, entry)?;
-    Ok(window.slice(range))
+    let (mut window, start) = read_window(entry, entry)?;
+    let range = check(window.as_mut_slice(), start, entry)?;
+    Ok(window.freeze().slice(range))
 }
 
 /// How many batches from the first one on lie close together in one file.
@@ -108,9 +133,10 @@ fn neighbours(entries: &[TailEntry]) -> usize {
 /// Reads neighbouring batches at once, and calls `each` with every one of them.
 fn read_run(run: &[TailEntry], mut each: impl FnMut(&[u8])) -> io::Result<()> {
     let [first, ..] = run else { return Ok(()) };
-    let (window, start) = read_window(first, run.last().unwrap_or(first))?;
+    let (mut window, start) = read_window(first, run.last().unwrap_or(first))?;
     for entry in run {
-        each(&window.as_slice()[check(window.as_slice(), start, entry)?]);
+        let range = check(window.as_mut_slice(), start, entry)?;
+        each(&window.as_slice()[range]);
     }
     Ok(())
 }
@@ -126,16 +152,17 @@ fn read_window(first: &TailEntry, last: &TailEntry) -> io::Result<(Piece, u64)> 
 }
 
 /// The range of a batch in `bytes`, which begin at position `start` of the file. Fails if the batch differs
-/// from what was written.
-fn check(bytes: &[u8], start: u64, entry: &TailEntry) -> io::Result<std::ops::Range<usize>> {
+/// from what was written. Restores the leader epoch, which the CRC does not cover.
+fn check(bytes: &mut [u8], start: u64, entry: &TailEntry) -> io::Result<std::ops::Range<usize>> {
     let at = usize::try_from(entry.at - start).map_err(io::Error::other)?;
     let range = at..at + entry.len as usize;
-    let batch = bytes.get(range.clone()).ok_or_else(|| damaged(entry))?;
+    let batch = bytes.get_mut(range.clone()).ok_or_else(|| damaged(entry))?;
     let header = BatchHeader::parse(batch).map_err(|_| damaged(entry))?;
     let same = header.crc == entry.crc
         && header.base_offset == entry.base
         && header.length == batch.len()
         && header.crc_matches(batch);
+    set_epoch(batch, entry.epoch);
     if same { Ok(range) } else { Err(damaged(entry)) }
 }
 

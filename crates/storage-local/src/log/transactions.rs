@@ -3,15 +3,25 @@
 //! An aborted transaction stays in memory until its marker is in a segment. It then moves into that segment's
 //! `.txnindex`. A checkpoint saves all of this at one moment, and replay continues from there.
 
-use std::io::{self, ErrorKind};
+use std::{
+    io::{self, ErrorKind},
+    ops::Range,
+    time::Duration,
+};
 
 use ottla_records::{BatchHeader, Offset, Outcome};
 use ottla_storage::{Aborted, AbortedSearch, Log, OpenTransactions, ReadError};
 
 use super::{LocalLog, Readers};
-use crate::segment::{
-    files::{Part, file_name},
-    txn_index::TxnIndex,
+use crate::{
+    bad_blocks::is_bad_block,
+    scrub::DamagedFile,
+    segment::{
+        checked::TRUST_PERIOD,
+        files::{Part, file_name},
+        txn_index::TxnIndex,
+    },
+    system::is_cached,
 };
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -87,23 +97,55 @@ impl Readers {
 
     fn search_index(&self, log: &LocalLog, index: &TxnIndex, search: &mut AbortedSearch) -> io::Result<()> {
         let file = self.files.get(log.id(), index.base, Part::TxnIndex)?;
-        if !index.is_checked {
+        let now = self.clock.monotonic();
+        // The order matters: another thread withdraws the trust before it loads the pages.
+        let is_trusted = is_cached(file.as_ref(), 0..index.len())
+            && log.with(|view| {
+                view.transactions.index_mut(index.base).is_some_and(|it| now < it.trusted_until)
+            });
+        if !is_trusted {
+            trust_until(log, index, Duration::ZERO);
             index.check(file.as_ref())?;
-            log.with(|view| view.transactions.index_mut(index.base).map(|index| index.is_checked = true));
+            trust_until(log, index, now + TRUST_PERIOD);
         }
         index.search(file.as_ref(), search)
     }
 }
 
+/// Sets until when an index needs no check. The check of an earlier, shorter version proves nothing.
+pub(super) fn trust_until(log: &LocalLog, index: &TxnIndex, time: Duration) {
+    log.with(|view| {
+        if let Some(current) = view.transactions.index_mut(index.base) {
+            current.trusted_until = if current.entries == index.entries { time } else { Duration::ZERO };
+        }
+    });
+}
+
+/// The offsets that need an index, and a description, if this error means that it is damaged.
+pub(super) fn damage_of(index: &TxnIndex, error: &io::Error) -> Option<(Range<Offset>, String)> {
+    let what = match error.kind() {
+        ErrorKind::NotFound => "it is missing".into(),
+        kind if kind == ErrorKind::InvalidData || is_bad_block(error) => error.to_string(),
+        _ => return None,
+    };
+    Some((index.first..index.last.plus(1), what))
+}
+
 fn failure(log: &LocalLog, index: &TxnIndex, offset: Offset, error: &io::Error) -> ReadError {
     let (bounds, name) = (log.bounds(), file_name(index.base, Part::TxnIndex));
-    match error.kind() {
+    match damage_of(index, error) {
         _ if log.is_deleted() => ReadError::Deleted,
         _ if offset < bounds.log_start => ReadError::OutOfRange { offset, bounds },
-        ErrorKind::NotFound | ErrorKind::InvalidData => {
+        Some((offsets, what)) => {
+            log.readers.damage.found(
+                log.id(),
+                DamagedFile::Segment(index.base, Part::TxnIndex),
+                offsets,
+                &what,
+            );
             let detail = format!("{name} of log {}: {error}; `ottla storage repair` rebuilds it", log.id());
             ReadError::Damaged { offset, detail: detail.into() }
         }
-        _ => ReadError::Failed(format!("{name} of log {}: {error}", log.id()).into()),
+        None => ReadError::Failed(format!("{name} of log {}: {error}", log.id()).into()),
     }
 }

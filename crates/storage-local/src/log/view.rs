@@ -185,6 +185,12 @@ impl LogView {
         self.segments.get(index + 1).map_or(self.flushed_end, |next| next.base())
     }
 
+    /// The offset after the last record of a segment. `None` if it has left the log.
+    pub(crate) fn end_of(&self, segment: &Arc<Segment>) -> Option<Offset> {
+        let at = self.segments.partition_point(|it| it.base() < segment.base());
+        Arc::ptr_eq(self.segments.get(at)?, segment).then(|| self.segment_end(at))
+    }
+
     /// The oldest index that lacks aborted transactions, and these transactions.
     pub(crate) fn next_to_index(&mut self) -> Option<(TxnIndex, Vec<Aborted>)> {
         let unindexed = &mut self.transactions.unindexed;

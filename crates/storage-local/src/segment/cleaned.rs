@@ -8,11 +8,17 @@ use bytes::{Buf, BufMut};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 
-use super::walk::{Found, Walk};
+use super::{
+    seal::Seal,
+    walk::{Found, Walk},
+};
+use crate::bad_blocks::read_around_bad_blocks;
 
-const VERSION: u32 = 1;
-/// Length of the file in bytes.
-const LEN: usize = 48;
+/// The version without a seal, and the one with it.
+const UNSEALED: u32 = 1;
+const SEALED: u32 = 2;
+/// Length of a file with a seal in bytes.
+const LEN_MAX: usize = 72;
 
 /// The compaction state of a segment.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -27,17 +33,20 @@ pub struct Cleaned {
     pub time: TimestampMs,
     /// When the first of its tombstones or markers may go.
     pub horizon: Option<TimestampMs>,
+    /// Missing after a repair, and in the files of releases up to 0.3.
+    pub seal: Option<Seal>,
 }
 
 impl Cleaned {
     /// The state that is safe to assume if the file is damaged. The next cleaning replaces it.
     pub fn unknown(base: Offset, end: Offset) -> Self {
-        Self { end, records_end: end, clean_end: base, time: TimestampMs::NONE, horizon: None }
+        Self { end, records_end: end, clean_end: base, time: TimestampMs::NONE, horizon: None, seal: None }
     }
 
     /// The content of the file.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = VERSION.to_le_bytes().to_vec();
+        let version = if self.seal.is_some() { SEALED } else { UNSEALED };
+        let mut bytes = version.to_le_bytes().to_vec();
         for number in [
             self.end.0,
             self.records_end.0,
@@ -47,15 +56,27 @@ impl Cleaned {
         ] {
             bytes.put_i64_le(number);
         }
+        if let Some(seal) = self.seal {
+            bytes.put_u64_le(seal.len);
+            bytes.put_i64_le(seal.first_batch.0);
+            bytes.put_u32_le(seal.entries);
+            bytes.put_u32_le(seal.index_crc);
+        }
         bytes.put_u32_le(crc32c::crc32c(&bytes));
         bytes
     }
 
     /// Reads a file. `None` if it is damaged.
     pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Self>> {
-        let mut bytes = [0; LEN];
-        disk.open(path, Access::Read, FileKind::Cached)?.read_at(&mut bytes, 0)?;
-        let mut numbers = &bytes[4..];
+        Self::read_from(disk.open(path, Access::Read, FileKind::Cached)?.as_ref())
+    }
+
+    /// The same for an open file.
+    pub(crate) fn read_from(file: &dyn DiskFile) -> io::Result<Option<Self>> {
+        let mut bytes = [0; LEN_MAX];
+        read_around_bad_blocks(file, &mut bytes, 0)?;
+        let mut numbers = &bytes[..];
+        let version = numbers.get_u32_le();
         let mut next = || numbers.get_i64_le();
         let cleaned = Self {
             end: Offset(next()),
@@ -63,8 +84,19 @@ impl Cleaned {
             clean_end: Offset(next()),
             time: TimestampMs(next()),
             horizon: Some(TimestampMs(next())).filter(|time| *time != TimestampMs::NONE),
+            seal: (version == SEALED).then(|| Seal {
+                len: numbers.get_u64_le(),
+                first_batch: Offset(numbers.get_i64_le()),
+                entries: numbers.get_u32_le(),
+                index_crc: numbers.get_u32_le(),
+            }),
         };
-        Ok((cleaned.encode() == bytes).then_some(cleaned))
+        Ok(bytes.starts_with(&cleaned.encode()).then_some(cleaned))
+    }
+
+    /// The seal, unless the next segment is known to begin at another `end`. A start ignores such a file.
+    pub fn seal_for(&self, end: Option<Offset>) -> Option<Seal> {
+        self.seal.filter(|_| end.is_none_or(|end| end == self.end))
     }
 }
 

@@ -4,7 +4,7 @@
 //!   offset is the last one of the batch at the position.
 //! - `.timeindex`: (timestamp: i64, offset - base offset: u32), big-endian.
 //!
-//! An entry is only a hint. Its user must check the batch at that position.
+//! An entry is only a hint. Its user must check the batch at that position. Only a [seal](super::seal) makes it a proof.
 
 use std::io;
 
@@ -14,6 +14,9 @@ use ottla_records::Offset;
 pub const OFFSET_ENTRY: usize = 8;
 /// Bytes of a `.timeindex` entry.
 pub const TIME_ENTRY: usize = 12;
+
+/// How many entries of an `.index` to read at a time.
+pub(super) const PAGE_ENTRIES: usize = 512;
 
 /// Encodes an `.index` entry. `None` if the offset or the position does not fit; the segment limits prevent
 /// that.
@@ -64,13 +67,13 @@ pub(crate) fn entries_before(
         offset <= wanted && position < limit
     };
     // The last steps of the search use a single read.
-    let mut page = [0; 64 * OFFSET_ENTRY];
+    let mut page = [0; PAGE_ENTRIES * OFFSET_ENTRY];
     while low < high {
-        if high - low <= 64 {
-            let bytes = usize::try_from(high - low).unwrap_or(64) * OFFSET_ENTRY;
+        if high - low <= PAGE_ENTRIES as u64 {
+            let bytes = (high - low) as usize * OFFSET_ENTRY;
             let read = read_at(&mut page[..bytes], low * OFFSET_ENTRY as u64)?;
             let (entries, _) = page[..read].as_chunks::<OFFSET_ENTRY>();
-            return Ok(low + entries.iter().take_while(|entry| is_before(entry)).count() as u64);
+            return Ok(low + entries.partition_point(is_before) as u64);
         }
         let middle = low + (high - low) / 2;
         let mut entry = [0; OFFSET_ENTRY];
@@ -97,7 +100,7 @@ mod tests {
         let disk = RealDisk::new(false);
         let file = disk.open(&dir.path().join("i"), Access::CreateNew, FileKind::Cached).unwrap();
         let base = Offset(1000);
-        for count in [0_u64, 1, 5, 64, 65, 1000] {
+        for count in [0_u64, 1, 5, 512, 513, 1100] {
             let entries: Vec<u8> = (0..count)
                 .flat_map(|i| offset_entry(base, Offset(1000 + 10 * i.cast_signed() + 9), 100 * i).unwrap())
                 .collect();

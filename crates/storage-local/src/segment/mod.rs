@@ -5,7 +5,7 @@
 //! checkpoint makes them durable and records their lengths. For batches that bypass the WAL, a WAL record does that.
 //! After a crash, bytes beyond these lengths are invalid, and recovery cuts them off.
 
-mod checked;
+pub(crate) mod checked;
 pub(crate) mod cleaned;
 mod direct;
 pub(crate) mod files;
@@ -20,8 +20,10 @@ pub(crate) mod remover;
 pub(crate) mod rolling;
 pub(crate) mod round;
 pub(crate) mod run_writer;
+pub(crate) mod seal;
 pub(crate) mod swap;
 pub(crate) mod txn_index;
+pub(crate) mod verify;
 pub(crate) mod walk;
 pub(crate) mod writeback;
 pub(crate) mod writer;
@@ -39,7 +41,7 @@ use ottla_storage::DiskFile;
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::read_ahead_range::ReadAheadStep;
-use self::{checked::Checked, cleaned::Cleaned, files::Part, read_ahead_range::ReadAheadRange};
+use self::{checked::Checked, cleaned::Cleaned, files::Part, read_ahead_range::ReadAheadRange, seal::Seal};
 
 /// The greatest timestamp of a closed segment has not been read since the start.
 const UNREAD: i64 = i64::MIN;
@@ -60,7 +62,7 @@ pub(crate) struct Segment {
     time_index_len: AtomicU64,
     /// The greatest timestamp, or [`UNREAD`].
     newest_timestamp: AtomicI64,
-    /// The ranges that were read and found intact since the start.
+    /// The ranges that were read and found intact.
     checked: Mutex<Checked>,
     /// The range that is being read ahead.
     ahead: Mutex<Option<ReadAheadRange>>,
@@ -113,6 +115,11 @@ impl Segment {
         self.cleaned.as_ref()
     }
 
+    /// The proof of its offsets, if compaction has written one.
+    pub(crate) fn seal(&self) -> Option<Seal> {
+        self.cleaned?.seal
+    }
+
     /// Whether offsets may be missing between its batches.
     pub(crate) fn has_gaps(&self) -> bool {
         self.cleaned.is_some()
@@ -146,9 +153,14 @@ impl Segment {
     }
 
     /// Returns `true` for the one caller that must request a rebuild of the indexes. They are rebuilt at most
-    /// once in each run of the broker.
+    /// once, until the scrubber finds them wrong again.
     pub(crate) fn claim_rebuild(&self) -> bool {
         !self.rebuilding.load(Ordering::Relaxed) && !self.rebuilding.swap(true, Ordering::AcqRel)
+    }
+
+    /// Allows one more rebuild of the indexes.
+    pub(crate) fn allow_rebuild(&self) {
+        self.rebuilding.store(false, Ordering::Release);
     }
 
     /// Sets the lengths of the rebuilt indexes.
@@ -200,15 +212,14 @@ impl Segment {
         self.len.store(active.len, Ordering::Release);
     }
 
-    /// Whether all bytes of this range have passed their checks.
-    pub(crate) fn is_checked(&self, from: u64, to: u64) -> bool {
-        self.checked.lock().contains(from, to)
+    /// The ranges that have passed their checks. Their pages may have been evicted since.
+    pub(crate) fn checked(&self) -> MutexGuard<'_, Checked> {
+        self.checked.lock()
     }
 
-    /// The end of the checked range that contains `at`, which is the end of a batch; `at` itself if there is
-    /// no such range.
-    pub(crate) fn checked_until(&self, at: u64) -> u64 {
-        self.checked.lock().end_of(at).unwrap_or(at)
+    /// Records that the batches in this range were just written from memory.
+    pub(crate) fn set_checked(&self, from: u64, to: u64) {
+        self.checked().add(from, to, None);
     }
 
     /// Requests read-ahead up to `until`, for a reader that read `from..end`. Returns `true` if the caller
@@ -219,7 +230,7 @@ impl Segment {
             Some(ahead) => {
                 // The reader may have used the bytes that were just checked before the checking thread has
                 // reported them.
-                ahead.came_to(self.checked_until(ahead.at()));
+                ahead.came_to(self.checked().end_of(ahead.at()).map_or(0, |(end, _)| end));
                 ahead.go_on(end, until);
                 false
             }
@@ -248,11 +259,6 @@ impl Segment {
             (Some(ahead), Some(done)) => ahead.came_to(done),
             _ => *ahead = None,
         }
-    }
-
-    /// Records that the batches in this range are intact.
-    pub(crate) fn set_checked(&self, from: u64, to: u64) {
-        self.checked.lock().add(from, to);
     }
 }
 

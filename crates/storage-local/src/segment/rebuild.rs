@@ -2,17 +2,21 @@
 
 use std::io::{self, IoSlice};
 
-use ottla_records::{LogId, Offset};
+use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{DiskFile, LogSettings};
 
 use crate::full_disk::is_full;
 use crate::segment::{
-    ActiveSegment,
+    ActiveSegment, Segment,
     files::{Part, SegmentFiles},
     headers::Headers,
     index_writer::{add_batch, add_time_entry},
+    seal::{BatchList, Seal},
     walk::{Found, Walk},
 };
+
+/// How many bytes of a sealed segment's index to write at a time.
+const PIECE: usize = 64 << 10;
 
 /// The content of a segment's indexes.
 pub struct IndexEntries {
@@ -36,9 +40,53 @@ pub fn rebuild(
     let file = files.get(log, base, Part::Log)?;
     let is_cleaned = files.disk().file_len(&files.path(log, base, Part::Cleaned)).is_ok();
     let walk = Walk::new(file.as_ref(), len, Some(base)).with_gaps(is_cleaned);
-    let (reached, entries) = entries_of(walk, base, len, settings, closed)?;
+    let (reached, entries) = entries_of(walk, base, len, settings, closed, &mut |_, _| Ok(()))?;
     write_entries(files, log, base, &entries)?;
     Ok(reached)
+}
+
+/// Like [`rebuild`], for a closed segment of a running store. `file` has its batches.
+pub(crate) fn rebuild_closed(
+    files: &SegmentFiles,
+    segment: &Segment,
+    file: &dyn DiskFile,
+    settings: &LogSettings,
+) -> io::Result<ActiveSegment> {
+    let (log, base, len) = (segment.log(), segment.base(), segment.len());
+    // The open indexes may have lost their names.
+    drop(files.close(log, base, &[Part::Index, Part::TimeIndex]));
+    let walk = Walk::new(file, len, Some(base)).with_gaps(segment.has_gaps());
+    let Some(seal) = segment.seal() else {
+        let (reached, entries) = entries_of(walk, base, len, settings, true, &mut |_, _| Ok(()))?;
+        return write_entries(files, log, base, &entries).map(|()| reached);
+    };
+    let index = files.get_or_create(log, base, Part::Index)?;
+    let mut list = BatchList::new(base, Some(seal), Some(index.clone()));
+    // An intact index is the only proof against a damaged batch, so it keeps its entries.
+    let is_intact = list.is_intact()?;
+    let (mut found, mut pending, mut written) = (Seal::EMPTY, Vec::new(), 0);
+    let (reached, entries) =
+        entries_of(walk.with_list(list), base, len, settings, true, &mut |at, header| {
+            if !is_intact && let Some(entry) = found.add(base, at, header) {
+                pending.extend_from_slice(&entry);
+            }
+            if pending.len() >= PIECE {
+                index.write_all_at(&[IoSlice::new(&pending)], written)?;
+                written = found.index_len();
+                pending.clear();
+            }
+            Ok(())
+        })?;
+    let index_len = if is_intact { seal.index_len() } else { found.index_len() };
+    if is_intact {
+        // The page cache may hide damage on the disk.
+        write_again(index.as_ref(), index_len)?;
+        written = index_len;
+    }
+    write_end(index.as_ref(), &pending, written)?;
+    write_end(files.get_or_create(log, base, Part::TimeIndex)?.as_ref(), &entries.times, 0)?;
+    files.disk().sync_dir(&files.dir(log))?;
+    Ok(ActiveSegment { index_len, ..reached })
 }
 
 /// Brings the state and the indexes of the active segment up to date with its batches from position `from` on. Reads
@@ -86,7 +134,7 @@ pub fn read_entries(
     settings: &LogSettings,
     closed: bool,
 ) -> io::Result<(ActiveSegment, IndexEntries)> {
-    entries_of(Walk::new(file, len, Some(base)), base, len, settings, closed)
+    entries_of(Walk::new(file, len, Some(base)), base, len, settings, closed, &mut |_, _| Ok(()))
 }
 
 fn entries_of(
@@ -95,12 +143,14 @@ fn entries_of(
     len: u64,
     settings: &LogSettings,
     closed: bool,
+    each: &mut dyn FnMut(u64, &BatchHeader) -> io::Result<()>,
 ) -> io::Result<(ActiveSegment, IndexEntries)> {
     let mut reached = ActiveSegment::empty(base);
     let (mut offsets, mut times) = (Vec::new(), Vec::new());
     while let Some(found) = walk.next()? {
         match found {
             Found::Batch { at, header, fault: None } => {
+                each(at, &header)?;
                 reached.len = at;
                 add_batch(&mut reached, settings, &(&header).into(), &mut offsets, &mut times);
             }
@@ -122,10 +172,23 @@ pub fn write_entries(
     entries: &IndexEntries,
 ) -> io::Result<()> {
     for (part, entries) in [(Part::Index, &entries.offsets), (Part::TimeIndex, &entries.times)] {
-        let file = files.get_or_create(log, base, part)?;
-        file.write_all_at(&[IoSlice::new(entries)], 0)?;
-        file.set_len(entries.len() as u64)?;
-        file.sync()?;
+        write_end(files.get_or_create(log, base, part)?.as_ref(), entries, 0)?;
     }
     Ok(files.disk().sync_dir(&files.dir(log))?)
+}
+
+/// Writes the last bytes of a file, and makes the file durable.
+fn write_end(file: &dyn DiskFile, bytes: &[u8], at: u64) -> io::Result<()> {
+    file.write_all_at(&[IoSlice::new(bytes)], at)?;
+    file.set_len(at + bytes.len() as u64)?;
+    Ok(file.sync()?)
+}
+
+/// Overwrites the first `len` bytes of a file with themselves.
+fn write_again(file: &dyn DiskFile, len: u64) -> io::Result<()> {
+    let mut bytes = vec![0; PIECE];
+    (0..len).step_by(PIECE).try_for_each(|at| {
+        let read = file.read_at(&mut bytes, at)?;
+        file.write_all_at(&[IoSlice::new(&bytes[..read])], at)
+    })
 }

@@ -42,7 +42,7 @@ impl RunWriter {
                 written.push(None);
                 continue;
             };
-            let settings = log.settings();
+            let settings = self.settings(log);
             let active = self.segment_for(log, &settings, first, padding)?;
             // These batches never enter the tail, so waiting consumers need them in the page cache.
             let mode = WriteMode {

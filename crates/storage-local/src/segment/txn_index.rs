@@ -9,6 +9,7 @@
 use std::{
     io::{self, ErrorKind, IoSlice},
     ops::ControlFlow,
+    time::Duration,
 };
 
 use bytes::{Buf, BufMut};
@@ -34,14 +35,14 @@ pub struct TxnIndex {
     pub first: Offset,
     /// The offset of the last marker.
     pub last: Offset,
-    /// Whether the file has matched the CRC since the start.
-    pub(crate) is_checked: bool,
+    /// Until when its last check counts, by the monotonic clock, if the file stays in the page cache.
+    pub(crate) trusted_until: Duration,
 }
 
 impl TxnIndex {
     /// An index without entries.
     pub fn empty(base: Offset) -> Self {
-        Self { base, entries: 0, crc: 0, first: Offset(i64::MAX), last: base, is_checked: true }
+        Self { base, entries: 0, crc: 0, first: Offset(i64::MAX), last: base, trusted_until: Duration::ZERO }
     }
 
     /// Its length in bytes.

@@ -13,9 +13,14 @@ use ottla_records::{
 };
 use ottla_storage::DiskFile;
 
-use super::may_follow;
+use super::{
+    may_follow,
+    seal::{BatchList, UNLISTED},
+};
 
-/// How many bytes to read at a time.
+/// How many bytes to read at first. A search by time seldom needs more.
+const FIRST_WINDOW: usize = 16 << 10;
+/// The most bytes to read at a time.
 const WINDOW: usize = 256 << 10;
 /// The most bytes whose CRC the search for intact batches checks. This bounds the cost of a file that was
 /// forged to look like a batch everywhere.
@@ -32,7 +37,7 @@ pub enum Found {
         /// The fault, if there is one.
         fault: Option<Fault>,
     },
-    /// Bytes that are not a batch.
+    /// Bytes that are not a batch of this segment.
     Gap {
         /// The position of the first byte.
         at: u64,
@@ -61,6 +66,7 @@ pub struct Walk<'a> {
     /// Whether the next batch must begin at exactly that offset. After damage it may begin later.
     exact: bool,
     has_gaps: bool,
+    list: BatchList,
     window: Vec<u8>,
     window_at: u64,
     searched: u64,
@@ -76,6 +82,7 @@ impl<'a> Walk<'a> {
             expected: base,
             exact: true,
             has_gaps: false,
+            list: BatchList::new(Offset::ZERO, None, None),
             window: Vec::new(),
             window_at: 0,
             searched: 0,
@@ -85,6 +92,16 @@ impl<'a> Walk<'a> {
     /// Sets whether offsets may be missing between batches.
     pub fn with_gaps(self, has_gaps: bool) -> Self {
         Self { has_gaps, ..self }
+    }
+
+    /// Takes batches that are not in this list for damage.
+    pub fn with_list(self, list: BatchList) -> Self {
+        Self { list, ..self }
+    }
+
+    /// Begins with the batch at this position.
+    pub(crate) fn starting_at(self, at: u64) -> Self {
+        Self { at, ..self }
     }
 
     /// Returns the next item of the file; `None` at the end.
@@ -97,9 +114,17 @@ impl<'a> Walk<'a> {
         let what = match self.header(at)? {
             Ok(header) => {
                 let good = self.crc_matches(at, &header)?;
+                if good && self.list.has(at, &header)? == Some(false) {
+                    self.at += header.length as u64;
+                    return Ok(Some(Found::Gap { at, until: self.at, what: UNLISTED }));
+                }
                 // Without a matching CRC, trust the header's length only if its offset fits and another
                 // header follows.
-                if good || (self.follows(&header) && self.begins_batch(at + header.length as u64)?) {
+                if good
+                    || (self.follows(&header)
+                        && self.list.has(at, &header)? != Some(false)
+                        && self.begins_batch(at + header.length as u64)?)
+                {
                     return Ok(Some(self.batch(at, header, good)));
                 }
                 BAD_BATCH
@@ -154,7 +179,7 @@ impl<'a> Walk<'a> {
     /// The position of the next intact batch from `from` on whose offset is possible, or the end of the file.
     fn search(&mut self, from: u64) -> io::Result<u64> {
         let mut at = from;
-        while at + HEADER_SIZE as u64 <= self.len && self.searched < SEARCH_BYTES {
+        while self.searched < SEARCH_BYTES && self.bytes(at, HEADER_SIZE)?.len() >= HEADER_SIZE {
             if let Ok(header) = self.header(at)? {
                 // Compressed data often looks like a header, but not with such an offset.
                 let is_possible = self.expected.is_none_or(|expected| {
@@ -192,7 +217,8 @@ impl<'a> Walk<'a> {
         if let Some(skip) = there(self) {
             return Ok(&self.window[skip..]);
         }
-        let most = usize::try_from(self.len.saturating_sub(at)).unwrap_or(WINDOW).min(WINDOW);
+        let step = (2 * self.window.len()).max(wanted).clamp(FIRST_WINDOW, WINDOW);
+        let most = self.len.saturating_sub(at).min(step as u64) as usize;
         resize_zeroed(&mut self.window, most);
         let read = self.file.read_at(&mut self.window, at)?;
         self.window.truncate(read);

@@ -4,6 +4,7 @@ use std::{
     fs::File,
     io::{self, IoSliceMut},
     num::NonZeroU64,
+    ops::Range,
     os::fd::{AsFd, AsRawFd, BorrowedFd},
     path::Path,
 };
@@ -13,7 +14,7 @@ use rustix::{
     io::{Errno, ReadWriteFlags, preadv2, retry_on_intr},
 };
 
-use super::{FileRequest, System, aio};
+use super::{FileRequest, System, aio, page_cache};
 
 /// The file systems whose `syncfs` is known to sync: ext2 to ext4, XFS, btrfs, F2FS, and tmpfs, which has no disk. FUSE and
 /// some versions of ZFS return without syncing, and an overlay may lie on anything.
@@ -56,6 +57,10 @@ impl System for Linux {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::WouldBlock.into()),
             read => Ok(read?),
         }
+    }
+
+    fn is_cached(&self, file: BorrowedFd<'_>, range: Range<u64>) -> bool {
+        page_cache::contains(file, range)
     }
 
     fn start_reading(&self, file: &File, at: u64, len: u64) -> io::Result<()> {

@@ -7,8 +7,12 @@ mod aio;
 #[cfg(target_os = "linux")]
 mod linux;
 pub(crate) mod mapped_pages;
+#[cfg(target_os = "linux")]
+mod page_cache;
 
-use std::{fs::File, io, os::fd::BorrowedFd, path::Path};
+use std::{fs::File, io, ops::Range, os::fd::BorrowedFd, path::Path};
+
+use ottla_storage::DiskFile;
 
 /// The calls of this system. `OTTLA_PORTABLE_IO=1` selects the portable ones on Linux too, so that tests cover them.
 pub(crate) fn system() -> &'static dyn System {
@@ -27,6 +31,11 @@ pub(crate) fn system() -> &'static dyn System {
 /// Tells apart two mounts of one device, if this system can.
 pub fn mount_id(path: &Path) -> Option<u64> {
     system().mount_id(path)
+}
+
+/// Whether every page of a range is known to be in the page cache. The question loads nothing.
+pub(crate) fn is_cached(file: &dyn DiskFile, range: Range<u64>) -> bool {
+    range.is_empty() || file.as_fd().is_some_and(|file| system().is_cached(file, range))
 }
 
 /// A request of [`System::run_together`].
@@ -59,6 +68,11 @@ pub(crate) trait System {
     /// Reads bytes that are in the page cache. After `WouldBlock`, a reader thread reads them.
     fn read_cached(&self, _file: &File, _buf: &mut [u8], _at: u64) -> io::Result<usize> {
         Err(io::ErrorKind::WouldBlock.into())
+    }
+
+    /// See [`is_cached`]. The range is not empty. After `false`, the caller checks the bytes again.
+    fn is_cached(&self, _file: BorrowedFd<'_>, _range: Range<u64>) -> bool {
+        false
     }
 
     /// Starts to load a range into the page cache.

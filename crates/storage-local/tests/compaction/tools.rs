@@ -14,7 +14,10 @@ use ottla_storage::{
     Access, CleanerPace, Compaction, Disk, FileKind, Log, LogSettings, ManualClock, ReadError, ReadRequest,
     Storage, TimeQuery,
 };
-use ottla_storage_local::{KnownLogs, Options, RealDisk};
+use ottla_storage_local::{
+    KnownLogs, Options, RealDisk,
+    formats::segment::{Cleaned, Seal},
+};
 use ottla_storage_memory::conformance;
 use ottla_storage_tools::{
     backup,
@@ -101,6 +104,75 @@ async fn a_raised_base_offset_is_not_served() {
         }
     }
     assert!(cases > 3);
+}
+
+#[tokio::test]
+async fn a_seal_shows_every_wrong_offset_and_length() {
+    assert_eq!(dump(&sealed()), fs::read_to_string(sealed().with_extension("txt")).unwrap());
+    let all = read_batches(copy_of(&sealed()).path()).await;
+    let (name, mut at) = (longest_sealed(), 0);
+    let headers = headers(&sealed().join(&name));
+    for (number, header) in headers.iter().enumerate().filter(|(_, it)| it.record_count > 0).take(4) {
+        let length = header.length + headers.get(number + 1).map_or(1, |next| next.length);
+        let moved = |by| BatchHeader { base_offset: header.base_offset.plus(by), ..*header };
+        for wrong in [moved(-1), moved(1), BatchHeader { length, ..*header }] {
+            let dir = copy_of(&sealed());
+            let mut bytes = fs::read(dir.path().join(&name)).unwrap();
+            bytes[at..at + 61].copy_from_slice(&wrong.to_bytes());
+            fs::write(dir.path().join(&name), bytes).unwrap();
+            let it = open(dir.path());
+            for batch in &all {
+                let read = fixture::read_bytes(&(it.log.clone() as _), batch.last_offset().0, 1).await;
+                let expected = (batch != header).then_some(*batch);
+                assert_eq!(read.ok().map(|it| BatchHeader::parse(&it).unwrap()), expected, "{wrong:?}");
+            }
+            it.store.close();
+            assert!(impacts(dir.path()).contains(&Impact::Unreadable) && repair(dir.path()));
+            assert!(
+                read_batches(dir.path()).await.iter().eq(all.iter().filter(|it| *it != header)),
+                "{wrong:?}"
+            );
+        }
+        at += header.length;
+    }
+}
+
+#[tokio::test]
+async fn a_sealed_index_comes_back() {
+    let all = read(copy_of(&sealed()).path()).await;
+    for at in [Some(3), Some(7), None] {
+        let dir = copy_of(&sealed());
+        let path = dir.path().join(longest_sealed()).with_extension("index");
+        let before = fs::read(&path).unwrap();
+        at.map_or_else(|| fs::remove_file(&path).unwrap(), |at| flip(&path, at));
+        assert!(impacts(dir.path()).contains(&Impact::Rebuilt) && !repair(dir.path()));
+        let it = open(dir.path());
+        assert_eq!(it.read().await.0, all);
+        assert!(within(PATIENCE, async || fs::read(&path).is_ok_and(|it| it == before)).await);
+        it.store.close();
+    }
+}
+
+#[tokio::test]
+async fn files_of_different_cleanings_do_not_pass_for_one_segment() {
+    let all = read(copy_of(&sealed()).path()).await;
+    // The other version lacks the first batch.
+    let dir = copy_of(&sealed());
+    let path = dir.path().join(longest_sealed());
+    let first = headers(&path)[0];
+    fs::write(&path, &fs::read(&path).unwrap()[first.length..]).unwrap();
+    let it = open(dir.path());
+    fixture::read_bytes(&(it.log.clone() as _), first.base_offset.0, 1).await.unwrap_err();
+    it.store.close();
+    assert!(impacts(dir.path()).contains(&Impact::Unreadable) && repair(dir.path()));
+
+    let dir = copy_of(&sealed());
+    let path = dir.path().join(longest_sealed()).with_extension("cleaned");
+    let mut state = Cleaned::read(&RealDisk::new(false), &path).unwrap().unwrap();
+    state.seal = state.seal.map(|it| Seal { len: it.len + 100, entries: it.entries + 1, ..it });
+    fs::write(&path, state.encode()).unwrap();
+    assert_eq!((impacts(dir.path()), repair(dir.path())), (vec![Impact::Unreadable], true));
+    assert_eq!(read(dir.path()).await, all);
 }
 
 /// A start uses the earlier checkpoint if the last frame is damaged.
@@ -290,6 +362,17 @@ async fn write_golden() {
 
 fn golden() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/cleaned")
+}
+
+/// The same log with `.cleaned` files of version 2.
+fn sealed() -> PathBuf {
+    golden().with_file_name("sealed")
+}
+
+/// The path in [`sealed`] of the cleaned `.log` file with the most batches.
+fn longest_sealed() -> PathBuf {
+    let logs = files_of(&sealed(), FIRST, "cleaned").into_iter().map(|it| it.with_extension("log"));
+    logs.max_by_key(|it| headers(it).len()).unwrap().strip_prefix(sealed()).unwrap().into()
 }
 
 fn copy_of(dir: &Path) -> TempDir {

@@ -16,8 +16,8 @@ use ottla_storage_local::{
         directory::LOCK_FILE,
         directory::RESERVE_FILE,
         segment::{
-            Cleaned, Found, OFFSET_ENTRY, Part, TIME_ENTRY, Walk, is_padding, parse_name, read_offset_entry,
-            read_time_entry, swap,
+            Cleaned, Entries, Found, OFFSET_ENTRY, Part, Seal, TIME_ENTRY, Walk, is_padding, parse_name,
+            read_offset_entry, read_time_entry, swap,
         },
         state::{GroupPart, ReadOnlyStateDb},
         txn_index::{self, MARKER_MAX, TXN_ENTRY},
@@ -32,7 +32,6 @@ use super::{
     data_dir::{self, DIRS, is_data_dir, sorted},
     disk::ReadOnlyDisk,
     error::{InspectError, unreadable},
-    segments::Entries,
     show,
 };
 
@@ -197,10 +196,14 @@ impl Dump<'_> {
         let Some(cleaned) = Cleaned::read(&self.disk, path).map_err(unreadable(path))? else {
             return self.line(format_args!("  damaged: it does not match its CRC"));
         };
-        let Cleaned { end, records_end, clean_end, time, horizon } = cleaned;
+        let Cleaned { end, records_end, clean_end, time, horizon, seal } = cleaned;
         let horizon = horizon.map_or("none".into(), |it| it.to_string());
         self.line(format_args!(
             "  end={end} records_end={records_end} clean_end={clean_end} time={time} horizon={horizon}"
+        ))?;
+        let Some(Seal { len, first_batch, entries, index_crc }) = seal else { return Ok(()) };
+        self.line(format_args!(
+            "  seal size={len} first_batch={first_batch} entries={entries} index_crc={index_crc:08x}"
         ))
     }
 

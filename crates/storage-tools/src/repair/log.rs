@@ -89,7 +89,7 @@ pub(super) struct LogPlan {
     pub(super) name: String,
     pub(super) index_interval: u32,
     pub(super) log_start: Offset,
-    /// The first offsets, if their segments are missing. Retention may have deleted them.
+    /// The first offsets, if their segments are missing.
     pub(super) missing_start: Option<LostRange>,
     pub(super) new_segments: Vec<NewSegment>,
     /// The segments before this offset are cleaned.
@@ -306,7 +306,7 @@ impl LogPlan {
         self.is_recorded
             && self.new_segments.is_empty()
             && self.new_cleaned.is_empty()
-            && self.lost.is_empty()
+            && !self.has_lost()
             && self.transactions.damaged.is_empty()
     }
 

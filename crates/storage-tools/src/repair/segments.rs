@@ -1,11 +1,11 @@
 //! Finds the intact batches in the segments of a log.
 
-use std::{io, ops::Range, path::Path};
+use std::{io, ops::Range, path::Path, sync::Arc};
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{Access, DiskFile, FileKind};
 use ottla_storage_local::formats::segment::{
-    Cleaned, Fault, Found, Part, SegmentFiles, Walk, has_gap, is_padding, swap,
+    BatchList, Cleaned, Fault, Found, Part, Seal, SegmentFiles, Walk, has_gap, is_padding, swap,
 };
 
 use super::error::{RepairError, failed};
@@ -48,7 +48,7 @@ pub(super) struct FoundSegment {
     pub(super) matches_record: bool,
     /// Whether compaction has written it. Such a segment is never the last one.
     pub(super) is_cleaned: bool,
-    /// Whether it has a `.cleaned` file.
+    /// Whether it has a `.cleaned` file, other than that of another version of the segment.
     pub(super) has_state: bool,
     /// The content of that file, if it is intact.
     pub(super) state: Option<Cleaned>,
@@ -115,8 +115,10 @@ pub(super) fn read(
         }
         if let Some(path) = parts.get(&Part::Log) {
             let mark = recorded.filter(|it| it.base == base).map(|it| (it.len, it.next));
-            let file = disk.open(path, Access::Read, FileKind::Cached).map_err(failed(path))?;
-            read_batches(&mut segment, file.as_ref(), end, mark, |header| each(path, header))
+            let open = |path: &Path| disk.open(path, Access::Read, FileKind::Cached).map_err(failed(path));
+            let index = parts.get(&Part::Index).filter(|_| segment.is_cleaned);
+            let (file, index) = (open(path)?, index.map(|path| open(path)).transpose()?);
+            read_batches(&mut segment, file.as_ref(), index, end, mark, |header| each(path, header))
                 .map_err(failed(path))?;
         }
         found.push(segment);
@@ -129,6 +131,7 @@ pub(super) fn read(
 fn read_batches(
     segment: &mut FoundSegment,
     file: &dyn DiskFile,
+    index: Option<Arc<dyn DiskFile>>,
     end: Option<Offset>,
     mark: Option<(u64, Offset)>,
     mut each: impl FnMut(&BatchHeader),
@@ -147,9 +150,20 @@ fn read_batches(
         }
     }
     if segment.is_cleaned {
+        let (seal, mut found) = (segment.state.and_then(|it| it.seal_for(end)), Seal::EMPTY);
         let end =
             end.or(segment.state.map(|it| it.end)).unwrap_or(Offset(base.0.saturating_add(i32::MAX.into())));
-        (segment.runs, segment.matches_record) = (cleaned_runs(file, len, base..end, each)?, false);
+        segment.matches_record = false;
+        segment.runs =
+            cleaned_runs(file, len, base..end, BatchList::new(base, seal, index), |at, header| {
+                found.add(base, at, header);
+                each(header);
+            })?;
+        if segment.whole().is_some_and(|run| run.next == end) && seal.is_some_and(|seal| seal != found) {
+            (segment.has_state, segment.state) = (false, None);
+        }
+        // An older state would cut off the segments that were merged into this one since.
+        segment.state = segment.state.filter(|it| it.end >= segment.next());
     }
     Ok(())
 }
@@ -172,23 +186,24 @@ fn close_cleaned(found: &mut Vec<FoundSegment>) {
 
 /// The intact parts of a cleaned segment with these offsets.
 ///
-/// The CRC does not cover the base offset. If two batches overlap, either may have the wrong one, so neither counts.
+/// The CRC does not cover the base offset. If two batches overlap and the list cannot tell which one is wrong, neither counts.
 pub(super) fn cleaned_runs(
     file: &dyn DiskFile,
     len: u64,
     offsets: Range<Offset>,
-    mut each: impl FnMut(&BatchHeader),
+    list: BatchList,
+    mut each: impl FnMut(u64, &BatchHeader),
 ) -> io::Result<Vec<Run>> {
     let mut runs: Vec<Run> = Vec::new();
     let mut accept = |at, header: BatchHeader| {
-        each(&header);
+        each(at, &header);
         let before = runs.pop_if(|last| last.end == at);
         let from = if at == 0 { offsets.start } else { header.base_offset };
         let run = Run { from, ..Run::of(at, &header) };
         runs.push(before.map_or(run, |before| Run { at: before.at, from: before.from, ..run }));
         run.next
     };
-    let mut walk = Walk::new(file, len, Some(offsets.start)).with_gaps(true);
+    let mut walk = Walk::new(file, len, Some(offsets.start)).with_gaps(true).with_list(list);
     let (mut reached, mut pending) = (offsets.start, None::<(u64, BatchHeader)>);
     while let Some(found) = walk.next()? {
         let Found::Batch { at, header, fault: None | Some(Fault::Offset { .. }) } = found else { continue };

@@ -12,7 +12,8 @@ use ottla_storage::{Disk, LogSettings, Random};
 use ottla_storage_local::formats::{
     checkpoint::{Checkpoints, Increment, LogCheckpoint},
     recovery::LogTransactions,
-    segment::{ActiveSegment, Part, SegmentFiles, read_entries, rebuild, swap, write_entries},
+    repair_swap::reset_progress,
+    segment::{ActiveSegment, BatchList, Part, SegmentFiles, read_entries, rebuild, swap, write_entries},
     txn_index::TxnIndex,
     wal::NewWal,
 };
@@ -70,6 +71,7 @@ pub(super) fn write(
     changed.extend(plan.unknown.iter().cloned());
     let replay_from = wal.finish().map_err(failed(&wal_dir))?;
     let increment = Increment { replay_from, epoch: plan.epoch, clean: false, changed, removed: Vec::new() };
+    reset_progress(disk.as_ref(), new).map_err(|(path, error)| failed(&path)(error))?;
     let mut checkpoints = Checkpoints::load(disk.clone(), checkpoint_dir.clone())?;
     checkpoints.write(increment).map_err(failed(&checkpoint_dir))?;
     for dir in [logs.as_path(), &wal_dir, &checkpoint_dir, new] {
@@ -186,9 +188,14 @@ impl LogStage<'_> {
         })?;
         file.sync().map_err(failed(&path))?;
         let found = match self.log.new_cleaned.get(&base) {
-            Some(cleaned) => {
-                cleaned_runs(file.as_ref(), len, base..cleaned.end, |_| {}).map_err(failed(&path))?
-            }
+            Some(cleaned) => cleaned_runs(
+                file.as_ref(),
+                len,
+                base..cleaned.end,
+                BatchList::new(base, None, None),
+                |_, _| {},
+            )
+            .map_err(failed(&path))?,
             None => runs(file.as_ref(), len, base, None, |_| {}).map_err(failed(&path))?.0,
         };
         let is_intact = match &found[..] {

@@ -1,0 +1,158 @@
+//! The `.log` file of a segment for one reader, and the rule for trusting its bytes.
+//!
+//! A check counts only while its pages stay in the page cache, and for a [limited time](crate::segment::checked::TRUST_PERIOD).
+//! Any read can load evicted pages, which then look as if they had never left. So all readers use a [`LogFile`], which forgets
+//! evicted ranges before it reads. If the system cannot tell what is cached, nothing is trusted.
+
+use std::{
+    io::{self, ErrorKind, IoSlice},
+    ops::Range,
+    os::fd::BorrowedFd,
+    sync::Arc,
+};
+
+use ottla_storage::{DiskFile, SyncError};
+use parking_lot::Mutex;
+
+use super::Readers;
+use crate::{
+    bad_blocks::is_bad_block,
+    scrub::KnownDamage,
+    segment::{Segment, files::Part},
+    system::is_cached,
+};
+
+/// A read may load this many bytes before its start: btrfs compresses extents of that size.
+const LOADED_BEFORE: u64 = 128 << 10;
+/// The kernel's read-ahead may load this many bytes after the end of a read.
+const LOADED_AFTER: u64 = 16 << 20;
+
+/// A read-only file for one request, or for one pass over the segment.
+#[derive(Debug)]
+pub(crate) struct LogFile {
+    pub(super) segment: Arc<Segment>,
+    pub(super) inner: Arc<dyn DiskFile>,
+    damage: Arc<KnownDamage>,
+    /// How many bytes the reader will probably need after its first read. One question to the system covers them too.
+    expected_bytes: u64,
+    /// The checked parts of this range were found in the page cache.
+    examined: Mutex<Range<u64>>,
+}
+
+impl Readers {
+    /// Opens the batches of a segment. May wait for the disk.
+    pub(crate) fn open_log(&self, segment: &Arc<Segment>) -> io::Result<LogFile> {
+        let file = self.files.of(segment, Part::Log).inspect_err(|error| self.note_error(segment, error))?;
+        Ok(self.log_file(segment, file, 0))
+    }
+
+    /// The same if the file is open already.
+    pub(super) fn log_file(
+        &self,
+        segment: &Arc<Segment>,
+        inner: Arc<dyn DiskFile>,
+        expected_bytes: u64,
+    ) -> LogFile {
+        let now = self.clock.monotonic();
+        segment.checked().expire(now);
+        LogFile {
+            segment: segment.clone(),
+            inner,
+            damage: self.damage.clone(),
+            expected_bytes,
+            examined: Mutex::default(),
+        }
+    }
+
+    /// Lets the scrubber examine a segment if this error of one of its files may mean damage.
+    pub(super) fn note_error(&self, segment: &Segment, error: &io::Error) {
+        if error.kind() == ErrorKind::NotFound || is_bad_block(error) {
+            self.damage.suspect(segment.log(), segment.base());
+        }
+    }
+}
+
+impl LogFile {
+    /// Whether a range was checked, and has been in the page cache since.
+    pub(super) fn is_trusted(&self, from: u64, to: u64) -> bool {
+        self.forget_evicted(from, to - from);
+        self.segment.checked().contains(from, to)
+    }
+
+    /// Lets the scrubber examine the segment soon.
+    pub(crate) fn suspect(&self) {
+        self.damage.suspect(self.segment.log(), self.segment.base());
+    }
+
+    /// Forgets the checked ranges with evicted pages that a read of `len` bytes at `at` may load.
+    fn forget_evicted(&self, at: u64, len: u64) {
+        let (known, limit) = (self.examined.lock().clone(), self.segment.len());
+        let (start, mut from) = if known.contains(&at) { (known.start, known.end) } else { (at, at) };
+        let mut to = limit.min(at + len + if known.is_empty() { self.expected_bytes } else { 0 });
+        if from >= to {
+            return;
+        }
+        *self.examined.lock() = start..to;
+        let is_checked = self.segment.checked().contains(from, to);
+        if is_checked && is_cached(self.inner.as_ref(), from..to) {
+            return;
+        }
+        (from, to) = (from.saturating_sub(LOADED_BEFORE), to + LOADED_AFTER);
+        loop {
+            let Some(part) = self.segment.checked().first_in(from, to) else { return };
+            if !is_cached(self.inner.as_ref(), part.clone()) {
+                self.segment.checked().forget(part.start, part.end);
+            }
+            from = part.end;
+        }
+    }
+}
+
+impl DiskFile for LogFile {
+    fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.forget_evicted(at, buf.len() as u64);
+        let read = self.inner.read_at(buf, at);
+        if read.as_ref().is_err_and(is_bad_block) {
+            self.suspect();
+        }
+        read
+    }
+
+    fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.forget_evicted(at, buf.len() as u64);
+        self.inner.read_at_nowait(buf, at)
+    }
+
+    fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
+        self.forget_evicted(at, len);
+        self.inner.start_reading(at, len)
+    }
+
+    fn write_all_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
+        Err(ErrorKind::Unsupported.into())
+    }
+
+    fn sync(&self) -> Result<(), SyncError> {
+        Err(SyncError::new(ErrorKind::Unsupported.into()))
+    }
+
+    fn start_writeback(&self, _: u64, _: u64) -> Result<(), SyncError> {
+        self.sync()
+    }
+
+    fn wait_writeback(&self, _: u64, _: u64) -> Result<(), SyncError> {
+        self.sync()
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.inner.len()
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(ErrorKind::Unsupported.into())
+    }
+
+    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+}
