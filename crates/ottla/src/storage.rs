@@ -7,9 +7,10 @@ use std::{
 };
 
 use ottla_storage::{Clock, SystemClock, SystemRandom};
+use ottla_storage_local::formats::backup_marks::is_incomplete;
 use ottla_storage_tools::{
     BackupError, backup,
-    inspect::{self, InspectError},
+    inspect::{self, Impact, InspectError},
     restore,
 };
 use ottla_transfer::{Job, Summary, TransferError, export, import};
@@ -27,11 +28,14 @@ const UNUSABLE: u8 = 4;
 /// The exit code if the check found a problem, or if nobody confirmed a repair.
 pub const DAMAGED: u8 = 6;
 
+/// The advice for a backup that cannot be restored.
+const SAVE_THE_REST: &str = "If you have no other backup, copy this one with `cp -a`, run `ottla storage repair` on the copy, and restore that";
+
 /// Runs the command and returns the exit code, as documented in `docs/run/operating.md`.
 pub fn run(command: &StorageCommand) -> ExitCode {
     let done = match command {
         StorageCommand::Dump { path } => dump(path),
-        StorageCommand::Check { dir } => check(dir.path()),
+        StorageCommand::Check { dir } => check(dir.path(), |_| true).map(verdict),
         StorageCommand::Backup { target, data } => return back_up(data, target),
         StorageCommand::Restore { source, data } => return run_restore(source, data),
         StorageCommand::Repair { dir, yes } => return run_repair(dir.path(), *yes),
@@ -65,13 +69,23 @@ fn exit_code(done: Result<ExitCode, InspectError>) -> ExitCode {
 }
 
 fn back_up(data: &Path, target: &Path) -> ExitCode {
-    match progress::show("copying", &[data], || backup(data, target)) {
+    // The segments are read twice.
+    match progress::show("copying and checking", &[data, data], || backup(data, target)) {
         Ok(summary) => {
             say!("copied {} to {}: {summary}", data.display(), target.display());
             ExitCode::SUCCESS
         }
         Err(error) => {
             eprintln!("ottla: {error}");
+            if matches!(error, BackupError::Damaged(_)) {
+                eprintln!(
+                    "Keep your earlier backups, and delete the incomplete copy {}.\n\
+                     Restore one of them, or stop the broker and run `ottla storage repair {}`, which keeps what is intact.\n\
+                     A running broker may still serve records that its files have lost: `ottla mirror` can copy them before you stop it.",
+                    target.display(),
+                    data.display()
+                );
+            }
             ExitCode::from(UNUSABLE)
         }
     }
@@ -106,7 +120,18 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
             say!(
                 "note: groups, schedules and MQTT's sessions deliver again what they have delivered since the backup"
             );
-            return exit_code(check(data));
+            let checked = check(data, Impact::needs_repair);
+            if matches!(checked, Ok(false)) {
+                eprintln!(
+                    "ottla: the backup is damaged. Restore another one, or run `ottla storage repair {to}`, which keeps what is intact"
+                );
+            }
+            return exit_code(checked.map(verdict));
+        }
+        Err(BackupError::NoDataDirectory { .. })
+            if source.join("logs").is_dir() && !is_incomplete(source) =>
+        {
+            format!("{from} is not a complete backup: it has no state.db. {SAVE_THE_REST}")
         }
         Err(BackupError::NoDataDirectory { .. }) => {
             format!("{from} is not a complete backup: it has no state.db")
@@ -115,6 +140,9 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
             format!(
                 "{to} is not empty: move it away, or name a new directory with --data; nothing was changed"
             )
+        }
+        Err(error @ BackupError::Damaged(_)) => {
+            format!("{error}\nDelete the incomplete copy {to}. {SAVE_THE_REST}")
         }
         Err(error) => error.to_string(),
     };
@@ -169,16 +197,25 @@ fn dump(path: &Path) -> Result<ExitCode, InspectError> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn check(data: &Path) -> Result<ExitCode, InspectError> {
+/// Prints all problems. Returns `false` if one of them `counts`.
+fn check(data: &Path, counts: fn(Impact) -> bool) -> Result<bool, InspectError> {
     let mut out = io::stdout().lock();
-    let mut written = Ok(());
+    let (mut written, mut is_good) = (Ok(()), true);
     let summary = progress::show("checking", &[data], || {
         inspect::check(data, &mut |problem| {
+            is_good &= !counts(problem.impact);
             if written.is_ok() {
                 written = writeln!(out, "problem: {problem}");
             }
         })
     })?;
-    written.and_then(|()| writeln!(out, "{summary}")).map_err(InspectError::Output)?;
-    Ok(if summary.problems == 0 { ExitCode::SUCCESS } else { ExitCode::from(DAMAGED) })
+    match written.and_then(|()| writeln!(out, "{summary}")) {
+        // The exit code must report damage even if nobody reads the output.
+        Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(InspectError::Output(error)),
+        _ => Ok(is_good),
+    }
+}
+
+fn verdict(is_good: bool) -> ExitCode {
+    if is_good { ExitCode::SUCCESS } else { ExitCode::from(DAMAGED) }
 }

@@ -2,10 +2,10 @@
 //!
 //! The state database has a temporary name until the backup is complete.
 //!
-//! `backup.lengths` reveals a write-ahead log that was truncated later, as by an interrupted transfer. Such a log would look
-//! complete otherwise. The file's first line has the CRC-32C of the checkpoint, and each other line a file of the log and its
-//! length. A broker shortens no such file before its next checkpoint. So the list holds for as long as the checkpoint is the
-//! same, and nobody has to remove it.
+//! The backups of versions up to 0.3.0 have no watermarks. There, `backup.lengths` reveals a write-ahead log that was truncated
+//! later, as by an interrupted transfer. The file's first line has the CRC-32C of the checkpoint, and each other line a file of
+//! the log and its length. A broker shortens no such file before its next checkpoint. So the list holds for as long as the
+//! checkpoint is the same, and nobody has to remove it.
 
 use std::{
     fs, io,
@@ -14,10 +14,7 @@ use std::{
 
 use ottla_records::crc::crc32c;
 
-use crate::{
-    local::STATE_FILE,
-    wal::ring::{number_of, path},
-};
+use crate::{local::STATE_FILE, wal::ring::path};
 
 pub const LENGTHS_FILE: &str = "backup.lengths";
 
@@ -33,17 +30,6 @@ pub const DELETE_INCOMPLETE: &str = "delete it, and repeat the backup or the res
 /// Whether the directory is a backup that was interrupted.
 pub fn is_incomplete(dir: &Path) -> bool {
     !dir.join(STATE_FILE).exists() && dir.join(UNFINISHED_STATE).exists()
-}
-
-pub fn write_lengths(dir: &Path) -> io::Result<()> {
-    let mut text = format!("{}\n", checkpoint_crc(dir)?);
-    for entry in fs::read_dir(dir.join("wal"))? {
-        let entry = entry?;
-        if let Some(number) = number_of(Path::new(&entry.file_name())) {
-            text += &format!("{number} {}\n", entry.metadata()?.len());
-        }
-    }
-    fs::write(dir.join(LENGTHS_FILE), text)
 }
 
 /// A file of the write-ahead log that has lost bytes since the directory was made as a backup.

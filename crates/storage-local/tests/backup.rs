@@ -224,8 +224,6 @@ fn a_copy_has_the_schemas_of_its_records_and_skips_ids() {
         assert!(skip.head.is_none() && expected.any(|id| skip.key == SchemaKey::Schema(id)), "{skip:?}");
         run(store.close()).unwrap();
     }
-    fs::remove_file(restored.join("state.db")).unwrap();
-    assert!(Repair::plan(&restored).unwrap_err().to_string().contains("after that backup are lost"));
 }
 
 #[test]
@@ -315,12 +313,145 @@ fn a_topic_whose_records_were_all_deleted_can_be_copied() {
 #[test]
 fn a_copy_made_while_a_segment_is_removed_can_be_used() {
     let dir = tempfile::tempdir().unwrap();
-    let data = dir.path().join("data");
+    let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
     let (store, log) = filled(&data);
+    let second = run(log.clone().segments()).unwrap()[1].0;
+    run(store.delete_records(&log, second)).unwrap();
     run(store.close()).unwrap();
-    fs::remove_file(data.join(format!("logs/{}/00000000000000000000.log", log.id()))).unwrap();
-    let refused = backup(&data, &dir.path().join("copy")).unwrap_err();
-    assert!(matches!(refused, BackupError::Incomplete { .. }), "{refused}");
+    let first = data.join(format!("logs/{}/00000000000000000000.log", log.id()));
+    let _ = fs::remove_file(&first);
+    fs::write(first.with_extension("index"), []).unwrap();
+    backup(&data, &copy).unwrap();
+    let restored = try_open(&copy).unwrap();
+    let bounds = restored.open_log(log.id(), LogSettings::default()).bounds();
+    assert_eq!((bounds.log_start, bounds.high_watermark), (second, Offset(300)));
+    run(restored.close()).unwrap();
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Harm {
+    /// Changes the last byte that is not zero.
+    Flip,
+    FlipAt(usize),
+    Cut,
+    Remove,
+    /// Removes all files of a segment.
+    RemoveAll,
+}
+
+impl Harm {
+    fn apply(self, path: &Path) {
+        let mut bytes = fs::read(path).unwrap();
+        match self {
+            Self::Flip => {
+                *bytes.iter_mut().rfind(|byte| **byte != 0).unwrap() ^= 1;
+                fs::write(path, bytes).unwrap();
+            }
+            Self::FlipAt(at) => {
+                bytes[at] ^= 1;
+                fs::write(path, bytes).unwrap();
+            }
+            Self::Cut => fs::write(path, &bytes[..bytes.len() / 2]).unwrap(),
+            Self::Remove => fs::remove_file(path).unwrap(),
+            Self::RemoveAll => {
+                for suffix in ["log", "index", "timeindex", "cleaned"] {
+                    let _ = fs::remove_file(path.with_extension(suffix));
+                }
+            }
+        }
+    }
+}
+
+/// Expects that a backup names damage in this part of the directory, and leaves a copy that nothing accepts.
+fn expect_damage(data: &Path, part: &str, case: &str) {
+    let [copy, restored] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    match backup(data, copy.path()) {
+        Err(BackupError::Damaged(found)) => {
+            assert!(found.first[0].path.starts_with(data.join(part)), "{case}: {found}")
+        }
+        other => panic!("{case}: {other:?}"),
+    }
+    assert!(matches!(try_open(copy.path()), Err(LocalStorageError::IncompleteBackup { .. })), "{case}");
+    assert!(
+        matches!(restore(copy.path(), restored.path()), Err(BackupError::NoDataDirectory { .. })),
+        "{case}"
+    );
+    assert!(Repair::plan(copy.path()).is_err(), "{case}");
+}
+
+fn golden(name: &str) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    fixture::copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name), dir.path());
+    dir
+}
+
+#[test]
+fn a_damaged_segment_fails_a_backup() {
+    for name in ["v4", "cleaned"] {
+        for harm in [Harm::Flip, Harm::Cut, Harm::Remove, Harm::RemoveAll] {
+            for number in [0, 2, usize::MAX] {
+                let data = golden(name);
+                let files = fixture::files_of(data.path(), fixture::FIRST, "log");
+                harm.apply(&files[number.min(files.len() - 1)]);
+                expect_damage(data.path(), "logs/1", &format!("{name} {harm:?} {number}"));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_damaged_index_of_transactions_fails_a_backup() {
+    for harm in [Harm::Flip, Harm::Cut, Harm::Remove] {
+        let (data, name) = (golden("v4"), "logs/3/00000000000000000000.txnindex");
+        harm.apply(&data.path().join(name));
+        expect_damage(data.path(), name, &format!("{harm:?}"));
+    }
+}
+
+#[test]
+fn an_index_that_a_broker_rebuilds_does_not_fail_a_backup() {
+    for name in ["v4", "cleaned"] {
+        for harm in [Harm::Flip, Harm::Cut, Harm::Remove] {
+            let (data, copy) = (golden(name), tempfile::tempdir().unwrap());
+            let files =
+                ["index", "timeindex"].map(|it| fixture::files_of(data.path(), fixture::FIRST, it)).concat();
+            files.iter().filter(|it| it.metadata().unwrap().len() > 0).for_each(|it| harm.apply(it));
+            backup(data.path(), copy.path()).unwrap();
+            run(try_open(copy.path()).unwrap().close()).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_segment_that_a_running_store_has_lost_is_not_taken_for_load() {
+    let data = golden("v4");
+    let store = fixture::open(data.path());
+    Harm::RemoveAll.apply(&fixture::files_of(data.path(), fixture::FIRST, "log")[0]);
+    expect_damage(data.path(), "logs/1", "running");
+    run(store.close()).unwrap();
+}
+
+#[test]
+fn later_damage_to_a_backup_is_noticed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (data, whole) = (dir.path().join("data"), dir.path().join("whole"));
+    run(filled(&data).0.close()).unwrap();
+    backup(&data, &whole).unwrap();
+    // The loss of the checkpoint's last frame may be harmless, so only its first one is damaged.
+    let all = &[Harm::FlipAt(40), Harm::Remove, Harm::Flip, Harm::Cut][..];
+    for (part, harms) in [("wal", all), ("checkpoint", &all[..2]), ("state.db", all)] {
+        for harm in harms {
+            let [copy, restored] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            fixture::copy(&whole, copy.path());
+            let files = fixture::contents(&copy.path().join(part));
+            harm.apply(files.iter().max_by_key(|(_, bytes)| bytes[SEQUENCE_AT]).unwrap().0);
+            let case = format!("{part} {harm:?}");
+            assert!(restore(copy.path(), restored.path()).is_err(), "{case}");
+            if copy.path().join("state.db").exists() {
+                expect_damage(copy.path(), part, &case);
+            }
+        }
+    }
 }
 
 /// The broker goes on giving out producer ids after the copy.
@@ -355,7 +486,7 @@ fn a_gap_in_the_write_ahead_log_is_not_its_end() {
     header[8..12].copy_from_slice(&crc.to_le_bytes());
     fs::write(data.join("wal/0000000099.wal"), &header[..4096]).unwrap();
     let refused = backup(&data, &dir.path().join("copy")).unwrap_err();
-    assert!(matches!(refused, BackupError::Incomplete { .. }), "{refused}");
+    assert!(matches!(refused, BackupError::Damaged(_)), "{refused}");
 }
 
 /// The checkpoint is from before the first record, and the first file was reused before it was copied.
@@ -376,7 +507,7 @@ fn a_later_file_of_the_write_ahead_log_is_not_its_beginning() {
     header[8..12].copy_from_slice(&crc.to_le_bytes());
     fs::write(first, &header[..4096]).unwrap();
     let refused = backup(data.path(), copy.path()).unwrap_err();
-    assert!(matches!(refused, BackupError::Incomplete { .. }), "{refused}");
+    assert!(matches!(refused, BackupError::Damaged(_)), "{refused}");
 }
 
 #[test]
@@ -398,7 +529,7 @@ fn damage_in_the_write_ahead_log_is_not_its_end() {
     )
     .unwrap();
     let refused = backup(data.path(), copy.path()).unwrap_err();
-    assert!(matches!(refused, BackupError::Damaged { .. }), "{refused}");
+    assert!(matches!(refused, BackupError::Damaged(_)), "{refused}");
     assert!(try_open(copy.path()).is_err(), "the copy is incomplete");
     run(store.close()).unwrap();
 }

@@ -248,16 +248,69 @@ fn a_backup_whose_write_ahead_log_was_cut_is_refused() {
         let bytes = fs::read(&file).unwrap();
         if kept_half { fs::write(file, &bytes[..bytes.len() / 2]) } else { fs::remove_file(file) }.unwrap();
         for command in [
-            "storage restore NAME --data new",
+            "storage restore NAME --data new-NAME",
             "storage check --data NAME",
             "serve --listen 127.0.0.1:0 --set http.listen=off --data NAME",
         ] {
             let (code, text) = run(dir, &command.replace("NAME", name));
-            assert!(
-                code != 0 && text.contains("shorter than when this backup was made"),
-                "{command}: {text}"
-            );
+            assert!(code != 0 && text.contains(&format!("{name}/wal")), "{command}: {text}");
         }
+    }
+}
+
+#[test]
+fn a_cut_backup_without_watermarks_is_refused() {
+    let dir = unpack("445ca8d.tar.gz");
+    let file = fs::File::options().write(true).open(dir.path().join("backup/wal/0000000001.wal"));
+    file.unwrap().set_len(4096).unwrap();
+    let (code, text) = run(dir.path(), "storage restore backup --data new");
+    assert!(code == 4 && text.contains("shorter than when this backup was made"), "{text}");
+}
+
+#[test]
+fn the_advice_for_a_damaged_backup_saves_the_rest() {
+    let dir = dir();
+    let dir = dir.path();
+    let broker = Ottla::start(dir, &[]);
+    create(&mut broker.client(), "t");
+    check_produced(&mut broker.client(), "t", &["kept"], 0);
+    check_produced(&mut broker.client(), "t", &["rotten"], 1);
+    succeed(dir, "storage backup backup");
+    let file = fs::read_dir(dir.join("backup/wal")).unwrap().next().unwrap().unwrap().path();
+    let mut bytes = fs::read(&file).unwrap();
+    let at = bytes.windows(6).position(|it| it == b"rotten").unwrap();
+    bytes[at] ^= 1;
+    fs::write(file, bytes).unwrap();
+
+    let (code, text) = run(dir, "storage backup second --data backup");
+    assert!(
+        code == 4 && text.contains("backup/wal/") && text.contains("Keep your earlier backups"),
+        "{text}"
+    );
+    let (code, text) = run(dir, "storage restore backup --data refused");
+    assert!(code == 4 && text.contains("run `ottla storage repair` on the copy"), "{text}");
+    // The backup's list of topics replaces even its database.
+    fs::remove_file(dir.join("backup/state.db")).unwrap();
+    succeed(dir, "storage repair backup --yes");
+    succeed(dir, "storage restore backup --data restored");
+    let broker = Ottla::start(dir, &["--data", "restored"]);
+    assert_eq!(succeed(dir, &format!("consume t --until end -b {}", broker.addresses[0])), "kept\n");
+}
+
+#[test]
+fn a_restore_fails_for_a_damaged_segment_but_not_for_an_index() {
+    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage-local/tests/golden/v4");
+    for (suffix, expected) in [("index", 0), ("log", 6)] {
+        let dir = dir();
+        let dir = dir.path();
+        assert!(
+            Command::new("cp").args(["-R", golden, "backup"]).current_dir(dir).status().unwrap().success()
+        );
+        fs::write(dir.join(format!("backup/logs/1/{:020}.{suffix}", 0)), "rot").unwrap();
+        let (code, text) = run(dir, "storage restore backup --data new");
+        assert_eq!((code, text.contains("`ottla storage repair new`")), (expected, expected == 6), "{text}");
+        succeed(dir, "storage repair new --yes");
+        succeed(dir, "storage backup again --data new");
     }
 }
 

@@ -11,6 +11,7 @@ use ottla_storage_local::{
 };
 use thiserror::Error;
 
+use super::damage::Findings;
 use crate::inspect::InspectError;
 
 /// Why a data directory could not be copied.
@@ -32,7 +33,7 @@ pub enum BackupError {
     TargetInUse { dir: PathBuf },
     #[error("{} has an incomplete copy: {DELETE_INCOMPLETE}", dir.display())]
     TargetIncomplete { dir: PathBuf },
-    /// A repair of the directory was interrupted.
+    /// A repair of the directory was interrupted, or the copy cannot be checked.
     #[error(transparent)]
     Inspect(#[from] InspectError),
     #[error(
@@ -40,19 +41,11 @@ pub enum BackupError {
          raise wal.max; delete the incomplete copy first"
     )]
     TooBusy,
-    #[error("{} lacks files, or has damaged ones: `ottla storage check` names them; delete the incomplete copy", dir.display())]
-    Incomplete { dir: PathBuf },
-    #[error(
-        "the write-ahead log is damaged: {} at byte {at}, before later records; delete the incomplete copy. A running broker \
-         may still have all records, but would not start again: copy them with `ottla mirror` before you stop it. Otherwise \
-         `ottla storage repair` keeps what is intact",
-        path.display()
-    )]
-    Damaged {
-        path: PathBuf,
-        /// The position of the damaged record.
-        at: u64,
-    },
+    #[error("{} changes, although no broker has locked it: delete the incomplete copy, and try again", dir.display())]
+    Changing { dir: PathBuf },
+    /// The original is damaged. The copy stays incomplete.
+    #[error("the copy has failed, because files are damaged or missing:{0}")]
+    Damaged(Findings),
     #[error("{} {}", path.display(), CUT)]
     Cut { path: PathBuf },
     /// A broker could not start from the copy.

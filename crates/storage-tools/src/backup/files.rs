@@ -6,7 +6,10 @@ use std::{
     path::Path,
 };
 
-use super::error::{BackupError, failed};
+use super::{
+    damage::Finding,
+    error::{BackupError, failed},
+};
 use crate::SEGMENT_BYTES_DONE;
 
 /// How much is copied between two reports of progress.
@@ -25,7 +28,11 @@ pub(super) fn complete(from: &Path, source: &mut File, to: &Path, end: u64) -> R
         for at in (done..end).step_by(STEP_BYTES) {
             let len = (end - at).min(STEP_BYTES as u64);
             // The system copies the bytes without passing them through this process, where it can.
-            if io::copy(&mut source.take(len), &mut copy).map_err(failed(to))? < len {
+            let copied = io::copy(&mut source.take(len), &mut copy);
+            if copied
+                .map_err(|error| unreadable(from, source, at, len).unwrap_or_else(|| failed(to)(error)))?
+                < len
+            {
                 return Ok(false);
             }
             SEGMENT_BYTES_DONE.add(len);
@@ -34,6 +41,13 @@ pub(super) fn complete(from: &Path, source: &mut File, to: &Path, end: u64) -> R
     let modified = source.metadata().and_then(|about| about.modified()).map_err(failed(from))?;
     copy.set_modified(modified).map_err(failed(to))?;
     Ok(true)
+}
+
+/// The error of a copy does not tell which file has failed. This reads a range of the original again, and returns its error.
+fn unreadable(path: &Path, file: &mut File, at: u64, len: u64) -> Option<BackupError> {
+    let error =
+        file.seek(SeekFrom::Start(at)).and_then(|_| io::copy(&mut file.take(len), &mut io::sink())).err()?;
+    Some(Finding::new(path, file.stream_position().ok(), &format!("it cannot be read: {error}")).into())
 }
 
 /// Removes the files of a directory.

@@ -11,9 +11,11 @@
 //!    The last records may name schemas that the snapshot lacks, so the registry comes from a second one.
 //! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log.
 //! 4. The copy's transactions are ended (`transactions`).
-//! 5. After everything is durable, the state database gets its name. A broker refuses a directory without it,
+//! 5. A backup is checked (`damage`). It has its own watermarks, so that later damage to it shows too.
+//! 6. After everything is durable, the state database gets its name. A broker refuses a directory without it,
 //!    so an interrupted backup never passes for a whole one.
 
+mod damage;
 mod error;
 mod files;
 mod pinned;
@@ -36,18 +38,21 @@ use std::{
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Clock, Disk, SystemClock, TopicState};
 use ottla_storage_local::{
-    KnownLogs, STATE_FILE, StateDb,
+    KnownLogs, RealDisk, STATE_FILE, StateDb,
     formats::{
-        backup_marks::{UNFINISHED_STATE, cut_file, is_incomplete, write_lengths},
-        checkpoint::{Checkpoint, Checkpoints},
+        backup_marks::{UNFINISHED_STATE, cut_file, is_incomplete},
+        checkpoint::{self, Checkpoint, Checkpoints},
         directory::is_unused,
         recovery::known_logs,
         state::{AdoptingDb, ReadOnlyStateDb},
+        topic_list::{check_not_ahead, write_topic_list},
+        watermark::{CHECKPOINT_MARK, WAL_MARK, Watermark},
     },
 };
 
 pub use self::error::BackupError;
 use self::{
+    damage::{Finding, finding_of},
     error::failed,
     files::remove_all_files,
     pinned::{OpenFiles, Version},
@@ -90,6 +95,9 @@ pub fn backup(data: &Path, target: &Path) -> Result<BackupSummary, BackupError> 
 
 /// Makes a new data directory from a backup, a copy or a snapshot, like [`backup`]. If that has no stored retention, a start
 /// without a configured one keeps all records.
+///
+/// The caller must [check](crate::inspect::check) the result. Damage inside a segment is copied, so that a repair of the new
+/// directory can save the rest.
 pub fn restore(source: &Path, data: &Path) -> Result<BackupSummary, BackupError> {
     copy(source, data, true)
 }
@@ -116,24 +124,11 @@ fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, B
         target,
         open_files: OpenFiles::within_limit(),
         cleaned: HashMap::new(),
+        obstacles: HashMap::new(),
         is_in_use: matches!(data_dir::lock(data), Err(InspectError::InUse { .. })),
         is_restore,
     };
-    let checkpoint = backup.copy_checkpoint()?;
-    if let Some(checkpoint) = checkpoint {
-        // Segments that are incomplete or missing after this are copied again below.
-        let known = known(&data.join(STATE_FILE))?;
-        backup.copy_ahead(&checkpoint, &known)?;
-    }
-    for attempt in 0..ATTEMPTS {
-        if attempt > 0 {
-            pause();
-        }
-        if let Some(summary) = backup.copy_moment()? {
-            return Ok(summary);
-        }
-    }
-    Err(if backup.is_in_use { BackupError::TooBusy } else { BackupError::Incomplete { dir: data.into() } })
+    backup.run().map_err(|error| backup.in_original(error))
 }
 
 #[expect(clippy::disallowed_methods, reason = "nothing tells when the broker has less to write")]
@@ -148,12 +143,46 @@ struct Backup<'a> {
     open_files: OpenFiles,
     /// The logs that are known to be compacted, and the versions of their cleaned segments in the copy.
     cleaned: HashMap<LogId, HashMap<Offset, Version>>,
+    /// How many attempts each obstacle has stopped, by its hash.
+    obstacles: HashMap<u64, u32>,
     /// Whether a broker is running in the original.
     is_in_use: bool,
     is_restore: bool,
 }
 
 impl Backup<'_> {
+    fn run(&mut self) -> Result<BackupSummary, BackupError> {
+        let known = self.original_logs()?;
+        if let Some(checkpoint) = self.copy_checkpoint()? {
+            // Segments that are incomplete or missing after this are copied again below.
+            self.copy_ahead(&checkpoint, &known)?;
+        }
+        for attempt in 0..ATTEMPTS {
+            if attempt > 0 {
+                pause();
+            }
+            if let Some(summary) = self.copy_moment()? {
+                return Ok(summary);
+            }
+        }
+        Err(if self.is_in_use {
+            BackupError::TooBusy
+        } else {
+            BackupError::Changing { dir: self.data.into() }
+        })
+    }
+
+    /// The logs that the original's state database lists. Fails if the topic list shows that the database is outdated.
+    fn original_logs(&self) -> Result<KnownLogs, BackupError> {
+        let state = self.data.join(STATE_FILE);
+        let logs = known(&state)?;
+        match logs.next.map(|next| check_not_ahead(self.disk.as_ref(), self.data, next)) {
+            // The list is also ahead if the broker has just created a topic.
+            Some(Err(error)) if known(&state)?.next == logs.next => Err(error.into()),
+            _ => Ok(logs),
+        }
+    }
+
     /// Copies the state of the present moment. `None` if the broker changed something meanwhile, so that the
     /// parts do not fit together.
     fn copy_moment(&mut self) -> Result<Option<BackupSummary>, BackupError> {
@@ -161,8 +190,7 @@ impl Backup<'_> {
         let mut pinned = self.pin_compacted(&checkpoint)?;
         let state = self.target.join(UNFINISHED_STATE);
         let db = ReadOnlyStateDb::open(&self.data.join(STATE_FILE))?;
-        let (from, to) = (self.data.join("wal"), self.target.join("wal"));
-        let Some(wal) = wal::copy(&from, &to, checkpoint, self.is_in_use, || Ok(db.take_snapshot()?))? else {
+        let Some(wal) = self.copy_wal(checkpoint, || Ok(db.take_snapshot()?))? else {
             return Ok(None);
         };
         self.pin_later(&wal.checkpoint, &mut pinned)?;
@@ -173,28 +201,49 @@ impl Backup<'_> {
         let restored_at = self.is_restore.then(|| SystemClock::new().wall());
         AdoptingDb::of_copy(state.clone())?.complete_registry(later, restored_at)?;
         let known = known(&state)?;
-        let is_whole = wal.logs.iter().all(|log| known.contains(*log))
-            && !wal.checkpoint.logs.keys().any(|log| known.is_free(*log))
-            && self.copy_segments(&wal.checkpoint, &known, pinned)?;
+        let unknown = wal.logs.iter().filter(|log| !known.contains(**log));
+        if let Some(log) = unknown.chain(wal.checkpoint.logs.keys().filter(|log| known.is_free(**log))).min()
+        {
+            let what = format!("it is older than the other files, and does not list log {log}");
+            return self.suspect(Finding::new(&state, None, &what), wal.checkpoint.replay_from);
+        }
+        self.store_mark(WAL_MARK, wal.end)?;
+        let is_whole = self.copy_segments(&wal.checkpoint, &known, pinned)?;
         is_whole.then(|| self.finish(&state, &known)).transpose()
     }
 
     /// Copies the newest checkpoint. `None` if the broker replaced it meanwhile.
-    fn copy_checkpoint(&self) -> Result<Option<Checkpoint>, BackupError> {
+    fn copy_checkpoint(&mut self) -> Result<Option<Checkpoint>, BackupError> {
         let (from, to) = (self.data.join("checkpoint"), self.target.join("checkpoint"));
         remove_all_files(&to)?;
-        for entry in fs::read_dir(&from).map_err(failed(&from))? {
-            let path = entry.map_err(failed(&from))?.path();
-            if path.extension().is_none_or(|extension| extension != "checkpoint") {
-                continue;
-            }
-            match fs::copy(&path, to.join(path.file_name().unwrap_or_default())) {
+        let mut newest = self.read_mark(CHECKPOINT_MARK)?;
+        for name in names(&from)? {
+            let Some(number) = checkpoint::number_of(&name) else { continue };
+            newest = newest.max(number);
+            let path = from.join(&name);
+            match fs::copy(&path, to.join(name)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
                 copied => copied.map_err(failed(&path))?,
             };
         }
-        let checkpoints = Checkpoints::load(self.disk.clone(), to)?;
-        Ok(if checkpoints.is_new() { None } else { Some(checkpoints.current().clone()) })
+        self.store_mark(CHECKPOINT_MARK, newest)?;
+        let finding = match Checkpoints::load(self.disk.clone(), to) {
+            Ok(checkpoints) if checkpoints.is_new() => Finding::new(&from, None, "it is missing or empty"),
+            Ok(checkpoints) => return Ok(Some(checkpoints.current().clone())),
+            Err(error) => finding_of(error.into())?,
+        };
+        self.suspect(finding, newest)
+    }
+
+    /// Reads a watermark of the original; 0 if it has none. It applies only to files that are read afterwards.
+    fn read_mark(&self, name: &str) -> Result<u64, BackupError> {
+        let path = self.data.join(name);
+        Ok(Watermark::read(self.disk.as_ref(), &path).map_err(failed(&path))?.unwrap_or(0))
+    }
+
+    fn store_mark(&self, name: &str, value: u64) -> Result<(), BackupError> {
+        let path = self.target.join(name);
+        Watermark::store(&RealDisk::new(false), &path, value).map_err(failed(&path))
     }
 
     /// Makes the copy durable, and gives its state database the final name.
@@ -203,7 +252,10 @@ impl Backup<'_> {
         let keeps_all_records =
             self.is_restore && AdoptingDb::of_copy(state.into())?.keep_records_if_unknown()?;
         let topics = StateDb::read_topics(state)?.iter().filter(|row| row.state == TopicState::Live).count();
-        write_lengths(self.target).map_err(failed(self.target))?;
+        write_topic_list(state, self.target)?;
+        if !self.is_restore {
+            self.check_copy(&[self.target.into()])?;
+        }
         let bytes = files::sync_all(self.target)?;
         let name = self.target.join(STATE_FILE);
         fs::rename(state, &name).map_err(failed(&name))?;

@@ -91,7 +91,7 @@ impl PinnedFile {
 }
 
 /// Tells apart the cleaned segments that have had the same name. An inode alone can be reused.
-#[derive(Clone, Copy, Eq, PartialEq)]
+#[derive(Clone, Copy, Eq, Hash, PartialEq)]
 pub(super) struct Version {
     inode: u64,
     len: u64,
@@ -145,6 +145,23 @@ pub(super) fn list(disk: &dyn Disk, dir: &Path, last: Offset) -> Result<SegmentP
         let paths = paths_until(disk, dir, last)?;
         Ok((paths == paths_until(disk, dir, last)?).then_some(paths))
     })
+}
+
+/// The files of a log up to the segment at `last`. The result changes whenever the broker removes or replaces one.
+pub(super) fn identities(
+    disk: &dyn Disk,
+    dir: &Path,
+    last: Offset,
+) -> Result<Vec<(PathBuf, Option<Version>)>, BackupError> {
+    let mut files = Vec::new();
+    for parts in list(disk, dir, last)?.values() {
+        for part in Part::ALL {
+            let Some(path) = parts.get(&part) else { continue };
+            let about = if part == Part::Cleaned { fs::metadata(path).ok() } else { None };
+            files.push((path.clone(), about.as_ref().map(Version::of)));
+        }
+    }
+    Ok(files)
 }
 
 fn paths_until(disk: &dyn Disk, dir: &Path, last: Offset) -> io::Result<SegmentPaths> {

@@ -75,9 +75,17 @@ impl Backup<'_> {
         known: &KnownLogs,
         mut pinned: HashMap<LogId, PinnedLog>,
     ) -> Result<bool, BackupError> {
-        let mut is_whole = true;
+        let (mut is_whole, mut damaged) = (true, Vec::new());
         for (id, log) in checkpoint.logs.iter().filter(|(id, _)| known.live.contains(id)) {
-            is_whole &= self.copy_log(*id, log, pinned.remove(id).unwrap_or_default())?;
+            if !self.copy_log(*id, log, pinned.remove(id).unwrap_or_default())? {
+                is_whole = false;
+                let ([from, to], last) = (self.dirs(*id), log.active.map_or(log.log_start, |it| it.base));
+                let files = pinned::identities(self.disk.as_ref(), &from, last)?;
+                damaged.extend(self.persists((id, log.log_start, last, files)).then_some(to));
+            }
+        }
+        if !damaged.is_empty() {
+            self.check_copy(&damaged)?;
         }
         // Topics may have been deleted since an earlier attempt copied their segments.
         let copies = self.target.join("logs");
@@ -112,7 +120,7 @@ impl Backup<'_> {
         if !is_pinned {
             for base in bases(from)?.into_iter().filter(|base| *base <= active.base) {
                 for (part, len) in parts(log, base, false) {
-                    if !copy_part(&dirs, base, part, len)? && is_needed(part, len) {
+                    if !copy_part(&dirs, base, part, len)? && is_needed(part) {
                         cut_short.push(base);
                     }
                 }
@@ -124,10 +132,10 @@ impl Backup<'_> {
         for base in bases(to)?.difference(&left) {
             remove_segment(to, *base)?;
         }
-        let begins = left.first().is_some_and(|first| *first <= log.log_start);
-        // Retention was removing these. Without their names, the copy does not need them.
-        is_whole &= cut_short.iter().all(|base| !left.contains(base));
-        Ok(is_whole && begins && left.contains(&active.base))
+        let Some(first) = left.range(..=log.log_start).next_back() else { return Ok(false) };
+        // Retention was removing the segments that are gone now, and those before the first needed one.
+        is_whole &= cut_short.iter().all(|base| base < first || !left.contains(base));
+        Ok(is_whole && left.contains(&active.base))
     }
 
     /// Returns `false` if a file is missing or was cut.
@@ -146,10 +154,11 @@ impl Backup<'_> {
         for (part, len) in parts(log, base, version.is_some()) {
             let name = file_name(base, part);
             let Some(pinned) = segment.0.iter_mut().find(|it| it.part == part) else {
-                is_whole &= !is_needed(part, len);
+                is_whole &= !is_needed(part);
                 continue;
             };
-            let (copy, len) = (to.join(&name), len.unwrap_or(pinned.about.len()));
+            let (copy, there) = (to.join(&name), pinned.about.len());
+            let len = len.filter(|len| is_needed(part) || *len < there).unwrap_or(there);
             // Most files were copied ahead, so it does not matter if the broker has replaced them since.
             if !pinned.is_open() && fs::metadata(&copy).is_ok_and(|copy| copy.len() == len) {
                 continue;
@@ -203,9 +212,9 @@ fn parts(log: &LogCheckpoint, base: Offset, is_cleaned: bool) -> impl Iterator<I
     Part::ALWAYS.into_iter().zip(lens).chain(last)
 }
 
-/// Whether a copy needs the file. A broker rebuilds the indexes of closed segments.
-fn is_needed(part: Part, recorded_len: Option<u64>) -> bool {
-    part == Part::Log || recorded_len.is_some()
+/// Whether a copy needs the file. A broker rebuilds the indexes of offsets and times.
+fn is_needed(part: Part) -> bool {
+    matches!(part, Part::Log | Part::TxnIndex)
 }
 
 fn remove_segment(dir: &Path, base: Offset) -> Result<(), BackupError> {

@@ -25,10 +25,11 @@ use ottla_storage_local::{
             AppendEntry, Entry, FileHeader, LONGEST_FILE, RecordHeader, find_later, number_of, path,
             read_aligned, read_blocks, read_header, read_record,
         },
+        watermark::WAL_MARK,
     },
 };
 
-use super::{BackupError, error::failed, files::remove_all_files, names};
+use super::{Backup, BackupError, damage::Finding, error::failed, files::remove_all_files, names};
 
 /// How many snapshots one attempt may discard because of transactions.
 const SNAPSHOTS: u32 = 5000;
@@ -41,68 +42,79 @@ pub(super) struct CopiedWal {
     pub(super) checkpoint: Checkpoint,
     /// The logs that the records name.
     pub(super) logs: HashSet<LogId>,
+    /// The number after that of the last record; 0 if there is no file.
+    pub(super) end: u64,
     /// The producers that have written a transactional batch since their last marker.
     writing: HashSet<ProducerId>,
     /// How many batches began or ended a transaction.
     boundaries: u64,
 }
 
-/// Copies the files that follow the checkpoint. The copy fits the state database at the last call of `snapshot`.
-/// `None` if the broker reused a file too early, or if no snapshot fitted.
-pub(super) fn copy(
-    from: &Path,
-    to: &Path,
-    checkpoint: Checkpoint,
-    is_in_use: bool,
-    mut snapshot: impl FnMut() -> Result<(), BackupError>,
-) -> Result<Option<CopiedWal>, BackupError> {
-    remove_all_files(to)?;
-    let (replay_from, has_crashed) = (checkpoint.replay_from, !checkpoint.clean && !is_in_use);
-    let mut wal = CopiedWal { checkpoint, logs: HashSet::new(), writing: HashSet::new(), boundaries: 0 };
-    snapshot()?;
-    let mut files = in_use(from)?;
-    // A broker that has never written a record has no file.
-    if replay_from == 0 && files.is_empty() {
-        return Ok(Some(wal));
-    }
-    let (mut sequence, mut lsn, mut discarded) = (replay_from.max(1), None, 0);
-    // Files are reused in any order. If a later one exists, a missing file is a gap and not the end.
-    while let Some(&(number, header)) = files.get(&sequence)
-        && lsn.is_none_or(|lsn| lsn == header.first_lsn)
-        && let Some(mut file) = FileCopy::begin(path(from, number), path(to, number), header)?
-    {
-        sequence += 1;
-        file.follow(&mut wal)?;
-        if files.range(sequence..).next().is_none() {
-            loop {
-                let before = wal.boundaries;
-                snapshot()?;
-                file.follow(&mut wal)?;
-                if wal.boundaries == before {
-                    break;
-                }
-                discarded += 1;
-                if discarded == SNAPSHOTS {
-                    return Ok(None);
-                }
-            }
-            files = in_use(from)?;
-            if files.range(sequence..).next().is_none() {
-                // A power cut leaves gaps in a buffered file, and a start ends at the first one too.
-                if !(header.is_buffered && has_crashed) {
-                    file.check_end()?;
-                }
-                return Ok(file.is_unchanged()?.then_some(wal));
-            }
-            // It may have got more records before the next file began.
+impl Backup<'_> {
+    /// Copies the files that follow the checkpoint. The copy fits the state database at the last call of `snapshot`.
+    /// `None` if the broker reused a file too early, or if no snapshot fitted.
+    pub(super) fn copy_wal(
+        &mut self,
+        checkpoint: Checkpoint,
+        mut snapshot: impl FnMut() -> Result<(), BackupError>,
+    ) -> Result<Option<CopiedWal>, BackupError> {
+        let (from, to) = (&self.data.join("wal"), &self.target.join("wal"));
+        let mark = self.read_mark(WAL_MARK)?;
+        remove_all_files(to)?;
+        let (replay_from, has_crashed) = (checkpoint.replay_from, !checkpoint.clean && !self.is_in_use);
+        let mut wal =
+            CopiedWal { checkpoint, logs: HashSet::new(), end: 0, writing: HashSet::new(), boundaries: 0 };
+        snapshot()?;
+        let mut files = in_use(from)?;
+        // A broker that has never written a record has no file.
+        if replay_from == 0 && files.is_empty() && mark <= 1 {
+            return Ok(Some(wal));
+        }
+        let (mut sequence, mut lsn, mut discarded) = (replay_from.max(1), None, 0);
+        // Files are reused in any order. If a later one exists, a missing file is a gap and not the end.
+        while let Some(&(number, header)) = files.get(&sequence)
+            && lsn.is_none_or(|lsn| lsn == header.first_lsn)
+            && let Some(mut file) = FileCopy::begin(path(from, number), path(to, number), header)?
+        {
+            sequence += 1;
             file.follow(&mut wal)?;
+            if files.range(sequence..).next().is_none() {
+                loop {
+                    let before = wal.boundaries;
+                    snapshot()?;
+                    file.follow(&mut wal)?;
+                    if wal.boundaries == before {
+                        break;
+                    }
+                    discarded += 1;
+                    if discarded == SNAPSHOTS {
+                        return Ok(None);
+                    }
+                }
+                files = in_use(from)?;
+                if files.range(sequence..).next().is_none() {
+                    // A power cut leaves gaps in a buffered file, and a start ends at the first one too.
+                    if !(header.is_buffered && has_crashed) {
+                        file.check_end()?;
+                    }
+                    if file.lsn < mark {
+                        let what = format!("record {} was durable, but is damaged or missing", file.lsn);
+                        return self.suspect(Finding::new(&file.from, Some(file.at), &what), replay_from);
+                    }
+                    wal.end = file.lsn;
+                    return Ok(file.is_unchanged()?.then_some(wal));
+                }
+                // It may have got more records before the next file began.
+                file.follow(&mut wal)?;
+            }
+            if files.get(&sequence).is_some_and(|(_, next)| next.first_lsn != file.lsn) {
+                file.check_next_record()?;
+            }
+            lsn = Some(file.lsn);
         }
-        if files.get(&sequence).is_some_and(|(_, next)| next.first_lsn != file.lsn) {
-            file.check_next_record()?;
-        }
-        lsn = Some(file.lsn);
+        let what = format!("the file with sequence {sequence} is missing or its header is damaged");
+        self.suspect(Finding::new(from, None, &what), replay_from)
     }
-    Ok(None)
 }
 
 impl CopiedWal {
@@ -191,7 +203,8 @@ impl FileCopy {
         let bytes = self.read()?;
         let rest = bytes.get(self.at as usize..).unwrap_or_default();
         if read_record(rest, &self.header, self.lsn).is_none() && self.is_unchanged()? {
-            return Err(BackupError::Damaged { path: self.from.clone(), at: self.at });
+            let what = format!("record {} is damaged, but later ones exist", self.lsn);
+            return Err(Finding::new(&self.from, Some(self.at), &what).into());
         }
         Ok(())
     }

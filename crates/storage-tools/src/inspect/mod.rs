@@ -13,10 +13,10 @@ mod problem;
 mod segments;
 mod show;
 
-pub(crate) use self::disk::ReadOnlyDisk;
 pub use self::{
     check::check,
     dump::dump,
     error::InspectError,
     problem::{Impact, Problem, Summary},
 };
+pub(crate) use self::{check::check_with_state, disk::ReadOnlyDisk};

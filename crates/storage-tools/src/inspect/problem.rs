@@ -19,6 +19,11 @@ pub enum Impact {
 }
 
 impl Impact {
+    /// Whether data is lost or out of reach.
+    pub fn needs_repair(self) -> bool {
+        !matches!(self, Self::Unused | Self::Rebuilt)
+    }
+
     fn advice(self) -> &'static str {
         match self {
             Self::Unused => "the broker does not use it; remove it if nothing else does",
