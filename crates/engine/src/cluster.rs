@@ -135,10 +135,16 @@ impl Broker {
         self.cluster().map_or_else(|| Some(self.leader_epoch()), |cluster| cluster.epoch(shard))
     }
 
-    /// Whether clients take this broker for the leader of shards that it does not serve yet. Its lists are incomplete then.
+    /// Whether clients take this broker for the leader of shards that it does not serve yet.
     pub fn is_loading(&self) -> bool {
         let (view, me) = (self.view(), Some(self.settings().node_id));
         Shard::all().any(|shard| view.leader(shard).node == me && self.epoch(shard).is_none())
+    }
+
+    /// Whether a client that asks each broker for its groups or transactions could miss some. No broker lists those of a
+    /// shard that is loading or has no owner.
+    pub fn has_incomplete_lists(&self) -> bool {
+        self.view().leaders.iter().any(|leader| leader.node.is_none()) || self.is_loading()
     }
 
     /// The leader epoch of a log, if this broker leads it.

@@ -9,7 +9,9 @@ use ottla_protocol::{
 };
 
 use super::{
-    Admin, TransactionDescription, TransactionListing, check,
+    Admin, TransactionDescription, TransactionListing,
+    all_brokers::TRANSACTIONS_TOPIC,
+    check,
     split_request::{Answers, SplitRequest, ask_all, sent_to_coordinator},
     transactions::{DescribeTransactions, ListTransactions},
 };
@@ -56,7 +58,7 @@ impl Admin {
 
     /// The ids with an open transaction, of the brokers that respond.
     pub async fn list_open_transactions(&self) -> Result<Vec<TransactionListing>, Error> {
-        Ok(self.list_of_brokers::<ListTransactions<true>, _>().await?.0)
+        Ok(self.list_of_brokers::<ListTransactions<true>, _>(TRANSACTIONS_TOPIC).await?.0)
     }
 }
 

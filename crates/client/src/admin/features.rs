@@ -101,6 +101,12 @@ impl Admin {
         ask_all::<ApiVersions>(&self.kafka, &[], asked).await
     }
 
+    /// Returns the APIs of all brokers. This call serves Ottla's command line, and may change in any version.
+    #[doc(hidden)]
+    pub async fn list_api_versions(&self) -> Result<Vec<(i32, Result<Vec<ApiDescription>, Error>)>, Error> {
+        self.ask_all_brokers::<ApiVersions>(None).await
+    }
+
     /// Describes the features, sorted by name. There are none before Kafka 2.7.
     ///
     /// # Errors

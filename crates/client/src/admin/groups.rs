@@ -8,7 +8,9 @@ use ottla_protocol::messages::{
 };
 
 use super::{
-    Admin, check,
+    Admin,
+    all_brokers::GROUPS_TOPIC,
+    check,
     split_request::{Answers, SplitRequest, ask_all, sent_to_coordinator},
     unanswered,
 };
@@ -73,7 +75,7 @@ impl Admin {
 
     #[boxed(Sync)]
     async fn list_groups_boxed(&self) -> Result<GroupList, Error> {
-        let (mut groups, failures) = self.list_of_brokers::<ListGroups, _>().await?;
+        let (mut groups, failures) = self.list_of_brokers::<ListGroups, _>(GROUPS_TOPIC).await?;
         groups.lean_sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list a group while it moves.
         groups.dedup_by(|one, other| one.id == other.id);

@@ -3,6 +3,7 @@
 mod aborts;
 mod acl;
 mod acls;
+mod all_brokers;
 mod alter_configs;
 mod configs;
 mod coordinators;
@@ -54,7 +55,6 @@ pub use crate::coordinator::Commit;
 
 use ottla_protocol::ErrorCode;
 
-use self::split_request::{SplitRequest, ask_all};
 use crate::{
     error::{Error, ErrorKind},
     kafka::Kafka,
@@ -157,26 +157,6 @@ pub struct Admin {
 impl Admin {
     pub(crate) fn new(kafka: Kafka) -> Self {
         Self { kafka }
-    }
-
-    /// Joins the lists of all brokers, and names the brokers that have failed. It is an error if all have.
-    async fn list_of_brokers<S, T>(&self) -> Result<(Vec<T>, Vec<(i32, Error)>), Error>
-    where
-        S: SplitRequest<Key = i32, Question = (), Answer = Vec<T>>,
-    {
-        let cluster = self.kafka.refresh(self.kafka.deadline()).await?;
-        let brokers = cluster.brokers.keys().map(|id| (*id, ())).collect();
-        let (mut all, mut failures) = (Vec::new(), Vec::new());
-        for (broker, listed) in ask_all::<S>(&self.kafka, &[], brokers).await? {
-            match listed {
-                Ok(listed) => all.extend(listed),
-                Err(error) => failures.push((broker, error)),
-            }
-        }
-        match failures.first() {
-            Some((_, error)) if failures.len() == cluster.brokers.len() => Err(error.clone()),
-            _ => Ok((all, failures)),
-        }
     }
 }
 

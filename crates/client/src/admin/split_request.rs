@@ -87,13 +87,23 @@ pub(super) use sent_to_coordinator;
 ///
 /// # Errors
 /// No broker returns metadata before the deadline.
-pub(super) async fn ask_all<S: SplitRequest>(
+pub(super) fn ask_all<S: SplitRequest>(
     kafka: &Kafka,
     topics: &[Arc<str>],
     asked: Vec<(S::Key, S::Question)>,
-) -> Result<Vec<(S::Key, Result<S::Answer, Error>)>, Error> {
+) -> impl Future<Output = Result<Answers<S>, Error>> {
+    ask_all_until::<S>(kafka, topics, asked, kafka.deadline())
+}
+
+/// Like [`ask_all`], for a call that has already begun.
+pub(super) async fn ask_all_until<S: SplitRequest>(
+    kafka: &Kafka,
+    topics: &[Arc<str>],
+    asked: Vec<(S::Key, S::Question)>,
+    deadline: Instant,
+) -> Result<Answers<S>, Error> {
     let (objects, numbers) = Typed::<S>::new(&asked);
-    let found = ask_objects(kafka, topics, &objects).await?;
+    let found = ask_objects(kafka, topics, &objects, deadline).await?;
     let mut answers = Vec::with_capacity(asked.len());
     for number in numbers {
         let answer = match &found[&number] {
@@ -197,8 +207,9 @@ async fn ask_objects(
     kafka: &Kafka,
     topics: &[Arc<str>],
     objects: &dyn Objects,
+    deadline: Instant,
 ) -> Result<SortedMap<usize, Outcome>, Error> {
-    let (deadline, mut failures) = (kafka.deadline(), 0);
+    let mut failures = 0;
     let mut wanted = Vec::from_iter(0..objects.count());
     let mut found = SortedMap::new();
     let mut cluster = kafka.cluster(topics, deadline).await?;

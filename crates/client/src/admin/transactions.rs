@@ -11,7 +11,9 @@ use ottla_protocol::messages::{
 };
 
 use super::{
-    Admin, check, known,
+    Admin,
+    all_brokers::TRANSACTIONS_TOPIC,
+    check, known,
     split_request::{Answers, SplitRequest, ask_all, flatten, sent_to_coordinator},
 };
 use crate::{error::Error, metadata::cluster::Cluster};
@@ -67,7 +69,8 @@ impl Admin {
 
     #[boxed(Sync)]
     async fn list_transactions_boxed(&self) -> Result<TransactionList, Error> {
-        let (mut transactions, failures) = self.list_of_brokers::<ListTransactions<false>, _>().await?;
+        let (mut transactions, failures) =
+            self.list_of_brokers::<ListTransactions<false>, _>(TRANSACTIONS_TOPIC).await?;
         transactions.lean_sort_by(|one, other| one.id.cmp(&other.id));
         // Two brokers can list an id while it moves.
         transactions.dedup_by(|one, other| one.id == other.id);

@@ -5,10 +5,12 @@ use std::{
     process::Command,
 };
 
+use ottla_protocol::messages::init_producer_id::InitProducerIdRequest;
 use ottla_testing_internal::Process;
 use serde_json::Value;
 
 use super::*;
+use crate::cli::shell::Shell;
 
 /// The command, with its temporary directories in `dir/tmp`.
 fn temporary(dir: &Path, args: &[&str]) -> Command {
@@ -78,6 +80,38 @@ fn its_line_has_all_addresses_or_the_error() {
     assert!(read_line(&mut refused)["error"].as_str().unwrap().contains("did you mean num.partitions?"));
     assert_eq!(refused.wait().unwrap().code(), Some(2));
     assert!(line(&["--mqt"])["error"].as_str().unwrap().starts_with("unexpected argument '--mqt'"));
+}
+
+#[test]
+fn lists_are_complete_although_a_broker_has_just_frozen() {
+    let dir = dir();
+    let mut process = Process::spawn(&mut temporary(dir.path(), &["--brokers", "3", "--faults"])).unwrap();
+    let line = read_line(&mut process);
+    let shell = Shell::new(line["bootstrap"].as_str().unwrap());
+    // Each broker gets a transactional id and a group of the same name.
+    for broker in line["brokers"].as_array().unwrap() {
+        let mut client = TestClient::connect(broker["address"].as_str().unwrap().parse().unwrap());
+        let name = (0..100).map(|number| format!("own-{number}")).find(|name| {
+            let init = InitProducerIdRequest {
+                transactional_id: Some(name.as_str().into()),
+                transaction_timeout_ms: 60_000,
+                ..Default::default()
+            };
+            client.call(4, &init).error_code == ErrorCode::NONE
+        });
+        let name = name.unwrap();
+        shell.check(&format!("(ottla topic create {name} && ottla group reset-offsets {name} -t {name} --to end --yes) &>out || cat out"), "");
+    }
+    let agent = ureq::Agent::from(ureq::Agent::config_builder().proxy(None).build());
+    agent
+        .post(format!("{}/api/v1/faults/brokers/1/freeze", line["http"].as_str().unwrap()))
+        .send_empty()
+        .unwrap();
+    let script = "for command in 'group list' 'transaction list' 'cluster api-versions'; do
+            ottla $command >${command% *} || echo failed &
+        done
+        wait; grep -c own- group transaction; awk '$3 == \"Produce\" { print $1 }' cluster";
+    shell.check(script, "group:3\ntransaction:3\n0\n2");
 }
 
 #[test]
