@@ -1,10 +1,14 @@
 //! The errors of a server. Their messages tell the operator what to do.
 
-use std::{io, net::SocketAddr, path::PathBuf};
+use std::{
+    io,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use ottla_engine::{SecurityError, StartError, groups::GroupError};
 use ottla_storage_cluster::JoinError;
-use ottla_storage_local::LocalStorageError;
+use ottla_storage_local::{LocalStorageError, RealDisk};
 
 use crate::{
     cluster,
@@ -56,6 +60,13 @@ pub enum Error {
     /// The contents of the data directory cannot be used.
     #[error("{0}")]
     Open(#[from] LocalStorageError),
+    /// The data directory cannot be opened, and its disk has no free inodes.
+    #[error(
+        "the disk of {} has no free inodes (see `df -i`): delete files that nobody needs, then start again; the start \
+         failed with: {error}",
+        dir.display()
+    )]
+    NoInodes { dir: PathBuf, error: Box<Error> },
     /// The broker cannot join its cluster.
     #[error("{0}{advice}", advice = cluster::advice(.0))]
     Join(#[from] JoinError),
@@ -83,6 +94,16 @@ pub enum Error {
 }
 
 impl Error {
+    /// Names a lack of inodes in the data directory. The system reports it as a lack of space, and SQLite names no cause.
+    pub(crate) fn in_directory(self, dir: &Path) -> Self {
+        let is_in_use = matches!(self, Self::Open(LocalStorageError::InUse { .. }));
+        if !is_in_use && RealDisk::lacks_inodes(dir) {
+            Self::NoInodes { dir: dir.into(), error: Box::new(self) }
+        } else {
+            self
+        }
+    }
+
     /// The exit code of `ottla serve`, as documented in `docs/run/operating.md`.
     pub fn exit_code(&self) -> u8 {
         match self {
@@ -92,6 +113,7 @@ impl Error {
             Self::Data { .. }
             | Self::TemporaryDirectory { .. }
             | Self::Open(_)
+            | Self::NoInodes { .. }
             | Self::Join(_)
             | Self::Start(_)
             | Self::Declared(_)

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 use crate::{
     arena::Piece,
     descriptors::with_descriptor,
-    full_disk::is_full,
+    full_disk::{is_full, lacks_inodes},
     space::RESERVE_FILE,
     system::{FileRequest, system},
 };
@@ -78,6 +78,14 @@ impl RealDisk {
     /// Whether durable writes bypass the page cache.
     pub fn is_direct(&self) -> bool {
         self.direct.load(Ordering::Relaxed) && system().direct_flag().is_some()
+    }
+
+    /// Whether the inodes are used up where a data directory is, or where it would be created.
+    pub fn lacks_inodes(dir: &Path) -> bool {
+        [dir.join("logs"), dir.join("wal"), dir.into()].iter().any(|part| {
+            let existing = part.ancestors().find(|path| path.exists());
+            lacks_inodes(&Self::new(false), existing.unwrap_or(Path::new(".")))
+        })
     }
 
     fn place_to_sync(&self, path: &Path) -> io::Result<Arc<File>> {
@@ -194,6 +202,14 @@ impl Disk for RealDisk {
         // Some blocks are reserved for root. Like `df`, this does not count them.
         let size = stat.f_blocks - stat.f_bfree + stat.f_bavail;
         Ok((stat.f_bavail * stat.f_frsize, size * stat.f_frsize))
+    }
+
+    fn inodes(&self, path: &Path) -> Option<(u64, u64)> {
+        // A file system without a limit, such as btrfs, reports 0 of 0.
+        rustix::fs::statvfs(path)
+            .ok()
+            .filter(|stat| stat.f_files > 0)
+            .map(|stat| (stat.f_favail, stat.f_files))
     }
 }
 

@@ -43,6 +43,8 @@ const IDLE: Duration = Duration::from_millis(500);
 pub(crate) struct FlushQueue {
     state: Mutex<FlushQueueState>,
     wake: Condvar,
+    /// Learns how fast the logs grow, and limits the size of their segments.
+    pub(crate) retention: Arc<RetentionQueue>,
 }
 
 #[derive(Debug, Default)]
@@ -102,6 +104,7 @@ impl FlushQueue {
 
     /// Reports `bytes` more that wait to be flushed.
     pub(crate) fn add_bytes(&self, bytes: usize) {
+        self.retention.add_growth(bytes as u64);
         let mut state = self.state.lock();
         let was_due = state.is_due();
         state.new_bytes += bytes;
@@ -161,6 +164,7 @@ impl FlushQueue {
 
     /// Counts bytes that have bypassed the WAL.
     pub(crate) fn add_bypassed(&self, bytes: u64) {
+        self.retention.add_growth(bytes);
         self.state.lock().dirty.bypassed_bytes += bytes;
     }
 
@@ -377,7 +381,7 @@ mod tests {
     };
 
     use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, TimestampMs};
-    use ottla_storage::{Access, Disk, FileKind, LogSettings};
+    use ottla_storage::{Access, Disk, FileKind, LogSettings, ManualClock};
     use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
 
     use super::*;
@@ -412,7 +416,7 @@ mod tests {
             at: 0,
             crc: 0,
         });
-        let readers = Arc::new(Readers::new(files.clone()));
+        let readers = Arc::new(Readers::new(files.clone(), Arc::new(ManualClock::at(0)), Arc::default()));
         let log = Arc::new(LocalLog::new(id, view, LogSettings::default(), readers));
         let writer = SegmentWriter::new(files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
         (log, RunWriter { flush_queue: Arc::default(), files, writer, run_bytes: 1 })

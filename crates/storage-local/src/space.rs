@@ -7,6 +7,8 @@
 //!
 //! The reserve is a file whose length is allocated on the disk. It is shortened in steps. Groups may use half
 //! of it; the rest is for deletions.
+//!
+//! A disk without free inodes counts as full too, until several are free again.
 
 use std::{
     fmt, io,
@@ -23,12 +25,18 @@ use ottla_storage::{Access, BLOCK, Clock, DataDir, Disk, DiskFile, FileKind};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
-use crate::{full_disk::is_full, system::system, wal::ring::write_zeros};
+use crate::{
+    full_disk::{is_full, lacks_inodes},
+    system::system,
+    wal::ring::write_zeros,
+};
 
 /// File name of the reserve in a data directory.
 pub const RESERVE_FILE: &str = "state.db-reserve";
 /// Created and removed to test whether there is room.
 const TRIAL_FILE: &str = "state.db-reserve.trial";
+/// Empty files that hold the inodes for the two files that SQLite creates at a start.
+const SPARE_FILES: [&str; 2] = ["state.db-reserve.1", "state.db-reserve.2"];
 
 /// The reserve is one part in this many of the file system, within the limits below.
 const RESERVE_SHARE: u64 = 64;
@@ -66,6 +74,8 @@ pub(crate) struct Space {
     /// Length of the complete reserve in bytes.
     whole: u64,
     full: AtomicBool,
+    /// Whether the disk is full for lack of inodes.
+    out_of_inodes: AtomicBool,
     /// Notified when the disk becomes full.
     became_full: Notify,
     reserve: Mutex<Reserve>,
@@ -81,8 +91,8 @@ struct Reserve {
     held: u64,
     /// When the log last reported a full disk.
     reported_at: Option<Duration>,
-    /// Whether the last message in the log says that the disk is full.
-    reported: bool,
+    /// The cause, if the last message in the log says that the disk is full.
+    reported: Option<&'static str>,
     /// How often a mapped page has failed lately although the disk had room, and since when.
     faults_with_room: Option<(Duration, u32)>,
     /// Whether the disk counts as full whatever room it has.
@@ -97,17 +107,23 @@ impl Space {
         Ok(DataDir { path: path::absolute(&self.root)?, free_bytes, total_bytes })
     }
 
+    /// The number of free inodes, and of all inodes, on the file system of the logs.
+    pub(crate) fn inodes(&self) -> Option<(u64, u64)> {
+        self.disk.inodes(&self.root.join("logs"))
+    }
+
     /// Opens the reserve in `root`, or creates it. If there is no room for it, the whole reserve is released
     /// until [`started`](Self::started) is called, so that the start can use the space.
     pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path, clock: Arc<dyn Clock>) -> io::Result<Self> {
         let (_, size) = disk.space(root)?;
-        let whole = (size / RESERVE_SHARE).clamp(RESERVE_MIN, RESERVE_MAX).next_multiple_of(STEP);
+        let whole = reserve_bytes(size);
         let space = Self {
             disk,
             root: root.to_path_buf(),
             clock,
             whole,
             full: AtomicBool::new(false),
+            out_of_inodes: AtomicBool::new(false),
             became_full: Notify::new(),
             reserve: Mutex::default(),
             changed: Condvar::new(),
@@ -138,6 +154,8 @@ impl Space {
         if !space.fill(&mut reserve)? {
             space.full.store(true, Ordering::SeqCst);
             reserve.cut(0)?;
+            // The start may succeed without these inodes, and they may be gone already.
+            SPARE_FILES.iter().for_each(|name| drop(space.disk.remove_file(&root.join(name))));
         }
         drop(reserve);
         Ok(space)
@@ -149,6 +167,9 @@ impl Space {
         let mut reserve = self.reserve.lock();
         while self.is_full() && reserve.held < self.whole && reserve.grow(STEP).is_ok() {}
         drop(reserve);
+        if !self.is_full() {
+            self.keep_spare_inodes();
+        }
         let space = self.clone();
         *self.thread.lock() = Some(thread::Builder::new().name("space".into()).spawn(move || space.watch())?);
         Ok(())
@@ -157,6 +178,11 @@ impl Space {
     /// Whether the disk is full.
     pub(crate) fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
+    }
+
+    /// Whether the disk is full for lack of inodes.
+    pub(crate) fn is_out_of_inodes(&self) -> bool {
+        self.out_of_inodes.load(Ordering::Relaxed)
     }
 
     /// Waits until the disk is full.
@@ -202,7 +228,7 @@ impl Space {
     /// Makes room for a page of a mapped file, or waits a moment for it. Returns `false` if room does not seem to help.
     pub(crate) fn await_room_for_page(&self) -> bool {
         let (now, mut reserve) = (self.clock.monotonic(), self.reserve.lock());
-        match self.try_room(STEP) {
+        match self.try_room(&self.root, STEP) {
             Ok(()) => {
                 let (since, faults) = reserve
                     .faults_with_room
@@ -223,13 +249,37 @@ impl Space {
         }
     }
 
-    /// Stops the thread, and waits for its end.
+    /// Stops the thread, and waits for its end. The state database must be closed, so that its inodes are free.
     pub(crate) fn stop(&self) {
         self.reserve.lock().stopped = true;
         self.changed.notify_all();
         let thread = self.thread.lock().take();
         // A thread that panicked has already reported that.
         let _ = thread.map(JoinHandle::join);
+        if self.is_full() {
+            self.keep_spare_inodes();
+        }
+    }
+
+    /// Creates the spare files that are missing, as far as that is possible.
+    fn keep_spare_inodes(&self) {
+        for name in SPARE_FILES {
+            let _ = self.disk.open(&self.root.join(name), Access::CreateNew, FileKind::Cached);
+        }
+    }
+
+    /// Finds out whether the inodes are used up. `logs/` and `wal/` may be mounts of their own.
+    fn check_inodes(&self) -> bool {
+        let is_out = ["", "logs", "wal"].iter().any(|part| {
+            let dir = self.root.join(part);
+            // Some shared file systems always report that no inode is free, and still create files.
+            let is_untrue = || {
+                matches!(self.disk.inodes(&dir), Some((0, _))) && self.try_room(&dir, BLOCK as u64).is_ok()
+            };
+            lacks_inodes(self.disk.as_ref(), &dir) && !is_untrue()
+        });
+        self.out_of_inodes.store(is_out, Ordering::Relaxed);
+        is_out
     }
 
     fn watch(&self) {
@@ -239,11 +289,13 @@ impl Space {
                 self.changed.wait(&mut reserve);
                 continue;
             }
+            self.check_inodes();
             self.report(&mut reserve);
             self.changed.wait_for(&mut reserve, PAUSE);
             if !reserve.stopped && !reserve.is_simulated_full && matches!(self.fill(&mut reserve), Ok(true)) {
+                self.keep_spare_inodes();
                 self.full.store(false, Ordering::SeqCst);
-                if std::mem::take(&mut reserve.reported) {
+                if reserve.reported.take().is_some() {
                     tracing::info!(data = %self.root.display(), "the disk has room again: producers can write");
                 }
             }
@@ -253,20 +305,26 @@ impl Space {
     fn report(&self, reserve: &mut Reserve) {
         let now = self.clock.monotonic();
         let lately = reserve.reported_at.is_some_and(|at| now.saturating_sub(at) < REPORT_INTERVAL);
-        if !reserve.reported && !lately {
-            (reserve.reported, reserve.reported_at) = (true, Some(now));
+        let cause = match self.is_out_of_inodes() {
+            true => "the disk has no free inodes (see `df -i`), so delete files or topics that nobody needs",
+            false => "the disk is full",
+        };
+        if reserve.reported != Some(cause) && !lately {
+            (reserve.reported, reserve.reported_at) = (Some(cause), Some(now));
             tracing::warn!(
                 data = %self.root.display(),
-                "the disk is full: producers get errors until there is room; reads, groups and topic \
-                 deletions continue"
+                "{cause}: producers get errors until there is room; reads, groups and topic deletions continue"
             );
         }
     }
 
     /// Completes the reserve, if as much space again is free besides. Returns `false` if the disk is full.
     fn fill(&self, reserve: &mut Reserve) -> io::Result<bool> {
+        if self.check_inodes() {
+            return Ok(false);
+        }
         let missing = self.whole.saturating_sub(reserve.held);
-        let filled = self.try_room(missing + self.whole).and_then(|()| {
+        let filled = self.try_room(&self.root, missing + self.whole).and_then(|()| {
             if reserve.file.is_none() {
                 let path = self.root.join(RESERVE_FILE);
                 reserve.file = Some(self.disk.open(&path, Access::CreateNew, FileKind::Cached)?);
@@ -282,8 +340,8 @@ impl Space {
 
     /// Tests whether a new file of `len` bytes can be created. Does not rely on the free space that the file
     /// system reports, because quotas and blocks reserved for root make it wrong.
-    fn try_room(&self, len: u64) -> io::Result<()> {
-        let path = self.root.join(TRIAL_FILE);
+    fn try_room(&self, dir: &Path, len: u64) -> io::Result<()> {
+        let path = dir.join(TRIAL_FILE);
         let trial = match self.disk.open(&path, Access::CreateNew, FileKind::Cached) {
             // A killed start left the file.
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -330,6 +388,15 @@ impl Reserve {
         }
         Ok(())
     }
+}
+
+/// How many free bytes a full disk of this size needs at most, to count as having room again.
+pub(crate) fn bytes_to_recover(size: u64) -> u64 {
+    2 * reserve_bytes(size)
+}
+
+fn reserve_bytes(size: u64) -> u64 {
+    (size / RESERVE_SHARE).clamp(RESERVE_MIN, RESERVE_MAX).next_multiple_of(STEP)
 }
 
 /// Allocates `len` bytes of a file from position `from` on.

@@ -251,6 +251,10 @@ impl Disk for WatchedDisk {
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         self.inner.space(path)
     }
+
+    fn inodes(&self, path: &Path) -> Option<(u64, u64)> {
+        self.inner.inodes(path)
+    }
 }
 
 #[derive(Debug)]

@@ -1,10 +1,10 @@
-//! Retention: by age, by the limit for the whole disk, and after DeleteRecords.
+//! Retention: by age, by size, and after DeleteRecords.
 
 use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{BatchBuilder, BatchMut, LogId, NewRecord, Offset, TimestampMs};
-use ottla_storage::{CleanerPace, Compaction, Disk, Log, LogSettings, ManualClock};
+use ottla_storage::{Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
 use ottla_testing_internal::{FailingDisk, Failure, PATIENCE, SimDisk, within};
 
@@ -26,12 +26,12 @@ struct TimedStore {
 
 impl TimedStore {
     /// Opens a store with two logs.
-    fn new(disk_percent: Option<u8>) -> Self {
-        Self::with_runs(disk_percent, 1)
+    fn new() -> Self {
+        Self::with_runs(1)
     }
 
     /// Batches stay in the write-ahead log until they have `run_bytes` together.
-    fn with_runs(disk_percent: Option<u8>, run_bytes: usize) -> Self {
+    fn with_runs(run_bytes: usize) -> Self {
         let disk = SimDisk::recording(Path::new(ROOT));
         let clock = Arc::new(ManualClock::at(NOW));
         let known = KnownLogs { live: [LogId(1), LogId(2)].into(), deleting: HashSet::new(), next: None };
@@ -40,7 +40,6 @@ impl TimedStore {
             run_bytes,
             full_disk_pause: Duration::from_millis(10),
             retention_interval: Duration::from_secs(60),
-            retention_disk_percent: disk_percent,
             ..Options::default()
         };
         let gone = Box::new(|_| {});
@@ -51,13 +50,8 @@ impl TimedStore {
         Self { disk, segments, clock, store }
     }
 
-    fn log(&self, id: u64, age: Option<Duration>, is_expendable: bool) -> Arc<LocalLog> {
-        let settings = LogSettings {
-            segment_bytes: 10_000,
-            retention_age: age,
-            is_expendable,
-            ..LogSettings::default()
-        };
+    fn log(&self, id: u64, age: Option<Duration>) -> Arc<LocalLog> {
+        let settings = LogSettings { segment_bytes: 10_000, retention_age: age, ..LogSettings::default() };
         self.store.store.open_log(LogId(id), settings)
     }
 
@@ -90,8 +84,8 @@ fn batch(time: i64) -> Bytes {
 /// for ever.
 #[tokio::test]
 async fn a_quiet_log_loses_all_its_records_when_they_are_old() {
-    let mut timed = TimedStore::new(None);
-    let (old, kept) = (timed.log(1, Some(HOUR), true), timed.log(2, None, true));
+    let mut timed = TimedStore::new();
+    let (old, kept) = (timed.log(1, Some(HOUR)), timed.log(2, None));
     timed.fill(&old, NOW - HOUR_MS / 2).await;
     timed.fill(&kept, 0).await;
     timed.clock.advance(HOUR / 4);
@@ -108,8 +102,8 @@ async fn a_quiet_log_loses_all_its_records_when_they_are_old() {
 
 #[tokio::test]
 async fn records_without_timestamps_count_by_the_time_of_their_file() {
-    let mut timed = TimedStore::new(None);
-    let log = timed.log(1, Some(HOUR), true);
+    let mut timed = TimedStore::new();
+    let log = timed.log(1, Some(HOUR));
     timed.disk.report_modified(TimestampMs(NOW));
     timed.fill(&log, -1).await;
     let segments = log.clone().segments().await.unwrap();
@@ -123,56 +117,12 @@ async fn records_without_timestamps_count_by_the_time_of_their_file() {
     timed.store.close();
 }
 
-#[tokio::test]
-async fn the_oldest_segments_of_all_logs_go_when_the_disk_is_too_full() {
-    let mut timed = TimedStore::new(Some(80));
-    let (first, second) = (timed.log(1, None, true), timed.log(2, None, false));
-    timed.fill(&first, NOW - 2 * HOUR_MS).await;
-    timed.fill(&second, NOW - 3 * HOUR_MS).await;
-    timed.fill(&first, NOW - HOUR_MS).await;
-    let (_, size) = timed.disk.space(Path::new(ROOT)).unwrap();
-    timed.disk.report_free(size / 5 - 25_000);
-    timed.clock.advance(Duration::from_secs(6));
-    assert!(within(PATIENCE, async || first.bounds().log_start > Offset(0)).await);
-    // Each segment has one batch of 5,072 bytes.
-    assert_eq!(first.bounds().log_start, Offset(5));
-    assert_eq!(second.bounds().log_start, Offset(0), "its policy does not allow deletion");
-    timed.store.close();
-}
-
-#[tokio::test]
-async fn the_copy_that_the_cleaner_is_writing_costs_no_other_records() {
-    let mut timed = TimedStore::new(Some(80));
-    let settings = LogSettings { segment_bytes: 280_000, is_expendable: false, ..LogSettings::default() };
-    let (other, compacted) =
-        (timed.log(1, None, true), timed.store.store.open_log(LogId(2), settings.clone()));
-    timed.fill(&other, NOW).await;
-    for _ in 0..7 {
-        timed.fill(&compacted, NOW).await;
-    }
-    // The cleaner stops in its first write, of 256 KiB.
-    timed.disk.hold_writes(&Path::new(ROOT).join("logs/2"));
-    let compaction =
-        Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: HOUR };
-    compacted.set_settings(LogSettings { compaction: Some(compaction), ..settings });
-    timed.store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
-    assert!(within(PATIENCE, async || timed.disk.holds_a_write()).await);
-    let (_, size) = timed.disk.space(Path::new(ROOT)).unwrap();
-    timed.disk.report_free(size / 5 - (256 << 10) - 25_000);
-    timed.clock.advance(Duration::from_secs(6));
-    assert!(within(PATIENCE, async || other.bounds().log_start > Offset(0)).await);
-    let log_start = other.bounds().log_start;
-    timed.disk.release_writes();
-    assert_eq!(log_start, Offset(5));
-    timed.store.close();
-}
-
 /// DeleteRecords frees space at once, and deletes nothing else. The other records are old, but their time comes
 /// with the next check.
 #[tokio::test]
 async fn deleted_records_free_their_space() {
-    let mut timed = TimedStore::new(None);
-    let log = timed.log(1, Some(HOUR), true);
+    let mut timed = TimedStore::new();
+    let log = timed.log(1, Some(HOUR));
     timed.fill(&log, NOW - 2 * HOUR_MS).await;
     for end in [5, 7] {
         let before = timed.log_bytes(&log);
@@ -187,8 +137,8 @@ async fn deleted_records_free_their_space() {
 
 #[tokio::test]
 async fn a_log_that_keeps_no_bytes_loses_all_its_records() {
-    let mut timed = TimedStore::new(None);
-    let log = timed.log(1, None, true);
+    let mut timed = TimedStore::new();
+    let log = timed.log(1, None);
     timed.fill(&log, NOW).await;
     log.set_settings(LogSettings { retention_bytes: Some(0), ..LogSettings::default() });
     timed.clock.advance(Duration::from_secs(61));
@@ -201,8 +151,8 @@ async fn a_log_that_keeps_no_bytes_loses_all_its_records() {
 /// Retention must not need room to make room. The last record is in no segment yet.
 #[tokio::test]
 async fn old_records_are_deleted_from_a_full_disk() {
-    let mut timed = TimedStore::new(None);
-    let log = timed.log(1, Some(HOUR), true);
+    let mut timed = TimedStore::new();
+    let log = timed.log(1, Some(HOUR));
     timed.fill(&log, NOW - HOUR_MS / 2).await;
     timed.segments.fail_from_now();
     timed.store.append(&log, batch(NOW - HOUR_MS / 2)).await.unwrap();
@@ -220,7 +170,7 @@ async fn old_records_are_deleted_from_a_full_disk() {
 #[tokio::test]
 async fn a_trickle_of_records_expires_with_or_without_timestamps() {
     for has_timestamps in [true, false] {
-        let mut timed = TimedStore::with_runs(None, 1 << 20);
+        let mut timed = TimedStore::with_runs(1 << 20);
         let settings =
             LogSettings { segment_age: HOUR / 2, retention_age: Some(2 * HOUR), ..LogSettings::default() };
         let log = timed.store.store.open_log(LogId(1), settings);
@@ -252,7 +202,7 @@ async fn a_young_batch_without_a_greatest_timestamp_keeps_its_old_segment() {
     let mut lacking = batch(NOW).to_vec();
     BatchMut::parse(&mut lacking).unwrap().set_max_timestamp(TimestampMs::NONE);
     for young in [lacking.into(), batch(-1)] {
-        let mut timed = TimedStore::new(None);
+        let mut timed = TimedStore::new();
         let settings =
             LogSettings { segment_bytes: 11_000, segment_age: Duration::MAX, ..LogSettings::default() };
         let log = timed.store.store.open_log(LogId(1), settings.clone());

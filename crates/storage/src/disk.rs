@@ -133,6 +133,12 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// The number of free bytes, and the size in bytes of the file system that contains `path`. Neither includes
     /// what only root can use.
     fn space(&self, path: &Path) -> io::Result<(u64, u64)>;
+
+    /// The number of free inodes, and of all inodes, of the file system that contains `path`. `None` if it has no such
+    /// limit, or does not report it.
+    fn inodes(&self, _path: &Path) -> Option<(u64, u64)> {
+        None
+    }
 }
 
 /// An open file. All positions and lengths are in bytes.

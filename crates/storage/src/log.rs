@@ -29,9 +29,9 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    AbortedSearch, Capabilities, CleanerPace, Cluster, Compaction, DiskFile, GroupStore, LogMemory,
-    LogTraffic, OpenTransaction, ProducerEntry, SchemaStore, SecurityStore, SettingStore, StorageMetrics,
-    TopicStore,
+    AbortedSearch, Capabilities, CleanerPace, Cluster, Compaction, DamageReport, DiskFile, GroupStore,
+    LogMemory, LogTraffic, OpenTransaction, ProducerEntry, SchemaStore, SecurityStore, SettingStore,
+    StorageMetrics, TopicStore,
 };
 
 /// The settings of a topic that its logs use.
@@ -642,8 +642,18 @@ pub trait Storage: Any + Send + Sync {
     /// If the file system does not tell its size.
     fn data_dir(&self) -> io::Result<DataDir>;
 
+    /// The number of free inodes, and of all inodes, on the file system of the logs. `None` if it reports no such limit.
+    fn inodes(&self) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Its state and its counters. This does not wait for the disk.
     fn metrics(&self) -> StorageMetrics;
+
+    /// The damage that it knows of. `None` if it does not look for any. This does not wait for the disk.
+    fn damage(&self) -> Option<DamageReport> {
+        None
+    }
 
     /// Behaves as if its disk were full, for the faults of a temporary server. [`metrics`](Self::metrics) tells when that has ended.
     /// A storage without a disk does nothing.

@@ -210,6 +210,10 @@ pub struct StorageMetrics {
     pub memory: StorageMemory,
     /// Whether it refuses writes for lack of space.
     pub is_disk_full: bool,
+    /// Whether the disk counts as full because it has no free inodes, although it has free bytes.
+    pub is_out_of_inodes: bool,
+    /// By how many bytes the disk exceeds `log.retention.disk.percent` although nothing more may be deleted.
+    pub disk_limit_excess_bytes: u64,
     /// How long the writes to the write-ahead log took.
     pub wal_commits: Histogram,
     /// The length of the files of the write-ahead log that are in use.

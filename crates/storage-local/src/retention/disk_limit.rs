@@ -1,98 +1,230 @@
-//! The limit for the whole disk: deletes the oldest segments of all topics when the disk holds more.
+//! The limit for the whole disk: measures the disk, and decides how many bytes must go.
 
-use std::{
-    cmp::Reverse,
-    collections::{BinaryHeap, HashMap},
-    io,
-    path::PathBuf,
-    sync::Arc,
+use std::{io, mem, sync::Arc, time::Duration};
+
+use ottla_storage::{BLOCK, Clock, Log, LogSettings, StorageMetrics};
+use parking_lot::Mutex;
+
+use super::{
+    EMPTIED_BYTES, RetentionQueue,
+    oldest::{ExpendableLog, Oldest},
+    segment_sizes::SegmentSizes,
 };
-
-use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{Disk, Log};
-
 use crate::{
     log::{LocalLog, Readers},
-    segment::{Segment, remover::Removals},
+    segment::{
+        files::SegmentFiles,
+        remover::{Removals, disk_bytes},
+    },
+    space::bytes_to_recover,
+    wal::ring::FILE_LEN,
 };
+
+/// How long a file system may take to report freed space. btrfs waits for its next commit.
+const FREEING_DELAY: Duration = Duration::from_secs(30);
+/// How often the log repeats a warning.
+const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 /// `log.retention.disk.percent`.
 pub(crate) struct DiskLimit {
-    pub(crate) disk: Arc<dyn Disk>,
-    /// The directory of the logs, which may be a mount of its own.
-    pub(crate) root: PathBuf,
+    /// Their directory may be a mount of its own.
+    files: Arc<SegmentFiles>,
     /// The most that the disk may hold, in percent of its size.
-    pub(crate) percent: u8,
-    /// Whether the log has reported that nothing is left to delete.
-    pub(crate) reported: bool,
+    percent: u8,
+    clock: Arc<dyn Clock>,
+    metrics: Arc<Mutex<StorageMetrics>>,
+    recent: Option<RecentDeletions>,
+    /// Whether the last message in the log says that the limit is exceeded.
+    is_reported: bool,
+    /// When the log may again warn of an exceeded limit.
+    next_excess_warning: Duration,
+    /// When the log may again warn of an error.
+    next_error_warning: Duration,
+}
+
+/// Deletions whose space the file system may still report as used.
+struct RecentDeletions {
+    until: Duration,
+    bytes: u64,
+    /// The used bytes outside of segments, before the first of them.
+    other_bytes: u64,
+}
+
+/// The amounts that follow from the size of the disk, in bytes.
+struct Levels {
+    limit: u64,
+    /// The part of the disk above the limit.
+    headroom: u64,
+    /// The disk is measured each time that the logs have grown by this much. It stays this far below the limit.
+    step: u64,
+    /// This much of the newest records stays even above the limit, so that consumers get them.
+    newest: u64,
+}
+
+impl Levels {
+    fn of(size: u64, percent: u8) -> Self {
+        let wanted = u64::try_from(u128::from(size) * u128::from(percent) / 100).unwrap_or(u64::MAX);
+        // With less free space, a disk that was full once would never take records again.
+        let limit = wanted.min(size - (bytes_to_recover(size) + FILE_LEN).min(size / 4));
+        let step = limit.min(size - limit) / 16;
+        Self { limit, headroom: size - limit, step, newest: 2 * step }
+    }
+}
+
+/// The bytes of all logs.
+#[derive(Default)]
+struct LogBytes {
+    /// In segments.
+    stored: u64,
+    /// In the segments of deleted logs.
+    deleted: u64,
+    /// The room that the tails will need in segments.
+    pending: u64,
+    /// Stored or pending, in the logs whose records may be deleted.
+    expendable: u64,
+}
+
+impl LogBytes {
+    /// Counts a log, and returns whether its records may be deleted.
+    fn add(&mut self, log: &LocalLog) -> bool {
+        let (stored, pending) = log.with(|view| {
+            let new_blocks = if view.tail_bytes > 0 && view.active.is_none() { 2 * BLOCK } else { 0 };
+            (
+                view.segments.iter().map(|it| disk_bytes(it)).sum::<u64>(),
+                (view.tail_bytes + new_blocks) as u64,
+            )
+        });
+        self.stored += stored;
+        if log.is_deleted() {
+            self.deleted += stored;
+            return false;
+        }
+        self.pending += pending;
+        let is_expendable = is_expendable(&log.settings());
+        self.expendable += if is_expendable { stored + pending } else { 0 };
+        is_expendable
+    }
+}
+
+/// Whether the limit may delete records of a log with these settings.
+pub(super) fn is_expendable(settings: &LogSettings) -> bool {
+    settings.is_expendable && settings.kept_from.is_none()
 }
 
 impl DiskLimit {
-    /// The new log starts that bring the disk below its limit. Segments go in the order of their greatest
-    /// timestamps. Bytes that will soon be free anyway do not count.
-    ///
-    /// The active segments stay, and so do topics whose `cleanup.policy` has no `delete`.
-    pub(super) fn log_starts(
+    pub(crate) fn new(
+        files: Arc<SegmentFiles>,
+        percent: u8,
+        clock: Arc<dyn Clock>,
+        metrics: Arc<Mutex<StorageMetrics>>,
+    ) -> Self {
+        Self {
+            files,
+            percent,
+            clock,
+            metrics,
+            recent: None,
+            is_reported: false,
+            next_excess_warning: Duration::ZERO,
+            next_error_warning: Duration::ZERO,
+        }
+    }
+
+    /// Chooses the segments that must go, and tells `queue` how the logs may grow until the next check.
+    pub(super) fn check(
         &mut self,
-        logs: &[Arc<LocalLog>],
+        mut logs: Vec<Arc<LocalLog>>,
         readers: &Readers,
         removals: &Removals,
-    ) -> io::Result<Vec<(Arc<LocalLog>, Offset)>> {
-        // The temporary bytes can grow or shrink while the disk is asked.
-        let (before, (free, size)) = (removals.temporary_bytes(), self.disk.space(&self.root)?);
-        let temporary = before.max(removals.temporary_bytes());
-        let limit = u64::try_from(u128::from(size) * u128::from(self.percent) / 100).unwrap_or(u64::MAX);
-        let mut excess = size.saturating_sub(free).saturating_sub(temporary).saturating_sub(limit);
-        if excess == 0 {
-            self.reported = false;
-            return Ok(Vec::new());
-        }
-        let held = 100 - u128::from(free) * 100 / u128::from(size.max(1));
+        queue: &RetentionQueue,
+    ) -> io::Result<Vec<ExpendableLog>> {
         // The oldest segment may belong to a topic that the broker has not opened yet.
-        if logs.iter().any(|log| !log.is_deleted() && !log.has_settings()) {
+        let knows_all = logs.iter().all(|log| log.is_deleted() || log.has_settings());
+        let mut bytes = LogBytes::default();
+        logs.retain(|log| bytes.add(log));
+        // The temporary bytes can grow or shrink while the disk is asked.
+        let (disk, root) = (self.files.disk(), self.files.root());
+        let (before, (free, size)) = (removals.temporary_bytes(), disk.space(root)?);
+        let temporary = before.max(removals.temporary_bytes());
+        if size == 0 {
+            return Err(io::Error::other("the file system does not report its size"));
+        }
+        let Levels { limit, headroom, step, newest } = Levels::of(size, self.percent);
+        let (now, used) = (self.clock.monotonic(), size.saturating_sub(free));
+        if used + bytes.pending > limit {
+            removals.hurry();
+        }
+        let other_bytes = used.saturating_sub(bytes.stored);
+        self.recent.take_if(|recent| now >= recent.until);
+        let unreported = self.recent.as_ref().map_or(0, |recent| {
+            other_bytes.saturating_sub(temporary + recent.other_bytes).min(recent.bytes).min(headroom / 2)
+        });
+        // The disk will hold this much when the flusher and the remover have done their work.
+        let expected = (used + bytes.pending).saturating_sub(temporary + bytes.deleted + unreported);
+        let room = limit.saturating_sub(expected.saturating_sub(bytes.expendable)).max(newest);
+        let sizes = SegmentSizes::new(room, logs.len(), disk.inodes(root).map(|(_, all)| all));
+        queue.limit_growth(step, knows_all.then_some(sizes));
+        if !knows_all {
             return Ok(Vec::new());
         }
-        let logs = logs.iter().filter(|log| !log.is_deleted() && log.settings().is_expendable);
-        let logs: HashMap<LogId, (&Arc<LocalLog>, Vec<Arc<Segment>>)> =
-            logs.map(|log| (log.id(), (log, log.with(|view| view.segments.clone())))).collect();
-        let mut oldest: BinaryHeap<Reverse<(TimestampMs, LogId, usize)>> = BinaryHeap::new();
-        let mut starts = HashMap::new();
-        let offer = |oldest: &mut BinaryHeap<_>, id: LogId, at: usize| -> io::Result<()> {
-            let (log, segments) = &logs[&id];
-            // Without a next segment, this one is still being written.
-            if segments.len() > at + 1 {
-                match readers.segment_time(log, &segments[at]) {
-                    Ok(time) => oldest.push(Reverse((time, id, at))),
-                    // Retention has just removed it.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    // The other logs can still make room.
-                    Err(error) => tracing::warn!("{}: cannot tell how old a segment is: {error}", log.name()),
-                }
-            }
-            Ok(())
-        };
-        for id in logs.keys() {
-            offer(&mut oldest, *id, 0)?;
+        if expected + step <= limit {
+            self.report(0, now);
+            return Ok(Vec::new());
         }
-        while excess > 0
-            && let Some(Reverse((_, id, at))) = oldest.pop()
-        {
-            let (log, segments) = &logs[&id];
-            excess = excess.saturating_sub(segments[at].len());
-            starts.insert(id, ((*log).clone(), segments[at + 1].base()));
-            offer(&mut oldest, id, at + 1)?;
+
+        // Quiet logs keep their few records. Together, these take at most a sixteenth of the room.
+        let spared_bytes = (room / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
+        let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
+        let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
+        let mut oldest = Oldest { readers, files: &self.files, now: self.clock.wall(), unreadable: None };
+        oldest.choose(&mut logs, |more| {
+            let left = expected.saturating_sub(freed);
+            // A large segment from before the limit may hold the newest records too. It must not fill the disk.
+            let is_urgent = more > newest && left > limit + headroom / 2;
+            let goes = left + step > limit && (freed + more + newest <= available || is_urgent);
+            freed += if goes { more } else { 0 };
+            goes
+        });
+        if let Some((log, error)) = oldest.unreadable.filter(|_| is_due(&mut self.next_error_warning, now)) {
+            tracing::warn!("{log}: cannot tell how old a segment is: {error}");
         }
-        if excess > 0 && !std::mem::replace(&mut self.reported, true) {
-            tracing::warn!(
-                "the disk is {held} % full, which is more than log.retention.disk.percent allows, but no old segment \
-                 is left to delete"
-            );
-        } else if !starts.is_empty() {
-            tracing::info!(
-                "the disk is {held} % full, which is more than log.retention.disk.percent allows: deleting the \
-                 oldest records"
-            );
+        if freed > 0 {
+            let first = RecentDeletions { until: now + FREEING_DELAY, bytes: 0, other_bytes };
+            self.recent.get_or_insert(first).bytes += freed;
         }
-        Ok(starts.into_values().collect())
+        self.report(expected.saturating_sub(freed + bytes.pending + limit), now);
+        Ok(logs)
     }
+
+    /// Publishes by how many bytes the disk stays above the limit.
+    fn report(&mut self, excess: u64, now: Duration) {
+        self.metrics.lock().disk_limit_excess_bytes = excess;
+        if excess > 0 && is_due(&mut self.next_excess_warning, now) {
+            self.is_reported = true;
+            tracing::warn!(
+                "the disk holds {} MiB more than log.retention.disk.percent allows, but nothing more may be deleted: \
+                 only exempt topics (such as compacted ones), the newest records and other files remain; enlarge \
+                 the disk, or delete topics or the files of other programs",
+                excess.div_ceil(1 << 20)
+            );
+        } else if excess == 0 && mem::take(&mut self.is_reported) {
+            tracing::info!("the disk is within log.retention.disk.percent again");
+        }
+    }
+
+    /// Logs that a check has failed.
+    pub(super) fn report_error(&mut self, error: &io::Error) {
+        if is_due(&mut self.next_error_warning, self.clock.monotonic()) {
+            tracing::warn!("cannot keep the disk below log.retention.disk.percent: {error}");
+        }
+    }
+}
+
+/// Whether the time for a warning has come. If so, this sets the time for the next one.
+fn is_due(next: &mut Duration, now: Duration) -> bool {
+    let is_due = now >= *next;
+    if is_due {
+        *next = now + WARNING_INTERVAL;
+    }
+    is_due
 }

@@ -78,7 +78,8 @@ impl LogState {
             return Expired::Everything(self.log_start);
         }
         match self.segments.get(count) {
-            Some(first) if first.base() > self.log_start => Expired::Before(first.base()),
+            // Missing segments before the first one are damage, which a new log start would hide.
+            Some(first) if count > 0 && first.base() > self.log_start => Expired::Before(first.base()),
             _ => Expired::Nothing,
         }
     }
@@ -136,6 +137,8 @@ mod tests {
             (log(&[50, 50], 0, 0), 1, true, Expired::Everything(Offset(100))),
             (log(&[50, 0], 0, 0), 1, true, Expired::Before(Offset(50))),
             (log(&[0], 0, 0), 0, true, Expired::Nothing),
+            // The first segment is missing.
+            (log(&[50, 50], 0, -50), 0, false, Expired::Nothing),
             // DeleteRecords has deleted everything.
             (log(&[50, 50], 0, 100), 0, false, Expired::Everything(Offset(100))),
             (log(&[50, 49], 0, 99), 0, false, Expired::Nothing),

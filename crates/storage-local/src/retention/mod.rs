@@ -10,7 +10,9 @@
 
 mod disk_limit;
 mod expired;
+mod oldest;
 mod queue;
+mod segment_sizes;
 
 use std::{collections::HashMap, io, ops::Range, sync::Arc};
 
@@ -29,7 +31,7 @@ use crate::{
     flusher::FlushQueue,
     full_disk::is_full,
     log::{LocalLog, Readers, view::LogView},
-    segment::{remover::Removals, run_writer::RunWriter},
+    segment::{Segment, remover::Removals, run_writer::RunWriter},
     wal::inbox::{Control, WalInbox},
 };
 
@@ -77,7 +79,10 @@ impl Retention {
                     let logs = self.logs.lock().values().cloned().collect();
                     self.delete_expired(logs);
                 }
-                Work::Remove(logs) => logs.into_iter().for_each(|log| self.remove_deleted(log)),
+                Work::Remove(logs) => {
+                    logs.into_iter().for_each(|log| self.remove_deleted(log));
+                    self.check_disk_if_due(&mut Vec::new());
+                }
                 Work::Disk => self.keep_disk_below_limit(),
             }
         }
@@ -91,21 +96,14 @@ impl Retention {
             if self.queue.is_stopped() {
                 break;
             }
+            self.check_disk_if_due(&mut moves);
             self.remove_segments(&log);
             self.roll_if_due(&log);
-            match self.expired(&log, now) {
-                Ok(Expired::Nothing) => {}
-                Ok(Expired::Before(start) | Expired::Everything(start)) => {
-                    let settings = log.settings();
-                    let start = start.min(settings.kept_from.unwrap_or(start));
-                    if settings.kept_from.is_none() || start > log.bounds().log_start {
-                        moves.push(self.move_log_start(log, start, settings.retention_names()));
-                    }
-                }
-                // Retention or a deletion has removed the segment meanwhile.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => {
-                    tracing::warn!("{}: cannot tell which records are old: {error}", log.name());
+            if let Expired::Before(start) | Expired::Everything(start) = self.expired(&log, now) {
+                let settings = log.settings();
+                let start = start.min(settings.kept_from.unwrap_or(start));
+                if settings.kept_from.is_none() || start > log.bounds().log_start {
+                    moves.push(self.move_log_start(log, start, settings.retention_names()));
                 }
             }
         }
@@ -130,18 +128,24 @@ impl Retention {
     }
 
     /// Decides which records of a log are not kept any more.
-    fn expired(&self, log: &Arc<LocalLog>, now: TimestampMs) -> io::Result<Expired> {
+    fn expired(&self, log: &Arc<LocalLog>, now: TimestampMs) -> Expired {
         let settings = log.settings();
         let state = expired::LogState::of(log);
         let too_much = settings.retention_bytes.map_or(0, |keep| state.beyond_size(keep));
         let (mut count, mut is_all_old) = (too_much, settings.retention_bytes == Some(0));
         if let Some(age) = settings.retention_age {
             let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-            while let Some(segment) = state.segments.get(count) {
-                if !self.readers.is_older(log, segment, TimestampMs(limit))? {
-                    break;
+            for (at, segment) in state.segments.iter().enumerate().skip(count) {
+                match self.readers.is_older(log, segment, TimestampMs(limit)) {
+                    Ok(true) => count = at + 1,
+                    Ok(false) => break,
+                    // Compaction or a deletion has removed the segment meanwhile.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+                    Err(error) => {
+                        tracing::warn!("{}: cannot tell which records are old: {error}", log.name());
+                        break;
+                    }
                 }
-                count += 1;
             }
             // The records that are in no segment yet belong to the active one.
             let tail_is_old = state.tail_time.is_none_or(|time| time.0 < limit);
@@ -150,23 +154,48 @@ impl Retention {
                 count = count.saturating_sub(1);
             }
         }
-        Ok(state.expired(count, is_all_old, EMPTIED_BYTES))
+        state.expired(count, is_all_old, EMPTIED_BYTES)
+    }
+
+    /// Keeps other work from delaying the limit for the whole disk. The pending moves come first, because they free space.
+    fn check_disk_if_due(&mut self, pending: &mut Vec<LogStartMove>) {
+        if self.queue.take_disk_check() {
+            self.finish(std::mem::take(pending));
+            self.keep_disk_below_limit();
+        }
     }
 
     /// Deletes the oldest segments of all logs until the disk holds less than its limit.
     fn keep_disk_below_limit(&mut self) {
-        let Some(limit) = &mut self.disk_limit else { return };
-        let logs: Vec<_> = self.logs.lock().values().cloned().collect();
-        match limit.log_starts(&logs, &self.readers, &self.removals) {
-            Ok(starts) => {
-                let moves = starts
-                    .into_iter()
-                    .map(|(log, start)| self.move_log_start(log, start, "log.retention.disk.percent"))
-                    .collect();
-                self.finish(moves);
+        let Some(limit) = &mut self.disk_limit else { return self.queue.limit_growth(u64::MAX, None) };
+        let logs = self.logs.lock().values().cloned().collect();
+        let logs = match limit.check(logs, &self.readers, &self.removals, &self.queue) {
+            Ok(logs) => logs,
+            Err(error) => {
+                self.queue.limit_growth(u64::MAX, None);
+                return limit.report_error(&error);
             }
-            Err(error) => tracing::warn!("cannot keep the disk below log.retention.disk.percent: {error}"),
+        };
+        // The moves are sent together, so that they share a few records of the WAL.
+        let starts = Vec::from_iter(
+            logs.iter().filter_map(|it| Some((&it.log, self.close(&it.log, it.last_chosen()?)?))),
+        );
+        let moves = starts
+            .into_iter()
+            .map(|(log, start)| self.move_log_start(log.clone(), start, "log.retention.disk.percent"));
+        self.finish(moves.collect());
+    }
+
+    /// Returns the offset after a segment, which it closes if necessary. `None` if the segment is busy or was replaced.
+    fn close(&mut self, log: &Arc<LocalLog>, segment: &Arc<Segment>) -> Option<Offset> {
+        let is_active = log.with(|view| view.active.is_some_and(|active| active.base == segment.base()));
+        match if is_active { self.writer.close_segment(log) } else { Ok(true) } {
+            Ok(true) => {}
+            Ok(false) => return None,
+            // The flusher leaves the segment once its records are deleted, which needs neither room nor intact files.
+            Err(error) => tracing::debug!("{}: cannot close a segment: {error}", log.name()),
         }
+        log.with(|view| Some(view.segment_end(view.segments.iter().position(|it| Arc::ptr_eq(it, segment))?)))
     }
 
     fn move_log_start(&self, log: Arc<LocalLog>, offset: Offset, cause: &'static str) -> LogStartMove {

@@ -1,13 +1,15 @@
 //! The work queue of the retention thread, and the keeper's schedule for it.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use ottla_storage::Log;
+use ottla_records::LogId;
+use ottla_storage::{Log, LogSettings};
 use parking_lot::{Condvar, Mutex};
 
+use super::{disk_limit::is_expendable, segment_sizes::SegmentSizes};
 use crate::log::LocalLog;
 
-/// How often the used space is compared with the limit for the whole disk.
+/// How often the used space is compared with the limit for the whole disk, if the logs grow slowly.
 const DISK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The work queue of the retention thread.
@@ -24,7 +26,13 @@ struct State {
     /// Whether to check the used space.
     disk: bool,
     /// Logs that may have segments without needed records.
-    logs: Vec<Arc<LocalLog>>,
+    logs: HashMap<LogId, Arc<LocalLog>>,
+    /// By how many bytes the logs have grown since that last caused a check of the used space.
+    grown_bytes: u64,
+    /// The growth that causes such a check.
+    step_bytes: u64,
+    /// `None` without a limit for the whole disk.
+    segment_sizes: Option<SegmentSizes>,
     stopped: bool,
 }
 
@@ -48,11 +56,35 @@ impl RetentionQueue {
     /// Requests the removal of the segments that lie before the log start. The log start has moved, or the flusher
     /// does not write to the last segment any more.
     pub(crate) fn remove_segments(&self, log: Arc<LocalLog>) {
-        let mut state = self.state.lock();
-        if state.logs.iter().all(|other| other.id() != log.id()) {
-            state.logs.push(log);
-        }
+        self.state.lock().logs.insert(log.id(), log);
         self.wake.notify_one();
+    }
+
+    /// Counts appended bytes. Fast producers would fill the disk between two regular checks.
+    pub(crate) fn add_growth(&self, bytes: u64) {
+        let mut state = self.state.lock();
+        state.grown_bytes += bytes;
+        if state.grown_bytes > state.step_bytes {
+            (state.grown_bytes, state.disk) = (0, true);
+            self.wake.notify_one();
+        }
+    }
+
+    /// Sets the growth that causes a check of the used space, and the sizes of segments.
+    pub(super) fn limit_growth(&self, step_bytes: u64, segment_sizes: Option<SegmentSizes>) {
+        let mut state = self.state.lock();
+        (state.step_bytes, state.segment_sizes) = (step_bytes, segment_sizes);
+    }
+
+    /// The size at which a log with these settings begins a new segment.
+    pub(crate) fn segment_bytes(&self, log: &LocalLog, settings: &LogSettings) -> u32 {
+        let sizes = self.state.lock().segment_sizes.filter(|_| is_expendable(settings));
+        sizes.map_or(u32::MAX, |sizes| sizes.of_log(log.size())).min(settings.segment_bytes)
+    }
+
+    /// Whether a check of the used space was requested. The caller must then do it.
+    pub(super) fn take_disk_check(&self) -> bool {
+        std::mem::take(&mut self.state.lock().disk)
     }
 
     fn check_disk(&self) {
@@ -79,7 +111,7 @@ impl RetentionQueue {
                 return None;
             }
             if !state.logs.is_empty() {
-                return Some(Work::Remove(std::mem::take(&mut state.logs)));
+                return Some(Work::Remove(std::mem::take(&mut state.logs).into_values().collect()));
             }
             if std::mem::take(&mut state.all) {
                 return Some(Work::All);

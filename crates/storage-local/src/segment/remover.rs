@@ -11,7 +11,7 @@ use std::{
 };
 
 use ottla_records::LogId;
-use ottla_storage::{Disk, DiskFile, Log};
+use ottla_storage::{BLOCK, Disk, DiskFile, Log};
 use parking_lot::{Condvar, Mutex};
 
 use crate::{
@@ -34,6 +34,14 @@ const ROOM_PAUSES: usize = 500;
 /// How many deleted logs share one sync.
 const LOGS_AT_ONCE: usize = 64;
 
+/// About how much space the files of a segment take.
+pub(crate) fn disk_bytes(segment: &Segment) -> u64 {
+    [segment.len(), segment.index_len(), segment.time_index_len()]
+        .iter()
+        .map(|len| len.next_multiple_of(BLOCK as u64))
+        .sum()
+}
+
 /// The remover's work queue, and its results.
 #[derive(Debug, Default)]
 pub(crate) struct Removals {
@@ -44,7 +52,8 @@ pub(crate) struct Removals {
 #[derive(Debug, Default)]
 struct RemovalsState {
     logs: VecDeque<Arc<LocalLog>>,
-    segments: VecDeque<Arc<Segment>>,
+    /// Each with its [`disk_bytes`].
+    segments: VecDeque<(Arc<Segment>, u64)>,
     /// Files that have lost their names, with their lengths.
     files: Vec<(Arc<dyn DiskFile>, u64)>,
     /// For each log, the length of the segment that a cleaner is writing. It will replace at least as many bytes, or be discarded.
@@ -69,8 +78,11 @@ impl Removals {
     /// Queues segments whose files must be removed. No reader may be able to find them any more.
     pub(crate) fn remove_segments(&self, segments: Vec<Arc<Segment>>) {
         let mut state = self.state.lock();
-        state.queued_bytes += segments.iter().map(|segment| segment.len()).sum::<u64>();
-        state.segments.extend(segments);
+        for segment in segments {
+            let bytes = disk_bytes(&segment);
+            state.queued_bytes += bytes;
+            state.segments.push_back((segment, bytes));
+        }
         self.wake.notify_one();
     }
 
@@ -201,7 +213,9 @@ impl Remover {
             None if is_idle => self.removals.wake.wait(&mut state),
             _ => {}
         }
-        let (hurry, stop) = (std::mem::take(&mut state.hurry), state.stop);
+        let (hurry, stop) = (state.hurry, state.stop);
+        // The queued segments can only be freed in the next round.
+        state.hurry &= !state.segments.is_empty();
         // Network threads need the lock to delete a log, and freeing space takes long.
         drop(state);
         if hurry {
@@ -228,11 +242,11 @@ impl Remover {
             state.unfreed_bytes = self.freeing.bytes();
         }
         loop {
-            let Some(segment) = self.removals.state.lock().segments.front().cloned() else { break };
+            let Some((segment, bytes)) = self.removals.state.lock().segments.front().cloned() else { break };
             self.files.remove(segment.log(), segment.base(), &mut |file| self.freeing.add(file))?;
             let mut state = self.removals.state.lock();
             state.segments.pop_front();
-            state.queued_bytes -= segment.len();
+            state.queued_bytes -= bytes;
             state.unfreed_bytes = self.freeing.bytes();
         }
         let logs: Vec<_> = self.removals.state.lock().logs.iter().take(LOGS_AT_ONCE).cloned().collect();
@@ -240,11 +254,13 @@ impl Remover {
             return Ok(());
         }
         for log in &logs {
-            self.logs.lock().remove(&log.id());
             // Wait for a write in progress. Later writers find that the log is deleted. Release the lock at once, or the
             // flusher and all producers could wait for the removal.
             drop(log.lock_files());
             self.files.remove_log(log.id(), &mut |file| self.freeing.add(file))?;
+            // In this order, the limit for the whole disk always knows that these bytes will be free.
+            self.removals.state.lock().unfreed_bytes = self.freeing.bytes();
+            self.logs.lock().remove(&log.id());
         }
         self.disk.sync_dir(self.files.root())?;
         let mut state = self.removals.state.lock();
@@ -269,7 +285,7 @@ mod tests {
     };
 
     use ottla_records::Offset;
-    use ottla_storage::{Access, FileKind, LogSettings, SeededRandom};
+    use ottla_storage::{Access, FileKind, LogSettings, ManualClock, SeededRandom};
     use ottla_testing_internal::SimDisk;
 
     use super::*;
@@ -337,7 +353,10 @@ mod tests {
     fn a_slow_removal_does_not_block_a_writer_of_its_log() {
         let disk = SimDisk::recording(Path::new("/data"));
         let mut remover = remover_on(&disk);
-        let (id, readers) = (LogId(1), Arc::new(Readers::new(remover.files.clone())));
+        let (id, readers) = (
+            LogId(1),
+            Arc::new(Readers::new(remover.files.clone(), Arc::new(ManualClock::at(0)), Arc::default())),
+        );
         let log = Arc::new(LocalLog::new(id, LogView::empty(Offset(0)), LogSettings::default(), readers));
         for dir in [remover.files.root(), &remover.files.dir(id)] {
             disk.create_dir(dir).unwrap();

@@ -33,6 +33,12 @@ pub(crate) struct RunWriter {
 }
 
 impl RunWriter {
+    /// The settings for writing the segments of a log. The limit for the whole disk may lower `segment.bytes`.
+    pub(crate) fn settings(&self, log: &LocalLog) -> LogSettings {
+        let settings = log.settings();
+        LogSettings { segment_bytes: self.flush_queue.retention.segment_bytes(log, &settings), ..settings }
+    }
+
     /// Calls [`flush_log`](Self::flush_log) for each log.
     pub(crate) fn flush_logs(&mut self, due: &[(Arc<LocalLog>, usize)]) -> io::Result<()> {
         due.iter().try_for_each(|(log, keep)| self.flush_log(log, *keep))
@@ -73,7 +79,7 @@ impl RunWriter {
         }
     }
 
-    /// Closes the active segment, so that its records can be compacted. Returns `false` if it is empty or busy.
+    /// Closes the active segment, so that its records can be compacted or deleted. Returns `false` if it is empty or busy.
     pub(crate) fn close_segment(&mut self, log: &Arc<LocalLog>) -> io::Result<bool> {
         let mut padding = log.lock_files();
         let (active, end) = log.with(|view| (view.active, view.flushed_end));
@@ -151,7 +157,7 @@ impl RunWriter {
         mode: WriteMode,
         padding: &mut Option<Padding>,
     ) -> io::Result<()> {
-        let settings = log.settings();
+        let settings = self.settings(log);
         while let Some(first) = batches.first() {
             let active = self.segment_for(log, &settings, first, padding)?;
             let (written, reached) = self.writer.append(log, &active, &settings, batches, mode, padding)?;

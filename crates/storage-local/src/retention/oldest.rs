@@ -1,0 +1,113 @@
+//! The segments that the limit for the whole disk may delete, oldest first.
+
+use std::{cmp::Reverse, collections::BinaryHeap, io, sync::Arc};
+
+use ottla_records::TimestampMs;
+use ottla_storage::Log;
+
+use crate::{
+    log::{LocalLog, Readers},
+    segment::{
+        Segment,
+        files::{Part, SegmentFiles},
+        remover::disk_bytes,
+    },
+};
+
+/// A log whose records may be deleted, at one moment.
+pub(super) struct ExpendableLog {
+    pub(super) log: Arc<LocalLog>,
+    segments: Vec<Arc<Segment>>,
+    /// How many of the segments are closed.
+    closed: usize,
+    /// How many of the segments will be deleted.
+    chosen: usize,
+    /// The length of the other segments and of the tail.
+    pub(super) bytes: u64,
+}
+
+impl ExpendableLog {
+    /// Leaves out an active segment of less than `spared_bytes`.
+    pub(super) fn of(log: Arc<LocalLog>, spared_bytes: u64) -> Self {
+        let (mut segments, tail_bytes) = log.with(|view| (view.segments.clone(), view.tail_bytes as u64));
+        let closed = segments.len().saturating_sub(1);
+        segments.pop_if(|active| active.len() < spared_bytes.max(1));
+        let bytes = segments.iter().map(|it| disk_bytes(it)).sum::<u64>() + tail_bytes;
+        Self { log, segments, closed, chosen: 0, bytes }
+    }
+
+    /// The newest of the segments that will be deleted.
+    pub(super) fn last_chosen(&self) -> Option<&Arc<Segment>> {
+        self.segments[..self.chosen].last()
+    }
+}
+
+/// Orders the segments of all logs by their age.
+pub(super) struct Oldest<'a> {
+    pub(super) readers: &'a Readers,
+    pub(super) files: &'a SegmentFiles,
+    pub(super) now: TimestampMs,
+    /// A log with a segment of unknown age, and the error.
+    pub(super) unreadable: Option<(Arc<str>, io::Error)>,
+}
+
+/// The next segments of a log. The greatest candidate goes first: the oldest, or else that of the largest log.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct Candidate {
+    time: Reverse<TimestampMs>,
+    log_bytes: u64,
+    /// The index of the log.
+    log: usize,
+    /// The index after that of the last segment.
+    end: usize,
+}
+
+impl Oldest<'_> {
+    /// Chooses the oldest segments, as long as `accept` agrees to their length.
+    pub(super) fn choose(&mut self, logs: &mut [ExpendableLog], mut accept: impl FnMut(u64) -> bool) {
+        let mut candidates = BinaryHeap::new();
+        for (number, log) in logs.iter().enumerate() {
+            candidates.extend(self.next_of(number, log));
+        }
+        while let Some(Candidate { log: number, end, .. }) = candidates.pop() {
+            let log = &mut logs[number];
+            let bytes = log.segments[log.chosen..end].iter().map(|it| disk_bytes(it)).sum();
+            if !accept(bytes) {
+                return;
+            }
+            (log.chosen, log.bytes) = (end, log.bytes.saturating_sub(bytes));
+            candidates.extend(self.next_of(number, log));
+        }
+    }
+
+    /// A segment of unknown age goes together with the next one, which was written later.
+    fn next_of(&mut self, number: usize, log: &ExpendableLog) -> Option<Candidate> {
+        for at in log.chosen..log.segments.len() {
+            match self.time(log, at) {
+                Ok(time) => {
+                    return Some(Candidate {
+                        time: Reverse(time),
+                        log_bytes: log.bytes,
+                        log: number,
+                        end: at + 1,
+                    });
+                }
+                // Compaction or a deletion has just removed it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => self.unreadable = Some((log.log.name(), error)),
+            }
+        }
+        None
+    }
+
+    fn time(&self, log: &ExpendableLog, at: usize) -> io::Result<TimestampMs> {
+        let segment = &log.segments[at];
+        let mut time = self.readers.segment_time(&log.log, segment)?;
+        // Otherwise one timestamp in the future would cost all other logs their records.
+        if time > self.now {
+            time = self.files.disk().modified(&self.files.path(segment.log(), segment.base(), Part::Log))?;
+        }
+        // Consumers must get the latest records, however old their timestamps are.
+        Ok(if at < log.closed { time } else { time.max(log.log.with(|view| view.appended_at)) })
+    }
+}

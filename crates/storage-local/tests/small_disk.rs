@@ -1,0 +1,375 @@
+//! Small disks: the limit for the whole disk, and a lack of inodes.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, TimestampMs};
+use ottla_storage::{
+    Access, BLOCK, CleanerPace, Clock, Compaction, Disk, DiskFile, FileKind, Log, LogSettings, ManualClock,
+    SeededRandom, Storage, SyncError,
+};
+use ottla_storage_local::{Environment, KnownLogs, LocalLog, LocalStorage, Options, RealDisk};
+use ottla_testing_internal::{PATIENCE, SimDisk, eventually};
+use parking_lot::Mutex;
+
+use crate::{fixture, harness::Store};
+
+const ROOT: &str = "/data";
+const MIB: u64 = 1 << 20;
+const SIZE: u64 = 16 * MIB;
+const LIMIT: u64 = SIZE / 2;
+/// Batches in a MiB.
+const BATCHES: u64 = 32;
+
+/// A disk of [`SIZE`] bytes that holds the segments and the files of other programs.
+#[derive(Debug)]
+struct SmallDisk {
+    inner: Arc<dyn Disk>,
+    state: Mutex<SmallDiskState>,
+}
+
+#[derive(Debug, Default)]
+struct SmallDiskState {
+    foreign_bytes: u64,
+    free_inodes: Option<u64>,
+    refuses_new_files: bool,
+    unreadable: Option<PathBuf>,
+    /// How often the inodes of the logs were counted. Each check does that once.
+    checks: u64,
+}
+
+impl SmallDisk {
+    fn on(inner: impl Disk) -> Arc<Self> {
+        Arc::new(Self { inner: Arc::new(inner), state: Mutex::default() })
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        let entries =
+            |dir: PathBuf| self.list(&dir).unwrap_or_default().into_iter().map(move |name| dir.join(name));
+        entries(Path::new(ROOT).join("logs")).flat_map(entries).collect()
+    }
+
+    fn used(&self) -> u64 {
+        let lens = self
+            .files()
+            .into_iter()
+            .map(|path| self.file_len(&path).unwrap_or(0).next_multiple_of(BLOCK as u64));
+        lens.sum::<u64>() + self.state.lock().foreign_bytes
+    }
+}
+
+impl Disk for SmallDisk {
+    fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+        if access == Access::CreateNew && self.state.lock().refuses_new_files {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        if self.state.lock().unreadable.as_deref() == Some(path) {
+            return Err(io::Error::other("the file is unreadable"));
+        }
+        self.inner.open(path, access, kind)
+    }
+
+    fn space(&self, _path: &Path) -> io::Result<(u64, u64)> {
+        Ok((SIZE.saturating_sub(self.used()), SIZE))
+    }
+
+    fn inodes(&self, path: &Path) -> Option<(u64, u64)> {
+        let mut state = self.state.lock();
+        state.checks += u64::from(path.ends_with("logs"));
+        state.free_inodes.map(|free| (free, 10_000))
+    }
+
+    fn writes_direct(&self) -> bool {
+        self.inner.writes_direct()
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.create_dir(path)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_dir(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        self.inner.list(path)
+    }
+
+    fn file_len(&self, path: &Path) -> io::Result<u64> {
+        self.inner.file_len(path)
+    }
+
+    fn modified(&self, path: &Path) -> io::Result<TimestampMs> {
+        self.inner.modified(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> Result<(), SyncError> {
+        self.inner.sync_dir(path)
+    }
+
+    fn sync_fs(&self, path: &Path) -> Result<bool, SyncError> {
+        self.inner.sync_fs(path)
+    }
+}
+
+struct SmallStore {
+    sim: SimDisk,
+    disk: Arc<SmallDisk>,
+    clock: Arc<ManualClock>,
+    store: Store,
+    logs: Vec<Arc<LocalLog>>,
+}
+
+fn expendable() -> LogSettings {
+    LogSettings { is_expendable: true, ..LogSettings::default() }
+}
+
+fn unlimited() -> Options {
+    Options { run_bytes: 1, direct_min_bytes: usize::MAX, wal_file_bytes: MIB, ..fixture::options() }
+}
+
+fn limited() -> Options {
+    Options { retention_disk_percent: Some(50), ..unlimited() }
+}
+
+impl SmallStore {
+    fn new(logs: u64, options: &Options) -> Self {
+        let sim = SimDisk::from_image(SimDisk::recording(Path::new(ROOT)).image());
+        Self::open(
+            sim.clone(),
+            SmallDisk::on(sim),
+            Arc::new(ManualClock::at(1_700_000_000_000)),
+            logs,
+            options,
+        )
+    }
+
+    fn open(
+        sim: SimDisk,
+        disk: Arc<SmallDisk>,
+        clock: Arc<ManualClock>,
+        logs: u64,
+        options: &Options,
+    ) -> Self {
+        let known = KnownLogs { live: (0..logs).map(LogId).collect(), deleting: [].into(), next: None };
+        let store =
+            Store::beside(disk.clone(), clock.clone(), Path::new(ROOT), &known, options, Box::new(|_| {}))
+                .unwrap();
+        let logs = (0..logs).map(|id| store.store.open_log(LogId(id), expendable())).collect();
+        let opened = Self { sim, disk, clock, store, logs };
+        if options.retention_disk_percent.is_some() {
+            opened.check();
+        }
+        opened
+    }
+
+    fn restart(self, change: impl FnOnce(&mut SmallDiskState)) -> Self {
+        self.store.close();
+        change(&mut self.disk.state.lock());
+        Self::open(self.sim, self.disk, self.clock, self.logs.len() as u64, &limited())
+    }
+
+    /// Appends batches, and waits until they are in segments. Too little time passes for a regular check.
+    async fn write(&mut self, log: usize, batches: u64) {
+        self.write_ahead(log, batches, 0).await;
+    }
+
+    /// The same for a producer whose clock is ahead.
+    async fn write_ahead(&mut self, log: usize, batches: u64, ahead_ms: i64) {
+        for _ in 0..batches {
+            self.clock.advance(Duration::from_millis(1));
+            let (mut builder, timestamp) = (BatchBuilder::new(), TimestampMs(self.clock.wall().0 + ahead_ms));
+            builder
+                .push(&NewRecord { timestamp, value: Some(&[b'v'; 32_500]), ..NewRecord::default() })
+                .unwrap();
+            self.store.append(&self.logs[log], builder.build().unwrap()).await.unwrap();
+        }
+        assert!(eventually(|| self.logs[log].memory().records == 0));
+    }
+
+    /// Lets time pass until a whole check has run.
+    fn check(&self) {
+        for _ in 0..3 {
+            let before = self.disk.state.lock().checks;
+            self.clock.advance(Duration::from_secs(31));
+            assert!(eventually(|| self.disk.state.lock().checks > before));
+        }
+    }
+
+    /// Lets time pass until the disk is within its limit.
+    fn settle(&self) {
+        assert!(eventually(|| {
+            self.check();
+            self.disk.used() <= LIMIT
+        }));
+    }
+
+    fn starts(&self) -> Vec<i64> {
+        self.logs.iter().map(|log| log.bounds().log_start.0).collect()
+    }
+
+    fn excess(&self) -> u64 {
+        self.store.store.metrics().disk_limit_excess_bytes
+    }
+}
+
+#[tokio::test]
+async fn the_limit_holds_with_default_segments_and_keeps_the_newest_records() {
+    for (logs, bypass_bytes) in [(1, None), (6, Some(1)), (20, None)] {
+        let mut small = SmallStore::new(logs, &Options { bypass_bytes, ..limited() });
+        for turn in 0..160 {
+            // The first log gets half of the traffic.
+            small.write(if turn % 2 == 0 { 0 } else { turn / 2 % logs as usize }, 4).await;
+        }
+        assert!(eventually(|| small.starts().iter().all(|start| *start > 0)), "the appends caused no check");
+        small.settle();
+        let (used, files) = (small.disk.used(), small.disk.files().len());
+        assert!(used > LIMIT * 3 / 4 && files < 400, "{logs} logs: {used} bytes in {files} files");
+        let small = small.restart(|_| {});
+        for log in &small.logs {
+            assert!(small.store.read_all(log).await.len() >= 4);
+        }
+        assert_eq!(small.excess(), 0);
+        small.store.close();
+    }
+}
+
+#[tokio::test]
+async fn a_new_limit_deletes_the_oldest_active_segment_even_without_room() {
+    for is_full in [false, true] {
+        let mut small = SmallStore::new(4, &unlimited());
+        // The oldest log is too small to matter.
+        for (log, batches) in [(3, 1), (1, 3 * BATCHES), (0, 3 * BATCHES), (2, 3 * BATCHES)] {
+            small.write(log, batches).await;
+        }
+        let mut small = small.restart(|disk| disk.refuses_new_files = is_full);
+        small.settle();
+        assert_eq!(small.starts(), [0, 96, 0, 0]);
+        small.disk.state.lock().refuses_new_files = false;
+        small.write(1, 1).await;
+        let small = small.restart(|_| {});
+        assert_eq!(small.store.read_all(&small.logs[1]).await.len(), 1);
+        small.store.close();
+    }
+}
+
+#[tokio::test]
+async fn the_only_segment_stays_until_newer_records_follow_or_the_disk_is_almost_full() {
+    for (batches, foreign_bytes) in [(2 * BATCHES, 0), (0, 4 * MIB)] {
+        let mut small = SmallStore::new(1, &unlimited());
+        small.write(0, 9 * BATCHES).await;
+        let mut small = small.restart(|_| {});
+        assert_eq!((small.starts(), small.excess()), (vec![0], small.disk.used() - LIMIT));
+        small.write(0, batches).await;
+        small.disk.state.lock().foreign_bytes = foreign_bytes;
+        small.settle();
+        assert_eq!((small.starts(), small.excess()), (vec![288], 0));
+        small.store.close();
+    }
+}
+
+#[tokio::test]
+async fn exempt_and_new_records_stay_and_the_excess_is_reported_until_it_ends() {
+    let mut small = SmallStore::new(3, &limited());
+    small.logs[0].set_settings(LogSettings::default());
+    small.logs[1].set_settings(LogSettings { kept_from: Some(Offset(0)), ..expendable() });
+    for log in 0..3 {
+        small.write(log, 2 * BATCHES).await;
+    }
+    small.disk.state.lock().foreign_bytes = 9 * MIB;
+    assert!(eventually(|| {
+        small.check();
+        small.excess() == small.disk.used() - LIMIT
+    }));
+    assert!(matches!(small.starts()[..], [0, 0, 30..=38]), "{:?}", small.starts());
+    assert_eq!(small.logs[0].clone().segments().await.unwrap().len(), 1);
+    small.disk.state.lock().foreign_bytes = 0;
+    small.check();
+    assert_eq!(small.excess(), 0);
+    small.store.close();
+}
+
+#[tokio::test]
+async fn an_unreadable_segment_or_a_future_timestamp_costs_no_other_log_its_records() {
+    let first = Path::new(ROOT).join(format!("logs/0/{:020}.log", 0));
+    for (unreadable, ahead_ms) in [(Some(first), 0), (None, 1 << 40)] {
+        let mut small = SmallStore::new(2, &limited());
+        small.sim.report_modified(small.clock.wall());
+        small.write_ahead(0, 3 * BATCHES, ahead_ms).await;
+        small.write(1, 3 * BATCHES).await;
+        let small = small.restart(|disk| (disk.unreadable, disk.foreign_bytes) = (unreadable, 3 * MIB));
+        small.settle();
+        assert!(matches!(small.starts()[..], [40..=68, 0]), "{:?}", small.starts());
+        small.store.close();
+    }
+}
+
+#[tokio::test]
+async fn the_copy_that_the_cleaner_is_writing_costs_no_other_records() {
+    let mut small = SmallStore::new(2, &limited());
+    let settings = LogSettings { segment_bytes: 400_000, ..LogSettings::default() };
+    small.logs[1].set_settings(settings.clone());
+    small.write(0, 2 * BATCHES).await;
+    small.write(1, 16).await;
+    // The cleaner stops in its first write, of at least 256 KiB.
+    small.sim.hold_writes(&Path::new(ROOT).join("logs/1"));
+    let compaction =
+        Compaction { dirty_ratio: 0.0, min_lag: Duration::ZERO, max_lag: None, delete_retention: PATIENCE };
+    small.logs[1].set_settings(LogSettings { compaction: Some(compaction), ..settings });
+    small.store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
+    assert!(eventually(|| small.sim.holds_a_write()));
+    // Deletions begin half a MiB below the limit.
+    let foreign_bytes = LIMIT - MIB / 2 - small.disk.used() + (256 << 10);
+    small.disk.state.lock().foreign_bytes = foreign_bytes;
+    small.check();
+    small.sim.release_writes();
+    assert_eq!(small.starts(), [0, 0]);
+    small.store.close();
+}
+
+#[tokio::test]
+async fn a_lack_of_inodes_is_named_and_ends_when_enough_are_free() {
+    let (dir, disk) = (tempfile::tempdir().unwrap(), SmallDisk::on(RealDisk::new(false)));
+    let open = |free_inodes, refuses_new_files| {
+        *disk.state.lock() = SmallDiskState { free_inodes, refuses_new_files, ..SmallDiskState::default() };
+        let (clock, random) = (Arc::new(ManualClock::at(0)), Arc::new(SeededRandom::new(1)));
+        let environment = Environment {
+            disk: disk.clone(),
+            clock,
+            random,
+            faults: Arc::new(|fault: &str| panic!("{fault}")),
+        };
+        LocalStorage::open(environment, dir.path(), &fixture::options()).unwrap()
+    };
+    let state = |storage: &LocalStorage| (storage.metrics().is_disk_full, storage.metrics().is_out_of_inodes);
+    let has_spare = || dir.path().join("state.db-reserve.1").exists();
+    for (free_inodes, refuses_new_files, expected) in [
+        (None, false, (false, false)),
+        (None, true, (true, false)),
+        // This file system reports a wrong number.
+        (Some(0), false, (false, false)),
+        (Some(0), true, (true, true)),
+        (Some(3), false, (true, true)),
+    ] {
+        let storage = open(free_inodes, refuses_new_files);
+        assert_eq!((state(&storage), has_spare()), (expected, !expected.0), "{free_inodes:?}");
+        storage.close().await.unwrap();
+        assert_eq!(has_spare(), !refuses_new_files);
+    }
+    let storage = open(Some(0), true);
+    *disk.state.lock() = SmallDiskState { free_inodes: Some(16), ..SmallDiskState::default() };
+    assert!(eventually(|| state(&storage) == (false, false)) && has_spare());
+    storage.close().await.unwrap();
+}
