@@ -29,7 +29,12 @@ pub use self::{
     content::{Checkpoint, Increment, LogCheckpoint},
     format::{decode_frames, salvage_frames},
 };
-use crate::{full_disk::is_full, rewrite_range::rewrite_range};
+use crate::{
+    full_disk::is_full,
+    rewrite_range::rewrite_range,
+    scrub::UncachedFile,
+    watermark::{CHECKPOINT_MARK, Watermark, unless_full},
+};
 
 /// Increments may always reach this many bytes before a new base is written.
 const MIN_INCREMENTS: u64 = 1 << 20;
@@ -66,8 +71,14 @@ impl Checkpoints {
             let path = path.to_path_buf();
             move |error| CheckpointError::Io { path, error }
         };
+        let mark = dir.with_file_name(CHECKPOINT_MARK);
+        let durable = Watermark::read(disk.as_ref(), &mark).map_err(io(&mark))?.unwrap_or(0);
         let names = disk.list(&dir).map_err(io(&dir))?;
         let newest = names.iter().filter_map(|name| number_of(name)).max();
+        // The WAL shows whether lost increments matter. But only a new file lists the logs of an import.
+        if newest.unwrap_or(0) < durable {
+            return Err(CheckpointError::Damaged { path: path(&dir, durable), at: 0, what: "it is missing" });
+        }
         let next_number = newest.map_or(1, |number| number + 1);
         let (mut current, mut unreadable_frame, mut last_increment) = (Checkpoint::default(), None, 0..0);
         let mut found_end = None;
@@ -154,6 +165,20 @@ impl Checkpoints {
         self.file.as_ref().is_none_or(grown)
     }
 
+    /// Reads the file from the disk again. If it is damaged, returns the cause, and the next increment begins a new file.
+    pub(crate) fn verify(&mut self) -> Result<(), String> {
+        let Some(open) = self.file.take() else { return Ok(()) };
+        let (path, mut bytes) = (path(&self.dir, self.next_number - 1), vec![0; open.len as usize]);
+        let file = UncachedFile::open(self.disk.as_ref(), &path, Box::new(|_| Ok(())));
+        let read = file.and_then(|file| file.read_at(&mut bytes, 0));
+        let read = read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+        if decode_frames(&bytes[..read], &path, |_, _| {}).ok() != Some(bytes.len()) {
+            return Err(format!("{} is damaged", path.display()));
+        }
+        self.file = Some(open);
+        Ok(())
+    }
+
     /// Makes an increment durable. An increment that begins a file must list every log.
     pub fn write(&mut self, increment: Increment) -> io::Result<()> {
         let written = self.try_write(increment);
@@ -206,7 +231,9 @@ impl Checkpoints {
         let len = bytes.len() as u64;
         self.file = Some(Open { file, len, base_len: len, next_frame: 1 });
         self.next_number += 1;
-        self.remove_older(number)
+        self.remove_older(number)?;
+        let mark = Watermark::open(self.disk.as_ref(), &self.dir.with_file_name(CHECKPOINT_MARK));
+        unless_full(mark.and_then(|mark| mark.write(number))).map(drop)
     }
 
     fn remove_older(&self, number: u64) -> io::Result<()> {

@@ -5,7 +5,7 @@
 /// The files by which a start recognises an incomplete backup.
 pub mod backup_marks {
     pub use crate::backup_marks::{
-        CUT, DELETE_INCOMPLETE, LENGTHS_FILE, UNFINISHED_STATE, cut_file, is_incomplete, write_lengths,
+        CUT, DELETE_INCOMPLETE, LENGTHS_FILE, UNFINISHED_STATE, cut_file, is_incomplete,
     };
 }
 
@@ -20,6 +20,7 @@ pub mod checkpoint {
 /// The parts of a data directory, and its lock.
 pub mod directory {
     pub use crate::{
+        bad_blocks::read_around_bad_blocks,
         data_dir_parts::{DataDirParts, is_unused},
         dir_lock::DirLock,
         local::{LOCK_FILE, lock, state_file},
@@ -40,6 +41,12 @@ pub mod recovery {
 /// Replaces files by those of a repair. A start finishes an interrupted swap.
 pub mod repair_swap {
     pub use crate::repair_swap::{Failure, begin, decide, discard, finish, is_ours, is_unfinished, kept_dir};
+    pub use crate::scrub::reset_progress;
+}
+
+/// The file of the scrubber.
+pub mod scrub {
+    pub use crate::scrub::{Progress, SCRUB_FILE};
 }
 
 /// The files in `logs/`.
@@ -52,6 +59,8 @@ pub mod segment {
         index_writer::{IndexedBatch, add_batch, add_time_entry},
         padding::is_padding,
         rebuild::{IndexEntries, read_entries, rebuild, write_entries},
+        seal::{BatchList, Seal},
+        verify::{Entries, Finding, LOST_CLEANED, SegmentToVerify},
         walk::{Fault, Found, Walk},
     };
 
@@ -68,7 +77,14 @@ pub mod state {
     pub use crate::state::{
         Contents, GroupPart, ReadOnlyStateDb, TransactionPart,
         adoption::{AdoptedState, AdoptingDb, GroupOffsets, PLACEHOLDER},
+        salvage::{FoundLogs, Salvage},
+        edit,
     };
+}
+
+/// The copy of the topics beside the logs.
+pub mod topic_list {
+    pub use crate::topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, TopicList, check_not_ahead, write_topic_list};
 }
 
 /// The `.txnindex` file of a segment.
@@ -82,9 +98,14 @@ pub mod wal {
         format::{AppendEntry, Entry, FileHeader, FileHeaderError, RecordHeader},
         new_wal::NewWal,
         replay::{
-            LONGEST_FILE, Record, find_later, read_aligned, read_blocks, read_header, read_record,
+            LONGEST_FILE, Record, find_later, read_aligned, read_blocks, read_durable_end, read_header, read_record,
             salvage_records,
         },
         ring::{number_of, path},
     };
+}
+
+/// The files that say how much is known to be durable.
+pub mod watermark {
+    pub use crate::watermark::{CHECKPOINT_MARK, MARKS, STATE_MARK, WAL_MARK, Watermark};
 }

@@ -8,13 +8,15 @@
 //! 3. The flusher writes it into a segment (`flusher`, `segment`).
 //! 4. The keeper writes a checkpoint (`keeper`, `checkpoint`), and the WAL file can be reused.
 //!
-//! After a crash, `recovery` restores the logs from the checkpoint, the segments and the WAL.
+//! After a crash, `recovery` restores the logs from the checkpoint, the segments and the WAL. It tells a torn
+//! write from damage by a `watermark`. While the broker runs, `scrub` searches for damage.
 //!
 //! `ottla-storage-tools` inspects, repairs, copies and imports data directories through [`formats`].
 
 mod aligned;
 mod arena;
 mod backup_marks;
+mod bad_blocks;
 mod checkpoint;
 mod cleaner;
 #[cfg(test)]
@@ -37,13 +39,16 @@ mod recovery;
 mod repair_swap;
 mod retention;
 mod rewrite_range;
+mod scrub;
 mod segment;
 mod space;
 mod state;
 mod store;
 mod system;
+mod topic_list;
 mod wal;
 mod watched_disk;
+mod watermark;
 #[cfg(test)]
 mod write_errors;
 

@@ -36,6 +36,8 @@ pub struct Options {
     /// The most that the disk may hold, in percent of its size, before the oldest segments are deleted
     /// (`log.retention.disk.percent`). `None` means no limit.
     pub retention_disk_percent: Option<u8>,
+    /// The scrubber reads each stored byte about once in this time (`scrub.interval.ms`). `None` turns its rounds off.
+    pub scrub_interval: Option<Duration>,
     /// After this time without writes, a producer is forgotten (`producer.id.expiration.ms`).
     pub producer_expiration: Duration,
     /// The part of the arena that idempotent producers may use, in bytes, over all logs. Each takes
@@ -70,6 +72,7 @@ impl Default for Options {
             full_disk_pause: Duration::from_secs(1),
             retention_interval: Duration::from_secs(300),
             retention_disk_percent: None,
+            scrub_interval: None,
             producer_expiration: Duration::from_secs(24 * 3600),
             producer_bytes: 32 << 20,
             cleaner_bytes: 32 << 20,

@@ -17,8 +17,8 @@ use std::{
 
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, Appender, BLOCK, CleanerPace, Clock, DeliveryReceiver, Disk, Log, LogSettings, Produced,
-    ProducerEntry, Random, StorageError, StorageMetrics, Ticket, WallClock, log_deletion,
+    AppendError, Appender, BLOCK, CleanerPace, Clock, DamageReport, DeliveryReceiver, Disk, Log, LogSettings,
+    Produced, ProducerEntry, Random, StorageError, StorageMetrics, Ticket, WallClock, log_deletion,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -31,11 +31,13 @@ use crate::{
     flusher::{Dirty, FlushQueue, Flusher},
     keeper::{
         CheckpointSchedule, CheckpointWriter, DeletedLogs, GoneHandler, Keeper, MemoryKeeper, SegmentSync,
+        WAL_SYNC_INTERVAL,
     },
     log::{LocalLog, Readers, view::LogView},
     options::Options,
     recovery::{KnownLogs, Recovered, RecoveryError, recover},
     retention::{DiskLimit, Retention, RetentionQueue, RetentionSchedule},
+    scrub::{OtherFiles, ScrubState, Scrubber},
     segment::{
         files::SegmentFiles,
         freeing::Freeing,
@@ -47,12 +49,14 @@ use crate::{
     wal::{
         active_file::ActiveFile,
         bypass::{Bypass, threads::BypassThreads},
+        durable_end::DurableEnd,
         inbox::{Control, WalInbox},
         intake::LocalAppender,
         ring::{Ring, RingLengths},
         sequencer::Sequencer,
         writer::WalThread,
     },
+    watermark::WAL_MARK,
 };
 
 /// The environment of a store, which tests can replace.
@@ -77,6 +81,7 @@ pub struct LogStore {
     removals: Arc<Removals>,
     retention: Arc<RetentionQueue>,
     pacer: Arc<Pacer>,
+    scrub: Arc<ScrubState>,
     /// Tells the keeper to stop.
     stop: Arc<AtomicBool>,
     ring: Arc<Ring>,
@@ -102,6 +107,7 @@ struct Threads {
     keeper: Option<JoinHandle<()>>,
     retention: Option<JoinHandle<()>>,
     remover: Option<JoinHandle<()>>,
+    scrubber: Option<JoinHandle<()>>,
     cleaners: Vec<JoinHandle<()>>,
     readers: Vec<JoinHandle<()>>,
 }
@@ -184,7 +190,7 @@ impl LogStore {
         let (flush_queue, inbox) = (Arc::new(FlushQueue::default()), Arc::new(WalInbox::default()));
         let (removals, stop) = (Arc::new(Removals::default()), Arc::new(AtomicBool::new(false)));
         let resume = wal.live.last().map(|file| (file.clone(), wal.last_record.end.max(BLOCK as u64)));
-        let retention_queue = Arc::new(RetentionQueue::default());
+        let retention_queue = flush_queue.retention.clone();
         let ring = Arc::new(
             Ring::new(
                 disk.clone(),
@@ -196,7 +202,10 @@ impl LogStore {
             )
             .buffered(options.is_buffered),
         );
-        let readers = Arc::new(Readers::new(files.clone()));
+        let durable_end = DurableEnd::open(disk.clone(), root, wal.next_lsn)
+            .map_err(|error| RecoveryError::Io { path: root.join(WAL_MARK), error })?;
+        let (durable_end, scrub) = (Arc::new(durable_end), Arc::new(ScrubState::default()));
+        let readers = Arc::new(Readers::new(files.clone(), clock.clone(), scrub.damage.clone()));
         let mut next = HashMap::with_capacity(logs.len());
         let mut opened = HashMap::with_capacity(logs.len());
         for (id, log) in logs {
@@ -244,6 +253,7 @@ impl LogStore {
             faults: faults.clone(),
             sequencer: Sequencer::new(next, producers, inbox.refusals.clone(), LeaderEpoch(epoch)),
             next_lsn: wal.next_lsn,
+            durable_end: durable_end.clone(),
             next_sequence: wal.next_sequence,
             next_file_wanted: resume
                 .as_ref()
@@ -271,12 +281,9 @@ impl LogStore {
             faults: faults.clone(),
             freeing: Freeing::default(),
         };
-        let disk_limit = options.retention_disk_percent.map(|percent| DiskLimit {
-            disk: disk.clone(),
-            root: files.root().into(),
-            percent,
-            reported: false,
-        });
+        let disk_limit = options
+            .retention_disk_percent
+            .map(|percent| DiskLimit::new(files.clone(), percent, clock.clone(), metrics.clone()));
         let producer_max_age_ms = Arc::new(AtomicI64::new(millis(options.producer_expiration)));
         let wall_clock = WallClock::new(clock.clone(), "retention by time");
         let pacer = Arc::new(Pacer::new(clock.clone()));
@@ -298,7 +305,24 @@ impl LogStore {
             random: random.clone(),
             faults: faults.clone(),
         }));
+        let scrubber = Scrubber {
+            state: scrub.clone(),
+            root: root.into(),
+            interval: options.scrub_interval,
+            logs: logs.clone(),
+            files: files.clone(),
+            readers: readers.clone(),
+            ring: ring.clone(),
+            inbox: inbox.clone(),
+            durable_end: durable_end.clone(),
+            arena: arena.clone(),
+            clock: clock.clone(),
+        }
+        .resume();
         let keeper = Keeper {
+            durable_end,
+            wal_sync_due: clock.monotonic() + WAL_SYNC_INTERVAL,
+            scrub: scrub.clone(),
             ring: ring.clone(),
             inbox: inbox.clone(),
             removals: removals.clone(),
@@ -355,6 +379,7 @@ impl LogStore {
             keeper: spawn("keeper", Box::new(move || keeper.run()))?,
             retention: spawn("retention", Box::new(move || retention.run()))?,
             remover: spawn("remover", Box::new(move || remover.run()))?,
+            scrubber: spawn("scrubber", Box::new(move || scrubber.run()))?,
             ..Threads::default()
         };
         for cleaner in cleaners {
@@ -376,6 +401,7 @@ impl LogStore {
             retention: retention_queue,
             stop,
             pacer,
+            scrub,
             ring,
             faults,
             logs,
@@ -400,7 +426,7 @@ impl LogStore {
     }
 
     /// The state and the counters of the logs.
-    pub(crate) fn metrics(&self) -> StorageMetrics {
+    pub fn metrics(&self) -> StorageMetrics {
         let (memory, wal) = (self.arena.memory(), self.ring.pressure());
         StorageMetrics {
             memory,
@@ -408,6 +434,16 @@ impl LogStore {
             wal_bytes_max: wal.max_bytes,
             ..self.metrics.lock().clone()
         }
+    }
+
+    /// The known damage in the logs.
+    pub fn damage(&self) -> DamageReport {
+        self.scrub.report(&self.logs, &self.ring)
+    }
+
+    /// Lets the scrubber call `other_files` once in each round.
+    pub(crate) fn scrub_also(&self, other_files: OtherFiles) {
+        self.scrub.other_files.get_or_init(|| other_files);
     }
 
     /// Creates an appender, and the receiver of its responses.
@@ -535,6 +571,8 @@ impl LogStore {
     pub fn close(&self) {
         let mut threads = self.threads.lock();
         self.pacer.stop();
+        self.scrub.stop();
+        join(threads.scrubber.take());
         join(threads.cleaners.drain(..));
         self.inbox.send(Control::Stop);
         join(threads.wal.take());

@@ -16,6 +16,7 @@ pub mod clock_numbers;
 mod cluster;
 pub mod compaction;
 mod copies;
+mod damage;
 mod disk;
 mod groups;
 mod log;
@@ -44,6 +45,7 @@ pub use cluster::{
 };
 pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;
+pub use damage::{Damage, DamageReport};
 pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{

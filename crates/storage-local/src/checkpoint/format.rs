@@ -41,6 +41,10 @@ fn check_header(bytes: &[u8], path: &Path) -> Result<(), CheckpointError> {
     }
     let version = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
     if version > VERSION {
+        // No CRC covers the version. Later versions repeat it, so that a flipped bit cannot pass for one of them.
+        if (version ^ VERSION).is_power_of_two() && header[8..12] != header[12..16] {
+            return Err(damaged("its version is invalid"));
+        }
         return Err(CheckpointError::Newer { path: path.to_path_buf(), version });
     }
     Ok(())
@@ -264,7 +268,7 @@ fn decode_transactions(from: &mut &[u8]) -> Option<LogTransactions> {
             crc: from.try_get_u32_le().ok()?,
             first: offset(from)?,
             last: offset(from)?,
-            is_checked: false,
+            ..TxnIndex::empty(Offset::ZERO)
         })
     })?;
     let unindexed = list(from, |from| txn_index::entries(from.split_off(..TXN_ENTRY)?).next())?;

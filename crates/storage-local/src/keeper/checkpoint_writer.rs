@@ -38,6 +38,10 @@ pub(crate) struct CheckpointWriter {
 impl CheckpointWriter {
     /// Writes the checkpoint of a clean shutdown. Batches that are in no segment yet stay in the WAL.
     pub(super) fn write_last(&mut self, replay_from: u64) -> io::Result<()> {
+        // With the ends of their logs, a repair can name the offsets that a damaged WAL has lost, and never reuses them.
+        let mut logs = Vec::from_iter(self.logs.lock().values().cloned());
+        logs.retain(|log| log.with(|view| !view.tail.is_empty()));
+        self.unsaved.logs.extend(logs.into_iter().map(|log| (log.id(), log)));
         self.write(replay_from, true)
     }
 

@@ -30,8 +30,10 @@ use crate::{
     faults::Faults,
     full_disk::is_full,
     retention::RetentionSchedule,
+    scrub::ScrubState,
     segment::remover::Removals,
     wal::{
+        durable_end::DurableEnd,
         inbox::{Control, WalInbox},
         ring::Ring,
     },
@@ -41,6 +43,8 @@ use crate::{
 const TICK: Duration = Duration::from_millis(50);
 /// The same for its helper during a checkpoint.
 const GROWTH_TICK: Duration = Duration::from_millis(2);
+/// How long records stay unsynced with `durability = "os"` at most. Linux writes them after this time anyway.
+pub(crate) const WAL_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The keeper thread.
 pub(crate) struct Keeper {
@@ -56,6 +60,10 @@ pub(crate) struct Keeper {
     pub(crate) retention: RetentionSchedule,
     pub(crate) deleted_logs: DeletedLogs,
     pub(crate) memory: MemoryKeeper,
+    pub(crate) durable_end: Arc<DurableEnd>,
+    /// When the WAL thread must next sync a buffered file.
+    pub(crate) wal_sync_due: Duration,
+    pub(crate) scrub: Arc<ScrubState>,
 }
 
 impl Keeper {
@@ -67,8 +75,7 @@ impl Keeper {
                 return;
             }
             let stop = self.stop.load(Ordering::Acquire);
-            let done =
-                if stop { self.checkpoint_writer.write_last(self.first_needed()) } else { self.tick() };
+            let done = if stop { self.finish() } else { self.tick() };
             match done {
                 Ok(()) if stop => return,
                 Ok(()) => self.ring.wait(TICK),
@@ -89,8 +96,18 @@ impl Keeper {
         }
     }
 
+    fn finish(&mut self) -> io::Result<()> {
+        self.durable_end.save(self.clock.monotonic(), true)?;
+        self.checkpoint_writer.write_last(self.first_needed())
+    }
+
     fn tick(&mut self) -> io::Result<()> {
         let now = self.clock.monotonic();
+        self.durable_end.save(now, false)?;
+        if now >= self.wal_sync_due {
+            self.wal_sync_due = now + WAL_SYNC_INTERVAL;
+            self.inbox.send(Control::Sync);
+        }
         self.ring.grow()?;
         let removed = self.removals.take_gone();
         let pressure = self.ring.pressure();
@@ -107,6 +124,7 @@ impl Keeper {
         if self.checkpoint_writer.flush_queue.take_checkpoint_wanted() {
             self.schedule.request(pressure.active);
         }
+        self.replace_damaged_files(pressure.active);
         // Retention runs before the checkpoint: on a full disk, deleting old segments may make room for it.
         self.retention.run(now);
         if let Some(sequence) = self.schedule.next(now)
@@ -116,6 +134,20 @@ impl Keeper {
         }
         self.memory.run(now);
         Ok(())
+    }
+
+    /// Requests a checkpoint if that ends damage in the WAL, or in the checkpoint itself.
+    fn replace_damaged_files(&mut self, active: u64) {
+        let first_needed = self.first_needed();
+        if (first_needed + 1..=active).contains(&self.scrub.free_wal_before.load(Ordering::Acquire)) {
+            self.schedule.request(active);
+        }
+        if self.scrub.is_checkpoint_due.swap(false, Ordering::AcqRel)
+            && let Err(cause) = self.checkpoint_writer.checkpoints.verify()
+        {
+            tracing::warn!("{cause}; the broker writes a new checkpoint; check the disk");
+            self.schedule.request(first_needed);
+        }
     }
 
     /// The sequence of the first WAL file that a start needs, or 0 if no file was ever used. The checkpoint must name even
@@ -197,6 +229,9 @@ mod tests {
             (Vec::new(), Vec::new()),
         );
         Keeper {
+            durable_end: Arc::new(DurableEnd::open(disk.clone(), root, 0).unwrap()),
+            wal_sync_due: Duration::MAX,
+            scrub: Arc::default(),
             ring: Arc::new(ring),
             removals: removals.clone(),
             clock: Arc::new(ManualClock::at(0)),

@@ -117,7 +117,11 @@ mod tests {
         let dirty = Dirty { segments: HashSet::from([(log, base)]), ..Dirty::default() };
         sync.sync(&dirty).unwrap();
         let mut writer = SegmentWriter::new(sync.files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
-        let readers = Arc::new(Readers::new(sync.files.clone()));
+        let readers = Arc::new(Readers::new(
+            sync.files.clone(),
+            Arc::new(ottla_storage::ManualClock::at(0)),
+            Arc::default(),
+        ));
         let written = Arc::new(LocalLog::new(log, LogView::empty(base), LogSettings::default(), readers));
         // Large enough that the writer waits for write-back.
         let bytes = &vec![0; 9 << 20];

@@ -45,14 +45,14 @@ pub enum RecoveryError {
     #[error(
         "the state database does not list log {log} of the checkpoint, and would give its id to a new topic: the \
          database is older than the logs, or belongs to another broker; restore the whole data directory from \
-         one backup"
+         one backup; `ottla storage repair` brings the topics back"
     )]
     StateOutdated { log: LogId },
     /// There is a directory with an id that a new topic would get. The checkpoint does not list it.
     #[error(
         "the state database does not list {}, and would give its id to a new topic: the database is older than the \
          logs, or belongs to another broker; restore the whole data directory from one backup, or, if nobody needs \
-         the records in it, move this directory away",
+         the records in it, move this directory away; `ottla storage repair` brings the topics back",
         dir.display()
     )]
     LogNotListed { dir: PathBuf },

@@ -215,7 +215,7 @@ impl RecoveringLog {
             self.view.synced_segment = Some(active.base);
             self.view.segments.push(Arc::new(Segment::active(id, active)));
         }
-        self.start_at_first_segment();
+        self.view.epochs.start_at(self.view.log_start);
         self.view.forget_removed_indexes();
         for (base, part) in
             names.iter().filter_map(|name| parse_name(name)).filter(|(_, part)| *part == Part::TxnIndex)
@@ -230,16 +230,6 @@ impl RecoveringLog {
             )?;
         }
         Ok(RecoveredLog { view: self.view, next: self.next })
-    }
-
-    /// Moves the log start to the first segment. Retention may have removed older ones just before the broker
-    /// ended.
-    fn start_at_first_segment(&mut self) {
-        if let Some(first) = self.view.segments.first() {
-            self.view.log_start = self.view.log_start.max(first.base());
-        }
-        let log_start = self.view.log_start;
-        self.view.epochs.start_at(log_start);
     }
 }
 

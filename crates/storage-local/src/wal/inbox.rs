@@ -30,6 +30,8 @@ pub(crate) enum Control {
     ExpireProducers { max_age_ms: i64 },
     /// Continue in the next file, so that the current one can be freed without further appends.
     NextFile,
+    /// Make the records of a buffered file durable, so that the watermark covers them.
+    Sync,
     /// Commit the waiting batches, then stop.
     Stop,
 }

@@ -4,6 +4,7 @@ pub(crate) mod active_file;
 pub(crate) mod bypass;
 mod deliveries;
 pub(crate) mod doorbell;
+pub(crate) mod durable_end;
 pub(crate) mod format;
 pub(crate) mod inbox;
 pub(crate) mod intake;

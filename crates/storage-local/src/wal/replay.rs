@@ -1,9 +1,9 @@
 //! Reads the write-ahead log at a start. Determines which records are complete, and whether any are missing.
 //!
 //! At most one record was in flight when the broker ended, so only the last one can be torn. The first record
-//! that fails its checks is the end of the log, unless a valid record with a higher number follows. In that
-//! case acknowledged records are damaged, and the start must fail. The exception is a buffered last file,
-//! in which a power cut can leave gaps. Nothing is changed here.
+//! that fails its checks is the end of the log, unless it lies below the watermark, or a valid record with a higher
+//! number follows. In these cases acknowledged records are damaged, and the start must fail. Above the watermark, a
+//! power cut can also leave gaps in a buffered last file. Nothing is changed here.
 
 use std::{
     io,
@@ -24,6 +24,7 @@ use crate::{
         format::{AppendEntry, Entry, FileHeader, FileHeaderError, MAX_RECORD_LEN, RecordHeader, VERSION},
         ring::{Spare, WalFile, number_of, path},
     },
+    watermark::{WAL_MARK, Watermark},
 };
 
 /// Why the write-ahead log cannot be replayed.
@@ -105,6 +106,7 @@ pub(crate) fn scan(
     was_clean: bool,
     mut replayed: impl FnMut(Replayed<'_>) -> Result<(), WalError>,
 ) -> Result<Scan, WalError> {
+    let durable_end = read_durable_end(disk, dir)?;
     let mut scan = list(disk, dir, file_len, replay_from)?;
     check_sequences(dir, replay_from, &scan)?;
     for (index, file) in scan.live.iter().enumerate() {
@@ -124,9 +126,26 @@ pub(crate) fn scan(
         }
         let may_have_gaps = file.header.is_buffered && !was_clean && index + 1 == scan.live.len();
         (scan.next_lsn, scan.last_record) =
-            scan_file(dir, file, scan.next_lsn, may_have_gaps, &mut replayed)?;
+            scan_file(dir, file, scan.next_lsn, may_have_gaps.then_some(durable_end), &mut replayed)?;
+    }
+    if scan.next_lsn < durable_end {
+        let what = format!(
+            "record {} is damaged or missing, but the records up to {} were durable",
+            scan.next_lsn,
+            durable_end - 1
+        );
+        return Err(match scan.live.last() {
+            Some(last) => damaged(dir, last.number, scan.last_record.end.max(BLOCK as u64), what),
+            None => WalError::Damaged { path: dir.to_path_buf(), at: 0, what },
+        });
     }
     Ok(scan)
+}
+
+/// Reads the watermark of the log in `dir`. All records before this one were durable.
+pub fn read_durable_end(disk: &dyn Disk, dir: &Path) -> Result<u64, WalError> {
+    let path = dir.with_file_name(WAL_MARK);
+    Ok(Watermark::read(disk, &path).map_err(|error| WalError::Io { path, error })?.unwrap_or(0))
 }
 
 /// Opens all files and reads their headers.
@@ -213,12 +232,13 @@ fn check_sequences(dir: &Path, replay_from: u64, scan: &Scan) -> Result<(), WalE
     Ok(())
 }
 
-/// Reads the records of a file. Returns the number of the next record, and the range of the last one.
+/// Reads the records of a file. Returns the number of the next record, and the range of the last one. A power cut
+/// may have lost any record from the number `gaps_from` on.
 fn scan_file(
     dir: &Path,
     file: &Arc<WalFile>,
     mut lsn: u64,
-    may_have_gaps: bool,
+    gaps_from: Option<u64>,
     replayed: &mut impl FnMut(Replayed<'_>) -> Result<(), WalError>,
 ) -> Result<(u64, Range<u64>), WalError> {
     if file.header.file_len > LONGEST_FILE {
@@ -243,7 +263,7 @@ fn scan_file(
         lsn += 1;
     }
     if let Some(later) = find_later(&bytes, at, &file.header, lsn) {
-        if may_have_gaps {
+        if gaps_from.is_some_and(|from| lsn >= from) {
             tracing::warn!(
                 "the last records did not reach the disk, and are lost; durability = \"fsync\" prevents this"
             );

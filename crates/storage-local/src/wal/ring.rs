@@ -394,6 +394,16 @@ impl Ring {
         }
     }
 
+    /// The numbers and headers of the files that a start needs, oldest first.
+    pub(crate) fn live_files(&self) -> Vec<(u64, FileHeader)> {
+        self.state.lock().live.iter().map(|file| (file.number, file.header)).collect()
+    }
+
+    /// Whether a start still needs the file with this sequence.
+    pub(crate) fn is_live(&self, sequence: u64) -> bool {
+        self.state.lock().live.front().is_some_and(|oldest| oldest.header.sequence <= sequence)
+    }
+
     /// Returns how full the ring is.
     pub(crate) fn pressure(&self) -> Pressure {
         let state = self.state.lock();

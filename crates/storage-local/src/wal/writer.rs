@@ -10,6 +10,7 @@ use std::{
     io::{self, IoSlice},
     mem,
     sync::Arc,
+    time::Duration,
 };
 
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, batch::HEADER_SIZE};
@@ -28,6 +29,7 @@ use crate::{
         active_file::ActiveFile,
         bypass::Bypass,
         deliveries::{deliver, deliveries_for, notify_watchers, refuse},
+        durable_end::DurableEnd,
         format::{AppendEntry, Entry, RecordHeader, VERSION},
         inbox::{Control, WalInbox},
         intake::{Append, Intake, Parcel},
@@ -55,6 +57,7 @@ pub(crate) struct WalThread {
     pub(crate) faults: Faults,
     pub(crate) sequencer: Sequencer,
     pub(crate) next_lsn: u64,
+    pub(crate) durable_end: Arc<DurableEnd>,
     pub(crate) next_sequence: u64,
     /// Whether to begin the next file even if the current one is not full.
     pub(crate) next_file_wanted: bool,
@@ -159,7 +162,13 @@ impl WalThread {
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        self.active.as_mut().map_or(Ok(()), ActiveFile::sync)
+        self.active.as_mut().map_or(Ok(()), ActiveFile::sync)?;
+        self.raise_watermark(self.clock.monotonic())
+    }
+
+    fn raise_watermark(&self, now: Duration) -> io::Result<()> {
+        let is_synced = self.active.as_ref().is_some_and(ActiveFile::is_synced);
+        if is_synced { self.durable_end.advance(self.next_lsn, now) } else { Ok(()) }
     }
 
     /// Executes the control requests that need no write. Adds log starts to the next commit. Returns whether
@@ -191,6 +200,7 @@ impl WalThread {
                     self.count_producers();
                 }
                 Control::NextFile => self.next_file_wanted = true,
+                Control::Sync => self.sync()?,
                 Control::Stop => stop = true,
             }
         }
@@ -267,7 +277,7 @@ impl WalThread {
                     let _ = done.send(Ok(()));
                 }
                 deliver(intakes, deliveries);
-                Ok(())
+                self.raise_watermark(start)
             }
             Err(error) => {
                 let full = is_full(&error);

@@ -12,13 +12,16 @@ use ottla_records::TimestampMs;
 use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError};
 use ottla_storage_local::{
     RealDisk,
-    formats::segment::{file_name, parse_dir_name, parse_name, swap},
+    formats::{
+        directory::read_around_bad_blocks,
+        segment::{file_name, parse_dir_name, parse_name, swap},
+    },
 };
 
 use super::error::{InspectError, unreadable};
 
 /// The real disk without write access. With it, the broker's own readers can inspect the files of a running
-/// broker.
+/// broker. Bad blocks read as zeros, so that they count as damage and do not end a check or a repair.
 #[derive(Debug)]
 pub(crate) struct ReadOnlyDisk {
     real: RealDisk,
@@ -130,7 +133,7 @@ struct ReadOnlyFile(Arc<dyn DiskFile>);
 
 impl DiskFile for ReadOnlyFile {
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
-        self.0.read_at(buf, at)
+        read_around_bad_blocks(self.0.as_ref(), buf, at)
     }
 
     fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {

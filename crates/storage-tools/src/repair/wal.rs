@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_lean::{LeanSort, SortedMap};
-use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, TimestampMs, TimestampType};
+use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, ProducerId, TimestampMs, TimestampType};
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Producers};
 use ottla_storage_local::{
     WalError,
@@ -18,8 +18,8 @@ use ottla_storage_local::{
         checkpoint::Checkpoint,
         segment::SegmentEnd,
         wal::{
-            Entry, FileHeader, FileHeaderError, LONGEST_FILE, number_of, read_blocks, read_header,
-            salvage_records,
+            Entry, FileHeader, FileHeaderError, LONGEST_FILE, number_of, read_blocks, read_durable_end,
+            read_header, salvage_records,
         },
     },
 };
@@ -85,7 +85,7 @@ impl LogRecords {
 #[derive(Debug)]
 pub(super) struct SavedWal {
     pub(super) logs: SortedMap<LogId, LogRecords>,
-    /// The last record, if it is incomplete. A start takes it for one that was never acknowledged. But it may also
+    /// The last record, if it is incomplete and not known to be durable. A start takes it for one that was never acknowledged. But it may also
     /// be damaged.
     pub(super) torn: SortedMap<LogId, LogRecords>,
     /// The producers of the checkpoint, brought up to date.
@@ -93,6 +93,8 @@ pub(super) struct SavedWal {
     /// The number of a WAL record, if others before it are missing without a trace of their content. A log without a
     /// later record may have lost its last batches.
     pub(super) gap: Option<u64>,
+    /// The markers that are the last transactional batches of their producers, in the files that a start needs.
+    pub(super) last_markers: SortedMap<ProducerId, WalBatch>,
     /// The largest leader epoch.
     pub(super) epoch: i32,
 }
@@ -136,7 +138,8 @@ pub(super) fn read(
         (from, Some(first)) => (first.sequence != from).then_some(first.first_lsn),
     };
     let mut saved = SavedWal::new(checkpoint, max_producers, gap);
-    let last = last_record(&files, dir)?;
+    let durable_end = read_durable_end(disk, dir)?;
+    let last = last_record(&files, dir)?.filter(|last| *last >= durable_end);
     let mut expected = first.map(|first| first.first_lsn);
     for (index, file) in files.iter().enumerate() {
         let next_file = files.get(index + 1).map(|next| next.header.first_lsn);
@@ -162,6 +165,9 @@ pub(super) fn read(
             }
         });
     }
+    if expected.unwrap_or(1) < durable_end {
+        saved.gap = Some(u64::MAX);
+    }
     Ok(saved)
 }
 
@@ -176,7 +182,14 @@ impl SavedWal {
             .iter()
             .flat_map(|(id, log)| log.transactions.open.iter().map(|open| (*id, open.producer.id)));
         let producers = Producers::from_entries(entries, pinned, max_producers);
-        Self { logs: SortedMap::new(), torn: SortedMap::new(), producers, gap, epoch: 0 }
+        Self {
+            logs: SortedMap::new(),
+            torn: SortedMap::new(),
+            producers,
+            gap,
+            last_markers: SortedMap::new(),
+            epoch: 0,
+        }
     }
 
     fn add(
@@ -212,6 +225,9 @@ impl SavedWal {
         }
         let is_needed = checkpoint.replay_from > 0 && record.file.header.sequence >= checkpoint.replay_from;
         log.needed += usize::from(is_needed);
+        if header.is_transactional() {
+            self.last_markers.remove(&header.producer_id);
+        }
         if let Some(end) = append.bypassed {
             log.bypassed = Some((end, next));
             return;
@@ -224,6 +240,9 @@ impl SavedWal {
             at: record.at + u64::from(append.position),
             len: append.len,
         };
+        if is_needed && header.is_control() {
+            self.last_markers.insert(header.producer_id, batch.clone());
+        }
         log.batches.insert(append.base_offset, batch);
     }
 }
@@ -246,8 +265,8 @@ fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<WalFile>>, RepairError
                 files.push(WalFile { header, file, bytes: header.file_len.min(len), is_proven: true });
             }
             Err(FileHeaderError::Newer(version)) => return Err(WalError::Newer { path, version }.into()),
-            Err(FileHeaderError::Unused) => {}
-            Err(FileHeaderError::Damaged) => {
+            // A header of zeros may be a lost block.
+            Err(FileHeaderError::Unused | FileHeaderError::Damaged) => {
                 let bytes = read_blocks(file.as_ref(), len).map_err(failed(&path))?;
                 let header = bytes.get(BLOCK..).and_then(|it| FileHeader::from_first_record(it, len));
                 let Some(header) = header else { continue };

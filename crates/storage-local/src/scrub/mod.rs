@@ -1,0 +1,99 @@
+//! Scrubbing: a thread reads all stored bytes again from time to time, so that damage shows while a good backup still exists.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `scrubber` | the thread: its rounds, its rate, and the segments |
+//! | `wal` | its check of the WAL |
+//! | `known_damage` | the list of damaged records |
+//! | `progress` | the file that lets a restart continue the round |
+//! | `uncached_file`, `signal` | reading past the page cache, and waiting |
+
+mod known_damage;
+mod progress;
+mod scrubber;
+mod signal;
+mod uncached_file;
+mod wal;
+
+use std::{
+    io,
+    path::Path,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, AtomicU64},
+    },
+};
+
+use ottla_records::TimestampMs;
+use ottla_storage::{Counter, Damage, DamageReport, Disk, Log};
+use parking_lot::Mutex;
+
+use self::known_damage::DamagedRange;
+pub use self::progress::{Progress, SCRUB_FILE};
+pub(crate) use self::{
+    known_damage::{DamagedFile, KnownDamage},
+    scrubber::Scrubber,
+    uncached_file::UncachedFile,
+};
+use crate::{
+    repair_swap::Failure,
+    retention::Logs,
+    wal::ring::Ring,
+    watermark::{CHECKPOINT_MARK, WAL_MARK, Watermark},
+};
+
+/// Waits until this many bytes may be read. Fails with `Interrupted` when the store stops.
+pub(crate) type Pace<'a> = &'a dyn Fn(usize) -> io::Result<()>;
+
+/// Verifies files that do not belong to the store of logs.
+pub(crate) type OtherFiles = Box<dyn Fn(Pace<'_>) -> io::Result<()> + Send + Sync>;
+
+/// The state that the scrubber shares with the store and the keeper.
+#[derive(Default)]
+pub(crate) struct ScrubState {
+    pub(crate) damage: Arc<KnownDamage>,
+    pub(crate) other_files: OnceLock<OtherFiles>,
+    /// Asks the keeper to verify the checkpoint. Only the keeper knows where that file must end.
+    pub(crate) is_checkpoint_due: AtomicBool,
+    /// Asks the keeper to free the WAL files before this sequence.
+    pub(crate) free_wal_before: AtomicU64,
+    /// The WAL files that a start would refuse although all records can still be read, with their sequences.
+    damaged_wal: Mutex<Vec<(u64, Damage)>>,
+    bytes: Counter,
+    ended_at: Mutex<Option<TimestampMs>>,
+}
+
+impl ScrubState {
+    pub(crate) fn report(&self, logs: &Logs, ring: &Ring) -> DamageReport {
+        let mut damage = Vec::from_iter(self.remaining(logs).iter().map(DamagedRange::to_damage));
+        let damaged_wal = self.damaged_wal.lock().clone();
+        damage.extend(damaged_wal.into_iter().filter(|(sequence, _)| ring.is_live(*sequence)).map(|it| it.1));
+        DamageReport { damage, scrubbed_bytes: self.bytes.get(), scrubbed_at: *self.ended_at.lock() }
+    }
+
+    /// Ends the scrubber's work.
+    pub(crate) fn stop(&self) {
+        self.damage.signal.stop();
+    }
+
+    /// Forgets the damage in records that were deleted, and returns the rest.
+    fn remaining(&self, logs: &Logs) -> Vec<DamagedRange> {
+        let mut ranges = self.damage.ranges();
+        let deleted = Vec::from_iter(ranges.extract_if(.., |range| {
+            let log = logs.lock().get(&range.log).cloned();
+            // A start reads the WAL even if its records are deleted.
+            range.segment().is_some()
+                && log.is_none_or(|log| log.is_deleted() || range.offsets.end <= log.bounds().log_start)
+        }));
+        self.damage.replace(&|range| deleted.contains(range), Vec::new());
+        ranges
+    }
+}
+
+/// Adds the watermarks of the logs and the scrubber's file to the new files of a repair. The old ones describe the replaced files.
+pub fn reset_progress(disk: &dyn Disk, new: &Path) -> Result<(), Failure> {
+    for path in [WAL_MARK, CHECKPOINT_MARK].map(|name| new.join(name)) {
+        Watermark::store(disk, &path, 0).map_err(|error| (path, error))?;
+    }
+    Progress::default().write(disk, new).map_err(|error| (new.join(SCRUB_FILE), error))
+}

@@ -1,0 +1,301 @@
+//! The scrubber thread. A round reads the WAL, the other small files, and then all segments, in the order of logs and offsets.
+//!
+//! Between two segments, the thread examines those that readers suspect. It also reads damaged files again from time to time,
+//! because an error of the disk can pass. No error here stops the store.
+
+use std::{
+    io::{self, ErrorKind},
+    path::PathBuf,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use ottla_lean::{LeanSort, SortedSet};
+use ottla_records::{LogId, Offset};
+use ottla_storage::{Clock, DiskFile, Log};
+
+use super::{
+    DamagedFile, Progress, ScrubState, UncachedFile, known_damage::DamagedRange, uncached_file::BeforeRead,
+};
+use crate::{
+    arena::Arena,
+    log::{LocalLog, Readers},
+    retention::Logs,
+    segment::{
+        Segment,
+        files::{Part, SegmentFiles},
+    },
+    system::system,
+    wal::{durable_end::DurableEnd, inbox::WalInbox, ring::Ring},
+    watermark::unless_full,
+};
+
+/// The lowest rate in bytes per second. A restart repeats the current segment, so one segment must take only minutes.
+const RATE_MIN: f64 = (4 << 20) as f64;
+/// A shorter read counts as this many bytes, which limits the operations per second.
+const READ_COST_MIN: usize = 32 << 10;
+/// A round does not compete with the clients that catch up after a start.
+const START_DELAY: Duration = Duration::from_secs(10);
+/// How often the thread looks whether work is due, and saves the progress of a round.
+const TICK: Duration = Duration::from_secs(10);
+/// The pause before damaged files are read again is this many times as long as reading them took.
+const RECHECK_PAUSE_FACTOR: u32 = 100;
+
+pub(crate) struct Scrubber {
+    pub(crate) state: Arc<ScrubState>,
+    /// The data directory.
+    pub(crate) root: PathBuf,
+    /// The time from the beginning of one round to the next. `None` for no rounds.
+    pub(crate) interval: Option<Duration>,
+    pub(crate) logs: Logs,
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) readers: Arc<Readers>,
+    pub(crate) ring: Arc<Ring>,
+    pub(crate) inbox: Arc<WalInbox>,
+    pub(crate) durable_end: Arc<DurableEnd>,
+    /// Lends the memory for a WAL record.
+    pub(crate) arena: Arena,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+/// The scrubber with the state of its work.
+pub(crate) struct Rounds {
+    scrubber: Scrubber,
+    progress: Progress,
+    /// The content of the file.
+    saved: Progress,
+    /// The segments that were examined since the last recheck. A consumer that is stuck suspects the same one again and again.
+    examined: SortedSet<(LogId, Offset)>,
+    /// In bytes per second.
+    rate: f64,
+    save_due: Duration,
+    recheck_due: Duration,
+}
+
+impl Scrubber {
+    /// Lists the damage that the previous run knew, and the segments that the start has found missing.
+    pub(crate) fn resume(self) -> Rounds {
+        let logs = self.sorted_logs();
+        let saved = Progress::read(self.files.disk().as_ref(), &self.root).unwrap_or_else(|| {
+            // A new data directory needs its first round only after a whole interval.
+            Progress { began_at: logs.is_empty().then(|| self.clock.wall()), ..Progress::default() }
+        });
+        *self.state.ended_at.lock() = saved.ended_at;
+        let missing = logs.iter().filter_map(|log| missing_start(log));
+        self.record(&|_| false, saved.damage.iter().cloned().chain(missing).collect());
+        Rounds {
+            scrubber: self,
+            progress: saved.clone(),
+            saved,
+            examined: SortedSet::new(),
+            rate: RATE_MIN,
+            save_due: Duration::ZERO,
+            recheck_due: Duration::ZERO,
+        }
+    }
+
+    pub(super) fn sorted_logs(&self) -> Vec<Arc<LocalLog>> {
+        let mut logs = Vec::from_iter(self.logs.lock().values().cloned());
+        logs.lean_sort_by_key(|log| log.id());
+        logs
+    }
+
+    /// Limits reads to `rate` bytes per second.
+    pub(super) fn pace(&self, rate: f64) -> BeforeRead {
+        let state = self.state.clone();
+        Box::new(move |bytes| {
+            state.bytes.add(bytes as u64);
+            state.damage.signal.sleep(Duration::from_secs_f64(bytes.max(READ_COST_MIN) as f64 / rate))
+        })
+    }
+
+    /// Replaces the outdated entries of the list of damage, and logs the new ones.
+    pub(super) fn record(&self, is_outdated: &dyn Fn(&DamagedRange) -> bool, found: Vec<DamagedRange>) {
+        for range in self.state.damage.replace(is_outdated, found) {
+            let Some(log) = self.logs.lock().get(&range.log).cloned() else { continue };
+            tracing::error!(
+                "{}: offsets {} to {} are damaged in {}: {}; stop the broker, and run `ottla storage repair`",
+                log.name(),
+                range.offsets.start,
+                range.offsets.end.plus(-1),
+                range.to_damage().file,
+                range.what
+            );
+        }
+    }
+
+    /// Verifies a segment, and brings its entries in the list of damage up to date.
+    fn examine(&self, id: LogId, base: Offset, rate: f64) -> io::Result<()> {
+        let Some(log) = self.logs.lock().get(&id).cloned() else { return Ok(()) };
+        let found = match segment_from(&log, base).filter(|segment| segment.base() == base) {
+            Some(segment) => self.verify(&log, &segment, rate)?,
+            None => Vec::from_iter(missing_start(&log)),
+        };
+        self.record(&|range| range.segment() == Some((id, base)), found);
+        Ok(())
+    }
+
+    fn verify(
+        &self,
+        log: &Arc<LocalLog>,
+        segment: &Arc<Segment>,
+        rate: f64,
+    ) -> io::Result<Vec<DamagedRange>> {
+        let (id, base) = (log.id(), segment.base());
+        let open = |part| -> io::Result<Arc<dyn DiskFile>> {
+            let (log, segment, pace) = (log.clone(), segment.clone(), self.pace(rate));
+            // An open file would keep the space of a deleted segment.
+            let before_read = Box::new(move |bytes| match is_current(&log, &segment) {
+                true => pace(bytes),
+                false => Err(ErrorKind::Interrupted.into()),
+            });
+            let path = self.files.path(id, base, part);
+            Ok(Arc::new(UncachedFile::open(self.files.disk().as_ref(), &path, before_read)?))
+        };
+        let found = self.readers.verify_segment(log, segment, &open);
+        if !is_current(log, segment) {
+            return Ok(Vec::new());
+        }
+        let log_start = log.bounds().log_start;
+        let needed = found?.into_iter().filter(|(_, offsets, _)| offsets.end > log_start);
+        let file = |part| DamagedFile::Segment(base, part);
+        Ok(needed.map(|(part, offsets, what)| DamagedRange::new(id, file(part), offsets, &what)).collect())
+    }
+}
+
+impl Rounds {
+    /// Runs until the store stops.
+    pub(crate) fn run(mut self) {
+        system().lower_priority();
+        let Scrubber { interval, ref clock, .. } = self.scrubber;
+        let at_most = |time: Duration| interval.map_or(time, |interval| interval.min(time));
+        let first_round = clock.monotonic() + at_most(START_DELAY);
+        while self.work(first_round).is_ok() && self.scrubber.state.damage.signal.wait_for_work(at_most(TICK))
+        {
+        }
+        self.save(true);
+    }
+
+    /// Does all work that is due. Like the functions below, this fails only when the store stops.
+    fn work(&mut self, first_round: Duration) -> io::Result<()> {
+        self.examine_suspects()?;
+        let clock = &self.scrubber.clock;
+        let Some(interval) = self.scrubber.interval.filter(|_| clock.monotonic() >= first_round) else {
+            return Ok(());
+        };
+        let now = clock.wall();
+        // A time in the future comes from a clock that was wrong.
+        let is_recent =
+            |began: i64| began <= now.0 && u128::from(began.abs_diff(now.0)) < interval.as_millis();
+        if self.progress.next.is_none() && !self.progress.began_at.is_some_and(|began| is_recent(began.0)) {
+            self.scrub_small_files()?;
+            (self.progress.began_at, self.progress.next) = (Some(now), Some((LogId(0), Offset::ZERO)));
+        }
+        self.progress.next.map_or(Ok(()), |next| self.scrub_segments(next, interval))
+    }
+
+    fn scrub_small_files(&self) -> io::Result<()> {
+        let Self { scrubber, rate, .. } = self;
+        scrubber.state.is_checkpoint_due.store(true, Ordering::Release);
+        skip_on_error("the write-ahead log", scrubber.scrub_wal(*rate))?;
+        let Some(other_files) = scrubber.state.other_files.get() else { return Ok(()) };
+        skip_on_error("the state database", other_files(&scrubber.pace(*rate)))
+    }
+
+    /// Continues the round to its end.
+    fn scrub_segments(&mut self, (first, offset): (LogId, Offset), interval: Duration) -> io::Result<()> {
+        let logs = self.scrubber.sorted_logs();
+        // The pauses take half of the interval. The rest is for the reads themselves, and for new records.
+        let bytes: u64 = logs.iter().map(|log| log.size()).sum();
+        self.rate = RATE_MIN.max(2.0 * bytes as f64 / interval.as_secs_f64());
+        for log in logs.into_iter().filter(|log| log.id() >= first) {
+            // A producer may be faster than the scrubber.
+            let (id, end) = (log.id(), log.with(|view| view.flushed_end));
+            let mut from = if id == first { offset } else { Offset::ZERO };
+            while let Some(base) = segment_from(&log, from).map(|it| it.base()).filter(|base| *base < end) {
+                self.examine(id, base)?;
+                from = base.plus(1);
+                self.progress.next = Some((id, from));
+                self.examine_suspects()?;
+            }
+        }
+        (self.progress.next, self.progress.ended_at) = (None, Some(self.scrubber.clock.wall()));
+        self.save(true);
+        *self.scrubber.state.ended_at.lock() = self.progress.ended_at;
+        Ok(())
+    }
+
+    fn examine_suspects(&mut self) -> io::Result<()> {
+        let (state, began) = (self.scrubber.state.clone(), self.scrubber.clock.monotonic());
+        let mut suspects = state.damage.take_suspects();
+        let is_recheck = began >= self.recheck_due;
+        if is_recheck {
+            self.examined = SortedSet::new();
+            let ranges = state.remaining(&self.scrubber.logs);
+            suspects.extend(ranges.iter().filter_map(DamagedRange::segment));
+            if ranges.iter().any(|range| range.segment().is_none()) || !state.damaged_wal.lock().is_empty() {
+                skip_on_error("the write-ahead log", self.scrubber.scrub_wal(self.rate))?;
+            }
+        }
+        self.save(false);
+        for (log, base) in suspects {
+            if self.examined.insert((log, base)) {
+                self.examine(log, base)?;
+                self.save(false);
+            }
+        }
+        if is_recheck {
+            let now = self.scrubber.clock.monotonic();
+            self.recheck_due = now + TICK.max((now - began) * RECHECK_PAUSE_FACTOR);
+        }
+        Ok(())
+    }
+
+    fn examine(&self, log: LogId, base: Offset) -> io::Result<()> {
+        skip_on_error(&format!("segment {base} of log {log}"), self.scrubber.examine(log, base, self.rate))
+    }
+
+    /// Saves changes of the damage at once, and other progress when that is due or urgent.
+    fn save(&mut self, is_urgent: bool) {
+        let Scrubber { state, logs, files, root, clock, .. } = &self.scrubber;
+        self.progress.damage = state.remaining(logs);
+        let now = clock.monotonic();
+        let is_due = is_urgent || now >= self.save_due || self.progress.damage != self.saved.damage;
+        if is_due && self.progress != self.saved {
+            if let Err(error) = unless_full(self.progress.write(files.disk().as_ref(), root)) {
+                tracing::warn!("cannot save the progress of the scrubber: {error}");
+            }
+            (self.saved, self.save_due) = (self.progress.clone(), now + TICK);
+        }
+    }
+}
+
+/// Logs an error that does not show damage, such as a lack of descriptors. Passes only the stop on.
+fn skip_on_error(what: &str, result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() != ErrorKind::Interrupted => {
+            tracing::warn!("the scrubber cannot read {what}, and tries again in its next round: {error}");
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+/// The first segment that begins at `offset` or later.
+fn segment_from(log: &LocalLog, offset: Offset) -> Option<Arc<Segment>> {
+    log.with(|view| view.segments.get(view.segments.partition_point(|it| it.base() < offset)).cloned())
+}
+
+/// Whether neither retention, compaction nor a deletion has begun to remove the segment's files.
+fn is_current(log: &LocalLog, segment: &Arc<Segment>) -> bool {
+    !log.is_deleted()
+        && segment.retired_file(Part::Log).is_none()
+        && segment_from(log, segment.base()).is_some_and(|current| Arc::ptr_eq(&current, segment))
+}
+
+/// The offsets between the log start and the first segment. Retention moves the log start before it removes a file.
+fn missing_start(log: &LocalLog) -> Option<DamagedRange> {
+    let offsets = log.with(|view| Some(view.log_start..view.segments.first()?.base()))?;
+    let file = DamagedFile::Segment(offsets.start, Part::Log);
+    (!offsets.is_empty()).then(|| DamagedRange::new(log.id(), file, offsets, "the segment is missing"))
+}

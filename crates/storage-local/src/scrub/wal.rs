@@ -1,0 +1,104 @@
+//! Verifies the WAL files that a start would read. A quiet broker can keep its records there for weeks.
+//!
+//! If all records of a damaged file are also in memory or in segments, the keeper frees the file, and the damage is gone.
+
+use std::{
+    io::{self, ErrorKind},
+    sync::atomic::Ordering,
+};
+
+use ottla_storage::{BLOCK, Damage, DiskFile, Log};
+
+use super::{
+    DamagedFile, Scrubber, UncachedFile,
+    known_damage::{DamagedRange, wal_file_name},
+};
+use crate::{
+    log::read_batch,
+    wal::{
+        format::{FileHeader, RecordHeader},
+        inbox::Control,
+        replay::{read_aligned, read_header, read_record},
+    },
+};
+
+impl Scrubber {
+    pub(super) fn scrub_wal(&self, rate: f64) -> io::Result<()> {
+        let durable = self.durable_end.lsn();
+        let files = self.ring.live_files();
+        let ends = files.iter().skip(1).map(|(_, next)| next.first_lsn).chain([durable]);
+        let (mut damaged, mut lost) = (Vec::new(), Vec::new());
+        for ((number, header), end) in files.iter().zip(ends) {
+            let name = wal_file_name(*number);
+            let file =
+                UncachedFile::open(self.files.disk().as_ref(), &self.root.join(&name), self.pace(rate));
+            let fault = match file {
+                Err(error) if error.kind() == ErrorKind::NotFound => Some("the file is missing".into()),
+                file => self.first_fault(&file?, header, end)?,
+            };
+            // The scrubber must not keep producers waiting for a file, so the ring may have reused it meanwhile.
+            let Some(what) = fault.filter(|_| self.ring.is_live(header.sequence)) else { continue };
+            match self.lost_batches(*number) {
+                none if none.is_empty() => {
+                    damaged.push((header.sequence, Damage { file: name, records: None, what }));
+                }
+                batches => lost.extend(batches),
+            }
+        }
+        // The flusher stops the store if it cannot read a batch.
+        let to_free = damaged.last().filter(|_| lost.is_empty()).cloned();
+        *self.state.damaged_wal.lock() = damaged;
+        self.record(&|range| range.segment().is_none(), lost);
+        if let Some((sequence, Damage { file, what, .. })) = to_free {
+            if self.state.free_wal_before.fetch_max(sequence + 1, Ordering::AcqRel) <= sequence {
+                tracing::warn!(
+                    "{file} is damaged: {what}; the broker has other copies of its records, and replaces it; check the disk"
+                );
+            }
+            self.inbox.send(Control::NextFile);
+        }
+        Ok(())
+    }
+
+    /// Checks the header of a file, and its records before the one with the number `end`.
+    fn first_fault(&self, file: &dyn DiskFile, header: &FileHeader, end: u64) -> io::Result<Option<String>> {
+        if !read_header(file)?
+            .is_ok_and(|found| (found.sequence, found.salt) == (header.sequence, header.salt))
+        {
+            return Ok(Some("its header is invalid".into()));
+        }
+        let mut at = BLOCK as u64;
+        for lsn in (header.first_lsn..end).take_while(|_| self.ring.is_live(header.sequence)) {
+            let claimed = RecordHeader::peek(&read_aligned(file, at, BLOCK)?).map(|it| u64::from(it.len));
+            let len = claimed.filter(|len| at + len <= header.file_len).map_or(BLOCK, |len| len as usize);
+            let _loan = self.arena.loan(len);
+            if read_record(&read_aligned(file, at, len)?, header, lsn).is_none() {
+                return Ok(Some(format!("the record at byte {at} is invalid")));
+            }
+            at += len as u64;
+        }
+        Ok(None)
+    }
+
+    /// The batches whose only copy is in this file, and is damaged.
+    fn lost_batches(&self, number: u64) -> Vec<DamagedRange> {
+        let mut lost = Vec::new();
+        for log in self.sorted_logs() {
+            let entries = log.with(|view| {
+                Vec::from_iter(
+                    view.tail.iter().filter(|it| it.bytes.is_none() && it.wal.number == number).cloned(),
+                )
+            });
+            for entry in entries.iter().filter(|entry| read_batch(entry).is_err()) {
+                let what = "a batch differs from what was written";
+                lost.push(DamagedRange::new(
+                    log.id(),
+                    DamagedFile::Wal(number),
+                    entry.base..entry.next,
+                    what,
+                ));
+            }
+        }
+        lost
+    }
+}
