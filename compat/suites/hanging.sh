@@ -51,7 +51,11 @@ import() { "$OTTLA" cluster import data | sed -n 's/^note: \(.*\): aborted the o
 open_in() { transactions describe-producers --topic "$1" --partition 0 | awk 'NR > 1 && $6 != "None" { print $6 }'; }  # TOPIC: first offsets
 
 start; leave_open lost stuck; stop
-python3 -c 'import sqlite3; sqlite3.connect("data/state.db").executescript("DELETE FROM transaction_partitions; DELETE FROM transactions")' || exit 1
+# Plain SQLite writes no checksums, so the rows move into a file of format 7.
+python3 -c 'import sqlite3
+sqlite3.connect("edited.db").executescript("".join(sqlite3.connect("data/state.db").iterdump()) + """
+  DELETE FROM transaction_partitions; DELETE FROM transactions; PRAGMA application_id = 0x4f74746c; PRAGMA user_version = 7""")' || exit 1
+rm -f data/state.mark data/state.db-wal data/state.db-shm; mv edited.db data/state.db
 start; leave_open known healthy
 check "the broker names it in its log" "stuck 0,stuck 1" sed -nE 's/.*no transactional id.*topic="(.*)" partition=([0-9]+).*/\1 \2/p' log-1
 check "it holds back consumers" "" committed

@@ -122,8 +122,8 @@ fn newer_versions_and_damage_are_refused() {
             4,
             "written by a newer version of ottla (format 9",
         ),
-        // The `user_version` in the header of an SQLite file.
-        ("state.db", |bytes| bytes[63] = 9, 4, "written by a newer version of ottla (format 9"),
+        // The `user_version` in the header of an SQLite file. A newer version would have a matching checksum.
+        ("state.db", |bytes| bytes[63] = 9, 6, "a page has a wrong checksum"),
         (
             "checkpoint/0000000001.checkpoint",
             |bytes| bytes[40] ^= 1,

@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_storage_local::{Environment, LocalStorage, Options, STATE_FILE};
+use ottla_storage_local::{Environment, LocalStorage, Options, STATE_FILE, StateDb};
 use rusqlite::Connection;
 use tempfile::TempDir;
 
@@ -156,8 +156,13 @@ impl MachineRecording {
 impl MachineImage {
     /// Writes the real files into `root`, and returns the simulated ones with their paths below `root`.
     fn install(self, root: &Path) -> std::io::Result<Image> {
-        fs::write(root.join(STATE_FILE), self.state)?;
-        fs::write(root.join(STATE_WAL_FILE), self.state_wal)?;
+        if self.state.is_empty() {
+            // A database that plain SQLite has created would have no room for checksums.
+            StateDb::open(&root.join(STATE_FILE), Arc::new(|_| {})).map_err(std::io::Error::other)?;
+        } else {
+            fs::write(root.join(STATE_FILE), self.state)?;
+            fs::write(root.join(STATE_WAL_FILE), self.state_wal)?;
+        }
         let mut logs = self.logs;
         logs.apply(&Op::Rename(self.root, root.to_path_buf()));
         logs.apply(&Op::CreateDir(root.to_path_buf()));

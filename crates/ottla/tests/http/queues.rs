@@ -344,13 +344,9 @@ fn a_backup_keeps_queues_and_an_export_names_what_stays_behind() {
     let metadata = read("__cluster_metadata-0/00000000000000000000.log");
     assert!(!["schedule.", "share."].iter().any(|it| String::from_utf8_lossy(&metadata).contains(it)));
 
-    // Changes the header of a waiting record, which SQLite does not notice.
-    let path = home.path().join("ottla-data/state.db");
-    let mut bytes = fs::read(&path).unwrap();
-    for at in Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"__dlq.errors.group"))) {
-        bytes[at] = b'-';
-    }
-    fs::write(path, bytes).unwrap();
+    // Changes the header of a waiting record, and keeps the checksum of its page right.
+    let sql = "UPDATE forwards SET batch = unhex(replace(hex(batch), hex('__dlq.errors.group'), hex('-_dlq.errors.group')))";
+    ottla_storage_local::formats::state::edit(&home.path().join("ottla-data/state.db"), sql).unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
         .current_dir(&home)
         .args(["storage", "check", "ottla-data"])

@@ -7,12 +7,14 @@ use ottla_records::{LogId, ProducerInstance, TimestampMs, TopicId};
 use ottla_storage::{
     NewTopic, OffsetRow, QueueChange, SecurityChange, TopicRow, TopicState, TransactionChange, TransactionRow,
 };
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::Connection;
 
 use super::{
     ReadOnlyStateDb,
     error::{RequestError, StateError},
-    offsets, queues, registry, schema, security, settings, topics, transactions,
+    offsets,
+    open::WritableDb,
+    queues, registry, security, settings, topics, transactions,
 };
 
 /// The id of the deleted topic that has the new logs until they are complete.
@@ -42,18 +44,18 @@ pub struct AdoptedState {
 #[derive(Debug)]
 pub struct AdoptingDb {
     path: PathBuf,
-    db: Connection,
+    db: WritableDb,
 }
 
 impl AdoptingDb {
     /// Opens, creates or migrates the database.
     pub fn open(path: PathBuf) -> Result<Self, StateError> {
-        Ok(Self { db: schema::open(&path)?, path })
+        Ok(Self { db: WritableDb::open(&path)?, path })
     }
 
     /// Opens the database of a backup, which keeps its version and stays a single file.
     pub fn of_copy(path: PathBuf) -> Result<Self, StateError> {
-        Ok(Self { db: schema::connect(&path, &path, OpenFlags::SQLITE_OPEN_READ_WRITE)?, path })
+        Ok(Self { db: WritableDb::of_copy(&path)?, path })
     }
 
     /// Stores an unlimited retention, unless a start has stored its own. Returns whether it did.
@@ -152,13 +154,11 @@ impl AdoptingDb {
     }
 
     fn transact<T>(&self, work: &dyn Fn(&Connection) -> Result<T, RequestError>) -> Result<T, StateError> {
-        let run = || {
-            let db = self.db.unchecked_transaction()?;
-            let result = work(&db)?;
-            db.commit()?;
-            Ok(result)
-        };
-        run().map_err(|failure| StateError::of_request(&self.path, failure))
+        let mut result = None;
+        let done = self.db.transact(&mut |db| work(db).map(|it| result = Some(it)));
+        done.map_err(|failure| StateError::of_request(&self.path, failure))?;
+        self.db.mark.sync().map_err(|error| StateError::Io { path: self.path.clone(), error })?;
+        Ok(result.expect("a transaction that succeeds has run its work"))
     }
 }
 

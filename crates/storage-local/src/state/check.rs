@@ -3,13 +3,18 @@
 use std::{
     collections::{HashMap, HashSet},
     fmt,
+    path::Path,
 };
 
 use ottla_records::{RecordBatch, TopicId};
 use ottla_storage::{OffsetTopic, TopicRow, TopicState};
 use rusqlite::Connection;
 
-use super::{error::RequestError, offsets::topic_numbered, schema, topics};
+use super::{
+    error::{RequestError, StateError},
+    offsets::topic_numbered,
+    schema, topics,
+};
 
 /// A problem in the state database.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -46,6 +51,21 @@ pub(super) fn problems(db: &Connection, version: usize) -> Vec<StateProblem> {
         found.extend(problems);
     }
     found
+}
+
+/// Refuses a database without seals whose structure is damaged. A copy with seals would hide that damage.
+pub(super) fn refuse_malformed(db: &Connection, path: &Path) -> Result<(), StateError> {
+    // A check and a repair only read, so they would not see a violated constraint.
+    let ignore_constraints = |is_on| db.pragma_update(None, "ignore_check_constraints", is_on);
+    let check = || {
+        ignore_constraints(true)?;
+        let first: String = db.query_row("PRAGMA main.integrity_check(1)", [], |row| row.get(0))?;
+        ignore_constraints(false).map(|()| first)
+    };
+    match check().map_err(|error| StateError::of(path, &error))?.lines().last() {
+        Some("ok") => Ok(()),
+        what => Err(StateError::Damaged { path: path.into(), what: what.unwrap_or_default().into() }),
+    }
 }
 
 type Check = fn(&Connection) -> Result<Vec<StateProblem>, RequestError>;

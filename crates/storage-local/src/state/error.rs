@@ -8,7 +8,7 @@ use std::{
 use ottla_storage::StateStoreError;
 use rusqlite::{
     ErrorCode,
-    ffi::{SQLITE_IOERR_SHMSIZE, SQLITE_IOERR_WRITE},
+    ffi::{SQLITE_IOERR_CORRUPTFS, SQLITE_IOERR_DATA, SQLITE_IOERR_SHMSIZE, SQLITE_IOERR_WRITE},
 };
 use thiserror::Error;
 
@@ -32,12 +32,12 @@ pub enum StateError {
     /// It is an SQLite database, but not one of Ottla's.
     #[error(
         "{} is not a state database of ottla: use another data directory, or move the file away if it was \
-         put there by mistake",
+         put there by mistake; if it has replaced the right file, run `ottla storage repair`",
         path.display()
     )]
     Foreign { path: PathBuf },
     /// The content is invalid.
-    #[error("{} is damaged ({what}): restore a backup into a new, empty directory", path.display())]
+    #[error("{} is damaged ({what}): restore a backup into a new, empty directory, or run `ottla storage repair`", path.display())]
     Damaged {
         path: PathBuf,
         /// Describes the fault.
@@ -82,8 +82,12 @@ impl StateError {
     /// Converts an SQLite error on this file.
     pub(super) fn of(path: &Path, error: &rusqlite::Error) -> Self {
         let path = path.to_path_buf();
+        let extended = error.sqlite_error().map(|error| error.extended_code);
         match error.sqlite_error_code() {
-            Some(code) if is_damage(code) => Self::Damaged { path, what: error.to_string() },
+            _ if extended == Some(SQLITE_IOERR_DATA) => Self::of_request(&path, RequestError::BadPage),
+            Some(code) if is_damage(code) || extended == Some(SQLITE_IOERR_CORRUPTFS) => {
+                Self::Damaged { path, what: error.to_string() }
+            }
             Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked) => Self::Locked { path },
             _ => Self::Database { path, error: error.to_string() },
         }
@@ -94,6 +98,7 @@ impl StateError {
         let path = path.to_path_buf();
         match failure {
             RequestError::Fatal(what) => Self::Damaged { path, what },
+            RequestError::BadPage => Self::Damaged { path, what: failure.to_string() },
             other => Self::Database { path, error: other.to_string() },
         }
     }
@@ -108,6 +113,9 @@ pub(super) enum RequestError {
     /// This request is impossible; others may succeed.
     #[error("{0}")]
     Refused(String),
+    /// The request needs a damaged page. SQLite may have rolled the whole transaction back. Other requests may succeed.
+    #[error("a page has a wrong checksum")]
+    BadPage,
     /// The database cannot be trusted any more.
     #[error("{0}")]
     Fatal(String),
@@ -124,6 +132,9 @@ impl RequestError {
         match self {
             Self::Full => StateStoreError::DiskFull,
             Self::Refused(why) => StateStoreError::Refused(why.as_str().into()),
+            Self::BadPage => StateStoreError::Refused(
+                "it needs a damaged page of state.db; stop the broker, and run `ottla storage repair`".into(),
+            ),
             Self::Fatal(why) => StateStoreError::Failed(why.as_str().into()),
         }
     }
@@ -137,6 +148,7 @@ impl From<rusqlite::Error> for RequestError {
             // The connections share memory through a file. If that file cannot grow, nothing was written yet.
             Some(SQLITE_IOERR_SHMSIZE) => return Self::Full,
             Some(SQLITE_IOERR_WRITE) if is_over_quota() => return Self::Full,
+            Some(SQLITE_IOERR_DATA) => return Self::BadPage,
             _ => {}
         }
         match error.sqlite_error_code() {

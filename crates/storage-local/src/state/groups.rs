@@ -193,7 +193,7 @@ fn put_group(db: &Connection, row: &GroupRow) -> Result<(), RequestError> {
     let empty_since = row.empty_since.map(TimestampMs::get);
     let kind = if row.kind == GroupKind::Classic { row.kind } else { GroupKind::Consumer };
     if kind != row.kind {
-        schema::raise_to_newest(db)?;
+        schema::require_version_7(db)?;
     }
     put.execute(params![&*row.id, kind.name(), row.epoch, row.protocol_type, &*row.state, empty_since])?;
     Ok(())

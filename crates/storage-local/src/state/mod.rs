@@ -2,11 +2,11 @@
 //! members and committed offsets, transactions, queues, the schema registry, and counters.
 //!
 //! One thread writes. It answers a request after the commit is durable. Another thread reads what groups
-//! need, in parallel. After a disk error or damage, the database stops permanently and reports it to the
+//! need, in parallel. After a disk error or an invalid row, the database stops permanently and reports it to the
 //! fault handler. It does not retry, because nobody knows what a failed sync has left on the disk. A full
-//! disk is different: the request fails, and the next one may succeed.
+//! disk and a damaged page are different: the request fails, and the next one may succeed.
 //!
-//! Any SQLite shell can open the file while the broker runs.
+//! Any SQLite shell can read the file while the broker runs.
 //!
 //! Architecture invariant: this module reads no clock, and knows only the ids of logs.
 
@@ -14,12 +14,19 @@ pub(crate) mod adoption;
 mod check;
 mod error;
 mod expiry;
+mod files;
 mod groups;
+mod listing;
+mod mark;
 mod offsets;
+mod open;
+mod pages;
 mod queues;
 mod read_only;
 mod reader;
+mod rebuild;
 mod registry;
+pub(crate) mod salvage;
 mod schema;
 mod security;
 mod settings;
@@ -31,7 +38,7 @@ mod transactions;
 mod writer;
 
 use std::{
-    fmt,
+    fmt, io,
     path::Path,
     sync::{
         Arc,
@@ -42,7 +49,7 @@ use std::{
 
 use ottla_lean::Erased;
 use ottla_records::LogId;
-use ottla_storage::{StateStoreError, TopicRow};
+use ottla_storage::{Damage, StateStoreError, TopicRow};
 use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
@@ -50,16 +57,20 @@ use tokio::sync::oneshot;
 pub use self::{
     check::StateProblem,
     error::StateError,
+    open::edit,
     read_only::{Contents, GroupPart, ReadOnlyStateDb, TransactionPart},
 };
 
 use self::{
     error::RequestError,
+    open::{WritableDb, open_reader, open_second},
+    pages::PageScrubber,
     reader::run_reader,
     writer::{Job, MakeRoom, Work, Writer, run_checkpointer},
 };
 use crate::{
     faults::{FaultHandler, Faults},
+    scrub::Pace,
     space::Purpose,
     system::mapped_pages::{AwaitRoom, guard_mapped_pages},
 };
@@ -71,6 +82,8 @@ pub struct StateDb {
     /// `None` once it is closed.
     threads: Mutex<Option<Threads>>,
     faults: Faults,
+    /// `None` if the pages have no seals yet.
+    scrubber: Option<PageScrubber>,
 }
 
 struct Threads {
@@ -102,13 +115,18 @@ impl StateDb {
         make_room: MakeRoom,
         await_room: AwaitRoom,
     ) -> Result<Self, StateError> {
-        let db = schema::open(path)?;
-        let (second, third) = (schema::open_second(path)?, schema::open_reader(path)?);
+        let file = WritableDb::open(path)?;
+        let (second, third) = (open_second(path)?, open_reader(path)?);
+        file.share_ledger(&second);
+        file.share_ledger(&third);
+        let scrubber = file.ledger.clone().map(|ledger| PageScrubber::new(path, ledger)).transpose();
+        let scrubber = scrubber.map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
+        let mark = file.mark.clone();
         let faults = Faults::new(faults);
         let (jobs, queue) = mpsc::channel();
         let (reads, read_queue) = mpsc::channel();
         let (checkpointer, signals) = mpsc::channel();
-        let writer = Writer { db, jobs: queue, checkpointer, faults: faults.clone(), make_room };
+        let writer = Writer { file, jobs: queue, checkpointer, faults: faults.clone(), make_room };
         let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
             let await_room = await_room.clone();
             // If the thread ends, its queue drops the waiting requests, which answers them.
@@ -118,12 +136,22 @@ impl StateDb {
         let writer = spawn("state", Box::new(move || writer.run()))?;
         let beside = faults.clone();
         let checkpointer =
-            spawn("state-checkpoint", Box::new(move || run_checkpointer(second, &signals, &beside)))?;
+            spawn("state-checkpoint", Box::new(move || run_checkpointer(second, &mark, &signals, &beside)))?;
         let beside = faults.clone();
         let reader = spawn("state-reader", Box::new(move || run_reader(third, &read_queue, &beside)))?;
         let threads = Mutex::new(Some(Threads { reader, writing: [writer, checkpointer] }));
         let queues = Mutex::new(Some(Queues { writer: jobs, reader: reads }));
-        Ok(Self { queues, threads, faults })
+        Ok(Self { queues, threads, faults, scrubber })
+    }
+
+    /// The damage that requests and the scrubber have found.
+    pub(crate) fn damage(&self) -> Vec<Damage> {
+        self.scrubber.as_ref().map_or_else(Vec::new, PageScrubber::damage)
+    }
+
+    /// Verifies the database and its journal on the disk, and updates the known [`damage`](Self::damage).
+    pub(crate) fn scrub(&self, pace: Pace<'_>) -> io::Result<()> {
+        self.scrubber.as_ref().map_or(Ok(()), |scrubber| scrubber.scrub(pace))
     }
 
     /// Checks the database for damage without changing it. A broker may be using it.
@@ -143,7 +171,7 @@ impl StateDb {
     /// locates the files in the same way as for the broker's own connections. So recovery learns of every
     /// topic that the broker loads later.
     pub(crate) fn read_open_topics(path: &Path) -> Result<(Vec<TopicRow>, LogId), StateError> {
-        let db = schema::open_reader(path)?;
+        let db = open_reader(path)?;
         let read = db.unchecked_transaction().map_err(RequestError::from);
         let read =
             read.and_then(|db| Ok((topics::load(&db)?, LogId(topics::next_log_id(&db)?.cast_unsigned()))));
@@ -163,6 +191,9 @@ impl StateDb {
             wait(reader);
             drop(writer);
             writing.into_iter().for_each(wait);
+        }
+        if let Some(scrubber) = &self.scrubber {
+            scrubber.close();
         }
     }
 

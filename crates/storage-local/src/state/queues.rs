@@ -37,7 +37,7 @@ pub(super) fn change(db: &Connection, changes: &[QueueChange]) -> Result<(), Req
 }
 
 fn put(db: &Connection, row: &ShareRow) -> Result<(), RequestError> {
-    schema::raise_to_newest(db)?;
+    schema::require_version_7(db)?;
     write(db, "INSERT OR REPLACE INTO shares VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)", row).map(drop)
 }
 
@@ -130,7 +130,7 @@ fn count(db: &Connection, lane: &Lane, records: i64, bytes: i64) -> Result<i64, 
 }
 
 fn add(db: &Connection, lane: &Lane, forwards: &[Forward]) -> Result<(), RequestError> {
-    schema::raise_to_newest(db)?;
+    schema::require_version_7(db)?;
     let number =
         count(db, lane, forwards.len() as i64, forwards.iter().map(|it| it.batch.len() as i64).sum())?;
     let mut insert = db.prepare_cached("INSERT INTO forwards (lane, due, batch) VALUES (?1, ?2, ?3)")?;

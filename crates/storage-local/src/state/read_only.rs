@@ -7,7 +7,7 @@ use std::{
     collections::BTreeMap,
     env, fs,
     io::{self, ErrorKind},
-    os::unix::{ffi::OsStrExt, fs::DirBuilderExt},
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     process,
     sync::{
@@ -30,9 +30,13 @@ use rusqlite::{
 use super::{
     check::{self, StateProblem},
     error::{RequestError, StateError},
-    groups, offsets, queues, registry,
-    schema::{self, beside},
-    security, settings, topics, transactions,
+    files::{self, beside, connect, uri},
+    groups,
+    mark::CommitMark,
+    offsets,
+    open::WritableDb,
+    pages::{self, Depth, vfs},
+    queues, registry, schema, security, settings, topics, transactions,
 };
 
 /// The content of a state database, except for groups.
@@ -84,13 +88,23 @@ impl ReadOnlyStateDb {
     /// Whether a broker could open this database and would find no topics, as after an interrupted first
     /// start. Tests this on a copy.
     pub fn is_unused(path: &Path) -> bool {
-        let Ok(copy) = TemporaryCopy::of(path) else { return false };
-        let Ok(db) = schema::open(&copy.file) else { return false };
-        topics::load(&db).is_ok_and(|topics| topics.is_empty())
+        let (Ok(mark), Ok(copy)) = (CommitMark::read(path), TemporaryCopy::of(path)) else { return false };
+        if mark.found() > 0 && Self::open(path).is_err() {
+            return false;
+        }
+        let Ok(opened) = WritableDb::open_in_place(&copy.file) else { return false };
+        topics::load(&opened.db).is_ok_and(|topics| topics.is_empty())
     }
 
-    /// Opens the database. A broker may be using it.
+    /// Reads a temporary database with the newest tables. Errors name the file `path`.
+    pub(super) fn of_connection(db: Connection, path: &Path) -> Self {
+        Self { path: path.into(), db, version: schema::NEWEST, _copy: None }
+    }
+
+    /// Opens the database, and verifies as much as a start does. A broker may be using it.
     pub fn open(path: &Path) -> Result<Self, StateError> {
+        let durable = CommitMark::read(path)?.found();
+        files::refuse_emptied(path, durable)?;
         let io = |error| StateError::Io { path: path.to_path_buf(), error };
         let exists = |suffix| beside(path, suffix).and_then(fs::exists).map_err(io);
         // Without a -wal file, no process has the database open, and the main file is complete. If both files
@@ -103,8 +117,12 @@ impl ReadOnlyStateDb {
         let opened = copy.as_ref().map_or(path, |copy| &copy.file);
         let access =
             if copy.is_some() { OpenFlags::SQLITE_OPEN_READ_WRITE } else { OpenFlags::SQLITE_OPEN_READ_ONLY };
-        let db = schema::connect(&uri(opened, way), path, access | OpenFlags::SQLITE_OPEN_URI)?;
-        match schema::version(&db, path)? {
+        let db = connect(&uri(opened, way), path, access | OpenFlags::SQLITE_OPEN_URI)?;
+        let snapshot = db.unchecked_transaction().map_err(|error| StateError::of(path, &error))?;
+        let version = schema::version(&snapshot, path)?;
+        pages::verify(&snapshot, path, durable, Depth::Quick)?;
+        drop(snapshot);
+        match version {
             0 => Err(StateError::Foreign { path: path.to_path_buf() }),
             version => Ok(Self { path: path.to_path_buf(), db, version, _copy: copy }),
         }
@@ -118,17 +136,27 @@ impl ReadOnlyStateDb {
         self.db.execute_batch(begin).and_then(read).map_err(|error| StateError::of(&self.path, &error))
     }
 
-    /// Writes the snapshot into a new file.
+    /// Verifies the snapshot, and writes it into a new file.
     pub fn copy_to(self, path: &Path) -> Result<(), StateError> {
         let io = |error| StateError::Io { path: path.to_path_buf(), error };
-        schema::hide(path).map_err(io)?;
-        let mut copy = schema::connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        if self.db.is_autocommit() {
+            self.take_snapshot()?;
+        }
+        let has_seals = pages::verify(&self.db, &self.path, 0, Depth::Full)?.is_some();
+        if !has_seals {
+            check::refuse_malformed(&self.db, &self.path)?;
+        }
+        files::hide(path).map_err(io)?;
+        let mut copy = connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        if !has_seals && let Some(guard) = vfs::guard(&copy) {
+            guard.omit_seals();
+        }
         let copied = Backup::new(&self.db, &mut copy).and_then(|backup| backup.step(-1));
         if copied.map_err(|error| StateError::of(path, &error))? != StepResult::Done {
             return Err(io(ErrorKind::ResourceBusy.into()));
         }
         drop((self, copy));
-        let copy = schema::connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
+        let copy = WritableDb::of_copy(path)?.db;
         // With this journal, the copy is a single file after each commit.
         copy.pragma_update(None, "journal_mode", "DELETE").map_err(|error| StateError::of(path, &error))?;
         // Versions up to 0.2.0 count ids from 0, and may start from this copy. Larger ids come from the clock.
@@ -341,6 +369,13 @@ impl ReadOnlyStateDb {
 
     /// Finds the problems of the database.
     pub fn problems(&self) -> Vec<StateProblem> {
+        // This fails if a snapshot is open already.
+        let snapshot = self.db.unchecked_transaction();
+        if let Err(error) = pages::verify(&self.db, &self.path, 0, Depth::Full) {
+            let what = if let StateError::Damaged { what, .. } = error { what } else { error.to_string() };
+            return vec![StateProblem { what, is_unused: false }];
+        }
+        drop(snapshot);
         let mut problems = check::problems(&self.db, self.version);
         // Reading all groups, transactions, queues and schemas finds rows with invalid values.
         if let Err(StateError::Damaged { what, .. }) = self
@@ -410,18 +445,4 @@ impl Drop for TemporaryCopy {
         // If this fails, the system's cleanup of temporary files removes the directory.
         let _ = fs::remove_dir_all(&self.dir);
     }
-}
-
-/// Converts a path to an SQLite URI with a parameter.
-fn uri(path: &Path, parameter: &str) -> PathBuf {
-    let mut uri = String::from("file:");
-    for byte in path.as_os_str().as_bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'.' | b'-' | b'_' => {
-                uri.push(char::from(*byte))
-            }
-            other => uri.push_str(&format!("%{other:02x}")),
-        }
-    }
-    format!("{uri}?{parameter}").into()
 }

@@ -40,13 +40,18 @@ pub(super) fn run_reader(db: Connection, jobs: &Receiver<Job>, faults: &Faults) 
     close(db, faults);
 }
 
-/// Serves all requests from one snapshot.
+/// Serves all requests from one snapshot, or from a new one after a bad page.
 fn read(db: &Connection, batch: &mut [Job]) -> Result<(), RequestError> {
-    let snapshot = db.unchecked_transaction()?;
+    let mut snapshot = db.unchecked_transaction()?;
     for job in batch {
         match job.run(&snapshot) {
             Ok(()) => {}
             Err(refused @ RequestError::Refused(_)) => job.fail(refused),
+            Err(RequestError::BadPage) => {
+                job.fail(RequestError::BadPage);
+                drop(snapshot);
+                snapshot = db.unchecked_transaction()?;
+            }
             Err(failure) => return Err(failure),
         }
     }

@@ -54,7 +54,7 @@ fn revision(db: &Connection) -> Result<u64, RequestError> {
 }
 
 fn append(db: &Connection, changes: &[SchemaChange]) -> Result<(), RequestError> {
-    schema::raise_to_newest(db)?;
+    schema::require_version_7(db)?;
     insert(db, changes)
 }
 

@@ -1,35 +1,18 @@
-//! The schema of the state database: opens the file, checks its format, and migrates older formats.
+//! The schema of the state database: checks its format, and migrates the tables of older formats.
 //!
-//! The format is identified by `application_id` and `user_version` in the file's header. The version is the
-//! number of [`MIGRATIONS`] that were applied, or [`NEWEST`]. A released migration must never change; later changes are new
-//! migrations.
+//! The format is identified by `application_id` and `user_version` in the file's header. Up to version 6, the version is the
+//! number of [`MIGRATIONS`] that were applied. A released migration must never change; later changes are new migrations.
 
-use std::{
-    fs::{self, File, Permissions},
-    io,
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
-    path::{Path, PathBuf},
-    time::Duration,
+use std::path::Path;
+
+use rusqlite::Connection;
+
+use super::{
+    error::StateError,
+    pages::seal::{APPLICATION_ID, SEALED_VERSION},
 };
 
-use ottla_storage::{Access, Disk, FileKind};
-use rusqlite::{Connection, OpenFlags, TransactionBehavior};
-
-use super::error::StateError;
-use crate::{disk::RealDisk, rewrite_range::rewrite_range};
-
-/// "Ottl": distinguishes Ottla's files from other SQLite databases.
-const APPLICATION_ID: i32 = 0x4f74_746c;
-/// How long to wait for a lock that another program holds, such as a shell that was left open.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Length of the header of a -wal file in bytes.
-const WAL_HEADER: i64 = 32;
-/// Length of the header before each page in a -wal file, in bytes.
-const FRAME_HEADER: i64 = 24;
-/// How many prepared statements a connection caches. There are fewer than this.
-const STATEMENTS: usize = 128;
-
-/// The migrations from an empty database to the newest format. Each is one transaction.
+/// The migrations from an empty database to version 6.
 const MIGRATIONS: [&str; 6] = [TOPICS, GROUPS, KEEP_RECORDS, SETTINGS, SECURITY, TRANSACTIONS];
 
 /// Version 1.
@@ -249,13 +232,40 @@ CREATE TABLE registry (
 ) STRICT;
 ";
 
-/// The newest format version. It has the tables of version 6, and may have ordered topics, queues, streams groups and schemas. Only the first
-/// of those raises a database to it, so that Ottla 0.2.0 still opens the others.
-const NEWEST: usize = MIGRATIONS.len() + 1;
+/// The newest format version. It has the tables of version 7, and its pages have seals.
+pub(super) const NEWEST: usize = SEALED_VERSION;
 
-pub(super) fn raise_to_newest(db: &Connection) -> rusqlite::Result<()> {
+/// Version 7 may have ordered topics, queues, streams groups and schemas. The first of those raises a database that has no
+/// seals yet, so that Ottla 0.2.0 refuses it.
+pub(super) fn require_version_7(db: &Connection) -> rusqlite::Result<()> {
     let version: i64 = db.prepare_cached("PRAGMA user_version")?.query_row([], |row| row.get(0))?;
-    if version < NEWEST as i64 { db.pragma_update(None, "user_version", NEWEST as i64) } else { Ok(()) }
+    if version < 7 { db.execute_batch(&set_version(7)) } else { Ok(()) }
+}
+
+/// The statements that store a format version.
+pub(super) fn set_version(version: usize) -> String {
+    format!("PRAGMA application_id = {APPLICATION_ID}; PRAGMA user_version = {version}")
+}
+
+/// Creates all tables in an empty database.
+pub(super) fn create_tables(db: &Connection) -> rusqlite::Result<()> {
+    migrate(db, 0, false)
+}
+
+/// Brings the tables of a database from `version` up to date, in the caller's transaction.
+pub(super) fn migrate(db: &Connection, version: usize, has_seals: bool) -> rusqlite::Result<()> {
+    for sql in MIGRATIONS.iter().skip(version) {
+        db.execute_batch(sql)?;
+        if *sql == KEEP_RECORDS {
+            report_retention(db, db.changes())?;
+        }
+    }
+    if !has_queues(db)? {
+        db.execute_batch(QUEUES)?;
+    }
+    add_registry(db)?;
+    let reached = if has_seals { NEWEST } else { MIGRATIONS.len() };
+    if version < reached { db.execute_batch(&set_version(reached)) } else { Ok(()) }
 }
 
 pub(super) fn has_queues(db: &Connection) -> rusqlite::Result<bool> {
@@ -269,35 +279,6 @@ pub(super) fn has_registry(db: &Connection) -> rusqlite::Result<bool> {
 /// Adds the table of the registry if it is missing.
 pub(super) fn add_registry(db: &Connection) -> rusqlite::Result<()> {
     if has_registry(db)? { Ok(()) } else { db.execute_batch(REGISTRY) }
-}
-
-/// Opens the database for writing. Creates it if it is missing, and migrates an older format. When this
-/// returns, the directory entry of a new file is durable.
-pub(super) fn open(path: &Path) -> Result<Connection, StateError> {
-    sync_found(path, sync_file).map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
-    hide(path).map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
-    let mut db = connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
-    let failed = |error| StateError::of(path, &error);
-    let version = version(&db, path)?;
-    make_durable(&db, path)?;
-    overwrite_uncommitted(&mut db, version, path)?;
-    rewrite_wal(&mut db, path)?;
-    for (sql, version) in MIGRATIONS.iter().zip(1_i64..).skip(version) {
-        let transaction = db.transaction().map_err(failed)?;
-        transaction.execute_batch(sql).map_err(failed)?;
-        transaction.pragma_update(None, "application_id", APPLICATION_ID).map_err(failed)?;
-        transaction.pragma_update(None, "user_version", version).map_err(failed)?;
-        let changes = transaction.changes();
-        transaction.commit().map_err(failed)?;
-        if *sql == KEEP_RECORDS {
-            report_retention(&db, changes).map_err(failed)?;
-        }
-    }
-    let queues = if has_queues(&db).map_err(failed)? { "" } else { QUEUES };
-    let registry = if has_registry(&db).map_err(failed)? { "" } else { REGISTRY };
-    db.execute_batch(&format!("BEGIN; {queues} {registry} COMMIT")).map_err(failed)?;
-    sync_parent(path).map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
-    Ok(db)
 }
 
 /// How many topics a message names.
@@ -327,30 +308,6 @@ fn report_retention(db: &Connection, kept: u64) -> rusqlite::Result<()> {
     Ok(())
 }
 
-/// Opens another connection to a database that is already [`open`].
-pub(super) fn open_second(path: &Path) -> Result<Connection, StateError> {
-    let db = connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-    make_durable(&db, path)?;
-    Ok(db)
-}
-
-/// Opens another, read-only connection.
-pub(super) fn open_reader(path: &Path) -> Result<Connection, StateError> {
-    let db = open_second(path)?;
-    db.pragma_update(None, "query_only", true).map_err(|error| StateError::of(path, &error))?;
-    Ok(db)
-}
-
-/// Opens a connection to `name`, which is an SQLite name for the file `path`.
-pub(super) fn connect(name: &Path, path: &Path, flags: OpenFlags) -> Result<Connection, StateError> {
-    // Only one thread uses each connection, so SQLite needs no mutex.
-    let connection = Connection::open_with_flags(name, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX);
-    let db = connection.map_err(|error| StateError::of(path, &error))?;
-    db.busy_timeout(BUSY_TIMEOUT).map_err(|error| StateError::of(path, &error))?;
-    db.set_prepared_statement_cache_capacity(STATEMENTS);
-    Ok(db)
-}
-
 /// The format version; 0 for an empty file. Fails for an unknown version.
 pub(super) fn version(db: &Connection, path: &Path) -> Result<usize, StateError> {
     let number = |pragma: &str| db.pragma_query_value(None, pragma, |row| row.get::<_, i32>(0));
@@ -367,138 +324,4 @@ pub(super) fn version(db: &Connection, path: &Path) -> Result<usize, StateError>
         Ok(version) if application == APPLICATION_ID && version > 0 => Ok(version),
         _ => Err(StateError::Foreign { path: path.to_path_buf() }),
     }
-}
-
-/// Applies the settings for durable commits, and verifies them: if SQLite cannot apply a setting, it reports
-/// the value that it uses instead.
-fn make_durable(db: &Connection, path: &Path) -> Result<(), StateError> {
-    let failed = |error| StateError::of(path, &error);
-    let unsafe_setting = |setting: &'static str, value: String| StateError::NotDurable {
-        path: path.to_path_buf(),
-        setting,
-        value,
-    };
-    let mode: String =
-        db.pragma_update_and_check(None, "journal_mode", "WAL", |row| row.get(0)).map_err(failed)?;
-    if mode != "wal" {
-        return Err(unsafe_setting("journal_mode", mode));
-    }
-    // On macOS, a plain fsync leaves the data in the cache of the drive.
-    db.pragma_update(None, "fullfsync", true).map_err(failed)?;
-    db.pragma_update(None, "synchronous", "FULL").map_err(failed)?;
-    let synchronous: i64 = db.pragma_query_value(None, "synchronous", |row| row.get(0)).map_err(failed)?;
-    if synchronous != 2 {
-        return Err(unsafe_setting("synchronous", synchronous.to_string()));
-    }
-    // The -wal file keeps its length, so that commits overwrite allocated blocks. Ottla makes the checkpoints
-    // that restart the file.
-    let set = |pragma: &str, value: i64| {
-        db.pragma_update_and_check(None, pragma, value, |row| row.get::<_, i64>(0)).map_err(failed)
-    };
-    set("journal_size_limit", -1)?;
-    set("wal_autocheckpoint", 0)?;
-    db.pragma_update(None, "foreign_keys", true).map_err(failed)
-}
-
-/// Lets only the owner and the group read the database, because it has the keys of users. Creates an empty file if it
-/// is missing. SQLite gives new files beside it the same permissions. Call this before the first connection is opened,
-/// like [`sync_found`].
-pub(super) fn hide(path: &Path) -> io::Result<()> {
-    match File::options().write(true).create_new(true).mode(0o640).open(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-        created => return created.map(drop),
-    }
-    for suffix in ["", "-wal", "-shm"] {
-        let file = beside(path, suffix)?;
-        let Ok(found) = fs::metadata(&file) else { continue };
-        let mode = found.permissions().mode();
-        if mode & 0o007 != 0 {
-            // Only the owner can do this. Others must not fail to start because of it.
-            let _ = fs::set_permissions(&file, Permissions::from_mode(mode & 0o770));
-        }
-    }
-    Ok(())
-}
-
-/// Syncs the files as they were found. A killed broker may have left an unsynced commit in the -wal file.
-/// SQLite reads it, but syncs it only with the next commit. Until then, a power cut could remove a topic that
-/// already has records. Call this before the first connection is opened: closing a file releases SQLite's
-/// locks on it.
-///
-/// After a disk error, the first sync reports that error, even in a new process. For the -wal file this is
-/// ignored: [`rewrite_wal`] writes that file again, and its sync decides.
-pub(super) fn sync_found(path: &Path, sync: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    let _ = sync(&beside(path, "-wal")?);
-    match sync(&beside(path, "")?) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        synced => synced,
-    }
-}
-
-fn sync_file(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_data()
-}
-
-/// Overwrites what follows the last commit in the -wal file. After a failed sync, that can be a whole
-/// transaction that SQLite reported as failed. While another program has the database open, SQLite ignores
-/// its frames, but after a power cut it would accept them. A new commit replaces the first of these frames,
-/// which invalidates the others.
-fn overwrite_uncommitted(db: &mut Connection, version: usize, path: &Path) -> Result<(), StateError> {
-    let wal = beside(path, "-wal").and_then(|name| match fs::metadata(name) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
-        found => Ok(found?.len()),
-    });
-    let wal_len = wal.map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
-    let mut overwrite = || {
-        let frames: i64 = db.query_row("PRAGMA wal_checkpoint(NOOP)", [], |row| row.get(1))?;
-        let page: i64 = db.pragma_query_value(None, "page_size", |row| row.get(0))?;
-        let committed = WAL_HEADER + frames.max(0) * (FRAME_HEADER + page);
-        // A start on a full disk must not need space. The commit is one frame, which fits into the existing
-        // file.
-        if i64::try_from(wal_len).unwrap_or(i64::MAX) < committed + FRAME_HEADER + page {
-            return Ok(());
-        }
-        let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate)?;
-        // SQLite writes the page even if the value is unchanged.
-        transaction.execute_batch(&format!("PRAGMA user_version = {version}"))?;
-        transaction.commit()
-    };
-    overwrite().map_err(|error| StateError::of(path, &error))
-}
-
-/// Rewrites the -wal file. If the last sync of the previous broker failed, the file may be complete only in
-/// memory, and another sync would not write it. The transaction prevents other programs from writing to the
-/// file meanwhile.
-fn rewrite_wal(db: &mut Connection, path: &Path) -> Result<(), StateError> {
-    let transaction = db.transaction_with_behavior(TransactionBehavior::Immediate);
-    let transaction = transaction.map_err(|error| StateError::of(path, &error))?;
-    let name = beside(path, "-wal").map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
-    let written = match RealDisk::new(false).open(&name, Access::Write, FileKind::Cached) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        file => file.and_then(|file| {
-            rewrite_range(file.as_ref(), 0..file.len()?)?;
-            Ok(file.sync()?)
-        }),
-    };
-    written.map_err(|error| StateError::Io { path: name, error })?;
-    transaction.rollback().map_err(|error| StateError::of(path, &error))
-}
-
-/// The path of the file that SQLite keeps beside the database under this suffix. SQLite follows symbolic
-/// links first, so the file is beside the link's target.
-pub(super) fn beside(path: &Path, suffix: &str) -> io::Result<PathBuf> {
-    let mut name = match fs::canonicalize(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_path_buf(),
-        target => target?,
-    }
-    .into_os_string();
-    name.push(suffix);
-    Ok(name.into())
-}
-
-/// Makes the directory entry of the file durable. SQLite does that only for its journals.
-fn sync_parent(path: &Path) -> io::Result<()> {
-    let path = beside(path, "")?;
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -39,7 +39,7 @@ pub(super) fn create_ordered(
             return Ok(Err(name.clone()));
         }
     }
-    schema::raise_to_newest(db)?;
+    schema::require_version_7(db)?;
     Ok(Ok([insert_new(db, topic)?, insert_new(db, view)?]))
 }
 

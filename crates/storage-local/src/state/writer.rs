@@ -1,4 +1,5 @@
-//! The writing threads of the state database: the writer, which executes all changes, and the checkpointer.
+//! The writing threads of the state database: the writer, which executes all changes, and the checkpointer, which also
+//! syncs the mark.
 //!
 //! The writer puts all waiting requests into one transaction, including those that arrive while it works. So
 //! they share one sync. If a request is refused, the writer repeats the transaction with a savepoint for each
@@ -7,7 +8,7 @@
 
 use std::sync::{
     Arc,
-    mpsc::{Receiver, Sender},
+    mpsc::{Receiver, RecvTimeoutError, Sender},
 };
 
 use ottla_lean::Erased;
@@ -15,8 +16,8 @@ use ottla_storage::StateStoreError;
 use rusqlite::{Connection, config::DbConfig};
 use tokio::sync::oneshot;
 
-use super::error::RequestError;
-use crate::{faults::Faults, space::Purpose};
+use super::{error::RequestError, mark::CommitMark, open::WritableDb};
+use crate::{faults::Faults, space::Purpose, watermark::SYNC_DELAY};
 
 /// The most requests in one transaction.
 const BATCH: usize = 1024;
@@ -64,7 +65,7 @@ impl Job {
 
 /// The writer thread.
 pub(super) struct Writer {
-    pub(super) db: Connection,
+    pub(super) file: WritableDb,
     pub(super) jobs: Receiver<Job>,
     pub(super) checkpointer: Sender<()>,
     pub(super) faults: Faults,
@@ -88,7 +89,7 @@ impl Writer {
             }
             self.checkpoint_if_due();
         }
-        close(self.db, &self.faults);
+        close(self.file.db, &self.faults);
     }
 
     /// Executes these requests and those that arrive meanwhile, in one transaction if possible. An error
@@ -97,16 +98,26 @@ impl Writer {
         if self.faults.first().is_some() {
             return Ok(());
         }
-        match self.commit(|| self.all_or_none(batch)) {
-            Err(RequestError::Refused(_)) if batch.len() > 1 => self.do_each(batch),
+        match self.file.transact(&mut |_| self.all_or_none(batch)) {
+            Err(RequestError::Refused(_) | RequestError::BadPage) if batch.len() > 1 => self.do_each(batch),
             Err(RequestError::Full) => self.do_on_full_disk(batch),
             done => done,
         }
     }
 
-    /// Executes all requests except those that are refused.
+    /// Executes all requests except those that are refused or need a bad page.
     fn do_each(&self, batch: &mut [Job]) -> Result<(), RequestError> {
-        match self.commit(|| self.each_for_itself(batch)) {
+        match self.file.transact(&mut |_| self.each_for_itself(batch)) {
+            // A bad page ends the whole transaction, so savepoints do not help.
+            Err(RequestError::BadPage) if batch.len() > 1 => {
+                for half in batch.chunks_mut(batch.len().div_ceil(2)) {
+                    match self.do_each(half) {
+                        Err(fatal @ RequestError::Fatal(_)) => return Err(fatal),
+                        done => self.record_outcome(half, done),
+                    }
+                }
+                Ok(())
+            }
             Err(RequestError::Full) => self.do_on_full_disk(batch),
             done => done,
         }
@@ -116,12 +127,12 @@ impl Writer {
     fn do_on_full_disk(&self, batch: &mut [Job]) -> Result<(), RequestError> {
         // A checkpoint copies everything into the database, so that the -wal file can restart without
         // growing.
-        if let Err(fatal @ RequestError::Fatal(_)) = checkpoint(&self.db) {
+        if let Err(fatal @ RequestError::Fatal(_)) = checkpoint(&self.file.db) {
             return Err(fatal);
         }
         for single in batch.chunks_mut(1) {
             loop {
-                match self.commit(|| self.each_for_itself(single)) {
+                match self.file.transact(&mut |_| self.each_for_itself(single)) {
                     Err(fatal @ RequestError::Fatal(_)) => return Err(fatal),
                     Err(RequestError::Full) if (self.make_room)(single[0].purpose) => {}
                     done => {
@@ -143,24 +154,12 @@ impl Writer {
         }
     }
 
-    /// Runs `work` in a transaction. When this returns without an error, the result is durable. After an
-    /// error, the transaction is rolled back.
-    fn commit(&self, work: impl FnOnce() -> Result<(), RequestError>) -> Result<(), RequestError> {
-        self.execute("BEGIN IMMEDIATE")?;
-        let done = work().and_then(|()| self.execute("COMMIT"));
-        // After some errors, SQLite has already ended the transaction.
-        if done.is_err() && !self.db.is_autocommit() {
-            self.execute("ROLLBACK")?;
-        }
-        done
-    }
-
     /// Executes the requests of the batch and those that arrive meanwhile. Stops at the first error.
     fn all_or_none(&self, batch: &mut Vec<Job>) -> Result<(), RequestError> {
         let mut done = 0;
         loop {
             for job in batch.iter_mut().skip(done) {
-                job.run(&self.db)?;
+                job.run(&self.file.db)?;
             }
             done = batch.len();
             batch.extend(self.jobs.try_iter().take(BATCH - done));
@@ -172,30 +171,25 @@ impl Writer {
 
     fn each_for_itself(&self, batch: &mut [Job]) -> Result<(), RequestError> {
         for job in batch {
-            self.execute("SAVEPOINT request")?;
-            match job.run(&self.db) {
+            self.file.execute("SAVEPOINT request")?;
+            match job.run(&self.file.db) {
                 Ok(()) => {}
                 Err(refused @ RequestError::Refused(_)) => {
-                    self.execute("ROLLBACK TO request")?;
+                    self.file.execute("ROLLBACK TO request")?;
                     job.fail(refused);
                 }
                 Err(failure) => return Err(failure),
             }
-            self.execute("RELEASE request")?;
+            self.file.execute("RELEASE request")?;
         }
-        Ok(())
-    }
-
-    fn execute(&self, sql: &str) -> Result<(), RequestError> {
-        self.db.prepare_cached(sql)?.execute([])?;
         Ok(())
     }
 
     /// Requests a checkpoint if the -wal file has grown enough.
     fn checkpoint_if_due(&self) {
-        let done = frames(&self.db, "PRAGMA wal_checkpoint(NOOP)").and_then(|(written, copied)| {
+        let done = frames(&self.file.db, "PRAGMA wal_checkpoint(NOOP)").and_then(|(written, copied)| {
             if written >= URGENT_FRAMES && copied < written {
-                checkpoint(&self.db)?;
+                checkpoint(&self.file.db)?;
             } else if written - copied >= CHECKPOINT_FRAMES {
                 // The checkpointer ends after the writer, so it still receives this.
                 let _ = self.checkpointer.send(());
@@ -208,13 +202,22 @@ impl Writer {
     }
 }
 
-/// Makes a checkpoint after each signal, until all senders are gone.
-pub(super) fn run_checkpointer(db: Connection, signals: &Receiver<()>, faults: &Faults) {
-    while signals.recv().is_ok() {
-        // One checkpoint serves all signals received so far.
-        while signals.try_recv().is_ok() {}
+/// Makes a checkpoint after each signal, and keeps the mark synced, until all senders are gone.
+pub(super) fn run_checkpointer(db: Connection, mark: &CommitMark, signals: &Receiver<()>, faults: &Faults) {
+    loop {
+        let signal = signals.recv_timeout(SYNC_DELAY);
         if faults.first().is_some() {
             break;
+        }
+        if let Err(error) = mark.sync() {
+            report(faults, &error.to_string());
+            break;
+        }
+        match signal {
+            // One checkpoint serves all signals received so far.
+            Ok(()) => while signals.try_recv().is_ok() {},
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => break,
         }
         if let Err(RequestError::Fatal(error)) = checkpoint(&db) {
             report(faults, &error);

@@ -84,7 +84,7 @@ fn format_1_is_brought_up_to_date() {
     }
     let db = Connection::open(fixture.path()).unwrap();
     let version: i64 = db.pragma_query_value(None, "user_version", |row| row.get(0)).unwrap();
-    assert_eq!(version, 6);
+    assert_eq!(version, 8);
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn damage_met_by_a_read_stops_it_for_good() {
     let fixture = Fixture::new();
     let db = fixture.open();
     run(fill(&db));
-    fixture.shell("DELETE FROM offset_topics");
+    run(db.request(|db| Ok(db.execute_batch("DELETE FROM offset_topics")?))).unwrap();
     let refused = run(db.read_offset_page("group", None, 10));
     assert!(matches!(refused, Err(StateStoreError::Failed(_))), "{refused:?}");
     let refused = run(db.commit_offsets("group", vec![offset(1, 0, 11)]));
@@ -174,7 +174,7 @@ fn a_check_finds_what_does_not_fit_together() {
             "\"simple\" has neither a kind nor offsets",
             true,
         ),
-        ("PRAGMA foreign_keys = ON; DELETE FROM topics", "3 offsets are committed for topic topic-1", true),
+        ("DELETE FROM partitions; DELETE FROM topics", "3 offsets are committed for topic topic-1", true),
         ("UPDATE offset_topics SET name = 'other'", "whose name is topic-1", true),
         (
             "UPDATE group_offsets SET partition_index = 3 WHERE offset = 20",
@@ -198,7 +198,7 @@ fn a_check_finds_what_does_not_fit_together() {
         run(fill(&db));
         db.close();
         assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
-        fixture.shell(&format!("PRAGMA ignore_check_constraints = ON; {sql}"));
+        fixture.edit(&format!("PRAGMA ignore_check_constraints = ON; {sql}"));
         let problems = StateDb::check(&fixture.path()).unwrap();
         let found = problems.iter().find(|problem| problem.what.contains(what));
         let Some(found) = found else { panic!("{sql}: {problems:?}") };

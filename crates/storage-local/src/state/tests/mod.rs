@@ -1,6 +1,8 @@
 //! Tests the state database with real files.
 
+mod damage;
 mod groups;
+mod migration;
 mod model;
 mod registry;
 
@@ -41,7 +43,11 @@ impl Fixture {
     }
 
     fn path(&self) -> PathBuf {
-        self.dir.path().join("state.db")
+        self.file("state.db")
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
     }
 
     fn try_open(&self) -> Result<Arc<StateDb>, StateError> {
@@ -58,17 +64,23 @@ impl Fixture {
         self.faults.lock().clone()
     }
 
-    /// Changes the file without the database's knowledge.
+    /// Changes the closed database, and keeps its checksums right.
+    fn edit(&self, sql: &str) {
+        edit(&self.path(), sql).unwrap();
+    }
+
+    /// Runs statements with plain SQLite.
     fn shell(&self, sql: &str) {
         Connection::open(self.path()).unwrap().execute_batch(sql).unwrap();
     }
 
-    /// Returns the error of opening the file. Checks that the error names the file and that the file is
+    /// Returns the error of opening the file. Checks that the error names the file and that the files are
     /// unchanged.
     fn refusal(&self) -> String {
-        let before = fs::read(self.path()).unwrap();
+        let read = || ["state.db", "state.db-wal", "state.mark"].map(|name| fs::read(self.file(name)).ok());
+        let before = read();
         let refused = self.try_open().unwrap_err().to_string();
-        assert_eq!(fs::read(self.path()).unwrap(), before, "a file that was refused was changed");
+        assert!(read() == before, "a file that was refused was changed");
         assert!(refused.contains(self.path().to_str().unwrap()), "{refused}");
         let checked = StateDb::check(&self.path()).unwrap_err().to_string();
         assert_eq!(checked, refused);
@@ -208,7 +220,7 @@ fn topics_from_before_version_3_keep_their_records() {
         db.create(NewTopic { settings: hour.clone().into(), ..numbered(2, 1) }).await.unwrap();
     });
     db.close();
-    fixture.shell(
+    fixture.edit(
         "PRAGMA user_version = 2; DROP TABLE settings; DROP TABLE users; DROP TABLE acls; DROP TABLE quotas;
          DROP TABLE transactions; DROP TABLE transaction_partitions; DROP TABLE pending_offsets",
     );
@@ -226,24 +238,10 @@ fn topics_from_before_version_3_keep_their_records() {
 fn a_newer_format_is_refused() {
     let fixture = Fixture::new();
     fixture.open().close();
-    fixture.shell("PRAGMA user_version = 99");
+    fixture.edit("PRAGMA user_version = 99");
     let refused = fixture.refusal();
-    assert!(refused.contains("format 99; this version supports up to 7"), "{refused}");
+    assert!(refused.contains("format 99; this version supports up to 8"), "{refused}");
     assert!(refused.contains("start that version again"), "{refused}");
-}
-
-#[test]
-fn only_an_ordered_topic_raises_the_format_to_7() {
-    let fixture = Fixture::new();
-    let version_after = |numbers: [u32; 2]| {
-        let db = fixture.open();
-        let _ = run(db.create(numbered(1, 1)));
-        let is_created = run(db.create_ordered(numbered(numbers[0], 2), numbered(numbers[1], 1))).is_ok();
-        db.close();
-        let db = Connection::open(fixture.path()).unwrap();
-        (is_created, db.pragma_query_value(None, "user_version", |row| row.get::<_, i32>(0)).unwrap())
-    };
-    assert_eq!([[2, 1], [2, 3], [2, 3]].map(version_after), [(false, 6), (true, 7), (false, 7)]);
 }
 
 #[test]
@@ -271,7 +269,7 @@ fn damage_stops_it_for_good() {
     ] {
         let fixture = Fixture::new();
         fixture.open().close();
-        fixture.shell(sql);
+        fixture.edit(sql);
         let db = fixture.open();
         let refused = run(db.create(numbered(1, 1)));
         assert!(matches!(refused, Err(CreateTopicError::Store(StateStoreError::Failed(_)))), "{refused:?}");
@@ -326,7 +324,7 @@ fn a_check_finds_what_no_constraint_forbids() {
         ("UPDATE meta SET value = 2 WHERE key = 'next_log_id'", "would be assigned again"),
         ("DELETE FROM partitions WHERE partition_index = 0", "partition 0 of topic topic-1 is missing"),
         ("DELETE FROM partitions", "has no partitions"),
-        ("PRAGMA foreign_keys = OFF; DELETE FROM topics", "missing row of table topics"),
+        ("DELETE FROM topics", "missing row of table topics"),
         ("DELETE FROM meta WHERE key = 'next_producer_id'", "next_producer_id is missing"),
     ] {
         let fixture = Fixture::new();
@@ -334,28 +332,10 @@ fn a_check_finds_what_no_constraint_forbids() {
         run(db.create(numbered(1, 3))).unwrap();
         db.close();
         assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
-        fixture.shell(sql);
+        fixture.edit(sql);
         let problems = StateDb::check(&fixture.path()).unwrap();
         assert!(problems.iter().any(|problem| problem.what.contains(what)), "{sql}: {problems:?}");
     }
-}
-
-#[test]
-fn a_damaged_page_is_found() {
-    let fixture = Fixture::new();
-    let db = fixture.open();
-    run(db.create(numbered(1, 4000))).unwrap();
-    db.close();
-    let mut file = fs::read(fixture.path()).unwrap();
-    assert!(file.len() > 30 * 4096);
-    // The first pages hold the roots of tables and indexes. Rows of partitions follow.
-    file[30 * 4096..].fill(0xee);
-    fs::write(fixture.path(), file).unwrap();
-    assert_ne!(StateDb::check(&fixture.path()).unwrap(), []);
-    let db = fixture.open();
-    assert!(matches!(run(db.load()), Err(StateStoreError::Failed(_))));
-    db.close();
-    assert_eq!(fixture.faults().len(), 1);
 }
 
 #[test]
@@ -501,8 +481,8 @@ fn a_failed_deletion_does_not_come_back_after_a_power_cut() {
 
     // Commit the deletion in a copy. Its frames match the original, whose index does not include them.
     copy(&elsewhere);
-    let deleting = Connection::open(elsewhere.path()).unwrap();
-    deleting.execute_batch("UPDATE topics SET state = 'deleting'").unwrap();
+    let deleting = elsewhere.open();
+    run(deleting.mark_deleting(row.id)).unwrap();
     let frames = fs::read(wal(&elsewhere)).unwrap();
     assert!(frames.starts_with(&fs::read(wal(&fixture)).unwrap()));
     fs::write(wal(&fixture), frames).unwrap();
@@ -708,8 +688,8 @@ fn an_old_error_of_the_wal_file_does_not_refuse_the_start() {
     let failing = |name: &'static str| {
         move |path: &Path| if path.ends_with(name) { Err(std::io::Error::other("old")) } else { Ok(()) }
     };
-    schema::sync_found(&fixture.path(), failing("state.db-wal")).unwrap();
-    schema::sync_found(&fixture.path(), failing("state.db")).unwrap_err();
+    open::sync_found(&fixture.path(), failing("state.db-wal")).unwrap();
+    open::sync_found(&fixture.path(), failing("state.db")).unwrap_err();
 }
 
 /// After a failed sync, the last commit may exist in memory only, and a later sync does not write it.

@@ -7,16 +7,14 @@ use super::*;
 use crate::state::adoption::AdoptingDb;
 
 #[test]
-fn only_the_first_row_raises_the_version() {
+fn a_start_adds_the_table() {
     let fixture = Fixture::new();
-    let version = || ReadOnlyStateDb::open(&fixture.path()).unwrap().contents().unwrap().version;
     fixture.open().close();
-    fixture.shell("DROP TABLE registry");
+    fixture.edit("DROP TABLE registry");
     assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
     assert!(run(fixture.open().change_schemas(0, Vec::new())).unwrap());
-    assert_eq!(version(), 6);
     run(conformance::schemas(&*fixture.open()));
-    assert_eq!((version(), StateDb::check(&fixture.path()).unwrap()), (7, vec![]));
+    assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
 }
 
 #[test]
@@ -24,7 +22,7 @@ fn the_check_finds_damaged_rows() {
     for damage in ["head = '{'", "body = '{'", "body = NULL", "kind = 'other'"] {
         let fixture = Fixture::new();
         run(fixture.open().change_schemas(0, vec![schema(1)])).unwrap();
-        fixture.shell(&format!("UPDATE registry SET {damage}"));
+        fixture.edit(&format!("UPDATE registry SET {damage}"));
         let problems = StateDb::check(&fixture.path()).unwrap();
         assert!(matches!(&problems[..], [it] if it.what.contains("registry") && !it.is_unused), "{damage}");
     }
@@ -51,8 +49,8 @@ fn a_copy_without_schemas_skips_ids_and_keeps_its_version() {
         [None, Some(1_800_000_000_000), Some(1_800_000_060_000)].map(|it| it.map(ottla_records::TimestampMs));
     for (restored_at, last) in restores.into_iter().zip([SCHEMA_IDS_SKIPPED, 32_774_400, 32_774_460]) {
         let (original, copy) = (Fixture::new(), Fixture::new());
-        original.open().close();
-        original.shell("DROP TABLE registry");
+        original.shell(include_str!("../fixture-v1.sql"));
+        original.edit("DROP TABLE registry");
         let read = || ReadOnlyStateDb::open(&original.path()).unwrap();
         read().copy_to(&copy.path()).unwrap();
         AdoptingDb::of_copy(copy.path()).unwrap().complete_registry(read(), restored_at).unwrap();

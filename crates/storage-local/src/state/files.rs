@@ -1,0 +1,115 @@
+//! The files of the state database: their names, their permissions, and connections to them.
+
+use std::{
+    fs::{self, File, Permissions},
+    io,
+    os::unix::{
+        ffi::OsStrExt,
+        fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown},
+    },
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use rusqlite::{Connection, OpenFlags};
+
+use super::{error::StateError, pages::vfs};
+
+/// Outside WAL mode, SQLite may skip the write of a free page, which then has no seal. This statement prevents that.
+pub(super) const WRITE_FREE_PAGES: &str = "PRAGMA secure_delete = ON";
+/// How long to wait for a lock that another program holds, such as a shell that was left open.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How many prepared statements a connection caches. There are fewer than this.
+const STATEMENTS: usize = 128;
+
+/// Opens a connection to `name`, which is an SQLite name for the file `path`.
+pub(super) fn connect(name: &Path, path: &Path, flags: OpenFlags) -> Result<Connection, StateError> {
+    // Only one thread uses each connection, so SQLite needs no mutex.
+    let connection =
+        Connection::open_with_flags_and_vfs(name, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX, vfs::name());
+    let db = connection.map_err(|error| StateError::of(path, &error))?;
+    db.busy_timeout(BUSY_TIMEOUT).map_err(|error| StateError::of(path, &error))?;
+    db.set_prepared_statement_cache_capacity(STATEMENTS);
+    Ok(db)
+}
+
+/// Refuses a database that has lost all its bytes. SQLite would take it for a new one, and remove its journal.
+pub(super) fn refuse_emptied(path: &Path, durable_commits: u64) -> Result<(), StateError> {
+    let io = |error| StateError::Io { path: path.into(), error };
+    // To SQLite, a file of one byte is empty too.
+    if len(path, "").map_err(io)? <= 1 && (durable_commits > 0 || len(path, "-wal").map_err(io)? > 0) {
+        return Err(StateError::Damaged { path: path.into(), what: "it is empty or missing".into() });
+    }
+    Ok(())
+}
+
+/// The length of a file [`beside`] the database; 0 if it is missing.
+pub(super) fn len(path: &Path, suffix: &str) -> io::Result<u64> {
+    match fs::metadata(beside(path, suffix)?) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+        found => Ok(found?.len()),
+    }
+}
+
+/// Lets only the owner and the group read the database, because it has the keys of users. Creates an empty file if it
+/// is missing. SQLite gives new files beside it the same permissions. Call this before the first connection is opened:
+/// closing a file releases SQLite's locks on it.
+pub(super) fn hide(path: &Path) -> io::Result<()> {
+    match File::options().write(true).create_new(true).mode(0o640).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
+        created => return created.map(drop),
+    }
+    for suffix in ["", "-wal", "-shm"] {
+        let file = beside(path, suffix)?;
+        let Ok(found) = fs::metadata(&file) else { continue };
+        let mode = found.permissions().mode();
+        if mode & 0o007 != 0 {
+            // Only the owner can do this. Others must not fail to start because of it.
+            let _ = fs::set_permissions(&file, Permissions::from_mode(mode & 0o770));
+        }
+    }
+    Ok(())
+}
+
+/// Gives a new file the owner, the group and the permissions of the database, as far as this process may. Otherwise a command
+/// that root runs would lock the broker's user out.
+pub(super) fn copy_owner(database: &Path, file: &Path) {
+    if let Ok(found) = fs::metadata(database) {
+        let _ = fs::set_permissions(file, found.permissions());
+        let _ = chown(file, None, Some(found.gid()));
+        let _ = chown(file, Some(found.uid()), None);
+    }
+}
+
+/// The path of the file that SQLite keeps beside the database under this suffix. SQLite follows symbolic
+/// links first, so the file is beside the link's target.
+pub(super) fn beside(path: &Path, suffix: &str) -> io::Result<PathBuf> {
+    let mut name = match fs::canonicalize(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_path_buf(),
+        target => target?,
+    }
+    .into_os_string();
+    name.push(suffix);
+    Ok(name.into())
+}
+
+/// Makes the directory entry of the file durable. SQLite does that only for its journals.
+pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
+    let path = beside(path, "")?;
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// Converts a path to an SQLite URI with a parameter.
+pub(super) fn uri(path: &Path, parameter: &str) -> PathBuf {
+    let mut uri = String::from("file:");
+    for byte in path.as_os_str().as_bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'.' | b'-' | b'_' => {
+                uri.push(char::from(*byte))
+            }
+            other => uri.push_str(&format!("%{other:02x}")),
+        }
+    }
+    format!("{uri}?{parameter}").into()
+}
