@@ -79,6 +79,20 @@ impl LogFile {
         self.segment.checked().contains(from, to)
     }
 
+    /// Copies a range if it needs no check.
+    pub(super) fn read_trusted(&self, from: u64, to: u64, may_wait: bool) -> io::Result<Option<Vec<u8>>> {
+        if !self.is_trusted(from, to) {
+            return Ok(None);
+        }
+        let mut bytes = vec![0; (to - from) as usize];
+        let read = if may_wait {
+            self.inner.read_at(&mut bytes, from)
+        } else {
+            self.inner.read_at_nowait(&mut bytes, from)
+        };
+        Ok((read? == bytes.len()).then_some(bytes))
+    }
+
     /// Lets the scrubber examine the segment soon.
     pub(crate) fn suspect(&self) {
         self.damage.suspect(self.segment.log(), self.segment.base());

@@ -378,11 +378,7 @@ impl Readers {
             ));
         }
         let end = end.min(at.saturating_add(COPY_MAX.max(first_len as u64)));
-        let bytes = if waiting == Waiting::Never && file.is_trusted(at, end) {
-            let mut bytes = vec![0; (end - at) as usize];
-            if file.read_at_nowait(&mut bytes, at)? < bytes.len() {
-                return Err(SegmentError::WouldWait);
-            }
+        let bytes = if let Some(bytes) = file.read_trusted(at, end, waiting == Waiting::Allowed)? {
             bytes
         } else {
             waiting.allow()?;

@@ -133,11 +133,8 @@ impl Readers {
             Some(file) => self.log_file(segment, file.clone(), 0),
             None => self.open_log(segment)?,
         };
-        if file.is_trusted(start, end) {
-            let mut bytes = vec![0; (end - start) as usize];
-            if file.read_at(&mut bytes, start)? == bytes.len() {
-                return Ok(bytes.into());
-            }
+        if let Some(bytes) = file.read_trusted(start, end, true)? {
+            return Ok(bytes.into());
         }
         // Only whole batches can be checked. The previous call has usually checked those up to here.
         let mut at;

@@ -29,7 +29,7 @@ use tempfile::TempDir;
 
 use super::{
     harness::Store,
-    model::{EAGER, Entries, Model, ROOT, Running, last, settings, values},
+    model::{EAGER, Entries, HOUR, Model, ROOT, Running, last, settings, values},
     seeds, written,
 };
 
@@ -138,6 +138,27 @@ async fn a_seal_shows_every_wrong_offset_and_length() {
 }
 
 #[tokio::test]
+async fn the_cleaner_does_not_seal_a_wrong_offset() {
+    let dir = copy_of(&sealed());
+    let path = dir.path().join(longest_sealed());
+    let (headers, mut bytes) = (headers(&path), fs::read(&path).unwrap());
+    let before_gap = headers.windows(2).position(|pair| pair[0].next_offset() < pair[1].base_offset).unwrap();
+    let (at, base) =
+        (headers[..before_gap].iter().map(|it| it.length).sum::<usize>(), headers[before_gap].base_offset);
+    bytes[at..at + 8].copy_from_slice(&base.plus(1).0.to_be_bytes());
+    fs::write(&path, &bytes).unwrap();
+    let it = open(dir.path());
+    // The horizon of the tombstones passes, so a round is due.
+    it.clock.advance(48 * HOUR);
+    it.compact(EAGER);
+    assert!(within(PATIENCE, async || it.store.store.metrics().compaction_failing == 1).await);
+    let known = || it.store.store.damage().damage.pop().and_then(|it| it.records);
+    assert!(within(PATIENCE, async || known().is_some_and(|(_, offsets)| offsets.contains(&base))).await);
+    it.store.close();
+    assert_eq!(fs::read(&path).unwrap(), bytes);
+}
+
+#[tokio::test]
 async fn a_sealed_index_comes_back() {
     let all = read(copy_of(&sealed()).path()).await;
     for at in [Some(3), Some(7), None] {
@@ -175,7 +196,7 @@ async fn files_of_different_cleanings_do_not_pass_for_one_segment() {
     assert_eq!(read(dir.path()).await, all);
 }
 
-/// A start uses the earlier checkpoint if the last frame is damaged.
+/// Without a watermark, a start uses the earlier checkpoint if the last frame is damaged.
 #[tokio::test]
 async fn a_checkpoint_from_before_a_cleaning_is_refused_and_repaired() {
     // The old active segment keeps its name, or is merged into an earlier one.
@@ -209,6 +230,8 @@ async fn a_checkpoint_from_before_a_cleaning_is_refused_and_repaired() {
         fs::remove_dir_all(&checkpoint).unwrap();
         fs::create_dir(&checkpoint).unwrap();
         fixture::copy(older.path(), &checkpoint);
+        // The watermark would refuse the start before the segments do.
+        fs::remove_file(dir.path().join("checkpoint.mark")).unwrap();
 
         let segments =
             || Vec::from_iter(files_of(dir.path(), FIRST, "log").iter().map(|it| fs::read(it).unwrap()));

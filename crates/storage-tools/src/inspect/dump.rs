@@ -15,16 +15,19 @@ use ottla_storage_local::{
         checkpoint::{self, decode_frames},
         directory::LOCK_FILE,
         directory::RESERVE_FILE,
+        scrub::SCRUB_FILE,
         segment::{
             Cleaned, Entries, Found, OFFSET_ENTRY, Part, Seal, TIME_ENTRY, Walk, is_padding, parse_name,
             read_offset_entry, read_time_entry, swap,
         },
         state::{GroupPart, ReadOnlyStateDb},
+        topic_list::TOPIC_LIST,
         txn_index::{self, MARKER_MAX, TXN_ENTRY},
         wal::{
             Entry, FileHeader, FileHeaderError, LONGEST_FILE, RecordHeader, find_later, read_blocks,
             read_record,
         },
+        watermark::{MARKS, Watermark},
     },
 };
 
@@ -61,6 +64,9 @@ enum Kind {
     Checkpoint,
     State,
     Reserve,
+    Watermark,
+    /// A file whose content is not shown, with its purpose.
+    Other(&'static str),
 }
 
 fn kind(path: &Path) -> io::Result<Option<Kind>> {
@@ -74,6 +80,9 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
         Some("checkpoint") => return Ok(Some(Kind::Checkpoint)),
         _ if path.file_name() == Some(STATE_FILE.as_ref()) => return Ok(Some(Kind::State)),
         _ if path.file_name() == Some(RESERVE_FILE.as_ref()) => return Ok(Some(Kind::Reserve)),
+        _ if MARKS.iter().any(|mark| path.ends_with(mark)) => return Ok(Some(Kind::Watermark)),
+        _ if path.ends_with(SCRUB_FILE) => return Ok(Some(Kind::Other("progress of the scrubber"))),
+        _ if path.ends_with(TOPIC_LIST) => return Ok(Some(Kind::Other("list of the topics, as text"))),
         _ if !path.is_file() => return Ok(None),
         _ => {}
     }
@@ -185,6 +194,11 @@ impl Dump<'_> {
             Kind::Checkpoint => self.checkpoint(path),
             Kind::State => self.state(path),
             Kind::Reserve => self.reserve(path),
+            Kind::Watermark => match Watermark::read(&self.disk, path).map_err(unreadable(path))? {
+                Some(value) => self.line(format_args!("{}: watermark, value={value}", path.display())),
+                None => self.line(format_args!("{}: watermark, damaged", path.display())),
+            },
+            Kind::Other(purpose) => self.line(format_args!("{}: {purpose}", path.display())),
         }
     }
 
