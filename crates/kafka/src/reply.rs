@@ -69,8 +69,8 @@ pub(crate) enum Part {
         /// The memory that they hold.
         _room: Rc<Room>,
     },
-    /// Records in a file.
-    File(FileRange),
+    /// Records in a file, and where to read them again.
+    File(FileRange, Origin),
     /// Records that are read when it is their turn to be written.
     Reread {
         /// Where to read them.
@@ -87,7 +87,7 @@ impl Part {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Bytes(bytes) | Self::Records { bytes, .. } | Self::Converted { bytes, .. } => bytes.len(),
-            Self::File(range) => range.len as usize,
+            Self::File(range, _) => range.len as usize,
             Self::Reread { len, .. } => *len,
             Self::Counted(_) => 0,
         }
@@ -102,7 +102,7 @@ impl Part {
     pub(crate) fn in_memory(&self) -> Option<&Bytes> {
         match self {
             Self::Bytes(bytes) | Self::Records { bytes, .. } | Self::Converted { bytes, .. } => Some(bytes),
-            Self::File(_) | Self::Reread { .. } | Self::Counted(_) => None,
+            Self::File(..) | Self::Reread { .. } | Self::Counted(_) => None,
         }
     }
 
@@ -114,7 +114,8 @@ impl Part {
                 bytes.advance(written);
                 origin.skip += written as u64;
             }
-            Self::File(range) => {
+            Self::File(range, origin) => {
+                origin.skip += written as u64;
                 (range.at, range.len) = (range.at + written as u64, range.len - written as u32)
             }
             Self::Reread { origin, len } => {
@@ -130,9 +131,16 @@ impl Part {
             Self::Bytes(bytes) | Self::Records { bytes, .. } | Self::Converted { bytes, .. } => {
                 bytes.truncate(len);
             }
-            Self::File(range) => range.len = range.len.min(u32::try_from(len).unwrap_or(u32::MAX)),
+            Self::File(range, _) => range.len = range.len.min(u32::try_from(len).unwrap_or(u32::MAX)),
             Self::Reread { len: old, .. } => *old = len.min(*old),
             Self::Counted(_) => {}
+        }
+    }
+
+    /// Drops a range of a file. The log reads and checks its records again when it is their turn to be written.
+    pub(crate) fn forget_file(&mut self) {
+        if let Self::File(range, origin) = self {
+            *self = Self::Reread { origin: origin.clone(), len: range.len as usize };
         }
     }
 

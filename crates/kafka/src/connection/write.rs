@@ -35,6 +35,8 @@ const GATHER_BYTES: usize = 256 << 10;
 const SLICES_MAX: usize = 256;
 /// How long a response waits for the memory to read dropped records again. The broker reports the wait before it ends.
 const REREAD_WAIT_MAX: Duration = Duration::from_secs(6);
+/// How long ranges of files may wait for a client. Later their pages may be evicted, and would come from the disk unchecked.
+const FILE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A client that reads nothing may keep this many bytes besides records. A slow one can look the same for many seconds.
 const KEPT_BYTES_MAX: usize = 128 << 10;
 /// A connection without requests keeps room for this many parts.
@@ -131,6 +133,7 @@ impl<'a> Answers<'a> {
         self.report_memory();
         let patience = self.limits.patience.records;
         let (mut stalled, mut records_until, mut unsent) = (Duration::ZERO, None, None);
+        let mut files_until = None;
         self.has_waited_in_vain = false;
         self.advance(0);
         while !self.ready.is_empty() {
@@ -148,8 +151,12 @@ impl<'a> Answers<'a> {
             if written == 0 {
                 self.forget_records();
                 self.check_stall(stalled)?;
-            } else if !self.ready.is_empty() {
+            }
+            if !self.ready.is_empty() {
                 let now = Instant::now();
+                if now >= *files_until.get_or_insert(now + FILE_WAIT_MAX) {
+                    self.ready.iter_mut().for_each(Part::forget_file);
+                }
                 if now >= *records_until.get_or_insert(now + patience) && self.are_records_wanted() {
                     self.forget_records();
                     records_until = None;
@@ -169,7 +176,7 @@ impl<'a> Answers<'a> {
     /// Writes from the next parts in memory, or from the next file. Returns how many bytes the client took in time.
     async fn write_next(&mut self) -> Result<usize, Ended> {
         let patience = self.limits.patience.records;
-        let written = if let Part::File(range) = &self.ready[0] {
+        let written = if let Part::File(range, _) = &self.ready[0] {
             timeout(patience, self.stream.send_file(range, range.at, range.len as usize)).await
         } else {
             let in_memory = self.ready.iter().map_while(Part::in_memory).take(SLICES_MAX);

@@ -412,21 +412,18 @@ pub(super) fn parts(context: &Context, log: &Arc<dyn Log>, read: Read) -> Vec<Pa
         ReadPiece::File(_) => 0,
     });
     let in_memory: usize = in_memory.sum();
-    if in_memory == 0 {
-        let files = read.pieces.into_iter().filter_map(|piece| match piece {
-            ReadPiece::File(range) => Some(Part::File(range)),
-            ReadPiece::Memory(_) => None,
-        });
-        return files.collect();
+    if read.bytes() == 0 {
+        return Vec::new();
     }
-    let reservation = context.memory.responses.try_reserve(in_memory).map(Rc::new);
+    let reserve = || context.memory.responses.try_reserve(in_memory).map(Rc::new);
+    let reservation = if in_memory > 0 { reserve() } else { None };
     let origin = origin(log, read.origin);
     let mut skip = 0;
     let part = |piece: ReadPiece| {
         let origin = origin.behind(skip);
         skip += piece.len();
         match (piece, &reservation) {
-            (ReadPiece::File(range), _) => Part::File(range),
+            (ReadPiece::File(range), _) => Part::File(range, origin),
             (ReadPiece::Memory(bytes), Some(reservation)) => {
                 Part::Records { bytes, origin, _reservation: reservation.clone() }
             }
