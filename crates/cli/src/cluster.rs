@@ -55,7 +55,11 @@ async fn describe(admin: &Admin, context: &Context) -> Result {
 
 async fn api_versions(admin: &Admin, broker: Option<i32>, context: &Context) -> Result {
     let mut table = Table::new(&["broker", "key", "api", "min", "max"]);
-    for (broker, apis) in admin.describe_api_versions(brokers(admin, broker).await?).await? {
+    let described = match broker {
+        Some(_) => admin.describe_api_versions(brokers(admin, broker).await?).await?,
+        None => admin.list_api_versions().await?,
+    };
+    for (broker, apis) in described {
         let mut apis = context.check(apis).unwrap_or_default();
         apis.lean_sort_by_key(|api| api.key);
         for api in apis {

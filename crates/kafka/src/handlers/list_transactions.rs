@@ -29,7 +29,7 @@ pub(crate) async fn answer(
     _: Call,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
-    if context.broker().is_loading() {
+    if context.broker().has_incomplete_lists() {
         return ListTransactionsResponse {
             error_code: ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             ..Default::default()
