@@ -15,8 +15,46 @@ groups:
         annotations:
           summary: The certificate of a listener expires within 21 days.
           description: Replace the file of `ssl.keystore.location`.
+      - alert: OttlaStorageDamaged
+        expr: ottla_condition_info{code="storage-damaged"}
+        labels: { severity: critical }
+        annotations:
+          summary: >-
+            Stored data is damaged in {{ $labels.file }}
+            {{- with $labels.topic }}, topic {{ . }}, partition {{ $labels.partition }}{{ end }}
+            {{- with $labels.offsets }}, offsets {{ . }}{{ end }}.
+          description: Run `ottla doctor` for all cases. Stop the broker, and restore a backup or run `{{ $labels.command }}`.
+      # The second part covers a scrubber that has never finished a round.
+      - alert: OttlaScrubLate
+        expr: >-
+          (time() - ottla_scrub_finished_timestamp_seconds or ottla_uptime_seconds)
+          > 2 * ottla_scrub_interval_seconds + 86400
+        labels: { severity: warning }
+        annotations:
+          summary: The scrubber has not finished a round in two intervals and a day, so damage can go unnoticed.
+          description: Read the broker's log, and look for a slow disk.
+      - alert: OttlaInodesExhausted
+        expr: ottla_condition_info{code="inodes-exhausted"}
+        labels: { severity: critical }
+        annotations:
+          summary: The disk has run out of inodes, and producers get errors.
+          description: Run `{{ $labels.command }}`, and `ottla doctor` for advice.
+      - alert: OttlaInodesLow
+        expr: ottla_condition_info{code="inodes-low"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Less than 10 % of the inodes are free.
+          description: Run `{{ $labels.command }}`, and `ottla doctor` for advice.
+      - alert: OttlaDiskLimitExceeded
+        expr: ottla_condition_info{code="disk-limit-exceeded"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk stays above `log.retention.disk.percent`, because only exempt records and other files remain.
+          description: Run `{{ $labels.command }}`, and `ottla doctor` for advice.
       - alert: OttlaDiskFull
-        expr: ottla_disk_full == 1
+        expr: ottla_disk_full == 1 unless ignoring (code) ottla_condition_cases{code="inodes-exhausted"} > 0
         labels: { severity: critical }
         annotations:
           summary: The disk is full, and producers get errors.

@@ -24,7 +24,12 @@ pub(crate) async fn call<T: DeserializeOwned>(admin: &Admin, broker: i32, call: 
     let answer = admin.operate(broker, call.to_string().into()).await?;
     let answer = answer
         .ok_or_else(|| Failure::other("this command needs a broker of Ottla that is newer than 0.2.0"))?;
-    match serde_json::from_slice(&answer) {
+    read(&answer)
+}
+
+/// Reads the answer to a call.
+pub(crate) fn read<T: DeserializeOwned>(answer: &[u8]) -> Result<T> {
+    match serde_json::from_slice(answer) {
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(Refusal::Invalid(why))) => Err(Failure::usage(why)),
         Ok(Err(Refusal::NotFound(why))) => Err(Failure::new(Exit::NotFound, why)),

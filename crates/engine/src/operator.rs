@@ -44,6 +44,8 @@ pub enum OperatorCall {
     MqttRoutes,
     /// Tells how near the queues of the broker that gets the call are to their limits.
     Queues,
+    /// Lists the [conditions](crate::conditions) of the broker that gets the call.
+    Conditions,
 }
 
 /// Selects MQTT sessions. The default selects all.
@@ -99,7 +101,9 @@ impl OperatorCall {
     pub fn permission(&self) -> (Operation, ResourceKind, &'static str) {
         let on_cluster = |operation| (operation, ResourceKind::Cluster, CLUSTER);
         match self {
-            Self::Sessions(..) | Self::Session(..) | Self::Queues => on_cluster(Operation::Describe),
+            Self::Sessions(..) | Self::Session(..) | Self::Queues | Self::Conditions => {
+                on_cluster(Operation::Describe)
+            }
             Self::DisconnectUser(_) | Self::Kick(_) | Self::DeleteSession(_) => on_cluster(Operation::Alter),
             Self::MqttRoutes => on_cluster(Operation::DescribeConfigs),
             Self::Retained(..) => (Operation::Read, ResourceKind::Topic, MQTT_STATE_TOPIC),
@@ -113,9 +117,12 @@ impl OperatorCall {
             Self::DisconnectUser(user) => Some(("disconnected a user", vec![user.clone()])),
             Self::Kick(name) => Some(("disconnected an MQTT client", parts(name))),
             Self::DeleteSession(name) => Some(("deleted an MQTT session", parts(name))),
-            Self::Sessions(..) | Self::Session(..) | Self::Retained(..) | Self::MqttRoutes | Self::Queues => {
-                None
-            }
+            Self::Sessions(..)
+            | Self::Session(..)
+            | Self::Retained(..)
+            | Self::MqttRoutes
+            | Self::Queues
+            | Self::Conditions => None,
         }
     }
 }
@@ -179,6 +186,10 @@ impl Broker {
         }
         if let OperatorCall::Queues = call {
             return self.queue_health().await.map_err(|error| OperatorError::Unavailable(error.to_string()));
+        }
+        if let OperatorCall::Conditions = call {
+            // The user is unknown here, so the answer names no topic.
+            return Ok(json!(self.conditions(&|_| false)));
         }
         if let OperatorCall::MqttRoutes = call {
             return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);

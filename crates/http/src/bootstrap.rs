@@ -1,6 +1,7 @@
-//! The flags that name this broker in the commands that it suggests, and the quoting of words in those commands.
+//! The flags that name this broker in the commands that it suggests.
 
 use hyper::http::uri::Authority;
+use ottla_engine::shell::quoted;
 
 /// The address at which a Kafka client reaches this broker.
 #[derive(Clone, Debug)]
@@ -24,11 +25,4 @@ impl Bootstrap {
         };
         format!("-b {}{}", quoted(&address), if self.is_secured { " --profile PROFILE" } else { "" })
     }
-}
-
-/// Quotes one word for a POSIX shell.
-pub(crate) fn quoted(word: &str) -> String {
-    let is_plain =
-        !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "._-:,/@+".contains(it));
-    if is_plain { word.into() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }

@@ -51,7 +51,10 @@ impl Server {
                     OperatorCall::Retained(filter, paging) => {
                         self.list_retained(filter, cursor(&paging)?, paging.limit).await
                     }
-                    OperatorCall::DisconnectUser(_) | OperatorCall::MqttRoutes | OperatorCall::Queues => {
+                    OperatorCall::DisconnectUser(_)
+                    | OperatorCall::MqttRoutes
+                    | OperatorCall::Queues
+                    | OperatorCall::Conditions => {
                         Err(OperatorError::Invalid("this call is not for the MQTT server".into()))
                     }
                 }

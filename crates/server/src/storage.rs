@@ -90,7 +90,8 @@ impl Wanted {
                 Opened { storage: Box::new(storage), kept, files: 0, thread: None }
             }
             Self::Directory => {
-                let unusable = |error| Error::Data { dir: config.data.clone(), error };
+                let unusable =
+                    |error| Error::Data { dir: config.data.clone(), error }.in_directory(&config.data);
                 let disk = fs::create_dir_all(&config.data)
                     .and_then(|()| RealDisk::probe(&config.data))
                     .map_err(unusable)?;
@@ -99,7 +100,8 @@ impl Wanted {
                     Environment { disk: Arc::new(disk), clock, random, faults },
                     &config.data,
                     &options,
-                )?;
+                )
+                .map_err(|error| Error::Open(error).in_directory(&config.data))?;
                 let kept = Kept::OnDisk { is_direct, replayed: storage.logs().replayed() };
                 Opened { storage: Box::new(storage), kept, files: options.max_open_files.get(), thread: None }
             }
@@ -120,6 +122,7 @@ fn options(config: &Config, files: usize) -> Options {
         wal_max: settings.wal_max,
         retention_interval: settings.retention_check_interval,
         retention_disk_percent: settings.retention_disk_percent,
+        scrub_interval: settings.scrub_interval,
         producer_expiration: settings.producer_id_expiration,
         max_open_files: NonZeroUsize::new(OPEN_FILES_MAX.min(files / 2)).unwrap_or(NonZeroUsize::MIN),
         readers: settings.disk_threads.readers,

@@ -1,6 +1,6 @@
 //! The doctor's report, and its three formats. The form for people shortens long lists; the others are complete.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     table::{self, Format},
@@ -13,7 +13,7 @@ const LINES_MAX: usize = 5;
 const SUMMARY_AT: usize = 21;
 
 /// The outcome of a check, from best to worst.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
     /// The whole check ran and found nothing.
@@ -26,19 +26,19 @@ pub enum Status {
     Problem,
 }
 
-/// A kind of fault.
-#[derive(Debug, Serialize)]
-pub struct Fault {
+/// A kind of fault. Its texts are owned if a broker has supplied them.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct Fault<Text = &'static str> {
     /// A stable name for scripts. Related faults can share it.
-    pub code: &'static str,
+    pub code: Text,
     /// A warning or a problem.
     pub severity: Status,
     /// The fault, as a sentence.
-    pub what: &'static str,
+    pub what: Text,
     /// Why it matters.
-    pub why: &'static str,
+    pub why: Text,
     /// How to mend it. This introduces the commands.
-    pub fix: &'static str,
+    pub fix: Text,
 }
 
 /// One area that the doctor examines.
@@ -66,7 +66,7 @@ pub struct Report {
 #[derive(Debug, Serialize)]
 struct Finding {
     #[serde(flatten)]
-    fault: &'static Fault,
+    fault: Fault<String>,
     cases: Vec<Case>,
 }
 
@@ -122,12 +122,17 @@ impl Check {
     }
 
     /// Adds a case of a fault.
-    pub fn find(&mut self, fault: &'static Fault, subject: &str, detail: String, command: String) {
+    pub fn find(&mut self, fault: &Fault<impl AsRef<str>>, subject: &str, detail: String, command: String) {
         self.status = self.status.max(fault.severity);
         let case = Case { subject: subject.into(), detail, command };
-        match self.findings.iter_mut().find(|it| (it.fault.code, it.fault.what) == (fault.code, fault.what)) {
+        let [code, what, why, fix] = [&fault.code, &fault.what, &fault.why, &fault.fix].map(AsRef::as_ref);
+        match self.findings.iter_mut().find(|it| it.fault.code == code && it.fault.what == what) {
             Some(finding) => finding.cases.push(case),
-            None => self.findings.push(Finding { fault, cases: vec![case] }),
+            None => {
+                let [code, what, why, fix] = [code, what, why, fix].map(String::from);
+                let fault = Fault { code, severity: fault.severity, what, why, fix };
+                self.findings.push(Finding { fault, cases: vec![case] });
+            }
         }
     }
 
@@ -151,7 +156,7 @@ impl Check {
         text.extend(self.skipped.iter().map(|it| line("not-checked", &[it])));
         for Finding { fault, cases } in &self.findings {
             text.extend(
-                cases.iter().map(|it| line("finding", &[fault.code, &it.subject, &it.detail, &it.command])),
+                cases.iter().map(|it| line("finding", &[&fault.code, &it.subject, &it.detail, &it.command])),
             );
         }
         text
@@ -218,7 +223,7 @@ pub fn counted(count: impl ToString, noun: &str) -> String {
 
 impl Finding {
     fn for_people(&self, width: usize) -> String {
-        let Fault { severity, what, why, fix, .. } = self.fault;
+        let Fault { severity, what, why, fix, .. } = &self.fault;
         let mut text = format!("\n{}: {}", severity.styled(severity.name()), wrapped(what, 9, width));
         for line in shortened(self.cases.iter().map(|it| format!("{}: {}", it.subject, it.detail))) {
             text += &format!("  - {}", wrapped(&line, 4, width));

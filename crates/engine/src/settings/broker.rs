@@ -86,6 +86,8 @@ pub struct BrokerSettings {
     pub retention_check_interval: Duration,
     /// `log.retention.disk.percent`, from 1 to 99. `None` means no limit.
     pub retention_disk_percent: Option<u8>,
+    /// `scrub.interval.ms`. `None` turns the scrubber's rounds off.
+    pub scrub_interval: Option<Duration>,
     pub max_connections: u32,
     pub max_connections_per_ip: u32,
     pub max_connections_per_ip_overrides: BTreeMap<IpAddr, u32>,
@@ -386,6 +388,7 @@ impl BrokerSettings {
         let batch_bytes_max = large_frames.min(socket_request_max_bytes as usize) as u32;
         let idle_ms: i64 = values.number("connections.max.idle.ms");
         let session_ms: i64 = values.number("connections.max.reauth.ms");
+        let scrub_ms: i64 = values.number("scrub.interval.ms");
         let text = |name| values.value(name).map(|value| value.to_string()).unwrap_or_default();
         Self {
             allows_without_acl: values.boolean("allow.everyone.if.no.acl.found"),
@@ -423,6 +426,7 @@ impl BrokerSettings {
             retention_disk_percent: values
                 .value("log.retention.disk.percent")
                 .map(|_| values.number("log.retention.disk.percent")),
+            scrub_interval: u64::try_from(scrub_ms).ok().map(Duration::from_millis),
             max_connections: values.number("max.connections"),
             max_connections_per_ip: values.number("max.connections.per.ip"),
             max_connections_per_ip_overrides: match values.value("max.connections.per.ip.overrides") {

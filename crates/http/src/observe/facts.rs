@@ -43,6 +43,7 @@ impl<'a> Gauges<'a> {
 }
 
 pub(super) struct Facts<'a> {
+    pub(super) broker: &'a Broker,
     pub(super) gauges: Gauges<'a>,
     pub(super) now: TimestampMs,
     pub(super) uptime: Duration,
@@ -78,6 +79,7 @@ impl<'a> Facts<'a> {
     pub(super) fn of(services: &'a Services) -> Self {
         let (broker, topics) = (services.broker(), services.broker().topics());
         Self {
+            broker,
             topics: topics.all().map(|topic| TopicFacts::of(broker, topic)).collect(),
             share: Share {
                 moves: broker.capabilities().moves_shards,

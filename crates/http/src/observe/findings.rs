@@ -4,9 +4,11 @@ use std::collections::BinaryHeap;
 
 use ottla_engine::{
     MQTT_REFUSED_TOPIC,
+    conditions::{Case, Cause, Condition, Severity},
     queues::Obstacle,
     rules::ResourceKind,
     settings::{DEAD_LETTERS_ENABLE, Durability, SCHEDULE_TARGET},
+    shell,
 };
 use ottla_lean::{LeanSort, SortedSet};
 use ottla_outbound::Expiry;
@@ -16,7 +18,6 @@ use serde_json::{Map, Value, json};
 use super::{Visible, disk, facts::Facts, history::History, memory, process};
 use crate::{
     api::{dead_letters::MARK_PREFIX, waiting::Waiting},
-    bootstrap::quoted,
     lag::LagSnapshot,
 };
 
@@ -43,6 +44,8 @@ pub(super) fn report(
     if let Some(lag) = lag {
         findings.lagging(lag, true);
     }
+    let conditions = facts.broker.conditions(&|topic| visible(ResourceKind::Topic, topic));
+    conditions.iter().for_each(|it| findings.condition(it));
     match &facts.gauges.storage.bucket {
         _ if facts.share.brokers.is_none() => findings.add("out_of_touch", 
             "error",
@@ -51,6 +54,7 @@ pub(super) fn report(
             None,
         ),
         Some(bucket) => findings.bucket(bucket, facts.settings.cluster.bucket.is_some()),
+        None if conditions.iter().any(|it| it.explains_full_disk) => {}
         None => findings.disk(facts),
     }
     findings.certificates(facts);
@@ -101,6 +105,20 @@ impl Findings<'_> {
     /// The words of a command that connects to the broker, with the broker's address.
     fn here(&self, words: &str) -> String {
         format!("{words} {}", self.command_flags)
+    }
+
+    fn condition(&mut self, Condition { cause, cases, command, .. }: &Condition) {
+        let Cause { code, severity, what, why, fix, .. } = cause;
+        let (kind, what) = (code.replace('-', "_"), what.trim_end_matches('.'));
+        let severity = match severity {
+            Severity::Warning => "warning",
+            Severity::Problem => "error",
+        };
+        self.fold(&kind, cases.len(), &format!("cases: {what}"));
+        for Case { subject, detail, .. } in cases.iter().take(KIND_ITEMS_MAX) {
+            let detail = format!("Details: {detail}. {why} {fix}");
+            self.add(&kind, severity, &format!("{what}: {subject}"), &detail, Some(command.clone()));
+        }
     }
 
     fn disk(&mut self, facts: &Facts<'_>) {
@@ -196,6 +214,14 @@ impl Findings<'_> {
     fn compaction(&mut self, facts: &Facts<'_>) {
         let storage = &facts.gauges.storage;
         let Some(failure) = &storage.compaction_failure else { return };
+        // The error begins with `TOPIC-PARTITION: `.
+        let topic = failure.split_once(": ").and_then(|(log, _)| log.rsplit_once('-'));
+        let failure = match topic {
+            Some((topic, _)) if !(self.visible)(ResourceKind::Topic, topic) => {
+                "in a topic that this user may not describe"
+            }
+            _ => failure,
+        };
         let (advice, command) = match storage.bucket {
             Some(_) if facts.settings.cluster.bucket.is_none() => (
                 "Look for damage in the database.",
@@ -494,21 +520,5 @@ impl Findings<'_> {
 
 /// A command for a POSIX shell. Clients choose names, so there is none if a name is not safe to paste into a terminal.
 fn about(words: &str, name: &str) -> Option<String> {
-    let word = quoted(name);
-    let dashes = if name.starts_with('-') { "-- " } else { "" };
-    // In fish, a backslash can end the quotes.
-    (!name.contains(|it: char| it.is_control() || it == '\\'))
-        .then(|| format!("ottla {words} {dashes}{word}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_stays_one_word() {
-        assert_eq!(about("x", "a.b").unwrap(), "ottla x a.b");
-        assert_eq!(about("x", "-it's $a").unwrap(), r"ottla x -- '-it'\''s $a'");
-        assert_eq!(about("x", "a\nb"), None);
-    }
+    shell::command(&format!("ottla {words}"), name)
 }

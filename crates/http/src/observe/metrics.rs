@@ -2,7 +2,7 @@
 
 use std::{collections::HashSet, hash::BuildHasher};
 
-use ottla_engine::metrics::MqttMetrics;
+use ottla_engine::{conditions::Condition, metrics::MqttMetrics};
 use ottla_storage::{BucketCall, BucketCalls, BucketMetrics};
 
 use super::{
@@ -19,6 +19,8 @@ use crate::lag::LagSnapshot;
 const LAG_SERIES_MAX: usize = 500;
 /// A group with a longer id has none.
 const GROUP_BYTES_MAX: usize = 255;
+/// How many cases of a condition have series of their own.
+const CASE_SERIES_MAX: usize = 20;
 
 /// The text of a scrape.
 pub(super) fn write(
@@ -44,7 +46,11 @@ pub(super) fn write(
             cluster(&mut out, facts);
             bucket(&mut out, metrics);
         }
-        None => disk(&mut out, facts),
+        None => {
+            disk(&mut out, facts);
+            scrubber(&mut out, facts);
+            conditions(&mut out, &facts.broker.conditions(&|_| true));
+        }
     }
     compaction(&mut out, facts);
     out.counter(
@@ -231,6 +237,14 @@ fn disk(out: &mut Exposition, facts: &Facts<'_>) {
         .known(disk.map(|it| it.total_bytes));
     out.gauge("ottla_disk_free_bytes", "The free space of the data directory's file system.")
         .known(disk.map(|it| it.free_bytes));
+    let (free_inodes, inodes) = facts.broker.storage().inodes().unzip();
+    out.gauge(
+        "ottla_disk_inodes",
+        "The inodes of the data directory's file system. Absent if it has no fixed number.",
+    )
+    .known(inodes);
+    out.gauge("ottla_disk_free_inodes", "The free inodes of the data directory's file system.")
+        .known(free_inodes);
     out.gauge("ottla_disk_full", "1 from a write that found no space until there is space again, else 0.")
         .value(&u8::from(storage.is_disk_full));
     out.histogram("ottla_wal_commit_seconds", "The time of one write to the write-ahead log.")
@@ -239,6 +253,46 @@ fn disk(out: &mut Exposition, facts: &Facts<'_>) {
         .value(&storage.wal_bytes);
     out.gauge("ottla_wal_limit_bytes", "The size of the write-ahead log at which producers wait.")
         .value(&storage.wal_bytes_max);
+}
+
+fn scrubber(out: &mut Exposition, facts: &Facts<'_>) {
+    let report = facts.broker.storage().damage();
+    let report = report.as_ref();
+    out.counter("ottla_scrub_bytes_total", "The bytes that the scrubber has read to find damage.")
+        .known(report.map(|it| it.scrubbed_bytes));
+    out.gauge(
+        "ottla_scrub_finished_timestamp_seconds",
+        "When the scrubber last finished a round, in seconds since 1970. Absent until then.",
+    )
+    .known(report.and_then(|it| u64::try_from(it.scrubbed_at?.0 / 1000).ok()));
+    out.gauge(
+        "ottla_scrub_interval_seconds",
+        "The setting scrub.interval.ms. Absent if the scrubber makes no rounds.",
+    );
+    if let Some(interval) = report.and(facts.settings.scrub_interval) {
+        out.value(&interval.as_secs_f64());
+    }
+}
+
+fn conditions(out: &mut Exposition, conditions: &[Condition]) {
+    out.gauge(
+        "ottla_condition_cases",
+        "The known cases of a fault, such as damaged places. Absent if the broker cannot tell.",
+    );
+    for it in conditions {
+        out.sample(&[("code", it.cause.code)], &it.cases.len());
+    }
+    out.gauge("ottla_condition_info", "Always 1. Its labels describe a case: code and command, and for damage also topic, partition, offsets and file.");
+    for Condition { cause, cases, command, .. } in conditions {
+        for (at, case) in cases.iter().enumerate().take(CASE_SERIES_MAX) {
+            // A scrape must not repeat a series.
+            if cases[..at].iter().all(|it| it.labels != case.labels) {
+                let mut labels = vec![("code", cause.code), ("command", command)];
+                labels.extend(case.labels.iter().map(|(name, value)| (*name, &**value)));
+                out.sample(&labels, &1);
+            }
+        }
+    }
 }
 
 fn compaction(out: &mut Exposition, facts: &Facts<'_>) {

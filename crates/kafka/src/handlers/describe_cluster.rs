@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_engine::{
     operator::{OperatorCall, OperatorError},
     registry,
+    rules::{Operation, ResourceKind},
     schemas::RegistryUser,
 };
 use ottla_protocol::{
@@ -81,7 +82,15 @@ async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
                 return refused(code, &format!("this needs {} on {} {name}", operation.name(), kind.name()));
             }
             change.iter().for_each(|(change, name)| context.audit_change(change, name));
-            context.broker().operate(call).await
+            match call {
+                OperatorCall::Conditions => {
+                    let sees = |topic: &str| {
+                        context.allows_silently(Operation::Describe, ResourceKind::Topic, topic)
+                    };
+                    Ok(serde_json::json!(context.broker().conditions(&sees)))
+                }
+                call => context.broker().operate(call).await,
+            }
         }
         Err(_) => {
             Err(OperatorError::Invalid("the broker does not know this command; it may be older".into()))

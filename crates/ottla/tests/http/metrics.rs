@@ -1,5 +1,6 @@
 //! Metrics, history, findings and connections.
 
+mod conditions;
 mod exporters;
 mod overview;
 

@@ -28,6 +28,10 @@ impl Web {
     /// The arguments must name the listeners.
     pub fn start_in(dir: TempDir, args: &[&str]) -> Self {
         let broker = Ottla::start_on(dir.path(), &[&["--set", "http.listen=127.0.0.1:0"], args].concat());
+        Self::of(broker, dir)
+    }
+
+    pub fn of(broker: Ottla, dir: TempDir) -> Self {
         let url = broker.line("console").unwrap().split(' ').next().unwrap().to_owned();
         let agent = Agent::config_builder().http_status_as_error(false).proxy(None).build().into();
         Self { broker, dir, url, headers: Vec::new(), agent }

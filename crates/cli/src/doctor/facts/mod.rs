@@ -1,6 +1,7 @@
 //! Asks the cluster. A failed request is a fact like any other, and nothing here decides what is a fault.
 
 pub mod certificates;
+pub mod conditions;
 pub mod mqtt;
 pub mod network;
 pub mod probe;
@@ -29,6 +30,7 @@ use crate::{
     transaction::open::{self, OpenTransaction},
 };
 use certificates::Certificates;
+use conditions::Condition;
 use network::Network;
 use probe::Probe;
 use queues::{Health, Route, SCHEDULE_TARGET};
@@ -64,6 +66,8 @@ pub struct Cluster {
     pub settings: Partial<(ConfigResource, ConfigDescription)>,
     /// The data directories of each broker.
     pub disks: Partial<(i32, Vec<LogDirDescription>)>,
+    /// The faults that each Ottla broker knows about itself. `None` if it is too old to report any.
+    pub conditions: Partial<(i32, Option<Vec<Condition>>)>,
     pub topics: Partial<TopicDescription>,
     /// The `min.insync.replicas` of each topic.
     pub in_sync_min: Partial<(String, usize)>,
@@ -142,7 +146,7 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         topics.gaps.extend(topics.known.is_empty().then(|| "topics that this user may not describe".into()));
         groups.gaps.extend(groups.known.is_empty().then(|| "groups that this user may not describe".into()));
     }
-    let settings = Partial::of(settings);
+    let (settings, disks) = (Partial::of(settings), Partial::of(disks));
     let mut cluster = Cluster {
         description: description.clone(),
         is_all_reached,
@@ -153,8 +157,9 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
             false => queues::health(&admin, &settings.known).await,
         },
         mqtt_routes: mqtt::routes(&admin, &settings.known).await,
+        conditions: conditions::ask(&admin, &disks.known, &settings.known).await,
         settings,
-        disks: Partial::of(disks),
+        disks,
         transactions: transactions(&admin, &topics, &Vec::from_iter(reached.iter().map(|it| it.id))).await,
         now_ms: jiff::Timestamp::now().as_millisecond(),
         routes: queues::routes(&admin, &share_groups.known, schedules).await,

@@ -319,6 +319,7 @@ pub static BROKER: &[Setting] = &[
     Setting::new("log.retention.disk.percent", Kind::Int, None).valid(Valid::Between(1, 99)).doc(
         "The most that the disk of the data directory may hold, in percent of its size. When it holds more, the \
          oldest segments of all topics are deleted, whatever their `retention.ms` and `retention.bytes` say. \
+         The broker also rolls segments before they reach `segment.bytes`, so even the newest records can go. \
          Topics without `delete` in their `cleanup.policy` keep their records. Files of other programs count \
          too, so give Ottla a disk of its own. There is no limit by default.",
     ),
@@ -630,6 +631,10 @@ pub static BROKER: &[Setting] = &[
     Setting::new("schema.registry.url", Kind::Password, None).doc(
         "Another schema registry, through which the console decodes records instead of the broker's own. The URL may \
          contain `user:password@`, so it is treated as a secret.",
+    ),
+    broker("scrub.interval.ms", Kind::Long, "604800000").valid(UNLIMITED_LONG).doc(
+        "The time in which the scrubber reads all stored data once to find damage, in milliseconds. -1 turns these rounds \
+         off; reads still detect damage. A cluster does not use it.",
     ),
     Setting::new("ssl.key.location", Kind::String, None)
         .doc("The file with the broker's private key in PEM, if `ssl.keystore.location` has only the certificates."),

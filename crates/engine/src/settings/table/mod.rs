@@ -275,6 +275,7 @@ mod tests {
             "queue.waiting.bytes",
             "registry.listen",
             "schema.registry.url",
+            "scrub.interval.ms",
             "strict.replication",
             "wal.bypass.bytes",
             "wal.max",

@@ -1,0 +1,28 @@
+//! Writes the commands that the broker suggests to its operator.
+
+/// Quotes one word for a POSIX shell.
+pub fn quoted(word: &str) -> String {
+    let is_plain =
+        !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "._-:,/@+".contains(it));
+    if is_plain { word.into() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+/// The command `words` with `name` as its last argument. `None` if the name is not safe to paste into a terminal.
+pub fn command(words: &str, name: &str) -> Option<String> {
+    let dashes = if name.starts_with('-') { "-- " } else { "" };
+    // In fish, a backslash can end the quotes.
+    (!name.contains(|it: char| it.is_control() || it == '\\'))
+        .then(|| format!("{words} {dashes}{}", quoted(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_stays_one_word() {
+        assert_eq!(command("x", "a.b").unwrap(), "x a.b");
+        assert_eq!(command("x", "-it's $a").unwrap(), r"x -- '-it'\''s $a'");
+        assert_eq!(command("x", "a\nb"), None);
+    }
+}
