@@ -228,6 +228,9 @@ impl ReadOnlyStateDb {
                 self.group(&db, &listing.id, &mut show)?;
             }
             let Some(last) = page.last() else { return Ok(()) };
+            if Some(&last.id) <= after.as_ref() {
+                return Err(self.out_of_order("groups").into());
+            }
             after = Some(last.id.clone());
         }
     }
@@ -356,11 +359,17 @@ impl ReadOnlyStateDb {
             for row in &page.rows {
                 show(GroupPart::Offset(row))?;
             }
-            from = page.next;
-            if from.is_none() {
-                return Ok(());
+            let Some(next) = page.next else { return Ok(()) };
+            if from.is_some_and(|from| (next.topic, next.partition) <= (from.topic, from.partition)) {
+                return Err(self.out_of_order("group_offsets").into());
             }
+            from = Some(next);
         }
+    }
+
+    /// A damaged index could repeat its rows for ever.
+    fn out_of_order(&self, table: &str) -> StateError {
+        self.failed(RequestError::damage(format!("the rows of table {table} are out of order")))
     }
 
     fn failed(&self, failure: RequestError) -> StateError {

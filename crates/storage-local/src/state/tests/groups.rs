@@ -206,6 +206,15 @@ fn a_check_finds_what_does_not_fit_together() {
     }
 }
 
+#[test]
+fn a_check_ends_although_the_index_of_groups_is_out_of_order() {
+    let fixture = Fixture::new();
+    let mut bytes = include_bytes!("../../../tests/golden/v4/state.db").to_vec();
+    bytes[36857] = 0;
+    fs::write(fixture.path(), bytes).unwrap();
+    assert!(StateDb::check(&fixture.path()).unwrap().iter().any(|problem| !problem.is_unused));
+}
+
 /// Numbers are reused. A row left behind would then belong to another group or topic.
 #[test]
 fn nothing_comes_to_a_later_group_or_topic() {
