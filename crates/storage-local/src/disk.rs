@@ -249,6 +249,12 @@ impl DiskFile for RealFile {
             match self.file.read_at(&mut buf[filled..], at + filled as u64) {
                 Ok(0) => break,
                 Ok(n) => filled += n,
+                // A read past the page cache has reached the end of a growing file, and cannot continue within a block.
+                Err(error)
+                    if !filled.is_multiple_of(BLOCK) && error.kind() == io::ErrorKind::InvalidInput =>
+                {
+                    break;
+                }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
             }

@@ -135,9 +135,9 @@ impl Retention {
         let (mut count, mut is_all_old) = (too_much, settings.retention_bytes == Some(0));
         if let Some(age) = settings.retention_age {
             let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-            for (at, segment) in state.segments.iter().enumerate().skip(count) {
+            while let Some(segment) = state.segments.get(count) {
                 match self.readers.is_older(log, segment, TimestampMs(limit)) {
-                    Ok(true) => count = at + 1,
+                    Ok(true) => count += 1,
                     Ok(false) => break,
                     // Compaction or a deletion has removed the segment meanwhile.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => break,
