@@ -10,9 +10,12 @@ use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, LogSettings};
 use ottla_storage_local::formats::{
     backup_marks,
     checkpoint::{self, Checkpoints},
+    scrub::Progress,
     segment::{self, Cleaned, Found, Walk},
+    topic_list::TopicList,
     txn_index::{self, TxnIndex},
     wal::{self, FileHeader, RecordHeader},
+    watermark::Watermark,
 };
 use ottla_testing_internal::SimDisk;
 
@@ -70,9 +73,11 @@ pub fn checkpoint(input: &[u8]) -> bool {
     }
     assert_eq!(frames, salvaged);
     let disk = Arc::new(SimDisk::recording(DIR.as_ref()));
-    let mut written = Checkpoints::load(disk.clone(), DIR.into()).unwrap();
+    let dir = Path::new(DIR).join("checkpoint");
+    disk.create_dir(&dir).unwrap();
+    let mut written = Checkpoints::load(disk.clone(), dir.clone()).unwrap();
     frames.into_iter().for_each(|frame| written.write(frame).unwrap());
-    let read = Checkpoints::load(disk, DIR.into()).unwrap();
+    let read = Checkpoints::load(disk, dir).unwrap();
     assert_eq!(read.current().replay_from, written.current().replay_from);
     true
 }
@@ -109,8 +114,22 @@ pub fn indexes(input: &[u8]) -> bool {
 }
 
 pub fn cleaned(input: &[u8]) -> bool {
-    let (disk, _) = stored(&[input, &crc32c(input).to_le_bytes()].concat());
-    Cleaned::read(&disk, FILE.as_ref()).unwrap().is_some()
+    Cleaned::read(&stored(&with_crc(input)).0, FILE.as_ref()).unwrap().is_some()
+}
+
+pub fn watermark(input: &[u8]) -> bool {
+    Watermark::read(&stored(&with_crc(input)).0, FILE.as_ref()).unwrap().is_some()
+}
+
+pub fn scrub(input: &[u8]) -> bool {
+    Progress::decode(&with_crc(input)).is_some()
+}
+
+/// The input has the lines without their checksums.
+pub fn topic_list(input: &[u8]) -> bool {
+    let with_crc = |line: &[u8]| [format!("{:08x} ", crc32c(line)).as_bytes(), line, b"\n"].concat();
+    let lines = Vec::from_iter(input.split(|byte| *byte == b'\n').flat_map(with_crc));
+    format!("{:?}", TopicList::parse(&lines)) != format!("{:?}", TopicList::parse(input))
 }
 
 pub fn file_name(input: &[u8]) -> bool {
@@ -131,6 +150,10 @@ pub fn backup_lengths(input: &[u8]) -> bool {
     fs::write(wal::path(&wal_dir, 1), []).unwrap();
     fs::write(backup.path().join(backup_marks::LENGTHS_FILE), input).unwrap();
     backup_marks::cut_file(backup.path()).inspect(|file| assert_eq!(file.parent(), Some(&*wal_dir))).is_some()
+}
+
+fn with_crc(input: &[u8]) -> Vec<u8> {
+    [input, &crc32c(input).to_le_bytes()].concat()
 }
 
 fn stored(bytes: &[u8]) -> (SimDisk, Arc<dyn DiskFile>) {

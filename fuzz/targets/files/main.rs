@@ -7,6 +7,7 @@ mod data_directory;
 #[path = "../../../crates/transfer/src/kafka/mod.rs"]
 mod kafka;
 mod kafka_directory;
+mod state;
 
 use ottla_fuzz_checks::{
     allocations,
@@ -31,6 +32,11 @@ const PARSERS: &[Parser] = &[
     Parser::new("kafka-transaction", kafka_directory::transaction).with_mib(1),
     Parser::new("kafka-texts", kafka_directory::texts),
     Parser::new("backup-lengths", data_directory::backup_lengths),
+    Parser::new("watermark", data_directory::watermark).with_mib(1),
+    Parser::new("scrub", data_directory::scrub),
+    Parser::new("topic-list", data_directory::topic_list),
+    Parser::new("state-unsealed", state::unsealed).with_mib(16),
+    Parser::new("state-sealed", state::sealed).with_mib(16),
 ];
 
 #[global_allocator]
