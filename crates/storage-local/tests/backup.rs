@@ -391,7 +391,8 @@ fn a_damaged_segment_fails_a_backup() {
         for harm in [Harm::Flip, Harm::Cut, Harm::Remove, Harm::RemoveAll] {
             for number in [0, 2, usize::MAX] {
                 let data = golden(name);
-                let files = fixture::files_of(data.path(), fixture::FIRST, "log");
+                let mut files = fixture::files_of(data.path(), fixture::FIRST, "log");
+                files.retain(|file| file.metadata().unwrap().len() > 0);
                 harm.apply(&files[number.min(files.len() - 1)]);
                 expect_damage(data.path(), "logs/1", &format!("{name} {harm:?} {number}"));
             }
