@@ -6,6 +6,7 @@
 //! | `lock` | the file that the running process holds a lock on |
 //! | `state.db` | the state database |
 //! | `state.db-reserve` | space for groups and deletions when the disk is full |
+//! | `topics.list` | a copy of the topics, for a repair |
 //! | `wal/`, `checkpoint/`, `logs/` | the store of logs |
 //!
 //! At each start, the database tells the store which logs exist. When nothing on the disk refers to a deleted
@@ -26,9 +27,9 @@ use std::{
 use async_trait::async_trait;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, Appender, BoxFuture, CleanerPace, DataDir, DeliveryReceiver, GroupStore, Log, LogSettings,
-    Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, Storage, StorageError, StorageMetrics,
-    Ticket, TopicRow, TopicState, TopicStore,
+    AppendError, Appender, BoxFuture, CleanerPace, DamageReport, DataDir, DeliveryReceiver, GroupStore, Log,
+    LogSettings, Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, Storage, StorageError,
+    StorageMetrics, Ticket, TopicRow, TopicState, TopicStore,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -46,6 +47,7 @@ use crate::{
     state::{StateDb, StateError},
     store::{Environment, LogStore},
     system::mapped_pages::{AwaitRoom, guard_mapped_pages},
+    topic_list::{ListingStores, check_not_ahead},
     watched_disk::WatchedDisk,
 };
 
@@ -57,6 +59,7 @@ pub const LOCK_FILE: &str = "lock";
 /// The storage of a data directory.
 pub struct LocalStorage {
     logs: Arc<LogStore>,
+    listing: Arc<ListingStores>,
     state: Arc<StateDb>,
     faults: Faults,
     space: Arc<Space>,
@@ -84,8 +87,8 @@ pub enum LocalStorageError {
     IncompleteBackup { dir: PathBuf },
     /// The state database is missing although there are logs.
     #[error(
-        "{} is missing, and without it the logs in this directory belong to no topic: restore it from a \
-         backup, or use another data directory",
+        "{} is missing or empty, and without it the logs in this directory belong to no topic: restore the \
+         directory from a backup, or bring back the topics and their records with `ottla storage repair`",
         path.display()
     )]
     StateMissing {
@@ -180,6 +183,7 @@ impl LocalStorage {
             Ok::<_, StateError>((Arc::new(state), StateDb::read_open_topics(&path)?))
         })?;
         refuse_if(!topics.is_empty())?;
+        check_not_ahead(environment.disk.as_ref(), dir, next_log)?;
         let known = known_logs(&topics, next_log);
         let gone = {
             let state = state.clone();
@@ -197,7 +201,32 @@ impl LocalStorage {
         let logs = Arc::new(LogStore::open(environment, dir, &known, &options, gone)?);
         disk.started();
         space.started().map_err(no_reserve)?;
-        Ok(Self { logs, state, faults, space, lock: Arc::new(Mutex::new(Some(lock))) })
+        // Recovery has accepted the database, so the list may follow it now.
+        let listing = ListingStores::start(
+            state.clone(),
+            (topics, next_log),
+            Arc::new(disk),
+            dir,
+            space.clone(),
+            &faults,
+        )?;
+        let (scrubbed, verify_list) = (state.clone(), listing.verifier());
+        logs.scrub_also(Box::new(move |pace| {
+            scrubbed.scrub(pace)?;
+            // A read of a damaged page would stop the broker.
+            if scrubbed.damage().is_empty() {
+                verify_list();
+            }
+            Ok(())
+        }));
+        Ok(Self {
+            logs,
+            listing: Arc::new(listing),
+            state,
+            faults,
+            space,
+            lock: Arc::new(Mutex::new(Some(lock))),
+        })
     }
 
     /// The store of logs, for functions that [`Storage`] does not offer.
@@ -209,7 +238,7 @@ impl LocalStorage {
 #[async_trait]
 impl Storage for LocalStorage {
     fn topics(&self) -> &dyn TopicStore {
-        &*self.state
+        &*self.listing
     }
 
     fn groups(&self) -> &dyn GroupStore {
@@ -221,11 +250,11 @@ impl Storage for LocalStorage {
     }
 
     fn schemas(&self) -> &dyn SchemaStore {
-        &*self.state
+        &*self.listing
     }
 
     fn security(&self) -> &dyn SecurityStore {
-        &*self.state
+        &*self.listing
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
@@ -233,7 +262,21 @@ impl Storage for LocalStorage {
     }
 
     fn metrics(&self) -> StorageMetrics {
-        StorageMetrics { is_disk_full: self.space.is_full(), ..self.logs.metrics() }
+        StorageMetrics {
+            is_disk_full: self.space.is_full(),
+            is_out_of_inodes: self.space.is_out_of_inodes(),
+            ..self.logs.metrics()
+        }
+    }
+
+    fn damage(&self) -> Option<DamageReport> {
+        let mut report = self.logs.damage();
+        report.damage.extend(self.state.damage());
+        Some(report)
+    }
+
+    fn inodes(&self) -> Option<(u64, u64)> {
+        self.space.inodes()
     }
 
     fn simulate_full_disk(&self, is_full: bool) {
@@ -286,15 +329,16 @@ impl Storage for LocalStorage {
     async fn close(&self) -> Result<(), StorageError> {
         let (done, closed) = oneshot::channel();
         let (logs, state, lock) = (self.logs.clone(), self.state.clone(), self.lock.clone());
-        let space = self.space.clone();
+        let (listing, space) = (self.listing.clone(), self.space.clone());
         // Closing waits for the storage threads, and a network thread must not wait.
         let closing = move || {
             logs.close();
+            listing.close();
             state.close();
             space.stop();
             drop(lock.lock().take());
             // These may be the last handles to some files.
-            drop((logs, state, space));
+            drop((logs, listing, state, space));
             let _ = done.send(());
         };
         let failed = |why: String| StorageError::Failed(why.into());
@@ -334,8 +378,9 @@ pub fn state_file(dir: &Path) -> Result<PathBuf, LocalStorageError> {
     }
     let path = dir.join(STATE_FILE);
     // The first start creates the database before anything else. So if it is missing here, the topics are
-    // lost.
-    if !path.exists() && ["checkpoint", "wal", "logs"].iter().any(|part| !is_unused(&dir.join(part))) {
+    // lost. SQLite takes a file of one byte for an empty one.
+    let has_content = path.metadata().is_ok_and(|about| about.len() > 1);
+    if !has_content && ["checkpoint", "wal", "logs"].iter().any(|part| !is_unused(&dir.join(part))) {
         return Err(LocalStorageError::StateMissing { path });
     }
     Ok(path)

@@ -18,6 +18,8 @@ use std::{
 use ottla_lean::SortedSet;
 use ottla_storage::Disk;
 
+use crate::local::STATE_FILE;
+
 /// Where new files are written.
 const UNFINISHED: &str = "repair.new";
 /// The same directory once all its files are durable.
@@ -26,6 +28,9 @@ const READY: &str = "repair.ready";
 const NEW: &str = "new";
 /// Begins the name of the directory that keeps the old files.
 const KEPT: &str = "before-repair-";
+
+/// SQLite's files beside the state database. It would apply them to a new one.
+const BESIDE_STATE: [&str; 3] = ["state.db-wal", "state.db-shm", "state.db-journal"];
 
 /// Up to this many directories are synced one by one. For more, one sync of the file system is faster.
 const SINGLE_SYNCS: usize = 16;
@@ -89,7 +94,8 @@ pub fn finish(disk: &dyn Disk, root: &Path) -> Result<Option<PathBuf>, Failure> 
         disk.create_dir(&dir).map_err(|error| (dir, error))?;
     }
     sync_all()?;
-    for name in &moves {
+    let beside_state = if moves.contains(&STATE_FILE.into()) { &BESIDE_STATE[..] } else { &[] };
+    for name in moves.iter().map(PathBuf::as_path).chain(beside_state.iter().map(Path::new)) {
         match disk.rename(&root.join(name), &ready.join(name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             moved => moved.map_err(|error| (root.join(name), error))?,
@@ -117,7 +123,7 @@ pub fn kept_dir(disk: &dyn Disk, root: &Path) -> Result<PathBuf, Failure> {
 }
 
 /// The files to move, relative to the data directory: the write-ahead log and the checkpoint as a whole, and
-/// single files of segments.
+/// all other files one by one.
 struct NewFiles {
     /// The directories of these files. Each comes after the one that contains it.
     dirs: SortedSet<PathBuf>,

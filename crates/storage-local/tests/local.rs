@@ -233,7 +233,7 @@ async fn a_lost_state_database_is_not_taken_for_an_empty_one() {
     open(other.path()).close().await.unwrap();
     std::fs::copy(other.path().join(STATE_FILE), dir.path().join(STATE_FILE)).unwrap();
     let refused = try_open(dir.path()).unwrap_err();
-    assert!(refused.to_string().contains("does not list"), "{refused}");
+    assert!(refused.to_string().contains("older"), "{refused}");
 }
 
 /// Newer logs must not be ignored. Otherwise new topics get their ids.
@@ -256,6 +256,10 @@ async fn a_state_database_that_is_older_than_the_logs_is_refused() {
     let newer = dir.path().join("newer");
     std::fs::rename(&state, &newer).unwrap();
     std::fs::copy(&backup, &state).unwrap();
+    // Either file would reveal it first. The data of version 0.3.0 has neither.
+    for name in ["state.mark", "topics.list"] {
+        std::fs::remove_file(dir.path().join(name)).unwrap();
+    }
     let refused = try_open(dir.path()).unwrap_err();
     let outdated = LocalStorageError::Logs(RecoveryError::StateOutdated { log: row.logs[0] });
     assert_eq!(refused.to_string(), outdated.to_string());

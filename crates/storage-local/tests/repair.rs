@@ -676,11 +676,11 @@ async fn a_producer_goes_on_after_its_lost_batches() {
 /// The checkpoint knows the first of two lost batches, but not the second.
 #[tokio::test]
 async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches() {
-    let dir = tempfile::tempdir().unwrap();
-    build(dir.path()).await;
+    let (running, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    build(running.path()).await;
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
     for number in [BATCHES, BATCHES + 1] {
-        let store = try_open_with(dir.path(), &options).unwrap();
+        let store = try_open_with(running.path(), &options).unwrap();
         let [first, second] = logs(&store);
         let mut writer = Writer::new(&store);
         writer.write(&first, batch(number)).await;
@@ -688,6 +688,8 @@ async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches()
         if number == BATCHES {
             // A checkpoint takes the producers of a log whose start has moved.
             store.delete_records(&first, Offset(1)).await.unwrap();
+        } else {
+            fixture::copy_running(running.path(), dir.path());
         }
         store.close().await.unwrap();
     }
@@ -751,6 +753,8 @@ async fn an_interrupted_write_is_not_listed_as_lost() {
     store.close().await.unwrap();
     let torn = wal_records(dir.path()).pop().unwrap();
     change(&torn.path, |bytes| bytes[torn.batches[0].2 + 100] ^= 1);
+    // The watermark would show that the write was complete.
+    fs::remove_file(dir.path().join("wal.mark")).unwrap();
 
     let store = try_open_with(dir.path(), &options).unwrap();
     let ([_, second], mut writer) = (logs(&store), Writer::new(&store));
@@ -859,13 +863,4 @@ async fn some_directories_are_refused() {
     store.close().await.unwrap();
     change(&checkpoint(dir.path()), |bytes| bytes[8] = 9);
     assert!(refused(dir.path()).to_string().contains("written by a newer version"));
-    change(&checkpoint(dir.path()), |bytes| bytes[8] = 2);
-    change(&dir.path().join("state.db"), |bytes| bytes[5000..].fill(7));
-    let error = refused(dir.path());
-    assert!(
-        matches!(error, RepairError::State(_)) && error.to_string().contains("restore a backup"),
-        "{error}"
-    );
-    fs::remove_file(dir.path().join("state.db")).unwrap();
-    assert!(matches!(refused(dir.path()), RepairError::StateMissing { .. }));
 }

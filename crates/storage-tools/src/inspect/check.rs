@@ -13,10 +13,13 @@ use ottla_storage_local::{
         directory::{DataDirParts, LOCK_FILE},
         recovery::{LogView, RecoveringLog, known_logs, replay},
         repair_swap,
+        scrub::SCRUB_FILE,
         segment::{Cleaned, Part, file_name, parse_dir_name, parse_name},
         state::ReadOnlyStateDb,
+        topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, check_not_ahead},
         txn_index::TxnIndex,
         wal,
+        watermark::MARKS,
     },
 };
 
@@ -40,6 +43,15 @@ const RESTORE_ALL: &str = "restore the data directory from a backup, or run `ott
 /// If the directory is in use, is not a data directory or was written by a newer version, or if the disk
 /// fails.
 pub fn check(dir: &Path, report: &mut dyn FnMut(&Problem)) -> Result<Summary, InspectError> {
+    check_with_state(dir, STATE_FILE, report)
+}
+
+/// Like [`check`], for a directory whose state database has this name.
+pub(crate) fn check_with_state(
+    dir: &Path,
+    state_name: &str,
+    report: &mut dyn FnMut(&Problem),
+) -> Result<Summary, InspectError> {
     fs::read_dir(dir).map_err(unreadable(dir))?;
     if !is_data_dir(dir) && !DIRS.iter().any(|part| dir.join(part).is_dir()) {
         return Err(InspectError::NoDataDirectory { dir: dir.to_path_buf() });
@@ -51,11 +63,11 @@ pub fn check(dir: &Path, report: &mut dyn FnMut(&Problem)) -> Result<Summary, In
     let parts = DataDirParts::find(dir).map_err(|(path, error)| unreadable(&path)(error))?;
     // An interrupted first start leaves only a state database and empty directories. The next start begins
     // again from there.
-    if !parts.has_data && ReadOnlyStateDb::is_unused(&dir.join(STATE_FILE)) {
+    if !parts.has_data && ReadOnlyStateDb::is_unused(&dir.join(state_name)) {
         check.others()?;
         return Ok(check.summary);
     }
-    let state = check.state()?;
+    let state = check.state(state_name)?;
     let logs = check.recovery(state.as_ref(), &parts)?;
     check.logs(state.as_ref(), logs.as_ref())?;
     check.others()?;
@@ -90,16 +102,16 @@ impl Check<'_> {
     }
 
     /// Checks the state database. `None` if it cannot be read.
-    fn state(&mut self) -> Result<Option<ExpectedLogs>, InspectError> {
+    fn state(&mut self, state_name: &str) -> Result<Option<ExpectedLogs>, InspectError> {
         if let Some(file) = cut_file(self.dir) {
             self.refuses(&file, None, format!("it {CUT}"));
         }
-        let path = self.dir.join(STATE_FILE);
+        let path = self.dir.join(state_name);
         if !fs::exists(&path).map_err(unreadable(&path))? {
             if is_incomplete(self.dir) {
                 self.refuses(&path, None, format!("this is an incomplete backup; {DELETE_INCOMPLETE}"));
             } else {
-                self.refuses(&path, None, "it is missing; restore it from a backup");
+                self.refuses(&path, None, format!("it is missing; {RESTORE_ALL}"));
             }
             return Ok(None);
         }
@@ -109,7 +121,7 @@ impl Check<'_> {
                     if problem.is_unused {
                         self.problem(&Problem::new(&path, None, problem.what, Impact::Unused));
                     } else {
-                        let what = format!("{problem}; restore the data directory from a backup");
+                        let what = format!("{problem}; {RESTORE_ALL}");
                         self.refuses(&path, None, what);
                     }
                 }
@@ -138,6 +150,12 @@ impl Check<'_> {
             intervals.extend(topic.logs.iter().map(|log| (*log, interval)));
         }
         let next_log = LogId(contents.next_log_id.cast_unsigned());
+        match check_not_ahead(self.disk.as_ref(), self.dir, next_log) {
+            Err(StateError::Damaged { what, .. }) => {
+                self.refuses(&path, None, format!("{what}; {RESTORE_ALL}"))
+            }
+            checked => checked?,
+        }
         Ok(Some(ExpectedLogs { known: known_logs(&contents.topics, next_log), next_log, intervals }))
     }
 
@@ -169,7 +187,7 @@ impl Check<'_> {
                 if *id < state.next_log {
                     self.problem(&Problem::new(&checkpoint_dir, None, what, Impact::Unused));
                 } else {
-                    self.refuses(&checkpoint_dir, None, format!("{what}; restore both from one backup"));
+                    self.refuses(&checkpoint_dir, None, format!("{what}; {RESTORE_ALL}"));
                 }
             }
         }
@@ -231,8 +249,8 @@ impl Check<'_> {
                     let what = format!("log {id} belongs to no topic");
                     self.problem(&Problem::new(&path, None, what, Impact::Unused));
                 } else {
-                    let what = "it is newer than the state database; restore both from one backup, or move this \
-                                directory away if nobody needs its records";
+                    let what = "it is newer than the state database; restore both from one backup, run `ottla storage \
+                                repair`, or move this directory away if nobody needs its records";
                     self.refuses(&path, None, what);
                 }
                 continue;
@@ -415,7 +433,8 @@ impl Check<'_> {
     /// Counts the other files in the data directory.
     fn others(&mut self) -> Result<(), InspectError> {
         let known = |name: &str| {
-            [LOCK_FILE, LENGTHS_FILE].contains(&name)
+            [LOCK_FILE, LENGTHS_FILE, SCRUB_FILE, TOPIC_LIST, NEW_TOPIC_LIST].contains(&name)
+                || MARKS.contains(&name)
                 || name.starts_with(STATE_FILE)
                 || DIRS.contains(&name)
                 || repair_swap::is_ours(name)

@@ -14,7 +14,7 @@ use std::{
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{Disk, GroupKind, TopicRow, TransactionRow};
 use ottla_storage_local::{
-    LocalStorageError, Options, RealDisk, StateError,
+    LocalStorageError, Options, RealDisk, STATE_FILE, StateError,
     formats::{
         checkpoint::{Checkpoint, Checkpoints, LogCheckpoint},
         directory::{DataDirParts, DirLock, lock, state_file},
@@ -22,6 +22,7 @@ use ottla_storage_local::{
         repair_swap,
         segment::SegmentFiles,
         state::{AdoptedState, AdoptingDb, GroupPart, PLACEHOLDER, ReadOnlyStateDb},
+        topic_list::{check_not_ahead, write_topic_list},
     },
 };
 
@@ -51,6 +52,7 @@ impl Adoption {
         repair_swap::finish(disk.as_ref(), dir)?;
         let db = AdoptingDb::open(state_file(dir)?)?;
         let (topics, next_log) = db.topics()?;
+        check_not_ahead(disk.as_ref(), dir, next_log)?;
         let files = SegmentFiles::new(disk, dir.join("logs"), std::num::NonZeroUsize::MIN);
         let adoption = Self { dir: dir.into(), files, written: Vec::new(), db, _lock: lock };
 
@@ -150,7 +152,11 @@ impl Adoption {
             checkpoint.epoch = checkpoint.epoch.max(epoch.0);
             checkpoint.logs.extend(written.drain(..));
         })?;
-        Ok(self.db.replace_placeholder(state)?)
+        self.db.replace_placeholder(state)?;
+        drop(self.db);
+        // The import is complete. If this fails, the next start writes the list.
+        let _ = write_topic_list(&self.dir.join(STATE_FILE), &self.dir);
+        Ok(())
     }
 
     /// Removes the reserved logs.

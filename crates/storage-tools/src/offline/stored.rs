@@ -20,7 +20,7 @@ use ottla_storage_local::{
         checkpoint::Checkpoints,
         directory::{DataDirParts, DirLock, state_file},
         recovery::{RecoveringLog, known_logs, replay},
-        segment::{Found, Part, Walk, swap},
+        segment::{BatchList, Cleaned, Found, Part, Walk, swap},
         state::{GroupOffsets, GroupPart, ReadOnlyStateDb, TransactionPart},
     },
 };
@@ -285,7 +285,15 @@ impl StoredData {
                 let file = disk.open(path, Access::Read, FileKind::Cached).map_err(failed(path))?;
                 let len = if base == active.base { active.len } else { file.len().map_err(failed(path))? };
                 let is_cleaned = parts.contains_key(&Part::Cleaned);
-                let mut walk = Walk::new(file.as_ref(), len, Some(base)).with_gaps(is_cleaned);
+                let cleaned =
+                    parts.get(&Part::Cleaned).map(|path| Cleaned::read(disk, path).map_err(failed(path)));
+                let seal = cleaned.transpose()?.flatten().and_then(|it| it.seal);
+                let index = parts
+                    .get(&Part::Index)
+                    .and_then(|path| disk.open(path, Access::Read, FileKind::Cached).ok());
+                let mut walk = Walk::new(file.as_ref(), len, Some(base))
+                    .with_gaps(is_cleaned)
+                    .with_list(BatchList::new(base, seal, index));
                 begins_segment = true;
                 while let Some(found) = walk.next().map_err(failed(path))? {
                     let Found::Batch { at, header, fault: None } = found else {

@@ -22,15 +22,9 @@ pub enum RepairError {
     Inspect(#[from] InspectError),
     #[error("{} is an incomplete backup: {DELETE_INCOMPLETE}", dir.display())]
     IncompleteBackup { dir: PathBuf },
-    #[error(
-        "{} is missing, and without it the logs in this directory belong to no topic: restore it from a backup, \
-         then repair the directory. Schemas that were registered after that backup are lost",
-        path.display()
-    )]
-    StateMissing { path: PathBuf },
-    #[error("a repair needs an intact state database: {0}")]
+    #[error(transparent)]
     State(#[from] StateError),
-    /// A newer version wrote a file, or the state database is older than the logs.
+    /// A newer version wrote a file.
     #[error(transparent)]
     Refused(#[from] RecoveryError),
     /// The directory cannot be locked.

@@ -5,7 +5,8 @@
 //! no old file, except those of an interrupted swap that a start would delete too.
 //!
 //! A log is put together from everything that is intact (`log`): the segments, the batches in the write-ahead
-//! log, and the frames of the checkpoint. The CRCs decide what is intact.
+//! log, and the frames of the checkpoint. The CRCs decide what is intact. A damaged state database is
+//! replaced in the same step (`state`).
 
 mod checkpoint;
 mod empty_batch;
@@ -15,6 +16,7 @@ mod mounts;
 mod report;
 mod segments;
 mod stage;
+mod state;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -23,6 +25,7 @@ mod wal;
 use std::{
     collections::HashMap,
     fmt, fs,
+    io::ErrorKind,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -31,11 +34,11 @@ use std::{
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, TimestampType, TopicId};
 use ottla_storage::{
-    Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SettingsOwner, SystemClock,
+    BLOCK, Clock, Disk, LogSettings, OffsetKey, ProducerEntry, Producers, Random, SettingsOwner, SystemClock,
     SystemRandom, TopicRow, TransactionRow,
 };
 use ottla_storage_local::{
-    KnownLogs, Options, RealDisk, STATE_FILE, StateError,
+    KnownLogs, Options, RealDisk, RecoveryError, STATE_FILE, StateError,
     formats::{
         backup_marks::is_incomplete,
         checkpoint::{Checkpoints, LogCheckpoint},
@@ -43,7 +46,8 @@ use ottla_storage_local::{
         recovery::{Epochs, known_logs, replay, unknown_logs},
         repair_swap::{self, Failure},
         segment::SegmentFiles,
-        state::{AdoptingDb, GroupPart, ReadOnlyStateDb, TransactionPart},
+        state::{AdoptingDb, GroupPart, ReadOnlyStateDb, Salvage, TransactionPart},
+        topic_list::{TOPIC_LIST, check_not_ahead},
     },
 };
 
@@ -54,7 +58,7 @@ use self::{
     log::{FoundLog, LogPlan},
     segments::RecordedEnd,
     transactions::TransactionEpochs,
-    wal::LogRecords,
+    wal::{LogRecords, SavedWal},
 };
 use crate::inspect::{
     InspectError, ReadOnlyDisk,
@@ -88,17 +92,11 @@ impl Repair {
         if is_incomplete(dir) {
             return Err(RepairError::IncompleteBackup { dir: dir.to_path_buf() });
         }
-        let state_path = dir.join(STATE_FILE);
-        if !state_path.is_file() {
-            let has_logs = DIRS.iter().any(|part| dir.join(part).is_dir());
-            return Err(if has_logs {
-                RepairError::StateMissing { path: state_path }
-            } else {
-                InspectError::NoDataDirectory { dir: dir.to_path_buf() }.into()
-            });
+        if !dir.join(STATE_FILE).is_file() && !DIRS.iter().any(|part| dir.join(part).is_dir()) {
+            return Err(InspectError::NoDataDirectory { dir: dir.to_path_buf() }.into());
         }
         let lock = lock(dir)?;
-        let work = find_work(dir, &state_path)?;
+        let work = find_work(dir)?;
         Ok(Self { dir: dir.to_path_buf(), lock, work })
     }
 
@@ -125,8 +123,7 @@ impl Repair {
             None => {
                 // A copy can lack the lock file, so a broker may have used the directory since it was read.
                 let lock = lock_and_create(&dir).map_err(RepairError::Lock)?;
-                let now =
-                    Self { work: find_work(&dir, &dir.join(STATE_FILE))?, dir: dir.clone(), lock: None };
+                let now = Self { work: find_work(&dir)?, dir: dir.clone(), lock: None };
                 if now.to_string() != expected {
                     return Err(RepairError::Changed { dir });
                 }
@@ -167,43 +164,71 @@ fn unusable((path, error): Failure) -> RepairError {
     RepairError::Io { path, error }
 }
 
-fn find_work(dir: &Path, state_path: &Path) -> Result<Work, RepairError> {
+fn find_work(dir: &Path) -> Result<Work, RepairError> {
     let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::after_swaps(dir)?);
     if repair_swap::is_unfinished(disk.as_ref(), dir).map_err(unusable)? {
         return Ok(Work::Finish);
     }
     let parts = DataDirParts::find(dir).map_err(unusable)?;
+    let state_path = dir.join(STATE_FILE);
+    if !parts.has_data && !state_path.exists() && !dir.join(TOPIC_LIST).exists() {
+        return Err(InspectError::NoDataDirectory { dir: dir.to_path_buf() }.into());
+    }
     // An interrupted first start leaves only a state database and empty directories.
-    if !parts.has_data && ReadOnlyStateDb::is_unused(state_path) {
+    if !parts.has_data
+        && ReadOnlyStateDb::is_unused(&state_path)
+        && check_not_ahead(disk.as_ref(), dir, LogId(1)).is_ok()
+    {
         return Ok(Work::Nothing);
     }
-    let state = ReadOnlyStateDb::open(state_path)?;
-    if let Some(problem) = state.problems().into_iter().find(|problem| !problem.is_unused) {
-        return Err(StateError::Damaged { path: state_path.to_path_buf(), what: problem.what }.into());
-    }
-    let contents = state.contents()?;
-    let topics = Topics {
-        known: known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned())),
-        logs: contents.topics.iter().flat_map(partitions).collect(),
-        committed: committed_offsets(&state, &contents.topics)?,
-        transactions: transaction_rows(&state)?,
-    };
     let now = SystemClock::new().wall();
-    let Some(mut plan) = StorePlan::find(&disk, dir, &topics, now)? else { return Ok(Work::Nothing) };
-    plan.damaged_topics = damaged_topics(&state, contents.topics, &plan.logs)?;
+    let plan = match state::open_intact(disk.as_ref(), dir)
+        .and_then(|state| find_plan(&disk, dir, &state, None, now))
+    {
+        Ok(plan) => plan,
+        Err(error) => {
+            let salvage = state::salvage(disk.as_ref(), dir, error, now)?;
+            mounts::check(dir, [state_path])?;
+            let plan = find_plan(&disk, dir, salvage.state(), Some(&salvage), now)?;
+            plan.map(|plan| StorePlan { salvage: Some(salvage), ..plan })
+        }
+    };
+    let Some(plan) = plan else { return Ok(Work::Nothing) };
     let logs = plan.logs.iter().map(|log| dir.join("logs").join(log.id.to_string()));
     mounts::check(dir, DIRS.iter().map(|part| dir.join(part)).chain(logs))?;
     let kept = repair_swap::kept_dir(disk.as_ref(), dir).map_err(unusable)?;
     Ok(Work::Repair(Box::new(plan), kept))
 }
 
+/// Plans the repair of the logs of a database, which is either intact or the result of `salvage`.
+fn find_plan(
+    disk: &Arc<dyn Disk>,
+    dir: &Path,
+    state: &ReadOnlyStateDb,
+    salvage: Option<&Salvage>,
+    now: TimestampMs,
+) -> Result<Option<StorePlan>, RepairError> {
+    let contents = state.contents()?;
+    let topics = Topics {
+        known: known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned())),
+        logs: contents.topics.iter().flat_map(partitions).collect(),
+        committed: committed_offsets(state, &contents.topics)?,
+        transactions: transaction_rows(state)?,
+        salvage,
+    };
+    let Some(mut plan) = StorePlan::find(disk, dir, &topics, now)? else { return Ok(None) };
+    plan.damaged_topics = damaged_topics(state, contents.topics, &plan.logs)?;
+    Ok(Some(plan))
+}
+
 /// The logs according to the state database.
-struct Topics {
+struct Topics<'a> {
     known: KnownLogs,
     logs: SortedMap<LogId, Partition>,
     /// The offsets that groups and schedules have reached in each log.
     committed: HashMap<LogId, Vec<Offset>>,
     transactions: Vec<TransactionRow>,
+    salvage: Option<&'a Salvage>,
 }
 
 /// The partition that a log belongs to.
@@ -283,8 +308,10 @@ fn transaction_rows(state: &ReadOnlyStateDb) -> Result<Vec<TransactionRow>, Stat
 }
 
 /// The latest transactions of all ids, if their commit has raised the epoch.
-fn committed_transactions(rows: &[TransactionRow]) -> TransactionEpochs {
-    let committed = rows.iter().filter(|row| row.outcome == Some(Outcome::Commit));
+fn committed_transactions(topics: &Topics<'_>) -> TransactionEpochs {
+    let rows =
+        topics.transactions.iter().chain(topics.salvage.into_iter().flat_map(Salvage::removed_transactions));
+    let committed = rows.filter(|row| row.outcome == Some(Outcome::Commit));
     committed.filter_map(|row| row.previous).map(|it| (it.id, it.epoch)).collect()
 }
 
@@ -293,12 +320,16 @@ fn committed_transactions(rows: &[TransactionRow]) -> TransactionEpochs {
 struct StorePlan {
     logs: Vec<LogPlan>,
     damaged_topics: Vec<TopicRow>,
-    /// Logs that the state database does not list. They stay in the checkpoint.
+    /// Logs that the state database does not list, and that have a directory. They stay in the checkpoint.
     unknown: Vec<(LogId, LogCheckpoint)>,
     /// Logs in the write-ahead log that belong to no topic, with the number of their batches.
     without_topic: Vec<(LogId, usize)>,
     /// The new rows of the ids whose transactions are aborted, still with their old epochs.
     aborted: Vec<TransactionRow>,
+    /// The same for the open transactions whose ids are lost.
+    without_id: Vec<TransactionRow>,
+    /// The new state database, if the old one is damaged.
+    salvage: Option<Salvage>,
     producers: Producers,
     epoch: i32,
     has_gap: bool,
@@ -312,7 +343,7 @@ impl StorePlan {
     fn find(
         disk: &Arc<dyn Disk>,
         root: &Path,
-        topics: &Topics,
+        topics: &Topics<'_>,
         now: TimestampMs,
     ) -> Result<Option<Self>, RepairError> {
         let Topics { known, .. } = topics;
@@ -321,21 +352,29 @@ impl StorePlan {
         let files = SegmentFiles::new(disk.clone(), root.join("logs"), options.max_open_files);
         let unknown = unknown_logs(&files, &checkpoint, known)?;
         let mut wal = wal::read(disk.as_ref(), &root.join("wal"), &checkpoint, options.max_producers(), now)?;
+        if let Some((log, _)) =
+            wal.logs.iter().find(|(id, records)| known.is_free(**id) && records.needed > 0)
+        {
+            return Err(RecoveryError::StateOutdated { log: *log }.into());
+        }
         let mut plan = Self {
             logs: Vec::with_capacity(known.live.len()),
             damaged_topics: Vec::new(),
             unknown: Vec::new(),
             without_topic: Vec::new(),
             aborted: Vec::new(),
+            without_id: Vec::new(),
+            salvage: None,
             producers: Producers::new(1),
             epoch: checkpoint.epoch.max(wal.epoch),
             has_gap: false,
             has_whole_checkpoint,
-            wal_file_bytes: options.wal_file_bytes,
+            wal_file_bytes: new_wal_file_bytes(disk.as_ref(), &root.join("wal"), &options),
         };
         let epoch_max = (!checkpoint.logs.is_empty()).then_some(plan.epoch);
         for (id, partition) in topics.logs.iter().filter(|(id, _)| known.live.contains(id)) {
             let mut saved = checkpoint.logs.get(id).cloned().unwrap_or_else(LogCheckpoint::empty);
+            let recorded_epochs_end = saved.flushed_end;
             let records = wal.logs.remove(id).unwrap_or_else(LogRecords::none);
             let is_extended = records.bypassed.is_some_and(|(end, next)| saved.extend(end, next));
             let mut recent = RecentFiles::new(disk.as_ref(), now, options.producer_expiration);
@@ -345,7 +384,9 @@ impl StorePlan {
             let each = |path: &Path, header: &BatchHeader| {
                 has_transactions |= header.is_transactional();
                 // The CRC does not cover the epoch.
-                if epoch_max.is_none_or(|max| header.leader_epoch.0 <= max) {
+                if header.base_offset >= recorded_epochs_end
+                    && epoch_max.is_none_or(|max| header.leader_epoch.0 <= max)
+                {
                     epochs.note(header.leader_epoch, header.base_offset);
                 }
                 if header.base_offset >= state_end
@@ -373,41 +414,83 @@ impl StorePlan {
             transactions::check_indexes(&files, &mut log)?;
             plan.logs.push(log);
         }
-        if plan.logs.iter().all(LogPlan::is_intact) && can_start(disk, root, known, &options, now) {
+        if !plan.logs.iter().all(LogPlan::is_intact) || !can_start(disk, root, known, &options, now) {
+            plan.find_ends(&mut wal, topics)?;
+        } else if topics.salvage.is_some() {
+            // At most its last write was interrupted.
+            plan.has_whole_checkpoint = true;
+        } else {
             return Ok(None);
         }
-        for log in &mut plan.logs {
-            if let Some(records) = wal.torn.remove(&log.id) {
-                log.add_torn(records)?;
-            }
-        }
-        let is_before = |log: &LogPlan, gap: Option<u64>| gap.is_some_and(|gap| log.last_lsn < gap);
-        let has_no_end = plan.logs.iter().any(|log| log.ends_early() && !is_before(log, wal.gap));
-        let gap = if has_no_end { Some(u64::MAX) } else { wal.gap };
-        for log in &mut plan.logs {
-            let committed = topics.committed.get(&log.id).map_or(&[][..], Vec::as_slice);
-            let may_lack_end = is_before(log, gap);
-            log.continue_after(committed, may_lack_end)?;
-        }
-        transactions::restore_markers(&files, &mut plan.logs, committed_transactions(&topics.transactions))?;
-        plan.has_gap = gap.is_some();
-        if plan.has_gap || plan.logs.iter().any(LogPlan::has_lost) {
-            plan.aborted = transactions::abort_undecided(&files, &plan.logs, &topics.transactions, now)?;
-        }
+        plan.end_transactions(&files, &mut wal, topics, now)?;
         plan.producers = wal.producers;
-        let is_unknown = |id: &LogId| unknown.contains(id);
+        let is_unknown = |id: &LogId| {
+            unknown.contains(id)
+                && !disk.list(&files.dir(*id)).is_err_and(|it| it.kind() == ErrorKind::NotFound)
+        };
         plan.unknown = checkpoint.logs.into_iter().filter(|(id, _)| is_unknown(id)).collect();
         wal.logs.retain(|id, records| !known.deleting.contains(id) && records.needed > 0);
         plan.without_topic = wal.logs.iter().map(|(id, records)| (*id, records.needed)).collect();
         Ok(Some(plan))
     }
 
+    /// Decides where each log ends, if any of them is damaged.
+    fn find_ends(&mut self, wal: &mut SavedWal, topics: &Topics<'_>) -> Result<(), RepairError> {
+        for log in &mut self.logs {
+            if let Some(records) = wal.torn.remove(&log.id) {
+                log.add_torn(records)?;
+            }
+        }
+        let is_before = |log: &LogPlan, gap: Option<u64>| gap.is_some_and(|gap| log.last_lsn < gap);
+        let has_no_end = self.logs.iter().any(|log| log.ends_early() && !is_before(log, wal.gap));
+        let gap = if has_no_end { Some(u64::MAX) } else { wal.gap };
+        for log in &mut self.logs {
+            let committed = topics.committed.get(&log.id).map_or(&[][..], Vec::as_slice);
+            let may_lack_end = is_before(log, gap);
+            log.continue_after(committed, may_lack_end)?;
+        }
+        self.has_gap = gap.is_some();
+        Ok(())
+    }
+
+    /// Restores lost markers, and decides the open transactions that may have lost a part.
+    fn end_transactions(
+        &mut self,
+        files: &SegmentFiles,
+        wal: &mut SavedWal,
+        topics: &Topics<'_>,
+        now: TimestampMs,
+    ) -> Result<(), RepairError> {
+        let (rows, committed) = (&topics.transactions, committed_transactions(topics));
+        transactions::restore_markers(files, &mut self.logs, committed.clone())?;
+        let lacks_records = self.has_gap || self.logs.iter().any(LogPlan::has_lost);
+        let lacks_rows = topics.salvage.is_some_and(Salvage::affects_transactions);
+        if lacks_records {
+            // Their producers may have written lost batches later.
+            wal.last_markers.clear();
+        }
+        if lacks_records || lacks_rows {
+            self.aborted = transactions::abort_undecided(files, &self.logs, rows, now)?;
+        }
+        if lacks_rows {
+            self.without_id =
+                transactions::end_without_id(files, &self.logs, rows, committed, &wal.last_markers, now)?;
+        }
+        Ok(())
+    }
+
     /// Writes the new files and decides the repair. [`repair_swap::finish`] must follow.
     fn write(&self, disk: &Arc<dyn Disk>, root: &Path, random: Arc<dyn Random>) -> Result<(), RepairError> {
         let new = repair_swap::begin(disk.as_ref(), root).map_err(unusable)?;
         stage::write(disk, root, &new, self, random)?;
-        // This comes before the decision: an abort does no harm if the repair is then interrupted.
-        if !self.aborted.is_empty() {
+        if let Some(salvage) = &self.salvage {
+            let producers = self.logs.iter().flat_map(|log| self.producers.entries(log.id, None, usize::MAX));
+            salvage.write(&new, &Vec::from_iter(producers.map(|it| it.producer_id.0)))?;
+            AdoptingDb::of_copy(new.join(STATE_FILE))?
+                .raise_epochs(&[&self.aborted[..], &self.without_id].concat())?;
+            disk.sync_dir(&new).map_err(failed(&new))?;
+        } else if !self.aborted.is_empty() {
+            // This comes before the decision: an abort does no harm if the repair is then interrupted.
             AdoptingDb::open(root.join(STATE_FILE))?.raise_epochs(&self.aborted)?;
         }
         repair_swap::decide(disk.as_ref(), root).map_err(unusable)
@@ -430,6 +513,13 @@ impl StorePlan {
 /// the broker would refuse it.
 fn is_up_to_date(entry: &ProducerEntry, log: &LogPlan) -> bool {
     entry.batches.last().map_or(Offset::ZERO, |last| last.base_offset) >= log.producers_from
+}
+
+/// The new files of the write-ahead log are as long as the old ones, which may have been chosen for a small disk.
+fn new_wal_file_bytes(disk: &dyn Disk, dir: &Path, options: &Options) -> u64 {
+    let longest =
+        disk.list(dir).iter().flatten().filter_map(|name| disk.file_len(&dir.join(name)).ok()).max();
+    longest.unwrap_or(u64::MAX).clamp(64 << 10, options.wal_file_bytes).next_multiple_of(BLOCK as u64)
 }
 
 fn recorded_end(saved: &LogCheckpoint) -> Option<RecordedEnd> {

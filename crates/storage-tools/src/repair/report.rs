@@ -2,6 +2,7 @@
 
 use std::{fmt, path::Path};
 
+use ottla_records::Outcome;
 use ottla_storage_local::formats::segment::{Part, file_name};
 
 use super::{
@@ -64,12 +65,21 @@ impl fmt::Display for Changes<'_> {
             writeln!(
                 f,
                 "A part of the write-ahead log is missing. If the last records of a partition were only there, they \
-                 are lost too, and this list does not name them."
+                 are lost too, and this list does not name them. Records that clients deleted may be readable again."
             )?;
         }
         for row in &plan.aborted {
             let id = row.id.escape_debug();
             writeln!(f, "The open transaction of {id} will be aborted, because it may have lost records.")?;
+        }
+        for row in &plan.without_id {
+            let end =
+                if row.outcome == Some(Outcome::Commit) { "committed, as it was decided" } else { "aborted" };
+            writeln!(
+                f,
+                "The open transaction of producer {} has lost its id, and will be {end}.",
+                row.producer.id
+            )?;
         }
         if !plan.has_whole_checkpoint {
             writeln!(
@@ -77,6 +87,9 @@ impl fmt::Display for Changes<'_> {
                 "The checkpoint is damaged. Records that clients deleted may be readable again, and the producers \
                  that it listed may be forgotten."
             )?;
+        }
+        if let Some(salvage) = &plan.salvage {
+            salvage.fmt(f)?;
         }
         write!(f, "The old files will be kept in {}.", kept.display())
     }

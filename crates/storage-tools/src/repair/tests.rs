@@ -19,7 +19,7 @@ use super::{Partition, RepairError, StorePlan, Topics, unusable};
 const ROOT: &str = "/data";
 const LOGS: u64 = 3;
 
-fn topics() -> Topics {
+fn topics() -> Topics<'static> {
     let live: HashSet<LogId> = (1..=LOGS).map(LogId).collect();
     let logs = live.iter().map(|id| (*id, Partition { name: format!("t-{id}"), index_interval: 1024 }));
     Topics {
@@ -27,6 +27,7 @@ fn topics() -> Topics {
         known: KnownLogs { live, deleting: HashSet::new(), next: None },
         committed: HashMap::new(),
         transactions: Vec::new(),
+        salvage: None,
     }
 }
 

@@ -7,6 +7,7 @@ mod batches;
 mod lost_markers;
 mod recorded;
 mod undecided;
+mod without_id;
 
 use std::collections::HashSet;
 
@@ -18,6 +19,7 @@ pub(crate) use self::undecided::aborted_row;
 pub(super) use self::{
     lost_markers::{Guess, RestoredMarker, UnknownOutcome},
     undecided::abort_undecided,
+    without_id::end_without_id,
 };
 use super::{
     error::RepairError,

@@ -1,0 +1,56 @@
+//! Reads the content of the topic list from the database.
+
+use std::{path::Path, sync::mpsc};
+
+use ottla_records::LogId;
+use ottla_storage::TopicRow;
+use rusqlite::Connection;
+
+use super::{ReadOnlyStateDb, StateDb, StateError, error::RequestError, schema, topics};
+use crate::topic_list::{Facts, TopicList};
+
+impl StateDb {
+    /// Reads the list from a database that no broker is using.
+    pub(crate) fn read_topic_list(path: &Path) -> Result<TopicList, StateError> {
+        load(&ReadOnlyStateDb::open(path)?.db).map_err(|failure| StateError::of_request(path, failure))
+    }
+
+    /// Blocks until the reader has answered. `None` if it has failed. The caller may have `loaded` the topics and the next log id.
+    pub(crate) fn topic_list(&self, loaded: Option<(Vec<TopicRow>, LogId)>) -> Option<TopicList> {
+        let (answer, answered) = mpsc::channel();
+        let with_topics = loaded.is_none();
+        drop(self.read(move |db| {
+            let list =
+                if with_topics { load(db)? } else { TopicList { facts: facts(db)?, ..TopicList::default() } };
+            let _ = answer.send(list);
+            Ok(())
+        }));
+        let list = answered.recv().ok()?;
+        Some(match loaded {
+            Some((rows, next_log)) => complete_list(&rows, next_log, list.facts),
+            None => list,
+        })
+    }
+}
+
+fn load(db: &Connection) -> Result<TopicList, RequestError> {
+    Ok(complete_list(&topics::load(db)?, LogId(topics::next_log_id(db)?.cast_unsigned()), facts(db)?))
+}
+
+pub(super) fn facts(db: &Connection) -> Result<Facts, RequestError> {
+    let mut facts = Facts::default();
+    if schema::has_registry(db)? {
+        let highest = "SELECT coalesce(max(number), 0) FROM registry WHERE kind = 'schema' AND subject = ''";
+        facts = Facts::of_schema(db.query_row(highest, [], |row| row.get(0))?);
+    }
+    if db.table_exists(None, "users")? {
+        facts.has_users = db.prepare("SELECT 1 FROM users")?.exists([])?;
+        facts.has_acls = db.prepare("SELECT 1 FROM acls")?.exists([])?;
+    }
+    let select = "SELECT (SELECT value FROM meta WHERE key = ?1)";
+    Ok(Facts { cluster_id: db.query_row(select, [topics::CLUSTER_ID], |row| row.get(0))?, ..facts })
+}
+
+fn complete_list(rows: &[TopicRow], next_log: LogId, facts: Facts) -> TopicList {
+    TopicList { facts, complete_below: Some(next_log), ..TopicList::of_rows(rows) }
+}

@@ -1,0 +1,85 @@
+//! The topic list: a copy of the facts that a repair needs if the state database is lost. `docs/internals/formats/topic-list.md`
+//! describes the file.
+//!
+//! Invariant: a change of topics is in the database before it is in the list. So a database that lacks a listed log is outdated.
+
+mod format;
+mod stores;
+mod writer;
+
+use std::{
+    io::{self, ErrorKind, IoSlice},
+    path::Path,
+};
+
+use ottla_records::LogId;
+use ottla_storage::{Access, Disk, FileKind};
+
+pub use self::format::TopicList;
+pub(crate) use self::{
+    format::{Facts, ListedTopic},
+    stores::ListingStores,
+};
+use crate::{
+    bad_blocks::read_around_bad_blocks,
+    disk::RealDisk,
+    local::STATE_FILE,
+    state::{StateDb, StateError},
+};
+
+pub const TOPIC_LIST: &str = "topics.list";
+/// The name of a new list until it is durable.
+pub const NEW_TOPIC_LIST: &str = "topics.list.new";
+
+/// A longer file is damaged.
+const BYTES_MAX: u64 = 256 << 20;
+
+/// Durably writes the list of the database `state` into the directory `dir`.
+pub fn write_topic_list(state: &Path, dir: &Path) -> Result<(), StateError> {
+    let text = StateDb::read_topic_list(state)?.encode();
+    replace(&RealDisk::new(false), dir, &text).map_err(|error| unusable(dir, error))
+}
+
+/// Fails if the list has a log whose id the database would give to a new topic.
+pub fn check_not_ahead(disk: &dyn Disk, dir: &Path, next_log: LogId) -> Result<(), StateError> {
+    let bytes = read(disk, dir).map_err(|error| unusable(dir, error))?;
+    if format::last_next_log(&bytes) <= next_log {
+        return Ok(());
+    }
+    let what = format!("it is older than the logs: it does not list the newest partitions of {TOPIC_LIST}");
+    Err(StateError::Damaged { path: dir.join(STATE_FILE), what })
+}
+
+/// The intact lines of the list in a data directory.
+pub(crate) fn load(dir: &Path) -> Result<TopicList, StateError> {
+    Ok(TopicList::parse(&read(&RealDisk::new(false), dir).map_err(|error| unusable(dir, error))?))
+}
+
+/// A missing file counts as empty.
+fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u8>> {
+    let file = match disk.open(&dir.join(TOPIC_LIST), Access::Read, FileKind::Cached) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        file => file?,
+    };
+    let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
+    read_around_bad_blocks(file.as_ref(), &mut bytes, 0)?;
+    Ok(bytes)
+}
+
+fn replace(disk: &dyn Disk, dir: &Path, text: &str) -> io::Result<()> {
+    let new = dir.join(NEW_TOPIC_LIST);
+    match disk.remove_file(&new) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    let file = disk.open(&new, Access::CreateNew, FileKind::Cached)?;
+    // The remains of a failed write must not hold space on a full disk.
+    file.write_all_at(&[IoSlice::new(text.as_bytes())], 0).inspect_err(|_| drop(disk.remove_file(&new)))?;
+    file.sync()?;
+    disk.rename(&new, &dir.join(TOPIC_LIST))?;
+    Ok(disk.sync_dir(dir)?)
+}
+
+fn unusable(dir: &Path, error: io::Error) -> StateError {
+    StateError::Io { path: dir.join(TOPIC_LIST), error }
+}
