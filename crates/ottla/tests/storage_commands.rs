@@ -306,7 +306,7 @@ fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     assert_eq!(foreign(&data), "");
 
     let data = owned("beyond-repair");
-    fs::write(data.join("state.db"), "not a database").unwrap();
+    fs::create_dir(data.join("state.db")).unwrap();
     expect(&ottla(&["storage", "repair", "--yes"], &data), 4, &["belong to its owner"]);
     assert_eq!(foreign(&data), "");
 
