@@ -7,10 +7,11 @@
 //! | `v2` | version 2 of the state database, with groups and committed offsets |
 //! | `v3` | version 2 of the write-ahead log, with batches that have bypassed it |
 //! | `v4` | version 2 of the checkpoint and 6 of the state database, with transactions in a third partition |
-//! | `cleaned` | a compacted log; `compaction/tools.rs` writes and tests it |
+//! | `v5` | version 8 of the state database, the watermarks and the topic list |
+//! | `cleaned`, `sealed` | a compacted log with versions 1 and 2 of `.cleaned`; `compaction/` writes and tests them |
 //!
 //! A change of a format needs another directory, which this command writes:
-//! `OTTLA_GOLDEN=tests/golden/v5 cargo test -p ottla-storage-local golden:: -- --ignored`
+//! `OTTLA_GOLDEN=tests/golden/v6 cargo test -p ottla-storage-local golden:: -- --ignored`
 
 use std::{
     collections::BTreeMap,
@@ -93,7 +94,7 @@ fn push(builder: &mut BatchBuilder, log: LogId, number: i64) {
     }
 }
 
-const VERSIONS: [&str; 4] = ["v1", "v2", "v3", "v4"];
+const VERSIONS: [&str; 5] = ["v1", "v2", "v3", "v4", "v5"];
 
 #[tokio::test]
 async fn what_earlier_versions_have_written_is_read() {
