@@ -53,12 +53,19 @@ impl Readers {
         log: &LocalLog,
         wanted: TimeQuery,
     ) -> Result<Option<FoundRecord>, ReadError> {
-        repeat(log, || match wanted {
-            TimeQuery::AtOrAfter(time) => self.find_at_or_after(log, time),
-            TimeQuery::Greatest => match self.greatest(log)? {
-                TimestampMs::NONE => Ok(None),
-                time => self.find_at_or_after(log, time),
-            },
+        repeat(log, || {
+            let end = log.bounds().high_watermark;
+            let (found, boundary) = match wanted {
+                TimeQuery::AtOrAfter(time) => {
+                    let found = self.find_at_or_after(log, time)?;
+                    (found, found.map_or(end, |found| found.offset))
+                }
+                TimeQuery::Greatest => match self.greatest(log)? {
+                    TimestampMs::NONE => (None, end),
+                    time => (self.find_at_or_after(log, time)?, end),
+                },
+            };
+            self.check_segment_ending_at(log, boundary).map(|()| found)
         })
     }
 
@@ -190,6 +197,27 @@ impl Readers {
             // The header promised a timestamp that no record has, or only a deleted one.
             from = entry.next;
         }
+    }
+
+    /// Fails if a segment should end at `end`, but its last records are damaged or missing, and the time index does
+    /// not know them. A search that ends just behind them has probably skipped its answer.
+    fn check_segment_ending_at(&self, log: &LocalLog, end: Offset) -> io::Result<()> {
+        let (is_boundary, segment) = log.with(|view| {
+            let (before, after) = view.segments.split_at(view.segments.partition_point(|it| it.base() < end));
+            (
+                end > view.log_start && after.first().map_or(view.flushed_end, |it| it.base()) == end,
+                before.last().cloned(),
+            )
+        });
+        if !is_boundary {
+            return Ok(());
+        }
+        let segment = segment.ok_or_else(|| invalid("the first segment is missing"))?;
+        let (search, last) = (Search::new(self, log, &segment)?, end.plus(-1));
+        if search.time_entry(search.time_entries().saturating_sub(1)).is_ok_and(|entry| entry.1 == last) {
+            return Ok(());
+        }
+        search.run(search.entry_before(last), last, &mut |_, header| Ok(header.next_offset() >= end))
     }
 
     fn find_in_segment(

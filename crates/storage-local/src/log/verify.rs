@@ -7,7 +7,9 @@ use ottla_storage::DiskFile;
 
 use super::{
     LocalLog, Readers,
+    content::{SegmentError, WRONG_CRC},
     read::unless_missing,
+    seek::Seek,
     transactions::{damage_of, trust_until},
 };
 use crate::segment::{
@@ -72,7 +74,13 @@ impl Readers {
         let whole =
             SegmentToVerify { base, end: Some(end), is_closed, is_cleaned, seal, files, lens, interval };
         whole.verify(&mut |finding| match finding.offsets {
-            Some(offsets) => {
+            Some(mut offsets) => {
+                if !offsets.is_empty()
+                    && offsets.end < end
+                    && let Ok(reachable) = self.first_reachable(segment, offsets.end)
+                {
+                    offsets.end = reachable.unwrap_or(end);
+                }
                 is_damaged = true;
                 note(finding.part, offsets, finding.what);
             }
@@ -93,6 +101,18 @@ impl Readers {
             self.want_rebuild(log, segment);
         }
         Ok(found)
+    }
+
+    /// The first offset from `offset` on that a consumer can seek to. Behind a damaged header, only an index entry leads to a batch.
+    fn first_reachable(&self, segment: &Arc<Segment>, offset: Offset) -> io::Result<Option<Offset>> {
+        let (file, index) = (self.open_log(segment)?, self.index(segment, Part::Index)?);
+        let seek = Seek { log: &file, index: index.as_ref(), may_wait: true, interval: u64::MAX };
+        let found = match seek.seek(offset, segment.len()) {
+            // A damaged header may claim the offsets of later batches.
+            Ok(found) if found.header.base_offset < offset => seek.seek_past(found.at, WRONG_CRC, offset),
+            found => found,
+        };
+        Ok(if let Err(SegmentError::Damaged { readable, .. }) = found { readable } else { Some(offset) })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{io, ops::Range, path::Path, sync::Arc};
 
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
-use ottla_storage::{Access, DiskFile, FileKind};
+use ottla_storage::{Access, Disk, DiskFile, FileKind};
 use ottla_storage_local::formats::segment::{
     BatchList, Cleaned, Fault, Found, Part, Seal, SegmentFiles, Walk, has_gap, is_padding, swap,
 };
@@ -100,9 +100,10 @@ pub(super) fn read(
     mut each: impl FnMut(&Path, &BatchHeader),
 ) -> Result<Vec<FoundSegment>, RepairError> {
     let (dir, disk) = (files.dir(log), files.disk().as_ref());
-    let paths = swap::names(disk, &dir)
+    let mut paths = swap::names(disk, &dir)
         .and_then(|names| swap::paths_after(disk, &dir, &names))
         .map_err(failed(&dir))?;
+    let replaced = take_replaced(disk, &mut paths).map_err(failed(&dir))?;
     let last_cleaned =
         paths.iter().rfind(|(_, parts)| parts.contains_key(&Part::Cleaned)).map(|(base, _)| *base);
     let ends = paths.keys().skip(1).copied().map(Some).chain([None]);
@@ -121,10 +122,32 @@ pub(super) fn read(
             read_batches(&mut segment, file.as_ref(), index, end, mark, |header| each(path, header))
                 .map_err(failed(path))?;
         }
+        // Replaced files make a start ignore the state, so the log needs a repair.
+        segment.has_state &= !replaced.keys().any(|other| (base..segment.next()).contains(other));
         found.push(segment);
     }
     close_cleaned(&mut found);
     Ok(found)
+}
+
+/// Takes out the files that compaction has replaced and removed, but that are back. They would cut their successor short.
+pub(super) fn take_replaced(
+    disk: &dyn Disk,
+    paths: &mut swap::SegmentPaths,
+) -> io::Result<swap::SegmentPaths> {
+    let (mut covered, mut replaced) = (Offset::ZERO, swap::SegmentPaths::new());
+    for (&base, parts) in paths.iter() {
+        if base < covered {
+            replaced.insert(base, parts.clone());
+        } else if let (Some(state), Some(log)) = (parts.get(&Part::Cleaned), parts.get(&Part::Log))
+            && let Some(Cleaned { end, seal: Some(seal), .. }) = Cleaned::read(disk, state)?
+            && disk.file_len(log)? == seal.len
+        {
+            covered = end;
+        }
+    }
+    paths.retain(|base, _| !replaced.contains_key(base));
+    Ok(replaced)
 }
 
 /// Finds the runs of a segment. The next one begins at `end`.

@@ -23,7 +23,7 @@ use super::{
     empty_batch::empty_batches,
     error::{RepairError, failed},
     log::{LogPlan, LostRange, NewActive, NewSegment, Source},
-    segments::{cleaned_runs, runs},
+    segments::{cleaned_runs, runs, take_replaced},
     transactions,
 };
 
@@ -80,10 +80,20 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Finishes or discards an interrupted swap of compaction, as a start does. The plan has assumed that.
+/// Finishes or discards an interrupted swap of compaction, as a start does, and removes the files that an earlier swap has
+/// replaced. The plan has assumed that.
 fn recover_swap(files: &SegmentFiles, log: LogId) -> io::Result<()> {
-    let names = swap::names(files.disk().as_ref(), &files.dir(log))?;
-    if names.iter().any(|name| swap::is_temporary(name)) { swap::recover(files, log, &names) } else { Ok(()) }
+    let (disk, dir) = (files.disk().as_ref(), files.dir(log));
+    let mut names = swap::names(disk, &dir)?;
+    if names.iter().any(|name| swap::is_temporary(name)) {
+        swap::recover(files, log, &names)?;
+        names = swap::names(disk, &dir)?;
+    }
+    for parts in take_replaced(disk, &mut swap::paths_after(disk, &dir, &names)?)?.values() {
+        parts.values().try_for_each(|path| disk.remove_file(path))?;
+        disk.sync_dir(&dir)?;
+    }
+    Ok(())
 }
 
 /// Writes the new segments of a log.

@@ -18,8 +18,8 @@ use ottla_storage_local::{
         checkpoint::Checkpoint,
         segment::SegmentEnd,
         wal::{
-            Entry, FileHeader, FileHeaderError, LONGEST_FILE, number_of, read_blocks, read_durable_end,
-            read_header, salvage_records,
+            Entry, FileHeader, FileHeaderError, LONGEST_FILE, RecordHeader, number_of, read_blocks,
+            read_durable_end, read_header, salvage_records,
         },
     },
 };
@@ -261,12 +261,12 @@ fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<WalFile>>, RepairError
         let file = disk.open(&path, Access::Read, FileKind::Durable).map_err(failed(&path))?;
         let len = file.len().map_err(failed(&path))?.min(LONGEST_FILE);
         match read_header(file.as_ref()).map_err(failed(&path))? {
-            Ok(header) => {
+            Ok(header) if !is_outdated(&header, file.as_ref()).map_err(failed(&path))? => {
                 files.push(WalFile { header, file, bytes: header.file_len.min(len), is_proven: true });
             }
             Err(FileHeaderError::Newer(version)) => return Err(WalError::Newer { path, version }.into()),
             // A header of zeros may be a lost block.
-            Err(FileHeaderError::Unused | FileHeaderError::Damaged) => {
+            Ok(_) | Err(FileHeaderError::Unused | FileHeaderError::Damaged) => {
                 let bytes = read_blocks(file.as_ref(), len).map_err(failed(&path))?;
                 let header = bytes.get(BLOCK..).and_then(|it| FileHeader::from_first_record(it, len));
                 let Some(header) = header else { continue };
@@ -278,6 +278,14 @@ fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<WalFile>>, RepairError
     }
     files.lean_sort_by_key(|file| file.header.sequence);
     Ok(Some(files))
+}
+
+/// Whether the header is that of an earlier use of the file, because the disk has lost a write. The first record then has both a
+/// higher sequence and a higher number, which no flipped bit explains.
+fn is_outdated(header: &FileHeader, file: &dyn DiskFile) -> io::Result<bool> {
+    let bytes = read_blocks(file, 2 * BLOCK as u64)?;
+    let first = bytes.get(BLOCK..).and_then(RecordHeader::peek);
+    Ok(first.is_some_and(|first| first.file_sequence > header.sequence && first.lsn > header.first_lsn))
 }
 
 /// The highest number of any record.
