@@ -4,6 +4,7 @@ mod all_features;
 mod cli;
 mod cluster;
 mod cluster_import;
+mod damage;
 mod history;
 mod http;
 mod kill;
