@@ -33,7 +33,13 @@ pub fn repair(dir: &Path, is_confirmed: bool, out: &mut impl Write) -> Result<Ou
     if !is_confirmed {
         return Ok(Outcome::Unconfirmed);
     }
-    repair.apply()?;
+    if let Some(kept) = repair.apply()? {
+        let _ = writeln!(
+            out,
+            "note: {} counts towards log.retention.disk.percent; if you use that, move it to another disk before the start",
+            kept.display()
+        );
+    }
     // The repair is done, whether anybody reads this or not.
     let _ = writeln!(out, "Repaired {}. A broker can start.", dir.display());
     Ok(Outcome::Usable)

@@ -77,7 +77,11 @@ impl Checkpoints {
         let newest = names.iter().filter_map(|name| number_of(name)).max();
         // The WAL shows whether lost increments matter. But only a new file lists the logs of an import.
         if newest.unwrap_or(0) < durable {
-            return Err(CheckpointError::Damaged { path: path(&dir, durable), at: 0, what: "it is missing" });
+            return Err(CheckpointError::Damaged {
+                path: path(&dir, durable),
+                at: 0,
+                what: "it is missing, but checkpoint.mark names it",
+            });
         }
         let next_number = newest.map_or(1, |number| number + 1);
         let (mut current, mut unreadable_frame, mut last_increment) = (Checkpoint::default(), None, 0..0);

@@ -40,7 +40,9 @@ pub mod recovery {
 
 /// Replaces files by those of a repair. A start finishes an interrupted swap.
 pub mod repair_swap {
-    pub use crate::repair_swap::{Failure, begin, decide, discard, finish, is_ours, is_unfinished, kept_dir};
+    pub use crate::repair_swap::{
+        Failure, begin, decide, discard, finish, is_ours, is_unfinished, kept_dir, save_report, saved_report,
+    };
     pub use crate::scrub::reset_progress;
 }
 
@@ -77,14 +79,14 @@ pub mod state {
     pub use crate::state::{
         Contents, GroupPart, ReadOnlyStateDb, TransactionPart,
         adoption::{AdoptedState, AdoptingDb, GroupOffsets, PLACEHOLDER},
-        salvage::{FoundLogs, Salvage},
         edit,
+        salvage::{FoundLogs, Salvage},
     };
 }
 
 /// The copy of the topics beside the logs.
 pub mod topic_list {
-    pub use crate::topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, TopicList, check_not_ahead, write_topic_list};
+    pub use crate::topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, TopicList, check_database, write_topic_list};
 }
 
 /// The `.txnindex` file of a segment.
@@ -98,8 +100,8 @@ pub mod wal {
         format::{AppendEntry, Entry, FileHeader, FileHeaderError, RecordHeader},
         new_wal::NewWal,
         replay::{
-            LONGEST_FILE, Record, find_later, read_aligned, read_blocks, read_durable_end, read_header, read_record,
-            salvage_records,
+            LONGEST_FILE, Record, find_later, read_aligned, read_blocks, read_durable_end, read_header,
+            read_record, salvage_records,
         },
         ring::{number_of, path},
     };

@@ -47,7 +47,7 @@ use crate::{
     state::{StateDb, StateError},
     store::{Environment, LogStore},
     system::mapped_pages::{AwaitRoom, guard_mapped_pages},
-    topic_list::{ListingStores, check_not_ahead},
+    topic_list::{ListingStores, check_database},
     watched_disk::WatchedDisk,
 };
 
@@ -178,12 +178,12 @@ impl LocalStorage {
             let space = space.clone();
             Arc::new(move || space.await_room_for_page())
         };
-        let (state, (topics, next_log)) = guard_mapped_pages(await_room.clone(), || {
+        let (state, (topics, next_log, cluster_id)) = guard_mapped_pages(await_room.clone(), || {
             let state = StateDb::open_with(&path, handler.clone(), make_room, await_room)?;
             Ok::<_, StateError>((Arc::new(state), StateDb::read_open_topics(&path)?))
         })?;
         refuse_if(!topics.is_empty())?;
-        check_not_ahead(environment.disk.as_ref(), dir, next_log)?;
+        check_database(environment.disk.as_ref(), dir, next_log, cluster_id.as_deref())?;
         let known = known_logs(&topics, next_log);
         let gone = {
             let state = state.clone();

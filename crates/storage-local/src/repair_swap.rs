@@ -11,12 +11,13 @@
 //! finishes it first. While a new file is still in `new/`, a file in its place is the old one.
 
 use std::{
+    fs,
     io::{self, ErrorKind},
     path::{Path, PathBuf},
 };
 
 use ottla_lean::SortedSet;
-use ottla_storage::Disk;
+use ottla_storage::{Access, Disk, FileKind};
 
 use crate::local::STATE_FILE;
 
@@ -26,6 +27,8 @@ const UNFINISHED: &str = "repair.new";
 const READY: &str = "repair.ready";
 /// The directory of the new files in either.
 const NEW: &str = "new";
+/// The text that the repair has printed.
+const REPORT: &str = "report.txt";
 /// Begins the name of the directory that keeps the old files.
 const KEPT: &str = "before-repair-";
 
@@ -63,6 +66,21 @@ pub fn begin(disk: &dyn Disk, root: &Path) -> Result<PathBuf, Failure> {
 /// Removes the new files of a repair that was not committed.
 pub fn discard(disk: &dyn Disk, root: &Path) -> Result<(), Failure> {
     remove_all(disk, &root.join(UNFINISHED))
+}
+
+/// Stores the list of losses and tasks. It stays beside the old files.
+pub fn save_report(disk: &dyn Disk, root: &Path, report: &str) -> Result<(), Failure> {
+    let path = root.join(UNFINISHED).join(REPORT);
+    let saved = disk.open(&path, Access::CreateNew, FileKind::Cached).and_then(|file| {
+        file.write_all_at(&[io::IoSlice::new(report.as_bytes())], 0)?;
+        Ok(file.sync()?)
+    });
+    saved.map_err(|error| (path, error))
+}
+
+/// The report of a repair that is decided but not finished.
+pub fn saved_report(root: &Path) -> Option<String> {
+    fs::read_to_string(root.join(READY).join(REPORT)).ok()
 }
 
 /// Decides the repair. All new files must be durable.

@@ -121,7 +121,7 @@ async fn an_evicted_file_or_page_is_checked_whichever_reader_loads_it() {
                 "a short fetch" => drop(hot.read(HIT, 1).await.unwrap_err()),
                 "an earlier fetch" => drop(hot.read(HIT - 1, 1).await.unwrap()),
                 "a search" => {
-                    drop(log.find_by_time(TimeQuery::AtOrAfter(TimestampMs(2_000_000))).await.unwrap())
+                    log.find_by_time(TimeQuery::AtOrAfter(TimestampMs(2_000_000))).await.unwrap();
                 }
                 "a slow consumer" => drop(log.read_again(origin, IN_RECORD as u64, 1).await.unwrap_err()),
                 _ => {}

@@ -209,6 +209,15 @@ fn damaged_rows_of_transactions_are_reported() {
     }
 }
 
+#[test]
+fn a_command_for_users_keeps_the_format_of_the_last_release() {
+    let dir = tempfile::tempdir().unwrap();
+    copy(&golden().join("v4"), dir.path());
+    drop(ottla_storage_tools::IdleState::open(dir.path()).unwrap());
+    let db = rusqlite::Connection::open(dir.path().join("state.db")).unwrap();
+    assert_eq!(db.pragma_query_value(None, "user_version", |row| row.get(0)), Ok(6));
+}
+
 fn group_row() -> GroupRow {
     GroupRow {
         id: "workers".into(),

@@ -14,7 +14,7 @@ use ottla_storage_local::{
     LocalStorage, StateError,
     formats::{
         repair_swap,
-        state::{FoundLogs, GroupPart, ReadOnlyStateDb, Salvage},
+        state::{FoundLogs, GroupPart, ReadOnlyStateDb, Salvage, edit},
     },
 };
 use ottla_storage_tools::{inspect, repair::Repair};
@@ -165,6 +165,7 @@ fn repair(dir: &Path) -> (String, Rows) {
     let repair = Repair::plan(dir).unwrap();
     assert!(contents(dir) == before, "the plan has changed a file");
     let (report, kept) = (repair.to_string(), repair.apply().unwrap().unwrap());
+    assert_eq!(fs::read_to_string(kept.join("report.txt")).unwrap().trim_end(), report);
     for name in ["state.db", "state.db-wal", "state.db-shm", "state.mark", "topics.list"] {
         assert!(fs::read(kept.join(name)).ok().as_ref() == before.get(&dir.join(name)), "{name}");
     }
@@ -384,4 +385,45 @@ async fn deleted_topics_do_not_make_the_list_grow() {
         assert!(fs::metadata(dir.path().join("topics.list")).unwrap().len() < 80 << 10);
     }
     store.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn an_outdated_list_does_not_hide_lost_acls() {
+    let (dir, _) = stopped(true).await;
+    let path = dir.path().join("topics.list");
+    let list = fs::read_to_string(&path).unwrap();
+    let older: String = list.split_inclusive('\n').filter(|line| !line.contains("has acls")).collect();
+    assert_ne!(older, list);
+    fs::write(path, older).unwrap();
+    fs::remove_file(dir.path().join("state.db")).unwrap();
+    assert!(repair(dir.path()).1.denies_all());
+}
+
+/// A start does not read all pages of a large database.
+#[tokio::test]
+async fn the_list_takes_additions_beside_a_bad_page() {
+    let (dir, _) = stopped(false).await;
+    let path = dir.path().join("state.db");
+    edit(&path, "INSERT INTO meta VALUES ('filler', zeroblob(17 << 20))").unwrap();
+    let select = "SELECT rootpage FROM sqlite_schema WHERE name = 'sqlite_autoindex_registry_1'";
+    let page: u32 =
+        rusqlite::Connection::open(&path).unwrap().query_row(select, [], |row| row.get(0)).unwrap();
+    let mut bytes = fs::read(&path).unwrap();
+    bytes[page as usize * PAGE - 100] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    let store = open(dir.path());
+    secure(&store).await;
+    assert_eq!(store.damage().unwrap().damage[0].file, "state.db");
+    store.close().await.unwrap();
+    assert!(fs::read_to_string(dir.path().join("topics.list")).unwrap().contains("has acls"));
+}
+
+#[tokio::test]
+async fn the_database_of_another_broker_is_refused() {
+    let (dir, rows) = stopped(false).await;
+    let other =
+        "UPDATE meta SET value = 'other' WHERE key = 'cluster_id'; UPDATE topics SET name = 'x' || name";
+    edit(&dir.path().join("state.db"), other).unwrap();
+    assert!(inspect::check(dir.path(), &mut |_| {}).unwrap().refuses_start);
+    assert_eq!(repair(dir.path()).1.listed(), rows.listed());
 }

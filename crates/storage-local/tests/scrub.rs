@@ -11,7 +11,7 @@ use std::{
 use ottla_records::Offset;
 use ottla_storage::{Clock, DamageReport, ReadError, Storage, SystemClock};
 use ottla_storage_local::{LocalStorage, Options};
-use ottla_storage_tools::{inspect, repair::Repair};
+use ottla_storage_tools::{backup, inspect, repair::Repair};
 use ottla_testing_internal::eventually;
 use tempfile::{TempDir, tempdir};
 
@@ -90,6 +90,7 @@ async fn damage_ends_when_the_file_is_restored_or_the_records_are_deleted() {
     }
     store.delete_records(&store.open_log(FIRST, settings()), Offset(3)).await.unwrap();
     assert_eq!(damaged(&store), None);
+    assert_eq!(backup(dir.path(), tempdir().unwrap().path()).unwrap().topics, 1);
     store.close().await.unwrap();
 }
 

@@ -57,7 +57,7 @@ impl IdleState {
         repaired.map_err(|(path, error)| LocalStorageError::from(RecoveryError::Io { path, error }))?;
         let path = state_file(dir)?;
         // A fault also fails the request that met it.
-        let state = StateDb::open(&path, Arc::new(|_| {})).map_err(LocalStorageError::from)?;
+        let state = StateDb::open_in_place(&path, Arc::new(|_| {})).map_err(LocalStorageError::from)?;
         Ok(Self { state, _lock: lock })
     }
 

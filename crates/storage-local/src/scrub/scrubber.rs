@@ -297,5 +297,7 @@ fn is_current(log: &LocalLog, segment: &Arc<Segment>) -> bool {
 fn missing_start(log: &LocalLog) -> Option<DamagedRange> {
     let offsets = log.with(|view| Some(view.log_start..view.segments.first()?.base()))?;
     let file = DamagedFile::Segment(offsets.start, Part::Log);
-    (!offsets.is_empty()).then(|| DamagedRange::new(log.id(), file, offsets, "the segment is missing"))
+    let what =
+        "the segment is missing; if you have deleted it, `ottla topic delete-records` can drop these offsets";
+    (!offsets.is_empty()).then(|| DamagedRange::new(log.id(), file, offsets, what))
 }

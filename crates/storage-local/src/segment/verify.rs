@@ -3,7 +3,7 @@
 use std::{io, ops::Range, sync::Arc};
 
 use ottla_records::{BatchHeader, Offset, TimestampMs};
-use ottla_storage::DiskFile;
+use ottla_storage::{DiskFile, LogSettings};
 
 use super::{
     cleaned::has_gap,
@@ -259,7 +259,9 @@ impl<'a, const N: usize> IndexChecker<'a, N> {
     /// from the broker's configuration or has changed since. So only the distances between its own entries are proof.
     fn lacks_last_entries(&self, interval: u64) -> bool {
         let rest = self.batch.saturating_sub(self.last);
-        rest > interval && (1..=rest).contains(&self.longest)
+        // A start completes an index with the default interval, because it knows no settings yet.
+        rest > interval.max(LogSettings::default().index_interval_bytes.into())
+            && (1..=rest).contains(&self.longest)
     }
 
     /// Returns the first fault of the index after the whole log was read. Up to `interval` bytes need no entry.

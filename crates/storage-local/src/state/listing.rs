@@ -47,8 +47,11 @@ pub(super) fn facts(db: &Connection) -> Result<Facts, RequestError> {
         facts.has_users = db.prepare("SELECT 1 FROM users")?.exists([])?;
         facts.has_acls = db.prepare("SELECT 1 FROM acls")?.exists([])?;
     }
-    let select = "SELECT (SELECT value FROM meta WHERE key = ?1)";
-    Ok(Facts { cluster_id: db.query_row(select, [topics::CLUSTER_ID], |row| row.get(0))?, ..facts })
+    Ok(Facts { cluster_id: stored_cluster_id(db)?, ..facts })
+}
+
+pub(super) fn stored_cluster_id(db: &Connection) -> rusqlite::Result<Option<String>> {
+    db.query_row("SELECT (SELECT value FROM meta WHERE key = ?1)", [topics::CLUSTER_ID], |row| row.get(0))
 }
 
 fn complete_list(rows: &[TopicRow], next_log: LogId, facts: Facts) -> TopicList {

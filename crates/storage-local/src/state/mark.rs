@@ -57,7 +57,7 @@ impl CommitMark {
 
     pub(super) fn sync(&self) -> io::Result<()> {
         if let Some(file) = self.file.get().filter(|_| self.is_unsynced.swap(false, Ordering::SeqCst)) {
-            unless_full(file.sync()).map_err(named)?;
+            file.sync().map_err(named)?;
         }
         Ok(())
     }

@@ -108,6 +108,11 @@ impl StateDb {
         Self::open_with(path, faults, Arc::new(|_| false), Arc::new(|| false))
     }
 
+    /// Like [`open`](Self::open), but adds no checksums to an older file. The release that wrote it can then still use it.
+    pub fn open_in_place(path: &Path, faults: FaultHandler) -> Result<Self, StateError> {
+        Self::start(WritableDb::open_in_place(path)?, path, faults, Arc::new(|_| false), Arc::new(|| false))
+    }
+
     /// Like [`open`](Self::open), with functions that free space on a full disk.
     pub(crate) fn open_with(
         path: &Path,
@@ -115,7 +120,16 @@ impl StateDb {
         make_room: MakeRoom,
         await_room: AwaitRoom,
     ) -> Result<Self, StateError> {
-        let file = WritableDb::open(path)?;
+        Self::start(WritableDb::open(path)?, path, faults, make_room, await_room)
+    }
+
+    fn start(
+        file: WritableDb,
+        path: &Path,
+        faults: FaultHandler,
+        make_room: MakeRoom,
+        await_room: AwaitRoom,
+    ) -> Result<Self, StateError> {
         let (second, third) = (open_second(path)?, open_reader(path)?);
         file.share_ledger(&second);
         file.share_ledger(&third);
@@ -167,14 +181,18 @@ impl StateDb {
         Ok(ReadOnlyStateDb::open(path)?.contents()?.topics)
     }
 
-    /// Reads all topics and the id of the next new log from a database that this process has open. SQLite
+    /// Reads all topics, the next log id and the cluster id from a database that this process has open. SQLite
     /// locates the files in the same way as for the broker's own connections. So recovery learns of every
     /// topic that the broker loads later.
-    pub(crate) fn read_open_topics(path: &Path) -> Result<(Vec<TopicRow>, LogId), StateError> {
+    pub(crate) fn read_open_topics(
+        path: &Path,
+    ) -> Result<(Vec<TopicRow>, LogId, Option<String>), StateError> {
         let db = open_reader(path)?;
         let read = db.unchecked_transaction().map_err(RequestError::from);
-        let read =
-            read.and_then(|db| Ok((topics::load(&db)?, LogId(topics::next_log_id(&db)?.cast_unsigned()))));
+        let read = read.and_then(|db| {
+            let next_log = LogId(topics::next_log_id(&db)?.cast_unsigned());
+            Ok((topics::load(&db)?, next_log, listing::stored_cluster_id(&db)?))
+        });
         read.map_err(|failure| StateError::of_request(path, failure))
     }
 

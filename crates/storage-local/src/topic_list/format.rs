@@ -167,6 +167,12 @@ pub(super) fn last_next_log(bytes: &[u8]) -> LogId {
         .unwrap_or(LogId(0))
 }
 
+/// The cluster id, without parsing the other lines.
+pub(super) fn cluster_id(bytes: &[u8]) -> Option<String> {
+    let is_cluster = |line: &&[u8]| line.get(8..).is_some_and(|content| content.starts_with(b" cluster "));
+    lines(bytes).rev().filter(is_cluster).find_map(|line| TopicList::parse(line).facts.cluster_id)
+}
+
 fn lines(bytes: &[u8]) -> impl DoubleEndedIterator<Item = &[u8]> {
     bytes.split_inclusive(|byte| *byte == b'\n')
 }

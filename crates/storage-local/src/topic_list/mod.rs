@@ -40,13 +40,23 @@ pub fn write_topic_list(state: &Path, dir: &Path) -> Result<(), StateError> {
     replace(&RealDisk::new(false), dir, &text).map_err(|error| unusable(dir, error))
 }
 
-/// Fails if the list has a log whose id the database would give to a new topic.
-pub fn check_not_ahead(disk: &dyn Disk, dir: &Path, next_log: LogId) -> Result<(), StateError> {
+/// Fails if the list shows that a database with this next log id and cluster id is outdated, or belongs to another broker.
+pub fn check_database(
+    disk: &dyn Disk,
+    dir: &Path,
+    next_log: LogId,
+    cluster_id: Option<&str>,
+) -> Result<(), StateError> {
     let bytes = read(disk, dir).map_err(|error| unusable(dir, error))?;
-    if format::last_next_log(&bytes) <= next_log {
-        return Ok(());
-    }
-    let what = format!("it is older than the logs: it does not list the newest partitions of {TOPIC_LIST}");
+    let what = match cluster_id.zip(format::cluster_id(&bytes)) {
+        Some((own, listed)) if own != listed => {
+            format!(
+                "it belongs to another broker: its cluster id is {own:?}, but {TOPIC_LIST} has {listed:?}"
+            )
+        }
+        _ if format::last_next_log(&bytes) <= next_log => return Ok(()),
+        _ => format!("it is older than the logs: it does not list the newest partitions of {TOPIC_LIST}"),
+    };
     Err(StateError::Damaged { path: dir.join(STATE_FILE), what })
 }
 

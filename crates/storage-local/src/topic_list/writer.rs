@@ -103,13 +103,19 @@ impl ListWriter {
 
     /// Writes the file again if it is missing, damaged, different from the database, or too long.
     fn verify(&mut self, loaded: Option<(Vec<TopicRow>, LogId)>) -> io::Result<()> {
-        // The database reports its own failures.
-        let Some(mut expected) = self.state.topic_list(loaded) else { return Ok(()) };
-        self.facts = self.facts.and(&expected.facts);
-        expected.facts = self.facts.clone();
         let bytes = read(self.disk.as_ref(), &self.dir)?;
         let (found, len) = (TopicList::parse(&bytes), bytes.len() as u64);
         let is_whole = found.complete_below.is_some();
+        let is_start = loaded.is_some();
+        let Some(mut expected) = self.state.topic_list(loaded) else {
+            // The database reports its own damage. Additions go on, because its repair will need them.
+            if is_start {
+                (self.len, self.compared_len) = (is_whole.then_some(len), len);
+            }
+            return Ok(());
+        };
+        self.facts = self.facts.and(&expected.facts);
+        expected.facts = self.facts.clone();
         let is_same =
             is_whole && found.facts == expected.facts && found.live_topics().eq(expected.live_topics());
         let is_too_long = len > SLACK && found.count_logs() > 2 * expected.count_logs();

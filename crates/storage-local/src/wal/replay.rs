@@ -130,7 +130,7 @@ pub(crate) fn scan(
     }
     if scan.next_lsn < durable_end {
         let what = format!(
-            "record {} is damaged or missing, but the records up to {} were durable",
+            "record {} is damaged or missing, but {WAL_MARK} says that the records up to {} were durable",
             scan.next_lsn,
             durable_end - 1
         );

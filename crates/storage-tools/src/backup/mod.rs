@@ -45,7 +45,7 @@ use ottla_storage_local::{
         directory::is_unused,
         recovery::known_logs,
         state::{AdoptingDb, ReadOnlyStateDb},
-        topic_list::{check_not_ahead, write_topic_list},
+        topic_list::{check_database, write_topic_list},
         watermark::{CHECKPOINT_MARK, WAL_MARK, Watermark},
     },
 };
@@ -176,7 +176,9 @@ impl Backup<'_> {
     fn original_logs(&self) -> Result<KnownLogs, BackupError> {
         let state = self.data.join(STATE_FILE);
         let logs = known(&state)?;
-        match logs.next.map(|next| check_not_ahead(self.disk.as_ref(), self.data, next)) {
+        let cluster_id = ReadOnlyStateDb::open(&state)?.contents()?.cluster_id;
+        match logs.next.map(|next| check_database(self.disk.as_ref(), self.data, next, cluster_id.as_deref()))
+        {
             // The list is also ahead if the broker has just created a topic.
             Some(Err(error)) if known(&state)?.next == logs.next => Err(error.into()),
             _ => Ok(logs),

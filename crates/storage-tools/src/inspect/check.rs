@@ -16,7 +16,7 @@ use ottla_storage_local::{
         scrub::SCRUB_FILE,
         segment::{Cleaned, Part, file_name, parse_dir_name, parse_name},
         state::ReadOnlyStateDb,
-        topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, check_not_ahead},
+        topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, check_database},
         txn_index::TxnIndex,
         wal,
         watermark::MARKS,
@@ -134,7 +134,11 @@ impl Check<'_> {
             Err(error @ (StateError::Damaged { .. } | StateError::Foreign { .. })) => {
                 // The problems inside the database are already reported.
                 if !self.summary.refuses_start {
-                    self.refuses(&path, None, error.to_string());
+                    let what = match error {
+                        StateError::Damaged { what, .. } => format!("it is damaged ({what}); {RESTORE_ALL}"),
+                        other => other.to_string(),
+                    };
+                    self.refuses(&path, None, what);
                 }
                 return Ok(None);
             }
@@ -150,7 +154,7 @@ impl Check<'_> {
             intervals.extend(topic.logs.iter().map(|log| (*log, interval)));
         }
         let next_log = LogId(contents.next_log_id.cast_unsigned());
-        match check_not_ahead(self.disk.as_ref(), self.dir, next_log) {
+        match check_database(self.disk.as_ref(), self.dir, next_log, contents.cluster_id.as_deref()) {
             Err(StateError::Damaged { what, .. }) => {
                 self.refuses(&path, None, format!("{what}; {RESTORE_ALL}"))
             }
@@ -415,6 +419,7 @@ impl Check<'_> {
         let segment = SegmentToCheck {
             base,
             is_cleaned: parts.contains(&Part::Cleaned),
+            log_start: view.map_or(base, |view| view.log_start),
             paths: readable,
             lens,
             end: end.filter(|_| counts.is_none_or(|counts| lens[0] == counts[0])),

@@ -10,6 +10,8 @@ use std::{
 pub enum Impact {
     /// None: the broker does not use the file or row.
     Unused,
+    /// None: the damaged records lie before the log start.
+    Deleted,
     /// Slower reads until the broker has rebuilt the index, which it does by itself.
     Rebuilt,
     /// The broker starts, but some records cannot be read.
@@ -21,12 +23,13 @@ pub enum Impact {
 impl Impact {
     /// Whether data is lost or out of reach.
     pub fn needs_repair(self) -> bool {
-        !matches!(self, Self::Unused | Self::Rebuilt)
+        !matches!(self, Self::Unused | Self::Deleted | Self::Rebuilt)
     }
 
     fn advice(self) -> &'static str {
         match self {
             Self::Unused => "the broker does not use it; remove it if nothing else does",
+            Self::Deleted => "these records are deleted already; `ottla storage repair` removes the damage",
             Self::Rebuilt => "the broker works without it and rebuilds it; there is nothing to do",
             Self::Unreadable => {
                 "the broker starts and answers CORRUPT_MESSAGE there; run `ottla storage repair`, \

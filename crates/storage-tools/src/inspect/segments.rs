@@ -17,6 +17,7 @@ use super::{
 /// A segment to check, and what is known about it.
 pub(super) struct SegmentToCheck {
     pub(super) base: Offset,
+    pub(super) log_start: Offset,
     /// Whether it is known that compaction has written it.
     pub(super) is_cleaned: bool,
     /// The paths of `.log`, `.index` and `.timeindex`.
@@ -43,7 +44,7 @@ pub(super) fn check(
     report: &mut dyn FnMut(Problem),
 ) -> Result<Count, InspectError> {
     let [log, index, times] = &segment.paths;
-    let &SegmentToCheck { base, is_cleaned, lens, end, interval, .. } = segment;
+    let &SegmentToCheck { base, log_start, is_cleaned, lens, end, interval, .. } = segment;
     let open = |path: &Path| disk.open(path, Access::Read, FileKind::Cached).map_err(unreadable(path));
     let files = [open(log)?, open(index)?, open(times)?];
     let state = log.with_extension(Part::Cleaned.suffix());
@@ -53,7 +54,11 @@ pub(super) fn check(
     };
     let segment = SegmentToVerify { base, end, is_closed: false, is_cleaned, seal, files, lens, interval };
     let batches = segment.verify(&mut |Finding { part, at, what, offsets }| {
-        let impact = if offsets.is_some() { Impact::Unreadable } else { Impact::Rebuilt };
+        let impact = match offsets {
+            Some(offsets) if offsets.start < log_start && offsets.end <= log_start => Impact::Deleted,
+            Some(_) => Impact::Unreadable,
+            None => Impact::Rebuilt,
+        };
         report(Problem::new(&log.with_extension(part.suffix()), at, what, impact));
     });
     Ok(Count { batches: batches.map_err(unreadable(log))?, bytes: lens[0] })

@@ -22,7 +22,7 @@ use ottla_storage_local::{
         repair_swap,
         segment::SegmentFiles,
         state::{AdoptedState, AdoptingDb, GroupPart, PLACEHOLDER, ReadOnlyStateDb},
-        topic_list::{check_not_ahead, write_topic_list},
+        topic_list::{check_database, write_topic_list},
     },
 };
 
@@ -52,7 +52,8 @@ impl Adoption {
         repair_swap::finish(disk.as_ref(), dir)?;
         let db = AdoptingDb::open(state_file(dir)?)?;
         let (topics, next_log) = db.topics()?;
-        check_not_ahead(disk.as_ref(), dir, next_log)?;
+        let cluster_id = ReadOnlyStateDb::open(&state_file(dir)?)?.contents()?.cluster_id;
+        check_database(disk.as_ref(), dir, next_log, cluster_id.as_deref())?;
         let files = SegmentFiles::new(disk, dir.join("logs"), std::num::NonZeroUsize::MIN);
         let adoption = Self { dir: dir.into(), files, written: Vec::new(), db, _lock: lock };
 

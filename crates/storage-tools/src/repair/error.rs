@@ -51,7 +51,8 @@ pub enum RepairError {
         to: Offset,
     },
     #[error(
-        "cannot use {}: {error}; check the disk, its free space and the permissions, then run the repair again",
+        "cannot use {}: {error}; check the disk, its free space and the permissions, then run the repair again; if the \
+         disk is full, repair a copy of the directory on a larger disk",
         path.display()
     )]
     Io { path: PathBuf, error: io::Error },

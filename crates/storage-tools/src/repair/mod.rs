@@ -2,7 +2,7 @@
 //!
 //! [`Repair::plan`] only reads, and says what will be lost. [`Repair::apply`] writes a new checkpoint, a new
 //! write-ahead log, and new files for damaged segments, and then replaces the old ones (`repair_swap`). It deletes
-//! no old file, except those of an interrupted swap that a start would delete too.
+//! no old file, except those that compaction has left or replaced.
 //!
 //! A log is put together from everything that is intact (`log`): the segments, the batches in the write-ahead
 //! log, and the frames of the checkpoint. The CRCs decide what is intact. A damaged state database is
@@ -47,7 +47,7 @@ use ottla_storage_local::{
         repair_swap::{self, Failure},
         segment::SegmentFiles,
         state::{AdoptingDb, GroupPart, ReadOnlyStateDb, Salvage, TransactionPart},
-        topic_list::{TOPIC_LIST, check_not_ahead},
+        topic_list::{TOPIC_LIST, check_database},
     },
 };
 
@@ -153,7 +153,13 @@ impl fmt::Display for Repair {
                 self.dir.display()
             ),
             Work::Finish => {
-                write!(f, "An earlier repair of {} was interrupted. It will be finished.", self.dir.display())
+                write!(
+                    f,
+                    "An earlier repair of {} was interrupted. It will be finished.",
+                    self.dir.display()
+                )?;
+                repair_swap::saved_report(&self.dir)
+                    .map_or(Ok(()), |report| write!(f, "\n{}", report.trim_end()))
             }
             Work::Repair(plan, kept) => report::Changes { plan, kept }.fmt(f),
         }
@@ -177,7 +183,7 @@ fn find_work(dir: &Path) -> Result<Work, RepairError> {
     // An interrupted first start leaves only a state database and empty directories.
     if !parts.has_data
         && ReadOnlyStateDb::is_unused(&state_path)
-        && check_not_ahead(disk.as_ref(), dir, LogId(1)).is_ok()
+        && check_database(disk.as_ref(), dir, LogId(1), None).is_ok()
     {
         return Ok(Work::Nothing);
     }
@@ -493,6 +499,9 @@ impl StorePlan {
             // This comes before the decision: an abort does no harm if the repair is then interrupted.
             AdoptingDb::open(root.join(STATE_FILE))?.raise_epochs(&self.aborted)?;
         }
+        let kept = repair_swap::kept_dir(disk.as_ref(), root).map_err(unusable)?;
+        let report = format!("{}\n", report::Changes { plan: self, kept: &kept });
+        repair_swap::save_report(disk.as_ref(), root, &report).map_err(unusable)?;
         repair_swap::decide(disk.as_ref(), root).map_err(unusable)
     }
 

@@ -9,7 +9,7 @@ use ottla_storage_local::{
     formats::{
         segment::parse_dir_name,
         state::{FoundLogs, ReadOnlyStateDb, Salvage},
-        topic_list::check_not_ahead,
+        topic_list::check_database,
     },
 };
 
@@ -25,7 +25,8 @@ pub(super) fn open_intact(disk: &dyn Disk, dir: &Path) -> Result<ReadOnlyStateDb
     // These fail if a row has an invalid value.
     state.security()?;
     state.settings()?;
-    check_not_ahead(disk, dir, LogId(state.contents()?.next_log_id.cast_unsigned()))?;
+    let contents = state.contents()?;
+    check_database(disk, dir, LogId(contents.next_log_id.cast_unsigned()), contents.cluster_id.as_deref())?;
     Ok(state)
 }
 

@@ -46,7 +46,7 @@ pub(in crate::state) fn verify(
     let commits = guard.map_or(0, |guard| guard.head.get().commit);
     if commits < durable {
         return Err(damaged(format!(
-            "it has only {commits} of {durable} commits; it is an older version, or its journal state.db-wal is damaged \
+            "it has only {commits} of {durable} commits that state.mark records; it is an older version, or its journal state.db-wal is damaged \
              or missing"
         )));
     }

@@ -125,7 +125,8 @@ impl Losses {
         if self.lacks_users {
             writeln!(
                 f,
-                "If clients log in with passwords, add a super user before the start, and the other users in the same way:\n    \
+                "If clients log in with passwords, add the users again, a super user first. If the configuration has \
+                 admin.password, leave that user out, because the start creates it:\n    \
                  ottla user add admin --data {:?}",
                 self.dir
             )?;
