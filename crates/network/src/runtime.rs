@@ -1,7 +1,7 @@
 //! Runs Tokio's scheduler for the threads that are not network threads.
 //!
 //! Tokio's scheduler is generic, so the crate that calls it compiles it. These functions let this crate do that, because a
-//! release does not optimise the binary and the server's crate.
+//! release does not optimise the binary's crate.
 
 use std::{
     io,

@@ -14,6 +14,7 @@ mod format;
 
 use std::{
     io::{self, IoSlice},
+    mem,
     ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
@@ -144,8 +145,10 @@ impl Checkpoints {
     /// This writes a new file. With many logs and producers that may need more room than a full disk has.
     /// Then an increment is appended to the file of the previous run instead.
     pub(crate) fn begin_incarnation(&mut self, epoch: LeaderEpochOrZero) -> io::Result<()> {
-        let whole = self.current.to_increment();
-        match self.write(Increment { epoch, clean: false, ..whole }) {
+        // The write puts the logs back, even if it fails.
+        let changed = mem::take(&mut self.current.logs).into_iter().collect();
+        let replay_from = self.current.replay_from;
+        match self.write(Increment { replay_from, epoch, clean: false, changed, removed: Vec::new() }) {
             Err(error) if is_full(&error) => self.append_to_found(error),
             written => written,
         }
@@ -292,7 +295,8 @@ mod tests {
     #[test]
     fn a_start_on_a_full_disk_goes_on_with_the_old_file() {
         let dir = Path::new("/checkpoint");
-        let disk = SimDisk::recording(dir);
+        let disk = SimDisk::recording(Path::new("/"));
+        disk.create_dir(dir).unwrap();
         let producer = ProducerEntry {
             producer_id: ProducerId(9),
             producer_epoch: ProducerEpoch(1),
@@ -343,7 +347,8 @@ mod tests {
     #[test]
     fn an_increment_that_never_reached_the_disk_is_written_again() {
         let dir = Path::new("/checkpoint");
-        let disk = SimDisk::recording(dir);
+        let disk = SimDisk::recording(Path::new("/"));
+        disk.create_dir(dir).unwrap();
         let mut checkpoints = Checkpoints::load(Arc::new(disk.clone()), dir.into()).unwrap();
         checkpoints.write(Increment { replay_from: 5, ..Increment::default() }).unwrap();
         let mut on_disk = disk.image();

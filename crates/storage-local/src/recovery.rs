@@ -8,7 +8,7 @@ mod error;
 mod log;
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{HashMap, HashSet, hash_map::Entry},
     io::{self, ErrorKind},
     path::{Path, PathBuf},
     sync::Arc,
@@ -103,7 +103,7 @@ fn recover_from(
 ) -> Result<Recovered, RecoveryError> {
     let checkpoint = checkpoints.current();
     let unknown = unknown_logs(files, checkpoint, known)?;
-    let Replay { mut logs, producers, wal, entries: replayed } =
+    let Replay { logs, producers, wal, entries: replayed } =
         replay(disk, &checkpoints, &wal_dir, known, options, now)?;
     make_found_durable(disk, files, &wal_dir, &checkpoints, &wal)?;
     if !checkpoints.is_new() && !checkpoint.clean {
@@ -113,10 +113,18 @@ fn recover_from(
     // Even a directory that was shut down cleanly may be a copy, whose original has gone on.
     let epoch =
         if first_incarnation { checkpoint.epoch } else { lowest_epoch(now).max(checkpoint.epoch + 1) };
-    let mut recovered = HashMap::with_capacity(logs.len());
+    // Quiet logs have no directory, and one listing is quicker than asking for each.
+    let dirs =
+        disk.list(files.root()).map_err(|error| RecoveryError::Io { path: files.root().into(), error })?;
+    let dirs: HashSet<LogId> = dirs.iter().filter_map(|name| parse_dir_name(name)).collect();
+    let mut recovered = HashMap::with_capacity(known.live.len());
+    for (id, log) in logs {
+        recovered.insert(id, log.finish(id, files, dirs.contains(&id))?);
+    }
     for id in &known.live {
-        let recovering = logs.remove(id).unwrap_or_else(RecoveringLog::empty);
-        recovered.insert(*id, recovering.finish(*id, files)?);
+        if let Entry::Vacant(entry) = recovered.entry(*id) {
+            entry.insert(RecoveringLog::empty().finish(*id, files, dirs.contains(id))?);
+        }
     }
     for number in &wal.superfluous {
         let path = path(&wal_dir, *number);

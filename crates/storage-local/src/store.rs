@@ -167,6 +167,10 @@ impl LogStore {
         // checkpoint that frees WAL files must include them.
         let unlisted = LogCheckpoint::empty();
         let is_behind = |id: &LogId, view: &LogView| {
+            // Many quiet logs have neither segments nor a log start.
+            if view.flushed_end.max(view.log_start) == Offset::ZERO {
+                return false;
+            }
             let saved = checkpoints.current().logs.get(id).unwrap_or(&unlisted);
             saved.state_end < saved.flushed_end
                 || view.log_start > saved.log_start

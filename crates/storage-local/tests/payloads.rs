@@ -135,6 +135,8 @@ impl Laid {
     fn torn(&self, range: std::ops::Range<usize>) -> Image {
         let mut image = self.image.clone();
         image.contents.get_mut(&self.inode).unwrap()[range].fill(0);
+        // No watermark covers a record that is in flight.
+        image.names.remove(&Path::new(ROOT).join("wal.mark"));
         image
     }
 }

@@ -145,12 +145,18 @@ impl RecoveringLog {
     }
 
     /// Repairs the log's files and finds its segments.
-    pub(super) fn finish(mut self, id: LogId, files: &SegmentFiles) -> Result<RecoveredLog, RecoveryError> {
+    pub(super) fn finish(
+        mut self,
+        id: LogId,
+        files: &SegmentFiles,
+        has_dir: bool,
+    ) -> Result<RecoveredLog, RecoveryError> {
         let dir = files.dir(id);
         let fail = |path: PathBuf| move |error| RecoveryError::Io { path, error };
-        let mut names = match files.disk().list(&dir) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            other => other.map_err(fail(dir.clone()))?,
+        let mut names = if has_dir {
+            swap::names(files.disk().as_ref(), &dir).map_err(fail(dir.clone()))?
+        } else {
+            Vec::new()
         };
         if names.iter().any(|name| swap::is_temporary(name)) {
             names = swap::recover(files, id, &names)

@@ -75,7 +75,7 @@ pub(crate) struct Rounds {
 impl Scrubber {
     /// Lists the damage that the previous run knew, and the segments that the start has found missing.
     pub(crate) fn resume(self) -> Rounds {
-        let logs = self.sorted_logs();
+        let logs = Vec::from_iter(self.logs.lock().values().cloned());
         let saved = Progress::read(self.files.disk().as_ref(), &self.root).unwrap_or_else(|| {
             // A new data directory needs its first round only after a whole interval.
             Progress { began_at: logs.is_empty().then(|| self.clock.wall()), ..Progress::default() }

@@ -71,9 +71,9 @@ pub(super) fn write(
     changed.extend(plan.unknown.iter().cloned());
     let replay_from = wal.finish().map_err(failed(&wal_dir))?;
     let increment = Increment { replay_from, epoch: plan.epoch, clean: false, changed, removed: Vec::new() };
-    reset_progress(disk.as_ref(), new).map_err(|(path, error)| failed(&path)(error))?;
     let mut checkpoints = Checkpoints::load(disk.clone(), checkpoint_dir.clone())?;
     checkpoints.write(increment).map_err(failed(&checkpoint_dir))?;
+    reset_progress(disk.as_ref(), new).map_err(|(path, error)| failed(&path)(error))?;
     for dir in [logs.as_path(), &wal_dir, &checkpoint_dir, new] {
         disk.sync_dir(dir).map_err(failed(dir))?;
     }
