@@ -8,10 +8,11 @@ use ottla_storage::{DiskFile, LogSettings};
 use super::{
     cleaned::has_gap,
     files::Part,
-    index::{OFFSET_ENTRY, TIME_ENTRY, read_offset_entry, read_time_entry},
+    headers::Headers,
+    index::{OFFSET_ENTRY, TIME_ENTRY, entries_before, read_offset_entry, read_time_entry},
     padding::is_padding,
     seal::{BatchList, Seal},
-    walk::{Fault, Found, Walk},
+    walk::{Fault, Found, Walk, crc_matches},
 };
 
 /// Describes a missing `.cleaned` file.
@@ -164,6 +165,29 @@ impl SegmentToVerify {
         }
         offsets.finish(self.interval)?.into_iter().chain(stamps.finish(u64::MAX)?).for_each(report);
         Ok(batches)
+    }
+
+    /// Whether a reader certainly gets from the index to the batch with `offset`. A damaged header on the way prevents that.
+    pub fn leads_to(&self, offset: Offset) -> io::Result<bool> {
+        let (&Self { base, lens: [len, index_len, _], .. }, [log, index, _]) = (self, &self.files);
+        let mut entry = [0; OFFSET_ENTRY];
+        let before = entries_before(|buf, at| index.read_at(buf, at), index_len, base, offset, len)?;
+        if let Some(last) = before.checked_sub(1) {
+            index.read_at(&mut entry, last * OFFSET_ENTRY as u64)?;
+        }
+        let mut headers = Headers::new(log.as_ref(), read_offset_entry(base, entry).1, len);
+        loop {
+            match headers.next() {
+                Ok(Some((_, header))) if header.next_offset() <= offset => {}
+                Ok(Some((at, header))) => {
+                    // No CRC covers the offsets, so the next header must confirm them.
+                    let fits = header.base_offset <= offset && headers.next().is_ok();
+                    return Ok(fits && crc_matches(|buf, at| log.read_at(buf, at), at, &header)?);
+                }
+                Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
+                Ok(None) | Err(_) => return Ok(false),
+            }
+        }
     }
 
     fn wrong_state(&self, what: &str) -> Finding {

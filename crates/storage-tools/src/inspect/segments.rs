@@ -53,9 +53,13 @@ pub(super) fn check(
         cleaned => cleaned.map_err(unreadable(&state))?.and_then(|it| it.seal_for(end)),
     };
     let segment = SegmentToVerify { base, end, is_closed: false, is_cleaned, seal, files, lens, interval };
+    // Damage in deleted records matters only if it keeps readers from the others.
+    let is_reachable = log_start > base && segment.leads_to(log_start).map_err(unreadable(log))?;
     let batches = segment.verify(&mut |Finding { part, at, what, offsets }| {
         let impact = match offsets {
-            Some(offsets) if offsets.start < log_start && offsets.end <= log_start => Impact::Deleted,
+            Some(offsets) if is_reachable && offsets.start < log_start && offsets.end <= log_start => {
+                Impact::Deleted
+            }
             Some(_) => Impact::Unreadable,
             None => Impact::Rebuilt,
         };
