@@ -22,8 +22,8 @@ use std::{
 
 use bytes::Bytes;
 use ottla_records::{
-    BatchBuilder, LeaderEpoch, LogId, NewRecord, Offset, Outcome, PartitionIndex, ProducerEpoch, ProducerId,
-    ProducerInstance, Sequence, TimestampMs, TopicId,
+    BatchBuilder, BatchHeader, LeaderEpoch, LogId, NewRecord, Offset, Outcome, PartitionIndex, ProducerEpoch,
+    ProducerId, ProducerInstance, Sequence, TimestampMs, TopicId,
 };
 use ottla_storage::{
     GroupChange, GroupKind, GroupRow, LogSettings, MemberRow, NewTopic, OffsetKey, OffsetRow, Storage,
@@ -216,6 +216,25 @@ fn a_command_for_users_keeps_the_format_of_the_last_release() {
     drop(ottla_storage_tools::IdleState::open(dir.path()).unwrap());
     let db = rusqlite::Connection::open(dir.path().join("state.db")).unwrap();
     assert_eq!(db.pragma_query_value(None, "user_version", |row| row.get(0)), Ok(6));
+}
+
+/// Each read gets a new start, because the first read lets the broker rebuild the index.
+#[tokio::test]
+async fn an_index_that_ends_with_zeros_hides_no_compacted_batch() {
+    let name = "logs/1/00000000000000000000.index";
+    let intact = fs::read(golden().join("sealed").join(name)).unwrap();
+    let wanted = i64::from(u32::from_be_bytes(intact[..4].try_into().unwrap()));
+    for kept in 2..8 {
+        let (dir, mut index) = (tempfile::tempdir().unwrap(), intact.clone());
+        copy(&golden().join("sealed"), dir.path());
+        index[kept * 8..].fill(0);
+        fs::write(dir.path().join(name), index).unwrap();
+        let store = open(dir.path());
+        let log = store.open_log(LogId(1), LogSettings::default());
+        let bytes = fixture::read_bytes(&log, wanted, 1).await.unwrap();
+        assert_eq!(BatchHeader::parse(&bytes).unwrap().last_offset(), Offset(wanted), "{kept} entries");
+        store.close().await.unwrap();
+    }
 }
 
 fn group_row() -> GroupRow {

@@ -237,7 +237,10 @@ impl Seek<'_> {
             let header = if at < len { self.header(&mut window, at, len)? } else { None };
             let fits = |header: &BatchHeader| match (expected, first) {
                 (Some(expected), _) => may_follow(expected, header.base_offset, has_gaps),
-                (None, Some((offset, position))) => position > 0 && header.last_offset() == offset,
+                // A damaged index can lead to an entry beyond the wanted offset, which would look like a gap.
+                (None, Some((offset, position))) => {
+                    offset <= wanted && position > 0 && header.last_offset() == offset
+                }
                 (None, None) => may_follow(self.log.segment.base(), header.base_offset, has_gaps),
             };
             let follows = header.filter(|header| {
