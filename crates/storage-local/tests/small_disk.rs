@@ -170,7 +170,7 @@ impl SmallStore {
         let logs = (0..logs).map(|id| store.store.open_log(LogId(id), expendable())).collect();
         let opened = Self { sim, disk, clock, store, logs };
         if options.retention_disk_percent.is_some() {
-            opened.check();
+            opened.check_every(Duration::from_secs(6));
         }
         opened
     }
@@ -201,9 +201,13 @@ impl SmallStore {
 
     /// Lets time pass until a whole check has run.
     fn check(&self) {
+        self.check_every(Duration::from_secs(31));
+    }
+
+    fn check_every(&self, interval: Duration) {
         for _ in 0..3 {
             let before = self.disk.state.lock().checks;
-            self.clock.advance(Duration::from_secs(31));
+            self.clock.advance(interval);
             assert!(eventually(|| self.disk.state.lock().checks > before));
         }
     }
@@ -255,6 +259,7 @@ async fn a_new_limit_deletes_the_oldest_active_segment_even_without_room() {
             small.write(log, batches).await;
         }
         let mut small = small.restart(|disk| disk.refuses_new_files = is_full);
+        assert_eq!(small.starts(), [0; 4], "consumers get time for the newest records");
         small.settle();
         assert_eq!(small.starts(), [0, 96, 0, 0]);
         small.disk.state.lock().refuses_new_files = false;
@@ -271,6 +276,7 @@ async fn the_only_segment_stays_until_newer_records_follow_or_the_disk_is_almost
         let mut small = SmallStore::new(1, &unlimited());
         small.write(0, 9 * BATCHES).await;
         let mut small = small.restart(|_| {});
+        small.check();
         assert_eq!((small.starts(), small.excess()), (vec![0], small.disk.used() - LIMIT));
         small.write(0, batches).await;
         small.disk.state.lock().foreign_bytes = foreign_bytes;

@@ -2,6 +2,8 @@
 
 use std::{io, mem, sync::Arc, time::Duration};
 
+use ottla_lean::SortedSet;
+use ottla_records::{LogId, Offset};
 use ottla_storage::{BLOCK, Clock, Log, LogSettings, StorageMetrics};
 use parking_lot::Mutex;
 
@@ -22,6 +24,8 @@ use crate::{
 
 /// How long a file system may take to report freed space. btrfs waits for its next commit.
 const FREEING_DELAY: Duration = Duration::from_secs(30);
+/// How long consumers get after a start to read the end of a large segment from before the limit.
+const CATCH_UP_TIME: Duration = Duration::from_secs(60);
 /// How often the log repeats a warning.
 const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -34,6 +38,9 @@ pub(crate) struct DiskLimit {
     clock: Arc<dyn Clock>,
     metrics: Arc<Mutex<StorageMetrics>>,
     recent: Option<RecentDeletions>,
+    started: Duration,
+    /// The large segments with the newest records of their logs at the first check. They stay for [`CATCH_UP_TIME`].
+    held: Option<SortedSet<(LogId, Offset)>>,
     /// Whether the last message in the log says that the limit is exceeded.
     is_reported: bool,
     /// When the log may again warn of an exceeded limit.
@@ -111,6 +118,12 @@ pub(super) fn is_expendable(settings: &LogSettings) -> bool {
     settings.is_expendable && settings.kept_from.is_none()
 }
 
+/// The last segment of a log that has records, if it is much larger than the limit would have made it.
+fn large_end(log: &LocalLog, sizes: SegmentSizes) -> Option<(LogId, Offset)> {
+    let last = log.with(|view| view.segments.iter().rfind(|it| it.len() > 0).cloned())?;
+    (last.len() > 2 * u64::from(sizes.of_log(log.size()))).then(|| (log.id(), last.base()))
+}
+
 impl DiskLimit {
     pub(crate) fn new(
         files: Arc<SegmentFiles>,
@@ -121,6 +134,8 @@ impl DiskLimit {
         Self {
             files,
             percent,
+            started: clock.monotonic(),
+            held: None,
             clock,
             metrics,
             recent: None,
@@ -167,6 +182,11 @@ impl DiskLimit {
         if !knows_all {
             return Ok(Vec::new());
         }
+        let held =
+            self.held.get_or_insert_with(|| logs.iter().filter_map(|log| large_end(log, sizes)).collect());
+        if now >= self.started + CATCH_UP_TIME {
+            *held = SortedSet::new();
+        }
         if expected + step <= limit {
             self.report(0, now);
             return Ok(Vec::new());
@@ -177,11 +197,14 @@ impl DiskLimit {
         let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
         let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
         let mut oldest = Oldest { readers, files: &self.files, now: self.clock.wall(), unreadable: None };
-        oldest.choose(&mut logs, |more| {
+        let mut is_waiting = false;
+        oldest.choose(&mut logs, |last, more| {
+            is_waiting = held.contains(&(last.log(), last.base()));
             let left = expected.saturating_sub(freed);
             // A large segment from before the limit may hold the newest records too. It must not fill the disk.
             let is_urgent = more > newest && left > limit + headroom / 2;
-            let goes = left + step > limit && (freed + more + newest <= available || is_urgent);
+            let goes =
+                !is_waiting && left + step > limit && (freed + more + newest <= available || is_urgent);
             freed += if goes { more } else { 0 };
             goes
         });
@@ -192,7 +215,9 @@ impl DiskLimit {
             let first = RecentDeletions { until: now + FREEING_DELAY, bytes: 0, other_bytes };
             self.recent.get_or_insert(first).bytes += freed;
         }
-        self.report(expected.saturating_sub(freed + bytes.pending + limit), now);
+        if !is_waiting {
+            self.report(expected.saturating_sub(freed + bytes.pending + limit), now);
+        }
         Ok(logs)
     }
 

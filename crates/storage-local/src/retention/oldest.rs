@@ -63,8 +63,12 @@ struct Candidate {
 }
 
 impl Oldest<'_> {
-    /// Chooses the oldest segments, as long as `accept` agrees to their length.
-    pub(super) fn choose(&mut self, logs: &mut [ExpendableLog], mut accept: impl FnMut(u64) -> bool) {
+    /// Chooses the oldest segments, as long as `accept` agrees. It gets the last of those that go together, and their length.
+    pub(super) fn choose(
+        &mut self,
+        logs: &mut [ExpendableLog],
+        mut accept: impl FnMut(&Segment, u64) -> bool,
+    ) {
         let mut candidates = BinaryHeap::new();
         for (number, log) in logs.iter().enumerate() {
             candidates.extend(self.next_of(number, log));
@@ -72,7 +76,7 @@ impl Oldest<'_> {
         while let Some(Candidate { log: number, end, .. }) = candidates.pop() {
             let log = &mut logs[number];
             let bytes = log.segments[log.chosen..end].iter().map(|it| disk_bytes(it)).sum();
-            if !accept(bytes) {
+            if !accept(&log.segments[end - 1], bytes) {
                 return;
             }
             (log.chosen, log.bytes) = (end, log.bytes.saturating_sub(bytes));
