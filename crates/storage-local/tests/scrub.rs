@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_records::Offset;
-use ottla_storage::{Clock, DamageReport, ReadError, Storage, SystemClock};
+use ottla_storage::{Clock, DamageReport, ReadError, ReadRequest, Storage, SystemClock};
 use ottla_storage_local::{LocalStorage, Options};
 use ottla_storage_tools::{backup, inspect, repair::Repair};
 use ottla_testing_internal::eventually;
@@ -140,6 +140,31 @@ async fn a_batch_whose_only_copy_is_in_the_wal_is_listed() {
     await_round(&store);
     assert_eq!(damaged(&store), Some(4..5));
     store.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_damaged_batch_moves_from_the_wal_into_a_segment_and_its_log_goes_on() {
+    for (at, len) in [(5 * RECORD + 500, 1), (5 * RECORD, RECORD)] {
+        let dir = quiet_directory(false).await;
+        let store = open(dir.path());
+        let wal = File::options().write(true).open(wal_file(dir.path())).unwrap();
+        wal.write_all_at(&vec![0xff; len], at as u64).unwrap();
+        let (mut writer, log) = (Writer::new(&store), store.open_log(FIRST, settings()));
+        for number in 10..600 {
+            writer.write(&log, plain(number)).await;
+        }
+        assert!(eventually(|| damaged(&store) == Some(4..5)));
+        for offset in 3..6 {
+            let request =
+                ReadRequest { offset: Offset(offset), end: Offset(600), max_bytes: 1, at_least_one: true };
+            assert_eq!(log.clone().read(request).await.is_ok(), offset != 4);
+        }
+        drop((writer, log));
+        store.close().await.unwrap();
+        let store = open(dir.path());
+        assert_eq!(damaged(&store), Some(4..5));
+        store.close().await.unwrap();
+    }
 }
 
 #[tokio::test]

@@ -31,7 +31,11 @@ use ottla_storage::{
 use parking_lot::{Mutex, MutexGuard};
 
 use self::view::{LogView, TAIL_ENTRY_COST};
-pub(crate) use self::{log_file::LogFile, read::Readers, tail::read_batch};
+pub(crate) use self::{
+    log_file::LogFile,
+    read::Readers,
+    tail::{batch_to_flush, note_flushed_damage, read_batch},
+};
 use crate::segment::padding::Padding;
 
 /// After a read of its segments, a log counts as recently read until it was flushed this many times.

@@ -3,18 +3,18 @@
 //!
 //! Several small batches are read at once if they lie close together in the write-ahead log.
 
-use std::{io, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
-use ottla_records::BatchHeader;
+use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{BLOCK, Read, ReadError, ReadPiece, ReadRequest};
 
 use super::{
     LocalLog,
-    content::set_epoch,
+    content::{WRONG_CRC, set_epoch},
     view::{Place, TailEntry},
 };
-use crate::{arena::Piece, bad_blocks::is_bad_block, scrub::DamagedFile};
+use crate::{arena::Piece, bad_blocks::is_bad_block, scrub::DamagedFile, segment::files::Part};
 
 /// The most bytes of the write-ahead log to read at once, unless one batch is longer.
 const WINDOW: u64 = 256 << 10;
@@ -55,6 +55,44 @@ pub(super) fn bytes_of(log: &LocalLog, entry: &TailEntry) -> io::Result<Bytes> {
         .clone()
         .map_or_else(|| read_batch(entry), Ok)
         .inspect_err(|error| note_error(log, entry, error))
+}
+
+/// A batch for the flusher, and whether it is intact. A damaged one keeps its bytes, so that its log can go on. It gets a
+/// header that leads readers to the next batch, and the CRC that was written.
+///
+/// # Errors
+/// If the disk fails. That may pass, so the batch must stay in the write-ahead log.
+pub(crate) fn batch_to_flush(entry: &TailEntry) -> io::Result<(Bytes, bool)> {
+    match entry.bytes.clone().map_or_else(|| read_batch(entry), Ok) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
+        read => return Ok((read?, true)),
+    }
+    let (window, start) = read_window(entry, entry)?;
+    let mut batch = window.as_slice()[(entry.at - start) as usize..][..entry.len as usize].to_vec();
+    let known = BatchHeader::empty(entry.base, (entry.next.0 - entry.base.0) as i32, entry.epoch);
+    let header = BatchHeader {
+        base_offset: entry.base,
+        length: batch.len(),
+        leader_epoch: entry.epoch,
+        crc: entry.crc,
+        last_offset_delta: known.last_offset_delta,
+        max_timestamp: entry.max_timestamp,
+        ..BatchHeader::parse(&batch).unwrap_or(known)
+    };
+    batch[..HEADER_SIZE].copy_from_slice(&header.to_bytes());
+    let is_intact = header.crc_matches(&batch);
+    Ok((batch.into(), is_intact))
+}
+
+/// Makes it known that the flusher has moved a damaged batch into a segment.
+pub(crate) fn note_flushed_damage(log: &LocalLog, offsets: Range<Offset>) {
+    let base = log.with(|view| match view.place(offsets.start)? {
+        Place::Segment(at) => Some(view.segments[at].base()),
+        Place::Tail(_) | Place::End => None,
+    });
+    if let Some(base) = base {
+        log.readers.damage.found(log.id, DamagedFile::Segment(base, Part::Log), offsets, WRONG_CRC);
+    }
 }
 
 /// Makes it known if a batch cannot be read because it is damaged.
@@ -142,18 +180,19 @@ fn read_run(run: &[TailEntry], mut each: impl FnMut(&[u8])) -> io::Result<()> {
 }
 
 /// Reads the blocks from the start of one batch to the end of another. Also returns their position in the
-/// file.
+/// file. Bytes beyond its end are zeros.
 fn read_window(first: &TailEntry, last: &TailEntry) -> io::Result<(Piece, u64)> {
     let start = first.at / BLOCK as u64 * BLOCK as u64;
     let len = usize::try_from(last.at + u64::from(last.len) - start).map_err(io::Error::other)?;
     let mut window = Piece::standalone(len);
     let read = first.wal.file.read_at(window.as_mut_slice(), start)?;
-    if read < len { Err(damaged(first)) } else { Ok((window, start)) }
+    window.as_mut_slice()[read..].fill(0);
+    Ok((window, start))
 }
 
 /// The range of a batch in `bytes`, which begin at position `start` of the file. Fails if the batch differs
 /// from what was written. Restores the leader epoch, which the CRC does not cover.
-fn check(bytes: &mut [u8], start: u64, entry: &TailEntry) -> io::Result<std::ops::Range<usize>> {
+fn check(bytes: &mut [u8], start: u64, entry: &TailEntry) -> io::Result<Range<usize>> {
     let at = usize::try_from(entry.at - start).map_err(io::Error::other)?;
     let range = at..at + entry.len as usize;
     let batch = bytes.get_mut(range.clone()).ok_or_else(|| damaged(entry))?;

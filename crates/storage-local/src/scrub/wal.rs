@@ -45,7 +45,7 @@ impl Scrubber {
                 batches => lost.extend(batches),
             }
         }
-        // The flusher stops the store if it cannot read a batch.
+        // A lost batch stays here as long as possible, because an error of the disk can pass.
         let to_free = damaged.last().filter(|_| lost.is_empty()).cloned();
         *self.state.damaged_wal.lock() = damaged;
         self.record(&|range| range.segment().is_none(), lost);

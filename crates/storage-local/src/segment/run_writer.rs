@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     flusher::FlushQueue,
-    log::{LocalLog, read_batch, view::LogView},
+    log::{LocalLog, batch_to_flush, note_flushed_damage, view::LogView},
 };
 
 /// Runs past the page cache are this many times longer, because fewer and larger writes are cheaper there.
@@ -64,17 +64,21 @@ impl RunWriter {
             if run.is_empty() {
                 return Ok(());
             }
-            let bytes = run.iter().map(|entry| entry.bytes.clone().map_or_else(|| read_batch(entry), Ok));
-            let bytes = bytes.collect::<io::Result<Vec<_>>>()?;
+            let read = run.iter().map(batch_to_flush).collect::<io::Result<Vec<_>>>()?;
             let appended_at = log.with(|view| view.appended_at);
-            let batches = Vec::from_iter(run.into_iter().zip(&bytes).map(|(entry, bytes)| UnflushedBatch {
-                base: entry.base,
-                next: entry.next,
-                max_timestamp: entry.max_timestamp,
-                appended_at,
-                bytes,
-            }));
-            self.write_run(log, &batches, mode, &mut padding)?;
+            let batches =
+                Vec::from_iter(run.into_iter().zip(&read).map(|(entry, (bytes, _))| UnflushedBatch {
+                    base: entry.base,
+                    next: entry.next,
+                    max_timestamp: entry.max_timestamp,
+                    appended_at,
+                    bytes,
+                }));
+            let written = self.write_run(log, &batches, mode, &mut padding);
+            for (batch, _) in batches.iter().zip(&read).filter(|(_, (_, is_intact))| !is_intact) {
+                note_flushed_damage(log, batch.base..batch.next);
+            }
+            written?;
             self.index_aborted(log)?;
         }
     }
