@@ -17,6 +17,9 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parent / "http"))
+from wire import crc32c  # noqa: E402
+
 PARTITIONS = range(16)
 LARGE_BATCHES = 1000
 
@@ -34,15 +37,6 @@ def varint(number: int) -> bytes:
     while rest > 127:
         rest, encoded = rest >> 7, encoded + bytes([rest & 127 | 128])
     return encoded + bytes([rest])
-
-
-def crc32c(data: bytes) -> int:
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ (0x82F63B78 if crc & 1 else 0)
-    return crc ^ 0xFFFFFFFF
 
 
 def batch(length: int) -> bytes:

@@ -141,7 +141,11 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// An open file. All positions and lengths are in bytes.
+fn read_only() -> io::Error {
+    io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the file is open only for reading")
+}
+
+/// An open file. All positions and lengths are in bytes. The default methods refuse all changes.
 pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// Reads into `buf` from position `at`. Returns fewer bytes only at the end of the file.
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize>;
@@ -155,18 +159,26 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     fn start_reading(&self, at: u64, len: u64) -> io::Result<()>;
 
     /// Writes all of `bufs`, one after another, at position `at`.
-    fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()>;
+    fn write_all_at(&self, _bufs: &[IoSlice<'_>], _at: u64) -> io::Result<()> {
+        Err(read_only())
+    }
 
     /// Makes the file's data and length durable.
-    fn sync(&self) -> Result<(), SyncError>;
+    fn sync(&self) -> Result<(), SyncError> {
+        Err(SyncError(read_only()))
+    }
 
     /// Asks the system to start writing this range to disk, without waiting. This makes nothing durable, and
     /// it does nothing if the system has no such call.
-    fn start_writeback(&self, at: u64, len: u64) -> Result<(), SyncError>;
+    fn start_writeback(&self, _at: u64, _len: u64) -> Result<(), SyncError> {
+        Err(SyncError(read_only()))
+    }
 
     /// Waits until the system has written this range, after [`start_writeback`](Self::start_writeback). This
     /// makes nothing durable.
-    fn wait_writeback(&self, at: u64, len: u64) -> Result<(), SyncError>;
+    fn wait_writeback(&self, _at: u64, _len: u64) -> Result<(), SyncError> {
+        Err(SyncError(read_only()))
+    }
 
     /// The file's length.
     fn len(&self) -> io::Result<u64>;
@@ -176,7 +188,9 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Truncates the file, or extends it with zeros.
-    fn set_len(&self, len: u64) -> io::Result<()>;
+    fn set_len(&self, _len: u64) -> io::Result<()> {
+        Err(read_only())
+    }
 
     /// The file descriptor for `sendfile(2)`, if there is one.
     fn as_fd(&self) -> Option<BorrowedFd<'_>>;

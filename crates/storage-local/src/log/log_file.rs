@@ -5,13 +5,13 @@
 //! evicted ranges before it reads. If the system cannot tell what is cached, nothing is trusted.
 
 use std::{
-    io::{self, ErrorKind, IoSlice},
+    io::{self, ErrorKind},
     ops::Range,
     os::fd::BorrowedFd,
     sync::Arc,
 };
 
-use ottla_storage::{DiskFile, SyncError};
+use ottla_storage::DiskFile;
 use parking_lot::Mutex;
 
 use super::Readers;
@@ -142,28 +142,8 @@ impl DiskFile for LogFile {
         self.inner.start_reading(at, len)
     }
 
-    fn write_all_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
-        Err(ErrorKind::Unsupported.into())
-    }
-
-    fn sync(&self) -> Result<(), SyncError> {
-        Err(SyncError::new(ErrorKind::Unsupported.into()))
-    }
-
-    fn start_writeback(&self, _: u64, _: u64) -> Result<(), SyncError> {
-        self.sync()
-    }
-
-    fn wait_writeback(&self, _: u64, _: u64) -> Result<(), SyncError> {
-        self.sync()
-    }
-
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(ErrorKind::Unsupported.into())
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {

@@ -156,10 +156,11 @@ impl Scrubber {
         if !is_current(log, segment) {
             return Ok(Vec::new());
         }
-        let log_start = log.bounds().log_start;
-        let needed = found?.into_iter().filter(|(_, offsets, _)| offsets.end > log_start);
         let file = |part| DamagedFile::Segment(base, part);
-        Ok(needed.map(|(part, offsets, what)| DamagedRange::new(id, file(part), offsets, &what)).collect())
+        Ok(found?
+            .into_iter()
+            .map(|(part, offsets, what)| DamagedRange::new(id, file(part), offsets, &what))
+            .collect())
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::{
     fmt,
-    io::{self, ErrorKind, IoSlice},
+    io::{self, ErrorKind},
     ops::Range,
     os::fd::BorrowedFd,
     path::Path,
     sync::Arc,
 };
 
-use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
+use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind};
 use parking_lot::Mutex;
 
 use crate::{arena::Piece, bad_blocks::read_around_bad_blocks};
@@ -66,28 +66,8 @@ impl DiskFile for UncachedFile {
         Ok(())
     }
 
-    fn write_all_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
-        Err(ErrorKind::Unsupported.into())
-    }
-
-    fn sync(&self) -> Result<(), SyncError> {
-        Err(SyncError::new(ErrorKind::Unsupported.into()))
-    }
-
-    fn start_writeback(&self, _: u64, _: u64) -> Result<(), SyncError> {
-        self.sync()
-    }
-
-    fn wait_writeback(&self, _: u64, _: u64) -> Result<(), SyncError> {
-        self.sync()
-    }
-
     fn len(&self) -> io::Result<u64> {
         self.file.len()
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        Err(ErrorKind::Unsupported.into())
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {

@@ -3,7 +3,7 @@
 //! Only a file named `state.db` has one. A copy under another name is not in use, and gets its mark at its first start.
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
     sync::{
         OnceLock,
@@ -65,10 +65,6 @@ impl CommitMark {
     fn open(&self, path: &Path) -> io::Result<&Watermark> {
         if let Some(file) = self.file.get() {
             return Ok(file);
-        }
-        if self.found == 0 {
-            // A write to a part of a bad block would fail.
-            let _ = fs::remove_file(path);
         }
         let file = Watermark::open(&RealDisk::new(false), path)?;
         if self.found == 0 {

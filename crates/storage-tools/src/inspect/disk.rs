@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    io::{self, ErrorKind, IoSlice},
+    io::{self, ErrorKind},
     os::fd::BorrowedFd,
     path::{Path, PathBuf},
     sync::Arc,
@@ -140,32 +140,12 @@ impl DiskFile for ReadOnlyFile {
         self.0.read_at_nowait(buf, at)
     }
 
-    fn write_all_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
-        refuse()
-    }
-
-    fn sync(&self) -> Result<(), SyncError> {
-        refuse_sync()
-    }
-
     fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
         self.0.start_reading(at, len)
     }
 
-    fn start_writeback(&self, _: u64, _: u64) -> Result<(), SyncError> {
-        refuse_sync()
-    }
-
-    fn wait_writeback(&self, _: u64, _: u64) -> Result<(), SyncError> {
-        refuse_sync()
-    }
-
     fn len(&self) -> io::Result<u64> {
         self.0.len()
-    }
-
-    fn set_len(&self, _: u64) -> io::Result<()> {
-        refuse()
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {

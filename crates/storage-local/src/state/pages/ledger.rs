@@ -7,13 +7,11 @@ use parking_lot::Mutex;
 
 use super::{
     damage::PageDamage,
-    seal::{BUILT, PAGE, Seal, term},
+    seal::{BUILT, LOCK_PAGE, Seal, term},
 };
 
 /// The commit number of a page that was not read yet.
 pub(super) const UNKNOWN: u64 = 0;
-/// SQLite locks bytes of this page, and never writes it.
-pub(super) const LOCK_PAGE: u32 = (1 << 30) / PAGE as u32 + 1;
 
 pub(in crate::state) type SharedLedger = Arc<Mutex<Ledger>>;
 

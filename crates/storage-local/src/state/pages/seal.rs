@@ -7,6 +7,8 @@ use super::journal::checksum;
 
 /// Length of a page in bytes.
 pub(in crate::state) const PAGE: usize = 4096;
+/// SQLite never writes this page.
+pub(in crate::state) const LOCK_PAGE: u32 = (1 << 30) / PAGE as u32 + 1;
 /// Length of a seal in bytes. SQLite reserves them at the end of each page.
 pub(in crate::state) const SEAL: usize = 32;
 /// "Ottl": distinguishes Ottla's files from other SQLite databases.

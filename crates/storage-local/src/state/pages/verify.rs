@@ -11,8 +11,8 @@ use super::{
     damage::{OUTDATED_PAGES, bad_pages},
     guard::Guard,
     journal::Journal,
-    ledger::{LOCK_PAGE, Ledger, UNKNOWN},
-    seal::{BUILT, PAGE},
+    ledger::{Ledger, UNKNOWN},
+    seal::{BUILT, LOCK_PAGE, PAGE},
     vfs,
 };
 use crate::{

@@ -16,7 +16,7 @@ use crate::{
         files::beside,
         pages::{
             journal::{FRAME_HEADER, HEADER, Journal},
-            seal::{APPLICATION_ID, PAGE, SEAL, Seal, term},
+            seal::{APPLICATION_ID, LOCK_PAGE, PAGE, SEAL, Seal, term},
         },
     },
 };
@@ -25,8 +25,6 @@ use crate::{
 pub(super) const FILE_HEADER: usize = 100;
 /// The position in a page at which its seal has its number.
 const NUMBER_IN_SEAL: usize = PAGE - SEAL + 16;
-/// SQLite never writes this page.
-const LOCK_PAGE: u32 = (1 << 30) / PAGE as u32 + 1;
 
 /// The pages of a database that may be damaged or missing.
 #[derive(Default)]
