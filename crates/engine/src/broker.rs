@@ -13,6 +13,7 @@ use ottla_storage::{
     Budget, Capabilities, Clock, ClusterView, Random, StateStoreError, Storage, StorageError, StoredSettings,
     TopicRow, TopicState, Versions, WallClock,
     clock_numbers::{lowest_epoch, lowest_producer_id},
+    conditions::Conditions,
 };
 use parking_lot::{Mutex, RwLock};
 use thiserror::Error;
@@ -85,6 +86,7 @@ pub struct Broker {
     /// The reserved producer ids: the next one, and how many are left.
     producer_ids: tokio::sync::Mutex<(i64, u32)>,
     expiry_clock: Mutex<WallClock>,
+    conditions: Conditions,
     notices: Notices,
     metrics: Metrics,
     /// Reaches each thread that has a handle.
@@ -105,6 +107,7 @@ impl Broker {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
     ) -> Result<Self, StartError> {
+        let conditions = storage.conditions().unwrap_or_else(|| Conditions::new(clock.clone()));
         // Whatever changes from here on is read again.
         let followed = match storage.cluster() {
             Some(cluster) => cluster.versions().await?,
@@ -154,6 +157,7 @@ impl Broker {
             changing: Arc::default(),
             followed: Mutex::new(followed),
             producer_ids: tokio::sync::Mutex::new((0, 0)),
+            conditions,
             notices,
             metrics: Metrics::default(),
             log_levels: OnceLock::new(),
@@ -197,6 +201,11 @@ impl Broker {
 
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
+    }
+
+    /// The table in which the parts raise their faults. Readers use [`health`](Self::health).
+    pub fn conditions(&self) -> &Conditions {
+        &self.conditions
     }
 
     /// Rate-limited log lines for events that clients could repeat endlessly.

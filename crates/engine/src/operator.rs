@@ -189,7 +189,7 @@ impl Broker {
         }
         if let OperatorCall::Conditions = call {
             // The user is unknown here, so the answer names no topic.
-            return Ok(json!(self.conditions(&|_| false)));
+            return Ok(json!(self.health(&|_| false)));
         }
         if let OperatorCall::MqttRoutes = call {
             return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);

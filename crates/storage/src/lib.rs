@@ -15,6 +15,7 @@ mod clock;
 pub mod clock_numbers;
 mod cluster;
 pub mod compaction;
+pub mod conditions;
 mod copies;
 mod damage;
 mod disk;

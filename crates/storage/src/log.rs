@@ -31,7 +31,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     AbortedSearch, Capabilities, CleanerPace, Cluster, Compaction, DamageReport, DiskFile, GroupStore,
     LogMemory, LogTraffic, OpenTransaction, ProducerEntry, SchemaStore, SecurityStore, SettingStore,
-    StorageMetrics, TopicStore,
+    StorageMetrics, TopicStore, conditions::Conditions,
 };
 
 /// The settings of a topic that its logs use.
@@ -629,6 +629,11 @@ pub trait Storage: Any + Send + Sync {
 
     fn capabilities(&self) -> &'static Capabilities {
         &Capabilities::LOCAL
+    }
+
+    /// The table in which this storage raises its conditions. The broker adds its own to it.
+    fn conditions(&self) -> Option<Conditions> {
+        None
     }
 
     /// The cluster, if several brokers can share this storage.

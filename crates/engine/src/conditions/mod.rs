@@ -39,7 +39,7 @@ pub struct Case {
 impl Broker {
     /// The conditions of this broker. A cause that it cannot judge is left out. `sees_topic` tells whether the user
     /// may learn a topic's name.
-    pub fn conditions(&self, sees_topic: &dyn Fn(&str) -> bool) -> Vec<Condition> {
+    pub fn health(&self, sees_topic: &dyn Fn(&str) -> bool) -> Vec<Condition> {
         if self.cluster().is_some() {
             return Vec::new();
         }

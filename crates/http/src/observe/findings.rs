@@ -44,7 +44,7 @@ pub(super) fn report(
     if let Some(lag) = lag {
         findings.lagging(lag, true);
     }
-    let conditions = facts.broker.conditions(&|topic| visible(ResourceKind::Topic, topic));
+    let conditions = facts.broker.health(&|topic| visible(ResourceKind::Topic, topic));
     conditions.iter().for_each(|it| findings.condition(it));
     match &facts.gauges.storage.bucket {
         _ if facts.share.brokers.is_none() => findings.add("out_of_touch", 

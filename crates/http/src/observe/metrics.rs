@@ -49,7 +49,7 @@ pub(super) fn write(
         None => {
             disk(&mut out, facts);
             scrubber(&mut out, facts);
-            conditions(&mut out, &facts.broker.conditions(&|_| true));
+            conditions(&mut out, &facts.broker.health(&|_| true));
         }
     }
     compaction(&mut out, facts);

@@ -87,7 +87,7 @@ async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
                     let sees = |topic: &str| {
                         context.allows_silently(Operation::Describe, ResourceKind::Topic, topic)
                     };
-                    Ok(serde_json::json!(context.broker().conditions(&sees)))
+                    Ok(serde_json::json!(context.broker().health(&sees)))
                 }
                 call => context.broker().operate(call).await,
             }

@@ -1,0 +1,109 @@
+//! The table of conditions: the faults that the broker knows about itself.
+//!
+//! A part raises a condition when real work fails or data is given up, and clears it when the work succeeds. The table writes
+//! the log lines. The console, the metrics and `ottla doctor` read it through the engine.
+
+mod cause;
+mod row;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use self::row::Row;
+pub use self::{
+    cause::{AFTER_LOSS, AFTER_REFUSAL, Case, Cause, Command, CommandKind, Named, Severity},
+    row::{Condition, OpenCase},
+};
+use crate::Clock;
+
+/// A handle to a table. Every call takes a lock, so the path of a record clears a case only if it has raised one.
+#[derive(Clone)]
+pub struct Conditions {
+    clock: Arc<dyn Clock>,
+    table: Arc<Mutex<Table>>,
+}
+
+#[derive(Default)]
+struct Table {
+    rows: Vec<Row>,
+    included: Vec<Conditions>,
+}
+
+impl Conditions {
+    pub fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, table: Arc::default() }
+    }
+
+    /// Adds the conditions of a part that has started before this table existed. The two must have no cause in common.
+    pub fn include(&self, earlier: Self) {
+        self.lock().included.push(earlier);
+    }
+
+    /// Begins a case, or renews the one with the same subject.
+    pub fn raise(&self, cause: &'static Cause, case: Case) {
+        let now = self.clock.monotonic();
+        self.lock().row(cause).raise(case, now);
+    }
+
+    /// Ends the case with this subject, if there is one.
+    pub fn clear(&self, cause: &'static Cause, subject: &str) {
+        self.retain(cause, &|case| case.subject != cause::shortened(subject));
+    }
+
+    /// Ends the cases of a cause that `stays` rejects. It must not use the table.
+    pub fn retain(&self, cause: &'static Cause, stays: &dyn Fn(&Case) -> bool) {
+        self.lock().row(cause).retain(&|open| stays(&open.case));
+    }
+
+    /// Ends all cases about something that was deleted.
+    pub fn forget(&self, name: &Named) {
+        self.lock().rows.iter_mut().for_each(|row| row.retain(&|open| !open.case.names.contains(name)));
+    }
+
+    /// Replaces all cases of a cause by the result of a measurement.
+    pub fn set(&self, cause: &'static Cause, cases: Vec<Case>) {
+        let now = self.clock.monotonic();
+        self.lock().row(cause).set(cases, now);
+    }
+
+    /// Notes that a measurement has failed. The cases stay as they are until the next [`set`](Self::set).
+    pub fn set_unknown(&self, cause: &'static Cause, why: &dyn fmt::Display) {
+        self.lock().row(cause).condition.unknown = Some(why.to_string());
+    }
+
+    /// Every cause that was raised, cleared or measured since the start.
+    pub fn all(&self) -> Vec<Condition> {
+        let (now, mut table) = (self.clock.monotonic(), self.lock());
+        let mut all = Vec::from_iter(table.rows.iter_mut().map(|row| row.at(now)));
+        table.included.iter().for_each(|earlier| all.append(&mut earlier.all()));
+        all
+    }
+
+    /// The present cases of the cause with this code.
+    pub fn cases(&self, code: &str) -> Vec<Case> {
+        let found = self.all().into_iter().find(|it| it.cause.code == code);
+        found.map_or_else(Vec::new, |it| it.cases.into_iter().map(|open| open.case).collect())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Table {
+    fn row(&mut self, cause: &'static Cause) -> &mut Row {
+        let found = self.rows.binary_search_by_key(&cause.code, |row| row.condition.cause.code);
+        let (Ok(at) | Err(at)) = found.inspect_err(|at| self.rows.insert(*at, Row::new(cause)));
+        &mut self.rows[at]
+    }
+}
+
+impl fmt::Debug for Conditions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Conditions").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,82 @@
+use std::time::Duration;
+
+use super::{
+    row::{CASES_MAX, log_line},
+    *,
+};
+use crate::ManualClock;
+
+static LASTING: Cause = Cause {
+    code: "lasting",
+    severity: Severity::Problem,
+    what: "Work fails.",
+    why: "It is needed.",
+    fix: "Look at the disk:",
+    command: Command::on_data_dir("df"),
+    ends_after: None,
+};
+static PASSING: Cause = Cause {
+    code: "passing",
+    severity: Severity::Warning,
+    what: "Requests are refused.",
+    why: "They are needed.",
+    fix: "Send others.",
+    command: None,
+    ends_after: AFTER_REFUSAL,
+};
+
+fn table() -> (Arc<ManualClock>, Conditions) {
+    let clock = Arc::new(ManualClock::at(0));
+    (clock.clone(), Conditions::new(clock))
+}
+
+fn details(table: &Conditions, code: &str) -> Vec<String> {
+    table.cases(code).into_iter().map(|case| case.detail).collect()
+}
+
+#[test]
+fn a_case_ends_when_it_is_cleared_forgotten_or_no_longer_raised() {
+    let (clock, table) = table();
+    for (log, detail) in [("a-b-0", "old"), ("c-0", "other"), ("a-b-0", "new")] {
+        table.raise(&LASTING, Case::of_log(log, &detail));
+        table.raise(&PASSING, Case::of_log(log, &detail));
+        clock.advance(Duration::from_secs(300));
+    }
+    assert_eq!(details(&table, "passing"), ["new"]);
+    assert_eq!(details(&table, "lasting"), ["new", "other"]);
+    table.forget(&Named::Topic("a-b".into()));
+    assert_eq!(details(&table, "lasting"), ["other"]);
+    table.clear(&LASTING, "c-0");
+    assert!(table.all().iter().all(|it| it.cases.is_empty()));
+}
+
+#[test]
+fn a_failed_measurement_ends_nothing() {
+    let ((_, table), (_, earlier)) = (table(), table());
+    table.include(earlier.clone());
+    earlier.set(&LASTING, vec![Case::of_broker(&"full")]);
+    earlier.set_unknown(&LASTING, &"no answer");
+    assert_eq!((table.all()[0].cases.len(), table.all()[0].unknown.as_deref()), (1, Some("no answer")));
+    earlier.set(&LASTING, Vec::new());
+    assert_eq!((table.all()[0].cases.len(), table.all()[0].unknown.as_deref()), (0, None));
+}
+
+#[test]
+fn clients_cannot_make_the_table_large() {
+    for (name_len, kept) in [(1, CASES_MAX), (32_000, 2)] {
+        let (clock, table) = table();
+        for number in 0..1000 {
+            let case = Case::new(&number.to_string(), &"");
+            table.raise(&PASSING, case.naming(Named::Group("g".repeat(name_len))));
+        }
+        assert_eq!((table.all()[0].cases.len(), table.all()[0].left_out), (kept, 1));
+        clock.advance(Duration::from_secs(600));
+        assert_eq!((table.all()[0].cases.len(), table.all()[0].left_out), (0, 0));
+    }
+}
+
+#[test]
+fn a_log_line_has_the_advice_and_no_line_break() {
+    let line = log_line(&LASTING, &Case::new("group a\nb", &"it is full"));
+    assert_eq!(line, "Work fails: group a b: it is full. Look at the disk: `df DIR`");
+}
