@@ -141,6 +141,10 @@ impl BrokerHandle {
     }
 
     fn store(&self, reach: Reach, log: Arc<dyn Log>, batch: Produced) -> Ticket {
+        self.broker.time().note_appended(match batch.stamp {
+            Stamp::AppendTime(time) | Stamp::MaxTimestamp(time) => time,
+            Stamp::Keep | Stamp::Copy { .. } => batch.header.max_timestamp,
+        });
         match reach {
             Reach::Led => self.appender.append(log, batch),
             Reach::Anywhere => self.appender.append_anywhere(log, batch),
@@ -195,9 +199,7 @@ impl BrokerHandle {
         if topic.order_view().is_none() || bytes <= limit {
             return error.into();
         }
-        let error = ProduceError::TooLargeForTwin { bytes, limit };
-        self.broker.notices().failed("accepting a batch", &error);
-        error
+        ProduceError::TooLargeForTwin { bytes, limit }
     }
 
     /// Keeps the later batches of a producer behind one that the caller or [`append`](Self::append) has refused. `bytes` need

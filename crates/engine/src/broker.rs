@@ -6,12 +6,12 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use ottla_lean::boxed;
+use ottla_lean::{SortedMap, boxed};
 use ottla_records::{LeaderEpoch, ProducerId, TimestampMs, TopicId};
 use ottla_registry::Registry;
 use ottla_storage::{
     Budget, Capabilities, Clock, ClusterView, Random, StateStoreError, Storage, StorageError, StoredSettings,
-    TopicRow, TopicState, Versions, WallClock,
+    TimeJudge, TopicRow, TopicState, Versions,
     clock_numbers::{lowest_epoch, lowest_producer_id},
     conditions::Conditions,
 };
@@ -22,6 +22,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::{
     client_settings::{ClientSettings, configure_storage},
     cluster::view_of_one,
+    conditions::Measurements,
+    failures::Streak,
     internal,
     log_levels::LogLevels,
     metrics::Metrics,
@@ -30,6 +32,7 @@ use crate::{
     operator::MqttCall,
     ordered::prepare_stored_views,
     queues::Queues,
+    refused::RefusedRecords,
     security::Security,
     settings::{
         BrokerSettings, Configurations, SettingError, TopicSettings, configurations, unknown_configuration,
@@ -58,7 +61,7 @@ pub enum StartError {
 }
 
 pub struct Broker {
-    storage: Arc<dyn Storage>,
+    pub(crate) storage: Arc<dyn Storage>,
     pub(crate) client_settings: ClientSettings,
     pub(crate) security: Security,
     pub(crate) transactions: Transactions,
@@ -85,13 +88,19 @@ pub struct Broker {
     pub(crate) view_of_one: Arc<ClusterView>,
     /// The reserved producer ids: the next one, and how many are left.
     producer_ids: tokio::sync::Mutex<(i64, u32)>,
-    expiry_clock: Mutex<WallClock>,
+    time: Arc<TimeJudge>,
     conditions: Conditions,
+    pub(crate) measurements: Measurements,
     notices: Notices,
+    /// The recent failures of each kind of work.
+    pub(crate) streaks: Mutex<SortedMap<&'static str, Streak>>,
+    pub(crate) refused: Mutex<RefusedRecords>,
     metrics: Metrics,
     /// Reaches each thread that has a handle.
     pub(crate) threads: Mutex<Vec<mpsc::Sender<oneshot::Sender<()>>>>,
     log_levels: OnceLock<Arc<dyn LogLevels>>,
+    /// The bytes that the host leaves beside the budget and the program.
+    pub(crate) spare_memory: OnceLock<usize>,
     /// Reaches the MQTT server, if there is one.
     pub(crate) mqtt_calls: OnceLock<mpsc::Sender<MqttCall>>,
     /// The MQTT routes of this broker, in words.
@@ -108,6 +117,11 @@ impl Broker {
         random: Arc<dyn Random>,
     ) -> Result<Self, StartError> {
         let conditions = storage.conditions().unwrap_or_else(|| Conditions::new(clock.clone()));
+        let time = storage
+            .time()
+            .filter(|time| time.watches(&clock))
+            .unwrap_or_else(|| TimeJudge::new(clock, conditions.clone()));
+        let clock: Arc<dyn Clock> = time.clone();
         // Whatever changes from here on is read again.
         let followed = match storage.cluster() {
             Some(cluster) => cluster.versions().await?,
@@ -116,7 +130,7 @@ impl Broker {
         let kept_settings = remember_configured(&*storage, &mut settings).await?;
         let client_settings = ClientSettings::load(&*storage, settings).await?;
         let settings = client_settings.broker();
-        configure_storage(&*storage, &settings);
+        configure_storage(&*storage, &time, &settings);
         let security = Security::load(&*storage, &settings, &*random).await?;
         let cluster_id = storage.topics().cluster_id(&fresh_id(&*random).to_string()).await?;
         let rows = storage.topics().load().await?.into_iter().filter(|row| row.state == TopicState::Live);
@@ -133,11 +147,8 @@ impl Broker {
         let notices = Notices::new(clock.clone());
         let memory = Budget::new(settings.memory_shares().responses);
         let broker = Self {
-            started_at: clock.wall(),
-            expiry_clock: Mutex::new(WallClock::new(
-                clock.clone(),
-                "the expiry of offsets and transactional ids",
-            )),
+            started_at: time.now_for_numbers(),
+            time,
             kept_settings,
             queues: Queues::new(settings.memory_shares().queues),
             view_of_one: Arc::new(view_of_one(&settings, storage.leader_epoch())),
@@ -159,15 +170,21 @@ impl Broker {
             producer_ids: tokio::sync::Mutex::new((0, 0)),
             conditions,
             notices,
+            measurements: Measurements::default(),
+            streaks: Mutex::default(),
+            refused: Mutex::default(),
             metrics: Metrics::default(),
             log_levels: OnceLock::new(),
+            spare_memory: OnceLock::new(),
             mqtt_calls: OnceLock::new(),
             mqtt_routes: OnceLock::new(),
             threads: Mutex::default(),
         };
+        broker.report_acls();
         broker.store_configurations(&[]).await;
         if broker.owns_all_shards() {
             broker.rewind_queues().await?;
+            broker.review_hanging_transactions();
         }
         Ok(broker)
     }
@@ -285,6 +302,7 @@ impl Broker {
             change(&mut next);
             *self.topics.write() = Arc::new(next);
         }
+        self.report_topic_memory();
         self.announce_topic_change();
     }
 
@@ -298,9 +316,9 @@ impl Broker {
         if self.cluster().is_some() { lowest_epoch(self.started_at) } else { self.leader_epoch().0 }
     }
 
-    /// The time by which stored state expires.
-    pub(crate) fn time_for_expiry(&self) -> TimestampMs {
-        self.expiry_clock.lock().now().earliest
+    /// Decides how old stored data is, even if the clock is wrong.
+    pub fn time(&self) -> &Arc<TimeJudge> {
+        &self.time
     }
 
     /// Whether a producer id was given out before this start. If so, an original of the stored state may have raised its epoch.
@@ -313,7 +331,7 @@ impl Broker {
     pub async fn next_producer_id(&self) -> Result<ProducerId, StateStoreError> {
         let mut ids = self.producer_ids.lock().await;
         if ids.1 == 0 {
-            let (store, now) = (self.storage.topics(), self.clock.wall().max(self.started_at));
+            let (store, now) = (self.storage.topics(), self.time.now_for_numbers().max(self.started_at));
             let mut block = store.reserve_producer_ids(PRODUCER_ID_BLOCK, lowest_producer_id(now)).await?;
             // Without a clock to rely on, a random leap makes it unlikely that a copy meets the ids of its original.
             if ids.0 == 0
@@ -357,6 +375,7 @@ async fn remember_configured(
     for [before, now] in
         earlier.iter().filter(|_| brokers.is_empty()).flat_map(|earlier| settings.shortened(earlier))
     {
+        // No condition: the operator has asked for the shorter retention.
         tracing::warn!(
             "this broker has {now}, so it deletes data that the previous start has kept with {before}"
         );
@@ -375,6 +394,7 @@ async fn remember_configured(
         match storing.await {
             // The broker must start, so that somebody can delete topics.
             Err(error @ StateStoreError::DiskFull) => {
+                // No condition: the full disk has its own, and the next start stores the retention.
                 tracing::warn!("the configured retention is not stored: {error}")
             }
             stored => stored?,

@@ -9,12 +9,16 @@ use std::sync::{
 };
 
 use ottla_lean::SortedMap;
-use ottla_storage::{SettingsOwner, StateStoreError, Storage, StoredSettings};
+use ottla_storage::{
+    SettingsOwner, StateStoreError, Storage, StoredSettings, TimeJudge,
+    conditions::{Case, Named},
+};
 use parking_lot::RwLock;
 
 use crate::{
     alter_settings::AlterError,
     broker::Broker,
+    failures::IGNORED_SETTINGS,
     settings::{
         BrokerSettings, Brokers, ClientMetricsSettings, Configurations, OwnGroupSettings, QueueSettings,
         SettingChanges, SettingError,
@@ -48,7 +52,7 @@ pub(crate) struct ClientSettings {
 }
 
 impl ClientSettings {
-    /// Adds the stored settings to those of the start. A stored setting that is no longer valid is logged and
+    /// Adds the stored settings to those of the start. A stored setting that is no longer valid is reported and
     /// ignored, so that the broker starts.
     pub(crate) async fn load(
         storage: &dyn Storage,
@@ -56,31 +60,35 @@ impl ClientSettings {
     ) -> Result<Self, StateStoreError> {
         let (mut broker, mut configurations) = (configured.clone(), Configurations::new());
         let (mut groups, mut client_metrics) = (SortedMap::new(), SortedMap::new());
-        let ignored = |whose: &str, error: &SettingError| {
-            tracing::warn!("a stored setting of {whose} is ignored: {error}");
-        };
+        let mut ignored = Vec::new();
         for (owner, stored) in storage.settings().load_settings().await? {
-            match owner {
-                SettingsOwner::AllBrokers => {
-                    let refused = broker.add_stored(Brokers::All, &stored);
-                    refused.iter().for_each(|error| ignored("all brokers", error));
-                }
-                SettingsOwner::ThisBroker => {
-                    let refused = broker.add_stored(Brokers::This, &stored);
-                    refused.iter().for_each(|error| ignored("this broker", error));
-                }
+            let refused = match &owner {
+                SettingsOwner::AllBrokers => broker.add_stored(Brokers::All, &stored),
+                SettingsOwner::ThisBroker => broker.add_stored(Brokers::This, &stored),
                 SettingsOwner::Group(id) => {
                     let (settings, refused) = OwnGroupSettings::of_stored(&stored);
-                    refused.iter().for_each(|error| ignored(&format!("group {id:?}"), error));
-                    groups.insert(id.into(), settings);
+                    groups.insert(id.as_str().into(), settings);
+                    refused
                 }
                 SettingsOwner::ClientMetrics(name) => {
                     let (settings, refused) = ClientMetricsSettings::of_stored(&stored);
-                    refused.iter().for_each(|error| ignored(&format!("client metrics {name:?}"), error));
-                    client_metrics.insert(name.into(), settings);
+                    client_metrics.insert(name.as_str().into(), settings);
+                    refused
                 }
-                SettingsOwner::Configuration(node) => drop(configurations.insert(node, stored)),
+                SettingsOwner::Configuration(node) => {
+                    configurations.insert(*node, stored);
+                    continue;
+                }
+            };
+            if !refused.is_empty() {
+                ignored.push(case_of(
+                    &owner,
+                    &Vec::from_iter(refused.iter().map(SettingError::to_string)).join("; "),
+                ));
             }
+        }
+        if let Some(conditions) = storage.conditions() {
+            conditions.set(&IGNORED_SETTINGS, ignored);
         }
         broker.agree_with(&configurations);
         Ok(Self {
@@ -140,7 +148,12 @@ impl Broker {
         settings: StoredSettings,
     ) -> Result<bool, StateStoreError> {
         let seen = self.followed.lock().settings;
-        self.storage().settings().replace_settings(owner, settings, seen).await
+        let subject = case_of(&owner, "").subject;
+        let is_stored = self.storage().settings().replace_settings(owner, settings, seen).await?;
+        if is_stored {
+            self.conditions().clear(&IGNORED_SETTINGS, &subject);
+        }
+        Ok(is_stored)
     }
 
     /// Returns `false` like [`store_settings`](Self::store_settings).
@@ -185,7 +198,7 @@ impl Broker {
             self.announce_topic_change();
         }
         let topics = with_defaults(&self.topics(), &settings);
-        configure_storage(self.storage(), &settings);
+        configure_storage(self.storage(), self.time(), &settings);
         *self.client_settings.broker.write() = Arc::new(settings);
         self.client_settings.version.fetch_add(1, Ordering::AcqRel);
         if let Some(topics) = topics {
@@ -233,6 +246,9 @@ impl Broker {
         let stored = settings.to_stored();
         let subscriptions = &self.client_settings.client_metrics;
         check_room(&subscriptions.read(), SUBSCRIPTIONS_MAX, name, &stored)?;
+        let before: usize = subscriptions.read().values().map(ClientMetricsSettings::held_bytes).sum();
+        let after = before - self.client_metrics(name).held_bytes() + settings.held_bytes();
+        self.check_growth("subscriptions to client metrics", before, after).map_err(AlterError::Limit)?;
         if validate_only {
             return Ok(true);
         }
@@ -249,7 +265,10 @@ impl Broker {
 }
 
 /// Gives the storage the settings that can change while it runs.
-pub(crate) fn configure_storage(storage: &dyn Storage, settings: &BrokerSettings) {
+pub(crate) fn configure_storage(storage: &dyn Storage, time: &TimeJudge, settings: &BrokerSettings) {
+    if let Some(confirmed_at) = settings.clock_confirmed_at {
+        time.note_operator(confirmed_at);
+    }
     storage.set_producer_expiration(settings.producer_id_expiration);
     storage.set_cleaner_pace(settings.cleaner_pace);
     if let Some(cluster) = storage.cluster() {
@@ -294,6 +313,18 @@ fn with_defaults(topics: &Topics, broker: &BrokerSettings) -> Option<Topics> {
         })
         .collect();
     (!changed.is_empty()).then(|| topics.with_all(changed))
+}
+
+fn case_of(owner: &SettingsOwner, detail: &str) -> Case {
+    match owner {
+        SettingsOwner::AllBrokers => Case::new("all brokers", &detail),
+        SettingsOwner::ThisBroker => Case::new("this broker", &detail),
+        SettingsOwner::Group(id) => {
+            Case::new(&format!("group {id:?}"), &detail).naming(Named::Group(id.clone()))
+        }
+        SettingsOwner::ClientMetrics(name) => Case::new(&format!("client metrics {name:?}"), &detail),
+        SettingsOwner::Configuration(node) => Case::new(&format!("broker {node}"), &detail),
+    }
 }
 
 #[cfg(test)]
@@ -401,6 +432,21 @@ mod tests {
              and restart the broker",
         );
         assert_eq!(broker.settings().memory_budget, 256 << 20);
+    }
+
+    #[tokio::test]
+    async fn the_budget_limits_subscriptions() {
+        let mut settings = BrokerSettings::default();
+        settings.apply("memory.budget", "32MiB").unwrap();
+        let storage = Arc::new(MemoryStorage::new(MemoryOptions::default()));
+        let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
+        let broker = Arc::new(Broker::start(storage, settings, clock, random).await.unwrap());
+        let metrics = Vec::from_iter((100..1000).map(|it| it.to_string())).join(",");
+        for index in 0..46 {
+            let outcome =
+                broker.alter_client_metrics(&index.to_string(), set("metrics", &metrics), false).await;
+            assert_eq!(matches!(outcome, Err(AlterError::Limit(_))), index == 45, "{index}");
+        }
     }
 
     #[tokio::test]

@@ -27,14 +27,14 @@ impl Server {
                 if is_crowded || !self.memory.has_room(Use::Unindexed, 0) {
                     self.index_matches(&mut index).await?;
                 }
-                let now = self.broker().clock().wall();
+                let now = self.broker().time().now_for_all_deadlines();
                 if self.index.summary().next_expiry.is_some_and(|expiry| expiry <= now) {
                     index.run(move |db| db.expire(now)).await?;
                 }
                 Ok::<_, IndexError>(())
             };
             if let Err(error) = updated.await {
-                self.broker().notices().failed("keeping the state of MQTT", &error);
+                self.broker().failed("keeping the state of MQTT", &error);
                 sleep(INTERVAL).await;
             }
         }

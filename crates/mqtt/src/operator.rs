@@ -8,6 +8,7 @@ use ottla_engine::operator::{MqttCall, OperatorCall, OperatorError, Paging, Sess
 use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::{QoS, Reason, names};
 use ottla_records::{Offset, TimestampMs};
+use ottla_storage::Clock;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -183,8 +184,7 @@ impl Server {
                 (self.index.lock().await, filter.clone(), ScanLimits::new(limit - items.len()));
             self.index_retained(&mut index).await?;
             let page = index.run(move |db| db.scan(&filter, next, &mut limits)).await?;
-            let now = self.broker().clock().wall();
-            for message in page.messages.iter().filter(|message| !message.has_expired(now)) {
+            for message in page.messages.iter().filter(|message| !message.has_expired(self.broker().time())) {
                 bytes += message.topic.len() + message.payload().len().min(PAYLOAD_BYTES_MAX);
                 items.push(describe_retained(message));
             }

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use ottla_mqtt_protocol::{Property, Publish, QoS, names};
 use ottla_records::{LogId, NewHeader, NewRecord, Offset, Record, TimestampMs};
+use ottla_storage::TimeJudge;
 
 use crate::memory::{Counted, Memory, Use};
 
@@ -145,8 +146,8 @@ impl Message {
         &self.body[self.payload_at..]
     }
 
-    pub(crate) fn has_expired(&self, now: TimestampMs) -> bool {
-        self.expires.is_some_and(|expires| expires <= now)
+    pub(crate) fn has_expired(&self, time: &TimeJudge) -> bool {
+        self.expires.is_some_and(|expires| expires <= time.now_for_deadline(expires))
     }
 
     pub(crate) fn share(self, memory: &Memory) -> SharedMessage {

@@ -2,7 +2,9 @@
 
 use std::{cell::RefCell, error, fmt, io, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Topic, operator::MqttCall};
+use ottla_engine::{
+    Broker, CreateError, MQTT_STATE_TOPIC, OwnTopicError, Refused, RefusedFor, Topic, operator::MqttCall,
+};
 use ottla_lean::{SortedMap, boxed, task::spawn_local};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, Network, NetworkThread, Threads};
@@ -252,6 +254,7 @@ impl Server {
             && settings.given("mqtt.max.packet.bytes").is_some()
         {
             let needed = (settings.mqtt.packet_bytes_max * 32).div_ceil(1 << 20);
+            // No condition: nothing fails until such a packet arrives, and its refusal raises one.
             tracing::warn!(
                 "MQTT packets may have only {packet_bytes_max} bytes: this mqtt.max.packet.bytes needs a memory.budget of {needed}MiB"
             );
@@ -280,7 +283,12 @@ impl Server {
     }
 
     pub(crate) fn new_hub(broker: &Broker, memory: &Memory) -> Hub {
-        let mut hub = Hub::new(memory.clone(), broker.clock().clone(), broker.metrics().mqtt.clone());
+        let mut hub = Hub::new(
+            memory.clone(),
+            broker.time().clone(),
+            broker.metrics().mqtt.clone(),
+            broker.conditions().clone(),
+        );
         hub.events = (!broker.settings().mqtt.events_topic.is_empty()).then(Vec::new);
         hub
     }
@@ -381,6 +389,7 @@ impl Server {
             .for_each(|events| self.publish_events(events));
         for will in std::mem::take(&mut hub.due_wills) {
             if !self.may_publish_will(&will) {
+                // No condition: the operator has taken the permission away on purpose.
                 self.broker().notices().failed("publishing a will", &"its client has lost the permission");
                 continue;
             }
@@ -390,7 +399,7 @@ impl Server {
                 continue;
             };
             if let Err(error) = topic.check_writable() {
-                self.broker().notices().failed("publishing a will", &error);
+                self.report_will_without_topic(name, &error);
                 continue;
             }
             match self.outbox.publish(&topic, &key, &will.message(), Origin::default()) {
@@ -398,9 +407,14 @@ impl Server {
                     hub.changes.wills.push((will, commit));
                     hub.changes.wanted.notify_one();
                 }
-                Err(error) => self.broker().notices().failed("publishing a will", &error.why("it")),
+                Err(error) => error.report(self.broker(), name, "an MQTT will"),
             }
         }
+    }
+
+    fn report_will_without_topic(&self, topic: &str, error: &dyn fmt::Display) {
+        let why = format_args!("an MQTT will is dropped: {error}");
+        self.broker().report_refused(Refused::new(topic, RefusedFor::Topic, 1), &why);
     }
 
     fn may_publish_will(&self, will: &Will) -> bool {
@@ -420,7 +434,7 @@ impl Server {
                 Ok(_) => {}
                 Err(error @ CreateError::Store(_)) => return Err(error),
                 Err(error) => {
-                    self.broker().notices().failed("publishing a will", &error);
+                    self.report_will_without_topic(name, &error);
                     self.hub.borrow_mut().due_wills.retain(|will| topic_of(will) != name);
                 }
             }

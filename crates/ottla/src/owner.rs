@@ -14,7 +14,9 @@ use std::{
 use ottla_storage_local::{
     STATE_FILE,
     formats::{
+        access::ACCESS_FILE,
         backup_marks::LENGTHS_FILE,
+        clock::CLOCK_FILE,
         directory::{LOCK_FILE, lock},
         scrub::SCRUB_FILE,
         topic_list::TOPIC_LIST,
@@ -28,8 +30,8 @@ use rustix::{
 
 /// Ottla's own entries in a data directory: its folders, its files, and how further names begin. Other files there keep their owner.
 const FOLDERS: [&str; 3] = ["checkpoint", "wal", "logs"];
-const FILES: [&str; 3] = [LOCK_FILE, LENGTHS_FILE, SCRUB_FILE];
-const PREFIXES: [&str; 4] = [STATE_FILE, TOPIC_LIST, "before-repair-", "repair."];
+const FILES: [&str; 4] = [LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE];
+const PREFIXES: [&str; 5] = [ACCESS_FILE, STATE_FILE, TOPIC_LIST, "before-repair-", "repair."];
 
 /// Does nothing unless this process is root's, and the directory is another user's data directory, which no broker uses. Prints what it has done, or a warning.
 pub fn hand_over(dir: &Path) {
@@ -63,7 +65,8 @@ pub fn hand_over(dir: &Path) {
 
 fn is_own(name: &CStr) -> bool {
     let name = name.to_string_lossy();
-    [FOLDERS, FILES, MARKS].as_flattened().contains(&&*name) || PREFIXES.iter().any(|it| name.starts_with(it))
+    [&FOLDERS[..], &FILES, &MARKS].concat().contains(&&*name)
+        || PREFIXES.iter().any(|it| name.starts_with(it))
 }
 
 /// Returns whether any of the entries, or of the files below them, has belonged to root.

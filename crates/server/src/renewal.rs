@@ -10,7 +10,7 @@ use std::{
     os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
     path::{Path, PathBuf},
     slice,
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -19,7 +19,10 @@ use ottla_lean::{
     task::{spawn, spawn_blocking},
 };
 use ottla_outbound::{Pem, PemError, RENEWAL_DAYS, read_file, to_pem};
-use ottla_storage::Clock;
+use ottla_storage::{
+    Clock, IMPLAUSIBLE_JUMP, TimeJudge,
+    conditions::{Case, Conditions},
+};
 use ottla_text::{Fallback, decode};
 use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
 use tokio::time::sleep;
@@ -27,14 +30,21 @@ use webpki::{ALL_VERIFICATION_ALGS, EndEntityCert, KeyUsage, anchor_from_trusted
 
 use crate::{
     authority::{Authority, BROKER_FILE, CERTIFICATE_FILE, DAY, KEY_FILE, NAMES_FILE, server_name},
+    causes::CERTIFICATE_NOT_RENEWED,
     config::Config,
 };
 
 /// This is short, so that a new name or a corrected clock takes effect soon.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Renews the certificates that are due, and starts the tasks that do so later. A failure is only logged.
-pub(crate) fn start(config: &Config, clock: &Arc<dyn Clock>) {
+/// Renews the certificates that are due, and starts the tasks that do so later. The caller fills the result when the storage
+/// is open.
+pub(crate) fn start(
+    config: &Config,
+    clock: &Arc<dyn Clock>,
+    conditions: &Conditions,
+) -> Arc<OnceLock<Arc<TimeJudge>>> {
+    let time = Arc::new(OnceLock::new());
     let listeners = config.listeners.iter().chain(&config.mqtt.listeners).filter(|it| it.protocol.tls);
     let directories = listeners.filter_map(|listener| {
         let settings = config.settings_of(&listener.name).ok()?;
@@ -43,7 +53,8 @@ pub(crate) fn start(config: &Config, clock: &Arc<dyn Clock>) {
         dir.join(NAMES_FILE).exists().then(|| dir.to_owned())
     });
     for dir in SortedSet::from_iter(directories) {
-        let mut renewal = Renewal { dir, clock: clock.clone(), failure: None };
+        let mut renewal =
+            Renewal { dir, clock: clock.clone(), time: time.clone(), conditions: conditions.clone() };
         renewal.check();
         spawn(async move {
             loop {
@@ -57,35 +68,37 @@ pub(crate) fn start(config: &Config, clock: &Arc<dyn Clock>) {
             }
         });
     }
+    time
 }
 
 /// The renewal of one directory's certificate.
 struct Renewal {
     dir: PathBuf,
     clock: Arc<dyn Clock>,
-    /// The failure of the last check. The log has each failure once.
-    failure: Option<String>,
+    time: Arc<OnceLock<Arc<TimeJudge>>>,
+    conditions: Conditions,
 }
 
 impl Renewal {
-    fn check(&mut self) {
+    fn check(&self) {
         let now = Duration::from_millis(self.clock.wall().0.try_into().unwrap_or(0));
-        let (outcome, file) = (renew_if_due(&self.dir, now), self.dir.join(BROKER_FILE));
-        match &outcome {
-            Ok(true) => tracing::info!("renewed the certificate in {}", file.display()),
-            Err(why) if self.failure.as_ref() != Some(why) => {
-                tracing::warn!("cannot renew the certificate in {}: {why}", file.display());
-            }
-            _ => {}
+        let is_confirmed =
+            || self.time.get().map_or_else(|| self.clock.is_synchronized(), |it| it.is_confirmed());
+        let file = self.dir.join(BROKER_FILE).display().to_string();
+        match renew_if_due(&self.dir, now, &is_confirmed) {
+            Ok(true) => tracing::info!("renewed the certificate in {file}"),
+            Ok(false) => {}
+            Err(why) => return self.conditions.raise(&CERTIFICATE_NOT_RENEWED, Case::new(&file, &why)),
         }
-        self.failure = outcome.err();
+        self.conditions.clear(&CERTIFICATE_NOT_RENEWED, &file);
     }
 }
 
 /// Renews the certificate in this directory if it is due. Returns whether it has replaced the certificate.
 ///
-/// A fault in the other files is an error even before that time, so that the operator hears of it early.
-pub fn renew_if_due(dir: &Path, now: Duration) -> Result<bool, String> {
+/// A fault in the other files is an error even before that time, so that the operator hears of it early. `is_confirmed` tells
+/// whether the clock is known to be right.
+pub fn renew_if_due(dir: &Path, now: Duration, is_confirmed: &dyn Fn() -> bool) -> Result<bool, String> {
     let certificates = |name| Pem::read(&dir.join(name)).and_then(|it| it.certificates());
     let authorities = certificates(CERTIFICATE_FILE).map_err(about(CERTIFICATE_FILE))?;
     let anchor = anchor_from_trusted_cert(&authorities[0])
@@ -106,8 +119,13 @@ pub fn renew_if_due(dir: &Path, now: Duration) -> Result<bool, String> {
              tls/ here, and give all clients the new {CERTIFICATE_FILE}"
         )
     })?;
-    if current.is_some_and(|chain| is_good(&chain[0], &anchor, &names, now)) {
-        return Ok(false);
+    if let Some(chain) = current {
+        if is_good(&chain[0], &anchor, &names, now) {
+            return Ok(false);
+        }
+        if let Some(doubt) = doubt_about_clock(&chain[0], &anchor, now).filter(|_| !is_confirmed()) {
+            return Err(format!("{doubt}. If the clock is right, delete {BROKER_FILE}"));
+        }
     }
     let renewed = Authority::new(&key, to_pem(&authorities))
         .and_then(|authority| authority.issue(&names, now))
@@ -133,15 +151,37 @@ fn is_good(
     now: Duration,
 ) -> bool {
     let Ok(certificate) = EndEntityCert::try_from(certificate) else { return false };
-    let is_valid = |time| {
-        let (anchors, time) = (slice::from_ref(authority), UnixTime::since_unix_epoch(time));
-        let usage = KeyUsage::server_auth();
-        certificate.verify_for_usage(ALL_VERIFICATION_ALGS, anchors, &[], time, usage, None, None).is_ok()
-    };
+    let is_valid = |time| verify(&certificate, authority, time).is_ok();
     let has_name = |name: &String| {
         server_name(name).is_ok_and(|it| certificate.verify_is_valid_for_subject_name(&it).is_ok())
     };
     is_valid(now) && is_valid(now + DAY * RENEWAL_DAYS) && names.iter().all(has_name)
+}
+
+/// If the clock is wrong, clients accept this certificate, and would refuse a new one.
+fn doubt_about_clock(
+    certificate: &CertificateDer<'_>,
+    authority: &TrustAnchor<'_>,
+    now: Duration,
+) -> Option<&'static str> {
+    let certificate = EndEntityCert::try_from(certificate).ok()?;
+    match [now, now.saturating_sub(IMPLAUSIBLE_JUMP)].map(|time| verify(&certificate, authority, time)) {
+        [Err(webpki::Error::CertNotValidYet { .. }), _] => {
+            Some("it is not valid yet, so the clock may be behind")
+        }
+        [_, Err(webpki::Error::CertExpired { .. })] => Some("it expired long ago, so the clock may be ahead"),
+        _ => None,
+    }
+}
+
+fn verify(
+    certificate: &EndEntityCert<'_>,
+    authority: &TrustAnchor<'_>,
+    time: Duration,
+) -> Result<(), webpki::Error> {
+    let (anchors, time) = (slice::from_ref(authority), UnixTime::since_unix_epoch(time));
+    let usage = KeyUsage::server_auth();
+    certificate.verify_for_usage(ALL_VERIFICATION_ALGS, anchors, &[], time, usage, None, None).map(drop)
 }
 
 fn read_names(dir: &Path) -> Result<Vec<String>, String> {
@@ -177,4 +217,33 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&staged, path)?;
     dir.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_storage::ManualClock;
+
+    use super::*;
+
+    #[test]
+    fn a_wrong_clock_is_a_condition_until_it_is_corrected() {
+        let (dir, now) = (tempfile::tempdir().unwrap(), Duration::from_secs(1_800_000_000));
+        let authority = Authority::generate(now).unwrap();
+        for (name, text) in [
+            (CERTIFICATE_FILE, authority.certificate_pem()),
+            (KEY_FILE, &authority.key_pem()),
+            (NAMES_FILE, "a.example"),
+        ] {
+            fs::write(dir.path().join(name), text).unwrap();
+        }
+        let clock = Arc::new(ManualClock::at(now.as_millis() as i64));
+        let conditions = Conditions::new(clock.clone());
+        let renewal =
+            Renewal { dir: dir.path().into(), clock: clock.clone(), time: Arc::default(), conditions };
+        for (days, cases) in [(0, 0), (-2, 1), (2, 0)] {
+            clock.set_wall_by(days * 86_400_000);
+            renewal.check();
+            assert_eq!(renewal.conditions.cases("certificate-not-renewed").len(), cases);
+        }
+    }
 }

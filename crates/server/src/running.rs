@@ -11,24 +11,24 @@ use std::{
 };
 
 use ottla_engine::{
-    Broker, StartError,
+    ADMIN_PASSWORD, Broker, StartError,
     groups::{GroupSettings, Groups, Owner},
 };
 use ottla_http::HttpServer;
 use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, ServerConfig, subscription_topics};
-use ottla_lean::task::{JoinHandle, spawn_blocking, spawn_on};
+use ottla_lean::task::{JoinHandle, spawn, spawn_blocking, spawn_on};
 use ottla_mqtt::{Handover, Mqtt, MqttConfig};
 use ottla_network::{Network, NetworkConfig, runtime::RuntimeThread};
-use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom};
+use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom, conditions::Conditions};
 use rustix::process::{Resource, getrlimit};
 use tokio::runtime::Handle;
 
 use crate::{
-    Error, Kept, Listeners, MqttAddress, Parts, Secured, admin,
+    Error, Kept, Listeners, MqttAddress, Parts, Secured, admin, cluster_listeners,
     config::Config,
     declared_topics,
     http::{self, Http},
-    renewal,
+    renewal, secured_data,
     storage::{Opened, Wanted},
 };
 
@@ -55,6 +55,7 @@ pub(crate) struct Running {
     storage: Option<Arc<dyn Storage>>,
     broker: Option<Arc<Broker>>,
     group_owner: Option<JoinHandle<()>>,
+    measuring: Option<JoinHandle<()>>,
     network: Option<ottla_network::Server>,
     mqtt: Handover,
 }
@@ -73,10 +74,12 @@ impl Running {
             None => Arc::new(SystemRandom::open().map_err(Error::System)?),
         };
 
+        // The parts that start before the broker raise their conditions here.
+        let conditions = Conditions::new(clock.clone());
         // A certificate may have expired while the broker was stopped.
-        renewal::start(&config, &clock);
+        let renewal_time = renewal::start(&config, &clock, &conditions);
         // The sockets come first, so that a port in use leaves the data untouched.
-        let listeners = parts.listeners.map_or_else(|| Listeners::bind(&config, &clock), Ok)?;
+        let listeners = parts.listeners.map_or_else(|| Listeners::bind(&config, &clock, &conditions), Ok)?;
         let (mqtt_listeners, mqtt): (Vec<_>, Vec<_>) = listeners.mqtt.into_iter().unzip();
         let described =
             |(socket, secured): &(TcpListener, Secured)| Ok((socket.local_addr()?, secured.clone()));
@@ -93,14 +96,19 @@ impl Running {
         let files =
             getrlimit(Resource::Nofile).current.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
         let http;
-        (self.http, http) = http::start(&config, &kafka, authenticates, files)?;
+        (self.http, http) = http::start(&config, &kafka, authenticates, files, &conditions)?;
 
         let Opened { storage, kept, files: storage_files, thread } =
             wanted.open(&mut config, files, clock.clone(), random.clone(), faults).await?;
         let storage = Arc::<dyn Storage>::from(storage);
         (self.storage, self.cluster_thread) = (Some(storage.clone()), thread);
         let flags = http::bootstrap(&config, &kafka).flags("localhost");
-        let broker = start_engine(&mut config, &flags, storage, clock, random).await?;
+        let broker = start_engine(&mut config, &flags, authenticates, storage, clock, random).await?;
+        if let (Kept::InCluster { .. }, Some(cluster)) = (&kept, broker.cluster()) {
+            spawn(cluster_listeners::follow(config.settings.node_id, cluster.changes(), conditions.clone()));
+        }
+        renewal_time.get_or_init(|| broker.time().clone());
+        broker.conditions().include(conditions);
         let tls = kafka.iter().map(|it| &it.1.tls).chain(mqtt_listeners.iter().map(|it| &it.tls));
         let certificates = crate::listener_security::certificates(tls.flatten().cloned().collect());
         let _ = broker.metrics().certificates.set(certificates);
@@ -141,6 +149,8 @@ impl Running {
         ottla_kafka::serve(&mut network, &groups, kafka_listeners, &kafka_config).map_err(Error::System)?;
         parts.before_serving.into_iter().for_each(|call| call());
         let passwords = network.passwords().clone();
+        broker.measure_also(crate::measured::measure);
+        self.measuring = Some(spawn_on(&Handle::current(), broker.clone().keep_conditions()));
         self.broker = Some(broker.clone());
         self.network = Some(network.start().map_err(Error::System)?);
         self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords));
@@ -150,8 +160,9 @@ impl Running {
     /// Answers pending requests, closes the storage, and ends all threads. It waits until every handle to the groups is dropped.
     /// `fault` is the reason if the storage has asked for the stop.
     pub(crate) async fn stop(self, fault: Option<String>) -> Result<(), Error> {
-        let Self { http, cluster_thread, storage, broker, group_owner, network, mqtt } = self;
+        let Self { http, cluster_thread, storage, broker, group_owner, measuring, network, mqtt } = self;
         let cluster = storage.as_ref().and_then(|storage| storage.cluster());
+        measuring.iter().for_each(JoinHandle::abort);
         http.iter().for_each(HttpServer::stopping);
         mqtt.prepare().await;
         if let Some(broker) = broker {
@@ -168,6 +179,7 @@ impl Running {
         });
         for task in [servers].into_iter().chain(group_owner) {
             if let Err(error) = task.await {
+                // No condition: the broker has stopped serving.
                 tracing::error!("a task of the broker did not shut down cleanly: {error}");
             }
         }
@@ -188,18 +200,25 @@ impl Running {
 async fn start_engine(
     config: &mut Config,
     command_flags: &str,
+    authenticates: bool,
     storage: Arc<dyn Storage>,
     clock: Arc<dyn Clock>,
     random: Arc<dyn Random>,
 ) -> Result<Arc<Broker>, Error> {
+    let mark = secured_data::admit(config, storage.security(), authenticates).await?;
     if let Some(wanted) = config.image.as_ref().and_then(|image| image.cluster_id.as_ref()) {
         let stored = storage.topics().cluster_id(wanted).await.map_err(StartError::from)?;
         if stored != *wanted {
+            // No condition: clients work with the stored id.
             tracing::warn!("CLUSTER_ID has no effect: the data directory already has the id {stored}");
         }
     }
     let broker = Arc::new(Broker::start(storage, config.settings.clone(), clock, random).await?);
-    if let Some(password) = config.settings.given(admin::PASSWORD) {
+    config.limit_memory(&broker);
+    if secured_data::is_open(&config.settings, authenticates) {
+        broker.note_open(mark);
+    }
+    if let Some(password) = config.settings.given(ADMIN_PASSWORD) {
         admin::create(&broker, &password.to_string()).await?;
     }
     // The declarations are not needed any more.

@@ -294,6 +294,11 @@ pub trait Database: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Whether its queue of notifications grows, because a listener does not read.
+    fn has_long_queue(&self) -> bool {
+        false
+    }
+
     /// Sets space aside for the time when it [is full](Self::is_full). During that time, checks whether there is room again.
     async fn keep_reserve(&self) -> Result<(), Lost> {
         Ok(())
@@ -376,6 +381,16 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
 
     /// Stores what tells these tables from their copies.
     async fn note_location(&self) -> Result<(), Lost>;
+
+    /// The database's time, and the bytes of the last [`store_time`](Self::store_time). `None` if it has no clock of its own.
+    async fn time(&self) -> Result<Option<(TimestampMs, Vec<u8>)>, Lost> {
+        Ok(None)
+    }
+
+    /// Stores the state of the judge of the time. Returns whether that has worked.
+    async fn store_time(&self, _state: Vec<u8>) -> bool {
+        false
+    }
 
     /// Closes the connections. Calls fail from now on.
     fn close(&self);

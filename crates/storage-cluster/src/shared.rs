@@ -13,7 +13,7 @@ use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
     AppendError, BucketMetrics, Budget, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers,
-    SHARDS, Shard, Tenure, WallClock,
+    SHARDS, Shard, Tenure, TimeJudge, conditions::Conditions,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -32,7 +32,7 @@ use crate::{
     options::{Environment, Limits, Options},
     peers::Peers,
     storage::StateStores,
-    upkeep::Cleaning,
+    upkeep::{Cleaning, Suspects},
     write::{Intake, Outbox},
 };
 
@@ -42,8 +42,10 @@ pub(crate) struct Shared {
     pub(crate) stores: Box<dyn StateStores>,
     pub(crate) options: Options,
     pub(crate) limits: Limits,
+    pub(crate) conditions: Conditions,
     pub(crate) bucket: Bucket,
-    pub(crate) wall_clock: Mutex<WallClock>,
+    /// It is also the clock of the environment.
+    pub(crate) time: Arc<TimeJudge>,
     pub(crate) cache: Cache,
     /// The memory of reads that keep some runs while they wait for others.
     pub(crate) collecting: Budget,
@@ -51,6 +53,7 @@ pub(crate) struct Shared {
     /// The memory that merges and compaction share.
     pub(crate) merging: Budget,
     pub(crate) cleaning: Cleaning,
+    pub(crate) suspects: Suspects,
     pub(crate) follower: Follower,
     pub(crate) peers: Peers,
     pub(crate) state: Mutex<StorageState>,
@@ -194,6 +197,9 @@ pub(crate) struct StorageState {
 impl Shared {
     pub(crate) fn new(environment: Environment, stores: Box<dyn StateStores>, options: Options) -> Self {
         let limits = options.limits();
+        let conditions = Conditions::new(environment.clock.clone());
+        let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
+        let environment = Environment { clock: time.clone(), ..environment };
         let state = StorageState {
             incarnation: None,
             shards: vec![None; SHARDS],
@@ -214,13 +220,14 @@ impl Shared {
             metrics: BucketMetrics::default(),
         };
         Self {
-            wall_clock: WallClock::new(environment.clock.clone(), "deletion by age").into(),
-            bucket: Bucket::new(environment.objects.clone(), limits.loading),
+            time,
+            bucket: Bucket::new(environment.objects.clone(), limits.loading).reporting_to(conditions.clone()),
             cache: Cache::new(limits.cache),
             collecting: Budget::new(limits.cache),
             untaken: Untaken::default(),
             merging: Budget::new(limits.merging),
             cleaning: Cleaning::default(),
+            suspects: Suspects::default(),
             follower: Follower::default(),
             peers: Peers::default(),
             state: Mutex::new(state),
@@ -236,6 +243,7 @@ impl Shared {
             stores,
             options,
             limits,
+            conditions,
         }
     }
 

@@ -16,7 +16,7 @@ use ottla_storage::{
     ClusterCall, ClusterView, DataDir, DeliveryReceiver, Following, GroupStore, Log, LogProducers,
     LogSettings, PeerCall, PeerError, PeerService, PendingOffsets, Produced, ProducerEntry, SchemaStore,
     SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
-    StorageMetrics, Tenure, Ticket, TopicStore, Versions,
+    StorageMetrics, Tenure, Ticket, TimeJudge, TopicStore, Versions, conditions::Conditions,
 };
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -283,6 +283,14 @@ impl Storage for ClusterStorage {
             moves_shards: true,
         };
         &CAPABILITIES
+    }
+
+    fn time(&self) -> Option<Arc<TimeJudge>> {
+        Some(self.shared.time.clone())
+    }
+
+    fn conditions(&self) -> Option<Conditions> {
+        Some(self.shared.conditions.clone())
     }
 
     fn cluster(&self) -> Option<&dyn Cluster> {

@@ -46,6 +46,11 @@ pub mod repair_swap {
     pub use crate::scrub::reset_progress;
 }
 
+/// The file with the last known time.
+pub mod clock {
+    pub use crate::clock_file::CLOCK_FILE;
+}
+
 /// The file of the scrubber.
 pub mod scrub {
     pub use crate::scrub::{Progress, SCRUB_FILE};
@@ -82,6 +87,11 @@ pub mod state {
         edit,
         salvage::{FoundLogs, Salvage},
     };
+}
+
+/// The file that tells whether the data is secured.
+pub mod access {
+    pub use crate::access_file::{ACCESS_FILE, read_access, write_access};
 }
 
 /// The copy of the topics beside the logs.

@@ -13,12 +13,15 @@
 //!
 //! `ottla-storage-tools` inspects, repairs, copies and imports data directories through [`formats`].
 
+mod access_file;
 mod aligned;
 mod arena;
 mod backup_marks;
 mod bad_blocks;
+mod causes;
 mod checkpoint;
 mod cleaner;
+mod clock_file;
 #[cfg(test)]
 mod closing_file;
 mod data_dir_parts;
@@ -35,6 +38,7 @@ mod keeper;
 mod local;
 mod log;
 mod options;
+mod pending_writes;
 mod recovery;
 mod repair_swap;
 mod retention;

@@ -4,6 +4,7 @@
 //! | in the data directory | what it is |
 //! |---|---|
 //! | `lock` | the file that the running process holds a lock on |
+//! | `clock` | the last known time |
 //! | `state.db` | the state database |
 //! | `state.db-reserve` | space for groups and deletions when the disk is full |
 //! | `topics.list` | a copy of the topics, for a repair |
@@ -29,7 +30,8 @@ use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BoxFuture, CleanerPace, DamageReport, DataDir, DeliveryReceiver, GroupStore, Log,
     LogSettings, Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, Storage, StorageError,
-    StorageMetrics, Ticket, TopicRow, TopicState, TopicStore,
+    StorageMetrics, Ticket, TimeJudge, TopicRow, TopicState, TopicStore,
+    conditions::{Case, Conditions},
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -37,6 +39,8 @@ use tokio::sync::oneshot;
 
 use crate::{
     backup_marks::{CUT, DELETE_INCOMPLETE, cut_file, is_incomplete},
+    causes::NO_CHECKSUMS,
+    clock_file::ClockFile,
     data_dir_parts::{DataDirParts, is_unused},
     dir_lock::DirLock,
     faults::{FaultHandler, Faults},
@@ -63,6 +67,7 @@ pub struct LocalStorage {
     state: Arc<StateDb>,
     faults: Faults,
     space: Arc<Space>,
+    disk: WatchedDisk,
     /// `Some` until the storage is closed.
     lock: Arc<Mutex<Option<DirLock>>>,
 }
@@ -143,6 +148,7 @@ impl LocalStorage {
         if let Some(kept) = repaired.map_err(|(path, error)| RecoveryError::Io { path, error })? {
             tracing::info!(kept = %kept.display(), "finished an interrupted repair and kept the old files");
         }
+        let conditions = Conditions::new(environment.clock.clone());
         let faults = Faults::new(environment.faults);
         let handler: FaultHandler = {
             let faults = faults.clone();
@@ -164,8 +170,8 @@ impl LocalStorage {
             refuse_if(StateDb::read_topics(&path).is_ok_and(|topics| !topics.is_empty()))?;
         }
         let no_reserve = |error| LocalStorageError::Reserve { path: dir.join(RESERVE_FILE), error };
-        let space =
-            Space::open(environment.disk.clone(), dir, environment.clock.clone()).map_err(no_reserve)?;
+        let space = Space::open(environment.disk.clone(), dir, environment.clock.clone(), conditions.clone())
+            .map_err(no_reserve)?;
         let space = Arc::new(space);
         let make_room = {
             let space = space.clone();
@@ -184,11 +190,16 @@ impl LocalStorage {
         })?;
         refuse_if(!topics.is_empty())?;
         check_database(environment.disk.as_ref(), dir, next_log, cluster_id.as_deref())?;
+        if let Some(why) = &state.why_no_checksums {
+            conditions.raise(&NO_CHECKSUMS, Case::of_broker(why));
+        }
         let known = known_logs(&topics, next_log);
         let gone = {
             let state = state.clone();
             Box::new(move |log| state.log_is_gone(log))
         };
+        let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
+        let clock_file = ClockFile::load(environment.disk.clone(), dir, time.clone());
         let disk = WatchedDisk::new(
             environment.disk,
             space.clone(),
@@ -198,17 +209,26 @@ impl LocalStorage {
         );
         let environment = Environment { disk: Arc::new(disk.clone()), faults: handler, ..environment };
         let options = Options { producer_expiration: Duration::MAX, ..options.clone() };
-        let logs = Arc::new(LogStore::open(environment, dir, &known, &options, gone)?);
+        let logs = Arc::new(LogStore::open_with(
+            conditions.clone(),
+            (time, Some(clock_file)),
+            environment,
+            dir,
+            &known,
+            &options,
+            gone,
+        )?);
         disk.started();
         space.started().map_err(no_reserve)?;
         // Recovery has accepted the database, so the list may follow it now.
         let listing = ListingStores::start(
             state.clone(),
             (topics, next_log),
-            Arc::new(disk),
+            Arc::new(disk.clone()),
             dir,
             space.clone(),
             &faults,
+            conditions.clone(),
         )?;
         let (scrubbed, verify_list) = (state.clone(), listing.verifier());
         logs.scrub_also(Box::new(move |pace| {
@@ -225,6 +245,7 @@ impl LocalStorage {
             state,
             faults,
             space,
+            disk,
             lock: Arc::new(Mutex::new(Some(lock))),
         })
     }
@@ -262,11 +283,19 @@ impl Storage for LocalStorage {
     }
 
     fn metrics(&self) -> StorageMetrics {
-        StorageMetrics {
-            is_disk_full: self.space.is_full(),
-            is_out_of_inodes: self.space.is_out_of_inodes(),
-            ..self.logs.metrics()
-        }
+        StorageMetrics { is_disk_full: self.space.is_full(), ..self.logs.metrics() }
+    }
+
+    fn time(&self) -> Option<Arc<TimeJudge>> {
+        Some(self.logs.time().clone())
+    }
+
+    fn conditions(&self) -> Option<Conditions> {
+        Some(self.logs.conditions().clone())
+    }
+
+    fn measure_conditions(&self) {
+        self.disk.pending_writes().measure(self.logs.conditions());
     }
 
     fn damage(&self) -> Option<DamageReport> {

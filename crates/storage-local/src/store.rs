@@ -18,7 +18,8 @@ use std::{
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BLOCK, CleanerPace, Clock, DamageReport, DeliveryReceiver, Disk, Log, LogSettings,
-    Produced, ProducerEntry, Random, StorageError, StorageMetrics, Ticket, WallClock, log_deletion,
+    Produced, ProducerEntry, Random, StorageError, StorageMetrics, Ticket, TimeJudge, conditions::Conditions,
+    log_deletion,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -27,6 +28,7 @@ use crate::{
     arena::{Arena, Piece},
     checkpoint::LogCheckpoint,
     cleaner::{Cleaner, CleanerTeam, Pacer},
+    clock_file::{CLOCK_FILE, ClockFile},
     faults::{FaultHandler, Faults},
     flusher::{Dirty, FlushQueue, Flusher},
     keeper::{
@@ -86,6 +88,8 @@ pub struct LogStore {
     stop: Arc<AtomicBool>,
     ring: Arc<Ring>,
     faults: Faults,
+    conditions: Conditions,
+    time: Arc<TimeJudge>,
     /// The logs that were recovered or opened.
     logs: Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>,
     /// Logs that exist on the disk but were not recovered.
@@ -128,7 +132,22 @@ impl LogStore {
         options: &Options,
         gone: GoneHandler,
     ) -> Result<Self, OpenError> {
-        let Environment { disk, clock, random, faults } = environment;
+        let conditions = Conditions::new(environment.clock.clone());
+        let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
+        Self::open_with(conditions, (time, None), environment, root, known, options, gone)
+    }
+
+    /// Like [`open`](Self::open), with the caller's table of conditions and judge of the time.
+    pub(crate) fn open_with(
+        conditions: Conditions,
+        (time, mut clock_file): (Arc<TimeJudge>, Option<ClockFile>),
+        environment: Environment,
+        root: &Path,
+        known: &KnownLogs,
+        options: &Options,
+        gone: GoneHandler,
+    ) -> Result<Self, OpenError> {
+        let Environment { disk, random, faults, .. } = environment;
         let dirs = [root.join("logs"), root.join("wal"), root.join("checkpoint")];
         let io = |path: &Path| {
             let path = path.to_path_buf();
@@ -141,13 +160,23 @@ impl LogStore {
         let [logs_dir, wal_dir, checkpoint_dir] = dirs;
         let files = Arc::new(SegmentFiles::new(disk.clone(), logs_dir, options.max_open_files));
         let recovered =
-            recover(&disk, &files, wal_dir.clone(), checkpoint_dir, known, options, clock.wall())?;
+            recover(&disk, &files, wal_dir.clone(), checkpoint_dir, known, options, time.now_for_numbers())?;
+        clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io(&root.join(CLOCK_FILE)))?;
         let wal_max = match options.wal_max {
             Some(bytes) => bytes,
             None => default_wal_max(disk.as_ref(), &wal_dir).map_err(io(root))?,
         };
-        let prepared =
-            PreparedStart { disk, clock, random, faults: Faults::new(faults), files, wal_dir, wal_max };
+        let prepared = PreparedStart {
+            disk,
+            time,
+            clock_file,
+            random,
+            faults: Faults::new(faults),
+            conditions,
+            files,
+            wal_dir,
+            wal_max,
+        };
         Self::start(prepared, root, recovered, known, options, gone)
     }
 
@@ -160,8 +189,11 @@ impl LogStore {
         options: &Options,
         gone: GoneHandler,
     ) -> Result<Self, OpenError> {
-        let PreparedStart { disk, clock, random, faults, files, wal_dir, wal_max } = prepared;
-        let Recovered { logs, producers, mut checkpoints, wal, epoch, replayed, unknown } = recovered;
+        let PreparedStart { disk, time, clock_file, random, faults, conditions, files, wal_dir, wal_max } =
+            prepared;
+        let clock: Arc<dyn Clock> = time.clone();
+        recovered.report(&conditions);
+        let Recovered { logs, producers, mut checkpoints, wal, epoch, replayed, unknown, .. } = recovered;
         let unknown = Arc::new(unknown);
         // For these logs, only the WAL holds the newest producers, log start or length of the segments. The next
         // checkpoint that frees WAL files must include them.
@@ -245,7 +277,8 @@ impl LogStore {
         });
         let metrics = Arc::<Mutex<StorageMetrics>>::default();
         let wal_thread = WalThread {
-            expiry_clock: WallClock::new(clock.clone(), "the expiry of producers"),
+            conditions: conditions.clone(),
+            time: time.clone(),
             metrics: metrics.clone(),
             markers: marker_intake,
             inbox: inbox.clone(),
@@ -287,12 +320,13 @@ impl LogStore {
         };
         let disk_limit = options
             .retention_disk_percent
-            .map(|percent| DiskLimit::new(files.clone(), percent, clock.clone(), metrics.clone()));
+            .map(|percent| DiskLimit::new(files.clone(), percent, clock.clone(), conditions.clone()));
         let producer_max_age_ms = Arc::new(AtomicI64::new(millis(options.producer_expiration)));
-        let wall_clock = WallClock::new(clock.clone(), "retention by time");
         let pacer = Arc::new(Pacer::new(clock.clone()));
         let team = Arc::new(CleanerTeam::new(options.cleaners, options.cleaner_bytes));
         let cleaners = Vec::from_iter((0..team.size).map(|number| Cleaner {
+            time: time.clone(),
+            conditions: conditions.clone(),
             number,
             team: team.clone(),
             metrics: metrics.clone(),
@@ -310,6 +344,7 @@ impl LogStore {
             faults: faults.clone(),
         }));
         let scrubber = Scrubber {
+            conditions: conditions.clone(),
             state: scrub.clone(),
             root: root.into(),
             interval: options.scrub_interval,
@@ -324,6 +359,8 @@ impl LogStore {
         }
         .resume();
         let keeper = Keeper {
+            clock_file,
+            conditions: conditions.clone(),
             durable_end,
             wal_sync_due: clock.monotonic() + WAL_SYNC_INTERVAL,
             scrub: scrub.clone(),
@@ -354,6 +391,7 @@ impl LogStore {
             memory: MemoryKeeper::new(arena.clone(), inbox.clone(), producer_max_age_ms.clone()),
         };
         let retention = Retention {
+            conditions: conditions.clone(),
             queue: retention_queue.clone(),
             logs: logs.clone(),
             readers: readers.clone(),
@@ -362,7 +400,7 @@ impl LogStore {
             removals: removals.clone(),
             faults: faults.clone(),
             writer: run_writer(),
-            wall_clock,
+            time: time.clone(),
             disk_limit,
         };
         let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
@@ -408,6 +446,8 @@ impl LogStore {
             scrub,
             ring,
             faults,
+            conditions,
+            time,
             logs,
             unknown,
             epoch: LeaderEpoch(epoch),
@@ -417,6 +457,10 @@ impl LogStore {
             replayed,
             metrics,
         })
+    }
+
+    pub fn time(&self) -> &Arc<TimeJudge> {
+        &self.time
     }
 
     /// The leader epoch for batches written in this run.
@@ -438,6 +482,10 @@ impl LogStore {
             wal_bytes_max: wal.max_bytes,
             ..self.metrics.lock().clone()
         }
+    }
+
+    pub fn conditions(&self) -> &Conditions {
+        &self.conditions
     }
 
     /// The known damage in the logs.
@@ -607,9 +655,11 @@ impl std::fmt::Debug for LogStore {
 
 struct PreparedStart {
     disk: Arc<dyn Disk>,
-    clock: Arc<dyn Clock>,
+    time: Arc<TimeJudge>,
+    clock_file: Option<ClockFile>,
     random: Arc<dyn Random>,
     faults: Faults,
+    conditions: Conditions,
     files: Arc<SegmentFiles>,
     wal_dir: PathBuf,
     wal_max: u64,

@@ -2,7 +2,9 @@
 
 mod backup;
 mod bypass;
+mod clock;
 mod compaction;
+mod conditions;
 mod damage;
 mod deletion;
 mod eviction;

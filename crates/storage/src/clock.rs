@@ -1,7 +1,7 @@
 //! The clock abstraction.
 
 use std::{
-    sync::atomic::{AtomicI64, AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
@@ -20,6 +20,11 @@ pub trait Clock: Send + Sync + 'static {
     /// system can tell. So the wall clock advances as far as this one, unless somebody sets it.
     fn with_suspensions(&self) -> Duration {
         self.monotonic()
+    }
+
+    /// Whether the system knows that a time server keeps the wall clock right.
+    fn is_synchronized(&self) -> bool {
+        false
     }
 }
 
@@ -63,6 +68,10 @@ impl Clock for SystemClock {
         let time = rustix::time::clock_gettime(clock);
         Duration::new(time.tv_sec.unsigned_abs(), u32::try_from(time.tv_nsec).unwrap_or(0))
     }
+
+    fn is_synchronized(&self) -> bool {
+        crate::time::is_synchronized(self.wall())
+    }
 }
 
 /// A clock that only moves when a test moves it.
@@ -70,12 +79,13 @@ impl Clock for SystemClock {
 pub struct ManualClock {
     wall_ms: AtomicI64,
     monotonic_ns: AtomicU64,
+    is_synchronized: AtomicBool,
 }
 
 impl ManualClock {
     /// A clock that shows `wall_ms` milliseconds since the Unix epoch.
     pub fn at(wall_ms: i64) -> Self {
-        Self { wall_ms: AtomicI64::new(wall_ms), monotonic_ns: AtomicU64::new(0) }
+        Self { wall_ms: AtomicI64::new(wall_ms), ..Self::default() }
     }
 
     /// Advances both the wall-clock and the monotonic time.
@@ -89,6 +99,10 @@ impl ManualClock {
     pub fn set_wall_by(&self, by_ms: i64) {
         self.wall_ms.fetch_add(by_ms, Ordering::SeqCst);
     }
+
+    pub fn set_synchronized(&self, is_synchronized: bool) {
+        self.is_synchronized.store(is_synchronized, Ordering::SeqCst);
+    }
 }
 
 impl Clock for ManualClock {
@@ -98,5 +112,9 @@ impl Clock for ManualClock {
 
     fn monotonic(&self) -> Duration {
         Duration::from_nanos(self.monotonic_ns.load(Ordering::SeqCst))
+    }
+
+    fn is_synchronized(&self) -> bool {
+        self.is_synchronized.load(Ordering::SeqCst)
     }
 }

@@ -32,9 +32,9 @@ mod schemas;
 mod security;
 mod settings;
 mod state_error;
+mod time;
 mod topics;
 mod transactions;
-mod wall_clock;
 
 pub use admission::Admission;
 pub use budget::{Budget, LONG_WAIT, Reservation, Waiter, as_own_holder, report_long_wait};
@@ -71,11 +71,13 @@ pub use producers::{
 pub use queues::{FORWARDS_MAX, Forward, Lane, LaneSummary, QueueChange, QueueStore, ShareKey, ShareRow};
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use schemas::{SCHEMA_IDS_SKIPPED, SchemaChange, SchemaKey, SchemaRow, SchemaStore};
-pub use security::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow};
+pub use security::{
+    AccessMark, AclRow, IfMarked, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow,
+};
 pub use settings::{SettingStore, SettingsOwner, StoredSettings, settings_from_text, settings_to_text};
 pub use state_error::StateStoreError;
+pub use time::{IMPLAUSIBLE_JUMP, STORED_TIME_BYTES, TimeJudge, WallTime};
 pub use topics::{
     CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, ProducerIdBlock, TopicRow, TopicState, TopicStore,
 };
 pub use transactions::{TransactionChange, TransactionRow, TransactionStore};
-pub use wall_clock::{WallClock, WallTime};

@@ -31,7 +31,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     AbortedSearch, Capabilities, CleanerPace, Cluster, Compaction, DamageReport, DiskFile, GroupStore,
     LogMemory, LogTraffic, OpenTransaction, ProducerEntry, SchemaStore, SecurityStore, SettingStore,
-    StorageMetrics, TopicStore, conditions::Conditions,
+    StorageMetrics, TimeJudge, TopicStore, conditions::Conditions,
 };
 
 /// The settings of a topic that its logs use.
@@ -633,6 +633,14 @@ pub trait Storage: Any + Send + Sync {
 
     /// The table in which this storage raises its conditions. The broker adds its own to it.
     fn conditions(&self) -> Option<Conditions> {
+        None
+    }
+
+    /// Updates the conditions that no work can raise, because it hangs. This does no I/O.
+    fn measure_conditions(&self) {}
+
+    /// The judge of the time, if this storage keeps the last known time.
+    fn time(&self) -> Option<Arc<TimeJudge>> {
         None
     }
 

@@ -24,7 +24,7 @@ const EXPIRED_AT_ONCE: usize = 1000;
 /// Checks all groups once.
 pub(super) async fn sweep(groups: &Groups, retention: Duration) -> Result<(), GroupError> {
     delete_offsets_of_gone_topics(groups.broker()).await?;
-    let now = groups.broker().time_for_expiry();
+    let now = groups.broker().time().now_for_age(retention);
     let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
     let expiry = Expiry { now, retention_ms };
     expire_of_memberless(groups, expiry).await?;

@@ -11,11 +11,11 @@ use std::{
 
 use ottla_lean::{LeanSort, boxed, task::spawn_blocking};
 use ottla_records::{BatchBuilder, ProduceLimits, RecordBatch, TimestampMs};
-use ottla_storage::{Forward, Lane, LaneSummary, QueueChange, StateStoreError, Ticket};
+use ottla_storage::{Forward, Lane, LaneSummary, QueueChange, StateStoreError, Ticket, conditions::Named};
 use thiserror::Error;
 use tokio::time::{sleep, timeout};
 
-use super::{copies, health::Oversized, rows};
+use super::{copies, health::Oversized};
 use crate::{
     Broker, BrokerHandle, Topic, TopicRequest, compressed_if_possible, settings::DEAD_LETTERS_ENABLE,
 };
@@ -100,6 +100,14 @@ impl Broker {
         Ok(lanes)
     }
 
+    /// The time up to which the records of a lane are due. Only a clock that has moved back makes a dead letter wait longer than a
+    /// postponement.
+    fn due_until(&self, summary: &LaneSummary) -> TimestampMs {
+        let now = self.clock().wall();
+        let is_far = summary.first_due.0.saturating_sub(now.0) > POSTPONEMENT.as_millis() as i64;
+        if is_far && summary.lane.has_dead_letters { TimestampMs(i64::MAX) } else { now }
+    }
+
     pub(super) fn target_of(&self, lane: &Lane) -> Result<(Arc<Topic>, i32), Obstacle> {
         let prefix = &self.settings().queues.dead_letter_prefix;
         if lane.has_dead_letters && !lane.topic.starts_with(&**prefix) {
@@ -123,7 +131,7 @@ impl BrokerHandle {
             topics.mark_unchanged();
             let wait = self.forward_due().await.unwrap_or_else(|error| {
                 if broker.is_in_touch() {
-                    broker.notices().failed(FORWARDING, &error);
+                    broker.failed(FORWARDING, &error);
                 }
                 Some(SLEEP_MAX)
             });
@@ -157,14 +165,13 @@ impl BrokerHandle {
                 Ok(NextStep::Move(topic)) => wrong.push((summary, Some(topic))),
                 Ok(NextStep::Delete) => wrong.push((summary, None)),
                 Ok(NextStep::Wait(time)) => wait = wait.min(time),
-                Ok(NextStep::Append(topic, partition)) => due.push((&summary.lane, topic, partition)),
+                Ok(NextStep::Append(topic, partition)) => due.push((summary, topic, partition)),
                 Err(error) => self.report(&summary.lane, &error),
             }
         }
         // New records must not overtake earlier ones that have yet to move.
-        let now = broker.clock().wall();
-        for (earlier, topic) in wrong.iter().filter(|it| it.0.first_due <= now) {
-            due.retain(|(lane, ..)| {
+        for (earlier, topic) in wrong.iter().filter(|it| it.0.first_due <= broker.due_until(it.0)) {
+            due.retain(|(LaneSummary { lane, .. }, ..)| {
                 lane.source != earlier.lane.source || Some(&lane.topic) != topic.as_ref()
             });
         }
@@ -174,9 +181,9 @@ impl BrokerHandle {
             let Ok(_turn) = broker.queues.forwarding.acquire().await else { return Ok(None) };
             let (mut round, mut bytes) = (Vec::new(), 0);
             while bytes < 2 * ROUND_BYTES
-                && let Some((lane, topic, partition)) = due.pop()
+                && let Some((summary @ LaneSummary { lane, .. }, topic, partition)) = due.pop()
             {
-                match self.append_due(lane, &topic, partition, bytes_each).await {
+                match self.append_due(summary, &topic, partition, bytes_each).await {
                     Ok(appending) => {
                         bytes += appending.bytes;
                         round.push(appending);
@@ -213,7 +220,8 @@ impl BrokerHandle {
             // Its topic has just appeared.
             Ok(_) if lane.partition < 0 => Ok(NextStep::Wait(Duration::ZERO)),
             Ok((topic, partition)) if broker.leads(&topic.partitions[partition as usize]) => {
-                let wait = rows::until(summary.first_due, &**broker.clock());
+                let wait_ms = summary.first_due.0.saturating_sub(broker.due_until(summary).0);
+                let wait = Duration::from_millis(wait_ms.max(0).unsigned_abs());
                 Ok(if wait.is_zero() { NextStep::Append(topic, partition) } else { NextStep::Wait(wait) })
             }
             Err(Obstacle::Missing) if may_create && broker.coordinates(&lane.topic) => {
@@ -224,19 +232,20 @@ impl BrokerHandle {
                     .await?;
                 Ok(NextStep::Wait(Duration::ZERO))
             }
-            Err(obstacle) if broker.coordinates(&lane.topic) => Err(obstacle.into()),
             _ => Ok(NextStep::Wait(SLEEP_MAX)),
         }
     }
 
     async fn append_due<'a>(
         &self,
-        lane: &'a Lane,
+        summary: &'a LaneSummary,
         topic: &Topic,
         partition: i32,
         bytes: usize,
     ) -> Result<Appending<'a>, Box<dyn Error>> {
-        let due = self.broker.storage().groups().forwards(lane, self.broker.clock().wall(), bytes).await?;
+        let lane = &summary.lane;
+        let due =
+            self.broker.storage().groups().forwards(lane, self.broker.due_until(summary), bytes).await?;
         let bytes_max = self.broker.batch_bytes_max(topic);
         let (due, too_large): (Vec<_>, Vec<_>) =
             due.into_iter().partition(|it| it.1.batch.len() <= bytes_max);
@@ -268,11 +277,6 @@ impl BrokerHandle {
         Forward { batch, .. }: Forward,
         limit: usize,
     ) -> Result<(), StateStoreError> {
-        let why = format!(
-            "a record of {} bytes needs a larger memory.budget or socket.request.max.bytes",
-            batch.len()
-        );
-        self.report(lane, &why);
         self.broker.note_oversized(
             &lane.topic,
             Oversized::Record { bytes: batch.len(), limit },
@@ -308,9 +312,11 @@ impl BrokerHandle {
     }
 
     fn report(&self, lane: &Lane, error: &dyn Display) {
-        self.broker
-            .notices()
-            .failed(FORWARDING, &format!("records wait for the topic {}: {error}", lane.topic));
+        self.broker.failed_for(
+            vec![Named::Topic(lane.topic.to_string())],
+            FORWARDING,
+            &format!("records wait for the topic {}: {error}", lane.topic),
+        );
     }
 
     /// Joins records into batches of the topic's size. They get the present time, so that its retention counts from now.

@@ -107,7 +107,7 @@ pub(super) fn decode(row: &ShareRow, wait_max: Duration, clock: &dyn Clock) -> O
 }
 
 /// How long it is until a time.
-pub(super) fn until(time: TimestampMs, clock: &dyn Clock) -> Duration {
+fn until(time: TimestampMs, clock: &dyn Clock) -> Duration {
     Duration::from_millis(time.0.saturating_sub(clock.wall().0).max(0).unsigned_abs())
 }
 

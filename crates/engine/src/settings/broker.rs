@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, fmt, net::IpAddr, time::Duration};
 
 use ottla_coordinator::assignor::Assignor;
+use ottla_records::TimestampMs;
 use ottla_storage::CleanerPace;
 
 use super::{
@@ -86,6 +87,8 @@ pub struct BrokerSettings {
     pub retention_check_interval: Duration,
     /// `log.retention.disk.percent`, from 1 to 99. `None` means no limit.
     pub retention_disk_percent: Option<u8>,
+    /// `clock.confirmed.at`
+    pub clock_confirmed_at: Option<TimestampMs>,
     /// `scrub.interval.ms`. `None` turns the scrubber's rounds off.
     pub scrub_interval: Option<Duration>,
     pub max_connections: u32,
@@ -426,6 +429,9 @@ impl BrokerSettings {
             retention_disk_percent: values
                 .value("log.retention.disk.percent")
                 .map(|_| values.number("log.retention.disk.percent")),
+            clock_confirmed_at: values
+                .value("clock.confirmed.at")
+                .map(|_| TimestampMs(values.number::<i64>("clock.confirmed.at").saturating_mul(1000))),
             scrub_interval: u64::try_from(scrub_ms).ok().map(Duration::from_millis),
             max_connections: values.number("max.connections"),
             max_connections_per_ip: values.number("max.connections.per.ip"),
@@ -644,6 +650,24 @@ mod tests {
         let mut loaded = with(&[]);
         assert_eq!(loaded.add_stored(Brokers::All, &changed.to_stored(Brokers::All)), []);
         assert_eq!(loaded, changed);
+    }
+
+    #[test]
+    fn only_secrets_and_protections_are_refused() {
+        for (name, value, is_accepted) in [
+            ("sasl.kerberos.ticket.renew.jitter", "0.1", true),
+            ("sasl.kerberos.min.time.before.relogin", "1000", true),
+            ("sasl.login.refresh.buffer.seconds", "60", true),
+            ("delegation.token.expiry.time.ms", "1000", true),
+            ("remote.log.storage.system.enable", "false", true),
+            ("remote.log.storage.system.enable", "true", false),
+            ("sasl.kerberos.principal.to.local.rules", "DEFAULT", false),
+            ("zookeeper.ssl.keystore.password", "a", false),
+            ("password.encoder.secret", "a", false),
+        ] {
+            let changes = SettingChanges::All(vec![(name.into(), Some(value.into()))]);
+            assert_eq!(with(&[]).changed(Brokers::This, &changes).is_ok(), is_accepted, "{name}");
+        }
     }
 
     #[test]

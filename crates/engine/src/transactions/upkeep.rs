@@ -31,8 +31,12 @@ impl Broker {
         let expiring = async {
             loop {
                 sleep(self.settings().transactional_id_check_interval).await;
-                if let Err(error) = self.expire_transactional_ids().await {
-                    self.notices().failed("deleting expired transactional ids", &error);
+                let task = "deleting expired transactional ids";
+                match self.expire_transactional_ids().await {
+                    Ok(()) => self.task_succeeded(task),
+                    Err(error @ TransactionError::Store(_)) => self.task_failed(task, &error),
+                    // The id has moved, or is in use again.
+                    Err(_) => {}
                 }
             }
         };
@@ -56,8 +60,9 @@ impl Broker {
     }
 
     async fn expire_transactional_ids(self: &Arc<Self>) -> Result<(), TransactionError> {
-        let age = i64::try_from(self.settings().transactional_id_expiration.as_millis()).unwrap_or(i64::MAX);
-        let limit = self.time_for_expiry().0.saturating_sub(age);
+        let age = self.settings().transactional_id_expiration;
+        let limit =
+            self.time().now_for_age(age).0.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX));
         let is_old = move |record: &Record| record.updated_at.0 <= limit;
         let mut pages = Pages::default();
         while let Some(page) = pages.next(self.storage().groups()).await? {

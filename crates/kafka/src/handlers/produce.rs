@@ -11,6 +11,7 @@
 mod convert;
 mod copy;
 mod parts;
+mod report;
 mod transaction;
 mod validate;
 
@@ -18,7 +19,7 @@ use std::{iter, sync::Arc, vec};
 
 use bytes::Bytes;
 use ottla_engine::{
-    BrokerHandle, ProduceError, Reach, Topic, Topics, holds_back_later_batches,
+    BrokerHandle, ProduceError, Reach, RefusedFor, Topic, Topics, holds_back_later_batches,
     rules::{Operation, ResourceKind},
     transactions::TransactionLock,
 };
@@ -35,8 +36,8 @@ use ottla_records::{
 };
 use ottla_storage::{AppendError, Appended, Ticket};
 
-use self::convert::Conversion;
 pub(crate) use self::parts::Parts;
+use self::{convert::Conversion, report::Offered};
 use super::storage_error_known_from;
 use crate::{
     context::{Call, Context, lacks_partitions},
@@ -66,6 +67,7 @@ type Outcome = Result<Ticket, Refusal>;
 #[derive(Clone)]
 struct Refusal {
     code: ErrorCode,
+    reason: Option<RefusedFor>,
     why: String,
     /// The invalid records, by their index in the batch.
     records: Vec<(u32, String)>,
@@ -73,7 +75,7 @@ struct Refusal {
 
 impl Refusal {
     fn new(code: ErrorCode, why: impl Into<String>) -> Self {
-        Self { code, why: why.into(), records: Vec::new() }
+        Self { code, reason: report::reason_of(code), why: why.into(), records: Vec::new() }
     }
 }
 
@@ -81,7 +83,7 @@ impl Refusal {
 struct Started {
     name: Str,
     topic_id: Uuid,
-    outcomes: Vec<(i32, Outcome)>,
+    outcomes: Vec<(Offered, Outcome)>,
 }
 
 pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
@@ -163,7 +165,7 @@ fn start_all(
             .then(|| find(context, &topics, call, data))
             .filter(|topic| !topic.is_ok_and(|topic| needs_conversion(call, topic, data)));
         let start = |partition: &PartitionProduceData| {
-            Some((partition.index, producing.start(context, topic?, partition)?))
+            Some((Offered::of(partition), producing.start(context, topic?, partition)?))
         };
         let mut outcomes = Vec::with_capacity(data.partition_data.len());
         outcomes.extend(data.partition_data.iter().map_while(start));
@@ -171,13 +173,13 @@ fn start_all(
             let context = context.clone();
             return Ok(Reply::First(Box::pin(async move {
                 convert_and_append(&context, &mut producing, &mut started, outcomes, rest).await?;
-                reply(call, producing.acks, started)
+                reply(&context, call, producing.acks, started)
             })));
         }
         started.push(Started { name: data.name.detached(), topic_id: data.topic_id, outcomes });
         rest.next();
     }
-    reply(call, producing.acks, started)
+    reply(context, call, producing.acks, started)
 }
 
 /// Finds a topic that the client may write to.
@@ -207,7 +209,7 @@ async fn convert_and_append(
     context: &Context,
     producing: &mut Producing,
     started: &mut Vec<Started>,
-    mut outcomes: Vec<(i32, Outcome)>,
+    mut outcomes: Vec<(Offered, Outcome)>,
     rest: vec::IntoIter<TopicProduceData>,
 ) -> Result<(), RequestError> {
     let call = producing.call;
@@ -217,6 +219,7 @@ async fn convert_and_append(
         let is_denied = matches!(topic, Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
         outcomes.reserve_exact(data.partition_data.len() - outcomes.len());
         for partition in &mut data.partition_data[outcomes.len()..] {
+            let offered = Offered::of(partition);
             let conversion = topic.ok().and_then(|topic| Conversion::needed(call, topic, partition));
             let outcome = match (&partition.records, conversion) {
                 // Kafka treats a partition without messages as a success.
@@ -228,12 +231,17 @@ async fn convert_and_append(
                 (_, None) if let Some(outcome) = producing.start(context, topic, partition) => outcome,
                 (_, conversion) => {
                     let conversion = conversion.unwrap_or(Conversion::Validate);
-                    let outcome = producing.convert_and_start(context, topic, partition, conversion).await?;
+                    let outcome = producing
+                        .convert_and_start(context, topic, partition, conversion)
+                        .await
+                        .inspect_err(|why| {
+                            report::resend(context, &data.name, data.topic_id, offered, why)
+                        })?;
                     outcome.inspect_err(|_| producing.note_refused(context, topic, partition))
                 }
             };
             partition.records = Records::default();
-            outcomes.push((partition.index, outcome));
+            outcomes.push((offered, outcome));
         }
         let outcomes = std::mem::take(&mut outcomes);
         started.push(Started { name: data.name.detached(), topic_id: data.topic_id, outcomes });
@@ -327,7 +335,6 @@ impl Producing {
                     records.len(),
                     topic.name
                 );
-                context.broker().notices().failed("accepting a batch", &why);
                 return Ok(Err(Refusal::new(errors::unconverted(&error), why)));
             }
             Err(error) => return Ok(Err(Refusal::new(errors::unconverted(&error), error.to_string()))),
@@ -371,6 +378,9 @@ impl Producing {
             return Err(parts::too_large(context, topic, bytes));
         }
         check_offered(call, records)?;
+        if context.broker().time().wants_evidence() {
+            note_remote_time(context, records);
+        }
         Ok((topic, records))
     }
 
@@ -401,7 +411,8 @@ fn reach(context: &Context, topic: &Topic, partition: i32) -> Reach {
     if context.zone().is_some() || (context.has_zone() && leads()) { Reach::Anywhere } else { Reach::Led }
 }
 
-fn reply(call: Call, acks: i16, started: Vec<Started>) -> Result<Reply, RequestError> {
+fn reply(context: &Context, call: Call, acks: i16, started: Vec<Started>) -> Result<Reply, RequestError> {
+    report::refusals(context, acks, &started);
     if acks == 0 {
         return unanswered(started);
     }
@@ -433,6 +444,17 @@ fn refusal(error: &ProduceError) -> Refusal {
     Refusal::new(errors::produce(error), error.to_string())
 }
 
+/// A producer on another machine has another clock.
+#[cold]
+fn note_remote_time(context: &Context, batch: &[u8]) {
+    let (peer, local) = (context.peer.ip(), context.local.ip());
+    let is_local =
+        peer == local || peer.to_canonical().is_loopback() || context.session.is_from_host(peer, local);
+    if !is_local && let Ok(header) = BatchHeader::parse(batch) {
+        context.broker().time().note_remote(header.max_timestamp);
+    }
+}
+
 /// Rejects batches that this version of the request does not allow.
 /// Malformed batches are detected later.
 fn check_offered(call: Call, bytes: &Bytes) -> Result<(), Refusal> {
@@ -447,32 +469,42 @@ fn check_offered(call: Call, bytes: &Bytes) -> Result<(), Refusal> {
 
 /// The reply for acks=0: nothing, or an error that closes the connection.
 fn unanswered(started: Vec<Started>) -> Result<Reply, RequestError> {
-    let refusal = |(index, outcome): (i32, Outcome)| match outcome.map(Ticket::now) {
-        Err(refusal) => Some((index, refusal)),
-        // Otherwise the client would never look for the new leader.
-        Ok(Some(Err(error @ (AppendError::NotLeader | AppendError::Moved)))) => {
-            Some((index, Refusal::new(errors::append(&error), error.to_string())))
-        }
-        Ok(_) => None,
-    };
+    let mut reply = Ok(Reply::Nothing);
     for Started { name, topic_id, outcomes } in started {
-        if let Some((index, Refusal { code, why, .. })) = outcomes.into_iter().find_map(refusal) {
-            metrics::errors(ApiKey::PRODUCE, &[(code, 1)]);
-            metrics::topic_error(&name, topic_id, code, |it| &it.produces);
-            return Err(RequestError::Unanswered(format!("partition {index}: {code}: {why}")));
+        for (offered, outcome) in outcomes {
+            let Refusal { code, why, .. } = match outcome.map(Ticket::now) {
+                Err(refusal) => refusal,
+                // Otherwise the client would never look for the new leader.
+                Ok(Some(Err(error @ (AppendError::NotLeader | AppendError::Moved)))) => {
+                    Refusal::new(errors::append(&error), error.to_string())
+                }
+                Ok(Some(Err(error))) => {
+                    report::failure(&name, topic_id, offered, &error);
+                    continue;
+                }
+                Ok(_) => continue,
+            };
+            if reply.is_ok() {
+                metrics::errors(ApiKey::PRODUCE, &[(code, 1)]);
+                metrics::topic_error(&name, topic_id, code, |it| &it.produces);
+                reply = Err(RequestError::Unanswered(format!("partition {}: {code}: {why}", offered.index)));
+            }
         }
     }
-    Ok(Reply::Nothing)
+    reply
 }
 
 async fn answer(call: Call, started: Vec<Started>) -> Result<Frame, EncodeError> {
     let mut responses = Vec::with_capacity(started.len());
     for Started { name, topic_id, outcomes } in started {
         let mut partition_responses = Vec::with_capacity(outcomes.len());
-        for (index, outcome) in outcomes {
+        for (offered, outcome) in outcomes {
             let response = match outcome {
-                Err(refusal) => refused(index, refusal),
-                Ok(ticket) => appended(call, index, ticket.await),
+                Err(refusal) => refused(offered.index, refusal),
+                Ok(ticket) => {
+                    let answer = ticket.await.inspect_err(|it| report::failure(&name, topic_id, offered, it));
+                    appended(call, offered.index, answer)
+                }
             };
             if response.error_code != ErrorCode::NONE {
                 metrics::topic_error(&name, topic_id, response.error_code, |it| &it.produces);
@@ -509,7 +541,7 @@ fn appended(call: Call, index: i32, answer: Result<Appended, AppendError>) -> Pa
     }
 }
 
-fn refused(index: i32, Refusal { code, why, records }: Refusal) -> PartitionProduceResponse {
+fn refused(index: i32, Refusal { code, why, records, .. }: Refusal) -> PartitionProduceResponse {
     let record_error = |(index, fault): (u32, String)| BatchIndexAndErrorMessage {
         batch_index: i32::try_from(index).unwrap_or(i32::MAX),
         batch_index_error_message: Some(Str::from(fault)),

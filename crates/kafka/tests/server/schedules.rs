@@ -13,9 +13,10 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{
-    BatchBuilder, Compression, NewHeader, NewRecord, RecordBatch, batch::HEADER_SIZE, convert::recompress,
+    BatchBuilder, Compression, NewHeader, NewRecord, RecordBatch, TimestampMs, batch::HEADER_SIZE,
+    convert::recompress,
 };
-use ottla_storage::{Clock, LogBounds, SystemClock};
+use ottla_storage::{Clock, Forward, Lane, LogBounds, QueueChange, SystemClock};
 use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::{
@@ -153,7 +154,7 @@ fn records_follow_a_corrected_target_and_go_with_their_topics() {
 
 #[test]
 fn a_batch_that_cannot_be_passed_on_is_refused_and_an_earlier_one_blocks_nothing() {
-    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let (broker, clock) = TestBroker::with_clock(&["memory.budget=32MiB"]);
     let mut client = broker.client();
     let (later, _) = (create(&mut client, "later", 1), create(&mut client, "now", 1));
     assert_eq!(produce(&mut client, 9, &later, 0, &undecodable()).error_code, ErrorCode::NONE);
@@ -162,6 +163,7 @@ fn a_batch_that_cannot_be_passed_on_is_refused_and_an_earlier_one_blocks_nothing
         .map(|it| produce(&mut client, 9, &later, 0, &it).error_code);
     assert_eq!(codes, [ErrorCode::INVALID_RECORD, ErrorCode::MESSAGE_TOO_LARGE, ErrorCode::NONE]);
     assert_eq!(records(&mut client, "now", 1), ["good"]);
+    broker.expect_passing_case(&clock, "skipped-records", "later-0: the schedule has skipped");
 }
 
 #[test]
@@ -183,14 +185,11 @@ fn an_earlier_batch_that_needs_too_much_memory_is_reported_until_its_topic_is_de
     let (later, _) = (create(&mut client, "later", 1), create(&mut client, "now", 1));
     produce(&mut client, 9, &later, 0, &zstd(&"x".repeat(17 << 20)));
     set_target(&mut client, "now");
-    assert!(eventually(|| !broker.broker().oversized_records().is_empty()));
-    let (topic, what) = broker.broker().oversized_records().remove(0);
-    assert!(
-        &*topic == "later" && what.starts_with("partition 0 waits") && what.ends_with("offset 1"),
-        "{topic}: {what}"
-    );
+    assert!(eventually(|| !broker.measured("queue-oversized").is_empty()));
+    let case = broker.measured("queue-oversized").remove(0);
+    assert!(case.starts_with("later: partition 0 waits") && case.ends_with("offset 1"), "{case}");
     client.call(4, &DeleteTopicsRequest { topic_names: vec!["later".into()], ..Default::default() });
-    assert_eq!(broker.broker().oversized_records(), []);
+    assert_eq!(broker.measured("queue-oversized"), [""; 0]);
 }
 
 #[test]
@@ -319,4 +318,19 @@ fn compaction_keeps_the_records_that_are_not_passed_on_yet() {
     broker = restarted(dir.path());
     create(&mut broker.client(), "now", 1);
     assert_eq!(records(&mut broker.client(), "now", 2), ["old 0", "new 0"]);
+}
+
+#[test]
+fn a_dead_letter_does_not_wait_for_a_clock_that_has_moved_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    create_with(&mut broker.client(), "dlq.jobs", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    let lane =
+        Lane { topic: "dlq.jobs".into(), partition: 0, has_dead_letters: true, source: "workers".into() };
+    let add = QueueChange::Add(lane, vec![Forward { due: TimestampMs(NEVER), batch: batch(&["letter"]) }]);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.block_on(broker.storage().groups().change_queues(vec![add])).unwrap();
+    drop(broker);
+    let broker = restarted(dir.path());
+    assert!(eventually(|| bounds(&broker, "dlq.jobs", 0).high_watermark.0 == 1));
 }

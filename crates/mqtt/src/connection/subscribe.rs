@@ -1,5 +1,6 @@
 //! A client's subscriptions, and the messages that it gets.
 
+use ottla_engine::failures::UNDELIVERED_RECORDS;
 use ottla_mqtt_protocol::{
     Ack, Filters, Property, Reason, RetainHandling, Version,
     encode::{self, PublishHead},
@@ -109,7 +110,7 @@ impl Client {
     /// Returns whether the subscription gets the retained messages.
     fn add_subscription(&mut self, hub: &mut Hub, mut subscription: Subscription) -> Result<bool, Reason> {
         let text = subscription.text.clone();
-        // Many clients ignore the codes of SUBACK.
+        // Many clients ignore the codes of SUBACK. Tools try `#` and `$SYS/#` by default, so a denial raises no condition.
         let refuse = |reason, why: String| {
             self.log_refusal("an MQTT subscription", &why);
             reason
@@ -125,9 +126,10 @@ impl Client {
         subscription.options.no_local |= self.is_bridge && group.is_none();
         subscription.options.retain_as_published |= self.is_bridge;
         let Subscription { options, identifier, .. } = subscription;
-        let is_new = hub
-            .subscribe(self.session, subscription)
-            .map_err(|reason| refuse(reason, "there is no memory for it; raise memory.budget".into()))?;
+        let is_new = hub.subscribe(self.session, subscription).inspect_err(|_| {
+            let why = "there is no memory for it; raise memory.budget";
+            self.server.broker().refused_request("adding an MQTT subscription", &why);
+        })?;
         self.has_no_local |= options.no_local;
         self.has_identifiers |= identifier.is_some();
         let is_wanted = options.retain_handling == RetainHandling::Send
@@ -142,7 +144,8 @@ impl Client {
             return encode::ack(output.after(saved), self.version, Ack::PubRel, id, Reason::SUCCESS);
         };
         // A message that was sent before does not expire any more.
-        let left_ms = message.expires.map(|expires| expires.0.saturating_sub(hub.clock.wall().0));
+        let left_ms =
+            message.expires.map(|expires| expires.0.saturating_sub(hub.clock.now_for_deadline(expires).0));
         let has_expired = entry.id == 0
             && left_ms.is_some_and(|left| left <= if message.is_prompt { -PROMPT_MS } else { 0 });
         properties.clear();
@@ -178,6 +181,12 @@ impl Client {
             || !is_allowed
             || head.packet_len(self.version) > self.packet_bytes_max.min(PACKET_BYTES_MAX)
         {
+            if is_allowed && !has_expired {
+                let topic = self.server.config.routes.topic_of(&message.topic);
+                let case =
+                    self.case(topic, "a message exceeds the maximum packet size of this MQTT subscriber");
+                self.server.broker().conditions().raise(&UNDELIVERED_RECORDS, case);
+            }
             counters.dropped.add(1);
             return hub.skip(self.session);
         }

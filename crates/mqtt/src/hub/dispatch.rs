@@ -49,7 +49,7 @@ impl Hub {
             if self.memory.is_short() {
                 self.shed_messages();
             }
-            message.is_prompt = message.expires.is_some_and(|expires| expires <= self.clock.wall());
+            message.is_prompt = message.has_expired(&self.clock);
             let is_short = self.memory.is_short();
             let is_reserved = is_short && bytes <= SMALL_BYTES && self.memory.has_room(Use::Reserve, bytes);
             let message =

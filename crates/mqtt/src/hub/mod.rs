@@ -36,11 +36,14 @@ use std::{
     sync::Arc,
 };
 
-use ottla_engine::metrics::MqttMetrics;
+use ottla_engine::{failures::UNDELIVERED_RECORDS, metrics::MqttMetrics};
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_mqtt_protocol::{FilterTree, Options};
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::Clock;
+use ottla_storage::{
+    Clock, TimeJudge,
+    conditions::{Case, Conditions, Named},
+};
 use tokio::sync::Notify;
 
 pub(crate) use self::{
@@ -94,8 +97,9 @@ pub(crate) struct Hub {
     /// When waiting messages were last dropped from memory.
     shed_at: TimestampMs,
     pub(crate) memory: Memory,
-    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<TimeJudge>,
     metrics: Arc<MqttMetrics>,
+    conditions: Conditions,
 }
 
 /// The follower's position in a log.
@@ -110,7 +114,12 @@ pub(crate) struct Position {
 }
 
 impl Hub {
-    pub(crate) fn new(memory: Memory, clock: Arc<dyn Clock>, metrics: Arc<MqttMetrics>) -> Self {
+    pub(crate) fn new(
+        memory: Memory,
+        clock: Arc<TimeJudge>,
+        metrics: Arc<MqttMetrics>,
+        conditions: Conditions,
+    ) -> Self {
         Self {
             sessions: Sessions::default(),
             tree: FilterTree::default(),
@@ -133,6 +142,21 @@ impl Hub {
             memory,
             clock,
             metrics,
+            conditions,
+        }
+    }
+
+    /// Reports messages whose records were deleted before their delivery.
+    pub(crate) fn report_deleted(&self, log: LogId, messages: u64) {
+        self.metrics.dropped.add(messages);
+        if messages > 0
+            && let Some(Position { topic, .. }) = self.positions.get(&log)
+        {
+            let case = Case::new(
+                &format!("topic {topic}"),
+                &"records were deleted before MQTT subscribers got them",
+            );
+            self.conditions.raise(&UNDELIVERED_RECORDS, case.naming(Named::Topic(topic.to_string())));
         }
     }
 

@@ -219,7 +219,7 @@ impl Hub {
 
     /// Adds the result of a request to the queue. It has a page for each of the first filters.
     pub(crate) fn continue_scans(&mut self, id: SessionId, request: &ScanRequest, pages: Vec<ScanPage>) {
-        let (session, now, mut from) = (&mut self.sessions[id], self.clock.wall(), request.from.as_ref());
+        let (session, mut from) = (&mut self.sessions[id], request.from.as_ref());
         for ((filter, began), page) in request.filters.iter().zip(pages) {
             // The session may have changed during the read.
             let is_next = session.scans.as_deref().is_some_and(|scans| {
@@ -229,7 +229,7 @@ impl Hub {
             let is_next = is_next && session.queue.backlog.firsts().all(|first| began.precede(first));
             let Some(at) = session.find(filter).ok().filter(|_| is_next) else { break };
             let mut ready = session.ready();
-            for message in page.messages.into_iter().filter(|message| !message.has_expired(now)) {
+            for message in page.messages.into_iter().filter(|message| !message.has_expired(&self.clock)) {
                 let (place, qos) = (message.place, message.qos.min(session.subscriptions[at].options.qos));
                 let is_queued =
                     || qos != QoS::AtMostOnce || session.queue.entries.iter().any(|it| it.place == place);

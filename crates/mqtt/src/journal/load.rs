@@ -5,7 +5,7 @@ use std::{error::Error, ops::Range, sync::Arc};
 use ottla_engine::read::Isolation;
 use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::Log;
+use ottla_storage::{Log, TimeJudge};
 
 use super::{
     LogIds,
@@ -33,9 +33,9 @@ pub(crate) struct LogEnds(pub(crate) Arc<SortedMap<LogId, Offset>>);
 /// Turns the records of the journal into rows of the index.
 struct Loader {
     ends: LogEnds,
-    /// The time of the start, by the hub's clock and by the wall clock.
+    /// The time of the start, by the hub's clock.
     now: TimestampMs,
-    wall: TimestampMs,
+    time: Arc<TimeJudge>,
     checkpoint: Vec<Followed>,
     /// The retained messages whose records a repair has removed, with their new values.
     moved: SortedMap<String, Option<Vec<u8>>>,
@@ -91,9 +91,9 @@ impl Server {
         // No client needs memory yet.
         let cache_bytes = self.memory.sixteenth() / 2;
         index.run(move |db| db.set_cache_bytes(8 * cache_bytes)).await?;
-        let (now, wall) = (self.hub.borrow().now(), broker.clock().wall());
+        let (now, time) = (self.hub.borrow().now(), broker.time().clone());
         let mut loader =
-            Loader { ends: ends.clone(), now, wall, checkpoint: Vec::new(), moved: SortedMap::new() };
+            Loader { ends: ends.clone(), now, time, checkpoint: Vec::new(), moved: SortedMap::new() };
         let mut offsets = all_offsets(journal);
         while !offsets.is_empty() {
             let page = read_page(journal, request(&offsets), |record| {
@@ -147,7 +147,7 @@ impl Loader {
         // The replay can change a group, and the receipts of a client.
         let is_needed = session.left_at.is_none() || session.receipts.has_pending();
         // A client that was connected has left with the crash, whose time is unknown.
-        let absence = session.left_at.map_or(0, |left_at| self.wall.0.saturating_sub(left_at.0).max(0));
+        let absence = session.left_at.map_or(0, |left_at| self.time.millis_since(left_at));
         let left_at = *session.left_at.insert(TimestampMs(self.now.0 - absence));
         let due = deadline(&session).filter(|_| !is_needed).unwrap_or(BEFORE_REPLAY);
         Some(ParkedSession { left_at, due, ..ParkedSession::new(key, value) })
@@ -195,6 +195,8 @@ fn request(offsets: &Range<Offset>) -> PageRequest {
 
 #[cfg(test)]
 mod tests {
+    use ottla_storage::{ManualClock, conditions::Conditions};
+
     use ottla_mqtt_protocol::QoS;
 
     use super::*;
@@ -219,7 +221,9 @@ mod tests {
 
         let (dir, now) = (tempfile::tempdir().unwrap(), TimestampMs(0));
         let mut db = Database::create(&dir.path().join("index")).unwrap();
-        let mut loader = Loader { ends, now, wall: now, checkpoint: Vec::new(), moved: SortedMap::new() };
+        let clock = Arc::new(ManualClock::at(now.0));
+        let time = TimeJudge::new(clock.clone(), Conditions::new(clock));
+        let mut loader = Loader { ends, now, time, checkpoint: Vec::new(), moved: SortedMap::new() };
         let value =
             |place| Some(format::encode_retained(&Message::retained(place, "", QoS::AtMostOnce, b"on")));
         for (key, offset) in [("retained:lost", 7), ("retained:kept", 8), ("retained:kept", 4)] {

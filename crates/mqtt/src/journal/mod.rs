@@ -15,6 +15,7 @@ use ottla_engine::CreateError;
 use ottla_lean::{SortedSet, task::spawn_local};
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
+use ottla_storage::Clock;
 use tokio::time::{Instant, sleep_until};
 
 use self::format::{CHECKPOINT, Followed, ROUTES, SESSION};
@@ -86,7 +87,7 @@ impl Server {
     pub(crate) async fn checkpoint(&self) {
         let mut unfinished = None;
         if let Err(error) = self.write_checkpoint(&mut unfinished).await {
-            self.broker().notices().failed("saving the state of MQTT", &error);
+            self.broker().failed("saving the state of MQTT", &error);
             self.hub.borrow_mut().abandon(unfinished);
         }
     }
@@ -123,7 +124,7 @@ impl Server {
             let mut batch = self.hub.borrow_mut().next_batch(&mut urgent, unfinished);
             let appended = self.append(&mut batch, published).await;
             if let Err(error) = appended {
-                self.broker().notices().failed("saving MQTT sessions", &error);
+                self.broker().failed("saving MQTT sessions", &error);
                 batch.sessions.extend(urgent.into_iter().map(|id| (id, 0)));
                 self.hub.borrow_mut().save_again(batch, unfinished.take());
                 return commit.finish(false);

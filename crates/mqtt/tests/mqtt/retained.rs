@@ -162,3 +162,19 @@ fn removed_and_expired_messages_stay_away_after_a_restart() {
     clock.set_wall_by(-60_000);
     subscriber(&start(), "s", "+", 1).expect(&["stays"]);
 }
+
+#[test]
+fn a_start_with_a_clock_far_ahead_ends_no_message_and_no_session() {
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(1_800_000_000_000));
+    let start = || TestBroker::in_directory_with(dir.path(), &Setup { clock: clock.clone(), ..setup(&[]) });
+    let broker = start();
+    Client::connect(broker.mqtt_address(), &Hello::persistent("away")).disconnect();
+    connect(&broker, "p")
+        .publish(&Message { properties: property(2, 60), ..Message::retained("a", "stays", 1) });
+    drop(broker);
+    clock.set_wall_by(3650 * 86_400_000);
+    let broker = start();
+    subscriber(&broker, "s", "+", 1).expect(&["stays"]);
+    assert!(Client::resume(broker.mqtt_address(), &Hello::persistent("away")).1);
+}

@@ -27,6 +27,7 @@ pub const KINDS: &[&str] = &[
     "state.db-reserve.1",
     "state.db-reserve.2",
     "scrub",
+    "clock",
     "lock",
 ];
 

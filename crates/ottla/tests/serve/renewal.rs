@@ -29,7 +29,7 @@ fn directory() -> TempDir {
 fn check(dir: &TempDir, now: Duration, expected: Result<bool, &str>) {
     let content = || fs::read(dir.path().join(BROKER_FILE)).ok();
     let before = content();
-    assert_eq!(renew_if_due(dir.path(), now), expected.map_err(String::from));
+    assert_eq!(renew_if_due(dir.path(), now, &|| false), expected.map_err(String::from));
     assert_eq!(content() != before, expected == Ok(true));
 }
 
@@ -37,13 +37,23 @@ fn check(dir: &TempDir, now: Duration, expected: Result<bool, &str>) {
 fn a_certificate_is_renewed_90_days_before_it_expires() {
     let dir = directory();
     fs::write(dir.path().join("broker.new"), "left by a crash").unwrap();
-    for (day, is_renewed) in [(0, false), (274, false), (276, true), (277, false), (2000, true)] {
+    for (day, is_renewed) in [(0, false), (274, false), (276, true), (277, false), (1000, true)] {
         check(&dir, CREATED + DAY * day, Ok(is_renewed));
     }
     assert_eq!(fs::metadata(dir.path().join(BROKER_FILE)).unwrap().mode() & 0o777, 0o600);
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 4);
-    // The clock was wrong, and somebody has corrected it.
-    check(&dir, CREATED, Ok(true));
+}
+
+#[test]
+fn only_a_confirmed_clock_replaces_a_certificate_of_another_time() {
+    let dir = directory();
+    for (now, doubt) in [
+        (CREATED + DAY * 3650, "it expired long ago, so the clock may be ahead"),
+        (CREATED, "it is not valid yet, so the clock may be behind"),
+    ] {
+        check(&dir, now, Err(&format!("{doubt}. If the clock is right, delete broker.pem")));
+        assert_eq!(renew_if_due(dir.path(), now, &|| true), Ok(true));
+    }
 }
 
 #[test]
@@ -83,6 +93,6 @@ fn a_lost_certificate_is_issued_again_and_a_lost_key_is_reported_early() {
     check(&dir, CREATED, Ok(true));
     check(&dir, CREATED, Ok(false));
     fs::remove_file(dir.path().join(KEY_FILE)).unwrap();
-    let error = renew_if_due(dir.path(), CREATED).unwrap_err();
+    let error = renew_if_due(dir.path(), CREATED, &|| false).unwrap_err();
     assert!(error.starts_with("ca.key: No such file") && error.contains("Restore that file"), "{error}");
 }

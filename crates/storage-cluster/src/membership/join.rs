@@ -8,7 +8,7 @@ use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    Previous,
+    Previous, clock,
     heartbeats::DEAD_AFTER,
     mark::{Mark, Standing},
     restore::{await_other_takeover, take_over},
@@ -131,6 +131,9 @@ async fn enter(
 ) -> Result<Option<Incarnation>, JoinError> {
     let condition = if is_outdated { Condition::TakingOver } else { condition };
     let incarnation = Incarnation::new(id, meta.get());
+    if !was_running {
+        clock::load(shared, &*incarnation.meta).await?;
+    }
     let too_slow = |_| Lost(format!("it did not answer within {} s", JOIN_MAX.as_secs()).into());
     timeout(JOIN_MAX, take_node_id(shared, &*incarnation.meta, condition, earlier))
         .await
@@ -143,6 +146,7 @@ async fn enter(
         if may_repeat || !must_stop {
             return Err(Lost(error.to_string().into()).into());
         }
+        // No condition: the broker stops.
         tracing::error!("the open transactions cannot be aborted, so restart all clients: {error}");
     }
     if must_stop {

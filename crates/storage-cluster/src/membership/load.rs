@@ -7,9 +7,10 @@ use std::cmp::Reverse;
 use futures_util::{StreamExt, stream};
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, TimestampMs, TimestampType};
-use ottla_storage::{ProducerEntry, Shard, Tenure, as_own_holder};
+use ottla_storage::{ProducerEntry, Shard, Tenure, as_own_holder, conditions::Case};
 
 use crate::{
+    conditions::causes::NOT_LOADED,
     content::{Content, Placed},
     format::{Directory, LogState, Note},
     log::fetch::{FetchError, decode_directory},
@@ -37,7 +38,7 @@ pub(super) async fn load(
     shards: ShardSet,
 ) -> Result<ShardSet, Lost> {
     let (mut loaded, mut logs) = (shards, SortedMap::new());
-    let mut after = LogId(0);
+    let (mut after, mut failure) = (LogId(0), None);
     while let rows @ [.., last] = &incarnation.meta.logs(shards, after).await?[..] {
         after = last.id;
         for row in rows {
@@ -47,13 +48,13 @@ pub(super) async fn load(
                     logs.insert(row.id, Found { row, state, runs: Vec::new(), notes: Vec::new() });
                 }
                 Err(error) => {
-                    tracing::error!("the state of log {} cannot be read: {error}", row.id);
+                    failure = Some(format!("the state of log {} cannot be read: {error}", row.id));
                     loaded = loaded.without(&[Shard::of_log(row.id)].into_iter().collect());
                 }
             }
         }
     }
-    let (mut objects, mut after, mut failure) = (Vec::new(), ObjectId::default(), None);
+    let (mut objects, mut after) = (Vec::new(), ObjectId::default());
     while let rows @ [.., last] = &incarnation.meta.objects(shards, after).await?[..] {
         after = last.id;
         let reads = Vec::from_iter(
@@ -65,19 +66,21 @@ pub(super) async fn load(
             match directory {
                 Ok(directory) => distribute(&mut logs, row, directory),
                 Err(FetchError::Lost(lost)) => return Err(lost),
-                Err(error) => (loaded, failure) = (loaded.without(&row.shards), Some(error)),
+                Err(error) => (loaded, failure) = (loaded.without(&row.shards), Some(error.to_string())),
             }
             objects.push(ObjectRow { directory: None, ..row.clone() });
         }
     }
     if let Some(error) = failure {
-        tracing::error!("{} shards cannot be loaded yet: {error}", shards.without(&loaded).iter().count());
+        let detail =
+            format!("{} shards cannot be loaded yet: {error}", shards.without(&loaded).iter().count());
+        shared.conditions.raise(&NOT_LOADED, shared.with_check(Case::of_broker(&detail)));
     }
 
     // An object without runs here is dropped for all served shards, so its runs and its shards must appear together.
     let mut state = shared.state.lock();
     objects.iter().for_each(|row| state.add_object(row));
-    let now = shared.wall_clock.lock().now().earliest;
+    let now = shared.time.now_for_age(state.producer_expiration);
     logs.into_values()
         .filter(|found| loaded.has_log(found.row.id))
         .for_each(|found| install(&mut state, found, now));

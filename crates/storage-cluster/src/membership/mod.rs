@@ -8,6 +8,7 @@
 //! | `restore` | taking over after a restore |
 //! | `heartbeats` | showing that this broker is alive, and fencing those that are not |
 //! | `busy` | heartbeats while the storage's thread is busy |
+//! | `clock` | the database's clock, and the last known time |
 //! | `health` | tests of the bucket |
 //! | `space` | a full database without a bucket |
 //! | `balance` | which broker should have which shard |
@@ -19,6 +20,7 @@
 mod assignment;
 mod balance;
 mod busy;
+mod clock;
 mod health;
 mod heartbeats;
 mod join;
@@ -36,7 +38,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::ClusterView;
+use ottla_storage::{ClusterView, conditions::Case};
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout},
@@ -50,6 +52,7 @@ pub(crate) use self::{
     balance::{Targets, Wanted},
 };
 use crate::{
+    conditions::causes::LEFT_CLUSTER,
     meta::{Condition, Lost, ShardSet},
     objects::IncarnationId,
     peers,
@@ -65,6 +68,8 @@ const INCARNATION_MIN: Duration = Duration::from_secs(1);
 const OUTDATED_AFTER: Duration = Duration::from_secs(3);
 /// How long a closing broker tries to delete its row. Otherwise, the others do it.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
+/// The subject of the case for failed attempts to join.
+const JOINING: &str = "next membership";
 
 /// The facts that the next incarnation needs about this one.
 #[derive(Clone, Copy)]
@@ -139,10 +144,11 @@ async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) ->
         lost = Box::pin(shards::hand_over(shared, &incarnation)) => lost,
         lost = Box::pin(peers::run(shared, &incarnation)) => lost,
         lost = Box::pin(balance::run(shared, &incarnation)) => lost,
+        lost = Box::pin(clock::keep(shared, &*incarnation.meta)) => lost,
         lost = Box::pin(space::watch(shared)) => lost,
         lost = Box::pin(upkeep::run(shared, &incarnation)) => lost,
     };
-    tracing::warn!("this broker has left the cluster, and will join again: {lost}");
+    report_absence(shared, "", &lost.to_string());
     end(shared, &incarnation);
     shared.await_tenures(&ShardSet::ALL).await;
     shared.state.lock().shards.fill(None);
@@ -152,6 +158,13 @@ async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) ->
         last_commit: incarnation.last_commit().await,
         last_heartbeat,
     }
+}
+
+/// Another error begins a new case, so that the log shows it. Clients may be unable to ask this broker.
+fn report_absence(shared: &Shared, subject: &str, why: &str) {
+    let case = shared.with_doctor(Case::new(subject, &why));
+    shared.conditions.retain(&LEFT_CLUSTER, &|old| old.subject != subject || old.detail == case.detail);
+    shared.conditions.raise(&LEFT_CLUSTER, case);
 }
 
 /// Drops everything that the incarnation had in memory, and fails its pending appends.
@@ -181,15 +194,13 @@ async fn join_again(
     server: &mut usize,
 ) -> Result<Incarnation, JoinError> {
     let attempts = async {
-        let mut last_error = String::new();
         loop {
             match join::join(shared, Some(previous), health.condition(shared), server).await {
                 Err(error @ (JoinError::Database(_) | JoinError::Bucket(_))) => {
-                    if std::mem::replace(&mut last_error, error.to_string()) != last_error {
-                        tracing::warn!("cannot join the cluster yet: {error}");
-                    }
+                    report_absence(shared, JOINING, &format!("cannot join the cluster yet: {error}"));
                 }
                 joined => {
+                    shared.conditions.clear(&LEFT_CLUSTER, JOINING);
                     return joined.inspect(|_| tracing::info!("this broker has joined the cluster again"));
                 }
             }

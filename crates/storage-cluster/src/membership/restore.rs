@@ -7,12 +7,13 @@ use futures_util::future::try_join_all;
 use ottla_records::{LeaderEpoch, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
     SHARDS, SchemaChange, SchemaKey, SchemaStore, StateStoreError, TransactionChange, TransactionRow,
-    clock_numbers::lowest_producer_id,
+    clock_numbers::lowest_producer_id, conditions::Case,
 };
 use tokio::time::{Instant, sleep};
 
 use super::mark::WATCH_INTERVAL;
 use crate::{
+    conditions::causes::RESTORED,
     meta::{Condition, Lost, Meta, ShardSet},
     shared::Shared,
 };
@@ -35,6 +36,7 @@ pub(super) async fn may_be_backup(shared: &Shared, meta: &dyn Meta) -> Result<bo
         } else {
             "lists brokers that did not stop in order"
         };
+        // No condition: a planned move or a crash looks the same, and loses nothing.
         tracing::warn!(
             "the database {event}. If you have restored an older state, restart all producers that use transactions or schemas, \
              because the cluster cannot tell what is lost"
@@ -88,15 +90,9 @@ pub(super) async fn take_over(
         }
         return taken;
     }
-    tracing::warn!(
-        "the database is older than the bucket: it was restored, or has lost commits. The cluster continues from its state, and \
-         aborts the open transactions. Run `ottla cluster check`: a backup that is older than cluster.deletion.delay.ms names \
-         objects that are gone"
-    );
-    tracing::warn!(
-        "this database now owns the bucket. If you are only testing a backup, stop its brokers: they keep the original's brokers \
-         out, and after cluster.deletion.delay.ms they delete the original's records"
-    );
+    let detail = "the database is older than the bucket, and now owns it. If you are only testing a backup, stop its brokers: \
+                  they keep the original's brokers out, and after cluster.deletion.delay.ms they delete the original's records";
+    shared.conditions.raise(&RESTORED, shared.with_check(Case::of_broker(&detail)));
     meta.forget_other_incarnations().await?;
     fence_clients(shared, meta).await
 }
@@ -116,9 +112,9 @@ async fn take_over_without_mark(
     } else {
         "may have lost commits: it was restored, or has failed over while all brokers were down"
     };
-    tracing::error!(
-        "the database {cause}. The cluster continues from its state, and aborts the open transactions"
-    );
+    shared
+        .conditions
+        .raise(&RESTORED, shared.with_check(Case::of_broker(&format_args!("the database {cause}"))));
     // The lost offsets are used again. Consumers can tell only by the epoch, so it must rise even if a clock is behind.
     let highest = shared.view.borrow().leaders.iter().map(|it| it.epoch.0).max().unwrap_or(0);
     meta.forget_other_incarnations().await?;
@@ -131,7 +127,7 @@ async fn take_over_without_mark(
 }
 
 async fn fence_clients(shared: &Shared, meta: &dyn Meta) -> Result<(), StateStoreError> {
-    let (stores, now) = (&shared.stores, shared.environment.clock.wall());
+    let (stores, now) = (&shared.stores, shared.time.now_for_numbers());
     skip_schema_ids(&**stores, now).await?;
     let mut first = String::new();
     while let rows @ [.., last] = &stores.load_transactions(&first, PAGE).await?[..] {

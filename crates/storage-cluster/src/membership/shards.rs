@@ -11,6 +11,7 @@ use tokio::{
 
 use super::load::load;
 use crate::{
+    conditions::causes::NOT_LOADED,
     meta::{Lost, Roster, ShardSet},
     shared::{Hold, Incarnation, Shared, StopPhase},
 };
@@ -45,7 +46,7 @@ pub(super) async fn take(shared: &Shared, incarnation: &Incarnation) -> Result<I
         if !free.is_empty() && *shared.stop_phase.borrow() == StopPhase::Serving {
             let claimed = incarnation
                 .meta
-                .claim(free, LeaderEpoch(lowest_epoch(shared.environment.clock.wall())))
+                .claim(free, LeaderEpoch(lowest_epoch(shared.time.now_for_numbers())))
                 .await?;
             let mut state = shared.state.lock();
             for (shard, epoch) in claimed {
@@ -61,7 +62,9 @@ pub(super) async fn take(shared: &Shared, incarnation: &Incarnation) -> Result<I
         if !unloaded.is_empty() {
             unloaded = load(shared, incarnation, unloaded).await?;
         }
-        if !unloaded.is_empty() {
+        if unloaded.is_empty() {
+            shared.conditions.clear(&NOT_LOADED, "");
+        } else {
             sleep(LOAD_PAUSE).await;
         }
     }

@@ -188,6 +188,7 @@ impl Meta for Session {
                     if error.code() == Some(&SqlState::DISK_FULL) {
                         reserve::release(&self.heartbeats).await;
                     }
+                    // No condition: the heartbeat raises `broker-lost` if this lasts.
                     tracing::warn!("a broker cannot be fenced yet: {}", Lost::from(error));
                     false
                 }
@@ -223,6 +224,19 @@ impl Meta for Session {
         // Roles differ in their rights, and rights change. Neither is a reason to fence running brokers and their clients.
         let mut parts = noted.split(' ').zip(current.split(' '));
         Ok(parts.any(|(noted, current)| noted != current && ![noted, current].contains(&REFUSED_PART)))
+    }
+
+    async fn time(&self) -> Result<Option<(TimestampMs, Vec<u8>)>, Lost> {
+        let query = sql!(
+            "SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint, coalesce((SELECT value FROM fact WHERE name = 'clock'), '')"
+        );
+        Ok(self.read(query).await?.first().map(|row| (TimestampMs(row.get(0)), row.get(1))))
+    }
+
+    async fn store_time(&self, state: Vec<u8>) -> bool {
+        let store =
+            sql!("INSERT INTO fact VALUES ('clock', $1) ON CONFLICT (name) DO UPDATE SET value = $1", state);
+        self.write(vec![store]).await.is_ok()
     }
 
     async fn note_location(&self) -> Result<(), Lost> {

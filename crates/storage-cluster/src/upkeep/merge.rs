@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    damage::suspect_object,
     plan::{Job, Planner},
     save::{Addition, Snapshot, drop_unused, save},
 };
@@ -58,7 +59,8 @@ pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> 
         let (mut jobs, is_tight) = {
             let mut state = shared.state.lock();
             let age_max = i64::try_from(state.producer_expiration.as_millis()).unwrap_or(i64::MAX);
-            state.producers.expire(shared.wall_clock.lock().now().earliest, age_max);
+            let now = shared.time.now_for_age(state.producer_expiration);
+            state.producers.expire(now, age_max);
             let index_bytes = state.runs * RUN_BYTES + state.producers.bytes();
             shared
                 .cache
@@ -84,8 +86,8 @@ pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> 
             match outcome {
                 Ok(is_saved) => has_merged |= is_saved,
                 Err(FetchError::Lost(lost)) => return Err(lost),
-                Err(error @ FetchError::Invalid(object, _)) => {
-                    tracing::error!("records cannot be merged: {error}");
+                Err(FetchError::Invalid(object, _)) => {
+                    suspect_object(shared, object);
                     damaged.insert(object);
                     damaged_at = Instant::now();
                 }

@@ -3,7 +3,11 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{AppendError, Log, LogSettings, TimeQuery, log_deletion};
+use ottla_storage::{
+    AppendError, Log, LogSettings, ReadError, TimeJudge, TimeQuery,
+    conditions::{Case, causes::RETENTION_FAILS},
+    log_deletion,
+};
 use tokio::time::sleep;
 
 use super::save::{Snapshot, save};
@@ -35,10 +39,12 @@ struct Limit {
 }
 
 impl Limit {
-    fn new(content: &Content, settings: &LogSettings, now: TimestampMs) -> Self {
+    fn new(content: &Content, settings: &LogSettings, time: &TimeJudge) -> Self {
         let millis = |age: Duration| i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
         Self {
-            time: settings.retention_age.map(|age| TimestampMs(now.0.saturating_sub(millis(age)))),
+            time: settings
+                .retention_age
+                .map(|age| TimestampMs(time.now_for_age(age).0.saturating_sub(millis(age)))),
             excess: settings
                 .retention_bytes
                 .and_then(|kept| (content.segment_bytes + content.run_bytes).checked_sub(kept)),
@@ -66,12 +72,17 @@ impl Limit {
     }
 
     /// Keeps the records that are younger than their batches say. If they cannot be read, their age is unknown.
-    async fn keep_young_records(&mut self, log: &ClusterLog) {
+    async fn keep_young_records(&mut self, log: &ClusterLog, failures: &mut Vec<Case>) {
         let Some(time) = self.time.filter(|_| self.start > self.start_by_size) else { return };
         let first_young = match log.search_time(TimeQuery::AtOrAfter(time)).await {
             Ok(found) => found.map_or(self.start, |found| found.offset),
             Err(error) => {
-                tracing::warn!("{}: cannot tell which records are old: {error}", log.name());
+                if matches!(error, ReadError::Damaged { .. } | ReadError::Failed(_)) {
+                    failures.push(Case::of_log(
+                        &log.name(),
+                        &format_args!("cannot tell which records are old: {error}"),
+                    ));
+                }
                 self.start_by_size
             }
         };
@@ -87,22 +98,28 @@ pub(super) async fn keep_retention(
     loop {
         sleep(shared.options.retention_interval).await;
         let mut logs = Vec::from_iter(shared.state.lock().logs.keys().copied());
+        let mut failures = Vec::new();
         while !logs.is_empty() {
             let some = logs.split_off(logs.len().saturating_sub(LOGS_AT_ONCE));
-            logs.extend(expire(shared, incarnation, &some).await?);
+            logs.extend(expire(shared, incarnation, &some, &mut failures).await?);
         }
+        shared.conditions.set(&RETENTION_FAILS, failures);
     }
 }
 
 /// Deletes expired records of these logs. Returns those that may have more.
-async fn expire(shared: &Arc<Shared>, incarnation: &Incarnation, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
-    let now = shared.wall_clock.lock().now().earliest;
+async fn expire(
+    shared: &Arc<Shared>,
+    incarnation: &Incarnation,
+    logs: &[LogId],
+    failures: &mut Vec<Case>,
+) -> Result<Vec<LogId>, Lost> {
     let (mut limits, mut queries) = (Vec::new(), Vec::new());
     {
         let state = shared.state.lock();
         for log in logs {
             let Some((content, opened)) = state.logs.get(log).zip(state.opened.get(log)) else { continue };
-            let limit = Limit::new(content, &opened.settings.lock(), now);
+            let limit = Limit::new(content, &opened.settings.lock(), &shared.time);
             if content.start < content.end && (limit.time.is_some() || limit.excess.is_some()) {
                 queries
                     .extend((content.start < content.cut).then(|| SegmentQuery::after(*log, content.start)));
@@ -144,7 +161,7 @@ async fn expire(shared: &Arc<Shared>, incarnation: &Incarnation, logs: &[LogId])
         }
     }
     for (log, limit, _) in moves.iter_mut().filter(|(.., may_hide_timestamps)| *may_hide_timestamps) {
-        limit.keep_young_records(log).await;
+        limit.keep_young_records(log, failures).await;
     }
     let (mut snapshots, mut deleted) = (Vec::new(), Vec::new());
     for (log, limit, _) in moves {

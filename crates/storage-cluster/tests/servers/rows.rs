@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
-use ottla_storage::{Endpoint, Node, SettingStore, SettingsOwner, TopicState, TopicStore, Versions};
+use ottla_storage::{
+    Clock, Endpoint, Node, SettingStore, SettingsOwner, SystemClock, TopicState, TopicStore, Versions,
+};
 use ottla_storage_cluster::{
     Postgres,
     meta::{BrokerRow, Change, Condition, Database, LogRow, ObjectRow, SegmentQuery, SegmentRow, ShardSet},
@@ -257,4 +259,16 @@ async fn a_change_reads_no_segments_that_stay() {
     observer.until(&number("n_tup_del"), "100").await;
     let read: u64 = observer.sql(&number("seq_tup_read + idx_tup_fetch")).await.parse().unwrap();
     assert!(read < 1000, "{read}");
+}
+
+#[tokio::test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+async fn the_database_tells_its_time_and_keeps_the_last_known_one() {
+    let meta = Site::new().join(1).await.meta;
+    let (time, stored) = meta.time().await.unwrap().unwrap();
+    assert!(stored.is_empty() && (time.0 - SystemClock::new().wall().0).abs() < 60_000);
+    for state in [[1], [2]] {
+        assert!(meta.store_time(state.into()).await);
+        assert_eq!(meta.time().await.unwrap().unwrap().1, state);
+    }
 }

@@ -28,7 +28,11 @@ use std::{
 };
 
 use ottla_records::LogId;
-use ottla_storage::{Clock, Log, Random, StorageMetrics, WallClock, WallTime, compaction::CompactionNeed};
+use ottla_storage::{
+    Clock, Log, Random, StorageMetrics, TimeJudge,
+    compaction::CompactionNeed,
+    conditions::{Case, Conditions, causes::COMPACTION_FAILS},
+};
 use parking_lot::Mutex;
 
 use self::team::Failure;
@@ -63,8 +67,10 @@ pub(crate) struct Cleaner {
     pub(crate) closed_at: HashMap<LogId, Duration>,
     pub(crate) pacer: Arc<Pacer>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) time: Arc<TimeJudge>,
     pub(crate) random: Arc<dyn Random>,
     pub(crate) faults: Faults,
+    pub(crate) conditions: Conditions,
     pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
 }
 
@@ -72,7 +78,6 @@ impl Cleaner {
     /// Runs until it is told to stop, or until the store fails. Each pass gives each of its logs one round.
     pub(crate) fn run(mut self) {
         system().lower_priority();
-        let mut wall_clock = WallClock::new(self.clock.clone(), "compaction by time");
         let (mut pause, team) = (Duration::MAX, self.team.clone());
         while let Some(pace) = self.pacer.pause(pause) {
             pause = Duration::MAX;
@@ -93,7 +98,7 @@ impl Cleaner {
                 }
                 let first_segment = || log.with(|view| view.segments.first().map(|first| first.base()));
                 let first_before = first_segment();
-                let visited = self.visit(&log, wall_clock.now());
+                let visited = self.visit(&log);
                 let mut failed = team.failed.lock();
                 failed.remove(&log.id());
                 match visited {
@@ -102,21 +107,23 @@ impl Cleaner {
                     // Retention has removed a segment. The log start may have moved long before that.
                     Err(error) if error.kind() == ErrorKind::NotFound && first_segment() != first_before => {}
                     Err(error) => {
-                        tracing::warn!("{}: compaction failed, and will be tried again: {error}", log.name());
-                        let why = format!("{}: {error}", log.name()).into();
-                        failed.insert(log.id(), Failure { at: self.clock.monotonic(), why });
+                        let case = Case::of_log(&log.name(), &error);
+                        self.conditions.raise(&COMPACTION_FAILS, case.clone());
+                        failed.insert(log.id(), Failure { at: self.clock.monotonic(), case });
                     }
                 }
             }
             let failed = team.failed.lock();
-            let latest = failed.values().max_by_key(|failure| failure.at).map(|failure| failure.why.clone());
-            let mut metrics = self.metrics.lock();
-            (metrics.compaction_failing, metrics.compaction_failure) = (failed.len(), latest);
+            let cases = Vec::from_iter(failed.values().map(|failure| failure.case.clone()));
+            self.metrics.lock().set_compaction_failures(&cases);
+            self.conditions.set(&COMPACTION_FAILS, cases);
         }
     }
 
     /// Runs a round if one is due, and returns the time until the next visit.
-    fn visit(&mut self, log: &Arc<LocalLog>, now: WallTime) -> io::Result<Duration> {
+    fn visit(&mut self, log: &Arc<LocalLog>) -> io::Result<Duration> {
+        let Some(compaction) = log.settings().compaction else { return Ok(Duration::MAX) };
+        let now = self.time.now_for_compaction(&compaction);
         let Some(plan) = self.plan(log, now.earliest)? else { return Ok(Duration::MAX) };
         Ok(match plan.need.clone() {
             CompactionNeed::Nothing => Duration::MAX,

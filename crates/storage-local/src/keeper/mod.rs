@@ -19,7 +19,10 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::Clock;
+use ottla_storage::{
+    Clock,
+    conditions::{Case, Conditions},
+};
 
 pub use self::deleted_logs::GoneHandler;
 pub(crate) use self::{
@@ -27,6 +30,8 @@ pub(crate) use self::{
     memory::MemoryKeeper, segment_sync::SegmentSync,
 };
 use crate::{
+    causes::DISK_UNRELIABLE,
+    clock_file::ClockFile,
     faults::Faults,
     full_disk::is_full,
     retention::RetentionSchedule,
@@ -52,7 +57,9 @@ pub(crate) struct Keeper {
     pub(crate) inbox: Arc<WalInbox>,
     pub(crate) removals: Arc<Removals>,
     pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) clock_file: Option<ClockFile>,
     pub(crate) faults: Faults,
+    pub(crate) conditions: Conditions,
     /// Set when the keeper must write the last checkpoint and end.
     pub(crate) stop: Arc<AtomicBool>,
     pub(crate) schedule: CheckpointSchedule,
@@ -98,12 +105,14 @@ impl Keeper {
 
     fn finish(&mut self) -> io::Result<()> {
         self.durable_end.save(self.clock.monotonic(), true)?;
+        self.clock_file.as_mut().map_or(Ok(()), ClockFile::store)?;
         self.checkpoint_writer.write_last(self.first_needed())
     }
 
     fn tick(&mut self) -> io::Result<()> {
         let now = self.clock.monotonic();
         self.durable_end.save(now, false)?;
+        self.clock_file.as_mut().map_or(Ok(()), ClockFile::keep)?;
         if now >= self.wal_sync_due {
             self.wal_sync_due = now + WAL_SYNC_INTERVAL;
             self.inbox.send(Control::Sync);
@@ -145,7 +154,7 @@ impl Keeper {
         if self.scrub.is_checkpoint_due.swap(false, Ordering::AcqRel)
             && let Err(cause) = self.checkpoint_writer.checkpoints.verify()
         {
-            tracing::warn!("{cause}; the broker writes a new checkpoint; check the disk");
+            self.conditions.raise(&DISK_UNRELIABLE, Case::new("checkpoint", &cause));
             self.schedule.request(first_needed);
         }
     }
@@ -231,7 +240,9 @@ mod tests {
         Keeper {
             durable_end: Arc::new(DurableEnd::open(disk.clone(), root, 0).unwrap()),
             wal_sync_due: Duration::MAX,
+            clock_file: None,
             scrub: Arc::default(),
+            conditions: Conditions::new(Arc::new(ManualClock::at(0))),
             ring: Arc::new(ring),
             removals: removals.clone(),
             clock: Arc::new(ManualClock::at(0)),

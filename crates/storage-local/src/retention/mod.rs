@@ -17,7 +17,11 @@ mod segment_sizes;
 use std::{collections::HashMap, io, ops::Range, sync::Arc};
 
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{AppendError, Log, WallClock, log_deletion};
+use ottla_storage::{
+    AppendError, Log, TimeJudge,
+    conditions::{Case, Conditions, causes::RETENTION_FAILS},
+    log_deletion,
+};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -50,9 +54,10 @@ pub(crate) struct Retention {
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) removals: Arc<Removals>,
     pub(crate) faults: Faults,
+    pub(crate) conditions: Conditions,
     /// Moves the records of quiet logs into segments.
     pub(crate) writer: RunWriter,
-    pub(crate) wall_clock: WallClock,
+    pub(crate) time: Arc<TimeJudge>,
     /// `None` without a limit for the whole disk.
     pub(crate) disk_limit: Option<DiskLimit>,
 }
@@ -90,8 +95,7 @@ impl Retention {
 
     /// Deletes the records of these logs that their settings do not keep.
     fn delete_expired(&mut self, logs: Vec<Arc<LocalLog>>) {
-        let now = self.wall_clock.now().earliest;
-        let mut moves = Vec::new();
+        let (mut moves, mut failing) = (Vec::new(), Vec::new());
         for log in logs.into_iter().filter(|log| !log.is_deleted()) {
             if self.queue.is_stopped() {
                 break;
@@ -99,7 +103,7 @@ impl Retention {
             self.check_disk_if_due(&mut moves);
             self.remove_segments(&log);
             self.roll_if_due(&log);
-            if let Expired::Before(start) | Expired::Everything(start) = self.expired(&log, now) {
+            if let Expired::Before(start) | Expired::Everything(start) = self.expired(&log, &mut failing) {
                 let settings = log.settings();
                 let start = start.min(settings.kept_from.unwrap_or(start));
                 if settings.kept_from.is_none() || start > log.bounds().log_start {
@@ -107,6 +111,10 @@ impl Retention {
                 }
             }
         }
+        let still_fails = |case: &Case| {
+            case.subject == disk_limit::SETTING || failing.iter().any(|name| **name == case.subject)
+        };
+        self.conditions.retain(&RETENTION_FAILS, &still_fails);
         self.finish(moves);
     }
 
@@ -127,13 +135,15 @@ impl Retention {
         }
     }
 
-    /// Decides which records of a log are not kept any more.
-    fn expired(&self, log: &Arc<LocalLog>, now: TimestampMs) -> Expired {
+    /// Decides which records of a log are not kept any more. Adds its name to `failing` if their age is unknown.
+    fn expired(&self, log: &Arc<LocalLog>, failing: &mut Vec<Arc<str>>) -> Expired {
         let settings = log.settings();
         let state = expired::LogState::of(log);
         let too_much = settings.retention_bytes.map_or(0, |keep| state.beyond_size(keep));
         let (mut count, mut is_all_old) = (too_much, settings.retention_bytes == Some(0));
         if let Some(age) = settings.retention_age {
+            // The judge has seen the timestamps of all batches in `state` by now.
+            let now = self.time.now_for_age(age);
             let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
             while let Some(segment) = state.segments.get(count) {
                 match self.readers.is_older(log, segment, TimestampMs(limit)) {
@@ -142,7 +152,9 @@ impl Retention {
                     // Compaction or a deletion has removed the segment meanwhile.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                     Err(error) => {
-                        tracing::warn!("{}: cannot tell which records are old: {error}", log.name());
+                        let detail = format!("cannot tell which records are old: {error}");
+                        self.conditions.raise(&RETENTION_FAILS, Case::of_log(&log.name(), &detail));
+                        failing.push(log.name());
                         break;
                     }
                 }
@@ -182,7 +194,7 @@ impl Retention {
         );
         let moves = starts
             .into_iter()
-            .map(|(log, start)| self.move_log_start(log.clone(), start, "log.retention.disk.percent"));
+            .map(|(log, start)| self.move_log_start(log.clone(), start, disk_limit::SETTING));
         self.finish(moves.collect());
     }
 

@@ -14,7 +14,13 @@ use std::{
 };
 
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, batch::HEADER_SIZE};
-use ottla_storage::{AppendError, Appended, Clock, Delivery, Log, Sender, StorageMetrics, WallClock};
+use ottla_storage::{
+    AppendError, Appended, Clock, Delivery, Log, Sender, StorageMetrics, TimeJudge,
+    conditions::{
+        Case, Conditions,
+        causes::{FORGOTTEN_PRODUCERS, TOO_MANY_PRODUCERS},
+    },
+};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -52,9 +58,10 @@ pub(crate) struct WalThread {
     /// The buffer for record headers.
     pub(crate) head: Piece,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) expiry_clock: WallClock,
+    pub(crate) time: Arc<TimeJudge>,
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) faults: Faults,
+    pub(crate) conditions: Conditions,
     pub(crate) sequencer: Sequencer,
     pub(crate) next_lsn: u64,
     pub(crate) durable_end: Arc<DurableEnd>,
@@ -196,7 +203,8 @@ impl WalThread {
                     let _ = answer.send(self.sequencer.states(&logs, after));
                 }
                 Control::ExpireProducers { max_age_ms } => {
-                    self.sequencer.expire_producers(self.expiry_clock.now().earliest, max_age_ms);
+                    let now = self.time.now_for_age(Duration::from_millis(max_age_ms.unsigned_abs()));
+                    self.sequencer.expire_producers(now, max_age_ms);
                     self.count_producers();
                 }
                 Control::NextFile => self.next_file_wanted = true,
@@ -261,7 +269,7 @@ impl WalThread {
                     .committed(placements.iter().map(|it| (it.append.log.id(), &it.append.header)));
                 if forgotten > 0 {
                     self.metrics.lock().forgotten_producers += forgotten as u64;
-                    self.inbox.note_forgotten(forgotten);
+                    self.conditions.raise(&TOO_MANY_PRODUCERS, Case::of_broker(&FORGOTTEN_PRODUCERS));
                 }
                 self.count_producers();
                 self.publish(&wal, record_at, parcels, placements, &mut deliveries);

@@ -142,6 +142,9 @@ impl ModelledStore {
             }
             Event::SetClock { minutes } => self.clock.set_wall_by(minutes * 60_000),
             Event::Pause => {
+                // The engine reports the timestamps of producers.
+                self.store.store.time().check();
+                self.store.store.time().note_appended(TimestampMs(self.right_time));
                 self.clock.advance(PAUSE);
                 self.right_time += PAUSE.as_millis() as i64;
                 // The clients' clocks go on too.

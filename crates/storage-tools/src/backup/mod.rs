@@ -28,7 +28,7 @@ use std::{
     ffi::OsStr,
     fmt,
     fs::{self, File},
-    io::{self, ErrorKind},
+    io::{self, ErrorKind, Read},
     path::{self, Path, PathBuf},
     sync::Arc,
     thread,
@@ -36,12 +36,14 @@ use std::{
 };
 
 use ottla_records::{LogId, Offset};
-use ottla_storage::{Clock, Disk, SystemClock, TopicState};
+use ottla_storage::{Clock, Disk, STORED_TIME_BYTES, SystemClock, TopicState};
 use ottla_storage_local::{
     KnownLogs, RealDisk, STATE_FILE, StateDb,
     formats::{
+        access::{ACCESS_FILE, read_access, write_access},
         backup_marks::{UNFINISHED_STATE, cut_file, is_incomplete},
         checkpoint::{self, Checkpoint, Checkpoints},
+        clock::CLOCK_FILE,
         directory::is_unused,
         recovery::known_logs,
         state::{AdoptingDb, ReadOnlyStateDb},
@@ -248,6 +250,15 @@ impl Backup<'_> {
         Watermark::store(&RealDisk::new(false), &path, value).map_err(failed(&path))
     }
 
+    /// A start estimates the last known time if the original's cannot be read.
+    fn copy_clock_file(&self) -> Result<(), BackupError> {
+        let (path, mut bytes) = (self.target.join(CLOCK_FILE), [0; STORED_TIME_BYTES]);
+        match File::open(self.data.join(CLOCK_FILE)).and_then(|mut file| file.read_exact(&mut bytes)) {
+            Ok(()) => fs::write(&path, bytes).map_err(failed(&path)),
+            Err(_) => Ok(()),
+        }
+    }
+
     /// Makes the copy durable, and gives its state database the final name.
     fn finish(&self, state: &Path, known: &KnownLogs) -> Result<BackupSummary, BackupError> {
         self.fence_producers(state, known)?;
@@ -255,6 +266,11 @@ impl Backup<'_> {
             self.is_restore && AdoptingDb::of_copy(state.into())?.keep_records_if_unknown()?;
         let topics = StateDb::read_topics(state)?.iter().filter(|row| row.state == TopicState::Live).count();
         write_topic_list(state, self.target)?;
+        if let Some(mark) = read_access(self.disk.as_ref(), self.data) {
+            write_access(&RealDisk::new(false), self.target, &mark, mark.when_copied())
+                .map_err(failed(self.target))?;
+        }
+        self.copy_clock_file()?;
         if !self.is_restore {
             self.check_copy(&[self.target.into()])?;
         }
@@ -286,6 +302,7 @@ fn create_target(target: &Path) -> Result<(), BackupError> {
             // The parts may be mounts of their own.
             let is_spare = |name: &OsStr| {
                 name == "lost+found"
+                    || name == ACCESS_FILE
                     || (DIRS.iter().any(|part| name == *part) && is_unused(&target.join(name)))
             };
             if entries.any(|entry| entry.is_ok_and(|entry| !is_spare(&entry.file_name()))) {

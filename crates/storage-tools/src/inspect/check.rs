@@ -8,8 +8,10 @@ use ottla_storage::{Access, Disk, FileKind, LogSettings, TopicState};
 use ottla_storage_local::{
     CheckpointError, KnownLogs, Options, RecoveryError, STATE_FILE, StateError, WalError,
     formats::{
+        access::ACCESS_FILE,
         backup_marks::{CUT, DELETE_INCOMPLETE, LENGTHS_FILE, cut_file, is_incomplete},
         checkpoint::{self, Checkpoints},
+        clock::CLOCK_FILE,
         directory::{DataDirParts, LOCK_FILE},
         recovery::{LogView, RecoveringLog, known_logs, replay},
         repair_swap,
@@ -438,9 +440,10 @@ impl Check<'_> {
     /// Counts the other files in the data directory.
     fn others(&mut self) -> Result<(), InspectError> {
         let known = |name: &str| {
-            [LOCK_FILE, LENGTHS_FILE, SCRUB_FILE, TOPIC_LIST, NEW_TOPIC_LIST].contains(&name)
+            [LOCK_FILE, CLOCK_FILE, LENGTHS_FILE, SCRUB_FILE, TOPIC_LIST, NEW_TOPIC_LIST].contains(&name)
                 || MARKS.contains(&name)
                 || name.starts_with(STATE_FILE)
+                || name.starts_with(ACCESS_FILE)
                 || DIRS.contains(&name)
                 || repair_swap::is_ours(name)
         };

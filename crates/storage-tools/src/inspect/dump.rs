@@ -12,9 +12,10 @@ use ottla_storage::{Access, BLOCK, Disk, FileKind};
 use ottla_storage_local::{
     STATE_FILE,
     formats::{
+        access::ACCESS_FILE,
         checkpoint::{self, decode_frames},
-        directory::LOCK_FILE,
-        directory::RESERVE_FILE,
+        clock::CLOCK_FILE,
+        directory::{LOCK_FILE, RESERVE_FILE},
         scrub::SCRUB_FILE,
         segment::{
             Cleaned, Entries, Found, OFFSET_ENTRY, Part, Seal, TIME_ENTRY, Walk, is_padding, parse_name,
@@ -81,6 +82,8 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
         _ if path.file_name() == Some(STATE_FILE.as_ref()) => return Ok(Some(Kind::State)),
         _ if path.file_name() == Some(RESERVE_FILE.as_ref()) => return Ok(Some(Kind::Reserve)),
         _ if MARKS.iter().any(|mark| path.ends_with(mark)) => return Ok(Some(Kind::Watermark)),
+        _ if path.ends_with(CLOCK_FILE) => return Ok(Some(Kind::Other("last known time"))),
+        _ if path.ends_with(ACCESS_FILE) => return Ok(Some(Kind::Other("mark of secured data, as text"))),
         _ if path.ends_with(SCRUB_FILE) => return Ok(Some(Kind::Other("progress of the scrubber"))),
         _ if path.ends_with(TOPIC_LIST) => return Ok(Some(Kind::Other("list of the topics, as text"))),
         _ if !path.is_file() => return Ok(None),

@@ -49,6 +49,11 @@ pub struct Compaction {
 }
 
 impl Compaction {
+    /// The longest time for which compaction must keep something.
+    pub(crate) fn longest_wait(&self) -> Duration {
+        self.min_lag.max(self.delete_retention).max(rules::MARKER_RETENTION)
+    }
+
     /// Whether a record of this time may be cleaned.
     pub fn is_old_enough(&self, time: TimestampMs, now: TimestampMs) -> bool {
         self.min_lag.is_zero() || has_age(time, self.min_lag, now)

@@ -13,7 +13,7 @@ use super::{UnreadableBatch, filter::RecordFilter, key_map::KeyMap, millis};
 use crate::WallTime;
 
 /// A marker stays at least this long. A fetch that has just listed an aborted transaction must still find its end.
-const MARKER_RETENTION: Duration = Duration::from_secs(60);
+pub(super) const MARKER_RETENTION: Duration = Duration::from_secs(60);
 
 /// A batch that stays.
 #[derive(Debug)]

@@ -202,6 +202,22 @@ async fn offsets_expire_by_the_time_that_passes_after_the_clock_was_set() {
 }
 
 #[tokio::test]
+async fn offsets_from_before_a_correction_of_the_clock_survive_its_confirmation() {
+    use crate::settings::{Brokers, SettingChange, SettingChanges};
+
+    let fixture = Fixture::new().await;
+    fixture.groups.commit(GROUP, nobody(), vec![now(&fixture, 0)]).await.unwrap();
+    fixture.clock.set_wall_by(500 * 86_400_000);
+    for (seconds, cases) in [(1, 1), (fixture.broker.clock().wall().0 / 1000, 0)] {
+        let change = ("clock.confirmed.at".into(), SettingChange::Set(seconds.to_string()));
+        fixture.broker.alter_broker(Brokers::All, SettingChanges::Some(vec![change]), false).await.unwrap();
+        assert_eq!(fixture.broker.conditions().cases("clock-ahead").len(), cases);
+        crate::groups::expiry::sweep(&fixture.groups, LONG).await.unwrap();
+        assert_eq!(fixture.committed(0).await, Some(1));
+    }
+}
+
+#[tokio::test]
 async fn offsets_of_unsubscribed_topics_expire() {
     let fixture = Fixture::new().await;
     let clicks = fixture.create("clicks", 1).await;

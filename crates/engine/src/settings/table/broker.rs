@@ -3,7 +3,10 @@
 use super::{
     COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
 };
-use crate::settings::value::{Kind, Valid};
+use crate::settings::{
+    BUDGET_BYTES_MIN,
+    value::{Kind, Valid},
+};
 
 const AUTHORIZERS: Valid = Valid::OneOf(&[
     "",
@@ -538,6 +541,10 @@ pub static BROKER: &[Setting] = &[
         "The first password of the user `admin`. The broker creates this user if it is missing, and never changes an \
          existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
     ),
+    Setting::new("clock.confirmed.at", Kind::Long, None).valid(Valid::AtLeast(0)).dynamic().doc(
+        "Confirms the broker's clock after [a jump](../run/clock.md). Set it to the present time, in seconds since 1970. \
+         It acts only if the broker's clock is within five minutes of it, so an old value does no harm.",
+    ),
     broker("cluster.balance.interval.ms", Kind::Int, "60000").valid(Valid::AtLeast(100)).doc(
         "How often brokers measure their traffic and check the [balance](../run/balance.md). Give all brokers the same value.",
     ),
@@ -601,9 +608,10 @@ pub static BROKER: &[Setting] = &[
         "What HTTP clients on other machines need. `tls`: a user and TLS. `password`: a user. `none`: a user only if a \
          listener asks for authentication.",
     ),
-    broker("memory.budget", Kind::Size, "268435456").valid(Valid::AtLeast(32 * MIB)).doc(
+    broker("memory.budget", Kind::Size, "268435456").valid(Valid::AtLeast(BUDGET_BYTES_MIN as i64)).doc(
         "The maximum memory for requests, responses, buffers and the state that clients create in the \
-         broker. When it is used up, the broker stops reading from its connections.",
+         broker. When it is used up, the broker stops reading from its connections. \
+         With less than 512 MiB for the process, the default is [lower](../run/operating.md#memory).",
     ),
     broker("mqtt.events.topic", Kind::String, "").doc(
         "The topic that gets a record for each [connect and disconnect](../use/mqtt-devices.md#record-connects-and-disconnects) of an MQTT client.",
@@ -626,7 +634,7 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("registry.listen", Kind::String, "off").doc(
         "A further IP address and port for the [schema registry](../use/schemas.md), or `off`. The registry is always below \
-         `/registry` on the port of `http.listen`. `--registry` sets this to `127.0.0.1:8081`.",
+         `/registry` on the port of `http.listen`. `--registry` sets this to `127.0.0.1:8081`. `auto` takes a free port if that one is in use.",
     ),
     Setting::new("schema.registry.url", Kind::Password, None).doc(
         "Another schema registry, through which the console decodes records instead of the broker's own. The URL may \
@@ -635,6 +643,10 @@ pub static BROKER: &[Setting] = &[
     broker("scrub.interval.ms", Kind::Long, "604800000").valid(UNLIMITED_LONG).doc(
         "The time in which the scrubber reads all stored data once to find damage, in milliseconds. -1 turns these rounds \
          off; reads still detect damage. A cluster does not use it.",
+    ),
+    broker("secured.data", Kind::String, "protect").valid(Valid::OneOf(&["protect", "open", "forget"])).doc(
+        "What a start without authentication does with [secured data](../run/security.md#secured-data-stays-secured). \
+         `protect`: it fails. `open`: it serves the data, as with `--insecure`. `forget`: later starts do so too.",
     ),
     Setting::new("ssl.key.location", Kind::String, None)
         .doc("The file with the broker's private key in PEM, if `ssl.keystore.location` has only the certificates."),

@@ -30,10 +30,8 @@ impl<'a> LogPlan<'a> {
         let last_stable = served.look(|content| content.bounds().last_stable)?;
         let settings = served.log.opened.settings.lock().clone();
         let cleanable_end = settings.cleanable_end(last_stable);
-        let (compaction, now) = (
-            settings.compaction.ok_or(Stop::Interrupted)?,
-            served.log.shared.wall_clock.lock().now().earliest,
-        );
+        let compaction = settings.compaction.ok_or(Stop::Interrupted)?;
+        let now = served.log.shared.time.now_for_compaction(&compaction).earliest;
         let summaries = segments.iter().map(|row| SegmentSummary {
             offsets: row.base..row.end,
             bytes: row.size.into(),

@@ -104,7 +104,7 @@ pub(super) async fn clean(
 
     let (mapped_end, last) = (keys.end(), served.look(|content| content.end.plus(-1))?);
     let old = &plan.segments[..plan.segments.partition_point(|row| row.base < mapped_end)];
-    let now = shared.wall_clock.lock().now();
+    let now = shared.time.now_for_compaction(&plan.compaction);
     let mut rules = CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last);
     let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new() };
     let (bytes_before, mut bytes_after) = (bytes_of(old), 0);

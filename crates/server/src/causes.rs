@@ -1,0 +1,74 @@
+//! The faults of a server's listeners.
+
+use ottla_storage::conditions::{Cause, Severity};
+
+pub(crate) static CERTIFICATE_NOT_RELOADED: Cause = Cause {
+    code: "certificate-not-reloaded",
+    severity: Severity::Warning,
+    what: "A listener keeps its certificates, because their files cannot be used.",
+    why: "The old certificate will expire, and the next start will fail.",
+    fix: "Correct the files. They are read again within seconds.",
+    command: None,
+    ends_after: None,
+};
+
+pub(crate) static TOKEN_KEYS_MISSING: Cause = Cause {
+    code: "token-keys-missing",
+    severity: Severity::Problem,
+    what: "The broker has no keys of the identity provider.",
+    why: "It refuses all clients with tokens (OAUTHBEARER).",
+    fix: "Check sasl.oauthbearer.jwks.endpoint.url, and that this machine reaches it.",
+    command: None,
+    ends_after: None,
+};
+
+pub(crate) static TOKEN_KEYS_OUTDATED: Cause = Cause {
+    code: "token-keys-outdated",
+    severity: Severity::Warning,
+    what: "The broker cannot read the keys of the identity provider again.",
+    why: "It refuses tokens with a new key, and accepts tokens with a withdrawn one.",
+    fix: TOKEN_KEYS_MISSING.fix,
+    command: None,
+    ends_after: None,
+};
+
+pub(crate) static HTTP_NOT_LISTENING: Cause = Cause {
+    code: "http-not-listening",
+    severity: Severity::Warning,
+    what: "The broker cannot listen on the address of http.listen.",
+    why: "It has no console, metrics or health paths.",
+    fix: "Stop the program that uses the port, or correct http.listen. Then restart the broker.",
+    command: None,
+    ends_after: None,
+};
+
+/// The second broker on a laptop has this.
+pub(crate) static HTTP_DEFAULT_PORT_TAKEN: Cause = Cause {
+    code: "http-default-port-taken",
+    severity: Severity::Note,
+    what: "Another program has the default port for HTTP.",
+    why: "The broker has no console, metrics or health paths.",
+    fix: "Set http.listen to another port, or to off.",
+    command: None,
+    ends_after: None,
+};
+
+pub(crate) static LISTENERS_DIFFER: Cause = Cause {
+    code: "listeners-differ",
+    severity: Severity::Warning,
+    what: "The listeners of two brokers do not fit together.",
+    why: "Some clients cannot reach all partitions.",
+    fix: "Give all brokers the same listeners, and each its own --advertise.",
+    command: None,
+    ends_after: None,
+};
+
+pub(crate) static CERTIFICATE_NOT_RENEWED: Cause = Cause {
+    code: "certificate-not-renewed",
+    severity: Severity::Warning,
+    what: "The broker cannot renew its certificate.",
+    why: "Clients refuse a certificate that has expired or lacks the broker's name.",
+    fix: "Correct the named fault. The broker tries again every minute.",
+    command: None,
+    ends_after: None,
+};
