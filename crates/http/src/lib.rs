@@ -19,6 +19,7 @@
 
 mod api;
 mod bootstrap;
+mod causes;
 mod cluster;
 mod connection;
 mod console;
@@ -43,4 +44,5 @@ pub use front::{FaultCall, FaultRoutes, Front};
 pub use guard::{Access, RemoteAccess};
 #[cfg(feature = "fuzzing")]
 pub use login::fuzzing;
+pub use observe::{files_max, open_files};
 pub use server::{CertificateSource, HttpConfig, HttpServer};

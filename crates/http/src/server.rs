@@ -4,6 +4,7 @@ use std::{
     cell::RefCell,
     io,
     net::TcpListener,
+    pin::Pin,
     rc::Rc,
     sync::Arc,
     thread::{self, JoinHandle},
@@ -45,7 +46,10 @@ pub struct HttpConfig {
     pub connections_max: usize,
 }
 
+type LateListener = Pin<Box<dyn Future<Output = tokio::net::TcpListener> + Send>>;
+
 enum Phase {
+    AwaitingAddress(LateListener),
     Ready(Arc<Broker>, Groups, Arc<Passwords>),
     Stopping,
 }
@@ -72,6 +76,11 @@ impl HttpServer {
             runtime.shutdown_timeout(THREADS_END_MAX);
         })?;
         Ok(Self { phases, thread })
+    }
+
+    /// Serves the main port as soon as this future has bound it.
+    pub fn listen_later(&self, listener: LateListener) {
+        let _ = self.phases.send(Phase::AwaitingAddress(listener));
     }
 
     /// Reports that the broker serves clients. `passwords` are those of its network.
@@ -119,13 +128,18 @@ async fn run(
     });
     let shared = service.clone();
     let shortage: Shortage = Rc::new(move || shared.services.borrow().as_ref().is_ok_and(|it| it.is_short()));
-    for (port, listener) in listeners {
+    let accept = move |port, listener| {
         let (most, tls) = (config.connections_max, config.tls.clone());
         spawn_local(connection::accept(listener, port, most, tls, answering.clone(), shortage.clone()));
-    }
+    };
+    listeners.into_iter().for_each(|(port, listener)| accept(port, listener));
     let mut idle = None;
     while let Some(phase) = phases.recv().await {
         match phase {
+            Phase::AwaitingAddress(listener) => {
+                let accept = accept.clone();
+                spawn_local(async move { accept(Port::Main, listener.await) });
+            }
             Phase::Ready(broker, groups, passwords) => {
                 let services = Services::start(broker, groups, passwords);
                 idle = Some(services.idle());

@@ -12,7 +12,7 @@ use ottla_storage::Budget;
 use tokio::time::timeout;
 
 use crate::{
-    api::{UNCOUNTED_BYTES, body::read, try_reserve},
+    api::{UNCOUNTED_BYTES, body::read, produce::Reporter, try_reserve},
     bootstrap::Bootstrap,
     cluster::forward,
     connection::Peer,
@@ -65,13 +65,17 @@ impl Service {
             // A long recovery is no reason for a restart.
             ("/healthz", Err(_)) => return Ok(ok()),
             ("/readyz/mqtt", _) => {
-                return services?
-                    .broker()
-                    .check_mqtt()
-                    .map(|()| ok())
-                    .map_err(|why| Error::unavailable(why.to_string()));
+                let services = services?;
+                services.broker().check_mqtt().map_err(|why| Error::unavailable(why.to_string()))?;
+                return status::check_network(&services).await.map(|()| ok());
             }
-            ("/readyz", _) => return status::check_cluster(&*services?).map(|()| ok()),
+            ("/readyz", _) => {
+                let services = services?;
+                status::check_cluster(&services)?;
+                return status::check_network(&services).await.map(|()| ok());
+            }
+            // These show the condition, also on a site that has no probes.
+            ("/metrics" | "/api/v1/findings", Ok(services)) => _ = status::check_network(services).await,
             _ => {}
         }
 
@@ -139,7 +143,15 @@ impl Service {
         // The handler refuses such a user in the format of its endpoint, before it looks at the body.
         let is_refused = endpoint.takes_records()
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
-        request.body = read(body, most, (!is_refused).then_some(&request.services.bodies)).await?;
+        let body = read(body, most, (!is_refused).then_some(&request.services.bodies)).await;
+        request.body = body.inspect_err(|error| {
+            // The other errors mean that the client has left or stalls.
+            if endpoint.takes_records()
+                && (error.status == StatusCode::PAYLOAD_TOO_LARGE || error.status.is_server_error())
+            {
+                Reporter::of(&request).request(error);
+            }
+        })?;
         check_not_revoked(user.as_ref())?;
         // As in the Kafka protocol, outdated topics and permissions must not decide a request.
         if !endpoint.is_report() {

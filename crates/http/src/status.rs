@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use ottla_engine::rules::ResourceKind;
+use ottla_lean::task::spawn_local;
+use ottla_storage::conditions::Case;
 use serde_json::json;
 use tokio::time::timeout;
 
 use crate::{
+    causes::NETWORK_THREAD_STUCK,
     reply::{Answer, Error, Reply},
     request::Request,
     services::Services,
@@ -17,14 +20,33 @@ const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Checks that the network threads and the owner of the groups answer. The disk plays no part.
 pub(crate) async fn check_threads(services: &Services) -> Result<(), Error> {
-    let answered =
-        timeout(PATIENCE, async { services.broker().ping_threads().await && services.groups.ping().await })
-            .await;
-    if answered == Ok(true) {
+    let (network, groups) = tokio::join!(check_network(services), timeout(PATIENCE, services.groups.ping()));
+    if network.is_ok() && groups == Ok(true) {
         Ok(())
     } else {
         Err(Error::unavailable(format!("a thread of the broker has not answered within {PATIENCE:?}")))
     }
+}
+
+/// Checks that the network threads answer, and raises a condition until they do. A busy thread answers in time, because the
+/// question does not queue behind its connections.
+pub(crate) async fn check_network(services: &Services) -> Result<(), Error> {
+    let broker = services.broker().clone();
+    let fault = match timeout(PATIENCE, broker.ping_threads()).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => "has ended".into(),
+        Err(_) => format!("has not answered within {PATIENCE:?}"),
+    };
+    let is_new = broker.conditions().cases(NETWORK_THREAD_STUCK.code).is_empty();
+    broker.conditions().raise(&NETWORK_THREAD_STUCK, Case::of_broker(&format!("it {fault}")));
+    if is_new {
+        spawn_local(async move {
+            if broker.ping_threads().await {
+                broker.conditions().clear(&NETWORK_THREAD_STUCK, "");
+            }
+        });
+    }
+    Err(Error::unavailable(format!("a network thread {fault}")))
 }
 
 /// Checks that a broker of a cluster is in touch with it.

@@ -1,27 +1,42 @@
 //! `ottla gateway`: checks the flags, opens the ports, and runs [`ottla_gateway`] until a signal ends it.
 
 use std::{
-    io::{self, Write},
     net::{SocketAddr, TcpListener, ToSocketAddrs},
     path::PathBuf,
     process::ExitCode,
+    sync::{Arc, mpsc},
+    thread,
     time::Duration,
 };
 
 use ottla_cli::{Context, Exit, Failure, Single};
 use ottla_engine::settings::BrokerSettings;
 use ottla_gateway::{Config, Gateway, Links, TlsSource};
+use ottla_lean::task::spawn;
+use ottla_network::Tls;
+use ottla_outbound::Expiry;
 use ottla_server::{
     config::{self, HostPort},
     listen,
     listener_security::start_tls,
 };
-use tokio::signal::unix::{SignalKind, signal};
+use ottla_storage::{SystemClock, conditions::Conditions};
+use rustls::pki_types::UnixTime;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::sleep,
+};
 
-use crate::{glibc, log, serve::raise_file_limit};
+use crate::{
+    glibc, log,
+    output::{self, STDERR, STDOUT},
+    serve::raise_file_limit,
+    service,
+};
 
 /// How long a slow peer may hold memory that others wait for.
 const PATIENCE: Duration = Duration::from_secs(5);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The flags of `ottla gateway` for the side of the clients.
 #[derive(Debug, clap::Args)]
@@ -52,6 +67,7 @@ pub struct Flags {
 /// Runs the gateway until it gets SIGTERM or SIGINT.
 pub fn run(args: &Single<Flags>) -> ExitCode {
     glibc::release_frames();
+    service::ignore_hangup();
     log::start();
     // Each client needs two sockets.
     raise_file_limit();
@@ -62,17 +78,26 @@ pub fn run(args: &Single<Flags>) -> ExitCode {
         runtime.shutdown_background();
         outcome
     });
-    ExitCode::from(outcome.map_or_else(Failure::report, |()| Exit::Success) as u8)
+    ExitCode::from(outcome.map_or_else(report, |()| Exit::Success) as u8)
+}
+
+/// Prints a failure as the other commands do, but on a thread that may stall without holding up the exit.
+fn report(failure: Failure) -> Exit {
+    STDERR.flush(output::PATIENCE);
+    let (exit, (printing, printed)) = (failure.exit, mpsc::channel());
+    let _ = thread::Builder::new().spawn(move || printing.send(failure.report()));
+    printed.recv_timeout(output::EXIT_PATIENCE).unwrap_or(exit)
 }
 
 async fn serve(args: &Single<Flags>) -> Result<(), Failure> {
+    service::reload_at_hangup().map_err(Failure::other)?;
     let gateway = Gateway::new(configure(args)?).map_err(Failure::other)?;
     gateway.check_cluster().await?;
     let mut terminate = signal(SignalKind::terminate()).map_err(Failure::other)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::other)?;
-    // The gateway also works if nobody reads its output.
-    let _ = writeln!(io::stdout(), "ottla gateway {}\n{gateway}", env!("CARGO_PKG_VERSION"));
+    STDOUT.say(&format!("ottla gateway {}\n{gateway}", env!("CARGO_PKG_VERSION")));
     gateway.spawn();
+    service::report_ready();
     tokio::select! {
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
@@ -100,8 +125,13 @@ fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failur
     if context.seeds.is_empty() || context.seeds.iter().any(|seed| flags.is_own(seed, address)) {
         return Err(Failure::usage("--bootstrap must name the cluster, not a port of the gateway"));
     }
-    let tls = (!flags.set.is_empty()).then(|| start_tls("gateway", &settings)).transpose();
+    // Only the log shows the conditions of a gateway.
+    let conditions = Conditions::new(Arc::new(SystemClock::new()));
+    let tls = (!flags.set.is_empty()).then(|| start_tls("gateway", &settings, &conditions)).transpose();
     let tls = tls.map_err(|fault| Failure::usage(format!("{}: {}", fault.setting, fault.why)))?;
+    if let Some(tls) = &tls {
+        spawn(warn_of_expiry(tls.clone()));
+    }
     let default_state =
         (address.port() != 0).then(|| format!("ottla-gateway-{}.ports", address.port()).into());
     Ok(Config {
@@ -114,6 +144,18 @@ fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failur
         memory_bytes: usize::try_from(settings.memory_budget).unwrap_or(usize::MAX),
         patience: PATIENCE,
     })
+}
+
+async fn warn_of_expiry(tls: Arc<Tls>) {
+    loop {
+        let now = UnixTime::now().as_secs().cast_signed();
+        if let Some(certificate) = tls.certificate().filter(|it| Expiry(it.expiry_seconds).is_near(now)) {
+            let (subject, expires) = (certificate.subject, Expiry(certificate.expiry_seconds).describe(now));
+            // No condition: a gateway has only its log.
+            tracing::warn!("the certificate {subject} {expires}: replace the file of ssl.keystore.location");
+        }
+        sleep(EXPIRY_CHECK_INTERVAL).await;
+    }
 }
 
 impl Flags {

@@ -66,13 +66,10 @@ impl LogLevels for Filter {
             let target = if logger == ROOT { String::new() } else { format!("{logger}=") };
             directives += &format!(",{target}{level}");
         }
-        match EnvFilter::try_new(&directives) {
-            Ok(filter) => {
-                if let Err(error) = self.handle.reload(filter) {
-                    tracing::warn!("the log keeps its levels: {error}");
-                }
-            }
-            Err(error) => tracing::warn!("the log keeps its levels: {error}"),
+        let filter = EnvFilter::try_new(&directives).map_err(|error| error.to_string());
+        if let Err(error) = filter.and_then(|it| self.handle.reload(it).map_err(|error| error.to_string())) {
+            // No condition: the log goes on with its earlier levels.
+            tracing::warn!("the log keeps its levels: {error}");
         }
     }
 }

@@ -4,6 +4,7 @@
 //! crates that start tasks or read much data return boxed futures. `docs/internals/build.md` has the details.
 
 mod args;
+mod causes;
 mod cluster;
 mod debug;
 mod gateway;
@@ -13,11 +14,13 @@ mod init;
 mod log;
 mod log_levels;
 mod manual;
+mod output;
 mod owner;
 mod program_pages;
 mod progress;
 mod repair;
 mod serve;
+mod service;
 mod start_output;
 mod storage;
 mod temporary;
@@ -32,8 +35,10 @@ use clap::{CommandFactory, FromArgMatches};
 
 use args::{Args, Command, DebugCommand, ServeArgs};
 use ottla_server::config::{self, Config, Machine};
+use output::STDERR;
 
 fn main() -> ExitCode {
+    let _flush = output::FlushAtExit;
     glibc::resolve_names_without_plugins();
     glibc::limit_heaps();
     ottla_storage_local::handle_bus_errors();
@@ -69,12 +74,13 @@ fn serve(args: ServeArgs) -> ExitCode {
     if args.temporary {
         return temporary::run(args);
     }
+    service::ignore_hangup();
     let shows_config = args.show_config;
     let config = match config::load(&args.into(), &Machine) {
         Ok(config) => config,
         Err(error) => {
-            eprintln!("ottla: {error}");
-            return ExitCode::from(config::EXIT_CODE);
+            STDERR.say(&format!("ottla: {error}"));
+            return ExitCode::from(service::exit_code(&error.into(), false));
         }
     };
     if shows_config {
@@ -82,14 +88,18 @@ fn serve(args: ServeArgs) -> ExitCode {
     }
     glibc::share_heap_if_small(config.settings.memory_budget);
     let causes = config.provider_warnings();
+    let is_in_cluster = ottla_server::cluster::is_configured(&config).unwrap_or(false);
     match serve::serve(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             let message = error.to_string();
-            eprintln!("ottla: {message}");
+            STDERR.say(&format!("ottla: {message}"));
             // An error of the configuration has them already, but a refused login at the database does not.
-            causes.iter().filter(|it| !message.contains(it.as_str())).for_each(|it| eprintln!("  {it}"));
-            ExitCode::from(error.exit_code())
+            causes
+                .iter()
+                .filter(|it| !message.contains(it.as_str()))
+                .for_each(|it| STDERR.say(&format!("  {it}")));
+            ExitCode::from(service::exit_code(&error, is_in_cluster))
         }
     }
 }

@@ -12,22 +12,19 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::{log, program_pages, start_output};
-
-/// The address space for the program and the stacks of its threads, in bytes.
-const PROGRAM_ADDRESSES: u64 = 192 << 20;
+use crate::{log, program_pages, service, start_output};
 
 /// Runs the broker until it gets SIGTERM or SIGINT, or until storage fails.
 pub fn serve(config: Config) -> Result<(), Error> {
     let log_levels = log::start();
     raise_file_limit();
-    warn_of_small_address_space(config.settings.memory_budget);
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::System)?;
     block_on(&runtime, run(config, log_levels))
 }
 
 async fn run(config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), Error> {
+    service::reload_at_hangup().map_err(Error::System)?;
     // A signal may follow the first answer at once. Until then, it ends the process, so that a long recovery can be interrupted.
     let ((registered, signals), runtime) = (oneshot::channel(), Handle::current());
     let register = move || {
@@ -40,7 +37,9 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), Error
     let [terminate, interrupt] = signals.await.expect("a server that has started has registered the signals");
     let (mut terminate, mut interrupt) =
         (terminate.map_err(Error::System)?, interrupt.map_err(Error::System)?);
+    log::report_dropped_lines(server.broker());
     start_output::print(server.description(), server.broker());
+    service::report_ready();
     program_pages::unmap();
     tokio::select! {
         _ = terminate.recv() => {}
@@ -48,19 +47,6 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), Error
         () = server.failed() => {}
     }
     server.shutdown().await
-}
-
-/// An allocation that fails ends the process, so the operator must hear of the limit before that.
-fn warn_of_small_address_space(budget: u64) {
-    let needed = budget.saturating_add(PROGRAM_ADDRESSES);
-    if let Some(limit) = getrlimit(Resource::As).current.filter(|limit| *limit < needed) {
-        tracing::warn!(
-            "the address space is limited to {} MiB, but the broker may need {} MiB and would then abort: \
-             lower memory.budget, or raise the limit (ulimit -v, or LimitAS)",
-            limit >> 20,
-            needed >> 20
-        );
-    }
 }
 
 /// Raises the limit of open files as far as possible.

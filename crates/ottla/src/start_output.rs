@@ -1,11 +1,6 @@
 //! The text that `ottla serve` prints when the broker is ready.
 
-use std::{
-    fs,
-    io::{self, Write},
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::{fs, net::SocketAddr, sync::Arc};
 
 use ottla_cli::terminal::quoted;
 use ottla_engine::settings::Durability;
@@ -15,17 +10,18 @@ use ottla_engine::{
 };
 use ottla_kafka::SaslMechanism;
 use ottla_server::{Description, Kept, MqttAddress, Secured, listen::dialled};
-use ottla_storage::Node;
 
-/// Like `println!`, but the program goes on if nobody reads its output.
+use crate::output::{PATIENCE, STDERR, STDOUT};
+
 macro_rules! say {
-    ($($line:tt)*) => { drop(writeln!(io::stdout(), $($line)*)) };
+    ($($line:tt)*) => { STDOUT.say(&format!($($line)*)) };
 }
-pub(crate) use say;
 
 /// Prints where the broker listens, its main settings, and notes about them.
 pub fn print(server: &Description, broker: &Broker) {
     let Description { config, kafka: listeners, mqtt, http, kept } = server;
+    // On a terminal, the earlier lines of the log come first.
+    STDERR.flush(PATIENCE);
     say!("ottla {}", env!("CARGO_PKG_VERSION"));
     for (address, secured) in listeners {
         say!("  listening on {address}{}", way_in(secured));
@@ -85,20 +81,17 @@ pub fn print(server: &Description, broker: &Broker) {
         }
         Kept::Given => {}
     }
-    say!("  memory       {} MiB", config.settings.memory_budget >> 20);
+    say!("  memory       {} MiB ({})", config.settings.memory_budget >> 20, config.budget_origin());
     let topics = broker.topics().all().count();
     say!("  topics       {topics}");
     if let Kept::OnDisk { replayed: replayed @ 1.., .. } = kept {
         say!("  replayed     {replayed} batches from the write-ahead log");
     }
+    // No condition: the operator has chosen who may connect, and the broker does as it was told.
     for warning in warnings(listeners, broker).chain(mqtt_warnings(mqtt, broker)) {
         say!("  warning      {warning}");
     }
-    if let Some(cluster) = broker.cluster() {
-        for warning in cluster_warnings(config.settings.node_id, &cluster.view().nodes) {
-            say!("  warning      {warning}");
-        }
-    }
+    // No condition: these are doubts about the configuration, and no work has failed.
     for warning in config.warnings() {
         say!("  warning      {warning}");
     }
@@ -120,6 +113,7 @@ pub fn print(server: &Description, broker: &Broker) {
             && topic.settings.retention_age.is_some()
             && topic.partitions.iter().any(|log| log.size() > 0)
     };
+    // No condition: this concerns only the first start after an upgrade, and retention works as configured.
     if broker.kept_settings().is_none() && has_retention.is_none() && broker.topics().all().any(uses_default)
     {
         say!(
@@ -227,32 +221,6 @@ fn mqtt_warnings(addresses: &[MqttAddress], broker: &Broker) -> impl Iterator<It
     all.into_iter().filter_map(|(applies, warning)| applies.then_some(warning))
 }
 
-/// Warnings about listeners that do not fit those of the other brokers. Clients then cannot reach some partitions.
-fn cluster_warnings(id: i32, nodes: &[Node]) -> Vec<String> {
-    let Some(own) = nodes.iter().find(|node| node.id == id) else { return Vec::new() };
-    let others = || nodes.iter().filter(|node| node.id != id);
-    let same_address = others().find_map(|other| {
-        let mut endpoints = other.endpoints.iter();
-        let same = endpoints.find(|it| own.endpoints.iter().any(|own| (&own.host, own.port) == (&it.host, it.port)))?;
-        Some(format!(
-            "broker {} also advertises {}:{}, so clients reach only one of the two. Give each broker its own --advertise",
-            other.id, same.host, same.port
-        ))
-    });
-    let lacks = |node: &Node, other: &Node| {
-        let mut endpoints = other.endpoints.iter();
-        let name =
-            &endpoints.find(|it| node.endpoints.iter().all(|own| own.listener != it.listener))?.listener;
-        Some(format!(
-            "broker {} has no listener {name}, so the clients of that listener on broker {} cannot use its partitions. Give \
-             all brokers the same listeners",
-            node.id, other.id
-        ))
-    };
-    let missing = others().find_map(|other| lacks(own, other).or_else(|| lacks(other, own)));
-    same_address.into_iter().chain(missing).collect()
-}
-
 /// How clients of a listener connect, if not without TLS and authentication.
 fn way_in(secured: &Secured) -> String {
     let mechanisms: Vec<&str> =
@@ -272,27 +240,7 @@ fn in_container() -> bool {
 
 #[cfg(test)]
 mod tests {
-    use ottla_storage::Endpoint;
-
     use super::*;
-
-    #[test]
-    fn a_broker_warns_of_listeners_that_do_not_fit_its_cluster() {
-        let node = |id, listeners: &[(&str, u16)]| {
-            let endpoint =
-                |&(name, port): &(&str, u16)| Endpoint { listener: name.into(), host: "h".into(), port };
-            Node { id, zone: None, endpoints: listeners.iter().map(endpoint).collect() }
-        };
-        for (listeners, expected) in [
-            (&[("A", 2)][..], &[][..]),
-            (&[("A", 1)], &["broker 1 also advertises h:1"]),
-            (&[("B", 2)], &["broker 2 has no listener A"]),
-            (&[("A", 2), ("B", 3)], &["broker 1 has no listener B"]),
-        ] {
-            let warnings = cluster_warnings(2, &[node(1, &[("A", 1)]), node(2, listeners)]);
-            assert_eq!(Vec::from_iter(warnings.iter().filter_map(|it| it.split(',').next())), expected);
-        }
-    }
 
     #[test]
     fn the_shown_address_for_all_interfaces_is_loopback() {

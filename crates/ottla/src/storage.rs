@@ -19,8 +19,12 @@ use crate::{
     args::{StorageCommand, TransferArgs},
     owner, progress,
     repair::{Outcome, repair},
-    start_output::say,
 };
+
+/// Like `println!`, but the program goes on if nobody reads its output.
+macro_rules! say {
+    ($($line:tt)*) => { drop(writeln!(io::stdout(), $($line)*)) };
+}
 
 /// The exit code if the files cannot be read, are in use, or are not Ottla's. The same as for a broker that
 /// cannot use its data directory.

@@ -17,7 +17,12 @@ use tokio::{
     sync::oneshot,
 };
 
-use crate::{args::ServeArgs, log, serve::raise_file_limit};
+use crate::{
+    args::ServeArgs,
+    log,
+    output::{STDERR, STDOUT},
+    serve::raise_file_limit,
+};
 
 pub fn run(args: ServeArgs) -> ExitCode {
     if has_input_pipe() {
@@ -33,7 +38,7 @@ pub fn run(args: ServeArgs) -> ExitCode {
     match runtime.and_then(|runtime| block_on(&runtime, serve(builder))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(io::stderr(), "ottla: {error}");
+            STDERR.say(&format!("ottla: {error}"));
             ExitCode::from(error.exit_code())
         }
     }
@@ -55,8 +60,7 @@ async fn serve(builder: TemporaryBuilder) -> Result<(), Error> {
     let (mut terminate, mut interrupt, mut hangup) = (terminate?, interrupt?, hangup?);
     let started = builder.start().await;
     let line = started.as_ref().map_or_else(|error| json!({ "error": error.to_string() }), addresses);
-    // Nobody may be left to read the line.
-    let _ = writeln!(io::stdout(), "{line}");
+    STDOUT.say(&line.to_string());
     let temporary = started?;
     tokio::select! {
         _ = terminate.recv() => {}
@@ -73,13 +77,17 @@ async fn serve(builder: TemporaryBuilder) -> Result<(), Error> {
 
 fn addresses(temporary: &Temporary) -> Value {
     let brokers = temporary.brokers().iter().map(|(id, address)| json!({ "id": id, "address": address }));
-    json!({
+    let mut line = json!({
         "bootstrap": temporary.bootstrap(),
         "brokers": Value::from_iter(brokers),
         "http": temporary.http_address().map(|address| format!("http://{address}")),
         "mqtt": temporary.mqtt_address(),
         "registry": temporary.http_address().map(|address| format!("http://{address}/registry")),
-    })
+    });
+    if let Some(address) = temporary.registry_address() {
+        line["registry_listen"] = json!(address);
+    }
+    line
 }
 
 /// Node.js makes its pipes of sockets.

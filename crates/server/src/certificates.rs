@@ -95,6 +95,7 @@ impl Certificates {
             error => self.chain.fault(error),
         })?;
         if let Some(warning) = self.key.store.warning(&certified.cert, of_store.as_deref()) {
+            // No condition: the listener works with the first key.
             tracing::warn!("{}: {warning}", self.key.setting);
         }
         let expiry = Expiry::of(&certified.cert, UnixTime::now());
@@ -156,6 +157,7 @@ impl GivenStore {
     ) -> Result<Arc<dyn ClientCertVerifier>, Fault> {
         let trusted = self.store.trusted(password).map_err(|error| self.fault(error))?;
         let verifier = ClientVerifier::new(trusted, is_required).map_err(|error| self.fault(error))?;
+        // No condition: as with a wrong password, the fault is the client's, and the client learns the reason.
         Ok(Arc::new(verifier.on_expiry(|why| tracing::warn!("refused a client's certificate: {why}"))))
     }
 }

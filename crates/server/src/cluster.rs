@@ -75,6 +75,21 @@ pub(crate) fn advice(error: &JoinError) -> &'static str {
     }
 }
 
+/// Whether a later attempt to join may succeed. In doubt it may: a bucket refuses good keys while the clock is wrong.
+pub(crate) fn may_pass(error: &JoinError) -> bool {
+    const REFUSALS: [&str; 5] = [
+        "password authentication failed",
+        "password missing",
+        "does not exist",
+        "permission denied for",
+        "Ottla needs",
+    ];
+    match error {
+        JoinError::Database(lost) => !REFUSALS.iter().any(|it| lost.0.contains(it)),
+        error => matches!(error, JoinError::Bucket(_)),
+    }
+}
+
 pub(crate) fn database_url(settings: &BrokerSettings) -> Option<String> {
     settings.given(DATABASE).map(ToString::to_string).filter(|url| !url.is_empty())
 }

@@ -65,6 +65,7 @@ async fn create_missing(
         match topics.named(&declared.name) {
             Some(topic) => {
                 if let Some(difference) = difference(declared, topic, &broker.settings(), command_flags) {
+                    // No condition: a client may have changed the topic on purpose.
                     tracing::warn!("{difference}");
                 }
             }

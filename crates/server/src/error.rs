@@ -70,6 +70,12 @@ pub enum Error {
     /// The broker cannot join its cluster.
     #[error("{0}{advice}", advice = cluster::advice(.0))]
     Join(#[from] JoinError),
+    /// The data was secured, and this start would serve it to everyone. The text says how to start with authentication.
+    #[error(
+        "the data is secured, but no listener requires authentication. {0}. To serve the data to everyone, add --insecure \
+         (secured.data=open); to give up its protection for good, add --set secured.data=forget"
+    )]
+    SecuredData(String),
     /// The topics cannot be loaded.
     #[error("{0}")]
     Start(#[from] StartError),
@@ -104,11 +110,28 @@ impl Error {
         }
     }
 
+    /// Whether a later start may succeed without an operator: an address, the database or the bucket may only be late.
+    #[doc(hidden)]
+    pub fn may_pass(&self, is_in_cluster: bool) -> bool {
+        match self {
+            Self::Config(error) => error.is_unresolved,
+            Self::Listen(_, error) | Self::ListenMqtt(_, error) | Self::ListenRegistry(_, error) => {
+                error.kind() != io::ErrorKind::PermissionDenied
+            }
+            Self::Join(error) => cluster::may_pass(error),
+            Self::Start(StartError::Setting(..)) | Self::Mqtt(ottla_mqtt::StartError::Unreadable(_)) => false,
+            // The database can go away again after the broker has joined.
+            Self::Declared(error) => is_in_cluster && error.is_of_storage(),
+            Self::Start(_) | Self::Admin(_) | Self::Mqtt(_) | Self::Groups(_) => is_in_cluster,
+            _ => false,
+        }
+    }
+
     /// The exit code of `ottla serve`, as documented in `docs/run/operating.md`.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Declared(error) if !error.is_of_storage() => config::EXIT_CODE,
-            Self::Config(_) | Self::NoStorage => config::EXIT_CODE,
+            Self::Config(_) | Self::NoStorage | Self::SecuredData(_) => config::EXIT_CODE,
             Self::Listen(..) | Self::ListenMqtt(..) | Self::ListenHttp(..) | Self::ListenRegistry(..) => 3,
             Self::Data { .. }
             | Self::TemporaryDirectory { .. }

@@ -4,20 +4,27 @@ use std::{
     io,
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
     sync::Arc,
+    time::Duration,
 };
 
 use ottla_http::{Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess};
+use ottla_storage::conditions::{Case, Conditions};
+use tokio::time::sleep;
 
 use crate::{
     Error, Secured,
+    causes::{HTTP_DEFAULT_PORT_TAKEN, HTTP_NOT_LISTENING},
     config::{Config, ConfigError},
     listen::{bind_first, dialled},
 };
 
 pub(crate) const REGISTRY_LISTEN: &str = "registry.listen";
+/// The value of that setting that accepts another port than the usual one.
+const AUTO: &str = "auto";
 /// A listener takes one connection for so many bytes of the memory budget. Each client of the registry keeps one open.
 const BUDGET_PER_CONNECTION: u64 = 256 << 10;
 const CONNECTIONS_MAX: u64 = 4096;
+const BIND_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The HTTP side of a server.
 #[derive(Debug, Default)]
@@ -28,6 +35,7 @@ pub struct Http {
     pub description: Option<String>,
     /// The URL of `registry.listen`, unless that is off.
     pub registry: Option<String>,
+    pub(crate) registry_address: Option<SocketAddr>,
     /// How many file descriptors it may use.
     pub(crate) files: usize,
 }
@@ -39,7 +47,10 @@ pub fn addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
 
 /// The same for `registry.listen`.
 pub fn registry_addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
-    parse_address(config, REGISTRY_LISTEN, &config.settings.http.registry_listen, 8081)
+    match &*config.settings.http.registry_listen {
+        AUTO => Ok(vec![(Ipv4Addr::LOCALHOST, 8081).into()]),
+        text => parse_address(config, REGISTRY_LISTEN, text, 8081),
+    }
 }
 
 fn parse_address(
@@ -71,6 +82,7 @@ pub(crate) fn start(
     listeners: &[(SocketAddr, Secured)],
     authenticates: bool,
     files: usize,
+    conditions: &Conditions,
 ) -> Result<(Option<HttpServer>, Http), Error> {
     let settings = &config.settings.http;
     let access = Access {
@@ -86,10 +98,16 @@ pub(crate) fn start(
     let (mut http, mut bound) = (Http::default(), Vec::new());
     // Applications depend on this address, and another registry there would give them other ids.
     if let Some(wanted) = registry.last() {
-        let (listener, address) = bind(&registry).map_err(|error| Error::ListenRegistry(*wanted, error))?;
+        let attempt = match bind(&registry) {
+            Err(_) if settings.registry_listen == AUTO => bind(&[(wanted.ip(), 0).into()]),
+            attempt => attempt,
+        };
+        let (listener, address) = attempt.map_err(|error| Error::ListenRegistry(*wanted, error))?;
+        http.registry_address = Some(dialled(address));
         http.registry = Some(describe(*wanted, address, &access));
         bound.push((Port::Registry, listener));
     }
+    let mut is_late = false;
     if let Some(wanted) = main.last() {
         http.description = Some(match bind(&main) {
             Ok((listener, address)) => {
@@ -97,15 +115,25 @@ pub(crate) fn start(
                 bound.push((Port::Main, listener));
                 describe(*wanted, address, &access)
             }
-            Err(error) => format!(
-                "none: cannot listen on {}: {error}. Set http.listen to another port",
-                settings.listen
-            ),
+            Err(error) => {
+                let fault = format!("cannot listen on {}: {error}", settings.listen);
+                let is_default = config.settings.given("http.listen").is_none();
+                is_late = error.kind() == io::ErrorKind::AddrNotAvailable;
+                let cause =
+                    if is_default && !is_late { &HTTP_DEFAULT_PORT_TAKEN } else { &HTTP_NOT_LISTENING };
+                conditions.raise(cause, Case::of_broker(&fault));
+                let advice = if is_late {
+                    "The broker waits for that address"
+                } else {
+                    "Set http.listen to another port"
+                };
+                format!("none: {fault}. {advice}")
+            }
         });
     }
     // In a cluster, the thread also answers the other brokers. A cluster in memory has only a bucket.
     let is_in_cluster = config.settings.cluster.bucket.is_some() || crate::cluster::is_configured(config)?;
-    if bound.is_empty() && !is_in_cluster {
+    if bound.is_empty() && !is_in_cluster && !is_late {
         return Ok((None, http));
     }
     // Browsers rarely have certificates, so a listener that requires none is the first choice.
@@ -118,9 +146,31 @@ pub(crate) fn start(
         secured.and_then(|it| it.tls.clone()).map(|tls| Arc::new(move || tls.config()) as CertificateSource);
     let by_memory = (config.settings.memory_budget / BUDGET_PER_CONNECTION).min(CONNECTIONS_MAX);
     let connections_max = (files / 32).min(by_memory as usize).max(8);
-    http.files = connections_max * bound.len();
+    http.files = connections_max * (bound.len() + usize::from(is_late));
     let config = HttpConfig { access, bootstrap: bootstrap(config, listeners), tls, connections_max };
-    Ok((Some(HttpServer::start(bound, config).map_err(Error::System)?), http))
+    let server = HttpServer::start(bound, config).map_err(Error::System)?;
+    if is_late {
+        server.listen_later(Box::pin(bind_when_present(main, conditions.clone())));
+    }
+    Ok((Some(server), http))
+}
+
+/// Waits for an address that the machine gets after its boot. The broker never waits for a port that was taken at its start,
+/// because it would get that port while the owner restarts.
+async fn bind_when_present(addresses: Vec<SocketAddr>, conditions: Conditions) -> tokio::net::TcpListener {
+    loop {
+        sleep(BIND_INTERVAL).await;
+        match tokio::net::TcpListener::bind(&addresses[..]).await {
+            Ok(listener) => {
+                conditions.clear(&HTTP_NOT_LISTENING, "");
+                return listener;
+            }
+            Err(error) => {
+                let fault = format!("cannot listen on {}: {error}", addresses[0]);
+                conditions.raise(&HTTP_NOT_LISTENING, Case::of_broker(&fault));
+            }
+        }
+    }
 }
 
 fn bind(addresses: &[SocketAddr]) -> io::Result<(TcpListener, SocketAddr)> {

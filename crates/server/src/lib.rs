@@ -22,7 +22,7 @@
 //!
 //! [`Builder`] configures a server that keeps its data, or a temporary cluster with [`Faults`].
 //! A program can run several servers. Each has its own threads, and its own memory budget
-//! (`memory.budget`, 256 MiB by default).
+//! (`memory.budget`, 256 MiB by default, or less on a small host).
 //!
 //! # The process belongs to the program
 //!
@@ -41,9 +41,11 @@ mod admin;
 #[doc(hidden)]
 pub mod authority;
 mod builder;
+mod causes;
 mod certificates;
 #[doc(hidden)]
 pub mod cluster;
+mod cluster_listeners;
 pub mod config;
 mod declared_topics;
 mod error;
@@ -53,11 +55,13 @@ pub mod http;
 pub mod listen;
 #[doc(hidden)]
 pub mod listener_security;
+mod measured;
 mod mqtt;
 mod parts;
 #[doc(hidden)]
 pub mod renewal;
 mod running;
+mod secured_data;
 mod server;
 mod storage;
 mod temporary;

@@ -10,11 +10,14 @@ use ottla_lean::{
 };
 use ottla_network::Tls;
 use ottla_outbound::Expiry;
-use ottla_storage::Clock;
-use rustls::pki_types::UnixTime;
-use tokio::time::sleep;
+use ottla_storage::{
+    Clock,
+    conditions::{Case, Conditions},
+};
+use tokio::{sync::Notify, time::timeout};
 
 use crate::{
+    causes::CERTIFICATE_NOT_RELOADED,
     certificates::{Certificates, Fault, Presented},
     config::{Config, ConfigError, Listener},
     tokens,
@@ -22,10 +25,11 @@ use crate::{
 
 /// How often the files of certificates are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-/// How often the log repeats that a certificate expires.
-const WARNING_INTERVAL_SECONDS: i64 = 24 * 60 * 60;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
+
+/// A signal concerns the whole process, so all its listeners share this.
+static RELOAD: Notify = Notify::const_new();
 
 /// The security of a listener.
 #[derive(Clone, Debug)]
@@ -42,12 +46,16 @@ pub struct Secured {
 ///
 /// # Errors
 /// [`ConfigError`] if a setting is missing or invalid, or if a file cannot be used.
-pub fn secure_all(config: &Config, clock: &Arc<dyn Clock>) -> Result<Vec<Secured>, ConfigError> {
+pub fn secure_all(
+    config: &Config,
+    clock: &Arc<dyn Clock>,
+    conditions: &Conditions,
+) -> Result<Vec<Secured>, ConfigError> {
     let mut all: Vec<Secured> = Vec::new();
     for listener in &config.listeners {
         // A listener can have several addresses.
         let same = all.iter().find(|other| other.security.name == listener.name).cloned();
-        all.push(same.map_or_else(|| secure(config, listener, clock), Ok)?);
+        all.push(same.map_or_else(|| secure(config, listener, clock, conditions), Ok)?);
     }
     Ok(all)
 }
@@ -63,6 +71,7 @@ pub fn own_settings(config: &Config, listener: &Listener) -> Result<BrokerSettin
         && config.own_place(name, CLIENT_AUTH).is_none()
     {
         let own = name.to_lowercase();
+        // No condition: Kafka does the same, and a configuration with several listeners may rely on it.
         tracing::warn!(
             "listener {name} has SASL, so it asks for certificates only with listener.name.{own}.{CLIENT_AUTH}"
         );
@@ -76,8 +85,9 @@ pub fn tls(
     config: &Config,
     listener: &Listener,
     settings: &BrokerSettings,
+    conditions: &Conditions,
 ) -> Result<Option<Arc<Tls>>, ConfigError> {
-    let tls = listener.protocol.tls.then(|| start_tls(&listener.name, settings));
+    let tls = listener.protocol.tls.then(|| start_tls(&listener.name, settings, conditions));
     tls.transpose().map_err(|Fault { setting, why }| config.fault(&listener.name, setting, why))
 }
 
@@ -86,7 +96,12 @@ pub fn authenticates(Listener { protocol, .. }: &Listener, settings: &BrokerSett
     protocol.sasl || (protocol.tls && settings.client_certificates == "required")
 }
 
-fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Result<Secured, ConfigError> {
+fn secure(
+    config: &Config,
+    listener: &Listener,
+    clock: &Arc<dyn Clock>,
+    conditions: &Conditions,
+) -> Result<Secured, ConfigError> {
     let (Listener { name, protocol, .. }, settings) = (listener, own_settings(config, listener)?);
     let advertised = config.advertise.iter().find(|advertised| {
         advertised.listener.as_ref().is_some_and(|other| other.eq_ignore_ascii_case(name))
@@ -102,8 +117,9 @@ fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Resul
             "it is empty, so nobody could authenticate",
         ));
     }
-    let tokens =
-        mechanisms.contains(&SaslMechanism::OAuthBearer).then(|| tokens::checker(&settings, clock.clone()));
+    let tokens = mechanisms
+        .contains(&SaslMechanism::OAuthBearer)
+        .then(|| tokens::checker(name, &settings, clock.clone(), conditions));
     Ok(Secured {
         authenticates: authenticates(listener, &settings),
         security: Arc::new(ListenerSecurity {
@@ -115,7 +131,7 @@ fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Resul
             host_peers: config.host_peers(name),
             failure_delay: settings.failed_authentication_delay,
         }),
-        tls: tls(config, listener, &settings)?,
+        tls: tls(config, listener, &settings, conditions)?,
     })
 }
 
@@ -123,24 +139,46 @@ fn secure(config: &Config, listener: &Listener, clock: &Arc<dyn Clock>) -> Resul
 ///
 /// # Errors
 /// If a setting is missing or invalid, or if a file cannot be used.
-pub fn start_tls(listener: &str, settings: &BrokerSettings) -> Result<Arc<Tls>, Fault> {
+pub fn start_tls(
+    listener: &str,
+    settings: &BrokerSettings,
+    conditions: &Conditions,
+) -> Result<Arc<Tls>, Fault> {
     let rules = NameRules::parse(&settings.certificate_rules)
         .map_err(|error| Fault::new("ssl.principal.mapping.rules", error))?;
     let certificates = Certificates::read(settings)?;
     let Presented { config, expiry } = certificates.open(settings)?;
     let tls = Arc::new(Tls::new(config, rules));
     note_expiry(listener, &tls, expiry);
-    spawn(renew(listener.to_owned(), Arc::new(settings.clone()), certificates, tls.clone()));
+    spawn(renew(
+        listener.to_owned(),
+        Arc::new(settings.clone()),
+        certificates,
+        tls.clone(),
+        conditions.clone(),
+    ));
     Ok(tls)
 }
 
-/// Replaces the certificates of a listener whenever their files change, and warns before they expire.
-async fn renew(listener: String, settings: Arc<BrokerSettings>, first: Certificates, tls: Arc<Tls>) {
+/// Makes all listeners of the process check their files now.
+pub fn reload_certificates() {
+    RELOAD.notify_waiters();
+}
+
+/// Replaces the certificates of a listener whenever their files change.
+async fn renew(
+    listener: String,
+    settings: Arc<BrokerSettings>,
+    first: Certificates,
+    tls: Arc<Tls>,
+    conditions: Conditions,
+) {
     let mut before = Ok(first);
-    let mut warned = None;
+    let subject = format!("listener {listener}");
+    let mut reload = RELOAD.notified();
     loop {
-        warn_of_expiry(&tls, &mut warned);
-        sleep(CHECK_INTERVAL).await;
+        let _ = timeout(CHECK_INTERVAL, reload).await;
+        reload = RELOAD.notified();
         let same_settings = settings.clone();
         // Decrypting a keystore takes too long for this thread.
         let check = move || {
@@ -156,10 +194,12 @@ async fn renew(listener: String, settings: Arc<BrokerSettings>, first: Certifica
             Some(Ok(Presented { config, expiry })) => {
                 tls.replace(config);
                 note_expiry(&listener, &tls, expiry);
-                tracing::info!("listener {listener}: new connections use the new certificates");
+                conditions.clear(&CERTIFICATE_NOT_RELOADED, &subject);
+                tracing::info!("{subject}: new connections use the new certificates");
             }
             Some(Err(Fault { setting, why })) => {
-                tracing::warn!("listener {listener} keeps its certificates: {setting}: {why}")
+                conditions
+                    .raise(&CERTIFICATE_NOT_RELOADED, Case::new(&subject, &format!("{setting}: {why}")));
             }
         }
     }
@@ -171,22 +211,6 @@ fn note_expiry(listener: &str, tls: &Tls, expiry: Option<(Expiry, String)>) {
         subject,
         expiry_seconds,
     }));
-}
-
-/// Logs once a day while the expiry is near or past, and at the moment of the expiry. `warned` has the expiry and the
-/// day of the last line.
-fn warn_of_expiry(tls: &Tls, warned: &mut Option<(Expiry, i64)>) {
-    let Some(ListenerCertificate { listener, subject, expiry_seconds }) = tls.certificate() else { return };
-    // TLS judges certificates by the clock of the system, not by the broker's `Clock`.
-    let (expiry, now) = (Expiry(expiry_seconds), UnixTime::now().as_secs().cast_signed());
-    let day = (expiry_seconds - now).div_euclid(WARNING_INTERVAL_SECONDS);
-    if expiry.is_near(now) && warned.replace((expiry, day)) != Some((expiry, day)) {
-        tracing::warn!(
-            "listener {listener}: the certificate {subject} {}. Clients refuse an expired certificate: replace the \
-             file of ssl.keystore.location",
-            expiry.describe(now)
-        );
-    }
 }
 
 /// Lists the certificates of these listeners for the metrics, each listener once.

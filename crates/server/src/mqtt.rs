@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use ottla_mqtt::{Listener, ListenerSecurity};
+use ottla_storage::conditions::Conditions;
 
 use crate::{Error, config::Config, listen, listener_security};
 
@@ -26,13 +27,13 @@ pub(crate) fn own_error(error: Error) -> Error {
 }
 
 /// Binds the addresses, and reads their certificates.
-pub(crate) fn bind(config: &Config) -> Result<Vec<(Listener, MqttAddress)>, Error> {
+pub(crate) fn bind(config: &Config, conditions: &Conditions) -> Result<Vec<(Listener, MqttAddress)>, Error> {
     let bound = listen::listen(&config.mqtt.listeners).map_err(own_error)?;
     let mut listeners = Vec::new();
     for (index, socket) in bound {
         let wanted = &config.mqtt.listeners[index];
         let settings = listener_security::own_settings(config, wanted)?;
-        let tls = listener_security::tls(config, wanted, &settings)?;
+        let tls = listener_security::tls(config, wanted, &settings, conditions)?;
         let (has_tls, requires_password) = (tls.is_some(), wanted.protocol.sasl);
         let authenticates = listener_security::authenticates(wanted, &settings);
         let address = socket.local_addr().map_err(Error::System)?;

@@ -5,7 +5,7 @@ use std::{net::TcpListener, sync::Arc};
 use ottla_engine::LogLevels;
 use ottla_kafka::Patience;
 use ottla_mqtt::MqttConfig;
-use ottla_storage::{Clock, Random, Storage};
+use ottla_storage::{Clock, Random, Storage, conditions::Conditions};
 use ottla_storage_sim::SimHost;
 
 use crate::{Error, MqttAddress, Secured, config::Config, listen, listener_security, mqtt};
@@ -44,10 +44,14 @@ pub struct Listeners {
 
 impl Listeners {
     /// Binds the configured addresses, and starts the tasks that renew their certificates.
-    pub(crate) fn bind(config: &Config, clock: &Arc<dyn Clock>) -> Result<Self, Error> {
-        let secured = listener_security::secure_all(config, clock)?;
+    pub(crate) fn bind(
+        config: &Config,
+        clock: &Arc<dyn Clock>,
+        conditions: &Conditions,
+    ) -> Result<Self, Error> {
+        let secured = listener_security::secure_all(config, clock, conditions)?;
         let bound = listen::listen(&config.listeners)?.into_iter();
         let kafka = bound.map(|(index, socket)| (socket, secured[index].clone())).collect();
-        Ok(Self { kafka, mqtt: mqtt::bind(config)? })
+        Ok(Self { kafka, mqtt: mqtt::bind(config, conditions)? })
     }
 }

@@ -207,6 +207,7 @@ async fn run(
         fault = fault.wait_for(Option::is_some) => fault.ok().and_then(|it| it.clone()),
     };
     match &fault {
+        // No condition: the broker stops, and returns the reason.
         Some(fault) => tracing::error!("storage failed: {fault}"),
         None => tracing::info!("stopping"),
     }

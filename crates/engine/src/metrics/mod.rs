@@ -10,7 +10,7 @@ mod window;
 
 use std::sync::{
     Arc, OnceLock,
-    atomic::{AtomicBool, AtomicUsize, Ordering},
+    atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
 use ottla_lean::boxed;
@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 pub use self::{
     connections::{ClientNames, Connection, ConnectionUsage, Connections, Listed},
-    mqtt::{Gauge, MqttMetrics, RefusedMessage},
+    mqtt::{Gauge, MqttMetrics},
     requests::{ApiCounts, RequestCounts, TopicFailures},
     threads::{NetworkThreads, ThreadTimes},
     window::ProduceWindow,
@@ -39,6 +39,8 @@ pub struct Metrics {
     pub failed_logins: Counter,
     /// The waits for memory that took longer than five seconds.
     pub long_memory_waits: Counter,
+    /// The lines that the program's log has dropped, if the program counts them.
+    pub dropped_log_lines: OnceLock<&'static Counter>,
     pub network_threads: NetworkThreads,
     /// The counters of the MQTT server.
     pub mqtt: Arc<MqttMetrics>,
@@ -48,6 +50,8 @@ pub struct Metrics {
     pub certificates: OnceLock<Box<dyn Fn() -> Vec<ListenerCertificate> + Send + Sync>>,
     /// How many clients wait until the storage has room for their records.
     pub(crate) waiting_for_storage: AtomicUsize,
+    /// For each [`MemoryFor`](crate::MemoryFor), the second of its last reported wait, counted from 1.
+    pub(crate) long_wait_seconds: [AtomicU64; 3],
     threads: Mutex<Vec<Arc<Mutex<RequestCounts>>>>,
     is_activity_awaited: AtomicBool,
     activity: Notify,

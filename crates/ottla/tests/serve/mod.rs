@@ -7,14 +7,19 @@ pub(crate) mod data_of_445ca8d;
 mod health;
 mod hostile_groups;
 mod hostile_peers;
+#[cfg(target_os = "linux")]
+mod memory_limits;
 mod mqtt;
 mod mqtt_devices;
 mod ordinary_use;
+mod output;
 pub(crate) mod process;
 mod released_data;
 mod renewal;
 mod restore;
+mod secured_data;
 mod security;
+mod service;
 mod temporary;
 
 use std::{
@@ -122,7 +127,7 @@ fn the_startup_output_shows_addresses_and_settings() {
     assert_eq!(broker.block.lines().next(), Some(concat!("ottla ", env!("CARGO_PKG_VERSION"))));
     assert_eq!(broker.line("data"), Some("here"));
     assert!(broker.line("durability").unwrap().starts_with("fsync"), "{}", broker.block);
-    assert_eq!(broker.line("memory"), Some("64 MiB"));
+    assert_eq!(broker.line("memory"), Some("64 MiB (--memory)"));
     assert_eq!(broker.line("topics"), Some("0"));
     let container = ["/.dockerenv", "/run/.containerenv"].iter().any(|mark| Path::new(mark).exists());
     assert_eq!(broker.block.contains("--advertise HOST:PORT"), container, "{}", broker.block);

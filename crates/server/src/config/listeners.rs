@@ -141,7 +141,8 @@ pub fn listeners(
                 other => other.map_err(|error| error.to_string()),
             };
             let addresses = addresses.map_err(|error| {
-                ConfigError::new(place.clone(), format!("cannot resolve {}: {error}", host.host))
+                let fault = format!("cannot resolve {}: {error}", host.host);
+                ConfigError { is_unresolved: true, ..ConfigError::new(place.clone(), fault) }
             })?;
             for address in addresses {
                 // A name may resolve to the same address twice. Port 0 is different: each use selects another

@@ -11,10 +11,10 @@ mod image;
 mod kafka;
 mod layer;
 mod listeners;
+mod memory;
 mod mqtt;
 mod references;
 mod show;
-mod subject;
 pub(crate) mod temporary;
 mod topics;
 mod values;
@@ -40,6 +40,7 @@ use thiserror::Error;
 pub use address::HostPort;
 pub use image::Image;
 pub use listeners::{Advertised, Listener};
+pub use memory::MemoryLimit;
 pub use mqtt::MqttConfig;
 pub use show::show;
 pub use topics::DeclaredTopic;
@@ -48,6 +49,7 @@ pub use values::apply;
 use crate::admin;
 use layer::{Layer, Placed};
 use listeners::{advertised, default_listeners, listeners};
+use memory::{COST_PER_BYTE, HostMemory, file_cost};
 use references::Reference;
 
 const DEFAULT_DATA: &str = "ottla-data";
@@ -105,6 +107,7 @@ pub struct Config {
     references: Vec<Reference>,
     /// Where each value was given, by name. Defaults have no place.
     places: SortedMap<&'static str, Place>,
+    memory: HostMemory,
 }
 
 /// A setting that only one listener has.
@@ -217,11 +220,13 @@ impl fmt::Display for Place {
 pub struct ConfigError {
     place: Place,
     fault: String,
+    /// Whether a host name has no address. During a boot, DNS may not work yet.
+    pub(crate) is_unresolved: bool,
 }
 
 impl ConfigError {
     fn new(place: Place, fault: impl fmt::Display) -> Self {
-        Self { place, fault: fault.to_string() }
+        Self { place, fault: fault.to_string(), is_unresolved: false }
     }
 }
 
@@ -241,6 +246,11 @@ pub trait Host {
     /// # Errors
     /// If the host is unknown.
     fn addresses(&self, host: &HostPort) -> io::Result<Vec<SocketAddr>>;
+
+    /// The limits for the memory of the process.
+    fn memory_limits(&self) -> Vec<MemoryLimit> {
+        Vec::new()
+    }
 }
 
 /// The real machine.
@@ -260,6 +270,10 @@ impl Host for Machine {
 
     fn addresses(&self, host: &HostPort) -> io::Result<Vec<SocketAddr>> {
         Ok((host.host.as_str(), host.port).to_socket_addrs()?.collect())
+    }
+
+    fn memory_limits(&self) -> Vec<MemoryLimit> {
+        MemoryLimit::of_process()
     }
 }
 
@@ -300,8 +314,18 @@ pub fn load_embedded(flags: &Flags) -> Result<Config, ConfigError> {
 }
 
 fn read(path: &Path, machine: &impl Host) -> Result<Vec<u8>, ConfigError> {
-    let fault = match machine.read(&home::expand(path), FILE_BYTES_MAX + 1) {
-        Ok(bytes) if bytes.len() <= FILE_BYTES_MAX => return Ok(bytes),
+    // The budget is not in use yet.
+    let limit = machine.memory_limits().into_iter().min_by_key(|limit| limit.spare(0));
+    let room = limit.map_or(usize::MAX, |limit| limit.spare(0));
+    // A file that is cut here exceeds one of the two limits.
+    let fault = match machine.read(&home::expand(path), FILE_BYTES_MAX.min(room / COST_PER_BYTE) + 1) {
+        Ok(bytes) if bytes.len() <= FILE_BYTES_MAX => match limit.filter(|_| file_cost(&bytes) > room) {
+            Some(limit) => format!(
+                "it may need more than {} MiB of memory, and {limit}; shorten the file, or give the broker more memory",
+                room >> 20
+            ),
+            None => return Ok(bytes),
+        },
         Ok(_) => {
             format!("it is larger than {} MiB, which is the limit for such a file", FILE_BYTES_MAX >> 20)
         }
@@ -375,6 +399,7 @@ impl Layered {
             }
         }
         crate::cluster::apply_defaults(&mut settings);
+        let memory = HostMemory::fit(&mut settings, machine.memory_limits());
         if crate::cluster::database_url(&settings).is_some() {
             notes.extend(places.get("data").filter(|place| !Image::is_default(place)).map(|place| {
                 format!(
@@ -438,6 +463,7 @@ impl Layered {
             warnings: Vec::new(),
             references: Vec::new(),
             places,
+            memory,
         })
     }
 }

@@ -82,6 +82,7 @@ impl TemporaryBuilder {
     /// See [`Error`]. No thread, socket or file is left then.
     pub async fn start(self) -> Result<Temporary, Error> {
         let config = temporary::load(&self.flags, self.shape)?;
+        // No condition: these are doubts about the configuration, and no work has failed.
         config.warnings().iter().cloned().chain(config.notes()).for_each(|it| tracing::warn!("{it}"));
         let thread = RuntimeThread::start("temporary").map_err(Error::System)?;
         let site = Site::new(self.flags, self.shape, &config, thread.handle().clone())?;
@@ -127,6 +128,11 @@ impl Temporary {
     /// The address of the console and the HTTP API, unless `http.listen` is `off`.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.addresses.http
+    }
+
+    /// The address that `registry.listen` got at the start, unless it is `off`.
+    pub fn registry_address(&self) -> Option<SocketAddr> {
+        self.addresses.registry
     }
 
     /// The address for MQTT clients, if there is one. In a cluster, it leads to the active broker.

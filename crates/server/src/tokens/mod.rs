@@ -28,7 +28,10 @@ use std::{
 
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, Value};
 use ottla_kafka::{TokenCheck, TokenUser};
-use ottla_storage::Clock;
+use ottla_storage::{
+    Clock,
+    conditions::{Case, Cause, Conditions},
+};
 use parking_lot::RwLock;
 use thiserror::Error;
 
@@ -37,6 +40,7 @@ use self::{
     rules::{Refusal, Rules},
     source::{Source, SourceError},
 };
+use crate::causes::{TOKEN_KEYS_MISSING, TOKEN_KEYS_OUTDATED};
 
 /// The setting with the address of the keys.
 pub const ADDRESS: &str = "sasl.oauthbearer.jwks.endpoint.url";
@@ -62,11 +66,17 @@ pub enum TokenError {
 ///
 /// # Errors
 /// [`TokenError`]. An unusable file is an error too, because it does not become usable by itself.
-pub fn checker(settings: &BrokerSettings, clock: Arc<dyn Clock>) -> Result<Arc<dyn TokenCheck>, TokenError> {
+pub fn checker(
+    listener: &str,
+    settings: &BrokerSettings,
+    clock: Arc<dyn Clock>,
+    conditions: &Conditions,
+) -> Result<Arc<dyn TokenCheck>, TokenError> {
     let address = text(settings, ADDRESS).ok_or(TokenError::Missing)?;
     let source = Source::new(&address)?;
     let first = matches!(source, Source::File(_)).then(|| source.read()).transpose()?;
-    Ok(Arc::new(Tokens::start(source, first, rules(settings), Pace::new(settings), clock)?))
+    let report = KeyReport { conditions: conditions.clone(), subject: format!("listener {listener}") };
+    Ok(Arc::new(Tokens::start(source, first, rules(settings), Pace::new(settings), clock, report)?))
 }
 
 /// The effective value of a setting.
@@ -155,19 +165,21 @@ impl Tokens {
         rules: Rules,
         pace: Pace,
         clock: Arc<dyn Clock>,
+        report: KeyReport,
     ) -> io::Result<Self> {
         let (unknown_key, wanted) = sync_channel(1);
         let (end, ended) = channel();
         let (attempt, attempted) = channel::<Infallible>();
         let attempt = first.is_none().then_some(attempt);
         let keys = Arc::new(RwLock::new(Arc::new(first.unwrap_or_default())));
-        let reader = Reader { source: source.clone(), keys: keys.clone(), pace, wanted, ended };
+        let reader = Reader { source: source.clone(), keys: keys.clone(), pace, wanted, ended, report };
         let thread = thread::Builder::new().name("token-keys".into()).spawn(move || {
-            let is_read = attempt.is_none() || reader.read_first();
+            let is_read = attempt.is_none() || reader.read().is_some();
             drop(attempt);
             reader.run(is_read);
         })?;
         if attempted.recv_timeout(START_WAIT_MAX) == Err(RecvTimeoutError::Timeout) {
+            // No condition: the thread raises one if its request fails.
             tracing::warn!("clients with tokens are refused until the server of {ADDRESS} answers");
         }
         Ok(Self { keys, rules, clock, unknown_key, _end: end, _thread: ReaderThread(source, Some(thread)) })
@@ -199,18 +211,43 @@ struct Reader {
     pace: Pace,
     wanted: Receiver<()>,
     ended: Receiver<Infallible>,
+    report: KeyReport,
+}
+
+/// The conditions about the keys of one listener.
+struct KeyReport {
+    conditions: Conditions,
+    subject: String,
+}
+
+impl KeyReport {
+    /// Raises at most one cause, and ends the other.
+    fn set(&self, present: Option<&Cause>, detail: &dyn fmt::Display) {
+        for cause in [&TOKEN_KEYS_MISSING, &TOKEN_KEYS_OUTDATED] {
+            if present.is_some_and(|it| it.code == cause.code) {
+                self.conditions.raise(cause, Case::new(&self.subject, detail));
+            } else {
+                self.conditions.clear(cause, &self.subject);
+            }
+        }
+    }
 }
 
 impl Reader {
-    /// Returns whether it has got the keys.
-    fn read_first(&self) -> bool {
-        let read = self.source.read().map(|keys| *self.keys.write() = Arc::new(keys));
-        if let (Err(error), Err(TryRecvError::Empty)) = (&read, self.ended.try_recv()) {
-            tracing::warn!(
-                "clients with tokens are refused until the keys of {ADDRESS} can be read: {error}"
-            );
+    /// Reads the keys, and reports the outcome. Returns whether they differ, or `None` if it has got none.
+    fn read(&self) -> Option<bool> {
+        let read = read_again(&self.source, &self.keys);
+        let has_keys = **self.keys.read() != Keys::default();
+        // The stop may have cancelled the request.
+        if self.ended.try_recv() == Err(TryRecvError::Empty) {
+            match &read {
+                Ok(_) if has_keys => self.report.set(None, &""),
+                Ok(_) => self.report.set(Some(&TOKEN_KEYS_MISSING), &SourceError::Content(Keys::NONE)),
+                Err(error) if has_keys => self.report.set(Some(&TOKEN_KEYS_OUTDATED), error),
+                Err(error) => self.report.set(Some(&TOKEN_KEYS_MISSING), error),
+            }
         }
-        read.is_ok()
+        read.ok().filter(|_| has_keys)
     }
 
     fn run(self, mut is_read: bool) {
@@ -220,18 +257,9 @@ impl Reader {
             if is_read && self.wanted.recv_timeout(self.pace.refresh) == Err(RecvTimeoutError::Disconnected) {
                 return;
             }
-            let read = read_again(&self.source, &self.keys);
-            let is_new = matches!(read, Ok(true));
-            pause = if is_new { self.pace.pause } else { (pause * 2).min(self.pace.pause_max) };
-            match read {
-                Ok(_) if !is_read => tracing::info!("read the keys of {ADDRESS}"),
-                // One message for each outage, and none for a request that the stop has cancelled.
-                Err(ref error) if is_read && self.ended.try_recv() == Err(TryRecvError::Empty) => {
-                    tracing::warn!("cannot read the keys of {ADDRESS}; the earlier ones stay: {error}");
-                }
-                _ => {}
-            }
-            is_read = read.is_ok();
+            let read = self.read();
+            pause = if read == Some(true) { self.pace.pause } else { (pause * 2).min(self.pace.pause_max) };
+            is_read = read.is_some();
         }
     }
 }
@@ -254,6 +282,7 @@ mod tests {
 
     use ottla_outbound::{HttpClient, RootCertStore};
     use ottla_storage::ManualClock;
+    use ottla_testing_internal::eventually;
     use serde_json::json;
 
     use super::{issuer::Issuer, *};
@@ -264,9 +293,13 @@ mod tests {
         pause_max: Duration::from_millis(8),
     };
 
-    fn start(path: &Path, first: Option<Keys>) -> Tokens {
+    fn report() -> KeyReport {
+        KeyReport { conditions: Conditions::new(Arc::new(ManualClock::at(0))), subject: "listener A".into() }
+    }
+
+    fn start(path: &Path, first: Option<Keys>, report: KeyReport) -> Tokens {
         let rules = Rules { user_claim: "sub".into(), scope_claim: "scope".into(), ..Rules::default() };
-        Tokens::start(Source::File(path.into()), first, rules, PACE, Arc::new(ManualClock::at(5_000)))
+        Tokens::start(Source::File(path.into()), first, rules, PACE, Arc::new(ManualClock::at(5_000)), report)
             .unwrap()
     }
 
@@ -290,7 +323,7 @@ mod tests {
         let path = dir.path().join("keys");
         let (old, new) = (Issuer::new("old"), Issuer::new("new"));
         fs::write(&path, old.document()).unwrap();
-        let tokens = start(&path, Source::File(path.clone()).read().ok());
+        let tokens = start(&path, Source::File(path.clone()).read().ok(), report());
         let user = TokenUser { name: "alice".into(), expires_in: Duration::from_secs(5) };
         assert_eq!(tokens.check(&token(&old)), Some(user));
         assert_eq!(tokens.check(&token(&new)), None);
@@ -312,16 +345,26 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keys");
         let issuer = Issuer::new("k1");
-        let tokens = start(&path, None);
+        let report = report();
+        let conditions = report.conditions.clone();
+        let cases = || ["token-keys-missing", "token-keys-outdated"].map(|code| conditions.cases(code).len());
+        let tokens = start(&path, None, report);
+        assert!(eventually(|| cases() == [1, 0]));
         assert_eq!(tokens.check(&token(&issuer)), None);
         fs::write(&path, issuer.document()).unwrap();
         wait(&tokens, &token(&issuer));
+        let stranger = token(&Issuer::new("k2"));
+        for (document, expected) in [("{", [0, 1]), (r#"{"keys": []}"#, [1, 0]), (&issuer.document(), [0, 0])]
+        {
+            fs::write(&path, document).unwrap();
+            assert!(eventually(|| tokens.check(&stranger).is_none() && cases() == expected), "{document}");
+        }
     }
 
     #[test]
     fn settings_name_the_keys() {
         let clock = Arc::new(ManualClock::at(5_000));
-        let checker = |settings: &BrokerSettings| checker(settings, clock.clone());
+        let checker = |settings: &BrokerSettings| checker("A", settings, clock.clone(), &report().conditions);
         let mut settings = BrokerSettings::default();
         assert!(matches!(checker(&settings), Err(TokenError::Missing)));
         settings.apply(ADDRESS, "http://localhost/keys").unwrap();
@@ -359,7 +402,10 @@ mod tests {
         let client = HttpClient::new(RootCertStore::empty(), timeout, 1);
         let source = Source::Https(format!("https://{}/keys", silent.local_addr().unwrap()), client);
         let begun = Instant::now();
-        drop(Tokens::start(source, None, Rules::default(), PACE, Arc::new(ManualClock::at(0))).unwrap());
+        drop(
+            Tokens::start(source, None, Rules::default(), PACE, Arc::new(ManualClock::at(0)), report())
+                .unwrap(),
+        );
         assert!((START_WAIT_MAX..timeout / 2).contains(&begun.elapsed()));
     }
 }
