@@ -259,7 +259,7 @@ impl Broker {
                 if self.cluster().is_some_and(is_behind)
                     && let Err(error) = self.catch_up().await
                 {
-                    self.notices().failed("reading the changes of other brokers", &error);
+                    self.failed("reading the changes of other brokers", &error);
                 }
                 configurations.check(&self).await;
                 let _ = timeout(CHECK_INTERVAL, watch.changed()).await;
@@ -283,6 +283,7 @@ impl Broker {
                 self.security.replace(rows).inspect_err(|error| cluster.fail(&error.to_string()))?;
             self.disconnect_users(&removed);
             self.announce_topic_change();
+            self.report_followed_security().await?;
         }
         if is_new_incarnation {
             self.adopt_topics(self.storage().topics().load().await?, true);
@@ -320,6 +321,7 @@ impl Broker {
             gone.iter().for_each(|topic| topics.remove(topic.id));
             topics.insert(changed);
         });
+        gone.iter().for_each(|topic| self.forget_topic(&topic.name));
         // In a cluster, this only drops the logs from memory.
         gone.iter().flat_map(|topic| &topic.partitions).for_each(|log| drop(self.storage().delete_log(log)));
     }
@@ -330,7 +332,7 @@ impl Broker {
         let stored = row.settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
         let valid = stored.filter(|setting| TopicSettings::validate([*setting]).is_ok());
         let given = TopicSettings::validate(valid)
-            .inspect_err(|error| self.notices().failed("reading the settings of a topic", error))
+            .inspect_err(|error| self.task_failed("reading the settings of a topic", error))
             .ok()?;
         let Some(topic) = known.with_id(row.id) else {
             return Some(Arc::new(Topic::open(self.storage(), &self.settings(), row, given)));

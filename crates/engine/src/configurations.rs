@@ -39,6 +39,7 @@ impl ConfigurationWatch {
         let version = Some(broker.settings_version());
         if self.reported.0 != version {
             let warnings = own.configured.clone().agree_with(&own.configurations.read());
+            // No condition: configurations differ during each rolling change, and the brokers agree on the safe value.
             warnings.iter().filter(|it| !self.reported.1.contains(it)).for_each(|it| tracing::warn!("{it}"));
             self.reported = (version, warnings);
         }
@@ -65,7 +66,7 @@ impl Broker {
             Ok::<_, StateStoreError>(())
         };
         if let Err(error) = changes.await {
-            self.notices().failed("storing the configuration of a broker", &error);
+            self.failed("storing the configuration of a broker", &error);
         }
     }
 
@@ -103,6 +104,7 @@ impl Broker {
             && self.store_settings(SettingsOwner::Configuration(node), stored).await?
         {
             for [before, now] in after.shortened(&before.to_share()) {
+                // No condition: the operator has asked for the shorter retention.
                 tracing::warn!(
                     "no broker asks for {before} any more, so the cluster deletes data as {now} says"
                 );

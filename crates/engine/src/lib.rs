@@ -15,6 +15,7 @@ mod cluster;
 pub mod conditions;
 mod configurations;
 mod create_topics;
+pub mod failures;
 pub mod groups;
 mod internal;
 mod log_levels;
@@ -28,6 +29,7 @@ mod ordered;
 mod partitioner;
 pub mod queues;
 pub mod read;
+mod refused;
 pub mod schemas;
 mod security;
 pub mod settings;
@@ -35,6 +37,7 @@ pub mod shell;
 mod stored_limit;
 pub mod temporary_database;
 mod topic_batches;
+mod topic_memory;
 mod topics;
 pub mod transactions;
 
@@ -54,11 +57,16 @@ pub use memory_waits::MemoryFor;
 pub use ottla_registry as registry;
 /// The rules of users and permissions.
 pub use ottla_security as rules;
-pub use security::{SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, credentials, user_row};
+pub use security::{
+    ADMIN, ADMIN_PASSWORD, SECURITY_TEXT_MAX, SecurityError, USERS_MAX, UserChange, acl_rows, credentials,
+    user_row,
+};
 
 pub use names::{InvalidName, NAME_LEN_MAX, collides, metric_name, validate};
 pub use notices::Notices;
 pub use offsets_topic::REFRESH_INTERVAL;
 pub use partitioner::partition_for;
+pub use refused::{Refused, RefusedFor};
 pub use topic_batches::{TOPICS_PER_BATCH, TopicBatch, TopicOutcome};
+pub use topic_memory::topic_bytes;
 pub use topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics, TrimError};

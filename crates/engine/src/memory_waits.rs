@@ -9,11 +9,15 @@ use std::{
 };
 
 use ottla_lean::LeanSort;
-use ottla_storage::{LONG_WAIT, Waiter, report_long_wait};
+use ottla_storage::{
+    LONG_WAIT, Waiter,
+    conditions::{Case, CommandKind, causes::MEMORY_WAITS},
+    report_long_wait,
+};
 
 use crate::{broker::Broker, metrics::ConnectionUsage};
 
-/// How many connections the log names.
+/// How many connections the condition names.
 const HOLDERS_NAMED: usize = 3;
 
 /// The share of the budget that a client waits for.
@@ -35,11 +39,20 @@ impl Broker {
             return memory;
         }
         let _waiter = (share == MemoryFor::Records).then(|| Waiter::new(&self.metrics().waiting_for_storage));
-        let report = || {
-            self.metrics().long_memory_waits.add(1);
-            self.notices().long_wait(share.name(), LONG_WAIT, || self.holders(share));
-        };
-        report_long_wait(wait, report).await
+        report_long_wait(wait, || self.raise_long_wait(share)).await
+    }
+
+    fn raise_long_wait(&self, share: MemoryFor) {
+        // Thousands of clients may wait at once, and the search for the holders visits every connection.
+        let second = self.clock().monotonic().as_secs() + 1;
+        if self.metrics().long_wait_seconds[share as usize].swap(second, Ordering::Relaxed) != second {
+            let (name, holders) = (share.name(), self.holders(share));
+            let detail = format!("a client has waited {LONG_WAIT:?} for {name} (memory.budget): {holders}");
+            let command = format!("ottla serve --memory {}MiB", 2 * (self.settings().memory_budget >> 20));
+            self.conditions()
+                .raise(&MEMORY_WAITS, Case::new(name, &detail).with_command(CommandKind::Local, command));
+        }
+        self.metrics().long_memory_waits.add(1);
     }
 
     /// Whether a producer waits until the storage has room. Unsent responses can keep that room occupied.

@@ -1,4 +1,6 @@
 //! Log lines about events that clients could repeat endlessly. Each kind is logged at most once a minute.
+//!
+//! A healthy broker has these events too. Faults belong in the table of conditions instead: see [`failures`](crate::failures).
 
 use std::{
     collections::HashMap,
@@ -43,6 +45,7 @@ impl Notices {
         for (setting, value) in settings.without_effect() {
             if let Some(suppressed) = self.due(setting.name) {
                 let Setting { name, doc, .. } = setting;
+                // No condition: frameworks give such settings by themselves, and the topic works.
                 tracing::warn!(topic, suppressed, "{name}={value} has no effect yet: {doc}");
             }
         }
@@ -52,14 +55,16 @@ impl Notices {
     pub(crate) fn set_without_effect(&self, scope: Scope, changes: &SettingChanges) {
         for Setting { name, doc, .. } in changes.without_effect(scope) {
             if let Some(suppressed) = self.due(name) {
+                // No condition: settings that promise a protection are refused instead.
                 tracing::warn!(suppressed, "a client has set {name}, which has no effect: {doc}");
             }
         }
     }
 
-    /// Logs the failure of an operation that clients request repeatedly.
+    /// Logs a failure that needs no operator.
     pub fn failed(&self, what: &'static str, error: &dyn fmt::Display) {
         if let Some(suppressed) = self.due(what) {
+            // No condition: the failure has not lasted yet, or the caller gives the reason.
             tracing::warn!(suppressed, "{what} failed: {error}");
         }
     }
@@ -67,6 +72,7 @@ impl Notices {
     /// Logs why a client's connection was closed. The client will probably reconnect at once.
     pub fn closed(&self, kind: &'static str, peer: SocketAddr, why: &dyn fmt::Display) {
         match self.due(kind) {
+            // No condition: port scanners and probing clients cause this. Refused records and logins have their own.
             Some(suppressed) => tracing::warn!(%peer, suppressed, "connection closed: {why}"),
             None => tracing::debug!(%peer, "connection closed: {why}"),
         }
@@ -77,36 +83,16 @@ impl Notices {
         let mut hasher = DefaultHasher::new();
         client.hash(&mut hasher);
         match self.due_in_group((kind, hasher.finish() % CLIENT_GROUPS)) {
+            // No condition: reconnects and denied subscriptions are ordinary. Refused records raise one for their topic.
             Some(suppressed) => tracing::warn!(%peer, client = ?client, suppressed, "{what}"),
             None => tracing::debug!(%peer, client = ?client, "{what}"),
-        }
-    }
-
-    /// Logs that a client has waited long for a share of the memory budget.
-    pub(crate) fn long_wait(&self, share: &'static str, time: Duration, holders: impl FnOnce() -> String) {
-        if let Some(suppressed) = self.due(share) {
-            tracing::warn!(
-                suppressed,
-                "a client has waited {time:?} for {share} (memory.budget): {}",
-                holders()
-            );
-        }
-    }
-
-    /// Logs that an upload must keep its memory.
-    pub fn unspooled(&self, error: &dyn fmt::Display) {
-        if let Some(suppressed) = self.due("the spool") {
-            tracing::warn!(
-                suppressed,
-                "slow uploads can delay other producers, because the temporary file for them cannot be used: {error}; make room \
-                 in the data directory, or for a cluster in TMPDIR"
-            );
         }
     }
 
     /// Logs that a new topic has fewer replicas than its client requested.
     pub fn fewer_replicas(&self, topic: &str, wanted: i16) {
         if let Some(suppressed) = self.due("fewer replicas") {
+            // No condition: many tools ask for three replicas by default, and the topic works.
             tracing::warn!(
                 topic,
                 suppressed,

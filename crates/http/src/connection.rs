@@ -88,6 +88,7 @@ pub(crate) async fn accept(
 ) {
     let mut open: Vec<(Rc<Peer>, JoinHandle<()>)> = Vec::new();
     loop {
+        // No condition: the process lacks files, which the broker measures. This also runs without a broker.
         let report = |error: &io::Error| tracing::debug!("accepting an HTTP connection failed: {error}");
         let (stream, address) = next_connection(&listener, report).await;
         open.retain(|(_, task)| !task.is_finished());

@@ -42,8 +42,15 @@ pub(crate) async fn await_cluster(services: &Services) -> Result<(), Error> {
 pub(crate) async fn answer(services: &Services, caller: &Caller, call: Call) -> Answer {
     let (broker, is_reading) = (services.broker(), call.method == "GET");
     let answering = broker.registry().answer(call, caller.for_registry(broker));
+    let reporter = broker.clone();
     let reply = async move {
-        answering.await.map_or_else(|error| refusal(&error), |json| Reply::text(CONTENT_TYPE, json))
+        let answer = answering.await;
+        if let Err(error) = &answer
+            && error.is_temporary()
+        {
+            reporter.failed("serving the schema registry", error);
+        }
+        answer.map_or_else(|error| refusal(&error), |json| Reply::text(CONTENT_TYPE, json))
     };
     let reply = if is_reading {
         reply.await

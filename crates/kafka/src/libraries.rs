@@ -19,6 +19,14 @@ impl Context {
         names.software.as_ref().is_some_and(|name| RETURNING.iter().any(|it| name.starts_with(it)))
     }
 
+    /// Whether the client is known to split a batch that is too large, and to send the parts.
+    pub(crate) fn splits_batches(&self) -> bool {
+        matches!(
+            self.session.connection.names.lock().software.as_deref(),
+            Some("apache-kafka-java" | "ottla-client")
+        )
+    }
+
     /// Whether the client ignores another leader in the same leader epoch.
     pub(crate) fn needs_epoch_for_new_leader(&self) -> bool {
         let names = self.session.connection.names.lock();

@@ -36,6 +36,11 @@ pub(crate) fn attach(broker: &Arc<Broker>) {
     BROKER.with(|it| _ = it.set(Arc::downgrade(broker)));
 }
 
+/// The broker for which the calling thread counts.
+pub(crate) fn broker() -> Option<Arc<Broker>> {
+    BROKER.with(|it| it.get()?.upgrade())
+}
+
 /// Counts a request that has arrived.
 pub(crate) fn request(connection: &Connection, header: &RequestHeader) {
     if connection.usage.requests.get() == 0 {
@@ -61,7 +66,7 @@ pub(crate) fn errors(api: ApiKey, errors: &[(ErrorCode, u64)]) {
 #[cold]
 pub(crate) fn topic_error(name: &str, id: Uuid, error: ErrorCode, counter: fn(&TopicFailures) -> &Counter) {
     if !REDIRECTIONS.contains(&error)
-        && let Some(topics) = BROKER.with(|it| Some(it.get()?.upgrade()?.topics()))
+        && let Some(topics) = broker().map(|it| it.topics())
         && let Some(topic) = topics.named(name).or_else(|| topics.with_id(TopicId(id.into())))
     {
         counter(&topic.failures).add(1);

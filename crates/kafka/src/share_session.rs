@@ -130,7 +130,7 @@ impl ShareSession {
         let broker = context.broker().clone();
         let memory = broker.reserve_for_queues(SESSION_BYTES + group.len() + member.len()).ok();
         let Some(_memory) = memory.filter(|_| open_sessions < broker.settings().queues.sessions_max) else {
-            broker.notices().failed(
+            broker.refused_request(
                 "opening a share session",
                 &"group.share.max.share.sessions or memory.budget is too low",
             );

@@ -66,7 +66,7 @@ impl Context {
     }
 
     fn refuse_zone(&self) -> (ErrorCode, Option<Str>) {
-        self.broker().notices().failed("serving a client with a zone", &NEEDS_LEADER);
+        self.broker().refused_request("serving a client with a zone", &NEEDS_LEADER);
         (ErrorCode::INVALID_REQUEST, Some(NEEDS_LEADER.into()))
     }
 

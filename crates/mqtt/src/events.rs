@@ -45,7 +45,7 @@ impl Server {
             let (key, value) = (Some(client_id.as_bytes()), Some(json.as_bytes()));
             let record = NewRecord { timestamp: broker.clock().wall(), key, value, headers: &[] };
             if let Err(error) = self.outbox.push(topic, &record) {
-                broker.notices().failed("recording an MQTT event", &error.why("it"));
+                error.report(broker, &topic.name, "an MQTT event");
             }
         }
     }
@@ -56,7 +56,7 @@ impl Server {
         if has_waiting
             && let Err(error) = create_topic(self.broker(), &self.broker().settings().mqtt.events_topic).await
         {
-            self.broker().notices().failed("recording an MQTT event", &error);
+            self.broker().failed("recording an MQTT event", &error);
         }
     }
 }

@@ -5,13 +5,14 @@ use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 use ottla_engine::read::Isolation;
 use ottla_lean::{SortedMap, SortedSet, map::Entry};
 use ottla_records::{LogId, Offset};
-use ottla_storage::{Log, ReadError};
+use ottla_storage::{Log, ReadError, conditions::Case};
 use tokio::{
     task::yield_now,
     time::{Instant, error::Elapsed, sleep_until, timeout},
 };
 
 use crate::{
+    causes::UNROUTABLE_RECORDS,
     commit::Commit,
     hub::{Position, WorkSinceYield},
     memory::Use,
@@ -61,7 +62,7 @@ impl Server {
                     match self.advance(log, &mut work).await {
                         Ok(has_more) => due.extend(has_more.then_some(log)),
                         Err(error) => {
-                            self.broker().notices().failed("reading records for MQTT", &error);
+                            self.broker().failed_in(&self.log_name(log), "reading records for MQTT", &error);
                             failed.insert(log);
                         }
                     }
@@ -171,19 +172,13 @@ impl Server {
 
     async fn read_new(&self, id: LogId, offsets: Range<Offset>) -> Result<Page<Message>, ReadError> {
         let page = self.read(id, offsets.clone(), Purpose::Following).await?;
-        let counters = &self.broker().metrics().mqtt;
-        counters.skipped_records.add(page.skipped);
-        counters.dropped.add(page.deleted);
+        self.broker().metrics().mqtt.skipped_records.add(page.skipped);
+        self.hub.borrow().report_deleted(id, page.deleted);
         if let Some(position) = self.hub.borrow_mut().positions.get_mut(&id).filter(|_| page.skipped > 0) {
             position.checked_from = position.checked_from.max(page.next);
-            let why = format!(
-                "it is in {}, from offset {} to {}. Its key, or its header mqtt.topic, must be an MQTT topic that the \
-                 routes send to this Kafka topic",
-                self.logs.borrow().get(&id).map(|log| log.name()).unwrap_or_default(),
-                offsets.start,
-                page.next.plus(-1)
-            );
-            self.broker().notices().failed("sending a record to MQTT subscribers", &why);
+            let why =
+                format!("the last ones are between the offsets {} and {}", offsets.start, page.next.plus(-1));
+            self.broker().conditions().raise(&UNROUTABLE_RECORDS, Case::of_log(&self.log_name(id), &why));
         }
         Ok(page)
     }
@@ -233,6 +228,10 @@ impl Server {
                 || routes.at(message.place).any(|it| *it.topic_of(&message.topic) == topic)
         };
         read_page(&log, request, move |record| Message::of(id, record).filter(&is_routed_here)).await
+    }
+
+    pub(crate) fn log_name(&self, id: LogId) -> Arc<str> {
+        self.logs.borrow().get(&id).map(|log| log.name()).unwrap_or_default()
     }
 
     /// A routed log, with the offset that the follower reads next.

@@ -18,6 +18,7 @@
 //! | `parking` | moves sessions between the hub and the index |
 //! | `journal` | saves hub and index in a compacted topic, and restores them |
 //! | `operator`, `figures`, `events` | answers for operators, the topics below `$SYS/`, and records of connects |
+//! | `causes` | the conditions that only MQTT has |
 //! | `memory` | the limits of memory |
 //!
 //! Architecture invariant: all of this runs on one network thread, so only the index has a lock. No task holds a borrow
@@ -25,6 +26,7 @@
 
 mod access;
 mod backlog;
+mod causes;
 mod commit;
 mod connection;
 mod events;

@@ -12,7 +12,10 @@ use std::{
     task::{Context, Waker},
 };
 
-use ottla_engine::{BrokerHandle, Topic, compressed_if_possible, partition_for, schemas::ValidationError};
+use ottla_engine::{
+    Broker, BrokerHandle, Refused, RefusedFor, Topic, compressed_if_possible, partition_for,
+    schemas::ValidationError,
+};
 use ottla_lean::{SortedMap, task::spawn_local};
 use ottla_mqtt_protocol::{Publish, Reason};
 use ottla_records::{BatchBuilder, Compression, LogId, NewRecord};
@@ -87,6 +90,18 @@ impl Unfit {
             Self::Schema(ValidationError::Unavailable(_)) => Reason::SERVER_BUSY,
             Self::TooLarge(_) => Reason::QUOTA_EXCEEDED,
         }
+    }
+
+    pub(crate) fn refused_for(&self) -> RefusedFor {
+        match self {
+            Self::TooLarge(_) => RefusedFor::Size,
+            Self::Schema(error) => RefusedFor::of_validation(error),
+        }
+    }
+
+    /// Reports the refusal of a will or an event, which `subject` names.
+    pub(crate) fn report(&self, broker: &Broker, topic: &str, subject: &str) {
+        broker.report_refused(Refused::new(topic, self.refused_for(), 1), &self.why(subject));
     }
 
     /// The reason in words. `subject` names the message.
@@ -225,7 +240,17 @@ impl Outbox {
             match appending.await {
                 Ok(first) => commit.finish_at(first..first.plus(records)),
                 Err(error) => {
-                    broker.notices().failed("storing MQTT messages", &error);
+                    let reason = match error.downcast_ref() {
+                        Some(error) => RefusedFor::of_append(error),
+                        None => {
+                            Some(error.downcast_ref().map_or(RefusedFor::Invalid, RefusedFor::of_produce))
+                        }
+                    };
+                    if let Some(reason) = reason {
+                        let refused = Refused::new(&topic.name, reason, records.unsigned_abs());
+                        broker
+                            .report_refused(refused, &format_args!("storing MQTT messages failed: {error}"));
+                    }
                     failures.update(|count| count.wrapping_add(1));
                     commit.finish(false);
                 }

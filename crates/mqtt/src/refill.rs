@@ -32,7 +32,7 @@ impl Server {
                 continue;
             };
             if let Err(error) = self.serve_refill(&refill).await {
-                self.broker().notices().failed("reading messages for an MQTT session", &error);
+                self.broker().failed("reading messages for an MQTT session", &error);
                 self.hub.borrow_mut().postpone_refill(refill);
             }
             yield_now().await;

@@ -77,7 +77,7 @@ impl Standby {
                 Ok(End::Leaving) => break,
                 Ok(End::Panicked) => return cluster.offer_together(&[]),
                 Err(error) => {
-                    broker.notices().failed("taking over MQTT", &error);
+                    broker.failed("taking over MQTT", &error);
                     cluster.offer_together(&[]);
                     let refusing = async { while incoming.next().await.is_some() {} };
                     tokio::select! {

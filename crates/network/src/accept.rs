@@ -112,16 +112,15 @@ impl<A: Send + Sync + 'static> Acceptor<A> {
         let broker = self.broker.clone();
         let accept = async move |listener: &TcpListener| self.accept(listener, tls.as_ref(), &security).await;
         if let Some(gate) = gate {
-            let (gated, report) =
-                (gate.add(socket)?, move |why: &str| broker.notices().failed("listening", &why));
+            let (gated, report) = (gate.add(socket)?, move |why: &str| broker.failed("listening", &why));
             return Ok(Box::new(|_| Box::pin(gated.run(accept, report))));
         }
         socket.set_nonblocking(true)?;
-        Ok(Box::new(|_| {
+        Ok(Box::new(move |_| {
             Box::pin(async move {
                 match TcpListener::from_std(socket) {
                     Ok(listener) => accept(&listener).await,
-                    Err(error) => tracing::error!("a listener cannot be used: {error}"),
+                    Err(error) => broker.task_failed("opening a listener", &error),
                 }
             })
         }))
@@ -131,7 +130,7 @@ impl<A: Send + Sync + 'static> Acceptor<A> {
         let Self { broker, threads, limits, waiting } = self;
         let mut turn = 0;
         while let Ok(waiting) = waiting.clone().acquire_owned().await {
-            let report = |error: &io::Error| broker.notices().failed("accepting a connection", error);
+            let report = |error: &io::Error| broker.failed("accepting a connection", error);
             let (socket, peer) = next_connection(listener, report).await;
             let Ok(socket) = socket.into_std().inspect_err(report) else { continue };
             let Some((socket, open)) = limits.admit(socket, peer).await else { continue };

@@ -11,8 +11,11 @@ use std::{
 
 use ottla_engine::Broker;
 use ottla_lean::task::spawn_local;
+use ottla_storage::conditions::{Case, CommandKind};
 use parking_lot::Mutex;
 use tokio::time::sleep;
+
+use crate::causes::REFUSED_CONNECTIONS;
 
 /// How many connections are always allowed. Otherwise nobody could raise `max.connections` again.
 const CONNECTIONS_MIN: usize = 10;
@@ -68,18 +71,14 @@ impl ConnectionLimits {
         let ip = peer.ip().to_canonical();
         let connection = match self.open(ip) {
             Ok(connection) => connection,
-            Err(why) => {
-                self.broker.metrics().refused_connections.add(1);
-                self.broker.notices().failed("accepting one more connection", &why);
+            Err(case) => {
+                self.report(*case);
                 return None;
             }
         };
         if let Err(wait) = self.broker.use_connection_quota(ip) {
-            self.broker.metrics().refused_connections.add(1);
-            self.broker.notices().failed(
-                "accepting one more connection",
-                &format!("{ip} opens more connections per second than its quota allows"),
-            );
+            let why = format!("{ip} opens more connections per second than its quota allows");
+            self.report(Case::of_broker(&why));
             // Most clients connect again as soon as the connection closes.
             spawn_local(async move {
                 sleep(wait).await;
@@ -90,20 +89,32 @@ impl ConnectionLimits {
         Some((stream, connection))
     }
 
+    fn report(&self, case: Case) {
+        self.broker.conditions().raise(&REFUSED_CONNECTIONS, case);
+        self.broker.metrics().refused_connections.add(1);
+    }
+
     /// Counts a connection, unless there are too many. Then it returns the reason.
-    fn open(&self, ip: IpAddr) -> Result<OpenConnection, String> {
+    fn open(&self, ip: IpAddr) -> Result<OpenConnection, Box<Case>> {
         let settings = self.broker.settings();
         let most = (settings.max_connections as usize).max(CONNECTIONS_MIN);
         let most_of_ip = settings.max_connections_of(ip);
+        let exceeded = |setting: &str, why: String| {
+            let command = format!("ottla config set --broker {} {setting}=NUMBER", settings.node_id);
+            Err(Case::of_broker(&format_args!("{why} ({setting})"))
+                .with_command(CommandKind::Client, command)
+                .into())
+        };
         let mut open = self.open.lock();
         if open.all >= self.sockets_max {
-            return Err(format!("{} connections use all files that storage leaves (ulimit -Hn)", open.all));
+            let why = format!("{} connections use all files that storage leaves (ulimit -Hn)", open.all);
+            return Err(Case::of_broker(&why).into());
         }
         if open.all >= most {
-            return Err(format!("the limit of {most} connections is reached (max.connections)"));
+            return exceeded("max.connections", format!("the limit of {most} connections is reached"));
         }
         if open.by_address.get(&ip).copied().unwrap_or(0) >= most_of_ip as usize {
-            return Err(format!("{ip} has {most_of_ip} connections already (max.connections.per.ip)"));
+            return exceeded("max.connections.per.ip", format!("{ip} has {most_of_ip} connections already"));
         }
         open.all += 1;
         *open.by_address.entry(ip).or_default() += 1;

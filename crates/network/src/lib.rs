@@ -14,6 +14,7 @@
 //! Architecture invariant: this crate knows no protocol.
 
 mod accept;
+mod causes;
 mod connection_limits;
 mod frame_memory;
 mod gate;

@@ -18,6 +18,7 @@ use ottla_lean::{
     boxed,
     task::{spawn_blocking, spawn_on},
 };
+use ottla_storage::conditions::Case;
 use parking_lot::Mutex;
 use tokio::{
     runtime::Handle,
@@ -25,7 +26,7 @@ use tokio::{
     time::sleep,
 };
 
-use crate::probation::site;
+use crate::{causes::FAILED_LOGINS, probation::site};
 
 /// How many passwords are checked at once. Each check takes a few milliseconds of a core, and any client can cause one.
 const CHECKS_AT_ONCE: usize = 1;
@@ -146,6 +147,8 @@ impl Attempt<'_> {
         }
         // The log leaves out the claimed name: people type passwords there.
         tracing::info!(target: AUDIT, peer = %self.peer, "authentication failed");
+        let case = Case::of_broker(&format_args!("the last one came from {}", self.peer.ip()));
+        self.passwords.broker.conditions().raise(&FAILED_LOGINS, case);
         self.passwords.broker.metrics().failed_logins.add(1);
         let delay = self.failure_delay;
         drop(self);

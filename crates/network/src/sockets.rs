@@ -21,6 +21,8 @@ pub async fn next_connection(listener: &TcpListener, report: impl Fn(&io::Error)
                 Ok(()) => return (socket, peer),
                 Err(error) => tracing::debug!("a new connection cannot be served: {error}"),
             },
+            // The client has left already, as port scanners do.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
                 report(&error);
                 sleep(FAILURE_PAUSE).await;

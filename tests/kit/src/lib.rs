@@ -18,6 +18,8 @@
 mod broker;
 mod client;
 #[cfg(feature = "broker")]
+mod conditions;
+#[cfg(feature = "broker")]
 mod failing_disk;
 pub mod mqtt;
 #[cfg(feature = "broker")]

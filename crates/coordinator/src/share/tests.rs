@@ -190,6 +190,7 @@ proptest! {
                 finished.extend(own.iter().map(|it| it.0).filter(|_| outcome == Outcome::Accept));
             }
             let tidy = Window::new(window.start(), window.accepted_end(), window.runs().map(|it| it.1).collect());
+            window.take_dropped();
             prop_assert_eq!(tidy.as_ref(), Some(&window));
             prop_assert_eq!((window.held(), window.start() + window.finished()), (held.len() as i64, finished.len() as i64));
         }

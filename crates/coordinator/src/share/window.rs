@@ -134,13 +134,23 @@ pub struct Window {
     /// The number of records in finished runs.
     finished_records: i64,
     accepted_end: i64,
+    /// See [`take_dropped`](Self::take_dropped).
+    has_dropped: bool,
 }
 
 impl Window {
     /// `None` unless the runs ascend from the start.
     pub fn new(start: i64, accepted_end: i64, runs: Vec<Run>) -> Option<Self> {
-        let mut window =
-            Self { start, runs, unfinished: 0, overtaken: 0, waiting: 0, finished_records: 0, accepted_end };
+        let mut window = Self {
+            start,
+            runs,
+            unfinished: 0,
+            overtaken: 0,
+            waiting: 0,
+            finished_records: 0,
+            accepted_end,
+            has_dropped: false,
+        };
         (start >= 0 && window.runs().all(|(offsets, _)| !offsets.is_empty())).then_some(())?;
         window.tidy();
         Some(window)
@@ -323,6 +333,7 @@ impl Window {
                 }
             }
         }
+        let mut has_dropped = false;
         for Acknowledgement { offsets, outcome } in acknowledgements {
             if *outcome == Outcome::Accept {
                 self.accepted_end = self.accepted_end.max(offsets.end);
@@ -330,11 +341,16 @@ impl Window {
             self.set(offsets.clone(), |run| match outcome {
                 Outcome::Gap => (FINISHED_GAPS, 0),
                 Outcome::Accept => (FINISHED_RECORDS, 0),
-                Outcome::Release => (rules.after_failure(run.deliveries, now), run.deliveries),
+                Outcome::Release => {
+                    let state = rules.after_failure(run.deliveries, now);
+                    has_dropped |= state == FINISHED_RECORDS;
+                    (state, run.deliveries)
+                }
                 Outcome::Reject => (rules.given_up(Cause::Rejected), run.deliveries),
                 Outcome::Renew => (State::Held(holder, now + rules.lock), run.deliveries),
             });
         }
+        self.has_dropped |= has_dropped;
         self.tidy();
         Ok(())
     }
@@ -362,11 +378,17 @@ impl Window {
         })
     }
 
+    /// Whether a record has run out of deliveries without a dead letter since the last call.
+    pub fn take_dropped(&mut self) -> bool {
+        std::mem::take(&mut self.has_dropped)
+    }
+
     fn change(&mut self, next: impl Fn(&Run) -> Option<(State, u16)>) -> bool {
         let mut is_changed = false;
         for run in &mut self.runs {
             if let Some(next) = next(run) {
                 ((run.state, run.deliveries), is_changed) = (next, true);
+                self.has_dropped |= run.is_finished();
             }
         }
         if is_changed {
@@ -376,7 +398,7 @@ impl Window {
     }
 
     /// Changes some offsets, and extends the window to them. The caller must join equal neighbours, and correct the counts.
-    fn set(&mut self, offsets: Range<i64>, next: impl Fn(&Run) -> (State, u16)) {
+    fn set(&mut self, offsets: Range<i64>, mut next: impl FnMut(&Run) -> (State, u16)) {
         if offsets.end > self.end() {
             self.insert(self.runs.len(), Run { end: offsets.end, state: State::Available, deliveries: 0 });
         }

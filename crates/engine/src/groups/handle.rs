@@ -7,7 +7,7 @@ use std::sync::{
 
 use ottla_coordinator::consumer::EmbeddedProtocol;
 use ottla_lean::{SortedMap, boxed};
-use ottla_storage::GroupStore;
+use ottla_storage::{GroupStore, conditions::Named};
 use tokio::sync::oneshot;
 
 use super::{
@@ -95,7 +95,9 @@ impl Groups {
             step.outcome.earlier_write = Some(offsets);
             Ok(())
         })
-        .await
+        .await?;
+        self.broker().conditions().forget(&Named::Group(group.into()));
+        Ok(())
     }
 
     /// Makes all members of a group give up their partitions, and assigns them again. Returns whether it has members.

@@ -72,6 +72,7 @@ impl Owner {
         let table = Arc::new(Table::new(broker.clone(), to_owner));
         let GroupSettings { expiry_interval, offsets_retention, .. } = settings;
         let context = StepContext::new(broker.clone(), settings);
+        let _ = broker.measurements.group_bytes.set(context.share.gauge());
         let [handle, groups] = Groups::pair(&table, &context);
         let mut scheduler = Scheduler::new(table, context);
         delete_offsets_of_gone_topics(&broker).await?;
@@ -194,6 +195,7 @@ impl Owner {
             self.scheduler.context.ask_for_memory(0);
         }
         self.scheduler.run_due(now);
+        self.groups.broker().measurements.tick(now);
     }
 
     /// Starts to resolve the regular expressions of all groups.
@@ -215,7 +217,7 @@ impl Owner {
         let groups = self.groups.clone();
         self.scheduler.context.start(async move {
             if let Err(error) = load_some(&groups, is_gained).await {
-                groups.broker().notices().failed("loading groups", &error);
+                groups.broker().failed("loading groups", &error);
             }
             Event::Adopted
         });
@@ -224,8 +226,11 @@ impl Owner {
     fn sweep(&self) {
         let (groups, retention) = (self.groups.clone(), self.offsets_retention);
         self.scheduler.context.start(async move {
-            if let Err(error) = sweep(&groups, retention).await {
-                groups.broker().notices().failed("deleting expired offsets", &error);
+            let task = "deleting expired offsets";
+            match sweep(&groups, retention).await {
+                Ok(()) => groups.broker().task_succeeded(task),
+                Err(GroupError::Moved | GroupError::Stopping) => {}
+                Err(error) => groups.broker().task_failed(task, &error),
             }
             Event::Swept
         });

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
 use futures_util::stream::FuturesUnordered;
 use ottla_lean::SortedSet;
-use ottla_storage::{BoxFuture, StateStoreError, StoredGroup};
+use ottla_storage::{BoxFuture, StateStoreError, StoredGroup, conditions::Named};
 
 use super::{
     error::GroupError,
@@ -140,7 +140,7 @@ impl Scheduler {
                 self.visit(id);
             }
             Err(error) => {
-                self.table.broker.notices().failed("reading a group", &error);
+                self.table.broker.failed_for(vec![Named::Group(id.to_string())], "reading a group", &error);
                 let removed = self.table.lock(id).remove(id);
                 self.discard(id, removed, &error);
             }

@@ -81,8 +81,12 @@ impl<'a> Step<'a> {
     /// other error would make its client stop.
     pub(super) fn grow(&mut self, bytes: usize, by_member: bool) -> Result<(), GroupError> {
         self.context.share.check(bytes).map_err(|short| match short {
-            Short::Full if by_member => GroupError::Busy,
-            Short::Full => GroupError::NoMemory,
+            Short::Full => {
+                self.context
+                    .broker
+                    .refused_request("adding members or tasks to a group", &GroupError::NoMemory);
+                if by_member { GroupError::Busy } else { GroupError::NoMemory }
+            }
             Short::ForNow => {
                 self.context.ask_for_memory(bytes);
                 GroupError::Busy

@@ -108,12 +108,7 @@ fn run_heartbeat(
 
 /// Whether the group may grow by the bytes of further tasks, in addition to those of the request.
 fn reserve(step: &mut Step<'_>, bytes: usize) -> bool {
-    let grown = step.grow(step.outcome.growth + bytes, false);
-    if let Err(error @ GroupError::NoMemory) = &grown {
-        let why = format!("group {:?}: {error}", step.id);
-        step.context.broker.notices().failed("adding tasks to a streams group", &why);
-    }
-    grown.is_ok()
+    step.grow(step.outcome.growth + bytes, false).is_ok()
 }
 
 /// Adds the changed rows to the step.

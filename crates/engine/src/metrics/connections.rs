@@ -108,6 +108,13 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Names the client for an operator.
+    pub fn describe(&self) -> String {
+        let names = self.names.lock();
+        let user = names.user.as_ref().map(|user| format!(" of user {user:?}")).unwrap_or_default();
+        format!("client {:?}{user} at {}", names.client_id.as_deref().unwrap_or_default(), self.peer.ip())
+    }
+
     /// Notes whom the client claims to be. Call it before reading that user's credential, so that the removal of the user
     /// cannot miss a login that has begun.
     pub fn claim(&self, user: &str) {

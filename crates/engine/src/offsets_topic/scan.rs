@@ -41,7 +41,7 @@ pub(super) async fn run(broker: &Arc<Broker>, epoch: LeaderEpoch) {
     let scan = Scan { broker, epoch, pending: Vec::new(), pending_bytes: 0 };
     match scan.compare_all().await {
         Ok(()) | Err(ScanError::Log(ReadError::Moved)) => {}
-        Err(error) => broker.notices().failed("updating __consumer_offsets", &error),
+        Err(error) => broker.failed("updating __consumer_offsets", &error),
     }
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use ottla_coordinator::share::{Cause, State};
 use ottla_lean::SortedMap;
 use ottla_records::{NewHeader, NewRecord, Record, convert::ConvertError};
-use ottla_storage::{FORWARDS_MAX, Forward, Lane, QueueChange, ReadError};
+use ottla_storage::{FORWARDS_MAX, Forward, Lane, QueueChange, ReadError, conditions::Case};
 use tokio::time::{sleep, timeout};
 
 use super::{Queue, QueueError, copies};
-use crate::{Broker, read::Isolation};
+use crate::{Broker, failures::SKIPPED_RECORDS, read::Isolation};
 
 /// The wait of a queue that has failed to store its letters.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -48,8 +48,11 @@ impl Broker {
                 if !paused.contains_key(&queue.key)
                     && let Err(error) = queue.write_letters(self).await
                 {
-                    self.notices()
-                        .failed("storing dead letters", &format!("group {:?}: {error}", queue.key.group));
+                    // Full lanes have their own condition.
+                    if !matches!(error, QueueError::LanesFull) {
+                        let Case { subject, names, .. } = queue.case(&"");
+                        self.failed_for(names, "storing dead letters", &format_args!("{subject}: {error}"));
+                    }
                     paused.insert(queue.key.clone(), self.clock().monotonic() + PAUSE);
                 }
             }
@@ -137,9 +140,8 @@ impl Queue {
                 && let Some((offset, _)) = dead.range(reached.end..).next()
             {
                 remark = if error == ConvertError::Memory { TOO_LARGE } else { DAMAGED };
-                let why =
-                    format!("group {:?}, offset {offset} of {}.{remark}", self.key.group, self.log.name());
-                broker.notices().failed("copying a record into its dead letter", &why);
+                let why = format!("offset {offset} has become a dead letter.{remark}");
+                broker.conditions().raise(&SKIPPED_RECORDS, self.case(&why));
             }
             decoded = self.log.bounds().log_start.0..reached.end;
         }

@@ -17,12 +17,13 @@ use ottla_lean::boxed;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     BoxFuture, Log, QueueChange, ReadError, Reservation, ShareKey, ShareRow, StateStoreError,
+    conditions::{Case, Named},
 };
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::{Pressure, QueueError, rows, survivors::Survivors};
-use crate::{Broker, Topic, settings::QueueSettings};
+use crate::{Broker, Topic, failures::UNDELIVERED_RECORDS, settings::QueueSettings};
 
 /// About the memory of a queue with its first runs and without its names, and how much the memory for further runs grows at a time.
 const QUEUE_BYTES: usize = 640 + FIRST_RUNS_BYTES;
@@ -187,13 +188,13 @@ impl Queue {
             }
             it.count_memory(broker)
         });
-        if self.is_stalled() {
-            let why = "too many of its records have failed, and wait for their next attempt";
-            broker.notices().failed(
-                "delivering new records",
-                &format_args!("group {:?} in {}: {why}", self.key.group, self.log.name()),
-            );
-        }
+    }
+
+    /// A case about this queue.
+    pub(super) fn case(&self, detail: &dyn fmt::Display) -> Case {
+        Case::new(&format!("{} in group {:?}", self.log.name(), self.key.group), detail)
+            .naming(Named::Topic(self.topic_name.to_string()))
+            .naming(Named::Group(self.key.group.to_string()))
     }
 
     /// Whether the window has something that must reach the store before it is dropped.
@@ -254,6 +255,11 @@ impl Queue {
         (it.versions, it.is_dirty) = (*it.versions.start()..=version, false);
         if it.has_dead_records() {
             broker.queues.has_dead_records.notify_one();
+        }
+        if it.window.take_dropped() {
+            let why =
+                "records have reached share.delivery.count.limit, and the group has no dead-letter topic";
+            broker.conditions().raise(&UNDELIVERED_RECORDS, self.case(&why));
         }
         it.written.clone()
     }

@@ -4,10 +4,13 @@
 //! start of a broker can tell them from the lost ones, because no producer has written yet.
 
 use ottla_records::Offset;
-use ottla_storage::{GroupKind, QueueChange, ShareRow, StateStoreError};
+use ottla_storage::{
+    GroupKind, QueueChange, ShareRow, StateStoreError,
+    conditions::{Case, Named},
+};
 
 use super::rows;
-use crate::Broker;
+use crate::{Broker, failures::SKIPPED_RECORDS};
 
 /// How many groups are listed at a time.
 const PAGE: usize = 1000;
@@ -41,10 +44,14 @@ impl Broker {
         let who = if group.is_empty() { "a schedule".into() } else { format!("the share group {group:?}") };
         let partitions = changes.len();
         match store.change_queues(changes).await {
+            // No condition: the queue misses none of the records that the log has.
             Ok(()) => tracing::warn!(partitions, "{who} was ahead of the log, and continues at its end"),
             // The broker must start, so that the operator can delete topics.
             Err(error @ StateStoreError::DiskFull) => {
-                tracing::warn!(partitions, "{who} is ahead of the log, and may skip new records: {error}");
+                let why = format!("it is ahead of the log, and may skip new records: {error}");
+                let mut case = Case::new(&who, &why);
+                case.names.extend((!group.is_empty()).then(|| Named::Group(group.into())));
+                self.conditions().raise(&SKIPPED_RECORDS, case);
             }
             Err(error) => return Err(error),
         }

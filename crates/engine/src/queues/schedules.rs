@@ -5,11 +5,11 @@ use std::{ops::Range, sync::Arc, time::Duration};
 
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{Offset, Record, TimestampMs, convert::ConvertError};
-use ottla_storage::{Log, QueueChange, ReadError, ShareKey, ShareRow};
+use ottla_storage::{Log, QueueChange, ShareKey, ShareRow, conditions::Case};
 use tokio::time::sleep;
 
 use super::{QueueError, copies, due_time, health::Oversized, rows, targets::Sorter};
-use crate::{Broker, BrokerHandle, Topic, cluster::ShardWatch, read::Isolation};
+use crate::{Broker, BrokerHandle, Topic, cluster::ShardWatch, failures::SKIPPED_RECORDS, read::Isolation};
 
 /// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -52,7 +52,10 @@ impl BrokerHandle {
                             positions.insert(key.clone(), position);
                         }
                         Err(error) => {
-                            broker.notices().failed(READING, &format!("{}: {error}", source.log().name()));
+                            // These two have their own conditions.
+                            if !matches!(error, QueueError::LanesFull | QueueError::NoMemory) {
+                                broker.failed_in(&source.log().name(), READING, &error);
+                            }
                             paused.insert(key, broker.clock().monotonic() + PAUSE);
                         }
                     }
@@ -148,12 +151,11 @@ impl Source {
             Some((end, ConvertError::Memory)) => {
                 let batch = Oversized::Batch { partition: self.partition, end };
                 broker.note_oversized(&self.topic.name, batch, REPORT_LIFETIME);
-                Err(ReadError::Failed(batch.to_string().into()).into())
+                Err(QueueError::NoMemory)
             }
             Some((end, error)) => {
-                let why =
-                    format!("{}: skipped the invalid batch before offset {end}: {error}", self.log().name());
-                broker.notices().failed("decoding scheduled records", &why);
+                let why = format!("the schedule has skipped the invalid batch before offset {end}: {error}");
+                broker.conditions().raise(&SKIPPED_RECORDS, Case::of_log(&self.log().name(), &why));
                 Ok(end)
             }
         }
@@ -163,6 +165,7 @@ impl Source {
     fn due(&self, broker: &Broker, record: &Record<'_>) -> TimestampMs {
         let time = due_time(record).unwrap_or_else(|error| {
             let why = format!("offset {} of {} is due at once: {error}", record.offset, self.log().name());
+            // No condition: the record is delivered, and newer ones with this mistake are refused.
             broker.notices().failed("scheduling a record", &why);
             None
         });

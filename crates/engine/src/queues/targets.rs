@@ -63,7 +63,7 @@ impl Broker {
             if changes.is_empty() { Ok(()) } else { store.change_queues(changes).await }
         };
         if let Err(error) = renamed.await {
-            self.notices().failed("cancelling scheduled records", &error);
+            self.failed("cancelling scheduled records", &error);
         }
         self.queues.lanes_changed.notify_one();
     }

@@ -6,4 +6,4 @@ mod validator;
 
 pub use reference::RecordParts;
 pub use user::RegistryUser;
-pub use validator::{ValidationError, Validator};
+pub use validator::{ValidationError, Validator, without_record};

@@ -33,6 +33,8 @@ const JSON_GROWTH: usize = 16;
 const UNCOUNTED_BYTES: usize = 256 << 10;
 /// A reason may quote the record, so it is cut after this many characters.
 const REASON_CHARS_MAX: usize = 400;
+/// Only the reason behind these words and a schema id can quote a key or a value.
+const MISFIT: &str = "it does not fit schema";
 
 /// Why a record is refused.
 #[derive(Clone, Debug, Error)]
@@ -314,7 +316,7 @@ impl Rule {
         };
         self.parsed.truncate(PARSED_MAX - 1);
         self.parsed.push((id, definition));
-        verdict.map_err(|why| self.refuse(&format!("it does not fit schema {id}: {why}")))
+        verdict.map_err(|why| self.refuse(&format!("{MISFIT} {id}: {why}")))
     }
 
     fn load(&self, registry: &Arc<Registry>, id: i32) -> Result<Arc<Definition>, ValidationError> {
@@ -343,6 +345,12 @@ impl Rule {
         let why = String::from_iter(why.chars().filter(|it| !it.is_control()).take(REASON_CHARS_MAX));
         ValidationError::Invalid(format!("the topic {} refuses the {}: {why}", self.topic, self.part.name()))
     }
+}
+
+/// Cuts a text with a [`ValidationError`] before it quotes the record. The rest suits users who may not read the topic.
+pub fn without_record(text: &str) -> &str {
+    let end = text.find(MISFIT).and_then(|at| Some(at + text[at..].find(':')?));
+    &text[..end.unwrap_or(text.len())]
 }
 
 /// The caller may hold a part of this budget, so it must not queue for more.

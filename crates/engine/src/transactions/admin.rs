@@ -6,13 +6,16 @@ use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
 use ottla_lean::{boxed, task::spawn_blocking};
 use ottla_records::{Marker, Outcome, TimestampMs};
-use ottla_storage::{AppendError, Log};
+use ottla_storage::{
+    AppendError, Log,
+    conditions::{Case, CommandKind},
+};
 
 use super::{
     TransactionError, now,
     rows::{self, Pages},
 };
-use crate::{Broker, Topic, groups::compile_for};
+use crate::{Broker, Topic, failures::TRANSACTION_HANGING, groups::compile_for};
 
 /// A transactional id in a list.
 #[derive(Clone, Debug)]
@@ -172,6 +175,21 @@ impl Broker {
             }
         })
         .await
+    }
+
+    /// Reports the transactions that the start has found without an id, as long as they are open.
+    pub(crate) fn review_hanging_transactions(&self) {
+        let topics = self.topics();
+        let cases = self.transactions.hanging.iter().filter_map(|(at, producer)| {
+            let topic = topics.with_id(at.topic)?;
+            let log = topic.partition(at.partition.0)?;
+            log.open_transactions().iter().find(|open| open.producer == *producer)?;
+            let command =
+                format!("ottla transaction abort --topic={} --partition {}", topic.name, at.partition);
+            let case = Case::of_log(&log.name(), &format_args!("its producer id is {}", producer.id.0));
+            Some(case.with_command(CommandKind::Client, command))
+        });
+        self.conditions().set(&TRANSACTION_HANGING, cases.collect());
     }
 
     /// Reads the state of an id that is in memory.

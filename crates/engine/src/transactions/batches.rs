@@ -11,7 +11,9 @@ use ottla_coordinator::{
 };
 use ottla_lean::task::spawn;
 use ottla_records::{BatchHeader, ProducerInstance, Sequence};
-use ottla_storage::{Admission, Log, ProducerEntry, Refusals, StateStoreError, Ticket, follows};
+use ottla_storage::{
+    Admission, Log, ProducerEntry, Refusals, StateStoreError, Ticket, conditions::Case, follows,
+};
 
 use super::{TransactionError, TransactionLock, partition_of};
 use crate::{Broker, Topic};
@@ -105,12 +107,9 @@ impl TransactionLock {
                 && !continues(&self.broker.storage().producers(&log).await, &header)
             {
                 self.abort().await?;
-                let why = format!(
-                    "{:?} is aborted, because {} lacks its earlier records; was the data directory restored?",
-                    self.id,
-                    log.name()
-                );
-                self.broker.notices().failed("a transaction", &why);
+                let why =
+                    format!("{} lacks its earlier records; was the data directory restored?", log.name());
+                self.report_abort(Case::of_log(&log.name(), &"").names, &why);
                 return Err(Refusal::Fenced.into());
             }
         }

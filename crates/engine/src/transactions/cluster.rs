@@ -42,7 +42,7 @@ impl Broker {
                 if let Some(is_gained) = watch.gained(self)
                     && let Err(error) = self.load_open_transactions(is_gained).await
                 {
-                    self.notices().failed("loading transactions", &error);
+                    self.failed("loading transactions", &error);
                     // A transaction that is not in memory would never time out.
                     sleep(LOAD_PAUSE).await;
                     watch = ShardWatch::new(self);

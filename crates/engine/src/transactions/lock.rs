@@ -5,14 +5,17 @@ use std::sync::Arc;
 use ottla_coordinator::transaction::{Change, Now, Refusal, Transaction};
 use ottla_lean::task::spawn;
 use ottla_records::{BatchHeader, Marker, ProducerInstance};
-use ottla_storage::{AppendError, Log, Produced, Refusals, Stamp, StateStoreError, Ticket};
+use ottla_storage::{
+    AppendError, Log, Produced, Refusals, Stamp, StateStoreError, Ticket,
+    conditions::{Case, Named},
+};
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
 use super::{
     TransactionError, now, rows,
     table::{PartitionMemory, Slot},
 };
-use crate::{Broker, Topic};
+use crate::{Broker, Topic, failures::ABORTED_TRANSACTIONS};
 
 /// How many markers are appended before other tasks get the thread.
 const MARKERS_AT_ONCE: usize = 500;
@@ -36,14 +39,18 @@ impl Broker {
     {
         let (broker, id) = (self.clone(), id.into());
         let task = spawn(async move { work(TransactionLock::take(broker, id).await?).await });
-        task.await.unwrap_or(Err(TransactionError::Stopping)).inspect_err(|error| {
-            if matches!(
-                error,
-                TransactionError::Store(_) | TransactionError::NoMemory | TransactionError::TooLarge(_)
-            ) {
-                self.notices().failed("changing a transaction", error);
-            }
-        })
+        task.await
+            .unwrap_or(Err(TransactionError::Stopping))
+            .inspect_err(|error| self.report_transaction_error(error))
+    }
+
+    fn report_transaction_error(&self, error: &TransactionError) {
+        let what = "changing a transaction";
+        match error {
+            TransactionError::Store(_) | TransactionError::NoMemory => self.failed(what, error),
+            TransactionError::TooLarge(_) => self.refused_request(what, error),
+            _ => {}
+        }
     }
 
     pub(super) fn append_marker(&self, topic: &Topic, log: &Arc<dyn Log>, marker: Marker) -> Ticket {
@@ -85,9 +92,7 @@ impl TransactionLock {
         }
         if lock.transaction().is_ok_and(|it| it.is_timed_out(now)) {
             lock.abort().await?;
-            let why =
-                format!("{:?} was open for longer than its transaction.timeout.ms, and is aborted", lock.id);
-            lock.broker.notices().failed("a transaction", &why);
+            lock.report_abort(Vec::new(), "it was open for longer than its transaction.timeout.ms");
         }
         let change = lock.transaction().ok().and_then(|it| it.overdue_store(now));
         lock.make(change).await?;
@@ -115,6 +120,14 @@ impl TransactionLock {
     pub(super) async fn abort(&mut self) -> Result<(), TransactionError> {
         let change = self.transaction()?.abort(self.next_producer().await?, self.now())?;
         self.make(change).await
+    }
+
+    /// Reports an abort that nobody has asked for. `why` has the `names` in it.
+    pub(super) fn report_abort(&self, names: Vec<Named>, why: &str) {
+        let case = Case { names, ..Case::new(&format!("transactional id {:?}", self.id), &why) };
+        self.broker
+            .conditions()
+            .raise(&ABORTED_TRANSACTIONS, case.naming(Named::TransactionalId(self.id.to_string())));
     }
 
     /// Makes a change, if there is one.
@@ -186,7 +199,7 @@ impl TransactionLock {
         let mut left = Vec::new();
         for (ticket, marker) in tickets {
             if let Some(error) = ticket.await.err().filter(|error| *error != AppendError::Deleted) {
-                broker.notices().failed("writing the marker of a transaction", &error);
+                broker.failed("writing the marker of a transaction", &error);
                 left.push(marker);
             }
         }

@@ -40,7 +40,7 @@ impl Broker {
         let most = self.settings().transaction_max_timeout;
         if !id.is_empty() && (timeout.is_zero() || timeout > most) {
             let error = TransactionError::Timeout(most);
-            self.notices().failed("starting a transactional producer", &error);
+            self.refused_request("starting a transactional producer", &error);
             return Err(error);
         }
         self.with_lock(id, move |mut lock| async move {

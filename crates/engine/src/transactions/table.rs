@@ -7,6 +7,7 @@ use ottla_coordinator::{
     transaction::{State, Transaction},
 };
 use ottla_lean::SortedSet;
+use ottla_records::ProducerInstance;
 use ottla_storage::{Budget, Clock, Refusals, Reservation, StateStoreError, Storage, Tenure};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -107,6 +108,8 @@ pub(crate) struct Transactions {
     overdraft: Arc<Semaphore>,
     /// Held while ids are listed, which can take much time and memory.
     pub(super) listing: tokio::sync::Mutex<()>,
+    /// The open transactions that belonged to no id at the start.
+    pub(super) hanging: Vec<(TopicPartition, ProducerInstance)>,
 }
 
 impl Transactions {
@@ -122,6 +125,7 @@ impl Transactions {
             memory: Budget::new(memory_bytes),
             overdraft: Arc::new(Semaphore::new(1)),
             listing: tokio::sync::Mutex::default(),
+            hanging: Vec::new(),
         };
         // Transactions then come with their shards.
         if storage.capabilities().moves_shards {
@@ -164,15 +168,7 @@ impl Transactions {
                 slots.insert(id, slot);
             }
         }
-        for (partition, producer) in in_logs.into_values().flatten() {
-            tracing::warn!(
-                topic = topics.with_id(partition.topic).map(|topic| &*topic.name),
-                partition = partition.partition.0,
-                producer = producer.id.0,
-                "an open transaction belongs to no transactional id, and holds back consumers of committed records; \
-                 `ottla transaction abort --topic TOPIC` ends it"
-            );
-        }
+        table.hanging = in_logs.into_values().flatten().collect();
         Ok(table)
     }
 

@@ -160,6 +160,7 @@ async fn check_password(services: &Services, user: &str, password: &str, peer: &
     let is_correct = attempt.check(user, password.as_bytes()).await;
     peer.proven.set(hash.filter(|_| is_correct));
     if !is_correct {
+        // No condition: the end of the attempt raises it. This line names the protocol.
         broker.notices().failed("authentication over HTTP", &format_args!("the client is {address}"));
     }
     attempt.end(is_correct).await;

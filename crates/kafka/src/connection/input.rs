@@ -223,7 +223,7 @@ impl<'a> Input<'a> {
         match self.limits.memory.spool.begin(len, first).await {
             Ok(spooled) => Ok(Ok(spooled)),
             Err(Unspooled { bytes, error }) => {
-                self.context.broker().notices().unspooled(&error);
+                self.context.broker().spool_failed(&error);
                 bytes.map(Err).ok_or(error)
             }
         }
@@ -241,7 +241,7 @@ impl<'a> Input<'a> {
         while spooled.bytes() < len && unwritten.is_empty() {
             let piece = self.copy((len - spooled.bytes()).min(SPOOL_PIECE_BYTES)).await?;
             if let Err(error) = spooled.append(piece.clone()).await {
-                self.context.broker().notices().unspooled(&error);
+                self.context.broker().spool_failed(&error);
                 unwritten = piece;
             }
         }

@@ -1,6 +1,7 @@
 //! The reading side of a connection: from frames to started requests.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use ottla_engine::{Refused, RefusedFor};
 use ottla_network::{Content, Reader, TINY_BYTES};
 use ottla_protocol::{
     ApiKey, DecodeErrorKind, ELEMENT_BYTES_MIN, ELEMENT_BYTES_PER_BYTE, RequestFrame, RequestHeader,
@@ -98,6 +99,14 @@ impl<'a> Requests<'a> {
                 let what = format!(
                     "the client announced a frame of {length} bytes; the limit is {most} (socket.request.max.bytes)"
                 );
+                // The bytes of a port scanner can look like this too, but they follow no valid request.
+                let connection = &self.context.session.connection;
+                if start[LENGTH_BYTES..].starts_with(&ApiKey::PRODUCE.0.to_be_bytes())
+                    && connection.usage.requests.get() > 0
+                {
+                    let why = format_args!("{}: {what}", connection.describe());
+                    self.context.broker().report_refused(Refused::new("", RefusedFor::Size, 1), &why);
+                }
                 Err(Ended::misbehaved("a frame's length", what))
             }
         }

@@ -182,7 +182,7 @@ impl Wide<'_, '_> {
         }
         let acks = part.acks;
         parts.append(context, part, skipped).await?;
-        throttle::start(context, header, len, |_| parts.reply(acks))
+        throttle::start(context, header, len, |_| parts.reply(context, acks))
     }
 }
 

@@ -37,6 +37,7 @@ pub(crate) fn handle(
             ..DescribeLogDirsResult::default()
         },
         Err(error) => {
+            // No condition: the measurement of the disk reports that its space is unknown.
             context.broker().notices().failed("reading the free space of the disk", &error);
             DescribeLogDirsResult {
                 error_code: ErrorCode::KAFKA_STORAGE_ERROR,

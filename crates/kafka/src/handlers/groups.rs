@@ -20,10 +20,11 @@ pub(super) fn each_once(names: Vec<Str>) -> impl Iterator<Item = Str> {
     names.into_iter().filter(move |name| seen.insert(name.clone()))
 }
 
-/// The code for an error. Errors that the client did not cause are also logged.
+/// The code for an error. Errors that the client did not cause are also reported.
 pub(super) fn code(broker: &Broker, what: &'static str, error: &GroupError) -> ErrorCode {
-    if matches!(error, GroupError::Store(_) | GroupError::Unreadable(_)) {
-        broker.notices().failed(what, error);
+    // The engine reports a group that it cannot read.
+    if matches!(error, GroupError::Store(_)) {
+        broker.failed(what, error);
     }
     errors::group(error)
 }

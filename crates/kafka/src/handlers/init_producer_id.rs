@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_engine::{
+    Refused, RefusedFor,
     coordinator::transaction::Imported,
     rules::{Operation, ResourceKind},
 };
@@ -47,7 +48,11 @@ async fn init(
     call: Call,
     request: &InitProducerIdRequest,
 ) -> Result<ProducerInstance, ErrorCode> {
-    check(context, request.transactional_id.as_deref())?;
+    // Such a producer fails its records without sending them.
+    check(context, request.transactional_id.as_deref()).inspect_err(|code| {
+        let why = format_args!("{} gets no producer id: {code}", context.session.connection.describe());
+        context.broker().report_refused(Refused::new("", RefusedFor::Permission, 0), &why);
+    })?;
     let sender = match (request.producer_id, request.producer_epoch) {
         (-1, -1) => None,
         (-1, _) | (_, -1) => return Err(ErrorCode::INVALID_REQUEST),
@@ -59,7 +64,7 @@ async fn init(
         return broker.init_transactions(id, sender, timeout).await.map_err(|error| CODES.of(call, error));
     }
     broker.next_producer_id().await.map(|id| ProducerInstance::new(id.0, 0)).map_err(|error| {
-        broker.notices().failed("assigning a producer id", &error);
+        broker.failed("assigning a producer id", &error);
         errors::producer_id(&error)
     })
 }

@@ -72,6 +72,7 @@ pub(crate) async fn answer(
             };
         }
         Ok(ControlFlow::Break(())) => {
+            // No condition: only tools ask for this list, and their user sees the error.
             broker.notices().failed(
                 "listing transactions",
                 &"the response would be too large: use a filter, or raise memory.budget",

@@ -5,7 +5,7 @@
 use std::{collections::HashSet, sync::Arc};
 
 use ottla_engine::{
-    CreateError, Topic, Topics,
+    Broker, CreateError, Topic, Topics,
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
@@ -16,7 +16,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::TopicId;
-use ottla_storage::Log;
+use ottla_storage::{Log, conditions::Named};
 
 use crate::{
     context::{Call, Context},
@@ -143,11 +143,7 @@ async fn find(
         context.may_change_partitions(topic.partitions.len());
     }
     created.map_err(|error| {
-        // The code itself tells the client that a name is invalid. The response has no field for other
-        // reasons, so they are logged.
-        if !matches!(error, CreateError::Name(_)) {
-            broker.notices().failed("creating a topic on request", &error);
-        }
+        report_not_created(broker, name, &error);
         match error {
             // On INVALID_TOPIC_EXCEPTION, Java's consumer throws, even if its other topics are fine. Kafka
             // creates topics after it has responded, and only reports that the topic does not exist.
@@ -155,6 +151,18 @@ async fn find(
             error => errors::create_by_metadata(&error),
         }
     })
+}
+
+/// The error code tells the client that a name is invalid. The response has no field for other reasons.
+fn report_not_created(broker: &Broker, name: &str, error: &CreateError) {
+    let (what, mut names) = ("creating a topic on request", vec![Named::Topic(name.into())]);
+    match error {
+        CreateError::Name(_) | CreateError::Exists(_) => return,
+        CreateError::Store(_) => return broker.failed(what, error),
+        CreateError::Collision(_, other) => names.push(Named::Topic(other.clone())),
+        _ => {}
+    }
+    broker.refused_request_for(names, what, &format_args!("{name}: {error}"));
 }
 
 /// Describes a topic, with what the client may do with it if `operations` is set.

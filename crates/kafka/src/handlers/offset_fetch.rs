@@ -309,9 +309,11 @@ impl Fetch {
             },
             Failed::Denied(code) => code,
             Failed::NoMemory => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+            // The client can ask for this group alone.
+            Failed::TooLarge if self.listed.len() > 1 => ErrorCode::INVALID_REQUEST,
             Failed::TooLarge => {
                 let why = "the response would exceed an eighth of memory.budget: raise it, or request fewer partitions at a time";
-                broker.notices().failed("returning committed offsets", &why);
+                broker.refused_request("returning committed offsets", &why);
                 ErrorCode::INVALID_REQUEST
             }
         }

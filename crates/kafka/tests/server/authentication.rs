@@ -20,6 +20,7 @@ use ottla_protocol::{
         sasl_handshake::SaslHandshakeRequest,
     },
 };
+use ottla_storage::ManualClock;
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient};
 
@@ -319,4 +320,16 @@ fn removing_a_user_answers_that_request_and_ends_its_connections_and_logins() {
     }
     [remover, idle, begun].iter_mut().for_each(TestClient::expect_close);
     assert!(is_served(&mut bob));
+}
+
+#[test]
+fn a_failed_login_is_noted_for_a_while() {
+    let clock = Arc::new(ManualClock::at(0));
+    let security = ListenerSecurity { mechanisms: SaslMechanism::ALL.into(), ..ListenerSecurity::default() };
+    let setup = Setup { security, clock: clock.clone(), ..Setup::default() };
+    let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
+    let mut client = broker.client();
+    shake(&mut client, 1, "PLAIN");
+    send(&mut client, 2, b"\0alice\0wrong");
+    broker.expect_passing_case(&clock, "failed-logins", "from 127.0.0.1");
 }

@@ -141,7 +141,7 @@ fn idle_connections_are_closed_even_within_a_request() {
 
 #[test]
 fn the_number_of_connections_is_limited() {
-    let broker = TestBroker::start(&["max.connections=11"]);
+    let (broker, clock) = TestBroker::with_clock(&["max.connections=11"]);
     let mut clients: Vec<_> = (0..11).map(|_| broker.client()).collect();
     for client in &mut clients {
         assert_eq!(client.call(0, &ApiVersionsRequest::default()).error_code, ErrorCode::NONE);
@@ -154,6 +154,7 @@ fn the_number_of_connections_is_limited() {
         client.stream().write_all(&request).is_ok() && client.receive_frame().is_some()
     };
     assert!(eventually(again), "when a connection has ended, another one is accepted");
+    broker.expect_passing_case(&clock, "refused-connections", "the limit of 11 connections");
 }
 
 /// The number of partitions. Each has `BATCHES` batches of about 100 kB.
@@ -319,7 +320,7 @@ fn slow_uploads_stop_nobody_else_and_are_not_closed() {
 
 #[test]
 fn large_responses_wait_for_memory_and_small_ones_do_not() {
-    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let (broker, clock) = TestBroker::with_clock(&["memory.budget=32MiB"]);
     let mut client = broker.client();
     create_with(&mut client, "small", 1000, &[]);
     for name in ["a", "b"] {
@@ -344,6 +345,7 @@ fn large_responses_wait_for_memory_and_small_ones_do_not() {
     assert_eq!(metadata.receive(all).topics.iter().filter(|topic| !topic.is_internal).count(), 3);
     assert_eq!(offsets.receive(committed).topics[0].partitions.len(), 10_000);
     assert!(dirs.receive(sizes).results[0].topics.iter().any(|topic| topic.partitions.len() == 10_000));
+    broker.expect_passing_case(&clock, "memory-waits", "memory for responses");
 }
 
 /// Each slow upload in the queue for memory once cost those behind it a second.

@@ -386,6 +386,7 @@ fn a_last_delivery_has_no_records_of_other_partitions() {
         Vec::from_iter(partitions.iter().map(|it| (it.partition_index, acquired(it)[0].2)))
     });
     assert_eq!(deliveries, [&[(0, 1), (1, 1)][..], &[(0, 2), (1, 2)], &[(0, 3)], &[(1, 3)]]);
+    broker.expect_case("undelivered-records", "t-0 in group");
 }
 
 #[test]
@@ -420,8 +421,10 @@ fn only_small_windows_take_the_last_quarter_of_the_memory() {
     // These are two batches of three records, and a part of the third.
     assert_eq!(member.take(500), [(0, 105, 1)]);
     assert_eq!(member.take_now(), []);
+    assert_eq!(broker.measured("queue-memory").len(), 1);
     drop(taken);
     assert_eq!(member.take(500), [(106, 499, 1)]);
+    assert_eq!(broker.measured("queue-memory"), [""; 0]);
 }
 
 #[test]
@@ -616,10 +619,10 @@ fn good_records_pass_those_in_back_off_also_after_a_restart_but_an_outage_stalls
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let mut member = Member::join(&broker, "m", &topic);
     assert_eq!(member.take_now(), [(12_000, 13_999, 1)]);
-    assert_eq!(broker.broker().stalled_groups(), [].into());
+    assert_eq!(broker.measured("queue-stalled"), [""; 0]);
     member.answer(&[(12_000..=13_999, RELEASE)]);
     assert_eq!(member.take_now(), []);
-    assert_eq!(broker.broker().stalled_groups(), [("q".into(), 1)].into());
+    assert_eq!(broker.measured("queue-stalled"), ["q: stalled partitions: 1"]);
     configure(&mut broker.client(), &[("share.retry.backoff.ms", "10")]);
     assert_eq!(member.take(500), [(0, 499, 2)]);
 }

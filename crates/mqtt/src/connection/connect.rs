@@ -3,6 +3,7 @@
 use std::{collections::VecDeque, future::poll_fn, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{
+    Refused, RefusedFor,
     metrics::{ClientNames, Listed},
     rules::ANONYMOUS,
 };
@@ -88,6 +89,7 @@ async fn handshake(
         validate_will(server, &mut connect, &named, &listed).await?;
         server.hurry_predecessor(&named).await;
         if let Err(error) = server.fetch_session(&named.key).await {
+            server.broker().failed("reading an MQTT session", &error);
             return Err(Ending::Refused(Reason::SERVER_BUSY, error.to_string().into()));
         }
         let bytes = CONNECTION_BYTES + if tls.is_some() { TLS_BYTES } else { 0 };
@@ -241,6 +243,7 @@ async fn validate_will(
         return Ok(());
     };
     let Err(error) = Box::pin(server.validate(validator, &key, &will)).await else { return Ok(()) };
+    error.report(broker, name, &format!("the will of the MQTT {}", listed.describe()));
     let (reason, why) = (error.reason(), error.why("its will"));
     if connect.version == Version::V5 || reason == Reason::SERVER_BUSY {
         return Err(Ending::Refused(reason, why.into()));
@@ -284,13 +287,16 @@ fn admit(
     let will = connect.will.map(|will| {
         let ottla_mqtt_protocol::Publish { topic, qos, retain, payload, .. } = will.message;
         check_name(topic)?;
-        server
-            .check_publish(&identity, topic)
-            .map_err(|(reason, why)| Ending::Refused(reason, format!("its will: {why}").into()))?;
         let (name, key) = server.config.routes.place(topic);
+        server.check_publish(&identity, topic).map_err(|(reason, why)| {
+            let detail = format_args!("the will of the MQTT {}: {why}", listed.describe());
+            server.broker().report_refused(Refused::new(name, RefusedFor::Permission, 1), &detail);
+            Ending::Refused(reason, format!("its will: {why}").into())
+        })?;
         if let Some(topic) = server.broker().topics().named(name)
             && let Err(error) = server.outbox.check_size(topic, &key, &will.message)
         {
+            error.report(server.broker(), name, "an MQTT will");
             return Err(Ending::Refused(Reason::QUOTA_EXCEEDED, error.why("its will").into()));
         }
         let (topic, properties, payload) = (topic.into(), will.encoded_properties.into(), payload.into());
@@ -347,10 +353,9 @@ fn admit(
     let arrival =
         Arrival { key: key.clone(), token, clean_start, expiry, will: will.transpose()?, link: link.clone() };
     let full = || {
-        Ending::Refused(
-            Reason::QUOTA_EXCEEDED,
-            "there is no memory for another client; raise memory.budget".into(),
-        )
+        let why = "there is no memory for another client; raise memory.budget";
+        server.broker().refused_request("connecting an MQTT client", &why);
+        Ending::Refused(Reason::QUOTA_EXCEEDED, why.into())
     };
     let (session, existed, saved) = {
         let hub = &mut *server.hub.borrow_mut();

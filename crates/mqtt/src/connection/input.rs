@@ -265,7 +265,7 @@ async fn begin_in_spool(network: &NetworkThread, len: usize, first: BytesMut) ->
     match network.spool.begin(len, first).await {
         Ok(spooled) => Ok(Place::Spool(spooled, len)),
         Err(Unspooled { bytes, error }) => {
-            network.handle.broker().notices().unspooled(&error);
+            network.handle.broker().spool_failed(&error);
             Ok(Place::LastBuffer(bytes.ok_or(error)?, None))
         }
     }
@@ -281,7 +281,7 @@ async fn append_to_spool(
     match spooled.append(piece.clone()).await {
         Ok(()) if spooled.bytes() < len => return Ok(Place::Spool(spooled, len)),
         Ok(()) => piece.clear(),
-        Err(error) => network.handle.broker().notices().unspooled(&error),
+        Err(error) => network.handle.broker().spool_failed(&error),
     }
     let mut held = wait_for_buffer(&network, len, Pace::default()).await;
     let mut packet = spooled.read(held.split(len)).await?;

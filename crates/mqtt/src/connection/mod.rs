@@ -139,6 +139,7 @@ pub(crate) async fn serve(
     let ending = match Box::pin(connect::connect(&server, accepted, &mut client_id)).await {
         Ok(mut connection) => {
             let ending = connection.run().await;
+            connection.client.report_unrouted(connection.input.bytes(), &ending);
             Box::pin(connection.close(&ending)).await;
             client_id = ClientNames::cut(connection.client.identity.client_id());
             ending

@@ -6,17 +6,16 @@ use std::{
     time::Duration,
 };
 
-use ottla_engine::{
-    MQTT_REFUSED_TOPIC,
-    metrics::{ClientNames, RefusedMessage},
-};
+use ottla_engine::{Refused, RefusedFor, metrics::ClientNames, schemas::without_record};
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
+use ottla_storage::conditions::{Case, CommandKind, Named};
 
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{ALIASES_MAX, Client, Flow, output::Output};
 use crate::{
     access::Identity,
+    causes::{REFUSED_MESSAGES, STUCK_DEVICE},
     commit::Commit,
     figures::SYS,
     hub::Ending,
@@ -28,6 +27,8 @@ use crate::{
     validation::Verdict,
 };
 
+/// The packet type of a message.
+const PUBLISH: u8 = 3;
 /// A client may have this many unreleased messages even if memory is short.
 const RECEIPTS_MIN: usize = 10;
 /// A bridge reports its state here. Clients cannot publish to other topics below `$SYS/`.
@@ -202,57 +203,81 @@ impl Client {
     fn refuse(
         &mut self,
         message: &Publish<'_>,
-        (reason, why): Refusal,
+        (cause, (reason, why)): (RefusedFor, Refusal),
         answer: &mut Answer,
     ) -> Result<Flow, Ending> {
         let is_invalid = reason == Reason::PAYLOAD_FORMAT_INVALID;
+        let server = self.server.clone();
+        let refused = Refused::new(server.config.routes.topic_of(message.topic), cause, 1);
         match Treatment::of(reason, self.version, message.qos, self.is_bridge) {
-            Treatment::Retry => return Err(Ending::Refused(reason, why.into())),
-            Treatment::Close => return Err(self.close_for(message, reason, why)),
+            Treatment::Retry => {
+                self.report(refused, &why);
+                return Err(Ending::Refused(reason, why.into()));
+            }
+            Treatment::Close => return Err(self.close_for(message.qos, refused, (reason, why))),
             Treatment::Drop => {
+                self.report(refused, &why);
                 self.log_refusal(if is_invalid { "an MQTT payload" } else { "an MQTT message" }, &why);
                 answer.reason = reason;
             }
-            Treatment::SetAside => match self.server.set_aside(&self.identity, message, &why) {
+            Treatment::SetAside => match server.set_aside(&self.identity, message, &why) {
                 Ok(commit) => {
-                    self.log_refusal(
-                        "an MQTT message",
-                        &format!("{why}; it goes to the topic {MQTT_REFUSED_TOPIC}"),
-                    );
-                    let refused = self.refused(message.topic, &why);
-                    *self.server.broker().metrics().mqtt.last_set_aside.lock() = Some(refused);
+                    server.broker().count_refused(refused);
+                    server.broker().conditions().raise(&REFUSED_MESSAGES, self.case(refused.topic, &why));
                     answer.after = Some(commit);
                 }
                 Err(NotSetAside::NoTopic) if !self.has_awaited_refused_topic => {
                     self.has_awaited_refused_topic = true;
-                    let server = self.server.clone();
                     return Ok(Flow::Wait(Box::pin(async move { server.prepare_refused_topic().await })));
                 }
                 // The user of this bridge is not allowed to write to any topic.
-                Err(NotSetAside::Refused) if !is_invalid => self.log_refusal("an MQTT message", &why),
-                Err(_) => return Err(self.close_for(message, reason, why)),
+                Err(NotSetAside::Refused) if !is_invalid => self.report(refused, &why),
+                Err(_) => return Err(self.close_for(message.qos, refused, (reason, why))),
             },
         }
         Ok(Flow::Done)
     }
 
     /// Refuses a message by closing the connection. The operator learns if the client will send it again.
-    fn close_for(&self, message: &Publish<'_>, reason: Reason, why: String) -> Ending {
-        if message.qos != QoS::AtMostOnce {
-            let refused = self.refused(message.topic, &why);
-            *self.server.broker().metrics().mqtt.last_stuck_device.lock() = Some(refused);
+    fn close_for(&self, qos: QoS, refused: Refused<'_>, (reason, why): Refusal) -> Ending {
+        if qos == QoS::AtMostOnce {
+            self.report(refused, &why);
+        } else {
+            let command = format!("ottla config get --topic={}", refused.topic);
+            let case = self.case(refused.topic, &why).with_command(CommandKind::Client, command);
+            self.server.broker().count_refused(refused);
+            self.server.broker().conditions().raise(&STUCK_DEVICE, case);
         }
         Ending::Refused(reason, why.into())
     }
 
-    /// Describes a refused message for the operator.
-    fn refused(&self, name: &str, why: &str) -> RefusedMessage {
-        RefusedMessage {
-            refused_at: self.server.broker().clock().monotonic(),
-            client_id: ClientNames::cut(self.identity.client_id()).unwrap_or_default(),
-            topic: self.server.config.routes.topic_of(name).clone(),
-            why: why.into(),
+    /// Reports a packet that has ended the connection before it had a Kafka topic, if it is a message.
+    #[cold]
+    pub(super) fn report_unrouted(&self, packet: &[u8], ending: &Ending) {
+        let (cause, why) = match ending {
+            Ending::Refused(Reason::PACKET_TOO_LARGE, why) => (RefusedFor::Size, why),
+            Ending::Refused(
+                Reason::TOPIC_NAME_INVALID
+                | Reason::TOPIC_ALIAS_INVALID
+                | Reason::MALFORMED_PACKET
+                | Reason::PROTOCOL_ERROR,
+                why,
+            ) => (RefusedFor::Invalid, why),
+            _ => return,
+        };
+        if packet.first().is_some_and(|first| first >> 4 == PUBLISH) {
+            self.report(Refused::new("", cause, 1), why);
         }
+    }
+
+    fn report(&self, refused: Refused<'_>, why: &str) {
+        self.server.broker().report_refused(refused, &format_args!("MQTT {}: {why}", self.listed.describe()));
+    }
+
+    /// A case about this device and a Kafka topic.
+    pub(super) fn case(&self, topic: &str, why: &str) -> Case {
+        let id = ClientNames::cut(self.identity.client_id()).unwrap_or_default();
+        Case::new(&format!("device {id:?}"), &without_record(why)).naming(Named::Topic(topic.into()))
     }
 
     /// The reason for a refusal that may pass. A client of MQTT 3 must send such a message again.
@@ -269,28 +294,36 @@ impl Client {
     }
 
     /// Puts a message into the outbox.
-    fn store(&self, message: &Publish<'_>, verdict: Option<Verdict>) -> Result<Stored, Refusal> {
+    fn store(
+        &self,
+        message: &Publish<'_>,
+        verdict: Option<Verdict>,
+    ) -> Result<Stored, (RefusedFor, Refusal)> {
         // The will of an earlier connection may have waited for its topic or for the disk.
         self.server.publish_wills();
         let (server, hub) = (&self.server, &mut *self.server.hub.borrow_mut());
-        server.check_publish(&self.identity, message.topic)?;
+        server.check_publish(&self.identity, message.topic).map_err(|it| (RefusedFor::Permission, it))?;
         let (session, has_receipt) = (&mut hub.sessions[self.session], message.qos == QoS::ExactlyOnce);
         if has_receipt
             && session.receipts.open.len() >= RECEIPTS_MIN
             && !server.memory.has_room(Use::Clients, 0)
         {
-            return Err((
-                self.shortage(),
-                "there is no memory for more unreleased messages; raise memory.budget".into(),
-            ));
+            let why = "there is no memory for more unreleased messages; raise memory.budget";
+            return Err((RefusedFor::Storage, (self.shortage(), why.into())));
         }
         let (name, key) = server.config.routes.place(message.topic);
         let topics = server.broker().topics();
         let Some(topic) = topics.named(name) else {
             let why = format!("the topic {name} was deleted, and cannot be created again");
-            return if self.has_paused { Err((self.shortage(), why)) } else { Ok(Stored::NeedsTopic) };
+            return if self.has_paused {
+                Err((RefusedFor::Topic, (self.shortage(), why)))
+            } else {
+                Ok(Stored::NeedsTopic)
+            };
         };
-        topic.check_writable().map_err(|error| (Reason::NOT_AUTHORIZED, format!("{name}: {error}")))?;
+        topic
+            .check_writable()
+            .map_err(|error| (RefusedFor::Topic, (Reason::NOT_AUTHORIZED, format!("{name}: {error}"))))?;
         if verdict.is_none()
             && let Some(validator) = server.broker().validator(topic).filter(|it| it.reads_schemas())
         {
@@ -309,9 +342,12 @@ impl Client {
         {
             return Ok(Stored::NeedsVerdict(Box::pin(server.validate(validator, &key, message))));
         }
-        let commit = published.map_err(|error| match error {
-            Unfit::Schema(_) => (error.reason(), error.why(&format!("a message to {:?}", message.topic))),
-            Unfit::TooLarge(_) => (error.reason(), error.why("a message")),
+        let commit = published.map_err(|error| {
+            let why = match error {
+                Unfit::Schema(_) => error.why(&format!("a message to {:?}", message.topic)),
+                Unfit::TooLarge(_) => error.why("a message"),
+            };
+            (error.refused_for(), (error.reason(), why))
         })?;
         if has_receipt {
             session.receipts.add(message.id, commit.clone());
@@ -348,6 +384,7 @@ impl Client {
                 && !self.server.memory.has_room(Use::Clients, message.topic.len())
             {
                 let why = "there is no memory for another topic alias; raise memory.budget";
+                self.server.broker().refused_request("adding an MQTT topic alias", &why);
                 return Err(Ending::Refused(Reason::QUOTA_EXCEEDED, why.into()));
             }
             self.aliases.resize(self.aliases.len().max(at + 1), Box::default());

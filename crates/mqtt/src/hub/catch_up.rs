@@ -66,11 +66,12 @@ impl Hub {
             let queue = &mut self.sessions[id].queue;
             let before = queue.backlog.messages();
             queue.backlog.drop_before(Place { offset: end, ..from });
-            if page.deleted > 0 && start < end {
-                self.metrics.dropped.add(before.saturating_sub(queue.backlog.messages()));
-            }
+            let passed = before.saturating_sub(queue.backlog.messages());
             queue.last_log = from.log;
             queue.recount();
+            if page.deleted > 0 && start < end {
+                self.report_deleted(from.log, passed);
+            }
             self.mark_dirty(id);
         }
         for id in waiting {

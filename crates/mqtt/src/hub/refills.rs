@@ -144,7 +144,7 @@ impl Hub {
             entry.message.clone_from(shared);
             true
         });
-        self.metrics.dropped.add(gone.len() as u64);
+        self.report_deleted(from.log, gone.len() as u64);
         gone.into_iter().for_each(|owner| self.mark_dirty(owner));
     }
 

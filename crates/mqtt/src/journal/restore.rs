@@ -2,9 +2,10 @@
 
 use std::{collections::HashMap, error::Error, time::Duration};
 
+use ottla_engine::failures::SKIPPED_RECORDS;
 use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset};
-use ottla_storage::ReadError;
+use ottla_storage::{ReadError, conditions::Case};
 use tokio::time::sleep;
 
 use super::{
@@ -35,10 +36,9 @@ impl Server {
             match self.try_restore(ends).await {
                 Ok(publishers) => return Ok(publishers),
                 Err(error) if self.broker().cluster().is_some() => return Err(error),
-                Err(error) => self
-                    .broker()
-                    .notices()
-                    .failed("starting MQTT", &format_args!("{error}; clients must wait")),
+                Err(error) => {
+                    self.broker().failed("starting MQTT", &format_args!("{error}; clients must wait"))
+                }
             }
             self.hub.replace(Self::new_hub(self.broker(), &self.memory));
             sleep(LOAD_PAUSE).await;
@@ -64,12 +64,15 @@ impl Server {
                 if self.broker().cluster().is_none()
                     || !matches!(error, ReadError::Failed(_) | ReadError::Moved)
                 {
-                    tracing::error!(
+                    let why = format!(
                         "MQTT may repeat or miss messages, because their records cannot be read: {error}"
                     );
+                    self.broker()
+                        .conditions()
+                        .raise(&SKIPPED_RECORDS, Case::of_log(&self.log_name(log), &why));
                     break;
                 }
-                self.broker().notices().failed("starting MQTT", &format_args!("{error}; clients must wait"));
+                self.broker().failed("starting MQTT", &format_args!("{error}; clients must wait"));
                 sleep(LOAD_PAUSE).await;
             }
         }
@@ -97,13 +100,12 @@ impl Server {
             .broker()
             .cluster()
             .map_or("", |_| " All brokers need the same routes; `ottla doctor` compares them.");
+        // No condition: the operator has changed the routes, and no message is lost.
         tracing::warn!(
             "the MQTT routes change. Until now: {former}. From now on: {current}. Sessions keep their messages.{advice}"
         );
         while self.hub.borrow().unsaved_routes.is_some() {
-            self.broker()
-                .notices()
-                .failed("starting MQTT", &"the new routes cannot be saved; clients must wait");
+            self.broker().failed("starting MQTT", &"the new routes cannot be saved; clients must wait");
             sleep(LOAD_PAUSE).await;
             self.checkpoint().await;
         }

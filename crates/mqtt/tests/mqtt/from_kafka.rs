@@ -21,7 +21,7 @@ use ottla_testing_internal::TestBroker;
 
 use crate::{
     client::{Client, Hello, Message, string},
-    support::{block_on, connect, publish, records, settle, setup, start, subscriber},
+    support::{block_on, connect, publish, records, settle, setup, start, start_with_clock, subscriber},
 };
 
 pub fn record<'a>(key: &'a str, value: &'a str) -> NewRecord<'a> {
@@ -107,7 +107,7 @@ fn headers_become_qos_retain_and_properties() {
 
 #[test]
 fn records_without_a_topic_of_this_route_are_skipped_and_counted() {
-    let broker = start(&setup(&[]));
+    let (broker, clock) = start_with_clock(&[]);
     let mut client = subscriber(&broker, "s", "#", 1);
     let keys =
         [None, Some(&b""[..]), Some(b"a/+"), Some(b"\xff"), Some(b"a\0"), Some(b"plants/ulm/machines/7")];
@@ -115,6 +115,7 @@ fn records_without_a_topic_of_this_route_are_skipped_and_counted() {
     produce(&broker, "mqtt", &[record("a", "valid")]);
     client.expect(&["valid"]);
     assert_eq!(broker.broker().metrics().mqtt.skipped_records.get(), 6);
+    broker.expect_passing_case(&clock, "unroutable-records", "mqtt-0: ");
 }
 
 #[test]
@@ -169,11 +170,12 @@ fn subscribers_get_only_committed_records() {
 
 #[test]
 fn a_queue_goes_on_after_deleted_records() {
-    let broker = start(&setup(&[]));
+    let (broker, clock) = start_with_clock(&[]);
     leave_behind(&broker);
     assert_eq!(delete_records(&broker, "mqtt", 1498), ErrorCode::NONE);
     Client::connect(broker.mqtt_address(), &Hello::persistent("s")).expect(&["1498", "1499"]);
     assert_eq!(broker.broker().metrics().mqtt.dropped.get(), 1498);
+    broker.expect_passing_case(&clock, "undelivered-records", "topic mqtt: records were deleted");
 }
 
 #[test]

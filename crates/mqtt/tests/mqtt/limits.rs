@@ -16,7 +16,7 @@ use ottla_testing_internal::{TestBroker, eventually};
 
 use crate::{
     client::{Client, Got, Hello, Message, PUBACK, property, string},
-    support::{block_on, connect, publish, records, settle, setup, start, subscriber},
+    support::{block_on, connect, publish, records, settle, setup, start, start_with_clock, subscriber},
 };
 
 #[test]
@@ -68,7 +68,7 @@ fn messages_before_an_invalid_packet_are_acknowledged() {
 
 #[test]
 fn a_packet_must_fit_the_announced_size_and_its_record_the_topic() {
-    let broker = start(&setup(&["mqtt.max.packet.bytes=2000"]));
+    let (broker, clock) = start_with_clock(&["mqtt.max.packet.bytes=2000"]);
     let limit = SettingChanges::All(vec![("max.message.bytes".into(), Some("1000".into()))]);
     block_on(broker.broker().alter_topic("mqtt", limit, false)).unwrap();
     let mut client = Client::dial(broker.mqtt_address(), &Hello::new("c"));
@@ -83,6 +83,9 @@ fn a_packet_must_fit_the_announced_size_and_its_record_the_topic() {
     old.send_message(&Message::new("a", [0; 1500], 1));
     assert_eq!(old.receive(), Got::Closed);
     assert_eq!(records(&broker, "mqtt").len(), 1);
+    broker.expect_case("refused-size", "topic mqtt: MQTT client \"c\"");
+    broker.expect_case("refused-size", "a packet of 2001 bytes");
+    broker.expect_passing_case(&clock, "stuck-device", "device \"old\": a message is larger");
 }
 
 #[test]

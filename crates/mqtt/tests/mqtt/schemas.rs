@@ -1,5 +1,6 @@
 //! Messages for a topic that validates schemas.
 
+use ottla_engine::RefusedFor;
 use ottla_protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource, AlterableConfig};
 use ottla_testing_internal::{
     TestBroker,
@@ -8,7 +9,7 @@ use ottla_testing_internal::{
 
 use crate::{
     client::{Client, Got, Hello, Message},
-    support::{connect, publish, records, setup, start, subscriber},
+    support::{connect, publish, records, setup, start, start_with_clock, subscriber},
 };
 
 const PAYLOAD_FORMAT_INVALID: u8 = 0x99;
@@ -40,7 +41,7 @@ fn keys(broker: &TestBroker) -> Vec<String> {
 #[test]
 fn an_invalid_message_fails_alone_and_mqtt_3_has_it_set_aside() {
     for (settings, wrong) in [(&[IDS][..], OTHER), (&[IDS, PAYLOADS], TRUNCATED)] {
-        let broker = start(&setup(&[]));
+        let (broker, clock) = start_with_clock(&[]);
         validate(&broker, settings);
         let (mut client, refused) = (connect(&broker, "c"), PAYLOAD_FORMAT_INVALID);
         let messages = [(VALID, 1), (wrong, 0), (wrong, 1), (VALID, 0), (wrong, 2), (VALID, 1)];
@@ -64,6 +65,8 @@ fn an_invalid_message_fails_alone_and_mqtt_3_has_it_set_aside() {
         assert_eq!(headers[2..], ["mqtt.refused.user=ANONYMOUS", "mqtt.refused.client=old"]);
         assert!(headers[1].starts_with("mqtt.refused.reason=") && headers[1].contains("refuses the value"));
         assert_eq!(keys(&broker), ["1", "4", "6", "again", "old", "old"]);
+        assert_eq!(broker.broker().refused_records()[0], ("mqtt".into(), RefusedFor::Schema, 7));
+        broker.expect_passing_case(&clock, "refused-messages", "device \"old\"");
     }
 }
 

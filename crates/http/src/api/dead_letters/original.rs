@@ -95,6 +95,7 @@ pub(super) fn validated(
     {
         Ok(()) => Ok(batch),
         Err(ValidationError::Invalid(why)) => {
+            // No condition: the letter stays in its topic, and the answer tells the user that it was skipped.
             broker
                 .notices()
                 .failed("sending a dead letter again", &format!("offset {}: {why}", letter.offset));

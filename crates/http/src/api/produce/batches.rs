@@ -4,7 +4,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 use ottla_engine::{
-    Broker,
+    Broker, RefusedFor,
     schemas::{ValidationError, Validator},
 };
 use ottla_lean::task::{JoinHandle, spawn_blocking};
@@ -15,7 +15,7 @@ use ottla_records::{
 use ottla_storage::Reservation;
 
 use super::{
-    Outcome,
+    Outcome, Reporter,
     input::{self, Input, Parser},
 };
 use crate::{
@@ -40,6 +40,7 @@ pub(super) struct Rules {
     pub(super) now: TimestampMs,
     pub(super) broker: Arc<Broker>,
     pub(super) validator: Option<Validator>,
+    pub(super) reporter: Reporter,
 }
 
 /// A batch to append.
@@ -118,12 +119,12 @@ impl Rules {
     fn check(&self, record: &NewRecord<'_>) -> Result<(), Error> {
         let (size, most) = (BatchBuilder::new().would_be_size(record), self.limits.size_max);
         if size > most {
-            return Err(Error::invalid(format!(
-                "the record takes {size} bytes, but max.message.bytes allows {most}"
-            )));
+            let why = format!("the record takes {size} bytes, but max.message.bytes allows {most}");
+            return Err(self.reporter.record(RefusedFor::Size, Error::invalid(why)));
         }
         if self.limits.key_required && record.key.is_none() {
-            return Err(Error::invalid("the record has no key, which a compacted topic requires"));
+            let why = "the record has no key, which a compacted topic requires";
+            return Err(self.reporter.record(RefusedFor::Invalid, Error::invalid(why)));
         }
         Ok(())
     }
@@ -132,9 +133,12 @@ impl Rules {
     fn validate(&mut self, place: usize, record: &NewRecord<'_>) -> Result<Result<(), Error>, Error> {
         let Some(Err(error)) = self.validator.as_mut().map(|it| it.check(record)) else { return Ok(Ok(())) };
         let why = format!("records[{place}]: {error}");
+        // The condition leaves out the part of the reason that quotes the record.
         self.broker.notices().failed("accepting a record over HTTP", &why);
         match error {
-            ValidationError::Invalid(_) => Ok(Err(Error::invalid(why))),
+            ValidationError::Invalid(_) => {
+                Ok(Err(self.reporter.record(RefusedFor::Schema, Error::invalid(why))))
+            }
             ValidationError::Unavailable(_) => Err(Error::unavailable(why)),
         }
     }
@@ -142,7 +146,10 @@ impl Rules {
     fn partition(&mut self, input: &Input) -> Result<usize, Error> {
         match (input.partition, &input.key) {
             (Some(index), _) if index < self.partitions => Ok(index),
-            (Some(index), _) => Err(Error::not_found(format!("the topic has no partition {index}"))),
+            (Some(index), _) => {
+                let error = Error::not_found(format!("the topic has no partition {index}"));
+                Err(self.reporter.record(RefusedFor::Topic, error))
+            }
             (None, Some(key)) => Ok(ottla_engine::partition_for(key, self.partitions)),
             (None, None) if !self.reachable.is_empty() => {
                 self.keyless = (self.keyless + 1) % self.reachable.len();

@@ -2,12 +2,12 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use ottla_engine::{Broker, Topic};
+use ottla_engine::{Broker, RefusedFor, Topic};
 use ottla_records::ProduceLimits;
 use ottla_storage::{AppendError, Shard, Ticket};
 use tokio::time::{Instant, sleep};
 
-use super::{Outcome, batches::Batch};
+use super::{Outcome, Reporter, batches::Batch};
 use crate::{
     api::peers::{Peers, TAKEOVER_PATIENCE},
     reply::Error,
@@ -36,9 +36,12 @@ pub(super) async fn deliver(
     loop {
         handle.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
         let peers = Peers::of(broker);
-        let start = |Batch { partition, bytes, .. }: &Batch| {
+        let start = |Batch { partition, bytes, places }: &Batch| {
             if is_reachable(broker, &peers, topic, *partition) {
-                handle.append_anywhere(topic, *partition as i32, bytes, limits, None).map_err(Error::invalid)
+                handle.append_anywhere(topic, *partition as i32, bytes, limits, None).map_err(|error| {
+                    Reporter::of(request).records(RefusedFor::of_produce(&error), places.len(), &error);
+                    Error::invalid(error)
+                })
             } else if peers.has_older_leader(Shard::of_log(topic.partitions[*partition].id())) {
                 Err(peers.not_leader(topic, *partition))
             } else {
@@ -63,7 +66,12 @@ pub(super) async fn deliver(
                     Err(AppendError::Moved) => Err(Error::unavailable(format!(
                         "the leader of partition {partition} has changed or does not answer; the records may be stored"
                     ))),
-                    Err(error) => Err(error.into()),
+                    Err(error) => {
+                        if let Some(reason) = RefusedFor::of_append(&error) {
+                            Reporter::of(request).records(reason, batch.places.len(), &error);
+                        }
+                        Err(error.into())
+                    }
                 },
                 Err(error) => Err(error),
             };

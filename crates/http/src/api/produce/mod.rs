@@ -6,12 +6,14 @@
 //! | `input` | a record of either format |
 //! | `batches` | the partition of each record, the topic's rules, and the batches |
 //! | `delivery` | appends the batches, also while leaders change |
+//! | `report` | reports refused records |
 
 mod batches;
 mod confluent;
 mod delivery;
 mod input;
 mod native;
+mod report;
 
 use ottla_engine::{
     Topic,
@@ -19,6 +21,7 @@ use ottla_engine::{
 };
 use ottla_records::Offset;
 
+pub(crate) use self::report::Reporter;
 use self::{
     batches::Rules,
     delivery::{deliver, is_reachable},
@@ -34,11 +37,13 @@ use crate::{
 type Outcome = Result<(usize, Offset), Error>;
 
 pub(crate) async fn native(request: Request) -> Answer {
-    let topic = topics::find(&request, Operation::Write, &request.names[0])?;
-    append(&request, &topic, native::parse, native::answer).await
+    let report = |error: &Error| Reporter::of(&request).request(error);
+    let topic = topics::find(&request, Operation::Write, &request.names[0]).inspect_err(report)?;
+    append(&request, &topic, native::parse, native::answer).await.inspect_err(report)
 }
 
 pub(crate) async fn confluent(request: Request) -> Answer {
+    let reporter = Reporter::of(&request);
     let answer = complete(Box::pin(async move {
         let (broker, name) = (request.broker(), &request.names[0]);
         request.check(Operation::Write, ResourceKind::Topic, name)?;
@@ -52,7 +57,7 @@ pub(crate) async fn confluent(request: Request) -> Answer {
         let topic = topics::find(&request, Operation::Write, name)?;
         append(&request, &topic, parser, confluent::answer).await
     }));
-    Ok(answer.await?.unwrap_or_else(confluent::refusal))
+    Ok(answer.await?.inspect_err(|error| reporter.request(error)).unwrap_or_else(confluent::refusal))
 }
 
 async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[Outcome]) -> Reply) -> Answer {
@@ -71,6 +76,7 @@ async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[O
         now: now.max(limits.earliest),
         broker: broker.clone(),
         validator: broker.validator(topic),
+        reporter: Reporter::of(request),
     };
     let (batches, mut outcomes, held) = rules.prepare(request.body.clone(), parser).await??;
     deliver(request, topic, &limits, batches, &mut outcomes).await;

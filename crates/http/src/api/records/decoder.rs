@@ -35,6 +35,7 @@ impl Schemas {
         let url = settings.given("schema.registry.url");
         let registry = url.map(|url| SharedRegistry::new(&url.to_string(), Options::default())).transpose();
         Self {
+            // No condition: only searches use this registry, and they show the error to their user.
             registry: registry.inspect_err(|error| tracing::warn!("schema.registry.url: {error}")),
             json_bytes_max: settings.memory_shares().responses / JSON_SHARE,
         }

@@ -113,12 +113,12 @@ pub(super) async fn convert(context: &Context, readable: Readable, fetching: &Fe
             Err(Failure::Convert(error @ Unconverted::Busy)) => {
                 // The client will retry. There would be no memory for the other partitions either.
                 room = 0;
-                context.broker().notices().failed("converting records for an old consumer", &error);
+                context.broker().failed("converting records for an old consumer", &error);
                 slot.result.converted(None)
             }
             Err(Failure::Convert(Unconverted::Impossible(error))) => {
-                let why = format!("log {} at offset {offset}: {error}", log.id());
-                context.broker().notices().failed("converting records for an old consumer", &why);
+                let why = format!("offset {offset}: {error}");
+                context.broker().failed_in(&log.name(), "converting records for an old consumer", &why);
                 slot.result.refused(ErrorCode::CORRUPT_MESSAGE)
             }
         };

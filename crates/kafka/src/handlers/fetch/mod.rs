@@ -445,6 +445,7 @@ pub(super) fn first_bytes(mut parts: Vec<Part>, mut len: usize) -> Vec<Part> {
 fn failed(context: &Context, log: &Arc<dyn Log>, error: &ReadError) -> PartitionResult {
     if let ReadError::Damaged { offset, detail } = error {
         let why = format!("{} (log {}) is damaged at offset {offset}: {detail}", log.name(), log.id());
+        // No condition: the storage raises one for each failed read.
         context.broker().notices().failed("reading records for a client", &why);
     }
     let bounds = match error {

@@ -15,7 +15,7 @@ use ottla_records::{
 };
 use ottla_storage::Ticket;
 
-use super::{Outcome, Producing, Refusal, Started, answer, find, reach, refusal};
+use super::{Offered, Outcome, Producing, Refusal, Started, answer, find, reach, refusal, report};
 use crate::{
     context::{Call, Context},
     reply::{Reply, RequestError},
@@ -41,20 +41,22 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
                 .append_copies(topic, partition.index, batches, reach(context, topic, partition.index))
                 .map_err(|error| refusal(&error))
         };
-        let tickets: Vec<_> = data.partition_data.iter().map(|it| (it.index, start(it))).collect();
+        let tickets: Vec<_> = data.partition_data.iter().map(|it| (Offered::of(it), start(it))).collect();
         pending.push((
             Started { name: data.name.detached(), topic_id: data.topic_id, outcomes: Vec::new() },
             tickets,
         ));
     }
+    let (context, acks) = (context.clone(), request.acks);
     Ok(Reply::Detached(Box::pin(async move {
         let mut started = Vec::new();
         for (mut topic, partitions) in pending {
-            for (index, tickets) in partitions {
-                topic.outcomes.push((index, join(tickets).await));
+            for (offered, tickets) in partitions {
+                topic.outcomes.push((offered, join(tickets).await));
             }
             started.push(topic);
         }
+        report::refusals(&context, acks, &started);
         answer(call, started).await
     })))
 }

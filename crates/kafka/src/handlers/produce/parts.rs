@@ -49,8 +49,8 @@ impl Parts {
         Ok(())
     }
 
-    pub(crate) fn reply(self, acks: i16) -> Result<Reply, RequestError> {
-        reply(self.call, acks, self.started)
+    pub(crate) fn reply(self, context: &Context, acks: i16) -> Result<Reply, RequestError> {
+        reply(context, self.call, acks, self.started)
     }
 
     /// Handles the only part of a request whose batches keep their offsets.
@@ -68,6 +68,5 @@ pub(super) fn too_large(context: &Context, topic: &Topic, bytes: usize) -> Refus
         "the batch has {bytes} bytes, but memory.budget limits batches to {} bytes; the topic's max.message.bytes must allow it too",
         context.broker().batch_bytes_max(topic)
     );
-    context.broker().notices().failed("accepting a batch", &why);
     Refusal::new(ErrorCode::MESSAGE_TOO_LARGE, why)
 }

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ottla_engine::{
-    holds_back_later_batches,
+    RefusedFor, holds_back_later_batches,
     schemas::{ValidationError, Validator},
 };
 use ottla_protocol::ErrorCode;
@@ -57,22 +57,21 @@ impl Producing {
         verdicts: &Verdicts,
     ) -> Result<Option<Refusal>, RequestError> {
         let Some((index, error)) = verdicts.first() else { return Ok(None) };
-        let notices = context.broker().notices();
         if let ValidationError::Unavailable(_) = error {
             if holds_back_later_batches(batch) {
                 return Err(RequestError::Resend(error.to_string()));
             }
-            notices.failed("accepting a batch", error);
             return Ok(Some(Refusal::new(ErrorCode::REQUEST_TIMED_OUT, error.to_string())));
         }
         let why = format!("record {index} of a batch for partition {partition}: {error}");
         let connection = &context.session.connection;
         let client = connection.names.lock().client_id.clone().unwrap_or_default();
-        notices.of_client("a record's schema", &client, connection.peer, &why);
+        // The condition leaves out the part of the reason that quotes the record.
+        context.broker().notices().of_client("a record's schema", &client, connection.peer, &why);
         let records = Vec::from_iter(
             verdicts.iter().take(self.to_name).map(|(index, error)| (*index, error.to_string())),
         );
         self.to_name -= records.len();
-        Ok(Some(Refusal { code: ErrorCode::INVALID_RECORD, why, records }))
+        Ok(Some(Refusal { code: ErrorCode::INVALID_RECORD, reason: Some(RefusedFor::Schema), why, records }))
     }
 }

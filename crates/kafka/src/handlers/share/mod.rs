@@ -64,7 +64,7 @@ impl Context {
         Ok(topic)
     }
 
-    /// Errors that the client did not cause are also logged.
+    /// Errors that the client did not cause are also reported.
     fn refusal_of(&self, error: &QueueError) -> Refusal {
         let code = match error {
             QueueError::NotHeld(_) => return refusal(ErrorCode::INVALID_RECORD_STATE, error),
@@ -74,12 +74,14 @@ impl Context {
             }
             QueueError::Read(error @ ReadError::Deleted) => return refusal(errors::read(error), error),
             QueueError::Read(error) => errors::read(error),
-            QueueError::NoMemory | QueueError::LanesFull | QueueError::Store(_) => {
-                ErrorCode::KAFKA_STORAGE_ERROR
+            // These limits have their own conditions.
+            QueueError::NoMemory | QueueError::LanesFull => {
+                return refusal(ErrorCode::KAFKA_STORAGE_ERROR, error);
             }
+            QueueError::Store(_) => ErrorCode::KAFKA_STORAGE_ERROR,
             QueueError::Unreadable => ErrorCode::UNKNOWN_SERVER_ERROR,
         };
-        self.broker().notices().failed("serving a share group", error);
+        self.broker().failed("serving a share group", error);
         refusal(code, error)
     }
 }

@@ -219,7 +219,7 @@ fn offsets_appear_with_their_transaction_and_only_then() {
 
 #[test]
 fn transactions_time_out_and_ids_expire() {
-    let (_broker, ref mut client, ref topic, clock) =
+    let (broker, ref mut client, ref topic, clock) =
         start(MemoryOptions::default(), &["transaction.remove.expired.transaction.cleanup.interval.ms=20"]);
     let it = Producer::start(client, "a");
     it.send(client, 12, topic, 0, 0).unwrap();
@@ -228,10 +228,12 @@ fn transactions_time_out_and_ids_expire() {
     assert_eq!(it.end(client, 5, true), Err(Code::PRODUCER_FENCED));
     let it = it.end(client, 5, false).unwrap();
     assert_eq!(it.epoch, 1);
+    broker.expect_case("aborted-transactions", "transaction.timeout.ms");
     clock.advance(Duration::from_secs(8 * 24 * 3600));
     assert!(eventually(|| describe(client, "a").error_code == Code::TRANSACTIONAL_ID_NOT_FOUND));
     assert_eq!(it.send(client, 12, topic, 0, 0), Err(Code::INVALID_PRODUCER_ID_MAPPING));
     assert_ne!(it.init(client, 5, 1000).unwrap().id, it.id);
+    assert_eq!(broker.cases("aborted-transactions"), [""; 0]);
 }
 
 #[test]
@@ -519,4 +521,28 @@ fn only_an_unused_id_gets_epoch_0_after_a_restart() {
     assert_eq!(before.end(client, 5, true).err(), Some(Code::PRODUCER_FENCED));
     idle.end(client, 5, true).unwrap();
     assert_eq!(read(client, topic, 0), (2, vec![]));
+}
+
+#[test]
+fn a_start_reports_a_hanging_transaction_until_it_is_aborted() {
+    let (dir, foreign) = (tempfile::tempdir().unwrap(), Producer { name: "", id: 5000, epoch: 3 });
+    {
+        let broker = TestBroker::in_directory(dir.path(), &[]);
+        create(&mut broker.client(), "t", 1);
+        let (bytes, log) =
+            (foreign.batch(0), broker.broker().topics().named("t").unwrap().partitions[0].clone());
+        let batch = Produced {
+            header: BatchHeader::parse(&bytes).unwrap(),
+            bytes,
+            stamp: Stamp::Keep,
+            order_view: None,
+        };
+        let (appender, _deliveries) = broker.storage().appender();
+        drop(appender.append(log.clone(), batch));
+        assert!(eventually(|| log.bounds().high_watermark.0 > 0));
+    }
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    assert_eq!(broker.cases("transaction-hanging"), ["t-0: its producer id is 5000"]);
+    broker.client().call(1, &foreign.marking("t", false));
+    assert_eq!(broker.cases("transaction-hanging"), [""; 0]);
 }

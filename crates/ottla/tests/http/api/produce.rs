@@ -41,6 +41,14 @@ fn keys_choose_partitions_as_in_java_and_bad_records_fail_alone() {
         assert_eq!(web.call("POST", "/api/v1/topics/t/records", &json!({"records": records})).0, 400);
     }
     assert_eq!(web.get("/api/v1/topics/t")["records"], 41);
+    assert_eq!(web.call("POST", "/api/v1/topics/none/records", &json!({"records": []})).0, 404);
+    let metrics = web.request("GET", "/metrics", &[], &[]).into_body().read_to_string().unwrap();
+    for (topic, cause, count) in
+        [("t", "invalid", 5), ("t", "size", 1), ("t", "topic", 1), ("other", "topic", 1)]
+    {
+        let line = format!(r#"ottla_refused_records_total{{topic="{topic}",cause="{cause}"}} {count}"#);
+        assert!(metrics.lines().any(|it| it == line), "{line}");
+    }
 }
 
 #[test]
