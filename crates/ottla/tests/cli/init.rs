@@ -109,7 +109,7 @@ fn init_days_ago(days: u32) -> Shell {
 
 #[test]
 fn a_broker_renews_an_expired_certificate_before_it_serves() {
-    let shell = init_days_ago(1000);
+    let shell = init_days_ago(700);
     let _broker = start(&shell);
     shell.check("ottla user list -o plain | cut -f1; grep -c 'renewed the certificate' log", "admin\n1");
 }

@@ -247,6 +247,7 @@ mod tests {
         let own = [
             "admin.password",
             "ssl.key.location",
+            "clock.confirmed.at",
             "cluster.balance.interval.ms",
             "cluster.bucket",
             "cluster.bucket.instance.role",
@@ -276,6 +277,7 @@ mod tests {
             "registry.listen",
             "schema.registry.url",
             "scrub.interval.ms",
+            "secured.data",
             "strict.replication",
             "wal.bypass.bytes",
             "wal.max",
