@@ -6,6 +6,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
+pub mod acl_warnings;
 pub mod consume;
 pub mod context;
 mod escapes;

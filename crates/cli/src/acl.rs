@@ -3,11 +3,13 @@
 use std::net::IpAddr;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use ottla_cli_base::acl_warnings::{OLD_BROKERS, is_for_network, never_matches};
 use ottla_client::{
     Admin,
     admin::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType},
 };
 use ottla_lean::SortedSet;
+use ottla_security::Flaw;
 
 use crate::{
     context::Context,
@@ -88,8 +90,8 @@ pub struct Flags {
     /// Deny instead of allow
     #[arg(long)]
     deny: bool,
-    /// Only for clients with this IP address. Without it, list and remove cover the permissions of every host
-    #[arg(long, value_name = "IP", value_parser = host)]
+    /// Only for clients with this IP address, or in a network such as 10.0.0.0/8. Without it, list and remove cover the permissions of every host
+    #[arg(long, value_name = "IP")]
     host: Option<String>,
 }
 
@@ -105,11 +107,12 @@ pub async fn run(command: Command, context: &Context) -> Result {
                 ));
             }
             let created = context.admin().await?.create_acls(acls).await?.into_iter();
-            context.print(&table(&created.filter_map(|(acl, it)| context.check(it).map(|()| acl)).collect()))
+            let created = created.filter_map(|(acl, it)| context.check(it).map(|()| acl)).collect();
+            context.print(&table(&created)).map(|()| warn_of_flaws(&created))
         }
         Command::List(flags) => {
             let acls = flags.select(&context.admin().await?, AclPattern::Match, None).await?;
-            context.print_or(&table(&acls), "No permission matches.")
+            context.print_or(&table(&acls), "No permission matches.").map(|()| warn_of_flaws(&acls))
         }
         Command::Remove { flags, consent } => remove(&flags, consent, context).await,
     }
@@ -190,6 +193,12 @@ impl Flags {
         if principals.is_empty() || resources.is_empty() {
             return Err(missing("a user and a resource"));
         }
+        let host = kafkas_host(self.host.as_deref().unwrap_or("*"));
+        if let Some(flaw) = Flaw::of_host(&host) {
+            return Err(
+                Failure::usage(format!("{host:?} is invalid: {flaw}")).hint("Brokers do not look up names.")
+            );
+        }
         let mut acls = SortedSet::new();
         for (kind, name) in resources {
             if name.ends_with('*') && (name != "*" || self.prefixed) {
@@ -206,7 +215,7 @@ impl Flags {
                 principals.iter().flat_map(|it| operations.iter().map(move |op| (it, *op)))
             {
                 let acl = if self.deny { Acl::deny } else { Acl::allow }(principal, operation, kind, name);
-                let acl = acl.host(self.host.as_deref().unwrap_or("*"));
+                let acl = acl.host(host.as_str());
                 acls.insert(if self.is_prefix(kind) { acl.prefixed() } else { acl });
             }
         }
@@ -221,7 +230,6 @@ impl Flags {
         permission: Option<AclPermission>,
     ) -> Result<SortedSet<Acl>> {
         let any_resource = AclFilter {
-            host: self.host.clone(),
             permission: self.deny.then_some(AclPermission::Deny).or(permission),
             pattern: self.prefixed.then_some(AclPattern::Prefixed),
             ..AclFilter::all()
@@ -243,6 +251,7 @@ impl Flags {
         let any_operation = self.operation.is_empty() && !self.producer && !self.consumer;
         acls.retain(|acl| {
             (principals.is_empty() || principals.contains(&acl.principal))
+                && self.host.as_ref().is_none_or(|host| kafkas_host(host) == kafkas_host(&acl.host))
                 && (any_operation || self.operations(acl.resource_type).contains(&acl.operation))
         });
         Ok(acls)
@@ -257,11 +266,19 @@ fn operation_parser() -> impl TypedValueParser<Value = AclOperation> {
 }
 
 /// Apache Kafka compares hosts as text, and writes IPv6 addresses with all eight groups.
-fn host(text: &str) -> Result<String, &'static str> {
+fn kafkas_host(text: &str) -> String {
     match text.parse() {
-        Ok(IpAddr::V6(address)) => Ok(address.segments().map(|it| format!("{it:x}")).join(":")),
-        Err(_) if text != "*" => Err("write an IP address; brokers do not look up names"),
-        _ => Ok(text.into()),
+        Ok(IpAddr::V6(address)) => address.segments().map(|it| format!("{it:x}")).join(":"),
+        _ => text.into(),
+    }
+}
+
+fn warn_of_flaws(acls: &SortedSet<Acl>) {
+    for warning in SortedSet::from_iter(acls.iter().filter_map(never_matches)) {
+        note(&format!("Warning: {warning}."));
+    }
+    if acls.iter().any(is_for_network) {
+        note(&format!("Note: {OLD_BROKERS}. After an upgrade, `ottla doctor` names those to add again."));
     }
 }
 

@@ -2,7 +2,10 @@
 //!
 //! Invariant: a change is stored before it acts.
 
+pub mod acl_rows;
+mod causes;
 mod quotas;
+mod reports;
 
 use std::{
     collections::HashSet,
@@ -15,17 +18,21 @@ use std::{
 
 use ottla_lean::{LeanSort, SortedMap, SortedSet, boxed};
 use ottla_security::{
-    Acl, AclFilter, Acls, Client, Credential, ITERATIONS_DEFAULT, Mechanism, Operation, Pattern, Permission,
-    Policy, Reason, ResourceKind, text_salt,
+    Acl, AclFilter, Acls, Client, Credential, Flaw, ITERATIONS_DEFAULT, Mechanism, Operation, Policy, Reason,
+    ResourceKind, text_salt,
 };
-use ottla_storage::{AclRow, Random, SecurityChange, SecurityRows, StateStoreError, Storage, UserRow};
+use ottla_storage::{Random, SecurityChange, SecurityRows, StateStoreError, Storage, UserRow};
 use parking_lot::RwLock;
 use thiserror::Error;
 use tokio::task::yield_now;
 
-use self::quotas::ClientQuotas;
+use self::{quotas::ClientQuotas, reports::Openness};
 use crate::{broker::Broker, metrics::ClientNames, settings::BrokerSettings, stored_limit::ENTRY_BYTES};
 
+/// The user that [`ADMIN_PASSWORD`] creates.
+pub const ADMIN: &str = "admin";
+/// The setting with the first password of that user.
+pub const ADMIN_PASSWORD: &str = "admin.password";
 /// The maximum number of permissions. They are all in memory.
 pub const ACLS_MAX: usize = 100_000;
 /// The maximum number of passwords. They are all in memory.
@@ -53,6 +60,7 @@ pub(crate) struct Security {
     policy: RwLock<Arc<Policy>>,
     /// Whether permissions are checked.
     is_on: AtomicBool,
+    openness: RwLock<Openness>,
     /// For answers about users who do not exist.
     secret: Vec<u8>,
     quotas: ClientQuotas,
@@ -75,6 +83,7 @@ impl Security {
             acls: RwLock::default(),
             policy: RwLock::new(Arc::new(policy(settings))),
             is_on: AtomicBool::new(settings.checks_permissions),
+            openness: RwLock::new(Openness::Restricted),
             secret,
             quotas: ClientQuotas::default(),
         };
@@ -91,10 +100,7 @@ impl Security {
             let credential = Credential { mechanism, salt, iterations, stored_key, server_key };
             users.entry(name).or_insert_with(|| Vec::with_capacity(1)).push(credential);
         }
-        let mut acls = Acls::default();
-        for row in &rows.acls {
-            acls.insert(from_row(row).ok_or_else(|| invalid_row("acls", row))?);
-        }
+        let acls = acl_rows::load(&rows.acls)?;
         self.quotas.replace(rows.quotas)?;
         let removed = self.users.read().keys().filter(|name| !users.contains_key(*name)).cloned().collect();
         *self.users.write() = users;
@@ -139,30 +145,6 @@ fn mechanism(name: &str) -> Option<Mechanism> {
     Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name)
 }
 
-fn to_row(acl: &Acl) -> AclRow {
-    AclRow {
-        resource_type: acl.kind.name().into(),
-        pattern_type: acl.pattern.name().into(),
-        resource_name: acl.name.clone(),
-        principal: acl.principal.clone(),
-        host: acl.host.clone(),
-        operation: acl.operation.name().into(),
-        permission: acl.permission.name().into(),
-    }
-}
-
-fn from_row(row: &AclRow) -> Option<Acl> {
-    Some(Acl {
-        kind: ResourceKind::ALL.into_iter().find(|it| it.name() == row.resource_type)?,
-        pattern: Pattern::ALL.into_iter().find(|it| it.name() == row.pattern_type)?,
-        name: row.resource_name.clone(),
-        principal: row.principal.clone(),
-        host: row.host.clone(),
-        operation: Operation::ALL.into_iter().find(|it| it.name() == row.operation)?,
-        permission: Permission::ALL.into_iter().find(|it| it.name() == row.permission)?,
-    })
-}
-
 /// A change to a password.
 #[derive(Clone, Debug)]
 pub enum UserChange {
@@ -179,6 +161,7 @@ impl Broker {
     /// Checks permissions from now on.
     pub fn check_permissions(&self) {
         self.security.is_on.store(true, Ordering::Relaxed);
+        self.report_acls();
     }
 
     /// Whether a client may do something with a resource.
@@ -242,12 +225,17 @@ impl Broker {
         self.security.acls.read().list(filter)
     }
 
+    /// Why a stored permission matches no request.
+    pub fn acl_flaw(&self, acl: &Acl) -> Option<Flaw> {
+        self.security.acls.read().flaws().get(acl).cloned()
+    }
+
     /// See [`Acls::mqtt_filter_names`].
     pub fn mqtt_filter_names(&self) -> Vec<String> {
         self.security.acls.read().mqtt_filter_names()
     }
 
-    /// Adds permissions. Those that exist stay as they are. The change completes even if the caller is dropped.
+    /// Adds permissions, and confirms those that exist. The change completes even if the caller is dropped.
     ///
     /// # Errors
     /// See [`SecurityError`]. Then nothing changes.
@@ -263,10 +251,13 @@ impl Broker {
             let mut new = new;
             new.lean_sort();
             new.dedup();
-            let count = {
+            // An older broker lists confirmations like permissions, so a mirror may send them.
+            new.retain(|acl| !acl_rows::is_confirmation(&acl.host));
+            let (count, confirmed) = {
                 let acls = broker.security.acls.read();
+                let confirmed = Vec::from_iter(new.iter().filter(|acl| acls.is_unconfirmed(acl)).cloned());
                 new.retain(|acl| !acls.contains(acl));
-                acls.len() + new.len()
+                (acls.len() + new.len(), confirmed)
             };
             if count > ACLS_MAX {
                 return Err(SecurityError::Limit(format!(
@@ -277,12 +268,15 @@ impl Broker {
             broker
                 .check_growth("permissions", before, before + acl_bytes(&new))
                 .map_err(SecurityError::Limit)?;
-            let changes = new.iter().map(|acl| SecurityChange::AddAcl(to_row(acl))).collect();
+            new.extend(confirmed);
+            let changes = new.iter().flat_map(acl_rows::of).map(SecurityChange::AddAcl).collect();
             broker.storage().security().change_security(changes).await?;
             let mut acls = broker.security.acls.write();
             for acl in new {
                 acls.insert(acl);
             }
+            drop(acls);
+            broker.report_acls();
             broker.announce_topic_change();
             Ok(())
         });
@@ -315,12 +309,15 @@ impl Broker {
             }
             let gone: SortedSet<&Acl> = removed.iter().flatten().collect();
             if !gone.is_empty() {
-                let changes = gone.iter().map(|acl| SecurityChange::RemoveAcl(to_row(acl))).collect();
+                let changes =
+                    gone.iter().copied().flat_map(acl_rows::of).map(SecurityChange::RemoveAcl).collect();
                 broker.storage().security().change_security(changes).await?;
                 let mut acls = broker.security.acls.write();
                 for acl in gone {
                     acls.remove(acl);
                 }
+                drop(acls);
+                broker.report_acls();
                 broker.announce_topic_change();
             }
             Ok(removed)
@@ -382,6 +379,7 @@ impl Broker {
         check_lengths(changes.iter().map(|(name, _)| name))?;
         let changed = self.change_topics(async move |broker| {
             let changed = broker.changed_users(&changes)?;
+            broker.prepare_first_user().await?;
             let row = |(name, change): &(String, UserChange)| match change {
                 UserChange::Set(credential) => SecurityChange::SetUser(user_row(name, credential)),
                 UserChange::Remove(mechanism) => {
@@ -398,6 +396,7 @@ impl Broker {
                 }
             }
             drop(users);
+            broker.report_openness();
             broker.disconnect_users(&removed);
             Ok(())
         });
@@ -464,7 +463,8 @@ fn check_lengths<'a>(mut texts: impl Iterator<Item = &'a String>) -> Result<(), 
 
 #[cfg(test)]
 mod tests {
-    use ottla_storage::{ManualClock, SeededRandom};
+    use ottla_security::{Pattern, Permission};
+    use ottla_storage::{AclRow, ManualClock, SeededRandom};
     use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 
     use super::*;
@@ -592,7 +592,7 @@ mod tests {
     #[tokio::test]
     async fn an_invalid_row_is_named() {
         let storage = MemoryStorage::new(MemoryOptions::default());
-        let row = AclRow { operation: "REED".into(), ..to_row(&long_acl(0)) };
+        let row = AclRow { operation: "REED".into(), ..acl_rows::of(&long_acl(0)).next().unwrap() };
         storage.security().change_security(vec![SecurityChange::AddAcl(row)]).await.unwrap();
         let loaded = Security::load(&storage, &BrokerSettings::default(), &SeededRandom::new(1)).await;
         let error = loaded.err().unwrap().to_string();

@@ -2,7 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_cli_base::{failure::Result, terminal::quoted};
+use ottla_cli_base::{
+    acl_warnings::{OLD_BROKERS, describe, is_for_network, never_matches},
+    failure::Result,
+    terminal::quoted,
+};
 use ottla_client::{
     Error, ErrorKind,
     admin::{Acl, AclFilter, AclPattern, AclPermission, AclResourceType},
@@ -76,6 +80,7 @@ impl CopiedAcls {
         let current = SortedSet::from_iter(admin.describe_acls(AclFilter::all()).await?);
         let (denials, grants): (Vec<_>, _) =
             wanted.difference(&current).cloned().partition(|it| it.permission == AclPermission::Deny);
+        wanted.difference(&current).filter_map(warning).for_each(|it| mirror.notes.warn(it));
         self.added_denials.extend(denials.clone());
         let revoked = Vec::from_iter(
             self.copied.difference(wanted).filter(|it| it.permission == AclPermission::Allow).cloned(),
@@ -147,6 +152,12 @@ fn narrow(names: &SortedMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> SortedSet<Ac
             && (principals.contains(&it.principal) || it.permission == AclPermission::Deny)
     }));
     selected
+}
+
+/// The warning about an ACL that the target gets.
+fn warning(acl: &Acl) -> Option<String> {
+    let of_network = || format!("{} may act in only one of the clusters: {OLD_BROKERS}", describe(acl));
+    never_matches(acl).or_else(|| is_for_network(acl).then(of_network))
 }
 
 fn has_no_acls(error: &Error) -> bool {

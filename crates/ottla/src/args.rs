@@ -75,7 +75,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = NO_ADDRESS)]
     pub mqtt: Vec<String>,
     /// Also serve the schema registry at this address, besides /registry of the console [default: 127.0.0.1:8081]
-    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = "127.0.0.1:8081")]
+    #[arg(long, value_name = "HOST:PORT", num_args = 0..=1, default_missing_value = NO_ADDRESS)]
     pub registry: Option<String>,
     /// Memory budget, at least 32MiB [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
@@ -95,6 +95,9 @@ pub struct ServeArgs {
     /// Broker setting with Kafka's name, such as num.partitions=3. Can be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     pub set: Vec<String>,
+    /// Serve secured data although no listener requires authentication. The data stays secured for later starts
+    #[arg(long)]
+    pub insecure: bool,
     /// Print every setting, its value and where it was given, and exit
     #[arg(long)]
     pub show_config: bool,
@@ -129,12 +132,15 @@ impl From<ServeArgs> for Flags {
             bucket,
             node_id,
             zone,
-            set,
+            mut set,
+            insecure,
             temporary,
             ..
         } = args;
-        let default = if temporary { "127.0.0.1:0" } else { "127.0.0.1:1883" };
-        let mqtt = mqtt.into_iter().map(|it| if it == NO_ADDRESS { default.into() } else { it }).collect();
+        set.extend(insecure.then(|| "secured.data=open".into()));
+let (mqtt_default, registry_default) = if temporary { ("127.0.0.1:0", "auto") } else { ("127.0.0.1:1883", "127.0.0.1:8081") };
+let mqtt = mqtt.into_iter().map(|it| if it == NO_ADDRESS { mqtt_default.into() } else { it }).collect();
+let registry = registry.map(|it| if it == NO_ADDRESS { registry_default.into() } else { it });
         Self { config, data, listen, advertise, mqtt, registry, memory, cluster, bucket, node_id, zone, set }
     }
 }

@@ -8,14 +8,19 @@
 //! lengths of prefixes, not to the number of all permissions.
 
 use std::{
+    cell::OnceCell,
     collections::{HashMap, HashSet},
+    fmt,
     hash::{BuildHasherDefault, Hasher},
     net::IpAddr,
 };
 
 use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
-use crate::resource::{CLUSTER, Operation, Pattern, ResourceKind};
+use crate::{
+    Flaw, Network,
+    resource::{CLUSTER, Operation, Pattern, ResourceKind},
+};
 
 /// Stands for all names, all users after `User:`, or all hosts.
 const ANY: &str = "*";
@@ -61,7 +66,7 @@ pub struct Acl {
     pub name: String,
     /// The user, as `User:NAME` or `User:*`.
     pub principal: String,
-    /// The address from which the user connects, or `*`.
+    /// The address or the network from which the user connects, or `*`.
     pub host: String,
     pub operation: Operation,
     pub permission: Permission,
@@ -87,6 +92,18 @@ impl Acl {
         }
     }
 
+    /// Whether it grants something to a network.
+    pub fn allows_network(&self) -> bool {
+        self.permission == Permission::Allow && Network::parse(&self.host).is_some()
+    }
+
+    /// Why it can match no request.
+    pub fn flaw(&self) -> Option<Flaw> {
+        let topic = (self.kind == ResourceKind::Topic).then_some((self.pattern, &*self.name));
+        Flaw::find(&self.principal, &self.host, topic)
+            .or_else(|| self.mqtt_filter().err().map(Flaw::MqttFilter))
+    }
+
     /// Its MQTT filter, if its name has [`MQTT_FILTER_PREFIX`].
     ///
     /// # Errors
@@ -109,6 +126,15 @@ impl Acl {
         } else {
             Ok(Some(filter))
         }
+    }
+}
+
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, pattern, name, principal, host, operation, permission } = self;
+        let prefix = if *pattern == Pattern::Prefixed { " prefix" } else { "" };
+        let [permission, operation, kind] = [permission.name(), operation.name(), kind.name()];
+        write!(f, "{permission} {operation} on {kind}{prefix} {name:?} for {principal:?} from {host:?}")
     }
 }
 
@@ -210,35 +236,73 @@ struct Rule {
     principal: Box<str>,
     /// The host as it was given.
     host: Box<str>,
-    /// The host in the form of [`Client::host`], if it is an address.
-    address: Option<Box<str>>,
+    addresses: Addresses,
     operation: Operation,
     permission: Permission,
 }
 
+/// The addresses that a rule covers.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Addresses {
+    All,
+    /// In the form of [`Client::host`].
+    One(Box<str>),
+    Network(Network),
+    None,
+}
+
+/// The client of one decision. The first rule for a network parses its address.
+struct Requester<'a> {
+    client: Client<'a>,
+    address: OnceCell<Option<IpAddr>>,
+}
+
+impl<'a> Requester<'a> {
+    fn new(client: Client<'a>) -> Self {
+        Self { client, address: OnceCell::new() }
+    }
+
+    fn is_among(&self, addresses: &Addresses) -> bool {
+        match addresses {
+            Addresses::All => true,
+            Addresses::One(address) => &**address == self.client.host,
+            Addresses::Network(network) => self
+                .address
+                .get_or_init(|| self.client.host.parse().ok())
+                .is_some_and(|it| network.contains(it)),
+            Addresses::None => false,
+        }
+    }
+}
+
 impl Rule {
     fn of(acl: &Acl) -> Self {
+        let addresses = match acl.host.parse::<IpAddr>() {
+            Ok(ip) => Addresses::One(ip.to_canonical().to_string().into()),
+            Err(_) if acl.host == ANY => Addresses::All,
+            Err(_) => Network::parse(&acl.host).map_or(Addresses::None, Addresses::Network),
+        };
         Self {
             principal: acl.principal.as_str().into(),
             host: acl.host.as_str().into(),
-            address: acl.host.parse::<IpAddr>().ok().map(|ip| ip.to_canonical().to_string().into()),
+            addresses,
             operation: acl.operation,
             permission: acl.permission,
         }
     }
 
-    fn is_about(&self, client: Client<'_>) -> bool {
-        (&*self.principal == ANY_USER || &*self.principal == client.principal)
-            && (&*self.host == ANY || self.address.as_deref() == Some(client.host))
+    fn is_about(&self, requester: &Requester<'_>) -> bool {
+        (&*self.principal == ANY_USER || &*self.principal == requester.client.principal)
+            && requester.is_among(&self.addresses)
     }
 
     /// Whether it allows or denies the operation. `None` if it does not apply.
-    fn decides(&self, client: Client<'_>, operation: Operation) -> Option<Permission> {
+    fn decides(&self, requester: &Requester<'_>, operation: Operation) -> Option<Permission> {
         let concerns = match self.permission {
             Permission::Allow => self.operation.includes(operation),
             Permission::Deny => self.operation == Operation::All || self.operation == operation,
         };
-        (concerns && self.is_about(client)).then_some(self.permission)
+        (concerns && self.is_about(requester)).then_some(self.permission)
     }
 }
 
@@ -297,6 +361,8 @@ impl OfKind {
 pub struct Acls {
     /// The permissions for each kind, in the order of [`ResourceKind::ALL`].
     kinds: [OfKind; ResourceKind::ALL.len()],
+    /// Those that match no request.
+    flaws: SortedMap<Acl, Flaw>,
     count: usize,
     text_bytes: usize,
 }
@@ -315,9 +381,39 @@ impl Acls {
         self.count == 0
     }
 
-    /// Adds a permission. Returns whether it is new.
+    /// The permissions that match no request, with the reasons.
+    pub fn flaws(&self) -> &SortedMap<Acl, Flaw> {
+        &self.flaws
+    }
+
+    /// See [`Flaw::Unconfirmed`].
+    pub fn is_unconfirmed(&self, acl: &Acl) -> bool {
+        self.flaws.get(acl) == Some(&Flaw::Unconfirmed)
+    }
+
+    /// Adds or confirms a permission. Returns whether that is a change.
     pub fn insert(&mut self, acl: Acl) -> bool {
-        let (rule, text_bytes) = (Rule::of(&acl), acl.text_bytes());
+        if self.is_unconfirmed(&acl) {
+            self.remove(&acl);
+        }
+        self.add(acl.flaw(), acl)
+    }
+
+    /// Adds a new permission that grants nothing until [`insert`](Self::insert) confirms it. It still names its resource.
+    pub fn insert_unconfirmed(&mut self, acl: Acl) {
+        self.add(Some(Flaw::Unconfirmed), acl);
+    }
+
+    fn rule(&self, acl: &Acl) -> Rule {
+        let rule = Rule::of(acl);
+        if self.is_unconfirmed(acl) { Rule { addresses: Addresses::None, ..rule } } else { rule }
+    }
+
+    fn add(&mut self, flaw: Option<Flaw>, acl: Acl) -> bool {
+        if let Some(flaw) = flaw {
+            self.flaws.insert(acl.clone(), flaw);
+        }
+        let (rule, text_bytes) = (self.rule(&acl), acl.text_bytes());
         let Acl { kind, pattern, name, .. } = acl;
         let of_kind = &mut self.kinds[kind as usize];
         if pattern == Pattern::Prefixed && !of_kind.prefixed.contains_key(&name) {
@@ -335,13 +431,15 @@ impl Acls {
 
     /// Removes a permission. Returns whether it existed.
     pub fn remove(&mut self, acl: &Acl) -> bool {
+        let rule = self.rule(acl);
+        self.flaws.remove(acl);
         let of_kind = &mut self.kinds[acl.kind as usize];
         let rules = match acl.pattern {
             Pattern::Literal => &mut of_kind.literal,
             Pattern::Prefixed => &mut of_kind.prefixed,
         };
         let Some(of_name) = rules.get_mut(&acl.name) else { return false };
-        let existed = of_name.remove(&Rule::of(acl));
+        let existed = of_name.remove(&rule);
         if of_name.is_empty() {
             rules.remove(&acl.name);
             if acl.pattern == Pattern::Prefixed
@@ -360,7 +458,7 @@ impl Acls {
 
     pub fn contains(&self, acl: &Acl) -> bool {
         let rules = self.kinds[acl.kind as usize].rules(acl.pattern).get(&acl.name);
-        rules.is_some_and(|rules| rules.contains(&Rule::of(acl)))
+        rules.is_some_and(|rules| rules.contains(&self.rule(acl)))
     }
 
     /// The permissions that a filter selects, sorted. If the filter has a name, only the permissions with this name
@@ -433,7 +531,8 @@ impl Acls {
         };
         let filter =
             AclFilter { kind: Some(kind), name: NameFilter::Matches(name.into()), ..AclFilter::default() };
-        let decides = |acl: &Acl| Rule::of(acl).decides(client, operation) == Some(decision);
+        let decides =
+            |acl: &Acl| self.rule(acl).decides(&Requester::new(client), operation) == Some(decision);
         self.list(&filter).into_iter().find(decides).map_or(otherwise, Reason::Acl)
     }
 
@@ -459,11 +558,11 @@ impl Acls {
         kind: ResourceKind,
         names: &[impl AsRef<str>],
     ) -> bool {
-        let (mut is_allowed, mut is_named) = (false, false);
+        let (requester, mut is_allowed, mut is_named) = (Requester::new(client), false, false);
         for rules in names.iter().flat_map(|name| self.kinds[kind as usize].of_name(name.as_ref())) {
             is_named = true;
             for rule in rules {
-                match rule.decides(client, operation) {
+                match rule.decides(&requester, operation) {
                     Some(Permission::Deny) => return false,
                     Some(Permission::Allow) => is_allowed = true,
                     None => {}
@@ -484,9 +583,9 @@ impl Acls {
         if policy.allows_without_acl || policy.super_users.contains(client.principal) {
             return true;
         }
-        let of_kind = &self.kinds[kind as usize];
+        let (of_kind, requester) = (&self.kinds[kind as usize], Requester::new(client));
         let decides = |rules: &SortedSet<Rule>, wanted| {
-            rules.iter().any(|rule| rule.decides(client, operation) == Some(wanted))
+            rules.iter().any(|rule| rule.decides(&requester, operation) == Some(wanted))
         };
         let denied = |rules: Option<&SortedSet<Rule>>| rules.is_some_and(|it| decides(it, Permission::Deny));
         if denied(of_kind.literal.get(ANY)) {

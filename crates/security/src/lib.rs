@@ -3,6 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | `acl` | permissions (ACLs) and the decisions that follow from them |
+//! | `flaw`, `subject` | the mistakes that keep a permission from matching |
+//! | `network` | ranges of IP addresses |
 //! | `resource` | operations, resources and patterns of names |
 //! | `scram` | SCRAM (RFC 5802): stored credentials, and the server's side of an exchange |
 //! | `plain` | the message of SASL PLAIN (RFC 4616) |
@@ -16,15 +18,20 @@
 mod acl;
 mod certificate_name;
 mod der;
+mod flaw;
+mod network;
 mod password;
 mod plain;
 mod quota;
 mod quota_usage;
 mod resource;
 mod scram;
+mod subject;
 
 pub use acl::{Acl, AclFilter, Acls, Client, MQTT_FILTER_PREFIX, NameFilter, Permission, Policy, Reason};
 pub use certificate_name::{InvalidRules, NameRules, distinguished_name};
+pub use flaw::Flaw;
+pub use network::Network;
 pub use password::{PASSWORD_BYTES_MAX, check_password};
 pub use plain::{InvalidPlain, PlainMessage};
 pub use quota::{QuotaChange, QuotaEntity, QuotaKind, Quotas};

@@ -3,25 +3,23 @@
 use std::sync::Arc;
 
 use ottla_engine::{
-    Broker, SecurityError, UserChange, credentials,
+    ADMIN, ADMIN_PASSWORD, Broker, SecurityError, UserChange, credentials,
     rules::{Mechanism, check_password},
     settings::{BrokerSettings, SettingError},
 };
 
 use crate::config::{Config, ConfigError};
 
-/// The setting with the password.
-pub const PASSWORD: &str = "admin.password";
-/// The name of the user.
-const ADMIN: &str = "admin";
-
 /// Checks the password, if there is one, and makes the user a super user.
 ///
 /// # Errors
 /// [`ConfigError`] if clients could not send the password.
 pub fn configure(config: &mut Config) -> Result<(), ConfigError> {
-    let Some(password) = config.settings.given(PASSWORD).map(ToString::to_string) else { return Ok(()) };
-    check_password(&password).map_err(|why| config.fault("", PASSWORD, format!("the password {why}")))?;
+    let Some(password) = config.settings.given(ADMIN_PASSWORD).map(ToString::to_string) else {
+        return Ok(());
+    };
+    check_password(&password)
+        .map_err(|why| config.fault("", ADMIN_PASSWORD, format!("the password {why}")))?;
     add_super_user(&mut config.settings).map_err(|error| config.fault("", "super.users", error))
 }
 
@@ -40,8 +38,9 @@ fn add_super_user(settings: &mut BrokerSettings) -> Result<(), SettingError> {
 pub async fn create(broker: &Arc<Broker>, password: &str) -> Result<(), SecurityError> {
     if Mechanism::ALL.into_iter().any(|mechanism| broker.has_password(ADMIN, mechanism)) {
         if !broker.password_credential(ADMIN).has_password(password) {
+            // No condition: this is normal after a change of the password.
             tracing::warn!(
-                "{ADMIN} keeps its stored password, which differs from {PASSWORD}; `ottla user add {ADMIN}` changes it"
+                "{ADMIN} keeps its stored password, which differs from {ADMIN_PASSWORD}; `ottla user add {ADMIN}` changes it"
             );
         }
         return Ok(());

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_storage::{
-    AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
+    AccessMark, AclRow, IfMarked, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore,
+    StateStoreError, UserRow,
 };
 use parking_lot::Mutex;
 
@@ -17,6 +18,7 @@ pub struct MemorySecurity(Arc<Mutex<Rows>>);
 struct Rows {
     users: SortedMap<String, Vec<UserRow>>,
     decoy_secret: Option<Vec<u8>>,
+    mark: Option<AccessMark>,
     acls: SortedSet<AclRow>,
     quotas: SortedMap<(QuotaEntity, String), f64>,
 }
@@ -62,5 +64,17 @@ impl SecurityStore for MemorySecurity {
 
     async fn decoy_secret(&self, proposed: Vec<u8>) -> Result<Vec<u8>, StateStoreError> {
         Ok(self.0.lock().decoy_secret.get_or_insert(proposed).clone())
+    }
+
+    async fn access_mark(&self) -> Result<Option<AccessMark>, StateStoreError> {
+        Ok(self.0.lock().mark.clone())
+    }
+
+    async fn mark_access(&self, mark: AccessMark, if_marked: IfMarked) -> Result<(), StateStoreError> {
+        let stored = &mut self.0.lock().mark;
+        if if_marked == IfMarked::Replace || stored.is_none() {
+            *stored = Some(mark);
+        }
+        Ok(())
     }
 }

@@ -7,12 +7,12 @@ use async_trait::async_trait;
 use futures_util::FutureExt;
 use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, Forward, GroupChange,
-    GroupListing, GroupStore, Lane, LaneSummary, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
-    OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SchemaChange, SchemaRow, SchemaStore,
-    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, ShareKey, ShareRow,
-    StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow,
-    TransactionStore,
+    AccessMark, BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, Forward,
+    GroupChange, GroupListing, GroupStore, IfMarked, Lane, LaneSummary, NewTopic, OffsetCursor, OffsetKey,
+    OffsetPage, OffsetRow, OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SchemaChange,
+    SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner,
+    ShareKey, ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore,
+    TransactionChange, TransactionRow, TransactionStore,
 };
 use parking_lot::Mutex;
 
@@ -310,6 +310,18 @@ impl SecurityStore for SimStores {
 
     async fn decoy_secret(&self, proposed: Vec<u8>) -> Stored<Vec<u8>> {
         self.change(|tables| at_once(tables.security.decoy_secret(proposed)))
+    }
+
+    async fn access_mark(&self) -> Result<Option<AccessMark>, StateStoreError> {
+        self.read(async |tables| tables.security.access_mark().await)
+    }
+
+    async fn mark_access(&self, mark: AccessMark, if_marked: IfMarked) -> Result<(), StateStoreError> {
+        self.change(|tables| {
+            tables.versions.security += 1;
+            tables.hint();
+            at_once(tables.security.mark_access(mark, if_marked))
+        })
     }
 }
 

@@ -94,6 +94,46 @@ pub enum SecurityChange {
     },
 }
 
+/// Tells whether the clients of this data must authenticate. Versions up to 0.3.0 stored no mark.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum AccessMark {
+    /// The data has users, but its operator does not rely on them.
+    Open,
+    /// `config` is the path of the file that has secured the data. It is empty if there was none.
+    Secured { config: String },
+}
+
+impl AccessMark {
+    /// Reads the stored form. A damaged mark counts as secured.
+    pub fn decode(bytes: &[u8]) -> Self {
+        if bytes == b"open\n" {
+            return Self::Open;
+        }
+        let config =
+            str::from_utf8(bytes).ok().and_then(|it| it.strip_prefix("secured ")?.strip_suffix('\n'));
+        Self::Secured { config: config.unwrap_or_default().into() }
+    }
+
+    pub fn encode(&self) -> String {
+        match self {
+            Self::Open => "open\n".into(),
+            Self::Secured { config } => format!("secured {config}\n"),
+        }
+    }
+
+    /// A copy of data is secured if its source or its target was.
+    pub fn when_copied(&self) -> IfMarked {
+        if *self == Self::Open { IfMarked::Keep } else { IfMarked::Replace }
+    }
+}
+
+/// Tells whether a new [`AccessMark`] replaces a stored one.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum IfMarked {
+    Keep,
+    Replace,
+}
+
 /// The store of users, permissions and quotas.
 #[async_trait]
 pub trait SecurityStore: Send + Sync + 'static {
@@ -105,4 +145,14 @@ pub trait SecurityStore: Send + Sync + 'static {
 
     /// The secret from which answers about unknown users follow. The first call stores `proposed`.
     async fn decoy_secret(&self, proposed: Vec<u8>) -> Result<Vec<u8>, StateStoreError>;
+
+    /// The stored mark, if there is one.
+    async fn access_mark(&self) -> Result<Option<AccessMark>, StateStoreError> {
+        Ok(None)
+    }
+
+    /// Stores a mark durably. By default, a store keeps none.
+    async fn mark_access(&self, _mark: AccessMark, _if_marked: IfMarked) -> Result<(), StateStoreError> {
+        Ok(())
+    }
 }

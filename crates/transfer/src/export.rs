@@ -9,7 +9,11 @@ use std::{
     path::Path,
 };
 
-use ottla_engine::{MQTT_STATE_TOPIC, validate};
+use ottla_engine::{
+    MQTT_STATE_TOPIC, acl_rows,
+    rules::{AclFilter, Network},
+    validate,
+};
 use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, Offset, RecordBatch, TopicId};
 use ottla_storage::{SettingsOwner, StoredSettings, TopicRow, settings_to_text};
 use ottla_storage_tools::offline::{LogWriter, OfflineError, StoredData, WrittenLog, failed, sync_dir};
@@ -216,7 +220,12 @@ impl Export<'_> {
             "users and ACLs act only if you add a SASL listener and an authorizer to server.properties",
         );
         (self.copied.summary.passwords, self.copied.summary.acls) =
-            (rows.users.len() as u64, rows.acls.len() as u64);
+            (rows.users.len() as u64, acl_rows::permissions(&rows.acls).count() as u64);
+        for acl in acl_rows::load(&rows.acls).unwrap_or_default().list(&AclFilter::default()) {
+            if Network::parse(&acl.host).is_some() {
+                self.job.note(&format!("Kafka 4.4 applies {acl}, and earlier versions ignore it"));
+            }
+        }
         let added = self.metadata.add_security(rows, self.job.random);
         added.ok_or_else(|| Refused("the state database has an invalid user or ACL".into()))
     }

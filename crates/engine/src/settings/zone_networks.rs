@@ -2,49 +2,26 @@
 
 use std::net::IpAddr;
 
+use ottla_security::Network;
+
 /// Networks with their zones.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ZoneNetworks(Vec<Network>);
-
-#[derive(Clone, Debug, PartialEq)]
-struct Network {
-    address: IpAddr,
-    prefix_bits: u32,
-    zone: String,
-}
+pub struct ZoneNetworks(Vec<(Network, String)>);
 
 impl ZoneNetworks {
     /// Reads a list such as `10.0.0.0/20=a,fd00::/64=b`.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let network = |entry: &str| {
-            let (network, zone) = entry.split_once('=')?;
-            let (address, bits) = network.trim().split_once('/')?;
-            let it = Network {
-                address: address.parse().ok()?,
-                prefix_bits: bits.parse().ok()?,
-                zone: zone.trim().into(),
-            };
-            // This fails for a prefix that is longer than the address.
-            (it.contains(it.address) && !it.zone.is_empty()).then_some(it)
+            let (network, zone) = entry.split_once('=').filter(|(_, zone)| !zone.trim().is_empty())?;
+            Some((Network::parse(network.trim())?, zone.trim().into()))
         };
         text.split(',').filter(|entry| !entry.trim().is_empty()).map(network).collect::<Option<_>>().map(Self)
     }
 
     /// The zone of the smallest network that contains an address.
     pub fn zone_of(&self, address: IpAddr) -> Option<&str> {
-        let networks = self.0.iter().filter(|network| network.contains(address.to_canonical()));
-        networks.max_by_key(|network| network.prefix_bits).map(|network| &*network.zone)
-    }
-}
-
-impl Network {
-    fn contains(&self, address: IpAddr) -> bool {
-        let equal_bits = match (self.address, address) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        equal_bits >= self.prefix_bits
+        let networks = self.0.iter().filter(|(network, _)| network.contains(address));
+        networks.max_by_key(|(network, _)| network.prefix_bits()).map(|(_, zone)| &**zone)
     }
 }
 

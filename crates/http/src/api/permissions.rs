@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use hyper::StatusCode;
 use ottla_engine::rules::{
-    Acl, AclFilter, Client, MQTT_FILTER_PREFIX, NameFilter, Operation, Pattern, Permission, Reason,
+    Acl, AclFilter, Client, Flaw, MQTT_FILTER_PREFIX, NameFilter, Operation, Pattern, Permission, Reason,
     ResourceKind,
 };
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     let acls = request.broker().acls(&filter);
     let found = acls.iter().enumerate().filter(|(_, it)| query.finds(&it.principal) || query.finds(&it.name));
     let ranks = found.map(|(at, it)| (0, if by_principal { it.principal.as_str() } else { "" }, at));
-    ranked_list(query, ranks.collect(), &|at| item(&acls[at]))
+    ranked_list(query, ranks.collect(), &|at| item(&acls[at], request.broker().acl_flaw(&acls[at])))
 }
 
 pub(crate) async fn add(request: Request) -> Answer {
@@ -37,14 +37,17 @@ pub(crate) async fn add(request: Request) -> Answer {
     for acl in &acls {
         acl.check().map_err(|part| Error::invalid(format!("{part} is invalid")))?;
         // No client has such a host, so a prohibition would have no effect.
-        if acl.host != "*" {
-            address(&acl.host)?;
+        if let Some(flaw) = Flaw::of_host(&acl.host) {
+            return Err(Error::invalid(format!("{:?} is invalid: {flaw}", acl.host)));
         }
     }
     complete(Box::pin(async move {
         request.broker().add_acls(acls.clone()).await?;
         acls.iter().for_each(|acl| request.audit("added a permission", acl));
-        done()
+        let warnings = Vec::from_iter(
+            acls.iter().filter_map(|acl| Some(format!("{acl} matches no request: {}", acl.flaw()?))),
+        );
+        if warnings.is_empty() { done() } else { Ok(Reply::json(&json!({ "warnings": warnings }))) }
     }))
     .await?
 }
@@ -66,6 +69,21 @@ pub(crate) async fn remove(request: Request) -> Answer {
         Ok(Reply::json(&json!({ "removed": removed.len() })))
     }))
     .await?
+}
+
+/// The operations that the caller may do with a resource. Without `name`, one resource of the type is enough.
+pub(crate) async fn own(request: Request) -> Answer {
+    let query = &request.query;
+    query.allow_only(&["resource_type", "name"])?;
+    let kind = query.text("resource_type").unwrap_or_default();
+    let kind = named("resource_type", kind, &ResourceKind::ALL, ResourceKind::name)?;
+    let name = if kind == ResourceKind::Cluster { Some(CLUSTER) } else { query.text("name") };
+    let allowed = Operation::ALL.into_iter().filter(|operation| match name {
+        _ if *operation == Operation::All => false,
+        Some(name) => request.allows(*operation, kind, name),
+        None => request.broker().allows_any(request.caller.client(), *operation, kind),
+    });
+    Ok(Reply::json(&json!({ "operations": Value::from_iter(allowed.map(Operation::name)) })))
 }
 
 /// Whether a user may do something. Without `host`, only the permissions for all hosts count.
@@ -96,7 +114,7 @@ pub(crate) async fn check(request: Request) -> Answer {
     };
     let (word, rule) = match &reason {
         Reason::SuperUser => ("super_user", None),
-        Reason::Acl(acl) => ("rule", Some(item(acl))),
+        Reason::Acl(acl) => ("rule", Some(item(acl, None))),
         Reason::Unnamed => ("unnamed", None),
         Reason::NoAcl => ("no_rule", None),
     };
@@ -120,9 +138,12 @@ struct AclItem {
     resource_type: String,
     pattern: Option<String>,
     name: Option<String>,
+    /// Why it matches no request. Requests may repeat it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
 }
 
-fn item(acl: &Acl) -> Value {
+fn item(acl: &Acl, flaw: Option<Flaw>) -> Value {
     json!(AclItem {
         principal: acl.principal.clone(),
         host: Some(acl.host.clone()),
@@ -131,6 +152,7 @@ fn item(acl: &Acl) -> Value {
         resource_type: acl.kind.name().into(),
         pattern: Some(acl.pattern.name().into()),
         name: Some(acl.name.clone()),
+        warning: flaw.map(|it| it.to_string()),
     })
 }
 

@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_engine::MQTT_STATE_TOPIC;
+use ottla_engine::{MQTT_STATE_TOPIC, acl_rows};
 use ottla_lean::SortedMap;
 use ottla_network::runtime::RuntimeThread;
 use ottla_records::{LogId, Marker, Outcome, ProducerInstance, TimestampMs};
@@ -142,7 +142,7 @@ impl Copier<'_> {
             self.bytes,
             counted(groups, "group"),
             counted(source.security.users.len(), "password"),
-            counted(source.security.acls.len(), "ACL"),
+            counted(acl_rows::permissions(&source.security.acls).count(), "ACL"),
         ));
         Ok(())
     }
@@ -337,6 +337,10 @@ impl Copier<'_> {
         let unlimited = || [("log.retention.ms".into(), "-1".into())].into();
         self.runtime
             .block_on(stores.store_configured(self.source.configured.clone().unwrap_or_else(unlimited)))?;
+        if let Some(mark) = self.source.access.clone() {
+            let if_marked = mark.when_copied();
+            self.runtime.block_on(stores.mark_access(mark, if_marked))?;
+        }
         let SecurityRows { users, acls, quotas } = self.source.security.clone();
         let mut changes = (users.into_iter().map(SecurityChange::SetUser))
             .chain(acls.into_iter().map(SecurityChange::AddAcl))

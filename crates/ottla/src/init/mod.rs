@@ -1,6 +1,6 @@
 //! `ottla init`: writes a configuration, and with `--secure` also certificates, an administrator and a profile.
 //!
-//! The command replaces nothing that exists: the service's configuration and the file of profiles only get more lines. If a step
+//! The command replaces only the data's access mark: the service's configuration and the file of profiles only get more lines. If a step
 //! fails, the command removes the files that it has created.
 
 mod account;
@@ -26,7 +26,8 @@ use ottla_server::{
     authority::{self, Authority},
     config::HostPort,
 };
-use ottla_storage::{Clock, SystemClock};
+use ottla_storage::{AccessMark, Clock, SystemClock};
+use ottla_storage_local::formats::access::ACCESS_FILE;
 
 use account::Account;
 use files::NewFiles;
@@ -97,14 +98,21 @@ fn secure(flags: &Flags, address: &HostPort) -> Result<Vec<String>, Failure> {
     let mut files = NewFiles::default();
     // The service's configuration changes last, in one step.
     let staged = config.with_added_extension("new");
-    if let Some(service) = &service {
+    let data = if let Some(service) = &service {
         files::check_absent(&tls)?;
         let old = text::read_file(&config, Fallback::Refuse)?;
         files.write(&staged, &settings::add_to(&config, &old, &added)?, 0o640)?;
         files::set_owner(&staged, 0, service.gid)?;
+        Some(settings::parse(&config, &old)?.data).filter(|it| it.is_absolute() && it.is_dir())
     } else {
         files.write(&config, &settings::general(&dir, &added), 0o600)?;
-    }
+        let data = dir.join(settings::DATA_DIR);
+        if !data.is_dir() {
+            files.create_dir(&data)?;
+        }
+        Some(data)
+    };
+    let mark = data.map(|data| stage_mark(&mut files, &data, &config)).transpose()?;
     let certificate = write_certificates(&mut files, &tls, &flags.secure, service.as_ref())?;
     // After sudo, the profile belongs to the person who will type the next commands.
     let person = service.as_ref().and_then(|_| Account::behind_sudo());
@@ -115,6 +123,9 @@ fn secure(flags: &Flags, address: &HostPort) -> Result<Vec<String>, Failure> {
         Some(person) => person.act(add).map_err(Failure::other)??,
         None => add()?,
     };
+    if let Some(mark) = mark {
+        files::rename(&mark, &mark.with_file_name(ACCESS_FILE))?;
+    }
     if flags.service {
         files::rename(&staged, &config)?;
     }
@@ -147,6 +158,13 @@ fn secure(flags: &Flags, address: &HostPort) -> Result<Vec<String>, Failure> {
         );
     }
     Ok(lines)
+}
+
+/// Writes the mark that keeps a start without `config` from opening the data. Returns its temporary path.
+fn stage_mark(files: &mut NewFiles, data: &Path, config: &Path) -> Result<PathBuf, Failure> {
+    let staged = data.join(ACCESS_FILE).with_added_extension("init");
+    files.write(&staged, &AccessMark::Secured { config: config.display().to_string() }.encode(), 0o644)?;
+    Ok(staged)
 }
 
 /// Creates the directory with the authority and the broker's certificate. Returns the authority's certificate.

@@ -10,8 +10,9 @@ use std::{
 };
 
 use ottla_cli::{Failure, profile_file::toml_string};
-use ottla_server::config::{self, Flags, Host, HostPort, Machine};
+use ottla_server::config::{self, Config, Flags, Host, HostPort, Machine};
 
+pub const DATA_DIR: &str = "ottla-data";
 /// A file with one of these settings would contradict the new ones.
 const CONFLICTING: [&str; 8] = [
     "listen",
@@ -26,7 +27,7 @@ const CONFLICTING: [&str; 8] = [
 
 /// A whole file, around the settings for its listeners.
 pub fn general(dir: &Path, listeners: &str) -> String {
-    let data = path_string(&dir.join("ottla-data"));
+    let data = path_string(&dir.join(DATA_DIR));
     format!(
         r#"# Start the broker with `ottla serve --config ottla.toml`. Add --show-config to see every setting.
 
@@ -92,8 +93,7 @@ advertise = "SASL_SSL://{address}"
 
 /// Puts new settings above the text of an existing file, where they belong to no table.
 pub fn add_to(path: &Path, old: &str, added: &str) -> Result<String, Failure> {
-    let flags = Flags { config: Some(path.into()), ..Flags::default() };
-    let config = config::load(&flags, &OnlyFile(old)).map_err(Failure::usage)?;
+    let config = parse(path, old)?;
     let mqtt = added.contains("\n\"mqtt.listen\"").then_some("mqtt.listen");
     let mut names = CONFLICTING.into_iter().chain(mqtt);
     if let Some((name, place)) = names.find_map(|name| Some((name, config.place(name)?))) {
@@ -104,6 +104,12 @@ pub fn add_to(path: &Path, old: &str, added: &str) -> Result<String, Failure> {
         "# These settings come from `ottla init`.\n\n{added}\n# The earlier content of this file follows.\n\n"
     );
     Ok(if old.contains("\r\n") { added.replace('\n', "\r\n") } else { added } + old)
+}
+
+/// Reads the text of the service's file.
+pub fn parse(path: &Path, text: &str) -> Result<Config, Failure> {
+    let flags = Flags { config: Some(path.into()), ..Flags::default() };
+    config::load(&flags, &OnlyFile(text)).map_err(Failure::usage)
 }
 
 fn path_string(path: &Path) -> String {

@@ -31,7 +31,7 @@ pub fn of_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -
         // Two underscores stand for one, as in Kafka's container image. Names of listeners can have them.
         let name = name
             .strip_prefix(PREFIX)
-            .unwrap_or(crate::admin::PASSWORD)
+            .unwrap_or(ottla_engine::ADMIN_PASSWORD)
             .to_ascii_lowercase()
             .replace('_', ".")
             .replace("..", "_");

@@ -5,11 +5,12 @@
 
 use std::net::IpAddr;
 
-use ottla_engine::settings::{
-    BROKER, BrokerSettings, Brokers, Setting, SettingChange, SettingChanges, Value,
+use ottla_engine::{
+    rules::Flaw,
+    settings::{BROKER, BrokerSettings, Brokers, Setting, SettingChange, SettingChanges, Value},
 };
 
-use super::{Config, Place, listeners::Protocol, subject, values};
+use super::{Config, Place, listeners::Protocol, values};
 
 /// The size of the header of a record batch.
 const BATCH_HEADER_BYTES: i64 = 61;
@@ -152,22 +153,18 @@ fn of_super_user(element: &str) -> Option<String> {
     // The subject of a certificate has commas and spaces, as in `User:CN=a b,O=c`.
     let is_list =
         name.is_some_and(|it| it.contains("User:")) || (element.contains(',') && !element.contains('='));
-    let advice = match name {
+    let advice = match Flaw::of_principal(element) {
         _ if is_list => "Separate users with semicolons, as in User:admin;User:shop".into(),
-        Some("*") => "Name each user, because * is no wildcard here".into(),
-        Some(name) if !name.is_empty() && name.trim() == name => {
-            let right = subject::as_user_name(name).filter(|it| it != name)?;
+        _ if name == Some("*") => "Name each user, because * is no wildcard here".into(),
+        Some(Flaw::Subject(right)) => {
             let escapes =
                 if right.contains('\\') { ". In a properties file, write each backslash twice" } else { "" };
             return Some(
                 format!("matches no certificate. Write User:{right}{escapes}").replace(char::is_control, " "),
             );
         }
-        _ => {
-            let name = element.split_once(':').filter(|(kind, _)| kind.trim().eq_ignore_ascii_case("user"));
-            let name = name.map_or(element, |(_, name)| name.trim());
-            format!("Write User:{}", if name.is_empty() { "NAME" } else { name }.escape_debug())
-        }
+        Some(Flaw::Principal(name)) => format!("Write User:{}", name.escape_debug()),
+        _ => return None,
     };
     Some(format!("makes nobody a super user. {advice}"))
 }

@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use ottla_lean::LeanSort;
 use ottla_storage::{
-    AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, StateStoreError, UserRow,
+    AccessMark, AclRow, IfMarked, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore,
+    StateStoreError, UserRow,
 };
 
 use super::{
@@ -70,6 +71,20 @@ impl SecurityStore for Postgres {
             .first()
             .map(|row| row.get(0))
             .unwrap_or_default())
+    }
+
+    async fn access_mark(&self) -> Result<Option<AccessMark>, StateStoreError> {
+        let rows = self.read(sql!("SELECT value FROM fact WHERE name = 'access'")).await?;
+        Ok(rows.first().map(|row| AccessMark::decode(row.get(0))))
+    }
+
+    async fn mark_access(&self, mark: AccessMark, if_marked: IfMarked) -> Result<(), StateStoreError> {
+        let put = sql!(
+            "INSERT INTO fact VALUES ('access', $1) ON CONFLICT (name) DO UPDATE SET value = $1 WHERE $2",
+            bytea(&mark.encode()),
+            if_marked == IfMarked::Replace
+        );
+        self.change(vec![raise_version("security"), hint(), put]).await
     }
 }
 

@@ -18,6 +18,7 @@ async fn topics_settings_security_and_transactions_conform() {
     in_time(conformance::topics(store.topics())).await;
     in_time(conformance::settings(store.settings())).await;
     in_time(conformance::security(store.security())).await;
+    in_time(conformance::access_mark(store.security())).await;
     in_time(conformance::transactions(store.groups())).await;
 }
 

@@ -37,7 +37,7 @@ const BYTES_MAX: u64 = 256 << 20;
 /// Durably writes the list of the database `state` into the directory `dir`.
 pub fn write_topic_list(state: &Path, dir: &Path) -> Result<(), StateError> {
     let text = StateDb::read_topic_list(state)?.encode();
-    replace(&RealDisk::new(false), dir, &text).map_err(|error| unusable(dir, error))
+    replace_file(&RealDisk::new(false), dir, TOPIC_LIST, &text).map_err(|error| unusable(dir, error))
 }
 
 /// Fails if the list shows that a database with this next log id and cluster id is outdated, or belongs to another broker.
@@ -76,8 +76,9 @@ fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn replace(disk: &dyn Disk, dir: &Path, text: &str) -> io::Result<()> {
-    let new = dir.join(NEW_TOPIC_LIST);
+/// Durably replaces a file in one step, through `NAME.new`.
+pub(crate) fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io::Result<()> {
+    let new = dir.join(name).with_added_extension("new");
     match disk.remove_file(&new) {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         removed => removed?,
@@ -86,7 +87,7 @@ fn replace(disk: &dyn Disk, dir: &Path, text: &str) -> io::Result<()> {
     // The remains of a failed write must not hold space on a full disk.
     file.write_all_at(&[IoSlice::new(text.as_bytes())], 0).inspect_err(|_| drop(disk.remove_file(&new)))?;
     file.sync()?;
-    disk.rename(&new, &dir.join(TOPIC_LIST))?;
+    disk.rename(&new, &dir.join(name))?;
     Ok(disk.sync_dir(dir)?)
 }
 

@@ -2,7 +2,8 @@
 
 use std::{
     collections::BTreeMap,
-    path::Path,
+    io,
+    path::{Path, PathBuf},
     slice,
     sync::{
         Arc,
@@ -14,8 +15,9 @@ use std::{
 use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
-    CreateTopicError, Disk, NewTopic, ProducerIdBlock, SchemaChange, SchemaKey, SchemaRow, SchemaStore,
-    SecurityChange, SecurityRows, SecurityStore, StateStoreError, TopicRow, TopicStore,
+    AccessMark, CreateTopicError, Disk, IfMarked, NewTopic, ProducerIdBlock, SchemaChange, SchemaKey,
+    SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, StateStoreError, TopicRow,
+    TopicStore, conditions::Conditions,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -25,7 +27,9 @@ use super::{
     writer::{Job, ListWriter},
 };
 use crate::{
+    access_file::{ACCESS_FILE, read_access},
     faults::Faults,
+    full_disk::is_full,
     space::Space,
     state::{StateDb, StateError},
 };
@@ -33,6 +37,8 @@ use crate::{
 /// The state database together with its topic list.
 pub(crate) struct ListingStores {
     state: Arc<StateDb>,
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
     jobs: Sender<Job>,
     /// `None` once it is closed.
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -47,12 +53,20 @@ impl ListingStores {
         dir: &Path,
         space: Arc<Space>,
         faults: &Faults,
+        conditions: Conditions,
     ) -> Result<Self, StateError> {
         let (jobs, queue) = mpsc::channel();
-        let (writer, reporter) = (ListWriter::new(disk, dir.into(), state.clone(), space), faults.clone());
+        let (writer, reporter) =
+            (ListWriter::new(disk.clone(), dir.into(), state.clone(), space, conditions), faults.clone());
         // If the thread ends, its queue drops the waiting additions, which answers them.
         let thread = faults.spawn("topic-list", move || writer.run(loaded, &queue, &reporter), || {});
-        Ok(Self { state, jobs, thread: Mutex::new(Some(thread.map_err(|error| unusable(dir, error))?)) })
+        Ok(Self {
+            state,
+            disk,
+            dir: dir.into(),
+            jobs,
+            thread: Mutex::new(Some(thread.map_err(|error| unusable(dir, error))?)),
+        })
     }
 
     /// Returns a function that makes the writer compare the list with the database. It does not wait.
@@ -178,6 +192,23 @@ impl SecurityStore for ListingStores {
 
     async fn decoy_secret(&self, proposed: Vec<u8>) -> Result<Vec<u8>, StateStoreError> {
         self.state.decoy_secret(proposed).await
+    }
+
+    async fn access_mark(&self) -> Result<Option<AccessMark>, StateStoreError> {
+        // Only a start asks, so this blocks no network thread.
+        Ok(read_access(self.disk.as_ref(), &self.dir))
+    }
+
+    async fn mark_access(&self, mark: AccessMark, if_marked: IfMarked) -> Result<(), StateStoreError> {
+        let (answer, answered) = oneshot::channel();
+        let _ = self.jobs.send(Job::Mark(mark, if_marked, answer));
+        match answered.await.unwrap_or_else(|stopped| Err(io::Error::other(stopped))) {
+            Ok(()) => Ok(()),
+            Err(error) if is_full(&error) => Err(StateStoreError::DiskFull),
+            Err(error) => {
+                Err(StateStoreError::Refused(format!("cannot write {ACCESS_FILE}: {error}").into()))
+            }
+        }
     }
 }
 

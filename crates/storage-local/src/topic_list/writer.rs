@@ -11,11 +11,17 @@ use std::{
 };
 
 use ottla_records::LogId;
-use ottla_storage::{Access, Disk, FileKind, TopicRow};
+use ottla_storage::{
+    Access, AccessMark, Disk, FileKind, IfMarked, TopicRow,
+    conditions::{Case, Conditions},
+};
 use tokio::sync::oneshot;
 
-use super::{Facts, TOPIC_LIST, TopicList, read, replace};
-use crate::{faults::Faults, full_disk::is_full, space::Space, state::StateDb};
+use super::{Facts, TOPIC_LIST, TopicList, read, replace_file};
+use crate::{
+    access_file::write_access, causes::DISK_UNRELIABLE, faults::Faults, full_disk::is_full, space::Space,
+    state::StateDb,
+};
 
 /// A file of up to this many bytes is never written again only to drop deleted topics.
 const SLACK: u64 = 64 << 10;
@@ -27,6 +33,8 @@ pub(super) enum Job {
     Add(TopicList, oneshot::Sender<bool>),
     /// Compares the file with the database.
     Verify,
+    /// Writes the access file, which changes too rarely for a thread of its own.
+    Mark(AccessMark, IfMarked, oneshot::Sender<io::Result<()>>),
     Stop,
 }
 
@@ -35,6 +43,7 @@ pub(super) struct ListWriter {
     dir: PathBuf,
     state: Arc<StateDb>,
     space: Arc<Space>,
+    conditions: Conditions,
     /// These facts stay until the broker stops, because they are listed before the database has them.
     facts: Facts,
     /// The length of the file. `None` while it differs from the database.
@@ -44,8 +53,14 @@ pub(super) struct ListWriter {
 }
 
 impl ListWriter {
-    pub(super) fn new(disk: Arc<dyn Disk>, dir: PathBuf, state: Arc<StateDb>, space: Arc<Space>) -> Self {
-        Self { disk, dir, state, space, facts: Facts::default(), len: None, compared_len: 0 }
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        dir: PathBuf,
+        state: Arc<StateDb>,
+        space: Arc<Space>,
+        conditions: Conditions,
+    ) -> Self {
+        Self { disk, dir, state, space, conditions, facts: Facts::default(), len: None, compared_len: 0 }
     }
 
     /// Runs until it is stopped or the disk fails. `loaded` has the topics and the next log id of the start.
@@ -71,6 +86,9 @@ impl ListWriter {
                         }
                         self.facts = facts;
                         answers.push(answer);
+                    }
+                    Job::Mark(mark, if_marked, answer) => {
+                        drop(answer.send(write_access(self.disk.as_ref(), &self.dir, &mark, if_marked)));
                     }
                     Job::Verify => is_due = true,
                     Job::Stop => is_stopped = true,
@@ -118,6 +136,10 @@ impl ListWriter {
         expected.facts = self.facts.clone();
         let is_same =
             is_whole && found.facts == expected.facts && found.live_topics().eq(expected.live_topics());
+        if !is_whole && self.len.is_some() {
+            self.conditions
+                .raise(&DISK_UNRELIABLE, Case::new(TOPIC_LIST, &"it is missing, incomplete or damaged"));
+        }
         let is_too_long = len > SLACK && found.count_logs() > 2 * expected.count_logs();
         (self.len, self.compared_len) = (is_same.then_some(len), len);
         if (is_same && !is_too_long) || self.space.is_full() {
@@ -125,9 +147,10 @@ impl ListWriter {
         }
         self.len = None;
         let text = expected.encode();
-        replace(self.disk.as_ref(), &self.dir, &text)?;
+        replace_file(self.disk.as_ref(), &self.dir, TOPIC_LIST, &text)?;
         (self.len, self.compared_len) = (Some(text.len() as u64), text.len() as u64);
-        if !is_whole && !bytes.is_empty() {
+        if is_start && !is_whole && !bytes.is_empty() {
+            // No condition: a crash during an addition leaves the same.
             tracing::warn!(
                 "{TOPIC_LIST} was incomplete or damaged, and has been written again; nothing is lost"
             );

@@ -40,7 +40,7 @@ pub use self::{
     queues::queues,
     reopening::reopening,
     schemas::{schema, schemas},
-    security::security,
+    security::{access_mark, security},
     settings::settings,
     times::times,
     topics::topics,

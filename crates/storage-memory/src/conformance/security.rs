@@ -1,6 +1,8 @@
 //! The requirements for a store of users, permissions and quotas.
 
-use ottla_storage::{AclRow, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow};
+use ottla_storage::{
+    AccessMark, AclRow, IfMarked, QuotaEntity, QuotaRow, SecurityChange, SecurityRows, SecurityStore, UserRow,
+};
 
 fn user(name: &str, mechanism: &str, iterations: u32) -> UserRow {
     UserRow {
@@ -73,5 +75,19 @@ pub async fn security(store: &dyn SecurityStore) {
     }
     for proposed in [1, 2] {
         assert_eq!(store.decoy_secret(vec![proposed]).await.unwrap(), [1]);
+    }
+}
+
+/// Checks the mark of a new store.
+pub async fn access_mark(store: &dyn SecurityStore) {
+    assert_eq!(store.access_mark().await.unwrap(), None);
+    let (open, secured) = (AccessMark::Open, AccessMark::Secured { config: "/a b.toml".into() });
+    for (mark, if_marked, expected) in [
+        (&open, IfMarked::Keep, &open),
+        (&secured, IfMarked::Replace, &secured),
+        (&open, IfMarked::Keep, &secured),
+    ] {
+        store.mark_access(mark.clone(), if_marked).await.unwrap();
+        assert_eq!(store.access_mark().await.unwrap().as_ref(), Some(expected));
     }
 }

@@ -47,6 +47,7 @@ fn topics_conform() {
     run(async { conformance::topics(&MemoryTopics::default()).await });
     run(async { conformance::settings(&MemorySettings::default()).await });
     run(async { conformance::security(&MemorySecurity::default()).await });
+    run(async { conformance::access_mark(&MemorySecurity::default()).await });
     run(async { conformance::schemas(&MemorySchemas::default()).await });
 }
 

@@ -10,13 +10,14 @@ use std::{
 use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
-    Access, Disk, FileKind, Forward, GroupKind, Lane, LaneSummary, OffsetRow, ProducerEntry, Producers,
-    SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings, TopicRow,
-    TopicState, TransactionRow,
+    Access, AccessMark, Disk, FileKind, Forward, GroupKind, Lane, LaneSummary, OffsetRow, ProducerEntry,
+    Producers, SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings,
+    TopicRow, TopicState, TransactionRow,
 };
 use ottla_storage_local::{
     LocalStorageError, Options, StateError,
     formats::{
+        access::read_access,
         checkpoint::Checkpoints,
         directory::{DataDirParts, DirLock, state_file},
         recovery::{RecoveringLog, known_logs, replay},
@@ -51,6 +52,7 @@ pub struct StoredData {
     pub epoch: LeaderEpoch,
     /// Users, permissions and quotas.
     pub security: SecurityRows,
+    pub access: Option<AccessMark>,
     /// The settings that clients have changed, except those of topics.
     pub settings: BTreeMap<SettingsOwner, StoredSettings>,
     /// The settings of the last start that decide when data is deleted. Versions up to 0.2.0 stored none.
@@ -113,6 +115,7 @@ impl StoredData {
             next_producer_id: contents.next_producer_id,
             epoch: LeaderEpoch(epoch),
             security: db.security()?,
+            access: read_access(disk.as_ref(), dir),
             settings: db.settings()?,
             configured: db.configured()?,
             committed,

@@ -5,7 +5,10 @@ mod coordinators;
 
 use std::path::PathBuf;
 
-use ottla_engine::{MQTT_STATE_TOPIC, PARTITIONS_MAX, metric_name, transactions::imported_row};
+use ottla_engine::{
+    MQTT_STATE_TOPIC, PARTITIONS_MAX, acl_rows, metric_name, settings::BUDGET_BYTES_MIN, topic_bytes,
+    transactions::imported_row,
+};
 use ottla_lean::SortedSet;
 use ottla_records::{LeaderEpoch, Offset, ProducerId};
 use ottla_storage::{SecurityChange, TopicRow, TopicState};
@@ -106,6 +109,15 @@ struct Import<'a> {
 impl Import<'_> {
     fn copy(&mut self, topics: Vec<PlannedTopic>) -> Result<()> {
         let partitions = check_fit(&self.target.topics()?, &topics)?;
+        // Only the broker knows its budget and its host. It opens the topics even if they exceed its limit.
+        let bytes: usize =
+            topics.iter().map(|(topic, sources)| topic_bytes(&topic.name, sources.len())).sum();
+        if bytes as u64 > BUDGET_BYTES_MIN {
+            self.job.note(&format!(
+                "the broker needs up to {} MiB beside memory.budget for these topics",
+                bytes >> 20
+            ));
+        }
         let mut ids = self.target.reserve(partitions)?.into_iter();
         for (mut topic, sources) in topics {
             topic.logs.extend(ids.by_ref().take(sources.len()));
@@ -242,7 +254,11 @@ impl Import<'_> {
             self.job
                 .note("users and ACLs act only if the new broker has a SASL listener and checks permissions");
             self.state.security.extend(metadata.users.values().cloned().map(SecurityChange::SetUser));
-            self.state.security.extend(metadata.acls.values().cloned().map(SecurityChange::AddAcl));
+            let acls = Vec::from_iter(metadata.acls.values().cloned());
+            for (acl, flaw) in acl_rows::load(&acls).unwrap_or_default().flaws() {
+                self.job.note(&format!("{acl} matches no request: {flaw}"));
+            }
+            self.state.security.extend(acls.into_iter().map(SecurityChange::AddAcl));
             self.copied.summary.passwords = metadata.users.len() as u64;
             self.copied.summary.acls = metadata.acls.len() as u64;
         }

@@ -3,7 +3,7 @@
 //! A record's value has three varints (1, its type and its version), its fields in compact form, and its tagged fields.
 //! Kafka defines them in `metadata/src/main/resources/common/metadata/`.
 
-use ottla_engine::validate;
+use ottla_engine::{acl_rows, validate};
 use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, TopicId};
 use ottla_storage::{AclRow, Random, SecurityRows, StoredSettings, UserRow};
@@ -232,7 +232,7 @@ impl NewMetadata {
         for user in &rows.users {
             self.values.push(record(USER, 0, &security::user_fields(user)?));
         }
-        for acl in &rows.acls {
+        for acl in acl_rows::permissions(&rows.acls) {
             self.values.push(record(ACL, 0, &security::acl_fields(random.next_16(), acl)?));
         }
         Some(())

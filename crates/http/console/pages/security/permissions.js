@@ -1,6 +1,7 @@
 // The permissions (ACLs) of all users or of one, and the dialogs that add and remove them.
 
 import { call, withQuery } from "../../lib/api.js";
+import { useMay } from "../../lib/may.js";
 import { refresh } from "../../lib/poll.js";
 import { h, html, useState } from "../../lib/preact.js";
 import { DialogForm, useDialog } from "../../widgets/dialog.js";
@@ -13,6 +14,7 @@ import { filled, OPERATIONS, RESOURCE_TYPES, RULES, resource, userName } from ".
 /** @param {import("./index.js").ViewProps} props */
 export function Permissions({ query: { user = "" }, broker }) {
   const dialog = useDialog();
+  const may = useMay("CLUSTER");
   if (broker?.checks_permissions === false) {
     return html`
       <${Empty} title="This broker checks no permissions">
@@ -28,7 +30,7 @@ export function Permissions({ query: { user = "" }, broker }) {
       submit: "Remove",
       action: () => call("DELETE", "permissions", { permissions: [rule] }),
     });
-    return rowButton("Remove", `${operation} of ${principal} on ${name}`, ask);
+    return may("ALTER") && rowButton("Remove", `${operation} of ${principal} on ${name}`, ask);
   }
   const scope = html`
     Only the permissions that name <b>${user}</b>. Those for User:* apply too. <a href="#/security/permissions">Show all</a>`;
@@ -36,7 +38,7 @@ export function Permissions({ query: { user = "" }, broker }) {
   return html`
     <div class="heading">
       <p class="muted">${user ? scope : "DENY wins over ALLOW. Super users may do everything."}</p>
-      <button onClick=${() => dialog.open("New permission", h(AddPermission, { user }))}>Add permission</button>
+      ${may("ALTER") && html`<button onClick=${() => dialog.open("New permission", h(AddPermission, { user }))}>Add permission</button>`}
     </div>
     <${PagedTable} key=${url} url=${url} layout=${withActions(RULES, remover)} searchLabel="Search users and resources">
       <${Empty} title="No permissions yet"><p>A permission lets a user read a topic, for example.</p><//>
@@ -89,6 +91,6 @@ function AddPermission({ user }) {
       </div>
       <div class="row fields">${select("Resource", bind("resource_type"), RESOURCE_TYPES)}${hasName && naming}</div>
       <fieldset class="row"><legend>Operations</legend>${boxes}</fieldset>
-      <label>From IP address<input placeholder="any" ...${bind("host")} /></label>
+      <label>From IP address or network<input placeholder="any" ...${bind("host")} /></label>
     <//>`;
 }

@@ -4,7 +4,7 @@ import { html } from "../../lib/preact.js";
 
 /**
  * @typedef {{resource_type: string, name: string, pattern?: string}} Resource
- * @typedef {Resource & {principal: string, host: string, permission: string, operation: string}} Rule
+ * @typedef {Resource & {principal: string, host: string, permission: string, operation: string, warning?: string}} Rule
  */
 
 export const RESOURCE_TYPES = {
@@ -59,8 +59,9 @@ export const RULES = {
     { title: "Principal", sort: "principal", kind: "name", cell: (it) => it.principal },
     {
       title: "Effect",
-      cell: ({ permission }) =>
-        html`<span class="badge ${permission === "DENY" ? "error" : "good"}">${permission}</span>`,
+      cell: ({ permission, warning }) => html`
+        <span class="badge ${permission === "DENY" ? "error" : "good"}">${permission}</span>
+        ${warning && html`<p class="muted">Matches no request: ${warning}.</p>`}`,
     },
     { title: "Operation", cell: (it) => it.operation },
     { title: "Resource", sort: "resource", kind: "name", cell: resource },

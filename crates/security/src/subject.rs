@@ -4,7 +4,7 @@
 const EMAIL: (&str, &str) = ("EMAILADDRESS", "1.2.840.113549.1.9.1");
 
 /// The subject without spaces around its separators, and with backslashes instead of quotes. `None` if the text is no subject.
-pub fn as_user_name(subject: &str) -> Option<String> {
+pub(crate) fn as_user_name(subject: &str) -> Option<String> {
     let is_keyword =
         |it: &str| !it.is_empty() && it.chars().all(|it| it.is_ascii_alphanumeric() || it == '.');
     let mut name = String::new();

@@ -1,0 +1,24 @@
+//! Warns of permissions (ACLs) that may not do what their author expects.
+
+use ottla_client::admin::{Acl, AclPattern, AclResourceType};
+use ottla_security::{Flaw, Network, Pattern};
+
+/// The protocol does not tell whether a broker applies the permissions for a network.
+pub const OLD_BROKERS: &str = "Ottla up to 0.3.0 and Kafka before 4.4 ignore permissions for networks";
+
+pub fn is_for_network(acl: &Acl) -> bool {
+    Network::parse(&acl.host).is_some()
+}
+
+/// Names a permission without its operation, so that similar ones share a warning.
+pub fn describe(acl: &Acl) -> String {
+    format!("the permission for {:?} on {:?} from {:?}", acl.principal, acl.name, acl.host)
+}
+
+/// The warning about a permission that matches no request in Ottla, or in Kafka's own authorizer.
+pub fn never_matches(acl: &Acl) -> Option<String> {
+    let pattern = if acl.pattern == AclPattern::Prefixed { Pattern::Prefixed } else { Pattern::Literal };
+    let topic = (acl.resource_type == AclResourceType::Topic).then_some((pattern, &*acl.name));
+    let flaw = Flaw::find(&acl.principal, &acl.host, topic)?;
+    Some(format!("{} matches no request: {flaw}", describe(acl)))
+}

@@ -1,0 +1,71 @@
+//! The stored form of permissions.
+//!
+//! Versions up to 0.3.0 stored an Allow for a network, and ignored it. An upgrade must not grant it. So it counts only together
+//! with a second row, its confirmation, which has a suffix after the host. Those versions can still remove the first row.
+
+use std::iter;
+
+use ottla_lean::SortedSet;
+use ottla_security::{Acl, Acls, Network, Operation, Pattern, Permission, ResourceKind};
+use ottla_storage::{AclRow, StateStoreError};
+
+use super::invalid_row;
+
+const CONFIRMED: &str = " (confirmed)";
+
+/// Reads all rows.
+pub fn load(rows: &[AclRow]) -> Result<Acls, StateStoreError> {
+    let confirmations = SortedSet::from_iter(rows.iter().filter(|row| is_confirmation(&row.host)));
+    let mut acls = Acls::default();
+    for row in permissions(rows) {
+        let acl = from_row(row).ok_or_else(|| invalid_row("acls", row))?;
+        if confirmation(&acl).is_some_and(|it| !confirmations.contains(&it)) {
+            acls.insert_unconfirmed(acl);
+        } else {
+            acls.insert(acl);
+        }
+    }
+    Ok(acls)
+}
+
+/// The rows without the confirmations.
+pub fn permissions(rows: &[AclRow]) -> impl Iterator<Item = &AclRow> {
+    rows.iter().filter(|row| !is_confirmation(&row.host))
+}
+
+/// All rows of a permission.
+pub(super) fn of(acl: &Acl) -> impl Iterator<Item = AclRow> + use<> {
+    iter::once(to_row(acl)).chain(confirmation(acl))
+}
+
+pub(super) fn is_confirmation(host: &str) -> bool {
+    host.strip_suffix(CONFIRMED).and_then(Network::parse).is_some()
+}
+
+fn confirmation(acl: &Acl) -> Option<AclRow> {
+    acl.allows_network().then(|| AclRow { host: acl.host.clone() + CONFIRMED, ..to_row(acl) })
+}
+
+fn to_row(acl: &Acl) -> AclRow {
+    AclRow {
+        resource_type: acl.kind.name().into(),
+        pattern_type: acl.pattern.name().into(),
+        resource_name: acl.name.clone(),
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation.name().into(),
+        permission: acl.permission.name().into(),
+    }
+}
+
+fn from_row(row: &AclRow) -> Option<Acl> {
+    Some(Acl {
+        kind: ResourceKind::ALL.into_iter().find(|it| it.name() == row.resource_type)?,
+        pattern: Pattern::ALL.into_iter().find(|it| it.name() == row.pattern_type)?,
+        name: row.resource_name.clone(),
+        principal: row.principal.clone(),
+        host: row.host.clone(),
+        operation: Operation::ALL.into_iter().find(|it| it.name() == row.operation)?,
+        permission: Permission::ALL.into_iter().find(|it| it.name() == row.permission)?,
+    })
+}

@@ -1,0 +1,86 @@
+//! Starts without authentication on data that was secured.
+
+use std::fs;
+
+use ottla_server::{Error, Server};
+
+use super::{check_refused, process::Ottla};
+use crate::cli::shell::Shell;
+
+const AUTHORIZER: (&str, &str) = ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer");
+const SASL: (&str, &str) = ("mqtt.listen", "SASL_PLAINTEXT://127.0.0.1:0");
+
+fn start(shell: &Shell, settings: &[(&str, &str)]) -> Result<Server, Error> {
+    let builder = Server::builder().data(shell.dir.path().join("data"));
+    settings.iter().fold(builder, |it, (name, value)| it.set(name, value)).start_blocking()
+}
+
+fn condition(server: &Server) -> &'static str {
+    let is_raised = |code: &&str| !server.broker().conditions().cases(code).is_empty();
+    ["secured-data-open", "users-unused"].into_iter().find(is_raised).unwrap_or("healthy")
+}
+
+fn outcome(shell: &Shell, settings: &[(&str, &str)]) -> &'static str {
+    match start(shell, settings) {
+        Err(Error::SecuredData(_)) => "refused",
+        started => condition(&started.unwrap()),
+    }
+}
+
+#[test]
+fn data_stays_secured_until_its_operator_gives_that_up() {
+    let shell = Shell::new("");
+    let starts: [(&[_], _); 12] = [
+        (&[("admin.password", "secret")], "healthy"),
+        (&[], "healthy"),
+        (&[SASL], "healthy"),
+        (&[], "refused"),
+        (&[AUTHORIZER], "healthy"),
+        (&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")], "refused"),
+        (&[("secured.data", "open")], "secured-data-open"),
+        (&[AUTHORIZER, ("super.users", "User:ANONYMOUS")], "refused"),
+        (&[("secured.data", "forget")], "healthy"),
+        (&[], "healthy"),
+        (&[SASL], "healthy"),
+        (&[], "refused"),
+    ];
+    for (step, (settings, expected)) in starts.into_iter().enumerate() {
+        assert_eq!(outcome(&shell, settings), expected, "step {step}");
+    }
+}
+
+#[test]
+fn data_without_a_mark_starts_with_a_condition() {
+    let shell = Shell::new("");
+    shell.run("for name in admin ann; do echo secret | ottla user add $name --data data; done");
+    assert_eq!(outcome(&shell, &[]), "healthy");
+    fs::remove_file(shell.dir.path().join("data/access.state")).unwrap();
+    let server = start(&shell, &[]).unwrap();
+    assert_eq!(condition(&server), "secured-data-open");
+    for (user, expected) in [("admin", "users-unused"), ("ann", "healthy")] {
+        let output = Shell::new(server.address()).run(&format!("ottla user remove {user} --yes"));
+        assert_eq!(condition(&server), expected, "{output}");
+    }
+}
+
+#[test]
+fn the_mark_of_init_survives_tools_and_damage() {
+    let shell = Shell::new("");
+    let (dir, open) = (shell.dir.path(), ["--listen=127.0.0.1:0", "--set=http.listen=off"]);
+    let refused_after = |script: &str, advice: &str| {
+        shell.check(&format!("({script}) >log 2>&1 || cat log"), "");
+        check_refused(dir, &open, 2, &[advice, "--insecure"]);
+    };
+    let command = format!("`ottla serve --config {}/ottla.toml`", dir.canonicalize().unwrap().display());
+    refused_after("ottla init --secure 127.0.0.1", &command);
+    Ottla::start(dir, &["--insecure"]).stop_and_read();
+    for script in [
+        "echo new | ottla user add admin --data ottla-data",
+        "ottla storage backup copy && rm -r ottla-data && ottla storage restore copy",
+        "rm ottla-data/state.db* && ottla storage repair ottla-data --yes",
+        "rm -r ottla-data ottla.toml tls copy/access.state && ottla init --secure 127.0.0.1 && ottla storage restore copy",
+    ] {
+        refused_after(script, &command);
+    }
+    refused_after(": > ottla-data/access.state", "--listen SASL_SSL");
+}

@@ -1,0 +1,90 @@
+//! Finds the permissions that match no request. Kafka and earlier releases store them, so the broker only reports them.
+
+use std::{fmt, net::IpAddr};
+
+use crate::{MQTT_FILTER_PREFIX, Network, Pattern, subject};
+
+/// The reason why a permission matches no request. Its text also says how to fix that.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Flaw {
+    /// No client has the principal. This is the name of the user that it probably means.
+    Principal(String),
+    /// The broker spells the subject of a certificate in this way instead.
+    Subject(String),
+    Host,
+    /// The name of a topic has a `*` that is no wildcard.
+    Star,
+    MqttFilter(String),
+    /// It allows a network, and comes from a broker that may have ignored networks.
+    Unconfirmed,
+}
+
+impl Flaw {
+    /// Checks the parts of a permission. `topic` is its resource, if that is a topic.
+    pub fn find(principal: &str, host: &str, topic: Option<(Pattern, &str)>) -> Option<Self> {
+        let has_star = topic.is_some_and(|(pattern, name)| {
+            let is_of_mqtt = name.starts_with("mqtt:") || name.starts_with(MQTT_FILTER_PREFIX);
+            name.contains('*') && (pattern, name) != (Pattern::Literal, "*") && !is_of_mqtt
+        });
+        Self::of_principal(principal).or_else(|| Self::of_host(host)).or(has_star.then_some(Self::Star))
+    }
+
+    pub fn of_principal(principal: &str) -> Option<Self> {
+        let name = match principal.split_once(':') {
+            Some(("User", name)) if !name.is_empty() && name.trim() == name => {
+                let subject = name.contains('=').then(|| subject::as_user_name(name))?;
+                return subject.filter(|it| it != name).map(Self::Subject);
+            }
+            Some((kind, name)) if kind.trim().eq_ignore_ascii_case("user") => name.trim(),
+            Some(_) => "",
+            None => principal,
+        };
+        Some(Self::Principal(if name.is_empty() { "NAME" } else { name }.into()))
+    }
+
+    pub fn of_host(host: &str) -> Option<Self> {
+        (host != "*" && host.parse::<IpAddr>().is_err() && Network::parse(host).is_none())
+            .then_some(Self::Host)
+    }
+}
+
+impl fmt::Display for Flaw {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Principal(name) | Self::Subject(name) => {
+                write!(f, "no client has this principal; write User:{}", name.replace(char::is_control, " "))
+            }
+            Self::Host => f.write_str("the host must be an IP address, a network such as 10.0.0.0/8, or *"),
+            Self::Star => f.write_str("* stands for all topics only as a whole name; use a prefix without it"),
+            Self::MqttFilter(why) => f.write_str(why),
+            Self::Unconfirmed => f.write_str(
+                "it allows a network, and comes from a broker that may have ignored it; add it again to grant it",
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rules_that_match_nothing_have_a_flaw() {
+        let user = |name: &str| Some(Flaw::Principal(name.into()));
+        for (principal, host, topic, expected) in [
+            ("User:*", "*", "*", None),
+            ("User:CN=*.example,O=a b", "fd00::/8", "mqtt:a*", None),
+            ("User:system:account", "::1", "a", None),
+            ("user:ann", "*", "a", user("ann")),
+            ("User: ann", "*", "a", user("ann")),
+            ("Group:admins", "*", "a", user("NAME")),
+            ("User:CN=a, O=b", "*", "a", Some(Flaw::Subject("CN=a,O=b".into()))),
+            ("User:ann", "localhost", "a", Some(Flaw::Host)),
+            ("User:ann", "10.0.0.*", "a", Some(Flaw::Host)),
+            ("User:ann", "*", "a*", Some(Flaw::Star)),
+        ] {
+            assert_eq!(Flaw::find(principal, host, Some((Pattern::Literal, topic))), expected, "{principal}");
+        }
+        assert_eq!(Flaw::find("User:ann", "*", Some((Pattern::Prefixed, "*"))), Some(Flaw::Star));
+    }
+}

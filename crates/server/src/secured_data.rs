@@ -1,0 +1,74 @@
+//! Marks data as secured when a broker requires authentication, and refuses a later start that would serve it to everyone.
+
+use std::path;
+
+use ottla_engine::{StartError, rules::ANONYMOUS, settings::BrokerSettings, shell::quoted};
+use ottla_storage::{AccessMark, IfMarked, SecurityStore, StateStoreError};
+use ottla_text::home;
+
+use crate::{
+    Error,
+    config::{Config, Place},
+};
+
+const SETTING: &str = "secured.data";
+
+/// Whether a broker serves everyone. `authenticates` tells whether any listener does. An authorizer alone also keeps strangers out,
+/// unless a setting lets them pass.
+pub(crate) fn is_open(settings: &BrokerSettings, authenticates: bool) -> bool {
+    let is_anonymous = |user: &String| user.strip_prefix("User:") == Some(ANONYMOUS);
+    !authenticates
+        && (!settings.checks_permissions
+            || settings.allows_without_acl
+            || settings.super_users.iter().any(is_anonymous))
+}
+
+/// Checks that this start may serve the data, and updates the data's mark. Returns the mark.
+pub(crate) async fn admit(
+    config: &Config,
+    store: &dyn SecurityStore,
+    authenticates: bool,
+) -> Result<Option<AccessMark>, Error> {
+    let stored = store.access_mark().await.map_err(StartError::from)?;
+    let choice = config.settings.given(SETTING).map(ToString::to_string).unwrap_or_default();
+    let wanted = match &stored {
+        _ if authenticates => AccessMark::Secured { config: config_file(config).unwrap_or_default() },
+        _ if choice == "forget" => AccessMark::Open,
+        Some(AccessMark::Secured { config: file })
+            if choice != "open" && is_open(&config.settings, authenticates) =>
+        {
+            return Err(Error::SecuredData(advice(config, file)));
+        }
+        _ => return Ok(stored),
+    };
+    if stored.as_ref() != Some(&wanted) {
+        match store.mark_access(wanted.clone(), IfMarked::Replace).await {
+            Err(error @ StateStoreError::DiskFull) => {
+                // No condition: the full disk has its own, and the next start tries again.
+                tracing::warn!("the broker cannot store whether the data is secured: {error}");
+            }
+            marked => marked.map_err(StartError::from)?,
+        }
+    }
+    Ok(Some(wanted))
+}
+
+/// The absolute path of the file with the settings for security, if they come from a file.
+fn config_file(config: &Config) -> Option<String> {
+    ["listen", "mqtt.listen", "super.users"].into_iter().find_map(|name| match config.place(name)? {
+        Place::File { path, .. } => Some(path::absolute(home::expand(path)).ok()?.display().to_string()),
+        _ => None,
+    })
+}
+
+/// Says how to start with authentication. `earlier` is the file that has secured the data.
+fn advice(config: &Config, earlier: &str) -> String {
+    if earlier.is_empty()
+        || earlier.contains(char::is_control)
+        || config_file(config).as_deref() == Some(earlier)
+    {
+        "Give the broker its secured listener again, such as --listen SASL_SSL://HOST:PORT".into()
+    } else {
+        format!("Start it with its configuration: `ottla serve --config {}`", quoted(earlier))
+    }
+}
