@@ -9,6 +9,31 @@ groups:
         annotations:
           summary: The broker does not answer scrapes.
           description: Check the process, its log, and the scraper's password.
+      # The next two rules cover every condition, except those that have their own rule below.
+      - alert: OttlaProblem
+        expr: ottla_condition_info{severity="problem", code!~"bucket-fails|disk-full|out-of-touch|storage-damaged"}
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.what }}"
+          description: "{{ $labels.why }} Run `ottla doctor` for the cases and the advice."
+      - alert: OttlaWarning
+        expr: >-
+          ottla_condition_info{severity="warning",
+          code!~"certificate-expires|compaction-fails|disk-almost-full|group-memory|memory-waits",
+          code!~"merging-behind|open-files|refused-connections|transaction-long"}
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.what }}"
+          description: "{{ $labels.why }} Run `ottla doctor` for the cases and the advice."
+      - alert: OttlaHealthUnknown
+        expr: ottla_conditions_unknown > 0 unless ottla_cluster_out_of_touch == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The broker cannot measure some of its conditions.
+          description: Run `ottla doctor` for the reason.
       - alert: OttlaCertificateExpires
         expr: ottla_certificate_expiry_timestamp_seconds - time() < 21 * 86400
         labels: { severity: warning }
@@ -33,26 +58,6 @@ groups:
         annotations:
           summary: The scrubber has not finished a round in two intervals and a day, so damage can go unnoticed.
           description: Read the broker's log, and look for a slow disk.
-      - alert: OttlaInodesExhausted
-        expr: ottla_condition_info{code="inodes-exhausted"}
-        labels: { severity: critical }
-        annotations:
-          summary: The disk has run out of inodes, and producers get errors.
-          description: Run `{{ $labels.command }}`, and `ottla doctor` for advice.
-      - alert: OttlaInodesLow
-        expr: ottla_condition_info{code="inodes-low"}
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: Less than 10 % of the inodes are free.
-          description: Run `{{ $labels.command }}`, and `ottla doctor` for advice.
-      - alert: OttlaDiskLimitExceeded
-        expr: ottla_condition_info{code="disk-limit-exceeded"}
-        for: 5m
-        labels: { severity: warning }
-        annotations:
-          summary: The disk stays above `log.retention.disk.percent`, because only exempt records and other files remain.
-          description: Run `{{ $labels.command }}`, and `ottla doctor` for advice.
       - alert: OttlaDiskFull
         expr: ottla_disk_full == 1 unless ignoring (code) ottla_condition_cases{code="inodes-exhausted"} > 0
         labels: { severity: critical }
@@ -117,6 +122,20 @@ groups:
         annotations:
           summary: A group is over 10,000 records behind, and loses ground.
           description: Start or add consumers.
+      - alert: OttlaGroupDoesNotCommit
+        expr: ottla_group_uncommitted_records > 10000 and deriv(ottla_group_uncommitted_records[10m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: Records pile up in partitions in which a group has no commit.
+          description: Find the consumer with `ottla group describe`. Exclude groups that store their offsets elsewhere.
+      - alert: OttlaLagUnknown
+        expr: ottla_group_lag_incomplete == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The broker cannot measure the lag of all groups.
+          description: The console's overview has the reason.
       - alert: OttlaMemoryShort
         expr: ottla_memory_bytes{use!="records"} / ottla_memory_limit_bytes > 0.9
         for: 10m

@@ -42,7 +42,7 @@ pub enum OperatorCall {
     Retained(String, Paging),
     /// Describes the MQTT routes of the broker that gets the call, whether or not it is the active one.
     MqttRoutes,
-    /// Tells how near the queues of the broker that gets the call are to their limits.
+    /// Tells how near the queues of the broker that gets the call are to their limits. Only the doctor of 0.3 needs it.
     Queues,
     /// Lists the [conditions](crate::conditions) of the broker that gets the call.
     Conditions,
@@ -188,8 +188,9 @@ impl Broker {
             return self.queue_health().await.map_err(|error| OperatorError::Unavailable(error.to_string()));
         }
         if let OperatorCall::Conditions = call {
-            // The user is unknown here, so the answer names no topic.
-            return Ok(json!(self.health(&|_| false)));
+            // The user is unknown here, so the answer has no names.
+            self.measure().await;
+            return Ok(json!(self.health(&|_, _| false)));
         }
         if let OperatorCall::MqttRoutes = call {
             return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);

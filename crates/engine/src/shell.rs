@@ -10,9 +10,12 @@ pub fn quoted(word: &str) -> String {
 /// The command `words` with `name` as its last argument. `None` if the name is not safe to paste into a terminal.
 pub fn command(words: &str, name: &str) -> Option<String> {
     let dashes = if name.starts_with('-') { "-- " } else { "" };
-    // In fish, a backslash can end the quotes.
-    (!name.contains(|it: char| it.is_control() || it == '\\'))
-        .then(|| format!("{words} {dashes}{}", quoted(name)))
+    is_safe(name).then(|| format!("{words} {dashes}{}", quoted(name)))
+}
+
+/// Whether a name in quotes is safe to paste into a terminal. In fish, a backslash can end the quotes.
+pub(crate) fn is_safe(name: &str) -> bool {
+    !name.contains(|it: char| it.is_control() || it == '\\')
 }
 
 #[cfg(test)]

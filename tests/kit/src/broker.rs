@@ -216,6 +216,19 @@ impl TestBroker {
         self.0.groups()
     }
 
+    /// Repeats the measurements, and returns the cases of a condition, each as `subject: detail`.
+    pub fn measured(&self, code: &str) -> Vec<String> {
+        let broker = self.broker().clone();
+        block_thread_on(self.0.runtime().spawn(async move { broker.measure().await }))
+            .expect("the server runs");
+        self.broker()
+            .conditions()
+            .cases(code)
+            .iter()
+            .map(|it| format!("{}: {}", it.subject, it.detail))
+            .collect()
+    }
+
     pub fn storage(&self) -> &dyn Storage {
         self.broker().storage()
     }

@@ -2,10 +2,11 @@
 
 use std::{process, rc::Rc, time::Duration};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::ValueEnum;
 use fastrand::Rng;
 use ottla_testing_internal::PATIENCE;
+use serde_json::{Value, json};
 use tokio::{
     select,
     signal::unix::{SignalKind, signal},
@@ -29,6 +30,8 @@ use crate::{
 const LOG_LINES: usize = 15;
 /// With longer pauses between bursts, a lane would seem to be stuck.
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
+/// The shortest time under load before the first fault.
+const HEALTHY_TIME_MIN: Duration = Duration::from_secs(30);
 
 /// Performs a run and prints its summary. Returns whether it has passed.
 pub async fn run(options: &Options) -> Result<bool> {
@@ -103,6 +106,8 @@ struct Run<'a> {
 
 impl Run<'_> {
     async fn perform(&mut self) -> Result<()> {
+        // The files of `--log` may have the lines of earlier runs.
+        let earlier_lines = Vec::from_iter(self.brokers.iter().map(|it| it.log_lines().count()));
         for broker in self.brokers {
             broker.start().await?;
             let Addresses { kafka, http, mqtt } = broker.addresses;
@@ -112,7 +117,7 @@ impl Run<'_> {
         }
         let mut clients = self.load.start(&mut self.random).await?;
         select! {
-            result = self.phases() => result?,
+            result = self.phases(&earlier_lines) => result?,
             Some(result) = clients.join_next() => result??,
         }
         clients.shutdown().await;
@@ -122,10 +127,11 @@ impl Run<'_> {
         self.storage.check(self.options)
     }
 
-    async fn phases(&mut self) -> Result<()> {
+    async fn phases(&mut self, earlier_lines: &[usize]) -> Result<()> {
         self.load.await_progress(None).await?;
         let start = Instant::now();
         self.load.healthy_since.set(Some(start));
+        self.check_health(earlier_lines).await?;
         let mut faults = self.options.faults.clone();
         if faults.is_empty() {
             faults.extend(Fault::value_variants().iter().filter(|it| it.applies(self.options)));
@@ -148,6 +154,29 @@ impl Run<'_> {
             self.load.report.event("compared the metrics with the load");
         }
         self.read_again().await
+    }
+
+    /// Runs the highest load without a fault. No broker may have raised a warning or a problem by then.
+    async fn check_health(&self, earlier_lines: &[usize]) -> Result<()> {
+        self.load.interval.set(self.load.scaled(Duration::from_millis(25)).min(INTERVAL_MAX));
+        sleep((self.length() / 20).max(HEALTHY_TIME_MIN)).await;
+        let (admin, report) = (self.load.client()?.admin(), &self.load.report);
+        for broker in admin.describe_cluster().await?.brokers {
+            // This call repeats all measurements.
+            let answer = admin.operate(broker.id, r#""conditions""#.into()).await?.unwrap_or_default();
+            let unknown = &serde_json::from_slice::<Value>(&answer)?["Ok"]["unknown"];
+            ensure!(*unknown == json!([]), "broker {} has unknown conditions: {unknown}", broker.id);
+        }
+        // The log also has the cases that have ended.
+        let is_fault =
+            |line: &String| line.contains("condition=") && (line.contains("WARN") || line.contains("ERROR"));
+        for (broker, earlier) in self.brokers.iter().zip(earlier_lines) {
+            for line in broker.log_lines().skip(*earlier).filter(is_fault) {
+                report.check(Err(anyhow!("broker {} raised a condition without a fault: {line}", broker.id)));
+            }
+        }
+        report.event("checked the conditions before the first fault");
+        Ok(())
     }
 
     /// Alternates between calm and a fault. Every fault has its turn before one is repeated.

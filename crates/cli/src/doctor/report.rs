@@ -16,7 +16,8 @@ const SUMMARY_AT: usize = 21;
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Status {
-    /// The whole check ran and found nothing.
+    /// The whole check ran and found nothing. A broker's note has this status too.
+    #[serde(alias = "note")]
     Ok,
     /// The check, or a part of it, could not run.
     Skipped,
@@ -100,6 +101,14 @@ impl Check {
     /// The same check, whose warnings do not change the exit code.
     pub fn with_early_warnings(self) -> Self {
         Self { warns_early: true, ..self }
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        self.name
+    }
+
+    pub(super) fn has_found(&self, code: &str) -> bool {
+        self.findings.iter().any(|it| it.fault.code == code)
     }
 
     /// Records why parts of the check did not run.

@@ -1,13 +1,22 @@
 //! Describes a storage's known damage by topic, partition and offsets.
 
 use ottla_lean::SortedMap;
-use ottla_storage::Damage;
+use ottla_storage::{
+    Damage,
+    conditions::{Case, Named},
+};
 
-use super::Case;
-use crate::Topics;
+use super::causes::DAMAGE;
+use crate::{Broker, Topics};
 
-/// One case for each damaged place. The topics that the user may not see share one case, which is the last.
-pub(super) fn cases(damage: Vec<Damage>, topics: &Topics, sees_topic: &dyn Fn(&str) -> bool) -> Vec<Case> {
+pub(super) fn measure(broker: &Broker) {
+    if let Some(report) = broker.storage().damage() {
+        broker.conditions().set(&DAMAGE, cases(report.damage, &broker.topics()));
+    }
+}
+
+/// One case for each damaged range of records, and for each other damaged file.
+fn cases(damage: Vec<Damage>, topics: &Topics) -> Vec<Case> {
     if damage.is_empty() {
         return Vec::new();
     }
@@ -20,32 +29,21 @@ pub(super) fn cases(damage: Vec<Damage>, topics: &Topics, sees_topic: &dyn Fn(&s
             }
         }
     }
-    let (mut cases, mut hidden) = (Vec::new(), 0_usize);
-    for Damage { file, records, what } in damage {
-        match records.and_then(|(log, offsets)| Some(((*owners.get(&log)?)?, offsets))) {
-            None => cases.push(Case { subject: file.clone(), detail: what, labels: vec![("file", file)] }),
-            Some(((topic, _), _)) if !sees_topic(topic) => hidden += 1,
-            Some(((topic, partition), offsets)) => {
-                let offsets = format!("{}-{}", offsets.start.0, offsets.end.0.saturating_sub(1));
-                cases.push(Case {
-                    subject: format!("topic {topic}, partition {partition}"),
-                    detail: format!("offsets {offsets} in {file}: {what}"),
-                    labels: vec![
-                        ("topic", topic.into()),
-                        ("partition", partition.to_string()),
-                        ("offsets", offsets),
-                        ("file", file),
-                    ],
-                });
-            }
-        }
-    }
-    if hidden > 0 {
-        cases.push(Case {
-            subject: "topics that this user may not describe".into(),
-            detail: format!("{hidden} damaged {}", if hidden == 1 { "place" } else { "places" }),
-            labels: Vec::new(),
-        });
-    }
-    cases
+    let case = |Damage { file, records, what }| {
+        let owned = records.and_then(|(log, offsets)| Some(((*owners.get(&log)?)?, offsets)));
+        let Some(((topic, partition), offsets)) = owned else {
+            return Case { labels: vec![("file", file.clone())], ..Case::new(&file, &what) };
+        };
+        let offsets = format!("{}-{}", offsets.start.0, offsets.end.0.saturating_sub(1));
+        let subject = format!("topic {topic}, partition {partition}, offsets {offsets}");
+        let case = Case::new(&subject, &format_args!("in {file}: {what}")).naming(Named::Topic(topic.into()));
+        let labels = vec![
+            ("topic", topic.into()),
+            ("partition", partition.to_string()),
+            ("offsets", offsets),
+            ("file", file),
+        ];
+        Case { labels, ..case }
+    };
+    damage.into_iter().map(case).collect()
 }

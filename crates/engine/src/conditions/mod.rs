@@ -1,75 +1,110 @@
-//! Conditions: the faults that the broker knows about itself. The console's findings, the metrics and `ottla doctor`
-//! show them without knowing the causes. Their JSON is a part of the protocol between the command line and the broker.
+//! Measures the conditions that no failed work raises, and prepares the [table](ottla_storage::conditions) for its readers.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `health` | the table as one user may see it |
+//! | `damage`, `disk`, `limits`, `precautions`, `queues` | the measurements |
+//! | `causes` | their wording and advice |
 
 mod causes;
 mod damage;
+mod disk;
+mod health;
+mod limits;
+mod precautions;
+mod queues;
 
-use serde::Serialize;
+use std::{
+    sync::{Arc, OnceLock, atomic::AtomicUsize},
+    time::Duration,
+};
 
-pub use self::causes::{Cause, Severity};
-use self::causes::{DAMAGE, DISK_LIMIT, FEW_INODES, NO_INODES};
-use crate::{Broker, shell};
+use ottla_lean::boxed;
+use ottla_storage::conditions::{Case, Cause};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
-/// A file system with fewer free inodes is running out of them.
-const FREE_INODES_PERCENT_MIN: u128 = 10;
+pub use self::{
+    disk::DiskUse,
+    health::{CommandLine, Health, ShownCase, ShownCondition},
+};
+use crate::Broker;
 
-/// A cause that the broker has looked for.
-#[derive(Debug, Serialize)]
-pub struct Condition {
-    pub cause: &'static Cause,
-    /// Empty if the fault is absent.
-    pub cases: Vec<Case>,
-    /// The command that the cause's advice introduces, for a POSIX shell on the broker's machine.
-    pub command: String,
-    /// Whether the fault is present, and replaces the general advice for a full disk.
-    pub explains_full_disk: bool,
+/// The time between two measurements that need only memory.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// The time between two measurements that need the disk or the database.
+const STORAGE_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a measurement waits for the disk or the database. Doctor may wait only 3 s for the answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The state of the measurements.
+#[derive(Default)]
+pub(crate) struct Measurements {
+    /// The memory that groups have reserved.
+    pub(crate) group_bytes: OnceLock<Arc<AtomicUsize>>,
+    /// The measurements that need more than the engine knows.
+    of_server: OnceLock<fn(&Broker)>,
+    disk: disk::DiskGauge,
+    next_at: Mutex<Duration>,
+    due: Notify,
 }
 
-/// One occurrence of a fault.
-#[derive(Debug, Serialize)]
-pub struct Case {
-    /// The affected thing, such as a partition or a file.
-    pub subject: String,
-    pub detail: String,
-    /// The labels of its metric. They do not change while the case lasts.
-    #[serde(skip)]
-    pub labels: Vec<(&'static str, String)>,
+impl Measurements {
+    /// The owner of the groups calls this whenever it wakes, so the measurements need no timer of their own.
+    pub(crate) fn tick(&self, now: Duration) {
+        let mut next_at = self.next_at.lock();
+        if now >= *next_at {
+            *next_at = now + INTERVAL;
+            self.due.notify_one();
+        }
+    }
 }
 
 impl Broker {
-    /// The conditions of this broker. A cause that it cannot judge is left out. `sees_topic` tells whether the user
-    /// may learn a topic's name.
-    pub fn health(&self, sees_topic: &dyn Fn(&str) -> bool) -> Vec<Condition> {
-        if self.cluster().is_some() {
-            return Vec::new();
-        }
-        let (storage, mut all) = (self.storage(), Vec::new());
-        let (metrics, dir) = (storage.metrics(), storage.data_dir().ok());
-        let dir = dir.as_ref().and_then(|it| it.path.to_str()).unwrap_or("DIR");
-        let mut add = |cause: &'static Cause, cases: Vec<Case>| {
-            let command =
-                shell::command(cause.command, dir).unwrap_or_else(|| format!("{} DIR", cause.command));
-            let explains_full_disk = cause.explains_full_disk && !cases.is_empty();
-            all.push(Condition { cause, cases, command, explains_full_disk });
-        };
-        let of_disk = |is_present: bool, detail: String| {
-            Vec::from_iter(is_present.then(|| Case { subject: dir.into(), detail, labels: Vec::new() }))
-        };
+    /// Adds the server's own measurements, which must not wait. Only the first call has an effect.
+    pub fn measure_also(&self, measure: fn(&Broker)) {
+        let _ = self.measurements.of_server.set(measure);
+    }
 
-        if let Some(report) = storage.damage() {
-            add(&DAMAGE, damage::cases(report.damage, &self.topics(), sees_topic));
+    /// Keeps the table current, so that the log gets the start and the end of each case without a reader. It never returns.
+    #[boxed]
+    pub async fn keep_conditions(self: Arc<Self>) {
+        let mut storage_at = self.clock().monotonic() + STORAGE_INTERVAL;
+        loop {
+            self.measurements.due.notified().await;
+            let now = self.clock().monotonic();
+            if now >= storage_at {
+                storage_at = now + STORAGE_INTERVAL;
+                self.measure().await;
+            } else {
+                self.measure_in_memory();
+            }
+            // Reading the table ends the cases that have expired.
+            self.conditions().all();
         }
-        add(&NO_INODES, of_disk(metrics.is_out_of_inodes, "the broker cannot create files".into()));
-        if let Some((free, total)) = storage.inodes() {
-            let are_few = u128::from(free) * 100 < u128::from(total) * FREE_INODES_PERCENT_MIN;
-            let detail = format!("{free} of {total} inodes are free");
-            add(&FEW_INODES, of_disk(are_few && !metrics.is_out_of_inodes, detail));
+    }
+
+    /// Repeats all measurements. If the disk or the database does not answer in two seconds, their conditions become unknown.
+    #[boxed]
+    pub async fn measure(&self) {
+        tokio::join!(disk::measure(self), queues::measure_waiting(self));
+        precautions::measure(self);
+        self.measure_in_memory();
+    }
+
+    fn measure_in_memory(&self) {
+        self.storage().measure_conditions();
+        self.review_failures();
+        damage::measure(self);
+        limits::measure(self);
+        queues::measure(self);
+        if let Some(measure) = self.measurements.of_server.get() {
+            measure(self);
         }
-        if let Some(percent) = self.settings().retention_disk_percent {
-            let excess_mib = metrics.disk_limit_excess_bytes.div_ceil(1 << 20);
-            let detail = format!("the disk is {excess_mib} MiB above its limit of {percent} %");
-            add(&DISK_LIMIT, of_disk(excess_mib > 0, detail));
-        }
-        all
+    }
+
+    /// Records the measurement of a cause that has at most one case.
+    fn set_case(&self, cause: &'static Cause, case: Option<Case>) {
+        self.conditions().set(cause, Vec::from_iter(case));
     }
 }

@@ -1,4 +1,4 @@
-//! The limits that queues have reached, for the findings and for `ottla doctor`.
+//! The limits that queues have reached, for the conditions and for the doctor of 0.3.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,7 +34,7 @@ impl Oversized {
 
 impl Broker {
     /// The topics whose scheduled records or dead letters this broker cannot pass on because of their size, each with a description.
-    pub fn oversized_records(&self) -> Vec<(Arc<str>, String)> {
+    pub(crate) fn oversized_records(&self) -> Vec<(Arc<str>, String)> {
         let (now, topics) = (self.clock().monotonic(), self.topics());
         let reports = self.queues.oversized.lock();
         let current =
@@ -52,7 +52,7 @@ impl Broker {
     }
 
     /// The share groups whose records in back-off keep new ones from the members, with the number of such partitions on this broker.
-    pub fn stalled_groups(&self) -> SortedMap<Arc<str>, usize> {
+    pub(crate) fn stalled_groups(&self) -> SortedMap<Arc<str>, usize> {
         let mut groups = SortedMap::new();
         for queue in self.queues.all().iter().filter(|it| it.is_stalled()) {
             *groups.entry(queue.key.group.clone()).or_default() += 1;
@@ -61,7 +61,7 @@ impl Broker {
     }
 
     /// Whether queues use so much of their memory that they will soon slow down.
-    pub fn is_queue_memory_almost_full(&self) -> bool {
+    pub(crate) fn is_queue_memory_almost_full(&self) -> bool {
         pressure::is_almost_full(self.queues.memory.used(), self.queues.memory.total())
     }
 

@@ -9,7 +9,7 @@ use ottla_engine::{
     transactions::TransactionMetrics,
 };
 use ottla_records::TimestampMs;
-use ottla_storage::{DataDir, LogMemory, Shard, StorageMetrics};
+use ottla_storage::{LogMemory, Shard, StorageMetrics};
 use tokio::time::timeout;
 
 use crate::{api::partitions::led_bounds, lag::LagSnapshot, services::Services};
@@ -45,18 +45,12 @@ impl<'a> Gauges<'a> {
 pub(super) struct Facts<'a> {
     pub(super) broker: &'a Broker,
     pub(super) gauges: Gauges<'a>,
-    pub(super) now: TimestampMs,
+    now: TimestampMs,
     pub(super) uptime: Duration,
     pub(super) settings: Arc<BrokerSettings>,
-    pub(super) disk: Option<DataDir>,
     pub(super) transactions: TransactionMetrics,
     pub(super) group_bytes: usize,
     pub(super) queue_bytes: usize,
-    pub(super) is_queue_memory_almost_full: bool,
-    /// Share groups, each with the number of its stalled partitions.
-    pub(super) stalled_groups: Vec<(Arc<str>, usize)>,
-    /// Topics, each with a description of a record or a batch that is too large to be passed on.
-    pub(super) oversized_records: Vec<(Arc<str>, String)>,
     pub(super) registry: ottla_engine::registry::RegistrySize,
     pub(super) history_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
@@ -98,13 +92,9 @@ impl<'a> Facts<'a> {
             now: broker.clock().wall(),
             uptime: broker.clock().monotonic(),
             settings: broker.settings(),
-            disk: broker.storage().data_dir().ok(),
             transactions: broker.transaction_metrics(),
             group_bytes: services.groups.memory_bytes(),
             queue_bytes: broker.queue_memory().used(),
-            is_queue_memory_almost_full: broker.is_queue_memory_almost_full(),
-            stalled_groups: Vec::from_iter(broker.stalled_groups()),
-            oversized_records: broker.oversized_records(),
             registry: broker.registry().size(),
             history_bytes: services.observed.history.borrow().bytes()
                 + services.observed.trends.borrow().bytes(),

@@ -104,12 +104,6 @@ impl History {
         }
     }
 
-    /// How much the counter of a series has grown in the last ten minutes.
-    pub(super) fn recent(&self, series: &str) -> u64 {
-        let sum = |at: usize| self.seconds.points.iter().map(|point| point[at]).sum::<f64>().round() as u64;
-        RATES.iter().position(|name| *name == series).map_or(0, sum)
-    }
-
     /// By how many bytes the topics have grown, and in how many seconds: since the start, or in the last day.
     pub(super) fn growth(&self) -> Option<(f64, u64)> {
         let (seconds, minutes) = (&self.seconds, &self.minutes);
@@ -137,7 +131,7 @@ impl History {
         let values = |at: usize| Vec::from_iter(steps.points.iter().map(|point| rounded(point[at])));
         let names = RATES.into_iter().chain(LEVELS).chain(QUANTILES.map(|(name, _)| name));
         let series = names.enumerate().map(|(at, name)| (name.into(), values(at))).collect();
-        Plots { step_ms, time, series, incomplete: None, broker_left: None }
+        Plots { step_ms, time, series, incomplete: None, lag_incomplete: false, broker_left: None }
     }
 }
 
@@ -203,11 +197,11 @@ mod tests {
         let seconds = &history.seconds.points;
         assert_eq!((seconds.len(), seconds[0][0], seconds[69][0], seconds[70][0]), (71, 120.0, 0.0, 5.0));
         let minute = history.minutes.points[0];
-        assert_eq!((minute[0], minute[RATES.len()], history.recent("errors")), (2.0, 9.0, 125));
+        assert_eq!((minute[0], minute[RATES.len()]), (2.0, 9.0));
 
         history.wake(40 * 24 * 3600);
         let (seconds, minutes) = (&history.seconds.points, &history.minutes.points);
-        assert_eq!((seconds.len(), minutes.len(), history.recent("errors")), (600, 1440, 0));
+        assert_eq!((seconds.len(), minutes.len()), (600, 1440));
         assert!(history.bytes() < 400 << 10);
     }
 

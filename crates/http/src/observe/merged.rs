@@ -33,7 +33,7 @@ pub(super) fn findings(own: &Value, others: &[(i32, Value)], missing: &Missing) 
             Some((_, words)) => format!("{count} {words}"),
             None => format!("{} (and {} more like it)", first["title"].as_str()?, count - 1),
         };
-        let more = count.saturating_sub(KIND_ITEMS_MAX as u64);
+        let more = count - listed.min(KIND_ITEMS_MAX as u64);
         (count > 1).then(|| (kind.to_owned(), json!({ "title": title, "more": more })))
     };
     json!({ "items": items, "folds": Value::from_iter(kinds.into_iter().filter_map(fold)), "disk": own["disk"] })

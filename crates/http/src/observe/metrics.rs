@@ -2,8 +2,11 @@
 
 use std::{collections::HashSet, hash::BuildHasher};
 
-use ottla_engine::{conditions::Condition, metrics::MqttMetrics};
-use ottla_storage::{BucketCall, BucketCalls, BucketMetrics};
+use ottla_engine::{
+    conditions::{Health, ShownCondition},
+    metrics::MqttMetrics,
+};
+use ottla_storage::{BucketCall, BucketCalls, BucketMetrics, conditions::Severity};
 
 use super::{
     Observed,
@@ -40,6 +43,18 @@ pub(super) fn write(
     if let Some(lag) = lag {
         observed.lag_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.pairs()));
     }
+    out.gauge(
+        "ottla_group_uncommitted_records",
+        "The records in partitions that a group reads without a commit. The lag leaves them out.",
+    );
+    if let Some(lag) = lag {
+        observed.uncommitted_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.uncommitted()));
+    }
+    out.gauge(
+        "ottla_group_lag_incomplete",
+        "1 if the broker could not measure the lag of all groups, else 0.",
+    )
+    .value(&u8::from(lag.is_none_or(|it| it.is_incomplete)));
     queues.write(&mut out, &|group, topic| observed.lag_series.borrow().has(group, topic));
     match &facts.gauges.storage.bucket {
         Some(metrics) => {
@@ -49,9 +64,9 @@ pub(super) fn write(
         None => {
             disk(&mut out, facts);
             scrubber(&mut out, facts);
-            conditions(&mut out, &facts.broker.health(&|_| true));
         }
     }
+    conditions(&mut out, &facts.broker.health(&|_, _| true));
     compaction(&mut out, facts);
     out.counter(
         "ottla_producers_forgotten_total",
@@ -153,6 +168,13 @@ fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {
     for (topic, [.., records]) in &series {
         out.sample(&[("topic", topic)], records);
     }
+    out.counter(
+        "ottla_refused_records_total",
+        "The records that producers could not write. Each attempt counts.",
+    );
+    for (topic, reason, count) in facts.broker.refused_records() {
+        out.sample(&[("topic", &topic), ("cause", reason.name())], &count);
+    }
     out.gauge("ottla_topic_size_bytes", "The length of the stored batches.");
     let mut other: u64 = facts.topics.iter().map(|topic| topic.size).sum();
     for (topic, _) in series.iter().filter(|(topic, _)| &**topic != OTHER) {
@@ -232,12 +254,13 @@ fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {
 }
 
 fn disk(out: &mut Exposition, facts: &Facts<'_>) {
-    let (storage, disk) = (&facts.gauges.storage, facts.disk.as_ref());
+    let (storage, measured) = (&facts.gauges.storage, facts.broker.disk_use());
+    let disk = measured.as_ref().map(|it| &it.dir);
     out.gauge("ottla_disk_size_bytes", "The size of the data directory's file system.")
         .known(disk.map(|it| it.total_bytes));
     out.gauge("ottla_disk_free_bytes", "The free space of the data directory's file system.")
         .known(disk.map(|it| it.free_bytes));
-    let (free_inodes, inodes) = facts.broker.storage().inodes().unzip();
+    let (free_inodes, inodes) = measured.and_then(|it| it.inodes).unzip();
     out.gauge(
         "ottla_disk_inodes",
         "The inodes of the data directory's file system. Absent if it has no fixed number.",
@@ -274,21 +297,38 @@ fn scrubber(out: &mut Exposition, facts: &Facts<'_>) {
     }
 }
 
-fn conditions(out: &mut Exposition, conditions: &[Condition]) {
+fn conditions(out: &mut Exposition, Health { conditions, .. }: &Health) {
+    let count = |it: &ShownCondition| it.cases.len() + it.left_out;
     out.gauge(
         "ottla_condition_cases",
-        "The known cases of a fault, such as damaged places. Absent if the broker cannot tell.",
+        "The known cases of a fault. Absent until the broker has met or measured it, and while it cannot tell.",
     );
-    for it in conditions {
-        out.sample(&[("code", it.cause.code)], &it.cases.len());
+    for it in conditions.iter().filter(|it| count(it) > 0 || !it.is_unknown) {
+        out.sample(&[("code", it.cause.code)], &count(it));
     }
-    out.gauge("ottla_condition_info", "Always 1. Its labels describe a case: code and command, and for damage also topic, partition, offsets and file.");
-    for Condition { cause, cases, command, .. } in conditions {
-        for (at, case) in cases.iter().enumerate().take(CASE_SERIES_MAX) {
+    out.gauge("ottla_conditions_unknown", "The conditions whose last measurement has failed.")
+        .value(&conditions.iter().filter(|it| it.is_unknown).count());
+    out.gauge("ottla_condition_info", "1 for each present warning or problem. Its labels are code, severity, what and why; for damage also topic, partition, offsets, file and command.");
+    for ShownCondition { cause, cases, .. } in
+        conditions.iter().filter(|it| count(it) > 0 && it.cause.severity > Severity::Note)
+    {
+        let common = [
+            ("code", cause.code),
+            ("severity", cause.severity.name()),
+            ("what", cause.what),
+            ("why", cause.why),
+        ];
+        let labelled = Vec::from_iter(cases.iter().filter(|it| !it.labels.is_empty()).take(CASE_SERIES_MAX));
+        if labelled.is_empty() {
+            out.sample(&common, &1);
+        }
+        for (at, case) in labelled.iter().enumerate() {
             // A scrape must not repeat a series.
-            if cases[..at].iter().all(|it| it.labels != case.labels) {
-                let mut labels = vec![("code", cause.code), ("command", command)];
+            if labelled[..at].iter().all(|it| it.labels != case.labels) {
+                let command = case.command.as_ref().map(|it| it.with_flags("-b HOST:PORT"));
+                let mut labels = Vec::from(common);
                 labels.extend(case.labels.iter().map(|(name, value)| (*name, &**value)));
+                labels.extend(command.as_deref().map(|it| ("command", it)));
                 out.sample(&labels, &1);
             }
         }
@@ -318,6 +358,8 @@ fn resources(out: &mut Exposition, facts: &Facts<'_>) {
     }
     out.gauge("ottla_build_info", "Always 1.").sample(&[("version", env!("CARGO_PKG_VERSION"))], &1);
     out.gauge("ottla_uptime_seconds", "The time since the broker started.").value(&facts.uptime.as_secs());
+    out.counter("ottla_log_lines_dropped_total", "Lines of the log that could not be written.")
+        .known(facts.gauges.counters.dropped_log_lines.get().map(|it| it.get()));
     of_process(out);
 }
 

@@ -37,9 +37,11 @@ use ottla_engine::rules::{Operation, ResourceKind};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+pub use self::process::{files_max, open_files};
 use self::{
     exporters::{Exporters, jmx, kafka_exporter},
     facts::Facts,
+    findings::Shared,
     history::History,
     metrics::LagSeries,
     plots::Plots,
@@ -62,6 +64,7 @@ pub(crate) struct Observed {
     history: RefCell<History>,
     trends: RefCell<Trends>,
     lag_series: RefCell<LagSeries>,
+    uncommitted_series: RefCell<LagSeries>,
     exporters: Exporters,
     /// When a broker last left the cluster.
     broker_left: Cell<Option<i64>>,
@@ -74,7 +77,8 @@ pub(crate) async fn metrics(request: Request) -> Answer {
         "kafka_exporter" => return kafka_exporter::answer(services).await,
         _ => {}
     }
-    let (lag, waiting) = tokio::join!(facts::lag(services), queues::waiting(services.broker()));
+    let (lag, waiting, ()) =
+        tokio::join!(facts::lag(services), queues::waiting(services.broker()), services.broker().measure());
     let queues = QueueFacts::of(services.broker(), lag.as_deref(), waiting).await;
     sampler::count_topics(services);
     let text =
@@ -110,7 +114,9 @@ pub(crate) async fn history(request: Request) -> Answer {
         let mut trends = services.observed.trends.borrow_mut();
         trends.report(&subject, span, &broker.topics(), lag.as_deref(), &**broker.clock())
     } else {
-        services.observed.history.borrow_mut().report(span, &**broker.clock())
+        let lag = facts::lag(services).await;
+        let lag_incomplete = lag.is_none_or(|it| it.is_incomplete || it.uncommitted().next().is_some());
+        Plots { lag_incomplete, ..services.observed.history.borrow_mut().report(span, &**broker.clock()) }
     };
     own.broker_left = services.observed.broker_left.get().filter(|_| request.scope != Scope::Broker);
     if let Scope::Part { brokers } = request.scope {
@@ -125,29 +131,29 @@ pub(crate) async fn history(request: Request) -> Answer {
 
 pub(crate) async fn findings(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
-    let report = |lag, waiting| {
+    let report = |shared| {
         let (facts, visible) = (Facts::of(services), |kind, name: &str| request.sees(kind, name));
         findings::report(
             &facts,
             &services.observed.history.borrow(),
-            lag,
-            waiting,
+            shared,
             &visible,
             &request.command_flags,
         )
     };
     if request.is_part() {
-        return Ok(Reply::json(&report(None, &[])));
+        services.broker().measure().await;
+        return Ok(Reply::json(&report(Shared::Omit)));
     }
-    let (survey, waiting, others) = tokio::join!(
+    let (survey, (), others) = tokio::join!(
         timeout(facts::LAG_PATIENCE, services.survey()),
-        queues::waiting(services.broker()),
+        services.broker().measure(),
         forward::parts::<Value>(&request),
     );
-    let (lag, waiting) = (survey.ok().map(|it| it.lag), waiting.unwrap_or_default());
+    let lag = survey.ok().map(|it| it.lag);
     // One finding explains all gaps of a broker that is out of touch.
     let silent = if services.broker().is_in_touch() { &others.missing } else { &Missing::default() };
-    Ok(Reply::json(&merged::findings(&report(lag.as_deref(), &waiting), &others.parts, silent)))
+    Ok(Reply::json(&merged::findings(&report(Shared::Include(lag.as_deref())), &others.parts, silent)))
 }
 
 pub(crate) async fn brokers(request: Request) -> Answer {

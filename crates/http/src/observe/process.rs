@@ -40,7 +40,8 @@ pub(super) fn freed(_: Resident, _: usize) -> Option<usize> {
     None
 }
 
-pub(super) fn open_files() -> Option<u64> {
+/// How many files and sockets the process has open.
+pub fn open_files() -> Option<u64> {
     const DIR: &str = "/proc/self/fd";
     // Since Linux 6.2, the size of the directory is the number of its entries.
     match fs::metadata(DIR).ok()?.len() {
@@ -56,7 +57,8 @@ pub(super) fn disk_bytes() -> Option<(u64, u64)> {
     bytes("read_bytes: ").zip(bytes("write_bytes: "))
 }
 
-pub(super) fn files_max() -> Option<u64> {
+/// The open-file limit, if there is one.
+pub fn files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_engine::{
     operator::{OperatorCall, OperatorError},
     registry,
-    rules::{Operation, ResourceKind},
+    rules::Operation,
     schemas::RegistryUser,
 };
 use ottla_protocol::{
@@ -84,9 +84,8 @@ async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
             change.iter().for_each(|(change, name)| context.audit_change(change, name));
             match call {
                 OperatorCall::Conditions => {
-                    let sees = |topic: &str| {
-                        context.allows_silently(Operation::Describe, ResourceKind::Topic, topic)
-                    };
+                    context.broker().measure().await;
+                    let sees = |kind, name: &str| context.allows_silently(Operation::Describe, kind, name);
                     Ok(serde_json::json!(context.broker().health(&sees)))
                 }
                 call => context.broker().operate(call).await,

@@ -8,10 +8,11 @@ use ottla_protocol::{
         consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
         describe_groups::DescribeGroupsRequest,
         join_group::JoinGroupRequest,
+        leave_group::LeaveGroupRequest,
         sync_group::{SyncGroupRequest, SyncGroupRequestAssignment},
     },
 };
-use ottla_testing_internal::TestClient;
+use ottla_testing_internal::{TestClient, eventually};
 
 use crate::members::{alone, broker_with, entering, joining, protocol};
 
@@ -90,4 +91,19 @@ fn groups_at_their_memory_limit_refuse_new_members() {
     let refused = client.call(1, &request);
     assert_eq!(refused.error_code, ErrorCode::GROUP_MAX_SIZE_REACHED);
     assert!(refused.error_message.unwrap().contains("memory.budget"));
+}
+
+#[test]
+fn groups_near_their_memory_limit_are_a_condition_until_members_leave() {
+    let broker = broker_with(SMALL);
+    let (mut client, mut leaves) = (broker.client(), Vec::new());
+    while broker.measured("group-memory").is_empty() {
+        assert!(leaves.len() < 100, "the members take more than the limit");
+        let join = large(&format!("group-{}", leaves.len()), MIB / 8);
+        let member_id = client.call(3, &join).member_id;
+        leaves.push(LeaveGroupRequest { group_id: join.group_id, member_id, ..Default::default() });
+    }
+    assert!(broker.groups().memory_bytes() > 5 * MIB);
+    leaves.iter().for_each(|leave| drop(client.call(1, leave)));
+    assert!(eventually(|| broker.measured("group-memory").is_empty()));
 }

@@ -114,7 +114,8 @@ fn a_check_without_permission_is_skipped() {
     let broker =
         TestBroker::start(&["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"]);
     let expected = "skipped  controller [..]AUTHORIZATION_FAILED[..]\nskipped  disks [..]\nskipped  leaders [..]\n\
-        skipped  replicas [..]\nskipped  groups [..]\nskipped  producers [..]\nFound no fault. Could not complete 6 checks.";
+        skipped  replicas [..]\nskipped  groups [..]\nskipped  producers [..]\nskipped  conditions [..]\n\
+        Found no fault. Could not complete 7 checks.";
     Shell::new(broker.address()).check("ottla doctor | grep -E '^(skipped|Found|All)'", expected);
 }
 
@@ -187,10 +188,13 @@ fn mixed_versions_and_a_failed_probe_are_found() {
 
 #[test]
 fn a_topic_that_cannot_take_the_probe_is_no_fault_of_the_cluster() {
-    let broker = TestBroker::start(&[]);
-    let shell = Shell::new(broker.address());
-    shell.run("ottla topic create orders --set order.view=all --set confluent.value.schema.validation=true");
     for topic in ["orders", "all"] {
+        // The refused probe becomes a condition, which the next run would report.
+        let broker = TestBroker::start(&[]);
+        let shell = Shell::new(broker.address());
+        shell.run(
+            "ottla topic create orders --set order.view=all --set confluent.value.schema.validation=true",
+        );
         check(
             &shell,
             &format!("--probe {topic}"),

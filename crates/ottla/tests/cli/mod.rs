@@ -4,6 +4,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests wait for other processes")]
 
+mod conditions;
 mod doctor;
 mod files;
 mod init;
@@ -11,6 +12,7 @@ mod manners;
 mod mirror;
 mod oauth;
 mod ordered;
+mod other_cluster;
 mod records;
 mod schema_import;
 mod share;

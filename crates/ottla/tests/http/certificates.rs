@@ -97,6 +97,8 @@ fn the_expiry_shows_in_log_metrics_findings_and_doctor() {
         file.display()
     );
 
+    let cases =
+        || ["certificate-expires", "certificate-expired"].map(|code| super::traffic::cases(&web, code));
     let check = |expiry: u64, words: &str, severity: &str, status: &str| {
         let log = || fs::read_to_string(web.dir.path().join("log")).unwrap();
         assert!(eventually(|| log().contains(words)), "{}", log());
@@ -115,9 +117,13 @@ fn the_expiry_shows_in_log_metrics_findings_and_doctor() {
         }
     };
     check(soon, "expires in ", "warning", "warning");
+    assert_eq!(cases(), [1.0, 0.0]);
     fs::write(&file, until(past)).unwrap();
+    assert!(eventually(|| cases() == [0.0, 1.0]));
     check(past, "expired on ", "error", "problem");
     assert!(ottla(&format!("health --listen SSL://{}", web.broker.addresses[1])).status.success());
+    fs::write(&file, until(now + 99 * DAY_SECONDS)).unwrap();
+    assert!(eventually(|| cases() == [0.0; 2]));
 }
 
 #[test]

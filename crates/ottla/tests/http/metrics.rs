@@ -3,6 +3,7 @@
 mod conditions;
 mod exporters;
 mod overview;
+mod precautions;
 
 use std::{env, fs, os::unix::fs::FileExt, path::Path, process::Command};
 
@@ -34,8 +35,8 @@ fn check(web: &Web, expected: &[(&str, f64)]) {
 }
 
 fn finding(web: &Web, title: &str) -> Value {
-    let find =
-        || web.get("/api/v1/findings")["items"].as_array()?.iter().find(|it| it["title"] == title).cloned();
+    let has_title = |it: &&Value| it["title"].as_str().unwrap().starts_with(title);
+    let find = || web.get("/api/v1/findings")["items"].as_array()?.iter().find(has_title).cloned();
     assert!(eventually(|| find().is_some()));
     find().unwrap()
 }
@@ -121,8 +122,9 @@ fn check_documents(scraped: &str) {
         let mut lines = metric.lines();
         let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
         let kind = lines.next().unwrap().rsplit(' ').next().unwrap();
-        let labels =
-            lines.last().unwrap_or_default().split(['{', ',']).filter_map(|it| Some(it.split_once('=')?.0));
+        // The disk of the machine may be almost full.
+        let sample = lines.last().filter(|_| name != "ottla_condition_info").unwrap_or_default();
+        let labels = sample.split(['{', ',']).filter_map(|it| Some(it.split_once('=')?.0));
         format!("| `{name}` | {} | {kind} | {help} |\n", Vec::from_iter(labels).join(", "))
     });
     let page = fs::read_to_string(root.join("docs/reference/metrics.md")).unwrap();
@@ -216,7 +218,7 @@ fn connections_are_listed_refused_and_closed() {
         json!([ant["peer"], ant["version"], ant["requests"], ant["user"]]),
         json!([clients[1].local_address(), "1.2", 1, null])
     );
-    assert!(refused["detail"].as_str().unwrap().contains("refused 1 "), "{refused}");
+    assert!(refused["detail"].as_str().unwrap().contains("the limit of 10 connections"), "{refused}");
 
     let close = || web.call("DELETE", &format!("/api/v1/connections/{}", ant["id"]), &Value::Null).0;
     assert_eq!(close(), 200);

@@ -9,5 +9,5 @@ mod metrics;
 pub(crate) mod queues;
 pub(crate) mod registry;
 mod sessions;
-mod traffic;
+pub mod traffic;
 pub(crate) mod web;

@@ -14,7 +14,11 @@ use ottla_records::Compression;
 use ottla_testing_internal::{Signal, TestClient, eventually};
 use serde_json::{Value, json};
 
-use super::{api::records::append_values, traffic::scrape, web::Web};
+use super::{
+    api::records::append_values,
+    traffic::{cases, scrape},
+    web::Web,
+};
 use crate::serve::process::dir;
 
 pub const ACCEPT: i8 = 1;
@@ -204,9 +208,11 @@ fn a_finding_frees_the_letters_and_each_is_sent_again_once() {
     let mut member = fill(&web, "errors.deadletterqueue.copy.record.enable=false");
     assert_eq!(web.get(LETTERS)["waiting"]["obstacle"], "the topic does not exist");
     let findings = web.get("/api/v1/findings")["items"].take();
-    let title = r#"Dead letters cannot reach the topic "dlq.q""#;
+    let title = "Dead letters cannot reach their topic: dlq.q";
     let finding = findings.as_array().unwrap().iter().find(|it| it["title"] == title).unwrap();
+    assert_eq!((&finding["kind"], cases(&web, "dead-letters-blocked")), (&json!("held_records"), 1.0));
     run(web.dir.path(), finding["command"].as_str().unwrap().strip_prefix("ottla ").unwrap());
+    assert_eq!(cases(&web, "dead-letters-blocked"), 0.0);
     member.answer(&[(2, REJECT)]);
     assert!(eventually(|| records(&web, "dlq.q").len() == 2));
     let letter = |group: &str, topic: &str, offset: &str, value: Value| {
@@ -391,14 +397,16 @@ fn the_doctor_and_the_findings_name_a_stalled_group_and_full_lanes() {
     let report =
         String::from_utf8(Command::new(env!("CARGO_BIN_EXE_ottla")).args(doctor).output().unwrap().stdout)
             .unwrap();
-    let found = [
-        "queue-stalled\tq\tin 1 partition of broker 0",
-        "queue-space\tbroker 0",
-        "queue-memory",
-        "\tbacklog\t",
-    ]
-    .map(|it| report.contains(it));
-    assert_eq!(found, [true, true, false, false], "{report}");
+    let found =
+        ["queue-stalled\tq\tstalled partitions: 1", "queue-space\tbroker 0", "queue-memory", "\tbacklog\t"]
+            .map(|it| report.matches(it).count());
+    assert_eq!(found, [1, 1, 0, 0], "{report}");
+    client(&web, "config unset --broker 0 queue.waiting.bytes");
+    client(&web, "config set --group q share.retry.backoff.ms=10");
+    assert!(eventually(|| {
+        member.take();
+        cases(&web, "queue-stalled") + cases(&web, "queue-space") == 0.0
+    }));
 }
 
 #[test]

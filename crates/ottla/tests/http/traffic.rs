@@ -57,3 +57,8 @@ pub fn scrape(web: &Web) -> HashMap<String, f64> {
         text.lines().filter(|line| !line.starts_with('#')).map(|line| line.rsplit_once(' ').unwrap());
     samples.map(|(name, value)| (name.into(), value.parse().unwrap())).collect()
 }
+
+/// The number of cases of a condition. One that was never raised has no series.
+pub fn cases(web: &Web, code: &str) -> f64 {
+    scrape(web).get(&format!("ottla_condition_cases{{code={code:?}}}")).copied().unwrap_or(0.0)
+}

@@ -29,6 +29,7 @@ fn a_broker_that_is_out_of_touch_serves_only_its_reports() {
             assert_eq!(member.get(path).0, 200, "{path}");
         }
         assert!(member.has_metric("ottla_cluster_out_of_touch 1"));
+        assert_eq!(member.kafka.measured("out-of-touch").len(), 1);
         assert!(member.get("/metrics?names=jmx").1.contains("_activecontrollercount 0\n"));
         assert_eq!(member.get("/metrics?names=kafka_exporter").0, 503);
         assert!(member.get("/api/v1/findings").1.contains("out of touch"));
@@ -38,6 +39,7 @@ fn a_broker_that_is_out_of_touch_serves_only_its_reports() {
         until(|| member.get("/readyz").0 == 200);
         assert_eq!(member.get("/api/v1/topics/a").0, 200);
         assert!(member.has_metric("ottla_cluster_out_of_touch 0"));
+        assert_eq!(member.kafka.measured("out-of-touch"), [""; 0]);
     });
 }
 

@@ -92,9 +92,9 @@ fn a_record_that_is_too_large_for_the_storage_is_reported_and_lets_later_ones_pa
     }
     until(|| bounds(&member, "now") == Some((0, 1)));
     let findings = member.get("/api/v1/findings").1;
-    assert!(findings.contains(r#"of the topic \"now\" is too large"#), "{findings}");
+    assert!(findings.contains("too large to reach their topic: now"), "{findings}");
     let report = Shell::new(member.kafka.address()).run("ottla doctor -o plain");
-    assert!(report.contains("queue-oversized\tnow\tat broker 1, a record of 700"), "{report}");
+    assert!(report.contains("queue-oversized\tnow\ta record of 700"), "{report}");
 }
 
 #[test]

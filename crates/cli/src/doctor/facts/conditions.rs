@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use ottla_client::{
     Admin, ErrorKind,
-    admin::{ConfigDescription, ConfigResource, LogDirDescription},
+    admin::{ConfigDescription, ConfigResource},
 };
 use serde::Deserialize;
 
@@ -13,54 +13,98 @@ use crate::{doctor::report::Fault, failure::Exit, operator};
 /// A setting of every release of Ottla, and of no other broker.
 const OWN_SETTING: &str = "memory.budget";
 
-/// `ottla_engine::conditions` defines its JSON.
+/// The answer of a broker. `ottla_engine::conditions` defines its JSON.
+#[derive(Deserialize)]
+pub struct Conditions {
+    pub conditions: Vec<Condition>,
+    /// The measurements that have failed.
+    pub unknown: Vec<String>,
+}
+
 #[derive(Deserialize)]
 pub struct Condition {
     pub cause: Fault<String>,
-    /// Empty if the fault is absent.
     pub cases: Vec<Case>,
-    pub command: String,
-    /// Whether it replaces the general advice for a full disk.
-    pub explains_full_disk: bool,
+    /// How many further cases there are, at least.
+    pub left_out: usize,
 }
 
 #[derive(Deserialize)]
 pub struct Case {
+    /// Empty for the whole broker.
     pub subject: String,
     pub detail: String,
+    pub command: Option<CommandLine>,
 }
 
-/// The conditions of each Ottla broker, or `None` if it is too old to report any.
-///
-/// This asks only the brokers that have described their disks, which needs the same permission. The settings need
-/// another permission, so a broker with unknown settings is asked too. Apache Kafka ignores the call.
-pub async fn ask(
-    admin: &Admin,
-    disks: &[(i32, Vec<LogDirDescription>)],
-    settings: &[(ConfigResource, ConfigDescription)],
-) -> Partial<(i32, Option<Vec<Condition>>)> {
-    let is_ottla = |id| {
-        let (_, settings) = settings.iter().find(|(it, _)| *it == ConfigResource::Broker(id))?;
-        Some(settings.get(OWN_SETTING).is_some())
-    };
-    let ids = Vec::from_iter(disks.iter().map(|(id, _)| *id).filter(|id| is_ottla(*id) != Some(false)));
-    let answers = join_all(ids.iter().map(|id| admin.operate(*id, r#""conditions""#.into()))).await;
-    let mut all = Partial::unknown(Vec::new());
-    for (id, answer) in ids.into_iter().zip(answers) {
-        let conditions = match answer {
-            Ok(Some(answer)) => match operator::read(&answer) {
-                // The broker knows other calls, but not this one.
-                Err(failure) if failure.exit == Exit::Usage => Ok(None),
-                read => read.map(Some).map_err(|failure| failure.message),
-            },
-            Err(error) if error.kind() != ErrorKind::UnsupportedVersion => Err(error.to_string()),
-            _ if is_ottla(id) == Some(true) => Ok(None),
-            _ => continue,
-        };
-        match conditions {
-            Ok(conditions) => all.known.push((id, conditions)),
-            Err(why) => all.gaps.push(format!("damage and inodes of broker {id}: {why}")),
+#[derive(Deserialize)]
+pub struct CommandLine {
+    pub words: String,
+    /// Whether the flags of the cluster follow the words.
+    pub connects: bool,
+    pub end: String,
+}
+
+/// The outcome of asking a broker that may not be Ottla.
+pub enum Outcome {
+    Answered(Conditions),
+    /// It knows other calls of Ottla, but not this one.
+    Older,
+    /// Apache Kafka ignores the call, and so does Ottla before 0.3.
+    Ignored,
+    Failed(String),
+}
+
+/// Asks those of the brokers that were reached.
+pub async fn ask(admin: &Admin, brokers: Vec<i32>, reached: &[i32]) -> Vec<(i32, Outcome)> {
+    // This tells the client the addresses. If it fails, so does each call below.
+    let _ = admin.describe_cluster().await;
+    let ask_one = async |id| {
+        if !reached.contains(&id) {
+            return (id, Outcome::Failed("it does not answer".into()));
         }
+        let outcome = match admin.operate(id, r#""conditions""#.into()).await {
+            Ok(Some(answer)) => match operator::read(&answer) {
+                Ok(conditions) => Outcome::Answered(conditions),
+                Err(failure) if failure.exit == Exit::Usage => Outcome::Older,
+                Err(failure) => Outcome::Failed(failure.message),
+            },
+            Err(error) if error.kind() != ErrorKind::UnsupportedVersion => Outcome::Failed(error.to_string()),
+            _ => Outcome::Ignored,
+        };
+        (id, outcome)
+    };
+    join_all(brokers.into_iter().map(ask_one)).await
+}
+
+impl Partial<(i32, Conditions)> {
+    /// A missing answer is a gap, unless the settings show that the brokers are not Ottla.
+    pub(super) fn of_outcomes(
+        outcomes: Vec<(i32, Outcome)>,
+        settings: &[(ConfigResource, ConfigDescription)],
+    ) -> Self {
+        let is_ottla = settings.first().map(|(_, it)| it.get(OWN_SETTING).is_some());
+        let mut all = Self::unknown(Vec::new());
+        for (id, outcome) in outcomes {
+            match (outcome, is_ottla) {
+                (Outcome::Answered(answer), _) => {
+                    all.gaps.extend(answer.unknown.iter().map(|gap| format!("at broker {id}, {gap}")));
+                    all.known.push((id, answer));
+                }
+                (Outcome::Older, _) | (Outcome::Ignored, Some(true)) => {
+                    all.gaps
+                        .push(format!("broker {id} runs an Ottla before 0.4, which reports no conditions"));
+                }
+                (Outcome::Failed(why), None | Some(true)) => all.gaps.push(format!("broker {id}: {why}")),
+                (Outcome::Ignored | Outcome::Failed(_), _) => {}
+            }
+        }
+        all
     }
-    all
+
+    /// The cases with this code, of all brokers.
+    pub fn cases(&self, code: &str) -> Vec<&Case> {
+        let all = self.known.iter().flat_map(|(_, answer)| &answer.conditions);
+        all.filter(|it| it.cause.code == code).flat_map(|it| &it.cases).collect()
+    }
 }

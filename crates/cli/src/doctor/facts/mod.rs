@@ -13,7 +13,7 @@ use std::time::Duration;
 use ottla_client::{
     Admin, Error, ErrorKind,
     admin::{
-        ApiDescription, ClusterDescription, ConfigDescription, ConfigResource, GroupDescription,
+        ApiDescription, ClusterDescription, ConfigDescription, ConfigResource, GroupListing,
         LogDirDescription, QuorumDescription, TopicDescription,
     },
 };
@@ -30,7 +30,7 @@ use crate::{
     transaction::open::{self, OpenTransaction},
 };
 use certificates::Certificates;
-use conditions::Condition;
+use conditions::Conditions;
 use network::Network;
 use probe::Probe;
 use queues::{Health, Route, SCHEDULE_TARGET};
@@ -66,8 +66,8 @@ pub struct Cluster {
     pub settings: Partial<(ConfigResource, ConfigDescription)>,
     /// The data directories of each broker.
     pub disks: Partial<(i32, Vec<LogDirDescription>)>,
-    /// The faults that each Ottla broker knows about itself. `None` if it is too old to report any.
-    pub conditions: Partial<(i32, Option<Vec<Condition>>)>,
+    /// The faults that each Ottla broker knows about itself.
+    pub conditions: Partial<(i32, Conditions)>,
     pub topics: Partial<TopicDescription>,
     /// The `min.insync.replicas` of each topic.
     pub in_sync_min: Partial<(String, usize)>,
@@ -76,7 +76,7 @@ pub struct Cluster {
     pub share_groups: Partial<Group>,
     /// The topics for dead letters and for scheduled records.
     pub routes: Partial<Route>,
-    /// The limits of queues in each broker. Empty without queues.
+    /// The limits of queues in each broker that reports no conditions. Empty without queues.
     pub queue_health: Partial<(i32, Health)>,
     /// The MQTT routes of each broker, in words.
     pub mqtt_routes: Partial<(i32, String)>,
@@ -95,7 +95,7 @@ pub struct Group {
     pub id: String,
     /// The number of its members.
     pub members: usize,
-    /// Its committed offsets.
+    /// Where it stands in the partitions that it reads.
     pub progress: GroupProgress,
 }
 
@@ -128,6 +128,9 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
     let admin = context.client(&[("socket.connection.setup.timeout.ms", &connect)], &overrides)?.admin();
 
     let ids = || description.brokers.iter().map(|it| it.id);
+    let reached = Vec::from_iter(reached.iter().map(|it| it.id));
+    // The conditions come first, because a broker whose disk hangs may not get past the other requests.
+    let outcomes = conditions::ask(&admin, ids().collect(), &reached).await;
     // The quorum has its own client: an unanswered request blocks all later ones on its connection.
     let of_quorum = context.client(&[("socket.connection.setup.timeout.ms", &connect)], &overrides)?.admin();
     let (versions, quorum, settings, disks, (mut topics, in_sync_min, schedules), (mut groups, share_groups)) = tokio::join!(
@@ -147,6 +150,11 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         groups.gaps.extend(groups.known.is_empty().then(|| "groups that this user may not describe".into()));
     }
     let (settings, disks) = (Partial::of(settings), Partial::of(disks));
+    if hides_topics(&admin, &topics.known, &disks.known).await {
+        topics.gaps.push("topics that this user may not describe".into());
+        groups.gaps.push("the lag in topics that this user may not describe".into());
+    }
+    let conditions = Partial::of_outcomes(outcomes, &settings.known);
     let mut cluster = Cluster {
         description: description.clone(),
         is_all_reached,
@@ -154,13 +162,13 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         quorum: quorum.ok(),
         queue_health: match share_groups.known.is_empty() && schedules.is_empty() {
             true => Partial::unknown(Vec::new()),
-            false => queues::health(&admin, &settings.known).await,
+            false => queues::health(&admin, &settings.known, &conditions.known).await,
         },
         mqtt_routes: mqtt::routes(&admin, &settings.known).await,
-        conditions: conditions::ask(&admin, &disks.known, &settings.known).await,
+        conditions,
         settings,
         disks,
-        transactions: transactions(&admin, &topics, &Vec::from_iter(reached.iter().map(|it| it.id))).await,
+        transactions: transactions(&admin, &topics, &reached).await,
         now_ms: jiff::Timestamp::now().as_millisecond(),
         routes: queues::routes(&admin, &share_groups.known, schedules).await,
         topics,
@@ -269,6 +277,23 @@ async fn topics(
     (topics, Partial { known: known.into_iter().filter_map(minimum).collect(), gaps }, schedules)
 }
 
+/// Lists of topics and of offsets leave out forbidden topics without an error, but the disks name them.
+async fn hides_topics(
+    admin: &Admin,
+    known: &[TopicDescription],
+    disks: &[(i32, Vec<LogDirDescription>)],
+) -> bool {
+    let replicas = disks.iter().flat_map(|(_, dirs)| dirs).flat_map(|it| &it.replicas);
+    let mut others = SortedSet::from_iter(replicas.map(|it| &*it.topic).filter(|it| !it.starts_with("__")));
+    for topic in known {
+        others.remove(&*topic.name);
+    }
+    // A topic may also be missing because it is new. A broker logs each denial, so one topic stands for all.
+    let Some(name) = others.into_iter().next() else { return false };
+    let mut described = admin.describe_topics([name]).await.into_iter().flatten();
+    described.any(|(_, it)| it.is_err_and(|error| error.kind() == ErrorKind::Auth))
+}
+
 /// Asks only the leaders that were reached.
 async fn transactions(
     admin: &Admin,
@@ -293,7 +318,7 @@ async fn transactions(
 }
 
 /// The groups that commit offsets, and the share groups.
-async fn group_ids(admin: &Admin) -> (Partial<String>, Vec<String>) {
+async fn group_ids(admin: &Admin) -> (Partial<GroupListing>, Vec<GroupListing>) {
     let list = match admin.list_groups().await {
         Ok(list) => list,
         Err(error) => return (Partial::unknown(vec![error.to_string()]), Vec::new()),
@@ -301,33 +326,29 @@ async fn group_ids(admin: &Admin) -> (Partial<String>, Vec<String>) {
     let gaps = list.failures.iter().map(|(id, error)| format!("the groups of broker {id}: {error}"));
     let (mut ids, mut share_ids) = (Partial::unknown(gaps.collect()), Vec::new());
     for group in list.groups {
-        match group.group_type.map(|it| it.to_lowercase()).as_deref() {
-            None | Some("classic" | "consumer" | "streams") => ids.known.push(group.id),
-            Some("share") => share_ids.push(group.id),
+        match group.group_type.as_deref() {
+            None | Some("classic" | "consumer" | "streams") => ids.known.push(group),
+            Some("share") => share_ids.push(group),
             Some(other) => ids.gaps.push(format!("group {} has the unsupported type {other}", group.id)),
         }
     }
     (ids, share_ids)
 }
 
-async fn groups(admin: &Admin, ids: Partial<String>) -> Partial<Group> {
-    if ids.known.is_empty() {
-        return Partial::unknown(ids.gaps);
-    }
-    let described: Partial<(String, GroupDescription)> = Partial::of(admin.describe_groups(&ids.known).await);
-    let mut groups = Partial::unknown([ids.gaps, described.gaps].concat());
-    if described.known.is_empty() {
+async fn groups(admin: &Admin, listed: Partial<GroupListing>) -> Partial<Group> {
+    let mut groups = Partial::unknown(listed.gaps);
+    if listed.known.is_empty() {
         return groups;
     }
-    let asked: Vec<_> =
-        described.known.iter().map(|(id, it)| (id.as_str(), it.is_share_group(), Vec::new())).collect();
-    let all = lag::of_groups(admin, &asked).await.map_err(|failure| groups.gaps.push(failure.message));
-    for ((id, group), progress) in described.known.into_iter().zip(all.unwrap_or_default()) {
-        match progress {
-            Ok(progress) => groups.known.push(Group { id, members: group.members.len(), progress }),
-            Err(error) => groups.gaps.push(error.to_string()),
-        }
-    }
+    let all = lag::of_listed(admin, &listed.known).await.map_err(|failure| groups.gaps.push(failure.message));
+    let ids = listed.known.into_iter().map(|it| it.id);
+    let Partial { known, gaps } = Partial::of(Ok(ids.zip(all.unwrap_or_default()).collect()));
+    groups.known.extend(known.into_iter().map(|(id, it)| Group {
+        id,
+        members: it.members,
+        progress: it.progress,
+    }));
+    groups.gaps.extend(gaps);
     groups
 }
 

@@ -1,5 +1,5 @@
 //! Finds the topics to which brokers append records themselves: dead letters of share groups, and scheduled records.
-//! It also asks Ottla's brokers about the limits of their queues.
+//! It also asks the brokers of Ottla 0.3 about the limits of their queues.
 
 use ottla_client::{
     Admin, ErrorKind,
@@ -8,7 +8,7 @@ use ottla_client::{
 use ottla_lean::SortedMap;
 use serde::Deserialize;
 
-use super::{Group, Partial, text};
+use super::{Group, Partial, conditions::Conditions, text};
 
 /// The setting of a topic that names the topic for its due records.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
@@ -81,13 +81,16 @@ pub async fn routes(admin: &Admin, groups: &[Group], schedules: Vec<(String, Str
     routes
 }
 
-/// Asks each broker that has Ottla's queues.
+/// Asks each broker that has Ottla's queues, unless it has reported their limits as conditions.
 pub async fn health(
     admin: &Admin,
     settings: &[(ConfigResource, ConfigDescription)],
+    conditions: &[(i32, Conditions)],
 ) -> Partial<(i32, Health)> {
     let ids = Vec::from_iter(settings.iter().filter_map(|(resource, settings)| match resource {
-        ConfigResource::Broker(id) => settings.get(WAITING_BYTES).map(|_| *id),
+        ConfigResource::Broker(id) if conditions.iter().all(|(other, _)| other != id) => {
+            settings.get(WAITING_BYTES).map(|_| *id)
+        }
         _ => None,
     }));
     Partial::of_brokers(admin, ids, "queues", "queues").await

@@ -63,7 +63,7 @@ impl Watch {
             loop {
                 let (now, total) = (start.elapsed().as_secs(), duration.as_secs());
                 terminal::progress(&format!("Watching the groups: {now} of {total} s"));
-                let asked = ids.borrow().known.clone();
+                let asked = Vec::from_iter(ids.borrow().known.iter().map(|it| it.id.clone()));
                 let mut sample = Partial::of(admin.describe_groups(asked).await);
                 sample.gaps.extend_from_slice(&ids.borrow().gaps);
                 watch.add(sample);

@@ -13,6 +13,8 @@ use crate::doctor::{
 const FETCH_OF_2_1: i16 = 10;
 /// A disk with less free space than this is nearly full.
 const FREE_PERCENT_MIN: i128 = 10;
+/// The conditions that replace [`DISK_FULL`].
+const LACK_OF_SPACE: [&str; 3] = ["disk-almost-full", "disk-full", "inodes-exhausted"];
 
 /// The first contact can find this fault too.
 pub const OLD_VERSION: Fault = Fault {
@@ -101,7 +103,7 @@ pub fn controller(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     check
 }
 
-/// Checks that each data directory works, is intact and has space.
+/// Checks that each data directory works and has space.
 pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     if let Some(place) = shared_storage(cluster) {
         return Check::new("disks", format!("none: the records are in {place}"));
@@ -110,7 +112,8 @@ pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
         cluster.disks.known.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it))).collect();
     let mut check = Check::new("disks", format!("checked {}", counted(disks.len(), "disk")));
     check.skip(&cluster.disks.gaps);
-    let explained = conditions(cluster, &mut check);
+    // An Ottla broker with a disk is alone, and knows better why it lacks space.
+    let is_reported = LACK_OF_SPACE.iter().any(|code| !cluster.conditions.cases(code).is_empty());
     for (id, disk) in disks {
         let subject = format!("{} of broker {id}", disk.path);
         if let Some(error) = &disk.error {
@@ -122,7 +125,7 @@ pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
             continue;
         };
         let percent = i128::from(free) * 100 / i128::from(total);
-        if percent >= FREE_PERCENT_MIN || explained.contains(id) {
+        if percent >= FREE_PERCENT_MIN || is_reported {
             continue;
         }
         let mut detail = match free {
@@ -142,22 +145,4 @@ pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
         check.find(&DISK_FULL, &subject, detail, command);
     }
     check
-}
-
-/// Adds the faults that the brokers report themselves. Returns the brokers that have said why their disk is full.
-fn conditions(cluster: &Cluster, check: &mut Check) -> Vec<i32> {
-    check.skip(&cluster.conditions.gaps);
-    let mut explained = Vec::new();
-    for (id, conditions) in &cluster.conditions.known {
-        if conditions.is_none() {
-            check.note(format!("broker {id} runs an older Ottla, which does not report damage"));
-        }
-        for condition in conditions.iter().flatten() {
-            explained.extend(condition.explains_full_disk.then_some(*id));
-            for case in &condition.cases {
-                check.find(&condition.cause, &case.subject, case.detail.clone(), condition.command.clone());
-            }
-        }
-    }
-    explained
 }

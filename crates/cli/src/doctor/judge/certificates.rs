@@ -48,12 +48,14 @@ pub fn expiry(facts: &Facts, ottla: Commands<'_>) -> Option<Check> {
     let (first, now) = (all.iter().map(|(_, _, expiry)| *expiry).min()?, facts.certificates.now);
     let mut check = Check::new("certificate", format!("the earliest {}", first.describe(now)));
     let own_subject = format!("CN={RENEWED_NAME}");
+    // The broker's condition names the reason.
+    let is_reported = facts.cluster.iter().any(|it| !it.conditions.cases(NOT_RENEWED.code).is_empty());
     for (place, name, expiry) in all {
         let is_own = facts.certificates.presented.values().any(|it| it.0 == expiry && it.1 == own_subject);
         let fault = match (is_own, expiry.has_passed(now)) {
             (true, true) => &EXPIRED_UNRENEWED,
             (false, true) => &EXPIRED,
-            (true, false) if expiry.is_renewal_late(now) => &NOT_RENEWED,
+            (true, false) if expiry.is_renewal_late(now) && !is_reported => &NOT_RENEWED,
             (false, false) if expiry.is_near(now) => &EXPIRES,
             _ => continue,
         };

@@ -10,6 +10,7 @@ use crate::{
         facts::{Cluster, Group, watch::Watch},
         report::{Check, Fault, Status, counted},
     },
+    group::lag::uncommitted,
     terminal::quoted,
 };
 
@@ -67,7 +68,12 @@ const REBALANCE_STUCK: Fault = Fault {
 pub fn lag(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Check {
     let mut groups: Vec<_> = cluster.groups.known.iter().map(|it| (it.lag(), it)).collect();
     groups.lean_sort_by_key(|(lag, _)| Reverse(*lag));
-    let largest = groups.first().map(|(lag, _)| format!(", the largest lag is {lag}")).unwrap_or_default();
+    let is_complete = cluster.groups.gaps.is_empty() && groups.iter().all(|(_, it)| is_lag_complete(it));
+    let largest = match groups.first() {
+        Some((lag, _)) if is_complete => format!(", the largest lag is {lag}"),
+        Some((lag @ 1.., _)) => format!(", the largest lag is at least {lag}"),
+        _ => String::new(),
+    };
     let mut check = Check::new("groups", format!("checked {}{largest}", counted(groups.len(), "group")));
     check.skip(&cluster.groups.gaps);
     for (lag, group) in groups {
@@ -76,11 +82,11 @@ pub fn lag(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Check {
         if unknown > 0 {
             check.skip(&[format!("the end is unknown for {} of group {id}", counted(unknown, "partition"))]);
         }
+        without_commits(&mut check, group, lag_max);
         if lag > lag_max {
             let (fault, command) =
                 if *members == 0 { (&LAG_WITHOUT_MEMBERS, "group delete") } else { (&LAG, "group describe") };
-            let detail = format!("{} behind, with {}", counted(lag, "record"), counted(members, "member"));
-            check.find(fault, id, detail, ottla.about(command, id, ""));
+            check.find(fault, id, behind(group), ottla.about(command, id, ""));
         }
         outside_the_log(&mut check, group, ottla, |committed, (start, end)| {
             !(start..=end).contains(&committed)
@@ -119,6 +125,25 @@ pub fn rebalances(watch: &Watch, ottla: Commands<'_>) -> Check {
     check
 }
 
+/// Leaves the check incomplete if partitions without a commit could take the lag above `lag_max`. That is no warning, because a
+/// healthy consumer that started at the end looks the same until it gets a record.
+pub fn without_commits(check: &mut Check, group: &Group, lag_max: i64) {
+    let Some(records @ 1..) = uncommitted(&group.progress) else { return };
+    if group.lag().saturating_add(records) > lag_max {
+        check.skip(&[format!(
+            "group {} has no commit in partitions with {}; they wait, unless its consumers started at the end",
+            group.id,
+            counted(records, "record")
+        )]);
+    }
+}
+
+/// The detail of a finding about lag.
+pub fn behind(group: &Group) -> String {
+    let bound = if is_lag_complete(group) { "" } else { "at least " };
+    format!("{bound}{} behind, with {}", counted(group.lag(), "record"), counted(group.members, "member"))
+}
+
 /// Reports the offsets that `is_wrong` finds wrong for the start and the end of their log. The commands name their partitions,
 /// so that the group keeps its place in the others.
 pub fn outside_the_log(
@@ -143,4 +168,9 @@ pub fn outside_the_log(
         let detail = format!("{} of topic {topic}", numbered("partition", &partitions));
         check.find(fault, &group.id, detail, ottla.about("group reset-offsets", &group.id, &flags));
     }
+}
+
+fn is_lag_complete(Group { progress, .. }: &Group) -> bool {
+    uncommitted(progress) == Some(0)
+        && progress.values().all(|it| it.committed.is_none() || it.lag().is_some())
 }

@@ -2,6 +2,7 @@
 
 mod brokers;
 mod certificates;
+mod conditions;
 mod groups;
 mod mqtt;
 mod network;
@@ -44,6 +45,7 @@ pub fn all(facts: &Facts, flags: &Flags, cluster_flags: &str) -> Report {
     ]);
     checks.extend(queues::all(cluster, flags.max_lag, ottla));
     checks.extend(mqtt::routes(cluster, ottla));
+    conditions::add(&mut checks, cluster, flags, ottla);
     checks.extend(flags.probe.as_ref().map(|topic| topics::probe(cluster, topic, ottla)));
     checks.extend(cluster.watch.as_ref().map(|watch| groups::rebalances(watch, ottla)));
     Report::new(checks)

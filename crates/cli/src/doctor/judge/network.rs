@@ -34,7 +34,8 @@ const NOT_KAFKA: Fault = Fault {
     severity: Status::Problem,
     what: "A port is open, but no Kafka broker answers there.",
     why: "Clients wait until they time out. The port belongs to another program or to a controller, or the \
-          broker hangs.",
+          broker hangs. A broker of an Ottla cluster also does not answer while it has lost its database, which \
+          --cluster URL examines.",
     fix: "Give --bootstrap the port of a broker's listener. If the broker is only slow, allow more time:",
 };
 const SECURITY_MISMATCH: Fault = Fault {

@@ -4,7 +4,10 @@ use std::cmp::Reverse;
 
 use ottla_lean::LeanSort;
 
-use super::{Commands, groups::outside_the_log};
+use super::{
+    Commands,
+    groups::{behind, outside_the_log, without_commits},
+};
 use crate::{
     doctor::{
         facts::{
@@ -96,24 +99,25 @@ pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check
     for (lag, group @ Group { id, members, progress }) in groups {
         // A share group continues at the start of the log by itself.
         outside_the_log(&mut check, group, ottla, |start, (_, end)| start > end);
-        let unknown = progress.values().filter(|it| it.committed.is_some() && it.lag().is_none()).count();
+        let unknown = progress.values().filter(|it| it.bounds.is_none() && it.lag().is_none()).count();
         if unknown > 0 {
             check.skip(&[format!("the lag is unknown for {} of group {id}", counted(unknown, "partition"))]);
         }
+        without_commits(&mut check, group, lag_max);
         // More members do not help a stalled group, which gets a finding of its own.
         let is_stalled = cluster
             .queue_health
             .known
             .iter()
             .flat_map(|(_, it)| &it.stalled)
-            .any(|(stalled, _)| stalled == id);
+            .any(|(stalled, _)| stalled == id)
+            || cluster.conditions.cases(STALLED.code).iter().any(|it| it.subject == *id);
         let (fault, command) = match members {
             0 if lag > 0 => (&BACKLOG_WITHOUT_MEMBERS, "group delete"),
             _ if lag > lag_max && !is_stalled => (&BACKLOG, "group describe"),
             _ => continue,
         };
-        let detail = format!("{} behind, with {}", counted(lag, "record"), counted(members, "member"));
-        check.find(fault, id, detail, ottla.about(command, id, ""));
+        check.find(fault, id, behind(group), ottla.about(command, id, ""));
     }
     for route in &routes.known {
         if let Some((why, command)) = obstacle(route, cluster, ottla) {
@@ -125,6 +129,7 @@ pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check
     Some(check)
 }
 
+/// Later brokers than those of Ottla 0.3 report these limits as conditions.
 fn limits(cluster: &Cluster, check: &mut Check, ottla: Commands<'_>) {
     check.skip(&cluster.queue_health.gaps);
     for (id, health) in &cluster.queue_health.known {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::{
     cli::shell::Shell,
     http::{
-        traffic::{produce, scrape},
+        traffic::{self, produce, scrape},
         web::Web,
     },
     serve::process::{Ottla, dir},
@@ -35,7 +35,7 @@ fn damage_that_a_read_finds_shows_until_the_suggested_repair() {
 
     let parent = web.dir.path().canonicalize().unwrap();
     let repair = format!(r"ottla storage repair '{}/it'\''s data'", parent.display());
-    let case = format!("topic orders, partition 1|offsets 3-5 in {SEGMENT}: [..]|{repair}");
+    let case = format!("topic orders, partition 1, offsets 3-5|in {SEGMENT}: [..]|{repair}");
     // The read knows only where the damage begins. The scrubber then finds its end.
     assert!(eventually(|| scrape(&web).keys().any(|it| it.contains(r#"offsets="3-5""#))));
     check(&web, DAMAGED, &case);
@@ -43,15 +43,13 @@ fn damage_that_a_read_finds_shows_until_the_suggested_repair() {
     let [finding] = &check(&web, DAMAGED, &case)[..] else { panic!("expected one finding") };
     assert_eq!(
         json!([finding["severity"], finding["title"], finding["command"]]),
-        json!(["error", "Stored data is damaged: topic orders, partition 1", repair])
+        json!(["error", "Stored data is damaged: topic orders, partition 1, offsets 3-5", repair])
     );
-    assert!(finding["detail"].as_str().unwrap().contains("offsets 3-5"), "{finding}");
+    assert!(finding["detail"].as_str().unwrap().contains(SEGMENT), "{finding}");
     let labels = format!(r#"topic="orders",partition="1",offsets="3-5",file="{SEGMENT}""#);
     let command = repair.replace('\\', r"\\");
-    assert_eq!(
-        scrape(&web)[&format!(r#"ottla_condition_info{{code="{DAMAGED}",command="{command}",{labels}}}"#)],
-        1.0
-    );
+    let end = format!(r#"{labels},command="{command}"}}"#);
+    assert!(scrape(&web).keys().any(|it| it.starts_with("ottla_condition_info") && it.ends_with(&end)));
     shell(&web).check("ottla doctor | grep ^problem:", "problem: Stored data is damaged.\n[exit 6]");
 
     let terminal = shell(&web);
@@ -64,7 +62,7 @@ fn damage_that_a_read_finds_shows_until_the_suggested_repair() {
 fn damage_that_the_scrubber_finds_shows_until_its_records_are_deleted() {
     for deletion in ["topic delete orders --yes", "config set --topic=orders retention.bytes=1"] {
         let web = with_damage(&format!("{SCRUB} --set log.retention.check.interval.ms=50"));
-        check(&web, DAMAGED, "topic orders, partition 1|offsets 3-5 [..]");
+        check(&web, DAMAGED, "topic orders, partition 1, offsets 3-5|[..]");
         assert!(eventually(|| scrape(&web).contains_key(FINISHED)));
         let samples = scrape(&web);
         assert!(samples["ottla_scrub_bytes_total"] >= 1_800_000.0);
@@ -94,10 +92,10 @@ fn damage_in_a_hidden_topic_shows_without_its_name() {
     web.log_in("eve", "secret");
     let findings = check(&web, DAMAGED, "topic orders, [..]");
     for text in [shell.run(&doctor), json!(findings).to_string()] {
-        assert!(text.contains("1 damaged place") && !text.contains("topic orders"), "{text}");
+        assert!(text.contains("1 hidden case") && !text.contains("topic orders"), "{text}");
     }
     shell.run("ottla acl add --user eve --topic orders --operation describe");
-    assert!(shell.run(&doctor).contains("topic orders, partition 1: offsets 3-5"));
+    assert!(shell.run(&doctor).contains("topic orders, partition 1, offsets 3-5"));
 }
 
 #[test]
@@ -115,7 +113,7 @@ fn a_lack_of_inodes_gets_its_own_advice() {
     (0..1000).try_for_each(create).unwrap_err();
     shell(&web).run("ottla topic create orders");
     web.broker.client().call(9, &produce("orders", BatchBuilder::new(), 1, &vec![7; 900_000]).0);
-    check(&web, "inodes-exhausted", "/[..]|the broker cannot create files|df -i /[..]");
+    check(&web, "inodes-exhausted", "[..]|[..]|df -i /[..]");
     assert!(!shell(&web).run("ottla doctor -o plain").contains("disk-full"));
     assert_eq!(web.get("/api/v1/findings")["items"].as_array().unwrap().len(), 1);
 
@@ -130,16 +128,53 @@ fn a_disk_limit_that_other_files_exceed_shows() {
     let (web, disk) = on_small_disk(&["--set=log.retention.disk.percent=50"]);
     check(&web, "disk-limit-exceeded", "");
     fs::write(disk.join("other"), vec![0; 128 << 20]).unwrap();
-    check(&web, "disk-limit-exceeded", "/[..]|the disk is [..] MiB above its limit of 50 %|du -h -d 1 /[..]");
+    check(&web, "disk-limit-exceeded", "[..]|the disk is [..] MiB above its limit of 50 %|du -h -d 1 /[..]");
     fs::remove_file(disk.join("other")).unwrap();
     check(&web, "disk-limit-exceeded", "");
+}
+
+#[test]
+#[ignore = "needs root with mount namespaces: run .ci/check-ignored"]
+fn a_disk_that_is_almost_full_shows_once() {
+    let (web, disk) = on_small_disk(&[]);
+    let cases = || traffic::cases(&web, "disk-almost-full");
+    fs::write(disk.join("other"), vec![0; scrape(&web)["ottla_disk_free_bytes"] as usize - (25 << 20)])
+        .unwrap();
+    assert_eq!(
+        (cases(), &web.get("/api/v1/findings")["items"][0]["kind"]),
+        (1.0, &json!("disk_almost_full"))
+    );
+    shell(&web).check(
+        "ottla doctor -o plain | grep finding | cut -f1,3,5,6",
+        "disks\tdisk-full\t[..] of 256 MiB are free, and topics hold 0 MiB\tdf -h /[..]\n[exit 6]",
+    );
+    fs::remove_file(disk.join("other")).unwrap();
+    assert_eq!(cases(), 0.0);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn open_files_near_their_limit_show() {
+    use rustix::process::{Pid, Resource, Rlimit, prlimit};
+
+    let web = Web::start(&[]);
+    let clients = [(); 250].map(|()| web.broker.client());
+    assert!(eventually(|| scrape(&web)["ottla_connections_opened_total"] == 250.0));
+    let limit = Some(scrape(&web)["process_open_fds"] as u64 + 20);
+    let pid = web.broker.proc("").trim_matches(|it: char| !it.is_ascii_digit()).parse().unwrap();
+    prlimit(Pid::from_raw(pid), Resource::Nofile, Rlimit { current: limit, maximum: limit }).unwrap();
+    check(&web, "open-files", "broker 0|[..] of [..] are open|");
+    let info = r#"ottla_condition_info{code="open-files",severity="warning",what="#;
+    assert_eq!(scrape(&web).keys().filter(|it| it.starts_with(info)).count(), 1);
+    drop(clients);
+    check(&web, "open-files", "");
 }
 
 /// Waits for the cases of a condition, each a line `subject|detail|command` of the doctor. Returns their findings.
 #[track_caller]
 fn check(web: &Web, code: &str, cases: &str) -> Vec<Value> {
-    let (series, count) = (format!(r#"ottla_condition_cases{{code="{code}"}}"#), cases.lines().count());
-    assert!(eventually(|| scrape(web)[&series] == count as f64), "{}", web.get("/api/v1/findings"));
+    let count = cases.lines().count();
+    assert!(eventually(|| traffic::cases(web, code) == count as f64), "{}", web.get("/api/v1/findings"));
     let columns = format!(r#"awk -F '\t' -v OFS='|' '$3 == "{code}" {{ print $4, $5, $6 }}'"#);
     shell(web).check(&format!("ottla doctor -o plain --timeout 50s >report; {columns} report"), cases);
     let mut findings = web.get("/api/v1/findings")["items"].as_array().unwrap().clone();

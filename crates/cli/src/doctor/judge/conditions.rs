@@ -1,0 +1,97 @@
+//! Sorts the conditions that Ottla's brokers report into the checks.
+
+use std::time::Duration;
+
+use super::Commands;
+use crate::doctor::{
+    Flags,
+    facts::{
+        Cluster,
+        conditions::{Case, CommandLine, Condition},
+    },
+    report::{Check, Fault, Status, counted},
+};
+
+/// The check for the conditions that belong to no other, and for those that are unknown.
+const OTHERS: &str = "conditions";
+/// Doctor finds these faults itself too, and knows more about them. Its findings replace the conditions.
+const JUDGED_HERE: [&str; 7] = [
+    "bucket-fails",
+    "certificate-expired",
+    "certificate-expires",
+    "dead-letters-blocked",
+    "schedule-blocked",
+    "transaction-hanging",
+    LONG_TRANSACTION,
+];
+const LONG_TRANSACTION: &str = "transaction-long";
+/// Brokers report the transactions that are older.
+const TRANSACTION_AGE_MAX: Duration = Duration::from_secs(300);
+
+/// Adds the conditions to the checks, and the checks that they need.
+pub fn add(checks: &mut Vec<Check>, cluster: &Cluster, flags: &Flags, ottla: Commands<'_>) {
+    let mut replaced = Vec::from(JUDGED_HERE);
+    replaced.retain(|code| checks.iter().chain(&flags.storage_checks).any(|it| it.has_found(code)));
+    replaced.extend((flags.max_transaction_age > TRANSACTION_AGE_MAX).then_some(LONG_TRANSACTION));
+    for (id, answer) in &cluster.conditions.known {
+        for it in answer.conditions.iter().filter(|it| !it.cases.is_empty() || it.left_out > 0) {
+            if !replaced.contains(&&*it.cause.code) {
+                let check = named(checks, check_of(&it.cause.code), cluster);
+                add_cases(check, it, *id, cluster.description.brokers.len() > 1, ottla);
+            }
+        }
+    }
+    if !cluster.conditions.gaps.is_empty() {
+        named(checks, OTHERS, cluster).skip(&cluster.conditions.gaps);
+    }
+}
+
+fn check_of(code: &str) -> &'static str {
+    match (code.split('-').next(), code) {
+        (Some("certificate"), _) => "certificate",
+        (Some("disk" | "inodes" | "storage"), _) => "disks",
+        (Some("queue"), _) | (_, "dead-letters-blocked" | "schedule-blocked") => "queues",
+        (Some("transaction"), _) => "producers",
+        _ => OTHERS,
+    }
+}
+
+/// Finds a check, or adds it.
+fn named<'a>(checks: &'a mut Vec<Check>, name: &'static str, cluster: &Cluster) -> &'a mut Check {
+    let at = checks.iter().position(|it| it.name() == name).unwrap_or(checks.len());
+    if at == checks.len() {
+        let (answers, brokers) = (cluster.conditions.known.len(), cluster.description.brokers.len());
+        let check = Check::new(name, format!("reported by {answers} of {}", counted(brokers, "broker")));
+        checks.push(if name == "certificate" { check.with_early_warnings() } else { check });
+    }
+    &mut checks[at]
+}
+
+fn add_cases(check: &mut Check, condition: &Condition, id: i32, has_several: bool, ottla: Commands<'_>) {
+    let Condition { cause: Fault { code, severity, what, why, fix }, cases, left_out } = condition;
+    // Doctor has one code for a disk that is full or almost full, as for Apache Kafka.
+    let code = if code == "disk-almost-full" { "disk-full" } else { code };
+    let fault: Fault<&str> = Fault { code, severity: *severity, what, why, fix };
+    let more = (*left_out > 0).then(|| Case {
+        subject: String::new(),
+        detail: format!("at least {} that the broker does not list", counted(left_out, "case")),
+        command: None,
+    });
+    for Case { subject, detail, command } in cases.iter().chain(&more) {
+        let (subject, detail) = match &**subject {
+            "" => (format!("broker {id}"), detail.clone()),
+            _ if has_several => (subject.clone(), format!("at broker {id}, {detail}")),
+            _ => (subject.clone(), detail.clone()),
+        };
+        let command = command.as_ref().map_or_else(String::new, |CommandLine { words, connects, end }| {
+            format!("{words}{}{end}", if *connects { ottla.cluster_flags } else { "" })
+        });
+        if *severity == Status::Ok {
+            check.note(
+                format!("{}: {subject}: {detail}. {fix} {command}", what.trim_end_matches('.')).trim_end(),
+            );
+        } else {
+            check.find(&fault, &subject, detail, command);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! The table of conditions as one user may see it. Its JSON is a part of the protocol between the command line and the broker.
+
+use std::time::Duration;
+
+use ottla_lean::SortedMap;
+use ottla_security::ResourceKind;
+use ottla_storage::conditions::{Case, Cause, CommandKind, Condition, Named, OpenCase};
+use serde::{Serialize, Serializer};
+use serde_json::json;
+
+use crate::{Broker, shell};
+
+/// Everything that a broker knows about its own faults.
+#[derive(Debug, Serialize)]
+pub struct Health {
+    pub conditions: Vec<ShownCondition>,
+    /// The measurements that have failed, each with its codes and the reason.
+    pub unknown: Vec<String>,
+}
+
+/// A cause that was raised or measured since the start.
+#[derive(Debug, Serialize)]
+pub struct ShownCondition {
+    #[serde(serialize_with = "serialize_cause")]
+    pub cause: &'static Cause,
+    /// Empty if the fault is absent. The cases that the user may not see share the last one.
+    pub cases: Vec<ShownCase>,
+    /// How many further cases did not fit into the table, at least.
+    pub left_out: usize,
+    /// Whether its last measurement has failed.
+    #[serde(skip)]
+    pub is_unknown: bool,
+}
+
+/// One occurrence of a fault.
+#[derive(Debug, Serialize)]
+pub struct ShownCase {
+    /// Empty for the whole broker.
+    pub subject: String,
+    /// It ends with the age of the case, from a minute on.
+    pub detail: String,
+    pub command: Option<CommandLine>,
+    #[serde(skip)]
+    pub labels: Vec<(&'static str, String)>,
+}
+
+/// A command for a POSIX shell. Only its reader knows the flags that lead to the broker.
+#[derive(Debug, Serialize)]
+pub struct CommandLine {
+    words: String,
+    /// Whether those flags follow the words.
+    connects: bool,
+    /// The quoted last argument after a blank, or nothing.
+    end: String,
+}
+
+impl Broker {
+    /// The conditions of this broker. Call [`measure`](Self::measure) first, or some are up to a minute old. `sees` tells whether
+    /// the user may learn a name.
+    pub fn health(&self, sees: &dyn Fn(ResourceKind, &str) -> bool) -> Health {
+        let dir = self.disk_use().and_then(|it| shell::command("", it.dir.path.to_str()?));
+        let (dir, now) = (dir.as_deref().unwrap_or(" DIR"), self.clock().monotonic());
+        let (mut conditions, mut failures) = (Vec::new(), SortedMap::<String, Vec<&str>>::new());
+        for Condition { cause, cases: all, left_out, unknown } in self.conditions().all() {
+            let (mut cases, mut hidden) = (Vec::new(), Vec::new());
+            for open in all {
+                if open.case.names.iter().all(|name| is_visible(name, sees)) {
+                    let (command, age) = (CommandLine::of(cause, &open.case, dir), age(cause, &open, now));
+                    let Case { subject, detail, labels, .. } = open.case;
+                    cases.push(ShownCase { subject, detail: detail + &age, command, labels });
+                } else {
+                    hidden.push(open.case);
+                }
+            }
+            cases.extend(folded(cause, &hidden, dir));
+            conditions.push(ShownCondition { cause, cases, left_out, is_unknown: unknown.is_some() });
+            if let Some(why) = unknown {
+                failures.entry(why).or_default().push(cause.code);
+            }
+        }
+        let unknown = failures.iter().map(|(why, codes)| format!("{}: {why}", codes.join(", "))).collect();
+        Health { conditions, unknown }
+    }
+}
+
+impl CommandLine {
+    /// The whole line. It has `flags` if it connects to the broker.
+    pub fn with_flags(&self, flags: &str) -> String {
+        let Self { words, connects, end } = self;
+        if *connects { format!("{words} {flags}{end}") } else { format!("{words}{end}") }
+    }
+
+    /// `None` also if the argument is not safe to paste into a terminal.
+    fn of(cause: &Cause, case: &Case, dir: &str) -> Option<Self> {
+        let command = case.command.as_ref().or(cause.command.as_ref())?;
+        let end = match &case.argument {
+            _ if command.kind == CommandKind::OnDataDir => dir.into(),
+            Some(argument) => shell::command("", argument)?,
+            None => String::new(),
+        };
+        Some(Self { words: command.words.to_string(), connects: command.kind == CommandKind::Client, end })
+    }
+}
+
+fn is_visible(name: &Named, sees: &dyn Fn(ResourceKind, &str) -> bool) -> bool {
+    match name {
+        Named::Topic(name) => sees(ResourceKind::Topic, name),
+        Named::Group(name) => sees(ResourceKind::Group, name),
+        Named::TransactionalId(name) => sees(ResourceKind::TransactionalId, name),
+    }
+}
+
+/// One case that stands for all hidden ones, and has none of their texts.
+fn folded(cause: &Cause, hidden: &[Case], dir: &str) -> Option<ShownCase> {
+    let argument = hidden.first()?.argument.as_ref().map(|_| "NAME".into());
+    let noun = if hidden.len() == 1 { "case" } else { "cases" };
+    Some(ShownCase {
+        subject: format!("{} hidden {noun}", hidden.len()),
+        detail: "this user may not describe the topic, group or transactional id".into(),
+        command: CommandLine::of(cause, &Case { argument, ..Case::of_broker(&"") }, dir),
+        labels: Vec::new(),
+    })
+}
+
+fn age(cause: &Cause, open: &OpenCase, now: Duration) -> String {
+    let [first, last] =
+        [open.began, open.last_raised].map(|at| match now.saturating_sub(at).as_secs() / 60 {
+            0 => None,
+            minutes @ ..120 => Some(format!("{minutes} min ago")),
+            minutes => Some(format!("{} h ago", minutes / 60)),
+        });
+    // Only a case that ends by time may already be over.
+    match (first, cause.ends_after.and(last)) {
+        (Some(first), Some(last)) if first != last => format!(" (first seen {first}, last {last})"),
+        (Some(first), Some(_)) => format!(" (seen {first})"),
+        (Some(first), None) => format!(" (first seen {first})"),
+        (None, _) => String::new(),
+    }
+}
+
+fn serialize_cause<S: Serializer>(cause: &Cause, serializer: S) -> Result<S::Ok, S::Error> {
+    let Cause { code, severity, what, why, fix, .. } = cause;
+    json!({ "code": code, "severity": severity.name(), "what": what, "why": why, "fix": fix })
+        .serialize(serializer)
+}
