@@ -18,7 +18,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ottla_lean::{Erased, boxed};
 use ottla_records::crc::crc32c_append;
-use ottla_storage::{BucketCall, BucketCalls, Budget, Counter, LONG_WAIT, Reservation, report_long_wait};
+use ottla_storage::{
+    BucketCall, BucketCalls, Budget, Counter, LONG_WAIT, Reservation,
+    conditions::{Case, Conditions, causes::MEMORY_WAITS},
+    report_long_wait,
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, Semaphore},
@@ -26,6 +30,7 @@ use tokio::{
 };
 
 use crate::{
+    conditions::Outage,
     format::Directory,
     objects::{ObjectError, ObjectId, Objects},
 };
@@ -67,6 +72,17 @@ pub(crate) struct Bucket {
     /// For each kind of call and each class of sizes, a moving average of the time.
     usual_times: Mutex<[[Option<Duration>; SIZE_CLASSES]; BucketCall::ALL.len()]>,
     pub(crate) calls: Mutex<[BucketCalls; BucketCall::ALL.len()]>,
+    failed: Mutex<[Option<FailedCalls>; BucketCall::ALL.len()]>,
+    /// `None` outside of a broker.
+    conditions: Option<Conditions>,
+}
+
+/// The latest failures of one kind of call.
+struct FailedCalls {
+    outage: Outage,
+    /// The size of the smallest one. A store may refuse only large calls, so a smaller success proves nothing.
+    bytes: usize,
+    error: Arc<str>,
 }
 
 /// A request to the bucket. The type of its result is erased.
@@ -83,7 +99,13 @@ impl Bucket {
             second_requests: Semaphore::new(SECONDS_MAX),
             usual_times: Mutex::default(),
             calls: Mutex::default(),
+            failed: Mutex::default(),
+            conditions: None,
         }
+    }
+
+    pub(crate) fn reporting_to(self, conditions: Conditions) -> Self {
+        Self { conditions: Some(conditions), ..self }
     }
 
     /// See [`Objects::is_database`].
@@ -101,21 +123,47 @@ impl Bucket {
     }
 
     pub(crate) fn set_failing(&self, is_failing: bool) {
-        self.is_failing.store(is_failing, Ordering::Relaxed);
+        if self.is_failing.swap(is_failing, Ordering::Relaxed) && !is_failing {
+            // The calls have failed with the whole bucket, and nobody may repeat them.
+            *self.failed.lock() = Default::default();
+        }
+    }
+
+    /// Describes real calls that keep failing, whatever the tests show. The sweep reports its own calls.
+    pub(crate) fn lasting_failure(&self) -> Option<String> {
+        let kinds = [
+            (BucketCall::Put, "uploads"),
+            (BucketCall::Get, "downloads"),
+            (BucketCall::Mark, "renewals of the mark"),
+        ];
+        let failed = self.failed.lock();
+        kinds.into_iter().find_map(|(kind, name)| {
+            let calls = failed[kind as usize].as_ref().filter(|it| it.outage.is_lasting())?;
+            Some(format!("{name} fail: {}", calls.error))
+        })
+    }
+
+    fn note_failure(&self, kind: BucketCall, bytes: usize, error: Arc<str>) {
+        self.calls.lock()[kind as usize].errors += 1;
+        self.doubts.notify_one();
+        let failed = &mut self.failed.lock()[kind as usize];
+        let outage = Outage::extend(failed.as_ref().map(|it| it.outage));
+        *failed = Some(FailedCalls {
+            outage,
+            bytes: failed.as_ref().map_or(bytes, |it| it.bytes.min(bytes)),
+            error,
+        });
     }
 
     /// Waits for the memory of a download. One that is larger than the limit runs alone.
     pub(crate) async fn reserve(&self, bytes: usize) -> Option<Reservation> {
         let report = || {
             self.long_waits.add(1);
-            // Hundreds of downloads can wait at once.
-            let waits = self.long_waits.get();
-            if waits.is_power_of_two() {
+            if let Some(conditions) = &self.conditions {
                 let held = self.loading.used() >> 10;
-                tracing::warn!(
-                    waits,
-                    "a download has waited {LONG_WAIT:?} for memory (memory.budget): other downloads from the bucket hold {held} KiB"
-                );
+                let detail =
+                    format!("a download has waited {LONG_WAIT:?} for memory, while others hold {held} KiB");
+                conditions.raise(&MEMORY_WAITS, Case::new("downloads", &detail));
             }
         };
         report_long_wait(self.loading.reserve(bytes.min(self.loading.total())), report).await
@@ -195,7 +243,10 @@ impl Bucket {
                     self.calls.lock()[kind as usize].errors += 1;
                     return Err(refusal);
                 }
-                Ok(result) => return result,
+                Ok(result) => {
+                    self.failed.lock()[kind as usize].take_if(|it| bytes >= it.bytes);
+                    return result;
+                }
                 Err(_) => {
                     let why = format!("the {} did not answer within {} s", self.name(), patience.as_secs());
                     patience = (patience * 2).min(PATIENCE_MAX);
@@ -203,8 +254,7 @@ impl Bucket {
                 }
             };
             tracing::debug!("a call to the bucket failed: {error}");
-            self.calls.lock()[kind as usize].errors += 1;
-            self.doubts.notify_one();
+            self.note_failure(kind, bytes, error.clone());
             left -= 1;
             if left == 0 {
                 return Err(ObjectError::Failed(error));

@@ -8,6 +8,7 @@
 //! | `postgres`, `s3` | their implementations, and the stores of topics, groups and users |
 //! | `shared`, `content` | the state in memory: shards, logs and their runs |
 //! | `membership` | incarnations, heartbeats, fencing, and the movement of shards |
+//! | `conditions` | the faults that it reports, with their advice |
 //! | `peers` | calls between brokers |
 //! | `write` | from an append to its acknowledgement; the markers of transactions |
 //! | `log` | reads and searches, also in the logs of other brokers |
@@ -25,6 +26,7 @@
 mod bucket;
 mod cache;
 mod check;
+mod conditions;
 mod content;
 mod examine;
 pub mod format;

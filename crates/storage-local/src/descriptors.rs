@@ -16,6 +16,7 @@ pub(crate) fn with_descriptor<T>(mut open: impl FnMut() -> io::Result<T>) -> io:
         match open() {
             Err(error) if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)) => {
                 if pauses == PAUSES_BEFORE_WARNING {
+                    // No condition: `open-files` is measured, and the error counts if the wait is in vain.
                     tracing::warn!("storage waits to open a file: {error}; raise the limit of open files");
                 }
                 thread::sleep(PAUSE);

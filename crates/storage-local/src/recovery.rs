@@ -16,11 +16,16 @@ use std::{
 
 use ottla_lean::SortedMap;
 use ottla_records::{LogId, TimestampMs};
-use ottla_storage::{BLOCK, Disk, Producers, clock_numbers::lowest_epoch};
+use ottla_storage::{
+    BLOCK, Disk, Producers,
+    clock_numbers::lowest_epoch,
+    conditions::{Case, Conditions},
+};
 
 pub(crate) use self::log::RecoveredLog;
 pub use self::{error::RecoveryError, log::RecoveringLog};
 use crate::{
+    causes::{DISK_UNRELIABLE, UNSYNCED_LOST},
     checkpoint::{Checkpoint, Checkpoints},
     options::Options,
     rewrite_range::rewrite_range,
@@ -57,7 +62,8 @@ impl KnownLogs {
 /// The result of recovery.
 #[derive(Debug)]
 pub(crate) struct Recovered {
-    pub(crate) logs: HashMap<LogId, RecoveredLog>,
+    /// Boxed, so that the memory of each is free again when the store has opened it.
+    pub(crate) logs: HashMap<LogId, Box<RecoveredLog>>,
     pub(crate) producers: Producers,
     pub(crate) checkpoints: Checkpoints,
     pub(crate) wal: Scan,
@@ -67,6 +73,22 @@ pub(crate) struct Recovered {
     pub(crate) replayed: u64,
     /// Logs that exist on the disk but not in the state database. They stay unchanged.
     pub(crate) unknown: HashSet<LogId>,
+    /// How many segments the disk failed to write before this start.
+    unwritten_files: usize,
+}
+
+impl Recovered {
+    /// Raises the faults that recovery has passed over.
+    pub(crate) fn report(&self, conditions: &Conditions) {
+        if self.wal.has_gap {
+            conditions.raise(&UNSYNCED_LOST, Case::of_broker(&"the last records did not reach the disk"));
+        }
+        if self.unwritten_files > 0 {
+            let detail =
+                format!("the disk failed to write {} of them before this start", self.unwritten_files);
+            conditions.raise(&DISK_UNRELIABLE, Case::new("segments", &detail));
+        }
+    }
 }
 
 /// Reads the files and repairs what a crash left. Producers found in the WAL count as active at `now`,
@@ -106,9 +128,8 @@ fn recover_from(
     let Replay { logs, producers, wal, entries: replayed } =
         replay(disk, &checkpoints, &wal_dir, known, options, now)?;
     make_found_durable(disk, files, &wal_dir, &checkpoints, &wal)?;
-    if !checkpoints.is_new() && !checkpoint.clean {
-        clear_write_errors(files, &logs);
-    }
+    let unwritten_files =
+        if checkpoints.is_new() || checkpoint.clean { 0 } else { clear_write_errors(files, &logs) };
     let first_incarnation = checkpoints.is_new() && wal.live.is_empty();
     // Even a directory that was shut down cleanly may be a copy, whose original has gone on.
     let epoch =
@@ -119,18 +140,18 @@ fn recover_from(
     let dirs: HashSet<LogId> = dirs.iter().filter_map(|name| parse_dir_name(name)).collect();
     let mut recovered = HashMap::with_capacity(known.live.len());
     for (id, log) in logs {
-        recovered.insert(id, log.finish(id, files, dirs.contains(&id))?);
+        recovered.insert(id, Box::new(log.finish(id, files, dirs.contains(&id))?));
     }
     for id in &known.live {
         if let Entry::Vacant(entry) = recovered.entry(*id) {
-            entry.insert(RecoveringLog::empty().finish(*id, files, dirs.contains(id))?);
+            entry.insert(Box::new(RecoveringLog::empty().finish(*id, files, dirs.contains(id))?));
         }
     }
     for number in &wal.superfluous {
         let path = path(&wal_dir, *number);
         disk.remove_file(&path).map_err(|error| RecoveryError::Io { path, error })?;
     }
-    Ok(Recovered { logs: recovered, producers, checkpoints, wal, epoch, replayed, unknown })
+    Ok(Recovered { logs: recovered, producers, checkpoints, wal, epoch, replayed, unknown, unwritten_files })
 }
 
 /// Finds the logs that exist on the disk but not in the state database. Fails if a new topic would get the id
@@ -200,8 +221,9 @@ fn make_found_durable(
 
 /// Reads and ignores the write errors of the previous run. Linux keeps the failed write-back of a file until
 /// somebody reads it, even across a restart of the broker, and a checkpoint would stop the store for it. The
-/// lost bytes lie beyond the lengths in the last checkpoint, so they are written again from the WAL.
-fn clear_write_errors(files: &SegmentFiles, logs: &SortedMap<LogId, RecoveringLog>) {
+/// lost bytes lie beyond the lengths in the last checkpoint, so they are written again from the WAL. Returns
+/// the number of such files.
+fn clear_write_errors(files: &SegmentFiles, logs: &SortedMap<LogId, RecoveringLog>) -> usize {
     let mut failed = 0_usize;
     for (id, log) in logs {
         if let Some(active) = log.view.active {
@@ -212,11 +234,8 @@ fn clear_write_errors(files: &SegmentFiles, logs: &SortedMap<LogId, RecoveringLo
     if failed > 0 {
         // The file system also reports these failures.
         let _ = files.disk().sync_fs(files.root());
-        tracing::warn!(
-            files = failed,
-            "the disk failed to write segments before this start; writing them again"
-        );
     }
+    failed
 }
 
 /// The combined state of the checkpoint and the write-ahead log, before any repair.

@@ -21,11 +21,15 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{Access, BLOCK, Clock, DataDir, Disk, DiskFile, FileKind};
+use ottla_storage::{
+    Access, BLOCK, Clock, DataDir, Disk, DiskFile, FileKind,
+    conditions::{Case, Conditions},
+};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Notify;
 
 use crate::{
+    causes::{DISK_FULL, NO_INODES},
     full_disk::{is_full, lacks_inodes},
     system::system,
     wal::ring::write_zeros,
@@ -49,8 +53,6 @@ const RESERVE_MAX: u64 = 16 << 20;
 const STEP: u64 = 1 << 20;
 /// How long to wait before a full disk is tested again.
 const PAUSE: Duration = Duration::from_secs(1);
-/// If the disk is full again within this time, the log does not repeat the warning.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// If a mapped page fails this often within ten seconds although the disk has room, the cause is another.
 const FAULTS_WITH_ROOM_MAX: u32 = 100;
@@ -74,8 +76,7 @@ pub(crate) struct Space {
     /// Length of the complete reserve in bytes.
     whole: u64,
     full: AtomicBool,
-    /// Whether the disk is full for lack of inodes.
-    out_of_inodes: AtomicBool,
+    conditions: Conditions,
     /// Notified when the disk becomes full.
     became_full: Notify,
     reserve: Mutex<Reserve>,
@@ -89,10 +90,6 @@ struct Reserve {
     file: Option<Arc<dyn DiskFile>>,
     /// The allocated length of the file in bytes.
     held: u64,
-    /// When the log last reported a full disk.
-    reported_at: Option<Duration>,
-    /// The cause, if the last message in the log says that the disk is full.
-    reported: Option<&'static str>,
     /// How often a mapped page has failed lately although the disk had room, and since when.
     faults_with_room: Option<(Duration, u32)>,
     /// Whether the disk counts as full whatever room it has.
@@ -114,7 +111,12 @@ impl Space {
 
     /// Opens the reserve in `root`, or creates it. If there is no room for it, the whole reserve is released
     /// until [`started`](Self::started) is called, so that the start can use the space.
-    pub(crate) fn open(disk: Arc<dyn Disk>, root: &Path, clock: Arc<dyn Clock>) -> io::Result<Self> {
+    pub(crate) fn open(
+        disk: Arc<dyn Disk>,
+        root: &Path,
+        clock: Arc<dyn Clock>,
+        conditions: Conditions,
+    ) -> io::Result<Self> {
         let (_, size) = disk.space(root)?;
         let whole = reserve_bytes(size);
         let space = Self {
@@ -123,7 +125,7 @@ impl Space {
             clock,
             whole,
             full: AtomicBool::new(false),
-            out_of_inodes: AtomicBool::new(false),
+            conditions,
             became_full: Notify::new(),
             reserve: Mutex::default(),
             changed: Condvar::new(),
@@ -167,7 +169,10 @@ impl Space {
         let mut reserve = self.reserve.lock();
         while self.is_full() && reserve.held < self.whole && reserve.grow(STEP).is_ok() {}
         drop(reserve);
-        if !self.is_full() {
+        if self.is_full() {
+            self.report_full(None);
+        } else {
+            self.clear_conditions();
             self.keep_spare_inodes();
         }
         let space = self.clone();
@@ -178,11 +183,6 @@ impl Space {
     /// Whether the disk is full.
     pub(crate) fn is_full(&self) -> bool {
         self.full.load(Ordering::Relaxed)
-    }
-
-    /// Whether the disk is full for lack of inodes.
-    pub(crate) fn is_out_of_inodes(&self) -> bool {
-        self.out_of_inodes.load(Ordering::Relaxed)
     }
 
     /// Waits until the disk is full.
@@ -269,58 +269,62 @@ impl Space {
     }
 
     /// Finds out whether the inodes are used up. `logs/` and `wal/` may be mounts of their own.
-    fn check_inodes(&self) -> bool {
-        let is_out = ["", "logs", "wal"].iter().any(|part| {
+    fn is_out_of_inodes(&self) -> bool {
+        ["", "logs", "wal"].iter().any(|part| {
             let dir = self.root.join(part);
             // Some shared file systems always report that no inode is free, and still create files.
             let is_untrue = || {
                 matches!(self.disk.inodes(&dir), Some((0, _))) && self.try_room(&dir, BLOCK as u64).is_ok()
             };
             lacks_inodes(self.disk.as_ref(), &dir) && !is_untrue()
-        });
-        self.out_of_inodes.store(is_out, Ordering::Relaxed);
-        is_out
+        })
     }
 
     fn watch(&self) {
-        let mut reserve = self.reserve.lock();
+        let (mut reserve, mut failure) = (self.reserve.lock(), None);
         while !reserve.stopped {
             if !self.is_full() {
                 self.changed.wait(&mut reserve);
                 continue;
             }
-            self.check_inodes();
-            self.report(&mut reserve);
+            self.report_full(failure.take());
             self.changed.wait_for(&mut reserve, PAUSE);
-            if !reserve.stopped && !reserve.is_simulated_full && matches!(self.fill(&mut reserve), Ok(true)) {
-                self.keep_spare_inodes();
-                self.full.store(false, Ordering::SeqCst);
-                if reserve.reported.take().is_some() {
-                    tracing::info!(data = %self.root.display(), "the disk has room again: producers can write");
+            if reserve.stopped || reserve.is_simulated_full {
+                continue;
+            }
+            match self.fill(&mut reserve) {
+                Ok(true) => {
+                    self.keep_spare_inodes();
+                    self.clear_conditions();
+                    self.full.store(false, Ordering::SeqCst);
                 }
+                filled => failure = filled.err(),
             }
         }
     }
 
-    fn report(&self, reserve: &mut Reserve) {
-        let now = self.clock.monotonic();
-        let lately = reserve.reported_at.is_some_and(|at| now.saturating_sub(at) < REPORT_INTERVAL);
-        let cause = match self.is_out_of_inodes() {
-            true => "the disk has no free inodes (see `df -i`), so delete files or topics that nobody needs",
-            false => "the disk is full",
+    fn clear_conditions(&self) {
+        self.conditions.set(&DISK_FULL, Vec::new());
+        self.conditions.set(&NO_INODES, Vec::new());
+    }
+
+    /// `failure` is the error of the last test for room, unless it only found none.
+    fn report_full(&self, failure: Option<io::Error>) {
+        let (present, absent, state) = match self.is_out_of_inodes() {
+            true => (&NO_INODES, &DISK_FULL, "has no free inodes"),
+            false => (&DISK_FULL, &NO_INODES, "is full"),
         };
-        if reserve.reported != Some(cause) && !lately {
-            (reserve.reported, reserve.reported_at) = (Some(cause), Some(now));
-            tracing::warn!(
-                data = %self.root.display(),
-                "{cause}: producers get errors until there is room; reads, groups and topic deletions continue"
-            );
-        }
+        let detail = match failure {
+            Some(error) => format!("the test for room fails: {error}"),
+            None => format!("records are refused while the disk {state}"),
+        };
+        self.conditions.raise(present, Case::new(&self.root.to_string_lossy(), &detail));
+        self.conditions.set(absent, Vec::new());
     }
 
     /// Completes the reserve, if as much space again is free besides. Returns `false` if the disk is full.
     fn fill(&self, reserve: &mut Reserve) -> io::Result<bool> {
-        if self.check_inodes() {
+        if self.is_out_of_inodes() {
             return Ok(false);
         }
         let missing = self.whole.saturating_sub(reserve.held);
@@ -416,7 +420,8 @@ mod tests {
     use crate::disk::RealDisk;
 
     fn open(disk: &FailingDisk, root: &Path) -> Arc<Space> {
-        Arc::new(Space::open(Arc::new(disk.clone()), root, Arc::new(ManualClock::at(0))).unwrap())
+        let clock = Arc::new(ManualClock::at(0));
+        Arc::new(Space::open(Arc::new(disk.clone()), root, clock.clone(), Conditions::new(clock)).unwrap())
     }
 
     fn failing() -> FailingDisk {

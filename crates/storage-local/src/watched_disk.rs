@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use crate::{
     full_disk::is_full,
     local::STATE_FILE,
+    pending_writes::PendingWrites,
     space::{Purpose, Space},
 };
 
@@ -45,6 +46,7 @@ pub(crate) struct WatchedDisk {
 }
 
 struct Watch {
+    pending: PendingWrites,
     space: Arc<Space>,
     /// The state database, and its identity at the start. The broker keeps this file open, and never replaces it.
     state: (PathBuf, Option<FileId>),
@@ -86,8 +88,14 @@ impl WatchedDisk {
         let state = root.join(STATE_FILE);
         let id = file_id(&state).ok().flatten();
         let (state, place_due) = ((state, id), Mutex::default());
-        let watch = Watch { space, state, clock, place_due, logs, wal, wal_file_bytes, starter, started };
+        let pending = PendingWrites::new(clock.clone());
+        let watch =
+            Watch { pending, space, state, clock, place_due, logs, wal, wal_file_bytes, starter, started };
         Self { inner, watch: Arc::new(watch) }
+    }
+
+    pub(crate) fn pending_writes(&self) -> &PendingWrites {
+        &self.watch.pending
     }
 
     /// Reports that the start is complete. From now on, nothing for producers may grow on a full disk.
@@ -233,18 +241,22 @@ impl Disk for WatchedDisk {
     }
 
     fn sync_dir(&self, path: &Path) -> Result<(), SyncError> {
+        let _pending = self.watch.pending.begin();
         self.inner.sync_dir(path)
     }
 
     fn sync_fs(&self, path: &Path) -> Result<bool, SyncError> {
+        let _pending = self.watch.pending.begin();
         self.inner.sync_fs(path)
     }
 
     fn sync_together(&self, files: &[&dyn DiskFile]) -> Result<(), SyncError> {
+        let _pending = self.watch.pending.begin();
         self.inner.sync_together(files)
     }
 
     fn try_write_together(&self, writes: &[FileWrite<'_>]) -> bool {
+        let _pending = self.watch.pending.begin();
         self.watch.check_growth(Role::Segment).is_ok() && self.inner.try_write_together(writes)
     }
 
@@ -278,6 +290,7 @@ impl DiskFile for WatchedFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
+        let _pending = self.watch.pending.begin();
         match self.role {
             Role::Segment => self.watch.check_growth(self.role)?,
             Role::Wal => self.watch.check_place_if_due()?,
@@ -294,14 +307,17 @@ impl DiskFile for WatchedFile {
     }
 
     fn sync(&self) -> Result<(), SyncError> {
+        let _pending = self.watch.pending.begin();
         self.inner.sync()
     }
 
     fn start_writeback(&self, at: u64, len: u64) -> Result<(), SyncError> {
+        let _pending = self.watch.pending.begin();
         self.inner.start_writeback(at, len)
     }
 
     fn wait_writeback(&self, at: u64, len: u64) -> Result<(), SyncError> {
+        let _pending = self.watch.pending.begin();
         self.inner.wait_writeback(at, len)
     }
 
@@ -320,7 +336,7 @@ impl DiskFile for WatchedFile {
 
 #[cfg(test)]
 mod tests {
-    use ottla_storage::{BLOCK, ManualClock};
+    use ottla_storage::{BLOCK, ManualClock, conditions::Conditions};
     use ottla_testing_internal::{FailingDisk, Failure};
 
     use super::*;
@@ -346,7 +362,8 @@ mod tests {
             failing.fail_from_now();
         }
         let inner: Arc<dyn Disk> = Arc::new(failing.clone());
-        let space = Space::open(inner.clone(), dir.path(), Arc::new(ManualClock::at(0))).unwrap();
+        let clock = Arc::new(ManualClock::at(0));
+        let space = Space::open(inner.clone(), dir.path(), clock.clone(), Conditions::new(clock)).unwrap();
         let space = Arc::new(space);
         failing.mend();
         let disk =

@@ -37,7 +37,7 @@ fn open(dir: &Path, producers: usize) -> Store {
 }
 
 /// Writes one batch of each producer. Returns the offsets, and whether each batch was a duplicate.
-async fn write(
+pub async fn write(
     store: &mut Store,
     log: &Arc<LocalLog>,
     producers: impl Iterator<Item = i64>,

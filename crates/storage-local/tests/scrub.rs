@@ -16,6 +16,7 @@ use ottla_testing_internal::eventually;
 use tempfile::{TempDir, tempdir};
 
 use crate::{
+    conditions::codes,
     fixture::{self, FIRST, SECOND, Writer, files_of, open, plain, settings},
     watermarks::{RECORD, quiet_directory, wal_file},
 };
@@ -31,7 +32,7 @@ fn open_scrubbing(dir: &Path) -> LocalStorage {
     fixture::try_open_with(dir, &options).unwrap()
 }
 
-fn flip(path: &Path, at: usize) {
+pub fn flip(path: &Path, at: usize) {
     let (file, mut byte) = (File::options().read(true).write(true).open(path).unwrap(), [0]);
     file.read_exact_at(&mut byte, at as u64).unwrap();
     file.write_all_at(&[byte[0] ^ 1], at as u64).unwrap();
@@ -178,6 +179,7 @@ async fn a_damaged_wal_file_and_checkpoint_are_replaced_from_memory() {
     flip(&wal_file(dir.path()), 11 * RECORD + 500);
     await_round(&store);
     assert!(eventually(|| report(&store).damage.is_empty()));
+    assert_eq!(store.logs().conditions().cases("disk-unreliable").len(), 2);
     store.close().await.unwrap();
     assert_eq!(inspect::check(dir.path(), &mut |problem| panic!("{problem}")).unwrap().batches, 11);
 }
@@ -195,6 +197,7 @@ async fn a_busy_store_has_no_false_alarms() {
         assert_eq!(report(&store).damage, []);
     }
     await_round(&store);
+    assert_eq!(codes(store.logs().conditions()), "");
     assert_eq!(report(&store).damage, []);
     store.close().await.unwrap();
 }

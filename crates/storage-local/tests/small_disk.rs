@@ -224,8 +224,10 @@ impl SmallStore {
         self.logs.iter().map(|log| log.bounds().log_start.0).collect()
     }
 
+    /// The reported excess in MiB.
     fn excess(&self) -> u64 {
-        self.store.store.metrics().disk_limit_excess_bytes
+        let case = self.store.store.conditions().cases("disk-limit-exceeded").pop();
+        case.map_or(0, |case| case.detail.split(' ').find_map(|word| word.parse().ok()).unwrap())
     }
 }
 
@@ -277,7 +279,7 @@ async fn the_only_segment_stays_until_newer_records_follow_or_the_disk_is_almost
         small.write(0, 9 * BATCHES).await;
         let mut small = small.restart(|_| {});
         small.check();
-        assert_eq!((small.starts(), small.excess()), (vec![0], small.disk.used() - LIMIT));
+        assert_eq!((small.starts(), small.excess()), (vec![0], (small.disk.used() - LIMIT).div_ceil(MIB)));
         small.write(0, batches).await;
         small.disk.state.lock().foreign_bytes = foreign_bytes;
         small.settle();
@@ -297,7 +299,7 @@ async fn exempt_and_new_records_stay_and_the_excess_is_reported_until_it_ends() 
     small.disk.state.lock().foreign_bytes = 9 * MIB;
     assert!(eventually(|| {
         small.check();
-        small.excess() == small.disk.used() - LIMIT
+        small.excess() == (small.disk.used() - LIMIT).div_ceil(MIB)
     }));
     assert!(matches!(small.starts()[..], [0, 0, 30..=38]), "{:?}", small.starts());
     assert_eq!(small.logs[0].clone().segments().await.unwrap().len(), 1);
@@ -359,23 +361,58 @@ async fn a_lack_of_inodes_is_named_and_ends_when_enough_are_free() {
         };
         LocalStorage::open(environment, dir.path(), &fixture::options()).unwrap()
     };
-    let state = |storage: &LocalStorage| (storage.metrics().is_disk_full, storage.metrics().is_out_of_inodes);
+    let state = |storage: &LocalStorage| {
+        let is_present = |code: &&str| !storage.logs().conditions().cases(code).is_empty();
+        (
+            storage.metrics().is_disk_full,
+            Vec::from_iter(["disk-full", "inodes-exhausted"].into_iter().filter(is_present)),
+        )
+    };
     let has_spare = || dir.path().join("state.db-reserve.1").exists();
     for (free_inodes, refuses_new_files, expected) in [
-        (None, false, (false, false)),
-        (None, true, (true, false)),
+        (None, false, (false, vec![])),
+        (None, true, (true, vec!["disk-full"])),
         // This file system reports a wrong number.
-        (Some(0), false, (false, false)),
-        (Some(0), true, (true, true)),
-        (Some(3), false, (true, true)),
+        (Some(0), false, (false, vec![])),
+        (Some(0), true, (true, vec!["inodes-exhausted"])),
+        (Some(3), false, (true, vec!["inodes-exhausted"])),
     ] {
         let storage = open(free_inodes, refuses_new_files);
-        assert_eq!((state(&storage), has_spare()), (expected, !expected.0), "{free_inodes:?}");
+        assert_eq!((has_spare(), state(&storage)), (!expected.0, expected), "{free_inodes:?}");
         storage.close().await.unwrap();
         assert_eq!(has_spare(), !refuses_new_files);
     }
-    let storage = open(Some(0), true);
-    *disk.state.lock() = SmallDiskState { free_inodes: Some(16), ..SmallDiskState::default() };
-    assert!(eventually(|| state(&storage) == (false, false)) && has_spare());
-    storage.close().await.unwrap();
+    for free_inodes in [Some(0), None] {
+        let storage = open(free_inodes, true);
+        *disk.state.lock() = SmallDiskState { free_inodes: Some(16), ..SmallDiskState::default() };
+        assert!(eventually(|| state(&storage) == (false, vec![])) && has_spare());
+        storage.close().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn an_unreadable_segment_and_the_retention_that_needs_it_show_until_it_is_readable() {
+    let mut small = SmallStore::new(1, &limited());
+    small.write(0, 2 * BATCHES).await;
+    small.store.close();
+    small.disk.state.lock().unreadable = Some(Path::new(ROOT).join(format!("logs/0/{:020}.log", 0)));
+    let options = Options { scrub_interval: Some(Duration::from_millis(20)), ..limited() };
+    let small = SmallStore::open(small.sim, small.disk, small.clock, 1, &options);
+    small.logs[0].set_settings(LogSettings { retention_age: Some(Duration::from_secs(1)), ..expendable() });
+    for expected in [[1, 1], [0, 0]] {
+        let counts = || {
+            ["retention-fails", "storage-unreadable"]
+                .map(|code| small.store.store.conditions().cases(code).len())
+        };
+        assert!(
+            eventually(|| {
+                small.check();
+                counts() == expected
+            }),
+            "{:?}",
+            counts()
+        );
+        small.disk.state.lock().unreadable = None;
+    }
+    small.store.close();
 }

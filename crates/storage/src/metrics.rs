@@ -10,6 +10,8 @@ use std::{
 
 use ottla_records::BatchHeader;
 
+use crate::conditions::Case;
+
 /// A number that only grows.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
@@ -210,10 +212,6 @@ pub struct StorageMetrics {
     pub memory: StorageMemory,
     /// Whether it refuses writes for lack of space.
     pub is_disk_full: bool,
-    /// Whether the disk counts as full because it has no free inodes, although it has free bytes.
-    pub is_out_of_inodes: bool,
-    /// By how many bytes the disk exceeds `log.retention.disk.percent` although nothing more may be deleted.
-    pub disk_limit_excess_bytes: u64,
     /// How long the writes to the write-ahead log took.
     pub wal_commits: Histogram,
     /// The length of the files of the write-ahead log that are in use.
@@ -234,6 +232,14 @@ pub struct StorageMetrics {
     pub compaction_failure: Option<Arc<str>>,
     /// Only in a cluster.
     pub bucket: Option<Box<BucketMetrics>>,
+}
+
+impl StorageMetrics {
+    /// Takes one case for each log whose latest compaction has failed.
+    pub fn set_compaction_failures(&mut self, cases: &[Case]) {
+        self.compaction_failing = cases.len();
+        self.compaction_failure = cases.first().map(|it| format!("{}: {}", it.subject, it.detail).into());
+    }
 }
 
 #[cfg(test)]

@@ -239,7 +239,7 @@ fn a_full_disk_refuses_only_records_and_only_until_space_is_freed() {
     assert_eq!(next, 1);
     assert!(first_batch(&mut client, "kept").starts_with(&first));
     let data = dir.path().to_str().unwrap();
-    for said in ["the disk is full", "the disk has room again"] {
+    for said in ["the disk is full", "the condition has ended"] {
         assert_eq!(log.lines(&[said, data]).len(), 1, "{said}");
     }
 }

@@ -66,8 +66,14 @@ impl ClusterLog {
     where
         W: Future<Output = Result<T, ReadError>> + Send + 'static,
     {
-        let result = self.shared.spawn(work);
-        async { result.await.unwrap_or(Err(ReadError::Moved)) }
+        let (result, shared, id) = (self.shared.spawn(work), self.shared.clone(), self.id());
+        async move {
+            let result = result.await.unwrap_or(Err(ReadError::Moved));
+            if let Err(ReadError::Damaged { offset, .. }) = &result {
+                shared.suspects.add(id, *offset);
+            }
+            result
+        }
     }
 }
 

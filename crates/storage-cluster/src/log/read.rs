@@ -90,7 +90,7 @@ impl ClusterLog {
     }
 
     /// Reads from wherever the batches are.
-    pub(super) async fn read_stored(&self, request: ReadRequest) -> Result<Read, ReadError> {
+    pub(crate) async fn read_stored(&self, request: ReadRequest) -> Result<Read, ReadError> {
         let mut read = self.read_one_place(request).await?;
         // A read ends with its segment, and some consumers fail on a response that has batches but no records.
         while let Some(offset) = after_empty(&read) {

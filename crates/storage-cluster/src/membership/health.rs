@@ -4,10 +4,12 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use ottla_storage::conditions::Case;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
+    conditions::causes::BUCKET_FAILS,
     meta::Condition,
     shared::{Shared, StopPhase},
 };
@@ -46,6 +48,7 @@ impl Health {
             let is_asked = others_are(shared, Condition::Failing) || others_are(shared, Condition::Withdrawn);
             if !(has_doubts || is_asked || failing_since.is_some()) {
                 self.set(shared, Condition::Normal);
+                report(shared, None);
                 continue;
             }
             // Only a proof from before this test shows that the failure is this broker's own.
@@ -60,15 +63,11 @@ impl Health {
             let was_failing = shared.bucket.is_failing();
             match error {
                 None => {
-                    if was_failing {
-                        tracing::info!("the {store} works again");
-                    }
                     self.set(shared, Condition::Proven);
+                    report(shared, None);
                 }
                 Some(error) if failing_since.is_some_and(|since| since.elapsed() >= FAILING_AFTER) => {
-                    if !was_failing {
-                        tracing::warn!("the {store} fails, so large batches are refused: {error}");
-                    }
+                    report(shared, Some(format!("the {store} fails, so large batches are refused: {error}")));
                     let is_alone = was_failing && was_proven && others_are(shared, Condition::Proven);
                     let is_withdrawn = is_alone || *self.0.lock() == Condition::Withdrawn;
                     self.set(shared, if is_withdrawn { Condition::Withdrawn } else { Condition::Failing });
@@ -83,15 +82,11 @@ impl Health {
 
     /// A full database fails for all brokers, so none withdraws.
     async fn await_room(&self, shared: &Shared) {
-        tracing::error!(
-            "the disk of the database is full, so records are refused until retention has made room. To end this sooner, lower \
-             a topic's retention.ms, delete a topic, or enlarge the disk"
-        );
+        report(shared, Some("the disk of the database is full, so records are refused".into()));
         self.set(shared, Condition::Failing);
         while shared.environment.database.is_full() {
             sleep(TEST_INTERVAL).await;
         }
-        tracing::info!("the database has room again");
         self.set(shared, Condition::Normal);
     }
 
@@ -102,6 +97,14 @@ impl Health {
             shared.progress.notify_waiters();
         }
     }
+}
+
+/// Publishes the failure of a test, or else that of real calls.
+fn report(shared: &Shared, failure: Option<String>) {
+    let case = failure
+        .or_else(|| shared.bucket.lasting_failure())
+        .map(|why| shared.with_doctor(Case::of_broker(&why)));
+    shared.conditions.set(&BUCKET_FAILS, Vec::from_iter(case));
 }
 
 fn others_are(shared: &Shared, condition: Condition) -> bool {

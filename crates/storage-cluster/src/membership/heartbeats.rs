@@ -9,11 +9,15 @@ use std::{
 };
 
 use ottla_lean::SortedMap;
-use ottla_storage::{ClusterView, Leader, Versions};
+use ottla_storage::{ClusterView, Leader, Versions, conditions::Case};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::health::Health;
 use crate::{
+    conditions::{
+        broker_subject,
+        causes::{BROKER_LOST, BROKER_SILENT, LEFT_CLUSTER, QUEUE_GROWS},
+    },
     meta::{BrokerRow, Condition, Lost, Roster},
     objects::IncarnationId,
     shared::{Incarnation, Shared},
@@ -30,6 +34,10 @@ const SLOW_HEARTBEAT: Duration = Duration::from_millis(200);
 const GIVE_UP_AFTER: Duration = Duration::from_millis(3500);
 /// A new incarnation judges nobody for this long. After a restart of the database, the others need a moment to return.
 const GRACE: Duration = Duration::from_secs(1);
+/// A dead broker that still has its row after this time is reported.
+const UNFENCED_MAX: Duration = Duration::from_secs(15);
+/// An incarnation of this age shows that the error has passed. A database may take heartbeats, and refuse other writes.
+const STABLE_AFTER: Duration = Duration::from_secs(30);
 
 /// Sends heartbeats, reads the roster, and fences dead brokers.
 pub(super) async fn heartbeat(
@@ -73,18 +81,21 @@ pub(super) async fn heartbeat(
                 silences.entry(row.incarnation).or_insert((row.heartbeat - 1, Duration::ZERO));
             *silence = if *heartbeat == row.heartbeat { *silence + watched } else { Duration::ZERO };
             *heartbeat = row.heartbeat;
-            if (*silence >= DEAD_AFTER || !row.is_connected)
-                && born.elapsed() >= GRACE
-                && timeout_at(began + GIVE_UP_AFTER, incarnation.meta.fence(row.incarnation, row.heartbeat))
-                    .await
-                    .map_err(too_slow)??
-            {
-                tracing::warn!(
-                    "broker {} has lost touch with the database, so others take over its partitions",
-                    row.node.id
-                );
+            if *silence < DEAD_AFTER && row.is_connected {
+                shared.conditions.retain(&BROKER_LOST, &|case| case.subject != broker_subject(row.node.id));
+            } else if born.elapsed() >= GRACE {
+                let fence = incarnation.meta.fence(row.incarnation, row.heartbeat);
+                let detail = match timeout_at(began + GIVE_UP_AFTER, fence).await.map_err(too_slow)?? {
+                    true if row.condition != Condition::Stopping => "others take over its partitions",
+                    false if *silence >= UNFENCED_MAX => {
+                        "the database has refused to fence it, which delays the takeover"
+                    }
+                    _ => continue,
+                };
+                shared.conditions.raise(&BROKER_LOST, Case::new(&broker_subject(row.node.id), &detail));
             }
         }
+        measure(shared, &roster, born.elapsed());
         tokio::select! {
             biased;
             hint = incarnation.meta.hint() => hint?,
@@ -102,6 +113,17 @@ pub(super) async fn fence_itself(incarnation: &Incarnation) -> Result<(), Lost> 
         incarnation.meta.fence(incarnation.id, row.heartbeat).await?;
     }
     Ok(())
+}
+
+/// Updates the conditions that need no timer of their own. `age` is that of the incarnation.
+fn measure(shared: &Shared, roster: &Roster, age: Duration) {
+    if age >= STABLE_AFTER {
+        shared.conditions.clear(&LEFT_CLUSTER, "");
+    }
+    shared.conditions.set(&BROKER_SILENT, shared.peers.silent_brokers(roster));
+    let queue =
+        shared.environment.database.has_long_queue().then(|| Case::of_broker(&"a listener holds it up"));
+    shared.conditions.set(&QUEUE_GROWS, Vec::from_iter(queue));
 }
 
 fn publish(shared: &Shared, incarnation: &Incarnation, roster: &Arc<Roster>) {

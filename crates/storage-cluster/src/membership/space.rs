@@ -3,9 +3,10 @@
 use std::{convert::Infallible, future::pending, time::Duration};
 
 use ottla_records::LogId;
+use ottla_storage::conditions::Case;
 use tokio::time::sleep;
 
-use crate::{meta::Lost, shared::Shared};
+use crate::{conditions::causes::NO_RESERVE, meta::Lost, shared::Shared};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before each attempt to get the reserve back. A failed one fills the disk for a moment.
@@ -41,8 +42,10 @@ async fn keep_reserve(shared: &Shared) -> Infallible {
         }
         let is_keeper = shared.state.lock().epoch(LogId(0)).is_some();
         if is_keeper && let Err(error) = database.keep_reserve().await {
-            tracing::warn!("the database cannot set space aside for a full disk: {error}");
+            shared.conditions.raise(&NO_RESERVE, Case::of_broker(&error));
             sleep(RENEWAL_PAUSE).await;
+        } else {
+            shared.conditions.clear(&NO_RESERVE, "");
         }
     }
 }

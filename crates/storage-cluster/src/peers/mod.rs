@@ -11,7 +11,7 @@ use std::{collections::VecDeque, convert::Infallible, future::ready, pin::pin, s
 use bytes::Bytes;
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use ottla_lean::SortedMap;
-use ottla_storage::{BoxFuture, PEER_BYTES_MAX, PeerCall, PeerError, PeerService};
+use ottla_storage::{BoxFuture, PEER_BYTES_MAX, PeerCall, PeerError, PeerService, conditions::Case};
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, mpsc, oneshot},
@@ -23,7 +23,8 @@ use self::{
     message::{MESSAGE_BYTES, Message, MessageKind},
 };
 use crate::{
-    meta::{Lost, Parcel},
+    conditions::{Outage, broker_subject},
+    meta::{Lost, Parcel, Roster},
     objects::IncarnationId,
     shared::{Incarnation, Shared},
 };
@@ -49,12 +50,21 @@ struct PeersState {
     /// The calls of this broker that wait for answers, with their receivers.
     pending: SortedMap<u64, (IncarnationId, oneshot::Sender<Outcome>)>,
     unsent: VecDeque<(IncarnationId, Message, Room)>,
+    /// The brokers whose latest calls have timed out.
+    silent: SortedMap<IncarnationId, Outage>,
 }
 
 /// Forgets a call when its caller stops waiting.
 struct PendingCall {
     state: Arc<Mutex<PeersState>>,
     number: u64,
+}
+
+impl PendingCall {
+    fn time_out(self, receiver: IncarnationId) {
+        let silent = &mut self.state.lock().silent;
+        silent.insert(receiver, Outage::extend(silent.get(&receiver).copied()));
+    }
 }
 
 impl Drop for PendingCall {
@@ -94,10 +104,12 @@ impl Shared {
         self.peers.to_send.notify_one();
         let (pending, began) = (PendingCall { state: self.peers.state.clone(), number }, Instant::now());
         Box::pin(async move {
-            let _pending = pending;
             match timeout(patience.saturating_sub(began.elapsed()), outcome).await {
-                Ok(Ok(outcome)) => outcome,
-                _ => Err(PeerError::Unanswered),
+                Ok(outcome) => outcome.unwrap_or(Err(PeerError::Unanswered)),
+                Err(_) => {
+                    pending.time_out(receiver);
+                    Err(PeerError::Unanswered)
+                }
             }
         })
     }
@@ -147,6 +159,16 @@ impl Peers {
         (state.incarnation, state.unsent) = (incarnation, VecDeque::new());
     }
 
+    /// A case for each running broker whose calls keep timing out. Forgets the brokers that have left.
+    pub(crate) fn silent_brokers(&self, roster: &Roster) -> Vec<Case> {
+        let silent = &mut self.state.lock().silent;
+        silent.retain(|id, _| roster.brokers.iter().any(|row| row.incarnation == *id));
+        let rows =
+            roster.brokers.iter().filter(|row| silent.get(&row.incarnation).is_some_and(Outage::is_lasting));
+        rows.map(|row| Case::new(&broker_subject(row.node.id), &"it sends heartbeats, but calls time out"))
+            .collect()
+    }
+
     /// Ends the services.
     pub(crate) fn close(&self) {
         self.state.lock().services.clear();
@@ -168,7 +190,10 @@ impl Peers {
     }
 
     fn finish_call(&self, Message { kind, number, body }: Message) {
-        let Some((_, caller)) = self.state.lock().pending.remove(&number) else { return };
+        let mut state = self.state.lock();
+        let Some((receiver, caller)) = state.pending.remove(&number) else { return };
+        state.silent.remove(&receiver);
+        drop(state);
         let _ = caller.send(match kind {
             MessageKind::Answer => Ok(body),
             MessageKind::Refusal => Err(PeerError::Unreachable(String::from_utf8_lossy(&body).into())),

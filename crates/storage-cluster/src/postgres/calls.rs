@@ -55,7 +55,7 @@ pub(super) struct Calls {
     pub(super) backend: i32,
     pub(super) channel: String,
     next_number: AtomicI64,
-    is_queue_long: AtomicBool,
+    pub(super) is_queue_long: AtomicBool,
     tidy_at: Mutex<Instant>,
     /// The node id for each sender and its backend.
     senders: Mutex<SortedMap<(i64, i32), i32>>,
@@ -202,12 +202,7 @@ impl Calls {
             QUEUE_USAGE_MAX,
         );
         let is_long = session.call(&self.connection, tidy).await?.first().is_some_and(|row| row.get(0));
-        if !self.is_queue_long.swap(is_long, Ordering::Relaxed) && is_long {
-            tracing::warn!(
-                "Postgres's queue of notifications grows, and the cluster stops when it is full. End the session that has run \
-                 LISTEN and stays in a transaction or does not read"
-            );
-        }
+        self.is_queue_long.store(is_long, Ordering::Relaxed);
         *self.tidy_at.lock() = Instant::now() + TIDY_INTERVAL;
         Ok(())
     }

@@ -37,7 +37,10 @@ mod writer;
 
 use std::{
     fmt,
-    sync::{Arc, OnceLock, Weak, atomic::AtomicU64},
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -195,6 +198,10 @@ impl Database for Postgres {
 
     fn is_full(&self) -> bool {
         self.0.full_at.lock().is_some_and(|at| at.elapsed() < FULL_TIME)
+    }
+
+    fn has_long_queue(&self) -> bool {
+        self.session().is_ok_and(|it| it.calls.is_queue_long.load(Ordering::Relaxed))
     }
 
     async fn keep_reserve(&self) -> Result<(), Lost> {

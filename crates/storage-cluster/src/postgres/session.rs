@@ -265,6 +265,7 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
         _ => None,
     };
     if let Some(risk) = risk.filter(|_| may_create) {
+        // No condition: the operator has chosen these settings, and `ottla doctor --cluster` reports them.
         WARNED.call_once(|| tracing::warn!("{risk}"));
     }
     if !may_create && !facts.get::<_, bool>(0) {

@@ -215,7 +215,8 @@ impl Target {
 }
 
 fn read_passwords(file: &str) -> Result<String, String> {
-    let bytes = std::fs::read(file).map_err(|error| format!("passfile {file}: {error}"))?;
+    let bytes =
+        ottla_outbound::read_file(file.as_ref()).map_err(|error| format!("passfile {file}: {error}"))?;
     if bytes.contains(&0) {
         return Err(format!("passfile {file} is binary or in UTF-16; save it as text in UTF-8"));
     }

@@ -213,6 +213,7 @@ impl S3 {
                 return Ok(Some(checksum));
             }
         }
+        // No condition: uploads work, and reads verify them. The operator cannot change the store's abilities.
         tracing::warn!(
             "the bucket checks neither CRC-32C nor MD5, so it may store an upload that was damaged on its way"
         );
@@ -242,6 +243,7 @@ impl S3 {
         let request = Request::delete(url.as_str()).body(HttpRequestBody::empty()).ok()?;
         let status = self.transport.call(request).await.ok()?.status();
         if status == http::StatusCode::FORBIDDEN && !self.keeps_versions.swap(true, Ordering::Relaxed) {
+            // No condition: a lifecycle rule may delete them, and `ottla doctor --bucket` reports versioning.
             tracing::warn!(
                 "the bucket keeps old versions of {path}, which changes every few seconds: allow s3:DeleteObjectVersion for it"
             );

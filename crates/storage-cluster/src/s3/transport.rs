@@ -169,6 +169,7 @@ impl HttpService for Transport {
             (Err(error), Some(copy)) if error.kind() == HttpErrorKind::Connect => {
                 let response = send(&self.0.direct, copy).await.map_err(|_| error)?;
                 if route.works.set(false).is_ok() {
+                    // No condition: the calls succeed.
                     tracing::warn!(
                         "the proxy does not connect to the bucket, so the broker connects directly; add the bucket to NO_PROXY"
                     );

@@ -7,9 +7,11 @@
 //! | `save` | stores a change of logs, and applies it in memory |
 //! | `compact` | removes records that later ones have replaced |
 //! | `retention` | deletes old records |
+//! | `damage` | confirms and reports missing or damaged objects |
 //! | `sweep` | deletes objects that no row names |
 
 mod compact;
+mod damage;
 mod merge;
 mod plan;
 mod retention;
@@ -18,7 +20,7 @@ mod sweep;
 
 use std::{convert::Infallible, sync::Arc};
 
-pub(crate) use self::{compact::Cleaning, retention::delete_records};
+pub(crate) use self::{compact::Cleaning, damage::Suspects, retention::delete_records};
 use ottla_storage::as_own_holder;
 
 use crate::{
@@ -34,5 +36,6 @@ pub(crate) async fn run(shared: &Arc<Shared>, incarnation: &Incarnation) -> Resu
         lost = as_own_holder(retention::keep_retention(shared, incarnation)) => lost,
         lost = as_own_holder(compact::keep_compacting(shared, incarnation)) => lost,
         lost = as_own_holder(sweep::keep_sweeping(shared, incarnation)) => lost,
+        never = as_own_holder(damage::keep_confirming(shared)) => Ok(never),
     }
 }

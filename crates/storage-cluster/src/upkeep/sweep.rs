@@ -6,10 +6,11 @@
 use std::{convert::Infallible, time::Duration};
 
 use ottla_records::LogId;
-use ottla_storage::BucketCall;
+use ottla_storage::{BucketCall, conditions::Case};
 use tokio::time::{Instant, sleep};
 
 use crate::{
+    conditions::causes::NOT_DELETED,
     membership::mark,
     meta::Lost,
     objects::{IncarnationId, ObjectError, ObjectId},
@@ -57,6 +58,9 @@ pub(super) async fn keep_sweeping(shared: &Shared, incarnation: &Incarnation) ->
     loop {
         let delay = shared.state.lock().deletion_delay.min(DELAY_MAX);
         let has_first_shard = shared.state.lock().epoch(LogId(0)).is_some();
+        if !has_first_shard {
+            shared.conditions.set(&NOT_DELETED, Vec::new());
+        }
         let has_more = has_first_shard
             && (incarnation.meta.purge().await?
                 | sweep.delete_dead(delay).await?
@@ -81,24 +85,26 @@ impl Sweep<'_> {
             (self.refused, self.pass_began) = (0, Instant::now());
             return Ok(true);
         }
-        if dead.is_empty() || !mark::is_confirmed(shared, self.incarnation).await? {
+        if dead.is_empty() {
+            self.note_deleted();
+            return Ok(false);
+        }
+        if !mark::is_confirmed(shared, self.incarnation).await? {
             return Ok(false);
         }
         let delete = || bucket.objects.delete(dead.iter().map(|object| object.key()).collect());
         let each = if bucket.is_database() { BYTES_PER_DELETION_IN_DATABASE } else { BYTES_PER_DELETION };
         match bucket.call(BucketCall::Delete, dead.len() * each, ATTEMPTS, delete).await {
-            Ok(()) => {}
+            Ok(()) => self.note_deleted(),
             Err(ObjectError::Undeleted { keys, why }) => {
                 let (count, example) = (keys.len(), keys.first().map_or("", String::as_str));
-                tracing::warn!(
-                    count,
-                    "old objects such as {example} cannot be deleted from the bucket: {why}"
-                );
+                let detail = format!("old objects such as {example} stay: {why}");
+                shared.conditions.raise(&NOT_DELETED, Case::of_broker(&detail));
                 self.refused += count;
                 dead.retain(|object| !keys.contains(&object.key()));
             }
             Err(error) => {
-                tracing::warn!("old objects cannot be deleted from the {}: {error}", bucket.name());
+                shared.conditions.raise(&NOT_DELETED, Case::of_broker(&error));
                 dead.clear();
             }
         }
@@ -108,6 +114,13 @@ impl Sweep<'_> {
         shared.state.lock().metrics.deleted_objects += dead.len() as u64;
         meta.forget_objects(dead).await?;
         Ok(true)
+    }
+
+    /// Ends the condition, unless refused objects wait for the next pass.
+    fn note_deleted(&self) {
+        if self.refused == 0 {
+            self.shared.conditions.clear(&NOT_DELETED, "");
+        }
     }
 
     /// Marks some orphaned uploads of a dead incarnation for deletion: those that never got a row. Returns whether it made progress.
@@ -122,13 +135,12 @@ impl Sweep<'_> {
         let mut keys = match bucket.call(BucketCall::List, 0, ATTEMPTS, list).await {
             Ok(keys) => keys,
             Err(error) => {
-                tracing::warn!(
-                    "unfinished uploads stay in the {}, because {prefix} cannot be listed: {error}",
-                    bucket.name()
-                );
+                let detail = format!("unfinished uploads stay, because {prefix} cannot be listed: {error}");
+                self.shared.conditions.raise(&NOT_DELETED, Case::new(&prefix, &detail));
                 return Ok(false);
             }
         };
+        self.shared.conditions.clear(&NOT_DELETED, &prefix);
         meta.mark_dead(keys.iter().filter_map(|key| ObjectId::of_key(ended, key)).collect()).await?;
         self.last_key = keys.pop();
         if self.last_key.is_none() {

@@ -4,7 +4,13 @@ use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
 use ottla_records::{BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, ProducerInstance};
-use ottla_storage::{AppendError, Appended, Produced, Sender, Sequenced, Stamp, Ticket};
+use ottla_storage::{
+    AppendError, Appended, Produced, Sender, Sequenced, Stamp, Ticket,
+    conditions::{
+        Case,
+        causes::{FORGOTTEN_PRODUCERS, TOO_MANY_PRODUCERS},
+    },
+};
 
 use super::{
     intake::{APPEND_BYTES, Pending, Way},
@@ -231,7 +237,10 @@ impl Shared {
         }
         state.intake.pending_bytes += append.memory();
         let batch = state.take_offsets(log, header, std::mem::take(&mut append.bytes), way);
-        state.forgotten_producers += state.producers.forget_excess() as u64;
+        if let forgotten @ 1.. = state.producers.forget_excess() {
+            state.forgotten_producers += forgotten as u64;
+            self.conditions.raise(&TOO_MANY_PRODUCERS, Case::of_broker(&FORGOTTEN_PRODUCERS));
+        }
         state.intake.add(self, way, queue, batch, answers);
         if let Some(twin) = append.twin.take() {
             let twin = state.take_offsets(

@@ -12,9 +12,10 @@ use ottla_storage::{
     ReadRequest, Shard, Stamp, Storage, Ticket, TopicRow, TopicStore, TransactionChange, TransactionRow,
     TransactionStore,
 };
-use ottla_storage_cluster::{ClusterStorage, JoinError, Options};
+use ottla_storage_cluster::{ClusterStorage, Environment, JoinError, Options};
 use ottla_storage_memory::conformance::{bytes, read, topic};
 use ottla_storage_sim::{SimCluster, SimHost};
+use ottla_testing_internal::within;
 
 /// The time at which a simulated cluster begins, and of all records.
 pub const CREATED: TimestampMs = TimestampMs(1_700_000_000_000);
@@ -35,7 +36,17 @@ impl Broker {
     }
 
     pub async fn on(host: SimHost, topic: &TopicRow, options: Options) -> Result<Self, JoinError> {
-        let storage = host.open(options).await?;
+        let environment = host.environment();
+        Self::with(host, environment, topic, options).await
+    }
+
+    pub async fn with(
+        host: SimHost,
+        environment: Environment,
+        topic: &TopicRow,
+        options: Options,
+    ) -> Result<Self, JoinError> {
+        let storage = ClusterStorage::open(environment, Box::new(host.stores()), options).await?;
         let (appender, mut deliveries) = storage.appender();
         host.spawn(Box::pin(async move {
             while let Some(delivery) = deliveries.recv().await {
@@ -52,6 +63,21 @@ impl Broker {
 
     pub fn epoch(&self, log: LogId) -> Option<LeaderEpoch> {
         self.cluster().epoch(Shard::of_log(log))
+    }
+
+    /// The codes of its present conditions, in order, with spaces between them.
+    pub fn conditions(&self) -> String {
+        let all = self.storage.conditions().unwrap().all();
+        Vec::from_iter(all.iter().filter(|it| !it.cases.is_empty()).map(|it| it.cause.code)).join(" ")
+    }
+
+    /// Waits until it has exactly these conditions.
+    pub async fn await_conditions(&self, codes: &str) {
+        assert!(
+            within(seconds(45), async || self.conditions() == codes).await,
+            "{:?} is not {codes:?}",
+            self.conditions()
+        );
     }
 
     pub fn shards(&self) -> usize {

@@ -180,6 +180,7 @@ async fn small_batches_go_on_while_the_bucket_is_down_for_all() {
         sleep(seconds(4)).await;
         broker.write(own[1], batch(number, 10)).await.unwrap();
         assert_eq!(broker.write(own[1], batch(9, LARGE)).await, Err(AppendError::Unavailable));
+        assert_eq!(broker.conditions(), "bucket-fails");
     }
     brokers.iter().for_each(|broker| broker.host.set_reaches_bucket(true));
     stuck.await.unwrap();
@@ -187,4 +188,5 @@ async fn small_batches_go_on_while_the_bucket_is_down_for_all() {
     broker.write(own[1], batch(5, LARGE)).await.unwrap();
     assert_eq!(broker.numbers(own[1]).await, [0, 1, 2, 3, 4, 5]);
     assert_eq!(broker.epoch(own[0]), epoch);
+    assert_eq!(broker.conditions(), "");
 }

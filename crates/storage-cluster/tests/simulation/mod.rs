@@ -4,6 +4,7 @@ mod balance;
 mod broker;
 mod calls;
 mod compaction;
+mod conditions;
 mod conformance;
 mod copies;
 mod followers;

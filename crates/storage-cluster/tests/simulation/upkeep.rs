@@ -111,9 +111,11 @@ async fn objects_that_cannot_be_deleted_or_listed_keep_no_others() {
     assert!(within(seconds(60), async || cluster.keys() == kept).await, "{:?}", cluster.keys());
     assert!(warnings::count(&format!("because {protected} cannot be listed: AccessDenied")) > 0);
     assert!(warnings::count(&format!("old objects such as {protected}/")) > 0);
+    assert_eq!(broker.conditions(), "objects-not-deleted");
 
     broker.host.set_protected_keys(None);
     assert_becomes_empty(&cluster).await;
+    assert_eq!(broker.conditions(), "");
 }
 
 /// The two runs cannot become one. They were merged again and again, each time into a new object.

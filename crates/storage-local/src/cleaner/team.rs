@@ -3,6 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_records::LogId;
+use ottla_storage::conditions::Case;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync;
 
@@ -38,7 +39,7 @@ pub(super) struct MemoryShare<'a> {
 /// The error of the latest visit to a log.
 pub(super) struct Failure {
     pub(super) at: Duration,
-    pub(super) why: Arc<str>,
+    pub(super) case: Case,
 }
 
 impl CleanerTeam {

@@ -15,8 +15,6 @@ use crate::{
 
 /// How often idle producers are expired.
 const EXPIRE_INTERVAL: Duration = Duration::from_secs(60);
-/// The shortest time between two warnings that producers were forgotten because memory ran out.
-const FORGOTTEN_INTERVAL: Duration = Duration::from_secs(600);
 /// After an idle minute, unused arena memory beyond this many bytes returns to the system.
 const IDLE_ARENA: usize = 2 << 20;
 
@@ -27,14 +25,13 @@ pub(crate) struct MemoryKeeper {
     producer_max_age_ms: Arc<AtomicI64>,
     last_expiry: Duration,
     last_busy: Duration,
-    last_warning: Option<Duration>,
 }
 
 impl MemoryKeeper {
     /// Expires producers that were silent for longer than `producer_max_age_ms`.
     pub(crate) fn new(arena: Arena, inbox: Arc<WalInbox>, producer_max_age_ms: Arc<AtomicI64>) -> Self {
         let (last_expiry, last_busy) = (Duration::ZERO, Duration::ZERO);
-        Self { arena, inbox, producer_max_age_ms, last_expiry, last_busy, last_warning: None }
+        Self { arena, inbox, producer_max_age_ms, last_expiry, last_busy }
     }
 
     /// Does what is due at `now`.
@@ -44,26 +41,11 @@ impl MemoryKeeper {
             self.inbox.send(Control::ExpireProducers { max_age_ms });
             self.last_expiry = now;
         }
-        self.warn_of_forgotten_producers(now);
         if self.arena.held() > 2 * IDLE_ARENA {
             self.last_busy = now;
         } else if now >= self.last_busy + Duration::from_secs(60) {
             self.arena.shrink(IDLE_ARENA);
             self.last_busy = now;
-        }
-    }
-
-    fn warn_of_forgotten_producers(&mut self, now: Duration) {
-        if self.last_warning.is_none_or(|last| now >= last + FORGOTTEN_INTERVAL)
-            && let producers @ 1.. = self.inbox.take_forgotten()
-        {
-            tracing::warn!(
-                producers,
-                "forgot the idempotent producers that were silent longest, because the memory for them is \
-                 full; a batch that they retry is written twice; a larger memory.budget allows for more \
-                 producers"
-            );
-            self.last_warning = Some(now);
         }
     }
 }

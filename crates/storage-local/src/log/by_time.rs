@@ -137,7 +137,7 @@ impl Readers {
 
     fn written_at(&self, segment: &Segment) -> io::Result<TimestampMs> {
         let path = self.files.path(segment.log(), segment.base(), Part::Log);
-        self.files.disk().modified(&path).inspect_err(|error| self.note_error(segment, error))
+        self.files.disk().modified(&path).inspect_err(|_| self.suspect(segment))
     }
 
     /// The greatest timestamp of a segment; [`TimestampMs::NONE`] if it has none.

@@ -58,7 +58,7 @@ impl Readers {
         match error {
             SegmentError::WouldWait => ReadError::Failed("the bytes are not in memory".into()),
             SegmentError::Io(error) => {
-                self.note_error(segment, &error);
+                self.suspect(segment);
                 ReadError::Failed(format!("{file}: {error}").into())
             }
             SegmentError::Damaged { at, what, readable } => {

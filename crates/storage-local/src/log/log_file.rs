@@ -4,12 +4,7 @@
 //! Any read can load evicted pages, which then look as if they had never left. So all readers use a [`LogFile`], which forgets
 //! evicted ranges before it reads. If the system cannot tell what is cached, nothing is trusted.
 
-use std::{
-    io::{self, ErrorKind},
-    ops::Range,
-    os::fd::BorrowedFd,
-    sync::Arc,
-};
+use std::{io, ops::Range, os::fd::BorrowedFd, sync::Arc};
 
 use ottla_storage::DiskFile;
 use parking_lot::Mutex;
@@ -42,7 +37,7 @@ pub(crate) struct LogFile {
 impl Readers {
     /// Opens the batches of a segment. May wait for the disk.
     pub(crate) fn open_log(&self, segment: &Arc<Segment>) -> io::Result<LogFile> {
-        let file = self.files.of(segment, Part::Log).inspect_err(|error| self.note_error(segment, error))?;
+        let file = self.files.of(segment, Part::Log).inspect_err(|_| self.suspect(segment))?;
         Ok(self.log_file(segment, file, 0))
     }
 
@@ -64,11 +59,9 @@ impl Readers {
         }
     }
 
-    /// Lets the scrubber examine a segment if this error of one of its files may mean damage.
-    pub(super) fn note_error(&self, segment: &Segment, error: &io::Error) {
-        if error.kind() == ErrorKind::NotFound || is_bad_block(error) {
-            self.damage.suspect(segment.log(), segment.base());
-        }
+    /// Lets the scrubber examine a segment after an error. If the error lasts, the scrubber reports it.
+    pub(crate) fn suspect(&self, segment: &Segment) {
+        self.damage.suspect(segment.log(), segment.base());
     }
 }
 

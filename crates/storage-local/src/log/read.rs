@@ -152,10 +152,12 @@ impl Readers {
         match self.open_log(segment).and_then(|file| rebuild_closed(&self.files, segment, &file, settings)) {
             Ok(rebuilt) => {
                 segment.set_index_lens(&rebuilt);
+                // No condition: nothing is lost, and a lower index.interval.bytes causes this too.
                 tracing::warn!(log = log.0, segment = base.0, "an index was missing or damaged; rebuilt it");
             }
             // Retention or a deletion has already removed the segment.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            // No condition: reads still work. A full disk and damaged batches have their own conditions.
             Err(error) => tracing::warn!(
                 log = log.0,
                 segment = base.0,
@@ -243,7 +245,7 @@ impl Readers {
                 Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Allowed) {
                     Ok(read) => return Ok(read),
                     Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
-                        self.note_error(&place.segment, &error)
+                        self.suspect(&place.segment)
                     }
                     Err(error) => return Err(self.failure(&place.segment, request.offset, error)),
                 },

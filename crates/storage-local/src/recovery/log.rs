@@ -216,6 +216,7 @@ impl RecoveringLog {
                 active.since_index = rebuilt.since_index;
                 active.indexed_timestamp = rebuilt.indexed_timestamp;
                 let (log, segment) = (id.0, active.base.0);
+                // No condition: nothing is lost, and a power cut causes this too.
                 tracing::warn!(log, segment, "an index was missing or cut; rebuilt it");
             }
             self.view.synced_segment = Some(active.base);

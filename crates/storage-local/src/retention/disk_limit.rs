@@ -1,11 +1,13 @@
 //! The limit for the whole disk: measures the disk, and decides how many bytes must go.
 
-use std::{io, mem, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use ottla_lean::SortedSet;
 use ottla_records::{LogId, Offset};
-use ottla_storage::{BLOCK, Clock, Log, LogSettings, StorageMetrics};
-use parking_lot::Mutex;
+use ottla_storage::{
+    BLOCK, Clock, Log, LogSettings,
+    conditions::{Case, Conditions, causes::RETENTION_FAILS},
+};
 
 use super::{
     EMPTIED_BYTES, RetentionQueue,
@@ -13,6 +15,7 @@ use super::{
     segment_sizes::SegmentSizes,
 };
 use crate::{
+    causes::DISK_LIMIT,
     log::{LocalLog, Readers},
     segment::{
         files::SegmentFiles,
@@ -26,8 +29,7 @@ use crate::{
 const FREEING_DELAY: Duration = Duration::from_secs(30);
 /// How long consumers get after a start to read the end of a large segment from before the limit.
 const CATCH_UP_TIME: Duration = Duration::from_secs(60);
-/// How often the log repeats a warning.
-const WARNING_INTERVAL: Duration = Duration::from_secs(300);
+pub(super) const SETTING: &str = "log.retention.disk.percent";
 
 /// `log.retention.disk.percent`.
 pub(crate) struct DiskLimit {
@@ -36,17 +38,11 @@ pub(crate) struct DiskLimit {
     /// The most that the disk may hold, in percent of its size.
     percent: u8,
     clock: Arc<dyn Clock>,
-    metrics: Arc<Mutex<StorageMetrics>>,
+    conditions: Conditions,
     recent: Option<RecentDeletions>,
     started: Duration,
     /// The large segments with the newest records of their logs at the first check. They stay for [`CATCH_UP_TIME`].
     held: Option<SortedSet<(LogId, Offset)>>,
-    /// Whether the last message in the log says that the limit is exceeded.
-    is_reported: bool,
-    /// When the log may again warn of an exceeded limit.
-    next_excess_warning: Duration,
-    /// When the log may again warn of an error.
-    next_error_warning: Duration,
 }
 
 /// Deletions whose space the file system may still report as used.
@@ -129,20 +125,9 @@ impl DiskLimit {
         files: Arc<SegmentFiles>,
         percent: u8,
         clock: Arc<dyn Clock>,
-        metrics: Arc<Mutex<StorageMetrics>>,
+        conditions: Conditions,
     ) -> Self {
-        Self {
-            files,
-            percent,
-            started: clock.monotonic(),
-            held: None,
-            clock,
-            metrics,
-            recent: None,
-            is_reported: false,
-            next_excess_warning: Duration::ZERO,
-            next_error_warning: Duration::ZERO,
-        }
+        Self { files, percent, started: clock.monotonic(), held: None, clock, conditions, recent: None }
     }
 
     /// Chooses the segments that must go, and tells `queue` how the logs may grow until the next check.
@@ -164,6 +149,7 @@ impl DiskLimit {
         if size == 0 {
             return Err(io::Error::other("the file system does not report its size"));
         }
+        self.conditions.clear(&RETENTION_FAILS, SETTING);
         let Levels { limit, headroom, step, newest } = Levels::of(size, self.percent);
         let (now, used) = (self.clock.monotonic(), size.saturating_sub(free));
         if used + bytes.pending > limit {
@@ -188,7 +174,7 @@ impl DiskLimit {
             *held = SortedSet::new();
         }
         if expected + step <= limit {
-            self.report(0, now);
+            self.report(0);
             return Ok(Vec::new());
         }
 
@@ -196,7 +182,7 @@ impl DiskLimit {
         let spared_bytes = (room / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
         let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
         let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
-        let mut oldest = Oldest { readers, files: &self.files, now: self.clock.wall(), unreadable: None };
+        let oldest = Oldest { readers, files: &self.files, now: self.clock.wall() };
         let mut is_waiting = false;
         oldest.choose(&mut logs, |last, more| {
             is_waiting = held.contains(&(last.log(), last.base()));
@@ -208,48 +194,28 @@ impl DiskLimit {
             freed += if goes { more } else { 0 };
             goes
         });
-        if let Some((log, error)) = oldest.unreadable.filter(|_| is_due(&mut self.next_error_warning, now)) {
-            tracing::warn!("{log}: cannot tell how old a segment is: {error}");
-        }
         if freed > 0 {
             let first = RecentDeletions { until: now + FREEING_DELAY, bytes: 0, other_bytes };
             self.recent.get_or_insert(first).bytes += freed;
         }
         if !is_waiting {
-            self.report(expected.saturating_sub(freed + bytes.pending + limit), now);
+            self.report(expected.saturating_sub(freed + bytes.pending + limit));
         }
         Ok(logs)
     }
 
     /// Publishes by how many bytes the disk stays above the limit.
-    fn report(&mut self, excess: u64, now: Duration) {
-        self.metrics.lock().disk_limit_excess_bytes = excess;
-        if excess > 0 && is_due(&mut self.next_excess_warning, now) {
-            self.is_reported = true;
-            tracing::warn!(
-                "the disk holds {} MiB more than log.retention.disk.percent allows, but nothing more may be deleted: \
-                 only exempt topics (such as compacted ones), the newest records and other files remain; enlarge \
-                 the disk, or delete topics or the files of other programs",
-                excess.div_ceil(1 << 20)
-            );
-        } else if excess == 0 && mem::take(&mut self.is_reported) {
-            tracing::info!("the disk is within log.retention.disk.percent again");
-        }
+    fn report(&self, excess: u64) {
+        let case = || {
+            let (mib, percent) = (excess.div_ceil(1 << 20), self.percent);
+            Case::of_broker(&format_args!("the disk is {mib} MiB above its limit of {percent} %"))
+        };
+        self.conditions.set(&DISK_LIMIT, Vec::from_iter((excess > 0).then(case)));
     }
 
-    /// Logs that a check has failed.
-    pub(super) fn report_error(&mut self, error: &io::Error) {
-        if is_due(&mut self.next_error_warning, self.clock.monotonic()) {
-            tracing::warn!("cannot keep the disk below log.retention.disk.percent: {error}");
-        }
+    /// Publishes that a check has failed.
+    pub(super) fn report_error(&self, error: &io::Error) {
+        self.conditions.raise(&RETENTION_FAILS, Case::new(SETTING, error));
+        self.conditions.set_unknown(&DISK_LIMIT, error);
     }
-}
-
-/// Whether the time for a warning has come. If so, this sets the time for the next one.
-fn is_due(next: &mut Duration, now: Duration) -> bool {
-    let is_due = now >= *next;
-    if is_due {
-        *next = now + WARNING_INTERVAL;
-    }
-    is_due
 }

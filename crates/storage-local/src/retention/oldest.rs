@@ -3,7 +3,6 @@
 use std::{cmp::Reverse, collections::BinaryHeap, io, sync::Arc};
 
 use ottla_records::TimestampMs;
-use ottla_storage::Log;
 
 use crate::{
     log::{LocalLog, Readers},
@@ -47,8 +46,6 @@ pub(super) struct Oldest<'a> {
     pub(super) readers: &'a Readers,
     pub(super) files: &'a SegmentFiles,
     pub(super) now: TimestampMs,
-    /// A log with a segment of unknown age, and the error.
-    pub(super) unreadable: Option<(Arc<str>, io::Error)>,
 }
 
 /// The next segments of a log. The greatest candidate goes first: the oldest, or else that of the largest log.
@@ -64,11 +61,7 @@ struct Candidate {
 
 impl Oldest<'_> {
     /// Chooses the oldest segments, as long as `accept` agrees. It gets the last of those that go together, and their length.
-    pub(super) fn choose(
-        &mut self,
-        logs: &mut [ExpendableLog],
-        mut accept: impl FnMut(&Segment, u64) -> bool,
-    ) {
+    pub(super) fn choose(&self, logs: &mut [ExpendableLog], mut accept: impl FnMut(&Segment, u64) -> bool) {
         let mut candidates = BinaryHeap::new();
         for (number, log) in logs.iter().enumerate() {
             candidates.extend(self.next_of(number, log));
@@ -85,7 +78,7 @@ impl Oldest<'_> {
     }
 
     /// A segment of unknown age goes together with the next one, which was written later.
-    fn next_of(&mut self, number: usize, log: &ExpendableLog) -> Option<Candidate> {
+    fn next_of(&self, number: usize, log: &ExpendableLog) -> Option<Candidate> {
         for at in log.chosen..log.segments.len() {
             match self.time(log, at) {
                 Ok(time) => {
@@ -98,7 +91,7 @@ impl Oldest<'_> {
                 }
                 // Compaction or a deletion has just removed it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => self.unreadable = Some((log.log.name(), error)),
+                Err(_) => self.readers.suspect(&log.segments[at]),
             }
         }
         None

@@ -5,6 +5,7 @@
 
 use std::{
     io::{self, ErrorKind},
+    mem,
     path::PathBuf,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -12,13 +13,17 @@ use std::{
 
 use ottla_lean::{LeanSort, SortedSet};
 use ottla_records::{LogId, Offset};
-use ottla_storage::{Clock, DiskFile, Log};
+use ottla_storage::{
+    Clock, DiskFile, Log,
+    conditions::{Case, Conditions},
+};
 
 use super::{
     DamagedFile, Progress, ScrubState, UncachedFile, known_damage::DamagedRange, uncached_file::BeforeRead,
 };
 use crate::{
     arena::Arena,
+    causes::UNREADABLE,
     log::{LocalLog, Readers},
     retention::Logs,
     segment::{
@@ -40,6 +45,7 @@ const START_DELAY: Duration = Duration::from_secs(10);
 const TICK: Duration = Duration::from_secs(10);
 /// The pause before damaged files are read again is this many times as long as reading them took.
 const RECHECK_PAUSE_FACTOR: u32 = 100;
+const WAL: &str = "the write-ahead log";
 
 pub(crate) struct Scrubber {
     pub(crate) state: Arc<ScrubState>,
@@ -50,6 +56,7 @@ pub(crate) struct Scrubber {
     pub(crate) logs: Logs,
     pub(crate) files: Arc<SegmentFiles>,
     pub(crate) readers: Arc<Readers>,
+    pub(crate) conditions: Conditions,
     pub(crate) ring: Arc<Ring>,
     pub(crate) inbox: Arc<WalInbox>,
     pub(crate) durable_end: Arc<DurableEnd>,
@@ -66,6 +73,9 @@ pub(crate) struct Rounds {
     saved: Progress,
     /// The segments that were examined since the last recheck. A consumer that is stuck suspects the same one again and again.
     examined: SortedSet<(LogId, Offset)>,
+    /// The segments that could not be read since the last recheck. The next one tries them again.
+    unreadable: SortedSet<(LogId, Offset)>,
+    is_small_file_unreadable: bool,
     /// In bytes per second.
     rate: f64,
     save_due: Duration,
@@ -88,6 +98,8 @@ impl Scrubber {
             progress: saved.clone(),
             saved,
             examined: SortedSet::new(),
+            unreadable: SortedSet::new(),
+            is_small_file_unreadable: false,
             rate: RATE_MIN,
             save_due: Duration::ZERO,
             recheck_due: Duration::ZERO,
@@ -113,6 +125,7 @@ impl Scrubber {
     pub(super) fn record(&self, is_outdated: &dyn Fn(&DamagedRange) -> bool, found: Vec<DamagedRange>) {
         for range in self.state.damage.replace(is_outdated, found) {
             let Some(log) = self.logs.lock().get(&range.log).cloned() else { continue };
+            // No condition: the engine measures `storage-damaged` from the list of damage.
             tracing::error!(
                 "{}: offsets {} to {} are damaged in {}: {}; stop the broker, and run `ottla storage repair`",
                 log.name(),
@@ -122,6 +135,17 @@ impl Scrubber {
                 range.what
             );
         }
+    }
+
+    /// Reports an error that does not show damage, such as a missing permission. Returns whether the file was read, and fails
+    /// only when the store stops.
+    fn note_read(&self, file: &str, result: io::Result<()>) -> io::Result<bool> {
+        match &result {
+            Ok(()) => self.conditions.clear(&UNREADABLE, file),
+            Err(error) if error.kind() == ErrorKind::Interrupted => return Err(error.kind().into()),
+            Err(error) => self.conditions.raise(&UNREADABLE, Case::new(file, error)),
+        }
+        Ok(result.is_ok())
     }
 
     /// Verifies a segment, and brings its entries in the list of damage up to date.
@@ -195,12 +219,13 @@ impl Rounds {
         self.progress.next.map_or(Ok(()), |next| self.scrub_segments(next, interval))
     }
 
-    fn scrub_small_files(&self) -> io::Result<()> {
-        let Self { scrubber, rate, .. } = self;
+    fn scrub_small_files(&mut self) -> io::Result<()> {
+        let Self { scrubber, rate, .. } = &*self;
         scrubber.state.is_checkpoint_due.store(true, Ordering::Release);
-        skip_on_error("the write-ahead log", scrubber.scrub_wal(*rate))?;
-        let Some(other_files) = scrubber.state.other_files.get() else { return Ok(()) };
-        skip_on_error("the state database", other_files(&scrubber.pace(*rate)))
+        let is_wal_read = scrubber.note_read(WAL, scrubber.scrub_wal(*rate))?;
+        let others = scrubber.state.other_files.get().map_or(Ok(()), |scrub| scrub(&scrubber.pace(*rate)));
+        self.is_small_file_unreadable = !(scrubber.note_read("the state database", others)? && is_wal_read);
+        Ok(())
     }
 
     /// Continues the round to its end.
@@ -234,8 +259,14 @@ impl Rounds {
             self.examined = SortedSet::new();
             let ranges = state.remaining(&self.scrubber.logs);
             suspects.extend(ranges.iter().filter_map(DamagedRange::segment));
-            if ranges.iter().any(|range| range.segment().is_none()) || !state.damaged_wal.lock().is_empty() {
-                skip_on_error("the write-ahead log", self.scrubber.scrub_wal(self.rate))?;
+            suspects.extend(mem::take(&mut self.unreadable));
+            if self.is_small_file_unreadable {
+                self.scrub_small_files()?;
+            } else if ranges.iter().any(|range| range.segment().is_none())
+                || !state.damaged_wal.lock().is_empty()
+            {
+                self.is_small_file_unreadable =
+                    !self.scrubber.note_read(WAL, self.scrubber.scrub_wal(self.rate))?;
             }
         }
         self.save(false);
@@ -252,8 +283,13 @@ impl Rounds {
         Ok(())
     }
 
-    fn examine(&self, log: LogId, base: Offset) -> io::Result<()> {
-        skip_on_error(&format!("segment {base} of log {log}"), self.scrubber.examine(log, base, self.rate))
+    fn examine(&mut self, log: LogId, base: Offset) -> io::Result<()> {
+        let examined = self.scrubber.examine(log, base, self.rate);
+        let path = self.scrubber.files.path(log, base, Part::Log);
+        if !self.scrubber.note_read(&path.to_string_lossy(), examined)? {
+            self.unreadable.insert((log, base));
+        }
+        Ok(())
     }
 
     /// Saves changes of the damage at once, and other progress when that is due or urgent.
@@ -264,21 +300,11 @@ impl Rounds {
         let is_due = is_urgent || now >= self.save_due || self.progress.damage != self.saved.damage;
         if is_due && self.progress != self.saved {
             if let Err(error) = unless_full(self.progress.write(files.disk().as_ref(), root)) {
+                // No condition: a restart only repeats a part of the round.
                 tracing::warn!("cannot save the progress of the scrubber: {error}");
             }
             (self.saved, self.save_due) = (self.progress.clone(), now + TICK);
         }
-    }
-}
-
-/// Logs an error that does not show damage, such as a lack of descriptors. Passes only the stop on.
-fn skip_on_error(what: &str, result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() != ErrorKind::Interrupted => {
-            tracing::warn!("the scrubber cannot read {what}, and tries again in its next round: {error}");
-            Ok(())
-        }
-        result => result,
     }
 }
 

@@ -7,13 +7,14 @@ use std::{
     sync::atomic::Ordering,
 };
 
-use ottla_storage::{BLOCK, Damage, DiskFile, Log};
+use ottla_storage::{BLOCK, Damage, DiskFile, Log, conditions::Case};
 
 use super::{
     DamagedFile, Scrubber, UncachedFile,
     known_damage::{DamagedRange, wal_file_name},
 };
 use crate::{
+    causes::DISK_UNRELIABLE,
     log::read_batch,
     wal::{
         format::{FileHeader, RecordHeader},
@@ -51,9 +52,7 @@ impl Scrubber {
         self.record(&|range| range.segment().is_none(), lost);
         if let Some((sequence, Damage { file, what, .. })) = to_free {
             if self.state.free_wal_before.fetch_max(sequence + 1, Ordering::AcqRel) <= sequence {
-                tracing::warn!(
-                    "{file} is damaged: {what}; the broker has other copies of its records, and replaces it; check the disk"
-                );
+                self.conditions.raise(&DISK_UNRELIABLE, Case::new(&file, &what));
             }
             self.inbox.send(Control::NextFile);
         }

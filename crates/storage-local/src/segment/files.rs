@@ -324,6 +324,7 @@ impl SegmentFiles {
         match self.disk.remove_dir(&doomed) {
             // Files that Ottla did not create stay.
             Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
+                // No condition: the deletion has succeeded.
                 tracing::warn!(
                     dir = %doomed.display(),
                     "kept files that do not belong to Ottla in the directory of a deleted log"

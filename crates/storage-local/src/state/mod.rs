@@ -84,6 +84,8 @@ pub struct StateDb {
     faults: Faults,
     /// `None` if the pages have no seals yet.
     scrubber: Option<PageScrubber>,
+    /// The error that has kept this start from adding checksums.
+    pub(crate) why_no_checksums: Option<String>,
 }
 
 struct Threads {
@@ -135,7 +137,7 @@ impl StateDb {
         file.share_ledger(&third);
         let scrubber = file.ledger.clone().map(|ledger| PageScrubber::new(path, ledger)).transpose();
         let scrubber = scrubber.map_err(|error| StateError::Io { path: path.to_path_buf(), error })?;
-        let mark = file.mark.clone();
+        let (mark, why_no_checksums) = (file.mark.clone(), file.why_no_checksums.clone());
         let faults = Faults::new(faults);
         let (jobs, queue) = mpsc::channel();
         let (reads, read_queue) = mpsc::channel();
@@ -155,7 +157,7 @@ impl StateDb {
         let reader = spawn("state-reader", Box::new(move || run_reader(third, &read_queue, &beside)))?;
         let threads = Mutex::new(Some(Threads { reader, writing: [writer, checkpointer] }));
         let queues = Mutex::new(Some(Queues { writer: jobs, reader: reads }));
-        Ok(Self { queues, threads, faults, scrubber })
+        Ok(Self { queues, threads, faults, scrubber, why_no_checksums })
     }
 
     /// The damage that requests and the scrubber have found.

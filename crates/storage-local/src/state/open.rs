@@ -33,6 +33,8 @@ pub(super) struct WritableDb {
     /// `None` if the pages have no seals, or if the file is not in WAL mode.
     pub(super) ledger: Option<SharedLedger>,
     pub(super) mark: Arc<CommitMark>,
+    /// The error that has kept this start from adding checksums.
+    pub(super) why_no_checksums: Option<String>,
 }
 
 impl WritableDb {
@@ -43,18 +45,14 @@ impl WritableDb {
         if found.ledger.is_some() {
             return Ok(found);
         }
-        let postpone = |error: StateError| {
-            tracing::warn!(
-                %error,
-                "the state database has no checksums yet; the next start tries again to add them, which needs room for a \
-                 copy of the file"
-            );
+        let replacement = match Replacement::write(&found.db, path) {
+            Ok(replacement) => replacement,
+            Err(error) => return Ok(Self { why_no_checksums: Some(error.to_string()), ..found }),
         };
-        let Ok(replacement) = Replacement::write(&found.db, path).map_err(postpone) else { return Ok(found) };
         drop(found);
-        replacement.install().unwrap_or_else(postpone);
+        let why_no_checksums = replacement.install().err().map(|error| error.to_string());
         files::sync_parent(path).map_err(|error| StateError::Io { path: path.into(), error })?;
-        Self::open_in_place(path)
+        Ok(Self { why_no_checksums, ..Self::open_in_place(path)? })
     }
 
     /// Like [`open`](Self::open), but a file without seals stays without them.
@@ -83,7 +81,12 @@ impl WritableDb {
         db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, false).map_err(failed)?;
         make_durable(&db, path)?;
 
-        let mut opened = Self { db, ledger: ledger.map(|ledger| Arc::new(Mutex::new(ledger))), mark };
+        let mut opened = Self {
+            db,
+            ledger: ledger.map(|ledger| Arc::new(Mutex::new(ledger))),
+            mark,
+            why_no_checksums: None,
+        };
         opened.share_ledger(&opened.db);
         overwrite_uncommitted(&opened, version, path)?;
         rewrite_wal(&mut opened.db, path)?;
@@ -100,7 +103,7 @@ impl WritableDb {
     pub(super) fn of_copy(path: &Path) -> Result<Self, StateError> {
         let db = connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         db.execute_batch(files::WRITE_FREE_PAGES).map_err(|error| StateError::of(path, &error))?;
-        Ok(Self { db, ledger: None, mark: Arc::default() })
+        Ok(Self { db, ledger: None, mark: Arc::default(), why_no_checksums: None })
     }
 
     /// Lets a connection to this database recognise outdated pages and report damage.

@@ -287,6 +287,7 @@ const REPORTED_TOPICS: usize = 20;
 /// Logs what the upgrade to version 3 means for existing topics. `kept` of them had no `retention.ms`.
 fn report_retention(db: &Connection, kept: u64) -> rusqlite::Result<()> {
     if kept > 0 {
+        // No condition: this explains an upgrade, and nothing has failed.
         tracing::warn!(
             topics = kept,
             "old records are deleted by retention.ms from this version on; so that the upgrade deletes nothing, \
@@ -298,6 +299,7 @@ fn report_retention(db: &Connection, kept: u64) -> rusqlite::Result<()> {
     let limited =
         db.prepare(limited)?.query_map([], |row| row.get(0))?.collect::<rusqlite::Result<Vec<String>>>()?;
     if !limited.is_empty() {
+        // No condition: this explains an upgrade, and nothing has failed.
         tracing::warn!(
             topics = limited.len(),
             "these topics set retention.ms themselves, so their old records are deleted from now on: {}{}",

@@ -248,9 +248,11 @@ pub(super) fn close(db: Connection, faults: &Faults) {
     if faults.first().is_some()
         && let Err(error) = db.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)
     {
+        // No condition: the broker is stopping.
         tracing::warn!(%error, "the state database may be written to while it is closed after a fault");
     }
     if let Err((_, error)) = db.close() {
+        // No condition: the broker is stopping.
         tracing::warn!(%error, "the state database was not closed cleanly; the next start repairs it");
     }
 }

@@ -50,8 +50,6 @@ struct Controls {
 pub(crate) struct WalInbox {
     intakes: Mutex<Vec<Arc<Intake>>>,
     controls: Mutex<Controls>,
-    /// The producers that were forgotten since the keeper last asked.
-    forgotten: Mutex<usize>,
     pub(crate) doorbell: Arc<Doorbell>,
     /// The batches that found the disk full, at an appender or in the WAL thread.
     pub(crate) refusals: Arc<Mutex<Refusals>>,
@@ -94,16 +92,6 @@ impl WalInbox {
             let controls = self.controls.lock();
             controls.left.as_ref().map_or_else(Vec::new, |sequencer| sequencer.states(&logs, after))
         })
-    }
-
-    /// Returns how many producers were forgotten for lack of memory since the last call.
-    pub(crate) fn take_forgotten(&self) -> usize {
-        std::mem::take(&mut self.forgotten.lock())
-    }
-
-    /// Adds producers that were forgotten for lack of memory.
-    pub(super) fn note_forgotten(&self, more: usize) {
-        *self.forgotten.lock() += more;
     }
 
     /// Whether any requests are waiting.

@@ -80,6 +80,8 @@ pub(crate) struct Scan {
     pub(crate) next_sequence: u64,
     /// The range of the last record in the last live file; empty if that file has none.
     pub(crate) last_record: Range<u64>,
+    /// Whether a power cut has lost an unsynced record, but not all later ones.
+    pub(crate) has_gap: bool,
 }
 
 /// An entry of a complete record.
@@ -125,7 +127,7 @@ pub(crate) fn scan(
             ));
         }
         let may_have_gaps = file.header.is_buffered && !was_clean && index + 1 == scan.live.len();
-        (scan.next_lsn, scan.last_record) =
+        (scan.next_lsn, scan.last_record, scan.has_gap) =
             scan_file(dir, file, scan.next_lsn, may_have_gaps.then_some(durable_end), &mut replayed)?;
     }
     if scan.next_lsn < durable_end {
@@ -161,6 +163,7 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, replay_from: u64) -> Result<
         next_lsn: 1,
         next_sequence: 1,
         last_record: 0..0,
+        has_gap: false,
     };
     // Files with a damaged header: the file number, and the sequence in the first record.
     let mut headless: Vec<(u64, u64)> = Vec::new();
@@ -232,15 +235,15 @@ fn check_sequences(dir: &Path, replay_from: u64, scan: &Scan) -> Result<(), WalE
     Ok(())
 }
 
-/// Reads the records of a file. Returns the number of the next record, and the range of the last one. A power cut
-/// may have lost any record from the number `gaps_from` on.
+/// Reads the records of a file. Returns the number of the next record, the range of the last one, and whether a gap
+/// follows it. A power cut may have lost any record from the number `gaps_from` on.
 fn scan_file(
     dir: &Path,
     file: &Arc<WalFile>,
     mut lsn: u64,
     gaps_from: Option<u64>,
     replayed: &mut impl FnMut(Replayed<'_>) -> Result<(), WalError>,
-) -> Result<(u64, Range<u64>), WalError> {
+) -> Result<(u64, Range<u64>, bool), WalError> {
     if file.header.file_len > LONGEST_FILE {
         let what = format!("it has {} bytes, more than a WAL file can have", file.header.file_len);
         return Err(damaged(dir, file.number, 0, what));
@@ -264,15 +267,12 @@ fn scan_file(
     }
     if let Some(later) = find_later(&bytes, at, &file.header, lsn) {
         if gaps_from.is_some_and(|from| lsn >= from) {
-            tracing::warn!(
-                "the last records did not reach the disk, and are lost; durability = \"fsync\" prevents this"
-            );
-            return Ok((lsn, last));
+            return Ok((lsn, last, true));
         }
         let what = format!("record {lsn} is damaged, but a later one at byte {later} is intact");
         return Err(damaged(dir, file.number, at as u64, what));
     }
-    Ok((lsn, last))
+    Ok((lsn, last, false))
 }
 
 /// The longest possible file in bytes: one that holds a single record of the maximum length.

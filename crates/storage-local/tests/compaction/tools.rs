@@ -154,6 +154,10 @@ async fn the_cleaner_does_not_seal_a_wrong_offset() {
     assert!(within(PATIENCE, async || it.store.store.metrics().compaction_failing == 1).await);
     let known = || it.store.store.damage().damage.pop().and_then(|it| it.records);
     assert!(within(PATIENCE, async || known().is_some_and(|(_, offsets)| offsets.contains(&base))).await);
+    let failures = || it.store.store.conditions().cases("compaction-fails").len();
+    assert_eq!(failures(), 1);
+    it.log.set_settings(LogSettings::default());
+    assert!(within(PATIENCE, async || failures() == 0).await);
     it.store.close();
     assert_eq!(fs::read(&path).unwrap(), bytes);
 }

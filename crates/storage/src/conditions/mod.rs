@@ -4,6 +4,7 @@
 //! the log lines. The console, the metrics and `ottla doctor` read it through the engine.
 
 mod cause;
+pub mod causes;
 mod row;
 #[cfg(test)]
 mod tests;

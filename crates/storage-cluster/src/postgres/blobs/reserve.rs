@@ -33,6 +33,7 @@ pub(in crate::postgres) async fn release(connection: &Connection) {
         IF to_regclass('reserve') IS NOT NULL THEN DROP TABLE IF EXISTS reserve; NOTIFY ottla; END IF;
     END $$";
     if let Err(error) = connection.client.batch_execute(release).await {
+        // No condition: the write that found the disk full raises `bucket-fails` or `left-cluster`.
         tracing::warn!(
             "the disk of the database is full, and the table ottla.reserve cannot be dropped: {}",
             Lost::from(error)

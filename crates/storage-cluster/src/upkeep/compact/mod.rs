@@ -29,6 +29,7 @@ use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     CleanerPace, Log, ReadError, StorageMetrics,
     compaction::{CLEANER_PAUSE_MIN, UnreadableBatch},
+    conditions::{Case, causes::COMPACTION_FAILS},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -126,9 +127,9 @@ pub(super) async fn keep_compacting(
             match stop {
                 Stop::Lost(lost) => return Err(lost),
                 Stop::Failed(why) if !log.served.log.is_deleted() => {
-                    let name = log.served.log.name();
-                    tracing::warn!("{name}: compaction failed, and will be tried again: {why}");
-                    log.failure = Some((Instant::now(), format!("{name}: {why}").into()));
+                    let case = shared.with_check(Case::of_log(&log.served.log.name(), &why));
+                    shared.conditions.raise(&COMPACTION_FAILS, case.clone());
+                    log.failure = Some((Instant::now(), Box::new(case)));
                 }
                 Stop::Failed(_) | Stop::Interrupted => {}
             }
@@ -136,10 +137,10 @@ pub(super) async fn keep_compacting(
         if is_pass {
             passed_at = Instant::now();
         }
-        let failures = || watched.values().filter_map(|it| it.failure.as_ref());
-        let mut metrics = shared.cleaning.metrics.lock();
-        metrics.compaction_failing = failures().count();
-        metrics.compaction_failure = failures().max().map(|(_, why)| why.clone());
+        let cases =
+            Vec::from_iter(watched.values().filter_map(|it| it.failure.clone()).map(|(_, case)| *case));
+        shared.cleaning.metrics.lock().set_compaction_failures(&cases);
+        shared.conditions.set(&COMPACTION_FAILS, cases);
     }
 }
 
@@ -232,7 +233,7 @@ struct Watched {
     segments: Vec<SegmentRow>,
     listed: Option<(Offset, Offset)>,
     /// The time and the error of the latest visit, if it failed.
-    failure: Option<(Instant, Arc<str>)>,
+    failure: Option<(Instant, Box<Case>)>,
 }
 
 impl Watched {

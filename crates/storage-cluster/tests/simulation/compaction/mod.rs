@@ -258,6 +258,7 @@ async fn a_damaged_segment_stops_only_what_follows_it_in_its_log() {
     sleep(seconds(2)).await;
     let metrics = broker.storage.metrics();
     assert!(metrics.compaction_failing == 1 && metrics.compaction_failure.unwrap().contains(&key));
+    assert_eq!(broker.conditions(), "compaction-fails");
     assert_eq!(offsets(&broker, intact).await, [1]);
     assert_eq!(
         broker.read(damaged, ReadRequest::new(Offset(0), 1)).await.unwrap()[0].header().record_count,
@@ -267,4 +268,5 @@ async fn a_damaged_segment_stops_only_what_follows_it_in_its_log() {
     cluster.replace_object(&key, Some(bytes));
     sleep(seconds(5)).await;
     assert_eq!((offsets(&broker, damaged).await, broker.storage.metrics().compaction_failing), (vec![79], 0));
+    assert_eq!(broker.conditions(), "");
 }

@@ -60,6 +60,7 @@ pub(super) fn bad_pages(first: u32, count: usize) -> String {
 }
 
 fn log(suffix: &str, what: &str) {
+    // No condition: the engine measures `storage-damaged` from the list of damage.
     tracing::error!(
         "{STATE_FILE}{suffix} is damaged ({what}): stop the broker, and run `ottla storage repair`"
     );

@@ -1,0 +1,46 @@
+//! Finds the precautions that `ottla storage repair` takes when settings or ACLs may be lost. The operator must lift them.
+
+mod causes;
+
+use ottla_storage::conditions::{Case, Named};
+
+use self::causes::{DELETES_NOTHING, DENIES_ALL};
+use crate::{
+    Broker, Topic, Topics,
+    rules::{Acl, AclFilter, NameFilter, Operation, Pattern, Permission, ResourceKind},
+};
+
+/// A repair changes all topics. The table has no room for more, so further ones are not described.
+const TOPICS_MAX: usize = 1000;
+
+pub(super) fn measure(broker: &Broker) {
+    let topics = broker.topics();
+    let cases = topics.all().filter(|topic| deletes_nothing(topic, &topics)).take(TOPICS_MAX).map(|topic| {
+        Case::new(&format!("topic {}", topic.name), &"its cleanup.policy is empty")
+            .naming(Named::Topic(topic.name.to_string()))
+            .with_argument(&topic.name)
+    });
+    broker.conditions().set(&DELETES_NOTHING, cases.collect());
+
+    let filter =
+        AclFilter { name: NameFilter::Is(Some(Pattern::Literal), Some("*".into())), ..AclFilter::default() };
+    let acls = if broker.checks_permissions() { broker.acls(&filter) } else { Vec::new() };
+    broker.set_case(&DENIES_ALL, acls.iter().find(|acl| denies_all(acl)).map(|acl| Case::of_broker(acl)));
+}
+
+fn deletes_nothing(topic: &Topic, topics: &Topics) -> bool {
+    // The view of a compacted topic has an empty policy from the beginning.
+    let viewed = topic.given.viewed_name().and_then(|name| topics.named(name));
+    !topic.settings.deletes_old_records
+        && topic.settings.compaction.is_none()
+        && !topic.is_internal
+        && topic.given.given("cleanup.policy").is_some()
+        && viewed.is_none_or(|it| it.settings.deletes_old_records)
+}
+
+/// A working site may deny the cluster or all transactions on purpose.
+fn denies_all(acl: &Acl) -> bool {
+    matches!(acl.kind, ResourceKind::Topic | ResourceKind::Group)
+        && (acl.permission, acl.operation) == (Permission::Deny, Operation::All)
+        && (&*acl.principal, &*acl.host) == ("User:*", "*")
+}

@@ -1,0 +1,101 @@
+//! The conditions of a broker in a cluster. The engine measures whether it is out of touch, and whether merging is behind.
+
+use std::time::Duration;
+
+use ottla_storage::conditions::{AFTER_LOSS, Cause, Command, Severity};
+
+pub(crate) static BUCKET_FAILS: Cause = Cause {
+    code: "bucket-fails",
+    severity: Severity::Problem,
+    what: "The bucket or database that holds the records fails.",
+    why: "Producers get errors or wait, and older records may be unreadable. While only a bucket fails, small batches \
+          go on.",
+    fix: "If a disk is full, lower a topic's retention.ms, delete a topic, or enlarge the disk. Otherwise test the \
+          storage:",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static OBJECTS_DAMAGED: Cause = Cause {
+    code: "objects-damaged",
+    severity: Severity::Problem,
+    what: "Stored records are missing or damaged.",
+    why: "Consumers get errors at these offsets.",
+    fix: "Restore the object, or give up the oldest records with `ottla topic delete-records`. Make sure that no \
+          lifecycle rule or other program deletes objects. This lists all damage:",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static NOT_LOADED: Cause = Cause {
+    code: "partitions-not-loaded",
+    severity: Severity::Problem,
+    what: "The broker cannot load some of its partitions.",
+    why: "No broker serves them, or the groups in the same shards.",
+    fix: "Remove the cause of the error. If an object or a row is damaged, restore it. This lists all damage:",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static NOT_DELETED: Cause = Cause {
+    code: "objects-not-deleted",
+    severity: Severity::Warning,
+    what: "The broker cannot delete old objects.",
+    why: "The storage keeps growing.",
+    fix: "If the store denies access, allow listing and deleting for the prefix. In S3, that is s3:ListBucket and \
+          s3:DeleteObject.",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static LEFT_CLUSTER: Cause = Cause {
+    code: "left-cluster",
+    severity: Severity::Warning,
+    what: "This broker has left the cluster after an error.",
+    why: "Each time, its pending writes fail, and its partitions and groups move.",
+    fix: "The broker joins again by itself. If this lasts, test the storage:",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static BROKER_LOST: Cause = Cause {
+    code: "broker-lost",
+    severity: Severity::Warning,
+    what: "A broker has lost touch with the database.",
+    why: "It has crashed, hangs or is cut off, so the other brokers must do its work.",
+    fix: "Read that broker's log, and start it again.",
+    command: None,
+    ends_after: Some(Duration::from_secs(3600)),
+};
+pub(crate) static BROKER_SILENT: Cause = Cause {
+    code: "broker-does-not-answer",
+    severity: Severity::Warning,
+    what: "Another broker does not answer calls.",
+    why: "Reads and writes across zones fail, and so do requests of the console.",
+    fix: "Read that broker's log, and look whether it or the database is overloaded.",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static RESTORED: Cause = Cause {
+    code: "database-restored",
+    severity: Severity::Warning,
+    what: "The cluster continues from an older state of its database.",
+    why: "Later records, offsets and settings are lost, and the open transactions are aborted.",
+    fix: "A synchronous standby prevents this after a failover. A backup that is older than cluster.deletion.delay.ms \
+          names objects that are gone, so check the records:",
+    command: None,
+    ends_after: AFTER_LOSS,
+};
+pub(crate) static NO_RESERVE: Cause = Cause {
+    code: "database-lacks-reserve",
+    severity: Severity::Warning,
+    what: "The database cannot set space aside for a full disk.",
+    why: "If its disk fills up, retention may be unable to make room.",
+    fix: "Check the free space of the server, and that the broker's role may create tables in the schema ottla.",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static QUEUE_GROWS: Cause = Cause {
+    code: "database-queue-grows",
+    severity: Severity::Warning,
+    what: "Postgres's queue of notifications grows.",
+    why: "The cluster stops when it is full.",
+    fix: "End the session that has run LISTEN and stays in a transaction or does not read. This lists the sessions:",
+    command: Command::local("psql URL -c 'TABLE pg_stat_activity'"),
+    ends_after: None,
+};

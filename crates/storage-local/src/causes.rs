@@ -1,0 +1,80 @@
+//! The conditions of a data directory. The engine measures damage, and a disk that is almost full.
+
+use ottla_storage::conditions::{AFTER_LOSS, Cause, Command, Severity};
+
+pub(crate) static DISK_FULL: Cause = Cause {
+    code: "disk-full",
+    severity: Severity::Problem,
+    what: "The disk is full.",
+    why: "Producers get errors. Reads, groups and deletions continue.",
+    fix: "Enlarge the disk, or shorten the retention of the largest topic, which deletes its older records:",
+    command: Command::client("ottla config set --topic=TOPIC retention.ms=MILLISECONDS"),
+    ends_after: None,
+};
+pub(crate) static NO_INODES: Cause = Cause {
+    code: "inodes-exhausted",
+    severity: Severity::Problem,
+    what: "The disk has run out of inodes.",
+    why: "Each file needs an inode, so producers get errors however many bytes are free.",
+    fix: "Remove the files of other programs, delete unused topics, or move the data to a file system with more \
+          inodes. This counts the inodes:",
+    command: Command::on_data_dir("df -i"),
+    ends_after: None,
+};
+pub(crate) static DISK_LIMIT: Cause = Cause {
+    code: "disk-limit-exceeded",
+    severity: Severity::Warning,
+    what: "The broker cannot keep the disk below log.retention.disk.percent.",
+    why: "Only exempt records, such as those of compacted topics, and other files remain. The broker deletes all other \
+          records soon after they arrive, and the disk can still fill up.",
+    fix: "Enlarge the disk, remove other files, delete exempt records, or raise the limit. This shows how much the \
+          broker's files take:",
+    command: Command::on_data_dir("du -h -d 1"),
+    ends_after: None,
+};
+pub(crate) static DISK_HANGS: Cause = Cause {
+    code: "disk-hangs",
+    severity: Severity::Problem,
+    what: "The disk does not answer.",
+    why: "Producers wait for it, and time out.",
+    fix: "Look for a failing or overloaded disk, a frozen file system or an unreachable file server. The kernel's log \
+          may name it:",
+    command: Command::local("dmesg"),
+    ends_after: None,
+};
+pub(crate) static DISK_UNRELIABLE: Cause = Cause {
+    code: "disk-unreliable",
+    severity: Severity::Warning,
+    what: "A file was damaged, and the broker writes it again.",
+    why: "Nothing is lost, but the disk may be failing.",
+    fix: "Make a backup, and check the disk. The kernel's log may have its errors:",
+    command: Command::local("dmesg"),
+    ends_after: AFTER_LOSS,
+};
+pub(crate) static UNREADABLE: Cause = Cause {
+    code: "storage-unreadable",
+    severity: Severity::Problem,
+    what: "The broker cannot read a file.",
+    why: "Clients that need the file get errors, and damage in it stays unnoticed.",
+    fix: "Remove the cause of the error. All files must belong to the broker's user:",
+    command: Command::on_data_dir("ls -lR"),
+    ends_after: None,
+};
+pub(crate) static UNSYNCED_LOST: Cause = Cause {
+    code: "storage-lost-unsynced-records",
+    severity: Severity::Warning,
+    what: "A crash of the machine has lost acknowledged records.",
+    why: "With durability=os, the broker acknowledges records before they are on the disk.",
+    fix: "Send the last records before the crash again. durability=fsync prevents such a loss.",
+    command: None,
+    ends_after: AFTER_LOSS,
+};
+pub(crate) static NO_CHECKSUMS: Cause = Cause {
+    code: "storage-lacks-checksums",
+    severity: Severity::Warning,
+    what: "The state database has no checksums yet.",
+    why: "Damage in it can stay unnoticed.",
+    fix: "Make room for a copy of state.db, close other programs that use it, and restart the broker.",
+    command: None,
+    ends_after: None,
+};

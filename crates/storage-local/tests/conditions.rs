@@ -1,0 +1,149 @@
+//! Conditions of the disk that no other test causes.
+
+use std::{fs, path::Path, sync::Arc, time::Duration};
+
+use ottla_records::BatchHeader;
+use ottla_storage::{
+    Clock, Disk, ManualClock, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock,
+    conditions::Conditions,
+};
+use ottla_storage_local::{
+    Environment, KnownLogs, LocalStorage, Options, RealDisk,
+    formats::watermark::{WAL_MARK, Watermark},
+};
+use ottla_storage_memory::conformance::topic;
+use ottla_testing_internal::{SimDisk, eventually};
+use tempfile::tempdir;
+
+use crate::{
+    fixture::{self, FIRST, Writer, plain, settings},
+    harness::Store,
+    producers,
+    scrub::flip,
+    watermarks::{RECORD, quiet_directory, wal_file},
+};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// The codes of the present conditions, in order, with spaces between them.
+pub fn codes(conditions: &Conditions) -> String {
+    Vec::from_iter(conditions.all().iter().filter(|it| !it.cases.is_empty()).map(|it| it.cause.code))
+        .join(" ")
+}
+
+fn open(disk: impl Disk, dir: &Path, options: &Options) -> (LocalStorage, Conditions, Arc<ManualClock>) {
+    let clock = Arc::new(ManualClock::at(SystemClock::new().wall().0));
+    let environment = Environment {
+        disk: Arc::new(disk),
+        clock: clock.clone(),
+        random: Arc::new(SeededRandom::new(1)),
+        faults: Arc::new(|fault: &str| panic!("{fault}")),
+    };
+    let storage = LocalStorage::open(environment, dir, options).unwrap();
+    let conditions = storage.conditions().unwrap();
+    (storage, conditions, clock)
+}
+
+#[tokio::test]
+async fn a_write_that_hangs_shows_until_it_returns() {
+    let dir = tempdir().unwrap();
+    let disk = SimDisk::recording(dir.path());
+    let (storage, conditions, clock) = open(disk.clone(), dir.path(), &fixture::options());
+    let measured = || {
+        storage.measure_conditions();
+        codes(&conditions)
+    };
+    disk.hold_writes(&dir.path().join("wal"));
+    let (appender, _deliveries) = storage.appender();
+    let bytes = fixture::batch(0);
+    let batch =
+        Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None };
+    let _ticket = appender.append(storage.open_log(FIRST, settings()), batch);
+    assert!(eventually(|| disk.holds_a_write()));
+    let seen = [59, 1].map(|seconds| {
+        clock.advance(Duration::from_secs(seconds));
+        measured()
+    });
+    disk.release_writes();
+    assert_eq!(seen, ["", "disk-hangs"]);
+    assert!(eventually(|| measured().is_empty()));
+    storage.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_replaced_file_shows_for_a_day() {
+    let dir = quiet_directory(false).await;
+    let options = Options { scrub_interval: Some(Duration::from_millis(20)), ..fixture::options() };
+    let (storage, conditions, clock) = open(RealDisk::new(false), dir.path(), &options);
+    // The start has verified the list when this returns.
+    storage.topics().create(topic(1, 1)).await.unwrap();
+    flip(&dir.path().join("topics.list"), 40);
+    assert!(eventually(|| {
+        clock.advance(Duration::from_secs(1));
+        codes(&conditions) == "disk-unreliable"
+    }));
+    storage.close().await.unwrap();
+    clock.advance(25 * HOUR);
+    assert_eq!(codes(&conditions), "");
+}
+
+#[tokio::test]
+async fn a_gap_in_unsynced_records_shows_for_a_day() {
+    let (dir, cut) = (tempdir().unwrap(), tempdir().unwrap());
+    let options = Options { is_buffered: true, ..fixture::options() };
+    let (storage, ..) = open(RealDisk::new(false), dir.path(), &options);
+    storage.topics().create(topic(1, 1)).await.unwrap();
+    let (mut writer, log) = (Writer::new(&storage), storage.open_log(FIRST, settings()));
+    for number in 0..4 {
+        writer.write(&log, plain(number)).await;
+    }
+    fixture::copy_running(dir.path(), cut.path());
+    storage.close().await.unwrap();
+    flip(&wal_file(cut.path()), 3 * RECORD + 500);
+    Watermark::store(&RealDisk::new(false), &cut.path().join(WAL_MARK), 0).unwrap();
+    let (storage, conditions, clock) = open(RealDisk::new(false), cut.path(), &options);
+    storage.close().await.unwrap();
+    assert_eq!(codes(&conditions), "storage-lost-unsynced-records");
+    clock.advance(25 * HOUR);
+    assert_eq!(codes(&conditions), "");
+}
+
+#[tokio::test]
+async fn postponed_checksums_show_until_a_start_adds_them() {
+    let dir = tempdir().unwrap();
+    fixture::copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/v4"), dir.path());
+    let cases_of_a_start = async || {
+        let (storage, conditions, _) = open(RealDisk::new(false), dir.path(), &fixture::options());
+        storage.close().await.unwrap();
+        conditions.cases("storage-lacks-checksums").len()
+    };
+    let obstacle = dir.path().join("state.db.migrating");
+    fs::create_dir(&obstacle).unwrap();
+    assert_eq!(cases_of_a_start().await, 1);
+    fs::remove_dir(obstacle).unwrap();
+    assert_eq!(cases_of_a_start().await, 0);
+}
+
+#[tokio::test]
+async fn forgotten_producers_show_for_ten_minutes() {
+    let (root, clock) = (Path::new("/data"), Arc::new(ManualClock::at(SystemClock::new().wall().0)));
+    let known = KnownLogs { live: [FIRST].into(), deleting: [].into(), next: None };
+    let options = Options { producer_bytes: 10 * PRODUCER_BYTES, ..fixture::options() };
+    let mut store = Store::beside(
+        Arc::new(SimDisk::recording(root)),
+        clock.clone(),
+        root,
+        &known,
+        &options,
+        Box::new(|_| {}),
+    )
+    .unwrap();
+    let log = store.log(FIRST.0);
+    for (ids, expected) in [(0..10, ""), (10..1000, "too-many-producers")] {
+        producers::write(&mut store, &log, ids).await;
+        assert_eq!(codes(store.store.conditions()), expected);
+    }
+    clock.advance(HOUR / 6);
+    assert_eq!(codes(store.store.conditions()), "");
+    store.close();
+}

@@ -1,0 +1,44 @@
+//! The causes that a single broker and a cluster have in common.
+
+use super::{AFTER_REFUSAL, Cause, Command, Severity};
+
+pub static COMPACTION_FAILS: Cause = Cause {
+    code: "compaction-fails",
+    severity: Severity::Warning,
+    what: "Compaction fails.",
+    why: "The partition keeps its old values, and grows.",
+    fix: "If the error points to damage, check the stored data. A single broker must be stopped for that:",
+    command: Command::on_data_dir("ottla storage check"),
+    ends_after: None,
+};
+pub static RETENTION_FAILS: Cause = Cause {
+    code: "retention-fails",
+    severity: Severity::Warning,
+    what: "Retention fails.",
+    why: "Old records stay, so the storage can fill up.",
+    fix: "Remove the cause of the error. If the oldest records cannot be read, `ottla topic delete-records` can delete \
+          them.",
+    command: None,
+    ends_after: None,
+};
+pub static TOO_MANY_PRODUCERS: Cause = Cause {
+    code: "too-many-producers",
+    severity: Severity::Warning,
+    what: "There are too many idempotent producers.",
+    why: "If a forgotten producer retries a batch, it is written twice.",
+    fix: "Reuse producers, or restart the broker with a larger budget:",
+    command: Command::local("ottla serve --memory SIZE"),
+    ends_after: AFTER_REFUSAL,
+};
+pub static MEMORY_WAITS: Cause = Cause {
+    code: "memory-waits",
+    severity: Severity::Warning,
+    what: "Clients wait for memory.",
+    why: "Their requests are late, and can time out.",
+    fix: "Fix slow clients or slow storage, or restart the broker with a larger budget:",
+    command: Command::local("ottla serve --memory SIZE"),
+    ends_after: AFTER_REFUSAL,
+};
+
+/// The detail of [`TOO_MANY_PRODUCERS`].
+pub const FORGOTTEN_PRODUCERS: &str = "the broker forgot the idempotent producers that were silent longest";
