@@ -34,6 +34,9 @@ use crate::{
     },
 };
 
+/// The first version of OffsetFetch that can wait for transactions (KIP-447).
+pub(crate) const STABLE_FROM: i16 = 7;
+
 /// Values by topic and partition.
 pub(crate) type ByPartition<T> = SortedMap<(Arc<str>, i32), T>;
 
@@ -246,17 +249,10 @@ impl Coordinator {
         Jitter::new().backoff(failures, config.retry_backoff, config.retry_backoff_max)
     }
 
-    /// Asks once for all committed offsets.
+    /// Asks once for the commits in these partitions, or in all. With `stable`, it fails while an open transaction changes an offset.
     ///
     /// # Errors
     /// The same as [`ask`](Self::ask), and the error of the group or of any partition.
-    #[boxed(Sync)]
-    pub(crate) async fn committed(&self) -> Result<ByPartition<i64>, Error> {
-        let commits = self.commits(None, false).await?;
-        Ok(commits.into_iter().map(|(key, commit)| (key, commit.offset)).collect())
-    }
-
-    /// The same with metadata, for these partitions or for all. With `stable`, it fails while an open transaction changes an offset.
     #[boxed(Sync)]
     pub(crate) async fn commits(
         &self,
@@ -284,7 +280,7 @@ impl Coordinator {
             topics: partitions.map(|all| by_topic(all.iter().cloned()).map(topic).collect()),
             // A consumer names its partitions, and must wait for transactions that have sent offsets for them (KIP-447).
             // A listing of all offsets must not wait.
-            require_stable: stable && version >= 7,
+            require_stable: stable && version >= STABLE_FROM,
             ..Default::default()
         };
         let code = |answer: &OffsetFetchResponse| {

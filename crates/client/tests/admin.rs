@@ -5,8 +5,8 @@ use std::{error::Error as _, sync::Arc, time::Duration};
 use ottla_client::{
     Admin, Error, ErrorKind, Kafka, KafkaBuilder,
     admin::{
-        ConfigChanges, ConfigDescription, ConfigResource, ConfigSource, NewPartitions, NewTopic, OffsetSpec,
-        RecordsToDelete,
+        Commit, ConfigChanges, ConfigDescription, ConfigResource, ConfigSource, NewPartitions, NewTopic,
+        OffsetSpec, RecordsToDelete,
     },
     block_on,
 };
@@ -383,4 +383,47 @@ fn ottla_describes_its_topics_and_settings() {
     let told = describe(&admin, ConfigResource::topic("orders")).unwrap();
     assert_eq!(told.get("retention.ms").unwrap().value.as_deref(), Some("2000"));
     delete(&admin, "orders", &[(0, RecordsToDelete::All)]).remove(0).unwrap();
+}
+
+#[test]
+fn the_offsets_of_many_groups_take_few_requests_if_the_brokers_allow_it() {
+    for version in KafkaVersion::ALL {
+        let cluster = Cluster::builder().nodes(3).version(version).topic("orders", 1).start();
+        let (admin, ids) = (admin(&cluster), Vec::from_iter((0..90).map(|it| format!("job-{it}"))));
+        for (id, offset) in ids.iter().zip(0..) {
+            cluster.move_coordinator(id, 1 + offset as i32 % 3);
+            block_on(admin.alter_group_offsets(id, [("orders", 0, offset)])).unwrap();
+        }
+        let offsets = || {
+            let listed = block_on(admin.list_group_offsets(&ids)).unwrap();
+            Vec::from_iter(listed.into_iter().flat_map(|(_, it)| it.unwrap().into_values()))
+        };
+        assert_eq!(offsets(), Vec::from_iter(0..90));
+        let [searches, fetches] =
+            [ApiKey::FIND_COORDINATOR, ApiKey::OFFSET_FETCH].map(|api| cluster.counts().requests_of(api));
+        // Each commit has made a search too.
+        assert_eq!([searches - 90, fetches], if version >= KafkaVersion::V3_9 { [1, 3] } else { [90, 90] });
+        let _hook = cluster
+            .on_request(Filter::api(ApiKey::OFFSET_FETCH).times(1), Action::Fail(ErrorCode::NOT_COORDINATOR));
+        assert_eq!(offsets(), Vec::from_iter(0..90));
+    }
+}
+
+#[test]
+fn groups_whose_offsets_exceed_one_response_are_asked_for_alone() {
+    // The first budget limits the broker's response to 4 MiB. With the second, the client's limit of 16 MiB applies.
+    for (budget, groups) in [("memory.budget=32MiB", 12), ("memory.budget=256MiB", 45)] {
+        let broker = TestBroker::start(&[budget]);
+        let admin = Kafka::builder([broker.address().to_string()]).build().unwrap().admin();
+        block_on(admin.create_topics([NewTopic::new("orders").partitions(100)])).unwrap();
+        let commit = Commit { offset: 7, metadata: "x".repeat(4000) };
+        let commits = (0..100).map(|partition| (("orders".into(), partition), commit.clone())).collect();
+        let ids = Vec::from_iter((0..groups).map(|it| format!("job-{it}")));
+        for id in &ids {
+            assert!(block_on(admin.write_commits(id, &commits)).unwrap().is_empty());
+        }
+        for (_, offsets) in block_on(admin.list_group_offsets(&ids)).unwrap() {
+            assert_eq!(Vec::from_iter(offsets.unwrap().into_values()), [7; 100]);
+        }
+    }
 }

@@ -2,6 +2,8 @@
 //!
 //! A group may have moved to the target already, and its offsets there must then stay. [`decide`] has the rules.
 
+use std::ops::Range;
+
 use futures_util::{StreamExt, stream};
 use ottla_cli_base::{
     failure::{Failure, Result},
@@ -10,10 +12,17 @@ use ottla_cli_base::{
 };
 use ottla_client::{Error, ErrorKind, admin::Commit};
 use ottla_lean::SortedMap;
+use tokio::sync::Mutex;
 
 use super::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target, progress::Progresses, read};
 
-const GROUPS_AT_ONCE: usize = 16;
+/// How many groups one call reads.
+const GROUPS_PER_READ: usize = 2000;
+/// How many groups are copied at once. OffsetCommit takes only one group.
+const GROUPS_AT_ONCE: usize = 64;
+
+/// Held while records are counted, because each consumer takes a share of the client's memory.
+static COUNTING: Mutex<()> = Mutex::const_new(());
 
 /// The committed offsets of a group.
 pub type Commits = SortedMap<Partition, Commit>;
@@ -59,31 +68,42 @@ pub async fn find(
             quoted(&group.id)
         ));
     }
-    let mut results = stream::iter(selected)
-        .map(|group| async move { (offsets_of(mirror, &group.id, progresses, occasion).await, group.id) })
-        .buffer_unordered(GROUPS_AT_ONCE);
-    let mut groups = SortedMap::new();
-    while let Some((commits, group)) = results.next().await {
-        groups.extend(mirror.notes.check_one(commits)?.filter(|it| !it.is_empty()).map(|it| (group, it)));
+    let (admin, mut groups) = (mirror.source.admin(), SortedMap::new());
+    for ids in Vec::from_iter(selected.into_iter().map(|it| it.id)).chunks(GROUPS_PER_READ) {
+        let read = admin.read_commits_of_groups(ids, occasion != Occasion::Following).await;
+        for (group, commits) in read.map_err(in_source)? {
+            let Some(commits) = mirror.notes.check_one(commits.map_err(in_source))? else { continue };
+            let commits =
+                Commits::from_iter(commits.iter().filter(|(it, _)| progresses.contains_key(it)).cloned());
+            groups.extend((!commits.is_empty()).then_some((group, commits)));
+        }
     }
     Ok(groups)
 }
 
-/// The offsets that a group of the source has in these partitions.
-async fn offsets_of(
+/// Copies the offsets of many groups. A switch stops at the first failure.
+pub async fn copy_all(
     mirror: &Mirror,
-    group: &str,
+    mut groups: SortedMap<String, Commits>,
     progresses: &Progresses,
+    copied: &mut SortedMap<String, CopiedOffsets>,
     occasion: Occasion,
-) -> Result<Commits> {
-    let mut commits = mirror
-        .source
-        .admin()
-        .read_commits(group, None, occasion != Occasion::Following)
-        .await
-        .map_err(in_source)?;
-    commits.retain(|partition, _| progresses.contains_key(partition));
-    Ok(commits)
+) -> Result {
+    for group in groups.keys() {
+        copied.entry(group.clone()).or_default();
+    }
+    let copies = copied.iter_mut().filter_map(|(group, copied)| {
+        Some(copy(mirror, group, groups.remove(group)?, progresses, copied, occasion))
+    });
+    let mut results = stream::iter(copies).buffer_unordered(GROUPS_AT_ONCE);
+    while let Some(result) = results.next().await {
+        if occasion == Occasion::Following {
+            mirror.notes.check_one(result)?;
+        } else {
+            result?;
+        }
+    }
+    Ok(())
 }
 
 /// Copies the offsets of a group.
@@ -218,11 +238,11 @@ async fn translate(
             uncounted.insert(partition.clone(), start..commit.offset);
         }
     }
-    let failures = read::ranges(&mirror.source, uncounted, mirror.timeout, &mut |partition, _| {
+    count(mirror, uncounted, &mut |partition| {
         offsets.entry(partition.clone()).and_modify(|offset| *offset = offset.saturating_add(1));
     })
     .await?;
-    failures.into_values().next().map_or(Ok(offsets), |failure| Err(in_source(failure)))
+    Ok(offsets)
 }
 
 /// The highest offset in the target that an offset of the source can map to. It exceeds the result of [`translate`]
@@ -231,6 +251,18 @@ async fn latest(mirror: &Mirror, partition: &Partition, offset: i64, progresses:
     let map = &progresses[partition].map;
     let Some(next) = map.end_of_inexact_section(offset) else { return Ok(map.translate(offset).target) };
     let (rest, mut latest) = ([(partition.clone(), offset..next.source)].into(), next.target);
-    let failures = read::ranges(&mirror.source, rest, mirror.timeout, &mut |_, _| latest -= 1).await?;
-    failures.into_values().next().map_or(Ok(latest), |failure| Err(in_source(failure)))
+    count(mirror, rest, &mut |_| latest -= 1).await?;
+    Ok(latest)
+}
+
+/// Calls `each` for every record of the source in these ranges.
+async fn count(
+    mirror: &Mirror,
+    ranges: SortedMap<Partition, Range<i64>>,
+    each: &mut dyn FnMut(&Partition),
+) -> Result {
+    let _turn = COUNTING.lock().await;
+    let failures =
+        read::ranges(&mirror.source, ranges, mirror.timeout, &mut |partition, _| each(partition)).await?;
+    failures.into_values().next().map_or(Ok(()), |failure| Err(in_source(failure)))
 }

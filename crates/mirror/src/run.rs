@@ -166,7 +166,7 @@ impl Rounds<'_> {
             topics: topics.len(),
             partitions,
             groups: self.groups.len(),
-            lag: Some(lag),
+            lag,
             held_back,
             stopped: partitions.saturating_sub(self.copied.running.borrow().len()),
             conflicts: self.conflicts.partitions(),
@@ -204,21 +204,23 @@ impl Rounds<'_> {
         Ok(())
     }
 
-    /// The sum of the lags, and the first partition that an open transaction holds back.
-    async fn lag(&self, progresses: &Progresses) -> Result<(i64, Option<Partition>)> {
+    /// The sum of the lags unless an end is unknown, and the first partition that an open transaction holds back.
+    async fn lag(&self, progresses: &Progresses) -> Result<(Option<i64>, Option<Partition>)> {
         let partitions = Vec::from_iter(progresses.keys().cloned());
         let ends = read::offsets(&self.mirror.source, &partitions, Edge::End).await.map_err(in_source)?;
         let stables =
             read::offsets(&self.mirror.source, &partitions, Edge::Stable).await.map_err(in_source)?;
-        let (mut lag, mut held_back) = (0_i64, None);
+        let (mut lag, mut held_back) = (Some(0_i64), None);
         for ((partition, progress), (end, stable)) in progresses.iter().zip(ends.into_iter().zip(stables)) {
             if let Some((end, stable)) =
                 self.mirror.notes.check(end.and_then(|end| Ok((end, stable?))).map_err(in_source))
             {
-                lag = lag.saturating_add(progress.lag(end));
+                lag = lag.map(|sum| sum.saturating_add(progress.lag(end)));
                 if stable < end && progress.position() >= stable {
                     held_back.get_or_insert(partition);
                 }
+            } else {
+                lag = None;
             }
         }
         Ok((lag, held_back.cloned()))
@@ -229,12 +231,6 @@ impl Rounds<'_> {
         if !self.mirror.notes.has_problems() {
             self.groups.retain(|group, _| found.contains_key(group));
         }
-        for (group, commits) in found {
-            let copied = self.groups.entry(group.clone()).or_default();
-            self.mirror.notes.check_one(
-                groups::copy(self.mirror, &group, commits, progresses, copied, Occasion::Following).await,
-            )?;
-        }
-        Ok(())
+        groups::copy_all(self.mirror, found, progresses, &mut self.groups, Occasion::Following).await
     }
 }

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use futures_util::future::join_all;
 use ottla_cli_base::failure::Result;
 use ottla_client::{
     Error,
@@ -125,10 +126,12 @@ pub async fn copy(mirror: &Mirror, topics: &Topics, earlier: &Topics, is_final: 
         let resources =
             Vec::from_iter(changed.iter().map(|topic| ConfigResource::topic(&*topic.target.name)));
         let described = mirror.target.admin().describe_configs(resources).await.map_err(in_target)?;
-        for (topic, (_, current)) in changed.iter().zip(described) {
-            let copied =
-                async { change(mirror, topic, before(topic), &current.map_err(in_target)?, is_final).await };
-            if mirror.notes.check_one(copied.await)?.is_none() {
+        let changes = changed.iter().zip(described).map(|(topic, (_, current))| {
+            let before = before(topic);
+            async move { change(mirror, topic, before, &current.map_err(in_target)?, is_final).await }
+        });
+        for (topic, copied) in changed.iter().zip(join_all(changes).await) {
+            if mirror.notes.check_one(copied)?.is_none() {
                 ready.remove(&topic.source.name);
             }
         }

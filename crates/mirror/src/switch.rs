@@ -106,10 +106,7 @@ pub async fn finish(
     groups: SortedMap<String, Commits>,
 ) -> Result {
     group_settings::copy(mirror, &Vec::from_iter(groups.keys().map(String::as_str))).await?;
-    for (group, commits) in groups {
-        groups::copy(mirror, &group, commits, progresses, &mut CopiedOffsets::default(), Occasion::Switch)
-            .await?;
-    }
+    groups::copy_all(mirror, groups, progresses, &mut SortedMap::new(), Occasion::Switch).await?;
     settings::copy(mirror, topics, &Topics::new(), true).await?;
     without_problems(mirror)?;
     transactions::copy(mirror).await

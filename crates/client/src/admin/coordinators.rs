@@ -1,27 +1,49 @@
-//! Finding the coordinators of many groups, so that each gets its groups in few requests.
+//! Finding the coordinators of many groups or transactional ids.
 
-use tokio::{sync::Semaphore, time::Instant};
+use ottla_protocol::messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse};
 
-use super::check;
-use crate::{coordinator::KeyType, error::Error, kafka::Kafka};
+use super::{
+    check,
+    split_request::{Answers, SplitRequest},
+};
+use crate::{coordinator::KeyType, error::Error};
 
-/// The most requests about single groups that a call has in flight. Other calls wait behind them.
-const IN_FLIGHT_MAX: usize = 128;
+/// All keys of a call have the same type.
+pub(super) struct FindCoordinator;
 
-/// Limits the requests that a call has in flight.
-pub(super) fn places() -> Semaphore {
-    Semaphore::new(IN_FLIGHT_MAX)
-}
+impl SplitRequest for FindCoordinator {
+    type Key = String;
+    type Question = KeyType;
+    type Request = FindCoordinatorRequest;
+    type Answer = i32;
 
-/// Asks `broker` once for the coordinator of a group or transactional id.
-pub(super) async fn find(
-    kafka: &Kafka,
-    broker: i32,
-    (key_type, key): (KeyType, &str),
-    deadline: Instant,
-) -> Result<i32, Error> {
-    let request = |_| key_type.request(key);
-    let told = kafka.ask(broker, 0, request, deadline).await?;
-    let doing = || format!("finding the coordinator of {}", key_type.name(key));
-    check(told.error_code, told.error_message.as_deref(), doing).map(|()| told.node_id)
+    const VERSION_MIN: i16 = 0;
+    // KIP-699, Kafka 3.0.
+    const SEVERAL_FROM: Option<i16> = Some(4);
+    // Even with ids of 32 KiB, a request fits into Ottla's smallest budget.
+    const PART_MAX: usize = 200;
+
+    fn name(key: &String) -> String {
+        format!("the coordinator of {key}")
+    }
+
+    fn request(part: &[(&String, &KeyType)]) -> FindCoordinatorRequest {
+        if let [(key, key_type)] = part {
+            return key_type.request(key);
+        }
+        let coordinator_keys = part.iter().map(|(key, _)| key.as_str().into()).collect();
+        FindCoordinatorRequest { coordinator_keys, key_type: *part[0].1 as i8, ..Default::default() }
+    }
+
+    fn answers(told: FindCoordinatorResponse, part: &[(&String, &KeyType)]) -> Result<Answers<Self>, Error> {
+        let answer = |key: &str, code, reason: Option<&str>, node| {
+            let doing = || format!("finding the coordinator of {}", part[0].1.name(key));
+            (key.to_owned(), check(code, reason, doing).map(|()| node))
+        };
+        if let [(key, _)] = part {
+            return Ok(vec![answer(key, told.error_code, told.error_message.as_deref(), told.node_id)]);
+        }
+        let found = told.coordinators.iter();
+        Ok(found.map(|it| answer(&it.key, it.error_code, it.error_message.as_deref(), it.node_id)).collect())
+    }
 }

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use futures_util::future::join_all;
 use ottla_lean::boxed;
 use ottla_protocol::{
     ErrorCode,
@@ -10,8 +9,9 @@ use ottla_protocol::{
 };
 
 use super::{
-    Admin, check, coordinators,
-    split_request::{Partition, flatten, partition_name, spread},
+    Admin, check,
+    offset_fetch::OffsetFetch,
+    split_request::{Partition, ask_all, flatten, partition_name, spread},
     unanswered,
 };
 use crate::{
@@ -40,17 +40,17 @@ impl Admin {
         &self,
         groups: Vec<String>,
     ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
-        let (deadline, places) = (self.kafka.deadline(), &coordinators::places());
-        self.kafka.cluster(&[], deadline).await?;
-        let listed = groups.into_iter().map(|group| async move {
-            let coordinator = Coordinator::new(&self.kafka, &group);
-            let attempt = || async {
-                let _place = places.acquire().await;
-                coordinator.committed().await
-            };
-            (group, coordinator.retry(deadline, attempt).await.map(GroupOffsets::from))
-        });
-        Ok(join_all(listed).await)
+        let asked = groups.into_iter().map(|id| (id, false)).collect();
+        let listed =
+            ask_all::<OffsetFetch>(&self.kafka, &[], asked).await?.into_iter().map(|(id, commits)| {
+                (
+                    id,
+                    commits.map(|all| {
+                        ByPartition::from_iter(all.iter().map(|(key, it)| (key.clone(), it.offset))).into()
+                    }),
+                )
+            });
+        Ok(listed.collect())
     }
 
     /// Commits offsets for a group that has no members, and creates the group if necessary. Returns the

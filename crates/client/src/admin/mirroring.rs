@@ -17,7 +17,8 @@ use super::{
     Admin, BROKER_TIMEOUT_MS, check,
     features::ApiVersions,
     group_offsets::outcome,
-    split_request::{Partition, SplitRequest, flatten, partition_name, topics_of},
+    offset_fetch::OffsetFetch,
+    split_request::{Partition, SplitRequest, ask_all, flatten, partition_name, topics_of},
     unanswered,
 };
 use crate::{
@@ -88,6 +89,15 @@ impl Admin {
     ) -> Result<ByPartition<Commit>, Error> {
         let coordinator = Coordinator::new(&self.kafka, group);
         coordinator.retry(self.kafka.deadline(), || coordinator.commits(partitions, stable)).await
+    }
+
+    /// The same for all partitions of many groups.
+    pub async fn read_commits_of_groups(
+        &self,
+        groups: &[String],
+        stable: bool,
+    ) -> Result<Vec<(String, Result<Arc<[(Partition, Commit)]>, Error>)>, Error> {
+        ask_all::<OffsetFetch>(&self.kafka, &[], groups.iter().map(|id| (id.clone(), stable)).collect()).await
     }
 
     /// Commits offsets with their metadata for a group without members. Returns the partitions that were refused.

@@ -16,6 +16,7 @@ mod group_offsets;
 mod groups;
 mod log_dirs;
 mod mirroring;
+mod offset_fetch;
 mod offsets;
 mod operator;
 mod partitions;

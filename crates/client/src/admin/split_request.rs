@@ -8,10 +8,10 @@ use std::{cmp::Ordering, iter, sync::Arc};
 
 use futures_util::future::join_all;
 use ottla_lean::{Erased, LeanSort, SortedMap, SortedSet, boxed};
-use ottla_protocol::Str;
-use tokio::time::Instant;
+use ottla_protocol::{ErrorCode, Str};
+use tokio::{sync::Semaphore, time::Instant};
 
-use super::{coordinators, unanswered};
+use super::{coordinators::FindCoordinator, unanswered};
 use crate::{
     coordinator::KeyType,
     error::{Error, ErrorKind},
@@ -20,8 +20,14 @@ use crate::{
     net::{
         call::{Call, Request},
         pool::Purpose,
+        wire::TooLong,
     },
 };
+
+/// The most requests that a call has in flight to one broker. Other calls wait behind them.
+const PARTS_IN_FLIGHT_MAX: usize = 16;
+/// The same if the broker takes only one object in each request.
+const SINGLES_IN_FLIGHT_MAX: usize = 128;
 
 /// A partition: topic name and number.
 pub(super) type Partition = (Arc<str>, i32);
@@ -42,6 +48,8 @@ pub(super) trait SplitRequest {
 
     /// The first version that can express the request.
     const VERSION_MIN: i16;
+    /// The first version that takes several objects, if earlier ones do not. A part of one object uses those.
+    const SEVERAL_FROM: Option<i16> = None;
     /// The most objects in one request, because the size of a response is limited.
     const PART_MAX: usize = 500;
 
@@ -60,6 +68,11 @@ pub(super) trait SplitRequest {
 
     /// Builds the request for one broker's part.
     fn request(part: &[(&Self::Key, &Self::Question)]) -> Self::Request;
+
+    /// Removes the fields that a version lacks.
+    fn adapt(request: Self::Request, _version: i16) -> Self::Request {
+        request
+    }
 
     /// Extracts the answers from the response for `part`. An error applies to all its objects.
     fn answers(
@@ -122,6 +135,7 @@ type Outcome = Result<Erased, Error>;
 trait Objects: Sync {
     fn count(&self) -> usize;
     fn version_min(&self) -> i16;
+    fn several_from(&self) -> Option<i16>;
     fn part_max(&self) -> usize;
     fn name(&self, number: usize) -> String;
     fn coordinator(&self, number: usize) -> Option<(KeyType, &str)>;
@@ -169,6 +183,10 @@ impl<S: SplitRequest> Objects for Typed<'_, S> {
         S::VERSION_MIN
     }
 
+    fn several_from(&self) -> Option<i16> {
+        S::SEVERAL_FROM
+    }
+
     fn part_max(&self) -> usize {
         S::PART_MAX
     }
@@ -186,7 +204,7 @@ impl<S: SplitRequest> Objects for Typed<'_, S> {
     }
 
     fn request<'a>(&'a self, part: &'a [usize]) -> Box<dyn Call + 'a> {
-        Box::new(move |_| S::request(&self.select(part)))
+        Box::new(move |version| S::adapt(S::request(&self.select(part)), version))
     }
 
     fn outcomes(&self, response: Erased, part: &[usize]) -> Result<SortedMap<usize, Outcome>, Error> {
@@ -253,29 +271,54 @@ async fn ask_once(
     failures: u32,
     deadline: Instant,
 ) -> Vec<(usize, Outcome)> {
-    let mut parts: SortedMap<i32, Vec<usize>> = SortedMap::new();
+    let mut brokers = Vec::from_iter(wanted.iter().map(|&number| objects.broker(cluster, number, failures)));
+    let keys = wanted.iter().filter_map(|&number| objects.coordinator(number));
+    let keys = Vec::from_iter(keys.map(|(key_type, key)| (key.to_owned(), key_type)));
+    if let Some(&Ok(any)) = brokers.first().filter(|_| !keys.is_empty()) {
+        let (keys, numbers) = Typed::<FindCoordinator>::new(&keys);
+        let found = ask_broker(kafka, any, &keys, (0..keys.count()).collect(), deadline).await;
+        for (broker, number) in brokers.iter_mut().zip(numbers) {
+            *broker = found[&number].as_ref().map(|node| *node.get::<i32>()).map_err(Error::clone);
+        }
+    }
+    let mut shares: SortedMap<i32, Vec<usize>> = SortedMap::new();
     let mut all = Vec::with_capacity(wanted.len());
-    let places = &coordinators::places();
-    let brokers = wanted.iter().map(|&number| async move {
-        let broker = objects.broker(cluster, number, failures)?;
-        let Some(key) = objects.coordinator(number) else { return Ok(broker) };
-        let _place = places.acquire().await;
-        // Boxed, so that only the searches in flight take much memory.
-        Box::pin(coordinators::find(kafka, broker, key, deadline)).await
-    });
-    let brokers = join_all(brokers).await;
     for (&number, broker) in wanted.iter().zip(brokers) {
         match broker {
-            Ok(broker) => parts.entry(broker).or_default().push(number),
+            Ok(broker) => shares.entry(broker).or_default().push(number),
             Err(error) => all.push((number, Err(error))),
         }
     }
-    let answers = parts.into_iter().map(|(broker, part)| async move {
-        let mut told = Vec::with_capacity(part.len());
-        for part in part.chunks(objects.part_max()) {
-            let (versions, request) = (objects.version_min().into(), objects.request(part));
-            let response = kafka.ask_erased(Purpose::Calls, broker, versions, &*request, deadline).await;
-            let mut outcomes = response.and_then(|response| objects.outcomes(response, part));
+    let answers =
+        shares.into_iter().map(|(broker, share)| ask_broker(kafka, broker, objects, share, deadline));
+    all.extend(join_all(answers).await.into_iter().flatten());
+    all
+}
+
+/// Returns an outcome for each of the sorted numbers. It asks for an object alone if its part was too large.
+#[boxed(Sync)]
+async fn ask_broker(
+    kafka: &Kafka,
+    broker: i32,
+    objects: &dyn Objects,
+    mut wanted: Vec<usize>,
+    deadline: Instant,
+) -> SortedMap<usize, Outcome> {
+    let mut found = SortedMap::new();
+    for (part_max, in_flight_max) in [(objects.part_max(), PARTS_IN_FLIGHT_MAX), (1, SINGLES_IN_FLIGHT_MAX)] {
+        let places = &Semaphore::new(in_flight_max);
+        let answers = wanted.chunks(part_max).map(|part| async move {
+            let _place = places.acquire().await;
+            if Instant::now() >= deadline {
+                let what = format!("broker {broker} did not respond in time");
+                return (part, Err(Error::new(ErrorKind::Timeout, what)));
+            }
+            let least = objects.several_from().filter(|_| part.len() > 1).unwrap_or(objects.version_min());
+            let request = objects.request(part);
+            let response = kafka.ask_erased(Purpose::Calls, broker, least.into(), &*request, deadline).await;
+            (part, response.and_then(|response| objects.outcomes(response, part)))
+        });
+        for (part, mut outcomes) in join_all(answers).await {
             for &number in part {
                 let outcome = match &mut outcomes {
                     Ok(outcomes) => {
@@ -283,13 +326,22 @@ async fn ask_once(
                     }
                     Err(error) => Err(error.clone()),
                 };
-                told.push((number, outcome));
+                if part.len() == 1 || !outcome.as_ref().is_err_and(|error| is_part_too_large(objects, error))
+                {
+                    found.insert(number, outcome);
+                }
             }
         }
-        told
-    });
-    all.extend(join_all(answers).await.into_iter().flatten());
-    all
+        wanted.retain(|number| !found.contains_key(number));
+    }
+    found
+}
+
+fn is_part_too_large(objects: &dyn Objects, error: &Error) -> bool {
+    // Ottla answers INVALID_REQUEST for the groups whose offsets do not fit into the response.
+    let is_refused =
+        error.kind() == ErrorKind::UnsupportedVersion || error.code() == Some(ErrorCode::INVALID_REQUEST);
+    (is_refused && objects.several_from().is_some()) || TooLong::find(error).is_some()
 }
 
 /// The error for an object if the deadline prevents another attempt.

@@ -65,7 +65,7 @@ impl Versions {
 
     /// Like [`from`](Self::from), for any API.
     pub(super) fn choose(&self, api: Api, Wanted { least, most }: Wanted) -> Result<i16, Error> {
-        let (first, last) = (least.max(oldest(api.key)), most.min(newest(api)));
+        let (first, last) = (least.max(oldest(api.key)), most.min(newest(api, least)));
         let unsupported = |has: String| {
             let (api, broker) = (api.name, &self.broker);
             let what =
@@ -96,12 +96,12 @@ fn oldest(api: ApiKey) -> i16 {
 }
 
 /// The newest version of a request that this client uses. Later versions of these three only name groups and topics in
-/// other ways.
-fn newest(api: Api) -> i16 {
+/// other ways. A caller that names several groups asks for such a version with `least`.
+fn newest(api: Api, least: i16) -> i16 {
     match api.key {
-        ApiKey::FIND_COORDINATOR => 3,
+        ApiKey::FIND_COORDINATOR => least.max(3),
         ApiKey::OFFSET_COMMIT => 9,
-        ApiKey::OFFSET_FETCH => 7,
+        ApiKey::OFFSET_FETCH => least.max(7),
         _ => api.last_version,
     }
 }
