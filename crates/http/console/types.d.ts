@@ -45,10 +45,9 @@ type Topic = {
   view?: string;
   /** For a view: its ordered topic. */
   view_of?: string;
-  lag: number | null;
-  groups: { id: string; lag: number | null }[];
+  groups: (Lag & { id: string })[];
   group_count: number;
-};
+} & Lag;
 type TopicDetail = Topic & Gaps & { settings: Setting[] };
 type Partition = {
   partition: number;
@@ -113,7 +112,10 @@ type SearchLine =
   | (Progress & { type: "progress" })
   | (Progress & { type: "end"; reason: "limit" | "complete" | "error"; error?: string });
 
-type Group = { id: string; type: string; state: string; members: number; topics: number; lag: number | null };
+/** An incomplete lag is a lower bound. `uncommitted` counts the records in partitions without a commit. */
+type Lag = { lag: number | null; lag_incomplete?: true; uncommitted?: number };
+/** The figures of a restricted group are 0, because the user may not see them. */
+type Group = Lag & { id: string; type: string; state: string; members: number; topics: number; restricted?: true };
 type Member = {
   id: string;
   client_id: string;

@@ -1,17 +1,23 @@
 //! How far groups are behind the ends of their partitions.
+//!
+//! Without a commit, nobody but the consumer knows where it stands in a partition: it may have started at the end, or it may be
+//! stuck at the beginning. So the records there count as uncommitted, and not as lag.
+
+use std::collections::HashMap;
 
 use ottla_client::{
     Admin, Error,
-    admin::{GroupOffsets, ShareOffset},
+    admin::{GroupDescription, GroupListing, GroupOffsets, ShareOffset},
 };
-use ottla_lean::SortedMap;
+use ottla_lean::{SortedMap, SortedSet};
 
+use super::portions;
 use crate::{failure::Result, lookup::Partition, position};
 
 /// Where a group stands in one partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
-    /// The committed offset, or the start offset of a share group. `None` if the partition is only assigned.
+    /// The committed offset, or the start offset of a share group. `None` if the group has none here.
     pub committed: Option<i64>,
     /// The first offset and the end of the log, if known.
     pub bounds: Option<(i64, i64)>,
@@ -21,6 +27,21 @@ pub struct Progress {
 
 /// Where a group stands in each of its partitions.
 pub type GroupProgress = SortedMap<Partition, Progress>;
+
+/// A group in a list.
+pub struct Summary {
+    pub group_type: String,
+    pub state: String,
+    pub members: usize,
+    pub progress: GroupProgress,
+}
+
+/// The partitions that a group reads, with or without a commit.
+struct Reading {
+    assigned: Vec<Partition>,
+    /// Whether it has had members, which share all partitions of their topics. Only members give a group a protocol type.
+    has_subscribed: bool,
+}
 
 impl Progress {
     /// The backlog, or else the distance from the committed offset to the end.
@@ -35,11 +56,21 @@ pub fn total(progress: &GroupProgress) -> Option<i64> {
     lags.reduce(|sum, lag| Some(sum?.saturating_add(lag?)))?
 }
 
+/// The records in the partitions without a commit. `None` if the bounds of one are unknown.
+pub fn uncommitted(progress: &GroupProgress) -> Option<i64> {
+    progress.values().filter(|it| it.committed.is_none()).try_fold(0, |sum: i64, it| {
+        it.bounds.map(|(start, end)| sum.saturating_add(end.saturating_sub(start).max(0)))
+    })
+}
+
 /// The offsets of groups in the same order, without the bounds. Each id comes with whether it names a share group.
 pub async fn offsets(admin: &Admin, groups: &[(&str, bool)]) -> Result<Vec<Result<GroupProgress, Error>>> {
-    let ids = |wanted| groups.iter().filter(move |(_, is_share)| *is_share == wanted).map(|(id, _)| id);
-    let (committed, starts) =
-        tokio::join!(admin.list_group_offsets(ids(false)), admin.list_share_group_offsets(ids(true)));
+    let ids =
+        |wanted| groups.iter().filter(move |(_, is_share)| *is_share == wanted).map(|(id, _)| *id).collect();
+    let (committed, starts) = tokio::join!(
+        portions::ask(ids(false), |ids| admin.list_group_offsets(ids)),
+        portions::ask(ids(true), |ids| admin.list_share_group_offsets(ids))
+    );
     let of_commit =
         |(partition, offset)| (partition, Progress { committed: Some(offset), ..Progress::default() });
     let of_start = |(partition, it): (_, ShareOffset)| {
@@ -59,17 +90,75 @@ pub async fn committed(admin: &Admin, id: &str, is_share: bool) -> Result<GroupO
     Ok(progress.into_iter().filter_map(|(partition, it)| Some((partition, it.committed?))).collect())
 }
 
-/// Like [`offsets`], with the bounds. It also covers the partitions that are given with each group.
-pub async fn of_groups(
+/// Describes any number of groups.
+pub async fn describe(
     admin: &Admin,
-    groups: &[(&str, bool, Vec<Partition>)],
+    ids: Vec<&str>,
+) -> Result<Vec<(String, Result<GroupDescription, Error>)>> {
+    Ok(portions::ask(ids, |ids| admin.describe_groups(ids)).await?)
+}
+
+/// Where these groups stand in all partitions that they read, in the same order.
+pub async fn of_described(
+    admin: &Admin,
+    groups: &[(String, GroupDescription)],
 ) -> Result<Vec<Result<GroupProgress, Error>>> {
-    let mut all =
-        offsets(admin, &Vec::from_iter(groups.iter().map(|(id, is_share, _)| (*id, *is_share)))).await?;
-    for (progress, (.., assigned)) in all.iter_mut().zip(groups) {
+    let all =
+        offsets(admin, &Vec::from_iter(groups.iter().map(|(id, it)| (&**id, it.is_share_group())))).await?;
+    complete(admin, all, groups.iter().map(|(_, it)| Reading::of(&it.protocol_type, Some(it))).collect())
+        .await
+}
+
+/// The same for listed groups. Most groups of a long list are empty, and need no description.
+pub async fn of_listed(admin: &Admin, listed: &[GroupListing]) -> Result<Vec<Result<Summary, Error>>> {
+    const EMPTY: &str = "Empty";
+    let running = listed.iter().filter(|it| it.state.as_deref() != Some(EMPTY)).map(|it| &*it.id).collect();
+    let ids = Vec::from_iter(listed.iter().map(|it| (&*it.id, it.group_type.as_deref() == Some("share"))));
+    let (described, all) = tokio::join!(describe(admin, running), offsets(admin, &ids));
+    let mut described = SortedMap::from_iter(described?);
+    let readings = listed
+        .iter()
+        .map(|it| Reading::of(&it.protocol_type, described.get(&it.id).into_iter().flatten().next()));
+    let all = complete(admin, all?, readings.collect()).await?;
+    let summaries = listed.iter().zip(all).map(|(listing, progress)| {
+        let (group_type, state, members) = match described.remove(&listing.id).transpose()? {
+            Some(it) => (it.group_type, it.state, it.members.len()),
+            None => (listing.group_type.as_deref().unwrap_or("classic").into(), EMPTY.into(), 0),
+        };
+        Ok(Summary { group_type, state, members, progress: progress? })
+    });
+    Ok(summaries.collect())
+}
+
+impl Reading {
+    fn of(protocol_type: &str, group: Option<&GroupDescription>) -> Self {
+        let assigned =
+            group.iter().flat_map(|it| &it.members).flat_map(|it| &it.assignment).cloned().collect();
+        Self { assigned, has_subscribed: !protocol_type.is_empty() }
+    }
+}
+
+/// Adds the partitions without a commit, and all bounds.
+async fn complete(
+    admin: &Admin,
+    mut all: Vec<Result<GroupProgress, Error>>,
+    readings: Vec<Reading>,
+) -> Result<Vec<Result<GroupProgress, Error>>> {
+    let mut names = SortedSet::from_iter(all.iter().flatten().flat_map(SortedMap::keys).map(|it| &it.0));
+    names.extend(readings.iter().flat_map(|it| &it.assigned).map(|it| &it.0));
+    let topics =
+        Vec::from_iter(admin.describe_topics(names).await?.into_iter().filter_map(|(_, it)| it.ok()));
+    let counts: HashMap<_, _> = topics.iter().map(|it| (&*it.name, it.partitions.len() as i32)).collect();
+    for (progress, Reading { mut assigned, has_subscribed }) in all.iter_mut().zip(readings) {
         let Ok(progress) = progress else { continue };
+        // A member of a streams group also lists partitions that its smaller topics lack.
+        assigned.retain(|(topic, number)| counts.get(&**topic).is_none_or(|count| number < count));
+        for topic in SortedSet::from_iter(progress.keys().filter(|_| has_subscribed).map(|it| &it.0)) {
+            let numbers = counts.get(&**topic).into_iter().flat_map(|count| 0..*count);
+            assigned.extend(numbers.map(|number| (topic.clone(), number)));
+        }
         for partition in assigned {
-            progress.entry(partition.clone()).or_default();
+            progress.entry(partition).or_default();
         }
     }
     let partitions: Vec<_> = all.iter().flatten().flat_map(SortedMap::keys).cloned().collect();

@@ -2,6 +2,7 @@
 
 pub mod lag;
 mod offsets_file;
+mod portions;
 mod reset;
 mod show;
 
@@ -107,7 +108,7 @@ async fn delete(admin: &Admin, ids: &[String], consent: Consent, context: &Conte
     let ids = lookup::distinct(ids);
     consent.ask(&format!("Delete {} with all offsets?", ids.join(", ")))?;
     let mut table = Table::new(&["group"]);
-    for (id, result) in admin.delete_groups(ids).await? {
+    for (id, result) in portions::ask(ids, |ids| admin.delete_groups(ids)).await? {
         match result {
             Ok(()) => table.push(row![id]),
             Err(error) => context.fail(group_failure(admin, &id, error).await),

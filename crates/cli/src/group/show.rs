@@ -16,7 +16,8 @@ use crate::{
     context::Context,
     failure::Result,
     lookup,
-    table::{Cell, Table, row},
+    table::{Cell, Format, Table, row},
+    terminal,
 };
 
 const NONE: &str = "There are no groups.";
@@ -24,26 +25,32 @@ const NONE: &str = "There are no groups.";
 /// Prints one line for each group.
 pub async fn list(admin: &Admin, context: &Context) -> Result {
     let listed = all(admin, context).await?;
-    let ids: Vec<_> =
-        listed.iter().map(|it| (&*it.id, it.group_type.as_deref() == Some("share"), Vec::new())).collect();
-    let (described, progress) =
-        tokio::join!(admin.describe_groups(listed.iter().map(|it| &it.id)), lag::of_groups(admin, &ids));
-    let mut table = Table::new(&["group", "type", "state", "members", "lag"]);
-    for ((listing, (_, group)), progress) in listed.iter().zip(described?).zip(progress?) {
-        table.push(match group.and_then(|group| Ok((group, progress?))) {
-            Ok((it, progress)) => {
-                row![&listing.id, it.group_type, it.state, it.members.len(), lag::total(&progress)]
-            }
+    let mut rows = Vec::new();
+    for (listing, summary) in listed.iter().zip(lag::of_listed(admin, &listed).await?) {
+        rows.push(match summary {
+            Ok(it) => (
+                row![&listing.id, it.group_type, it.state, it.members, total(&it.progress, context)],
+                Some(it.progress),
+            ),
             Err(error) => {
                 // A group may be gone by now, and a user may list more groups than it may describe.
                 if !is_missing(&error) && error.kind() != ErrorKind::Auth {
                     context.fail(error.into());
                 }
-                row![&listing.id, listing.group_type.as_ref(), listing.state.as_ref(), Cell::None, Cell::None]
+                (
+                    row![
+                        &listing.id,
+                        listing.group_type.as_ref(),
+                        listing.state.as_ref(),
+                        Cell::None,
+                        Cell::None
+                    ],
+                    None,
+                )
             }
         });
     }
-    context.print_or(&table, NONE)
+    print(&["group", "type", "state", "members", "lag", "uncommitted"], rows, context)
 }
 
 /// Prints a section for each of these groups, or for all.
@@ -53,28 +60,55 @@ pub async fn describe(admin: &Admin, named: &[String], context: &Context) -> Res
         _ => named.to_vec(),
     };
     let mut groups = Vec::new();
-    for (id, group) in admin.describe_groups(lookup::distinct(&ids)).await? {
+    for (id, group) in lag::describe(admin, lookup::distinct(&ids)).await? {
         match group {
             Ok(group) => groups.push((id, group)),
             Err(error) if named.is_empty() && is_missing(&error) => {}
             Err(error) => context.fail(group_failure(admin, &id, error).await),
         }
     }
-    let assigned =
-        |group: &GroupDescription| group.members.iter().flat_map(|it| it.assignment.clone()).collect();
-    let assigned: Vec<_> =
-        groups.iter().map(|(id, group)| (&**id, group.is_share_group(), assigned(group))).collect();
-    let progress = lag::of_groups(admin, &assigned).await?;
-    let rows = groups.into_iter().zip(progress).map(|((id, mut group), progress)| {
-        let progress = context.check(progress).unwrap_or_default();
-        group.members.lean_sort_by(|one, other| one.member_id.cmp(&other.member_id));
-        let (members, offsets) = (members(&group), offsets(&group, &progress));
-        row![id, group.group_type, group.state, group.assignor, lag::total(&progress), members, offsets]
+    let progress = lag::of_described(admin, &groups).await?;
+    let rows = groups.into_iter().zip(progress).map(|((id, group), progress)| {
+        let (progress, none) = (context.check(progress), GroupProgress::new());
+        let known = progress.as_ref().unwrap_or(&none);
+        let (lag, members, offsets) = (total(known, context), members(&group), offsets(&group, known));
+        (row![id, group.group_type, group.state, group.assignor, lag, members, offsets], progress)
     });
-    context.print_or(
-        &Table::of(&["group", "type", "state", "assignor", "lag", "members", "offsets"], rows),
-        NONE,
+    print(
+        &["group", "type", "state", "assignor", "lag", "members", "offsets", "uncommitted"],
+        rows.collect(),
+        context,
     )
+}
+
+/// An incomplete lag never shows as 0. JSON keeps the number, and its field `uncommitted` marks it.
+fn total(progress: &GroupProgress, context: &Context) -> Option<i64> {
+    lag::total(progress).filter(|lag| *lag > 0 || context.format == Format::Json || is_complete(progress))
+}
+
+fn is_complete(progress: &GroupProgress) -> bool {
+    lag::uncommitted(progress) == Some(0)
+}
+
+/// Adds the last column, `uncommitted`, only if a lag is incomplete. Scripts count the columns of plain output, so it gets only the note.
+fn print(
+    columns: &'static [&'static str],
+    rows: Vec<(Vec<Cell>, Option<GroupProgress>)>,
+    context: &Context,
+) -> Result {
+    let incomplete = rows.iter().flat_map(|(_, progress)| progress).filter(|it| !is_complete(it)).count();
+    let has_column = incomplete > 0 && context.format != Format::Plain;
+    let rows = rows.into_iter().map(|(mut row, progress)| {
+        row.extend(has_column.then(|| progress.as_ref().and_then(lag::uncommitted).into()));
+        row
+    });
+    context.print_or(&Table::of(&columns[..columns.len() - usize::from(!has_column)], rows), NONE)?;
+    if incomplete > 0 {
+        terminal::note(&format!(
+            "Groups with an incomplete lag: {incomplete}. It leaves out partitions without a commit, and topics that you may not describe."
+        ));
+    }
+    Ok(())
 }
 
 async fn all(admin: &Admin, context: &Context) -> Result<Vec<GroupListing>> {

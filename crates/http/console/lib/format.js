@@ -13,6 +13,16 @@ const SHORT = new Intl.NumberFormat("en", { maximumSignificantDigits: 3, notatio
 export const count = (value) => (value == null ? UNKNOWN : WHOLE.format(value));
 
 /**
+ * "12,345", "at least 12,345" or "unknown"
+ * @param {Lag} total
+ * @param {boolean} hasCommits
+ */
+export function lagCount({ lag, lag_incomplete }, hasCommits = true) {
+  if (!lag_incomplete || lag === null) return count(hasCommits ? lag : null);
+  return lag > 0 ? `at least ${count(lag)}` : "unknown";
+}
+
+/**
  * "12.3K"
  * @param {Figure} value
  */

@@ -1,7 +1,8 @@
 // One group: its offsets, lag, history and members, and the dead letters of a share group.
 
 import { call, path } from "../lib/api.js";
-import { count, duration, short } from "../lib/format.js";
+import { count, duration, lagCount, plural, short } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { go } from "../lib/route.js";
@@ -68,6 +69,7 @@ export function GroupPage({ id }) {
   /** @type {import("../lib/poll.js").Polled<GroupDetail>} */
   const polled = usePoll(url);
   const dialog = useDialog();
+  const may = useMay("GROUP", id);
   const locked = polled.data?.members !== 0;
   const isShared = polled.data?.type === "share";
   const reset = () => dialog.open("Reset offsets", h(ResetOffsets, { group: id }));
@@ -78,6 +80,7 @@ export function GroupPage({ id }) {
   /** @param {GroupDetail} group */
   const view = (group) => html`
     ${figures({ ...progress(group), State: group.state, Members: count(group.members), Type: group.type })}
+    ${group.lag_incomplete && html`<p class="notice">${whyIncomplete(group)}</p>`}
     ${locked && html`<p class="notice">To reset or delete this group, stop its consumers first.</p>`}
     ${h(Plots, { plots: PLOTS, subject: { group: id } })}
     <h2>Offsets</h2>
@@ -88,8 +91,8 @@ export function GroupPage({ id }) {
     ${locked && html`<h2>Members</h2><${Table} layout=${MEMBERS} rows=${group.member_list} />`}`;
   return html`
     <${Heading} title=${id}>
-      <button class="primary" disabled=${locked} onClick=${reset}>Reset offsets</button>
-      <button disabled=${locked} onClick=${() => dialog.open(`Delete ${id}?`, confirmation)}>Delete group</button>
+      ${may("READ") && html`<button class="primary" disabled=${locked} onClick=${reset}>Reset offsets</button>`}
+      ${may("DELETE") && html`<button disabled=${locked} onClick=${() => dialog.open(`Delete ${id}?`, confirmation)}>Delete group</button>`}
     <//>
     ${loaded(polled, view)}
     ${dialog.view}`;
@@ -99,9 +102,21 @@ export function GroupPage({ id }) {
  * @param {GroupDetail} group
  * @returns {Record<string, string>}
  */
-function progress({ type, topics, lag, in_flight, oldest_ms }) {
-  if (type !== "share") return { Lag: count(topics ? lag : null) };
-  return { Backlog: count(lag), "In flight": count(in_flight), Oldest: duration(lag ? oldest_ms : null) };
+function progress(group) {
+  const { type, topics, lag, lag_incomplete, in_flight, oldest_ms } = group;
+  if (type !== "share") return { Lag: lagCount(group, topics > 0) };
+  return {
+    Backlog: lagCount(group),
+    "In flight": count(lag_incomplete && !in_flight ? null : in_flight),
+    Oldest: duration(lag ? oldest_ms : null),
+  };
+}
+
+/** @param {Lag} total */
+function whyIncomplete({ uncommitted }) {
+  if (!uncommitted) return "The lag leaves out partitions that you may not see, or whose leader does not answer.";
+  return `The lag leaves out ${plural(uncommitted, "message")} in partitions without a commit.
+    They wait, unless the consumers started at the end.`;
 }
 
 /** @param {GroupOffset} it */

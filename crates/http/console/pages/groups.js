@@ -1,7 +1,8 @@
 // The list of consumer groups, and the dialog that creates one.
 
 import { call, path } from "../lib/api.js";
-import { count } from "../lib/format.js";
+import { count, lagCount } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { h, html } from "../lib/preact.js";
 import { go, useQueryChoice, useQueryState } from "../lib/route.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
@@ -28,9 +29,9 @@ export const GROUPS = {
       cell: (it) => html`<span class="badge ${it.state === "Stable" ? "good" : ""}">${it.state}</span>`,
     },
     { title: "Type", cell: (it) => it.type },
-    { title: "Members", sort: "members", kind: "number", cell: (it) => count(it.members) },
-    { title: "Topics", kind: "number", cell: (it) => count(it.topics) },
-    { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.topics ? it.lag : null) },
+    { title: "Members", sort: "members", kind: "number", cell: (it) => count(it.restricted ? null : it.members) },
+    { title: "Topics", kind: "number", cell: (it) => count(it.restricted ? null : it.topics) },
+    { title: "Lag", sort: "lag", kind: "number", cell: (it) => lagCount(it, it.topics > 0) },
   ],
 };
 
@@ -39,6 +40,7 @@ const FILTERS = { All: {}, Running: { has_members: "true" }, Stopped: { has_memb
 
 export function GroupsPage() {
   const dialog = useDialog();
+  const may = useMay("GROUP");
   const [show, setShow] = useQueryChoice("show", Object.keys(FILTERS));
   const [, setPage] = useQueryState("page", "1");
   /** @param {string} choice */
@@ -48,17 +50,17 @@ export function GroupsPage() {
   }
   const [topic] = useQueryState("topic", "");
   const scope = html`
-    <p class="muted">Only the groups with offsets in <b>${topic}</b>. <a href="#/groups">Show all</a></p>`;
+    <p class="muted">Only the groups that read <b>${topic}</b>. <a href="#/groups">Show all</a></p>`;
   const filter = { query: { ...FILTERS[show], topic }, control: switcher("Show", Object.keys(FILTERS), show, choose) };
   const create = () => dialog.open("New group", h(CreateGroup, {}));
   return html`
-    <${Heading} title="Groups"><button onClick=${create}>Create group</button><//>
+    <${Heading} title="Groups">${may("READ") && html`<button onClick=${create}>Create group</button>`}<//>
     ${topic && scope}
     <${PagedTable} url="groups" layout=${GROUPS} searchLabel="Search groups" filter=${filter}>
       <${Empty} title="No groups yet">
         <p>A group remembers how far its consumers have read. It appears when a consumer joins it.
           You can also create one now, and choose where it starts.</p>
-        <button class="primary" onClick=${create}>Create group</button>
+        ${may("READ") && html`<button class="primary" onClick=${create}>Create group</button>`}
       <//>
     <//>
     ${h(Waiting, {})}

@@ -1,7 +1,8 @@
 // The list of topics, and the dialog that creates one.
 
 import { call, path } from "../lib/api.js";
-import { count, rate, size } from "../lib/format.js";
+import { count, lagCount, rate, size } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { refresh } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { go } from "../lib/route.js";
@@ -26,7 +27,7 @@ const TOPICS = {
     { title: "Size", sort: "bytes", kind: "number", cell: (it) => size(it.bytes) },
     { title: "In", sort: "bytes_in_rate", kind: "number", cell: (it) => rate(it.bytes_in_rate) },
     { title: "Out", sort: "bytes_out_rate", kind: "number", cell: (it) => rate(it.bytes_out_rate) },
-    { title: "Lag", sort: "lag", kind: "number", cell: (it) => count(it.group_count ? it.lag : null) },
+    { title: "Lag", sort: "lag", kind: "number", cell: (it) => lagCount(it, it.group_count > 0) },
     { title: "Groups (lag)", kind: "name", cell: groupLinks },
   ],
 };
@@ -46,7 +47,7 @@ const RETENTIONS = {
 export function TopicsPage({ broker }) {
   const dialog = useDialog();
   return html`
-    <${Heading} title="Topics">${createButton(dialog)}<//>
+    <${Heading} title="Topics">${h(CreateButton, { dialog })}<//>
     <${PagedTable} url="topics" layout=${TOPICS} searchLabel="Search topics">${noTopics(dialog, broker)}<//>
     ${dialog.view}`;
 }
@@ -60,7 +61,7 @@ export const noTopics = (dialog, broker) => html`
   <${Empty} title="No topics yet">
     <p>A topic stores messages. Create one, then send it a message.</p>
     ${broker?.checks_permissions && html`<p>You see only the topics that your permissions let you describe.</p>`}
-    ${createButton(dialog)}
+    ${h(CreateButton, { dialog })}
   <//>`;
 
 /** @param {Topic} topic */
@@ -78,16 +79,19 @@ export const topicLink = (name) => html`<a href=${path`#/topics/${name}`}>${name
  */
 export function groupLinks({ name, groups, group_count }) {
   const links = groups.map(
-    ({ id, lag }) => html`<span><a href=${path`#/groups/${id}`}>${id}</a> (${count(lag)})</span>`,
+    (group) => html`<span><a href=${path`#/groups/${group.id}`}>${group.id}</a> (${lagCount(group)})</span>`,
   );
   const more = group_count - groups.length;
   const all = html`<a href=${path`#/groups?topic=${name}`}>${`and ${count(more)} more`}</a>`;
   return html`<span class="links">${group_count ? links : "–"}${more > 0 && all}</span>`;
 }
 
-/** @param {ReturnType<typeof useDialog>} dialog */
-const createButton = (dialog) => html`
-  <button class="primary" onClick=${() => dialog.open("New topic", h(CreateTopic, {}))}>Create topic</button>`;
+/** @param {{dialog: ReturnType<typeof useDialog>}} props */
+function CreateButton({ dialog }) {
+  const mayCreate = [useMay("CLUSTER"), useMay("TOPIC")].some((may) => may("CREATE"));
+  const open = () => dialog.open("New topic", h(CreateTopic, {}));
+  return mayCreate && html`<button class="primary" onClick=${open}>Create topic</button>`;
+}
 
 function CreateTopic() {
   const { values, bind } = useFields({ name: "", partitions: "", retention: "", view: "" });

@@ -22,18 +22,21 @@ const RANGES = { "10m": "10 minutes", "24h": "24 hours" };
  */
 export function Plots({ plots, subject, prefix = "" }) {
   const [range, setRange] = useQueryChoice("range", Object.keys(RANGES));
-  /** @type {import("../lib/poll.js").Polled<MetricHistory & Gaps & {incomplete?: boolean, broker_left?: number}>} */
+  /** @type {import("../lib/poll.js").Polled<MetricHistory & Gaps & {incomplete?: boolean, lag_incomplete?: true, broker_left?: number}>} */
   const history = usePoll(withQuery(`${prefix}history`, { ...subject, range }), range === "24h" ? 30_000 : 2000);
   const left = history.data?.broker_left;
   const gaps = html`
     <p class="notice">These plots have gaps, because the broker cannot keep the history of all topics and groups.
       It prefers those that are active or on display.</p>`;
+  const lowerBound = html`
+    <p class="muted">The real lag can be higher. The plot leaves out partitions without a commit, and unknown figures.</p>`;
   return html`
     <div class="heading">
       <h2>History</h2>
       ${switcher("Range", Object.keys(RANGES), range, setRange, RANGES)}
     </div>
     ${history.data?.incomplete && gaps}
+    ${history.data?.lag_incomplete && lowerBound}
     ${gapNotice(history.data, "These plots need all brokers.")}
     ${left && html`<p class="notice">A broker left at ${dateTime(left).slice(0, 19)}. Earlier values may lack its part.</p>`}
     <div class="columns">

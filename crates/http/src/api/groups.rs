@@ -18,7 +18,7 @@ use super::{
     ranked,
 };
 use crate::{
-    lag::{GroupLag, LagSnapshot, Position, TopicLag, UNKNOWN_STATE, by_topic, positions},
+    lag::{GroupLag, LagSnapshot, Position, Reading, TopicLag, Total, UNKNOWN_STATE, by_topic, positions},
     reply::{Answer, Error},
     request::{CLUSTER, Query, Request},
 };
@@ -35,10 +35,12 @@ pub(crate) async fn list(request: Request) -> Answer {
 pub(crate) async fn get(request: Request) -> Answer {
     let (group, mut positions) = find(&request).await?;
     let (group, protocol) = (group.ok_or(GroupError::NotFound)?, request.services.groups.embedded_protocol());
+    Reading::of(&group, protocol).complete(request.broker(), &mut positions);
     let mut missing = add_ends(request.broker(), &request.names[0], &mut positions).await?;
     let mut item =
         describe(&request.names[0], &group, &positions, protocol, &|kind, name| request.sees(kind, name));
     if matches!(group, GroupDescription::Share(_)) {
+        positions.retain(|it| it.is_committed() && request.sees(ResourceKind::Topic, &it.topic));
         let ages = ages_ms(request.broker(), &Vec::from_iter(&positions), Some(0), &mut missing).await?;
         item["in_flight"] = positions.iter().map(|it| it.backlog?.in_flight).sum::<Option<i64>>().into();
         item["oldest_ms"] = ages.into_iter().try_fold(0, |most: i64, age| Some(most.max(age?))).into();
@@ -59,15 +61,14 @@ pub(crate) async fn delete(request: Request) -> Answer {
     .await?
 }
 
-/// The group in the path if it exists, and its offsets in the topics that the user sees.
+/// The group in the path if it exists, and its offsets, also in the topics that the user does not see.
 pub(super) async fn find(request: &Request) -> Result<(Option<GroupDescription>, Vec<Position>), Error> {
     let (groups, id) = (&request.services.groups, &request.names[0]);
     request.check(Operation::Describe, ResourceKind::Group, id)?;
     check_coordinates(request, id)?;
     let group = groups.describe(id).await?;
-    let mut positions =
+    let positions =
         positions(request.broker(), id, matches!(group, Some(GroupDescription::Share(_)))).await?;
-    positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
     Ok((group, positions))
 }
 
@@ -86,7 +87,7 @@ fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Result<
     let is_visible = |group: &GroupLag| sees(ResourceKind::Group, &group.overview.id);
     let counts = |group: &GroupLag| match is_visible(group) {
         true => Counts::of(group.overview.members, &group.topics, sees),
-        false => Counts::of(0, &[], sees),
+        false => Counts { members: 0, topics: 0, total: Total::GAP },
     };
     let has_members = query.value::<bool>("has_members")?;
     let found = snapshot
@@ -106,12 +107,16 @@ fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Result<
     let ranks = found.map(|(at, group)| match sort {
         "state" => (0, group.overview.state, at),
         "members" => (counts(group).members as i64, "", at),
-        "lag" => (counts(group).lag.unwrap_or(-1), "", at),
+        "lag" => (counts(group).total.lag().unwrap_or(-1), "", at),
         _ => (0, "", at),
     });
     ranked(query, ranks.collect(), &|at| {
         let group @ GroupLag { overview, .. } = &snapshot.groups[at];
-        item(&overview.id, overview.kind, overview.state, &counts(group))
+        let mut item = item(&overview.id, overview.kind, overview.state, &counts(group));
+        if !is_visible(group) {
+            item["restricted"] = true.into();
+        }
+        item
     })
 }
 
@@ -176,19 +181,20 @@ fn describe(
 struct Counts {
     members: usize,
     topics: usize,
-    /// `None` if a part of it is unknown.
-    lag: Option<i64>,
+    total: Total,
 }
 
 impl Counts {
     fn of(members: usize, topics: &[TopicLag], sees: Sees<'_>) -> Self {
-        let visible = Vec::from_iter(topics.iter().filter(|it| sees(ResourceKind::Topic, &it.name)));
-        let (topics, lag) = (visible.len(), visible.into_iter().map(TopicLag::whole).sum());
-        Self { members, topics, lag }
+        let sees = |name: &str| sees(ResourceKind::Topic, name);
+        let committed = topics.iter().filter(|it| it.has_commits && sees(&it.name));
+        Self { members, topics: committed.count(), total: Total::of_topics(topics, &sees) }
     }
 }
 
-fn item(id: &str, kind: GroupKind, state: &str, Counts { members, topics, lag }: &Counts) -> Value {
+fn item(id: &str, kind: GroupKind, state: &str, Counts { members, topics, total }: &Counts) -> Value {
     let members = (state != UNKNOWN_STATE).then_some(members);
-    json!({ "id": id, "type": kind.name(), "state": state, "members": members, "topics": topics, "lag": lag })
+    total.add_to(
+        json!({ "id": id, "type": kind.name(), "state": state, "members": members, "topics": topics }),
+    )
 }

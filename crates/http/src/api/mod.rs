@@ -1,7 +1,6 @@
 //! The JSON API of topics, records, groups, transactions, users and settings. Each handler asks for the same permissions, and
 //! writes the same audit lines, as the matching Kafka request.
 
-mod assigned;
 pub(crate) mod body;
 pub(crate) mod dead_letters;
 pub(crate) mod empty;

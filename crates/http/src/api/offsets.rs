@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Rank, UNCOUNTED_BYTES, assigned, complete, groups, partitions,
+    Rank, UNCOUNTED_BYTES, complete, groups, partitions,
     peers::Peers,
     positions::{add_ends, ages_ms},
     topics, try_reserve,
@@ -26,7 +26,7 @@ use crate::{
         Missing,
         leaders::{self, Detail, Led},
     },
-    lag::Position,
+    lag::{Position, Reading},
     reply::{Answer, Error, Reply},
     request::{Query, Request, parse_json},
 };
@@ -44,8 +44,10 @@ pub(crate) async fn list(request: Request) -> Answer {
     let (group, mut positions) = groups::find(&request).await?;
     let group = group.ok_or(GroupError::NotFound)?;
     if request.query.value("assigned")? == Some(true) {
-        assigned::add(&request, &group, &mut positions);
+        Reading::of(&group, request.services.groups.embedded_protocol())
+            .complete(request.broker(), &mut positions);
     }
+    positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
     let find: FindTopic<'_> = &|name| topics::find(&request, Operation::Describe, name);
     let missing = add_ends(request.broker(), &request.names[0], &mut positions).await?;
     page(request.broker(), &positions, &request.query, find, missing).await
@@ -56,7 +58,8 @@ pub(crate) async fn reset(request: Request) -> Answer {
         let (services, id, reset) = (&request.services, &request.names[0], Reset::parse(&request.body)?);
         let operation = if reset.dry_run { Operation::Describe } else { Operation::Read };
         request.check(operation, ResourceKind::Group, id)?;
-        let (group, positions) = groups::find(&request).await?;
+        let (group, mut positions) = groups::find(&request).await?;
+        positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
         reset.check(id, group.as_ref())?;
         let find: FindTopic<'_> = &|name| topics::find(&request, operation, name);
         let (rows, reply) = reset.plan(request.broker(), &positions, find).await?;
@@ -105,7 +108,7 @@ fn page<'a>(
             let mut item = json!({
                 "topic": position.topic,
                 "partition": position.partition,
-                "offset": (position.offset.0 >= 0).then_some(position.offset.0),
+                "offset": position.is_committed().then_some(position.offset.0),
                 "end": position.end.map(Offset::get),
                 "lag": position.lag(),
                 "lag_ms": age,

@@ -1,6 +1,10 @@
 //! Lists, describes, creates, changes and deletes topics.
 
-use std::{cmp::Reverse, collections::HashMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use hyper::StatusCode;
 use ottla_engine::{
@@ -25,6 +29,7 @@ use crate::{
         leaders::{self, Detail, Extent},
         survey::{Others, Survey},
     },
+    lag::Total,
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Request, parse_json},
 };
@@ -74,7 +79,7 @@ pub(crate) async fn create(request: Request) -> Answer {
     let name = name.ok_or_else(|| Error::invalid("the topic needs a name"))?;
     check_create(&request, &name)?;
     check_growth(0, partitions.unwrap_or(0))?;
-    let new = TopicRequest { name, partitions, replication_factor: None, settings: settings.texts() };
+    let new = TopicRequest { name, partitions, replication_factor: None, settings: settings.texts()? };
     check_schedule(&request, &new.name, schedule_target(&new.settings))?;
     new.view_name().map_or(Ok(()), |view| check_create(&request, view))?;
     complete(Box::pin(async move {
@@ -104,8 +109,8 @@ pub(crate) async fn change(request: Request) -> Answer {
         }
         if partitions.is_none() || !names.is_empty() {
             request.check(Operation::AlterConfigs, ResourceKind::Topic, name)?;
-            check_schedule(&request, name, settings.changes().schedule_target())?;
-            broker.alter_topic(name, settings.changes(), false).await?;
+            check_schedule(&request, name, settings.changes()?.schedule_target())?;
+            broker.alter_topic(name, settings.changes()?, false).await?;
             request.audit("changed settings", &(format_args!("Topic({name:?})"), names));
         }
         if let Some(count) = partitions {
@@ -182,12 +187,15 @@ impl TopicBody {
 }
 
 /// Whether a group has members, its lag in the topic, and its id.
-type GroupOfTopic<'a> = (bool, Option<i64>, &'a str);
+type GroupOfTopic<'a> = (bool, Total, &'a str);
 
 /// How clients use the topics.
 struct Usage<'a> {
     /// The groups that the user sees, by topic.
     groups: HashMap<&'a str, Vec<GroupOfTopic<'a>>>,
+    /// The topics of the other groups.
+    with_hidden_groups: HashSet<&'a str>,
+    lacks_groups: bool,
     request: &'a Request,
     others: &'a Others,
 }
@@ -220,14 +228,18 @@ impl Sums {
 
 impl<'a> Usage<'a> {
     fn new(request: &'a Request, Survey { others, lag }: &'a Survey) -> Self {
-        let mut groups = HashMap::<_, Vec<_>>::new();
-        for group in lag.groups.iter().filter(|it| request.sees(ResourceKind::Group, &it.overview.id)) {
+        let (mut groups, mut with_hidden_groups) = (HashMap::<_, Vec<_>>::new(), HashSet::new());
+        for group in &lag.groups {
+            if !request.sees(ResourceKind::Group, &group.overview.id) {
+                with_hidden_groups.extend(group.topics.iter().map(|it| &*it.name));
+                continue;
+            }
             for topic in &group.topics {
-                let entry = (group.overview.members > 0, topic.whole(), &*group.overview.id);
+                let entry = (group.overview.members > 0, topic.total, &*group.overview.id);
                 groups.entry(&*topic.name).or_default().push(entry);
             }
         }
-        Self { groups, request, others }
+        Self { groups, with_hidden_groups, lacks_groups: lag.gap().is_some(), request, others }
     }
 
     fn list(&self, all: &[&Topic]) -> Result<Value, Error> {
@@ -240,7 +252,7 @@ impl<'a> Usage<'a> {
             "bytes" => self.sums(topic).bytes,
             "bytes_in_rate" => self.sums(topic).bytes_in_rate.map(|it| it.ceil() as i64),
             "bytes_out_rate" => self.sums(topic).bytes_out_rate.map(|it| it.ceil() as i64),
-            "lag" => self.lag(topic),
+            "lag" => self.total(topic).lag(),
             _ => None,
         };
         let found = all
@@ -266,14 +278,13 @@ impl<'a> Usage<'a> {
     fn item(&self, topic: &Topic) -> Value {
         // Running groups come first. An unknown lag ranks last.
         let mut groups = self.groups(topic).to_vec();
-        groups.lean_sort_by_key(|(is_running, lag, id)| (Reverse((*is_running, *lag)), *id));
-        let shown = groups.iter().take(GROUPS_SHOWN).map(|(_, lag, id)| json!({ "id": id, "lag": lag }));
+        groups.lean_sort_by_key(|(is_running, total, id)| (Reverse((*is_running, total.lag())), *id));
+        let shown = groups.iter().take(GROUPS_SHOWN).map(|(_, total, id)| total.add_to(json!({ "id": id })));
         let mut item = json!({
             "name": &*topic.name,
             "id": topic.id.to_string(),
             "partitions": topic.partitions.len(),
             "compacted": topic.settings.compaction.is_some(),
-            "lag": self.lag(topic),
             "groups": Value::from_iter(shown),
             "group_count": groups.len(),
         });
@@ -289,15 +300,17 @@ impl<'a> Usage<'a> {
             item["led"] = json!({ "partitions": led.len() });
             Sums::of(&led, self.request.services.rates.of_topic(topic.id)).write(&mut item["led"]);
         }
-        item
+        self.total(topic).add_to(item)
     }
 
     fn groups(&self, topic: &Topic) -> &[GroupOfTopic<'a>] {
         self.groups.get(&*topic.name).map_or(&[], Vec::as_slice)
     }
 
-    fn lag(&self, topic: &Topic) -> Option<i64> {
-        self.groups(topic).iter().map(|(_, lag, _)| *lag).sum()
+    fn total(&self, topic: &Topic) -> Total {
+        let has_gap = self.lacks_groups || self.with_hidden_groups.contains(&*topic.name);
+        let totals = self.groups(topic).iter().map(|(_, total, _)| *total);
+        totals.fold(if has_gap { Total::GAP } else { Total::default() }, Total::plus)
     }
 }
 

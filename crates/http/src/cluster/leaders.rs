@@ -167,7 +167,7 @@ pub(super) async fn look(
             Detail::UnreadTime if begun.elapsed() < TIMES_PATIENCE.0 => {
                 let time =
                     timeout_at(begun + TIMES_PATIENCE.1, first_unread_time(log, Offset(*offset))).await;
-                time.ok().map(|time| time.map_or(-1, |it| it.0))
+                time.ok().flatten().map(|it| it.0)
             }
             Detail::OffsetAt(time) => {
                 let found = log.clone().find_by_time(TimeQuery::AtOrAfter(TimestampMs(*time))).await?;

@@ -10,7 +10,7 @@ pub(crate) struct Missing(Vec<Gap>);
 
 #[derive(Clone, PartialEq, Serialize)]
 struct Gap {
-    /// `None` for partitions without a leader.
+    /// `None` for partitions without a leader, and for groups that a list lacks.
     broker: Option<i32>,
     reason: String,
 }

@@ -22,7 +22,7 @@ use super::{
     other_nodes,
 };
 use crate::{
-    lag::{LIFETIME_IGNORED, Lag, LagSnapshot, UNKNOWN_STATE, group_bytes},
+    lag::{GroupLag, LIFETIME_IGNORED, Lag, LagSnapshot, UNKNOWN_STATE, group_bytes},
     services::Services,
 };
 
@@ -65,6 +65,8 @@ pub(crate) struct Others {
     rates: HashMap<u64, (f64, f64)>,
     /// The groups with members.
     pub(crate) groups: Vec<GroupOverview>,
+    /// By group: the topics that its members read without any commit.
+    pub(crate) assigned: HashMap<Arc<str>, Vec<Arc<str>>>,
     pub(crate) missing: Missing,
 }
 
@@ -75,6 +77,9 @@ pub(super) struct Share {
     rates: Vec<(u64, f32, f32)>,
     /// The id, the kind, the state and the number of members.
     groups: Vec<(Arc<str>, String, String, usize)>,
+    /// Version 0.3 sends none.
+    #[serde(default)]
+    assigned: Vec<(Arc<str>, Vec<Arc<str>>)>,
 }
 
 impl Surveys {
@@ -126,6 +131,9 @@ impl Survey {
     pub(crate) fn missing(&self) -> Missing {
         let mut missing = self.others.missing.clone();
         missing.extend(&self.lag.missing);
+        if let Some(reason) = self.lag.gap() {
+            missing.add(None, reason);
+        }
         missing
     }
 }
@@ -146,7 +154,7 @@ impl Others {
         let (topics, answers) = (broker.topics(), ask_each::<Share>(broker, &mut questions, PATIENCE).await);
         let mut all = Self { missing: answers.missing, ..Self::default() };
         let mut room = broker.settings().memory_shares().stored;
-        for (_, Share { logs, rates, groups }) in answers.parts {
+        for (_, Share { logs, rates, groups, assigned }) in answers.parts {
             all.logs.extend(logs);
             for (topic, bytes_in, bytes_out) in rates {
                 let sum = all.rates.entry(topic).or_default();
@@ -157,6 +165,10 @@ impl Others {
                 let kind = GroupKind::named(&kind).unwrap_or(GroupKind::Classic);
                 let state = STATES.into_iter().find(|it| *it == state).unwrap_or(UNKNOWN_STATE);
                 Some(GroupOverview { id, kind, protocol_type: String::new(), state, members })
+            }));
+            all.assigned.extend(assigned.into_iter().map_while(|(id, names)| {
+                room = room.checked_sub(group_bytes(&id, "") + size_of_val(&*names))?;
+                Some((id, names.iter().filter_map(|name| Some(topics.named(name)?.name.clone())).collect()))
             }));
         }
         if topics.all().flat_map(|it| &it.partitions).any(|log| all.extent(broker, log).is_none()) {
@@ -171,9 +183,12 @@ impl Share {
         let (broker, mut share) = (services.broker(), Self::default());
         // Without a snapshot, the other figures still help.
         let lag = timeout(PATIENCE / 2, services.lag.snapshot(services)).await.unwrap_or_default();
-        for it in lag.groups.iter().filter(|it| it.is_own).map(|it| &it.overview).filter(|it| it.members > 0)
+        for GroupLag { overview: it, topics, .. } in
+            lag.groups.iter().filter(|it| it.is_own && it.overview.members > 0)
         {
             share.groups.push((it.id.clone(), it.kind.name().into(), it.state.into(), it.members));
+            let names = Vec::from_iter(topics.iter().filter(|it| !it.has_commits).map(|it| it.name.clone()));
+            share.assigned.extend((!names.is_empty()).then(|| (it.id.clone(), names)));
         }
         for topic in broker.topics().listed() {
             share.logs.extend(

@@ -24,6 +24,9 @@ pub(super) struct Plots {
     /// Only for a topic or a group: whether values were lost. If not, `None` in a series means that there was nothing to measure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) incomplete: Option<bool>,
+    /// Whether the current lag leaves something out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) lag_incomplete: bool,
     /// When a broker last left the cluster, with its history.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) broker_left: Option<i64>,
@@ -95,6 +98,7 @@ impl Plots {
             step_ms: self.step_ms,
             series: self.series.keys().map(series).collect(),
             incomplete: all().filter_map(|it| it.incomplete).max(),
+            lag_incomplete: all().any(|it| it.lag_incomplete),
             broker_left: all()
                 .filter_map(|it| it.broker_left)
                 .max()
@@ -118,7 +122,14 @@ mod tests {
         let series = |name: &str| (name.into(), values.iter().copied().map(rounded).collect());
         let (time, series) =
             ((1..=values.len() as i64).collect(), ["bytes_in", "lag", "produce_p99_ms"].map(series));
-        Plots { step_ms: 1000, time, series: series.into(), incomplete: None, broker_left: None }
+        Plots {
+            step_ms: 1000,
+            time,
+            series: series.into(),
+            incomplete: None,
+            lag_incomplete: false,
+            broker_left: None,
+        }
     }
 
     #[test]

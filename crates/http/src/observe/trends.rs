@@ -113,9 +113,16 @@ impl Trends {
         clock: &dyn Clock,
     ) -> Plots {
         let (mut pair_keys, mut read) = (Vec::new(), Vec::from_iter(subject.topic));
+        let mut lag_incomplete = false;
         for group in lag.into_iter().flat_map(|it| &it.groups) {
             let id = &*group.overview.id;
             for topic in group.topics.iter().filter(|it| subject.includes(id, &it.name)) {
+                let is_visible = (subject.visible)(ResourceKind::Group, id)
+                    && (subject.visible)(ResourceKind::Topic, &topic.name);
+                lag_incomplete |= !is_visible || topic.led_uncommitted > 0;
+                if !is_visible {
+                    continue;
+                }
                 pair_keys
                     .extend((topic.own_partitions > 0).then(|| self.hasher.hash_one((id, &*topic.name))));
                 read.extend(topics.named(&topic.name).filter(|_| subject.topic.is_none()).map(|it| &**it));
@@ -150,6 +157,7 @@ impl Trends {
             time: time.collect(),
             series: series.into_iter().map(|(name, values)| (name.into(), values)).collect(),
             incomplete: Some(is_incomplete),
+            lag_incomplete: lag_incomplete || is_cut_off,
             broker_left: None,
         }
     }
@@ -165,10 +173,7 @@ impl Trends {
 
 impl Subject<'_> {
     fn includes(&self, group: &str, topic: &str) -> bool {
-        self.group.is_none_or(|it| it == group)
-            && self.topic.is_none_or(|it| &*it.name == topic)
-            && (self.visible)(ResourceKind::Group, group)
-            && (self.visible)(ResourceKind::Topic, topic)
+        self.group.is_none_or(|it| it == group) && self.topic.is_none_or(|it| &*it.name == topic)
     }
 }
 

@@ -92,12 +92,15 @@ fn a_broker_without_a_port_for_http_reports_and_makes_changes() {
             json!(["share", "Stable", 1])
         );
         assert_eq!(get(&one, &format!("groups/{group}"))["member_list"][0]["id"], "m");
+        // Only the coordinator knows that the member has partitions, and none of them has a position yet.
+        until(|| column(&one, "groups", "uncommitted") == [8]);
+        assert_eq!(get(&one, &format!("groups/{group}"))["uncommitted"], 8);
         let connection = column(&one, "brokers/2/connections", "id").remove(0);
         change(&one, "DELETE", &format!("brokers/2/connections/{connection}"), &Value::Null);
         client.expect_close();
         assert_eq!(one.get("/api/v1/brokers/3/memory").0, 404);
 
-        other.broker().metrics().failed_logins.add(1);
+        other.broker().refused_request("a test", &"it is refused");
         until(|| column(&one, "findings", "broker") == [2]);
         change(
             &one,

@@ -89,6 +89,16 @@ async fn groups(scrape: &mut Scrape, commits: Commits) {
             scrape.sample(&[("consumergroup", &overview.id)], &overview.members).await;
         }
     }
+    scrape
+        .out
+        .gauge("ottla_consumergroup_uncommitted_records", "The records in partitions without a commit.");
+    for GroupLag { overview, topics, .. } in commits.groups() {
+        for topic in topics.iter().filter(|it| it.led_uncommitted > 0) {
+            scrape
+                .sample(&[("consumergroup", &overview.id), ("topic", &topic.name)], &topic.led_uncommitted)
+                .await;
+        }
+    }
     for (name, sum_name, help, value) in COMMITS {
         scrape.out.gauge(name, help);
         for TopicCommits { group, topic, partitions } in &commits.topics {

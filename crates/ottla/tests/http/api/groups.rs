@@ -8,6 +8,7 @@ use ottla_protocol::messages::{
 use ottla_testing_internal::eventually;
 
 use super::*;
+use crate::cli::shell::Shell;
 
 #[test]
 fn resets_show_in_the_lag_at_once() {
@@ -90,6 +91,7 @@ fn members_of_both_protocols_show_and_prevent_changes() {
     );
     for path in ["/api/v1/groups/new", "/api/v1/groups/old"] {
         assert_eq!(web.get(path)["member_list"][0]["partitions"], json!([{"topic": "t", "partitions": [0]}]));
+        assert_eq!(web.get(path)["uncommitted"], 1);
         let row =
             json!({"topic": "t", "partition": 0, "offset": null, "end": 1, "lag": null, "lag_ms": null});
         let offsets = |query| web.get(&format!("{path}/offsets{query}"))["items"].take();
@@ -103,4 +105,56 @@ fn members_of_both_protocols_show_and_prevent_changes() {
     assert!(eventually(|| column(&web.get("/api/v1/groups")["items"], "/members") == json!([0, 1, 1])));
     assert_eq!(column(&web.get("/api/v1/topics/u")["groups"], "/id"), json!(["old", "idle"]));
     assert_eq!(column(&web.get("/api/v1/groups?topic=u")["items"], "/id"), json!(["idle", "old"]));
+}
+
+#[test]
+fn records_without_a_commit_never_show_as_no_lag() {
+    let (web, path) = (Web::start(&[]), "/api/v1/groups/g/offsets");
+    let (shell, mut client) = (Shell::new(web.broker.addresses[0]), web.broker.client());
+    create(&web, "t", 2, json!({}));
+    web.call("POST", path, &json!({"to": "latest", "topic": "t", "partition": 0}));
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    client.call(1, &join);
+    let check = |uncommitted: Option<i32>| {
+        let waits = uncommitted.is_some();
+        for item in [
+            &web.get("/api/v1/groups")["items"][0],
+            &web.get("/api/v1/groups/g"),
+            &web.get("/api/v1/topics/t"),
+        ] {
+            let figures = json!([item["lag"], item["lag_incomplete"], item["uncommitted"]]);
+            assert_eq!(figures, json!([0, waits.then_some(true), uncommitted]));
+        }
+        for (path, text) in [
+            ("/metrics", r#"ottla_group_uncommitted_records{group="g",topic="t"} 10001"#),
+            ("/metrics?names=kafka_exporter", r#"uncommitted_records{consumergroup="g",topic="t"} 10001"#),
+            ("/api/v1/findings", "unknown_lag"),
+            ("/api/v1/history", "lag_incomplete"),
+        ] {
+            let body = web.request("GET", path, &[], b"").into_body().read_to_string().unwrap();
+            assert_eq!(body.contains(text), waits, "{path}");
+        }
+        let (plain, json, doctor) = match waits {
+            true => ("-", r#"[..]"lag":0,"uncommitted":10001}]"#, "skipped  groups      checked 1 group"),
+            false => ("0", r#"[..]"lag":0}]"#, "ok       groups      checked 1 group, the largest lag is 0"),
+        };
+        shell.check("ottla group list -o plain 2>/dev/null | cut -f5-", plain);
+        shell.check("ottla group list -o json 2>/dev/null", json);
+        shell.check("ottla doctor | grep ' groups '", doctor);
+    };
+    // An empty partition hides nothing.
+    check(None);
+    shell.run("seq 10001 | ottla produce t -p 1");
+    check(Some(10_001));
+    client.call(1, &ConsumerGroupHeartbeatRequest { member_epoch: -1, ..join });
+    check(Some(10_001));
+    web.call("POST", path, &json!({"to": "latest", "topic": "t"}));
+    check(None);
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use super::*;
-use crate::serve::process::dir;
+use crate::{cli::shell::Shell, serve::process::dir};
 
 /// Runs a command as a super user.
 fn run(web: &Web, line: &str) {
@@ -47,6 +47,17 @@ fn each_endpoint_needs_its_permission() {
             "{text}"
         );
     }
+    for path in ["topics/t", "groups/g", "history?group=g", "history?topic=t"] {
+        assert_eq!(web.get(&format!("/api/v1/{path}"))["lag_incomplete"], true, "{path}");
+    }
+    run(&web, "acl add --user u --operation describe --cluster");
+    let groups = &web.get("/api/v1/groups")["items"];
+    assert_eq!(column(groups, "/lag_incomplete"), json!([true, true]));
+    assert_eq!([&groups[0]["restricted"], &groups[1]["restricted"]], [&Value::Null, &json!(true)]);
+    assert!(web.get("/api/v1/findings").to_string().contains("restricted_lag"));
+    let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=u -X sasl.password=secret";
+    Shell::new(web.broker.addresses[1])
+        .check(&format!("ottla doctor {login} | grep -c 'the lag in topics that'"), "1");
     for path in ["topics/hidden", "topics/none/partitions", "groups/hidden", "groups/none/offsets"] {
         assert_eq!(web.status(&format!("/api/v1/{path}")), 403);
     }

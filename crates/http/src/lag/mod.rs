@@ -10,6 +10,9 @@
 //! In a cluster, a broker reads the offsets of all groups. Metrics use only the ends of its own partitions, so that they add up over
 //! the brokers. Lists use the snapshot of a [survey](crate::cluster::survey), which has all ends.
 
+mod reading;
+mod total;
+
 use std::{
     cell::{Cell, RefCell},
     pin::Pin,
@@ -33,6 +36,7 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
+pub(crate) use self::{reading::Reading, total::Total};
 use crate::{
     api::partitions::led_bounds,
     cluster::{Missing, survey::Others},
@@ -90,7 +94,7 @@ pub(crate) struct LagSnapshot {
     lifetime: Duration,
 }
 
-/// A group, and its lag in each topic for which it has offsets.
+/// A group, and its lag in each topic for which it has offsets or uncommitted records.
 pub(crate) struct GroupLag {
     /// With [`UNKNOWN_STATE`], the number of members is only a lower bound.
     pub(crate) overview: GroupOverview,
@@ -104,20 +108,25 @@ pub(crate) struct TopicLag {
     pub(crate) name: Arc<str>,
     /// The sum over the partitions that this broker leads.
     pub(crate) led: i64,
-    /// The sum of the offsets in those partitions, and their number.
+    /// The records in those of them that have no commit.
+    pub(crate) led_uncommitted: i64,
+    /// The sum of the offsets in the others, and their number.
     pub(crate) committed: u64,
     pub(crate) own_partitions: u32,
-    /// The sum over all partitions, unless the end of one is unknown.
-    whole: Option<i64>,
+    /// Whether any partition has a commit.
+    pub(crate) has_commits: bool,
+    /// The sum over all partitions.
+    pub(crate) total: Total,
 }
 
 /// A committed offset or the start of a share group, and the end of its partition.
 pub(crate) struct Position {
     pub(crate) topic: Arc<str>,
     pub(crate) partition: usize,
+    /// Negative without a commit.
     pub(crate) offset: Offset,
-    /// Earlier offsets are no lag. Each leader of `__consumer_offsets` skips many.
-    lag_start: Offset,
+    /// The start of the log, once the end is known.
+    start: Offset,
     /// For another broker's partition, `None` until that broker has told it.
     pub(crate) end: Option<Offset>,
     /// Whether this broker leads the partition.
@@ -196,15 +205,26 @@ impl LagSnapshot {
         })
     }
 
+    /// Each group and topic with uncommitted records in this broker's partitions, and their number.
+    pub(crate) fn uncommitted(&self) -> impl Iterator<Item = (&str, &str, i64)> {
+        self.groups.iter().flat_map(|group| {
+            let topics = group.topics.iter().filter(|it| it.led_uncommitted > 0);
+            topics.map(|it| (&*group.overview.id, &*it.name, it.led_uncommitted))
+        })
+    }
+
+    /// Why groups are missing, if some are.
+    pub(crate) fn gap(&self) -> Option<String> {
+        match &self.error {
+            Some(error) => Some(format!("the groups cannot be read: {error}")),
+            None => self
+                .is_incomplete
+                .then(|| format!("the memory holds only the first {} groups", self.groups.len())),
+        }
+    }
+
     pub(crate) fn has(&self, group: &str) -> bool {
         self.groups.binary_search_by(|it| (*it.overview.id).cmp(group)).is_ok()
-    }
-}
-
-impl TopicLag {
-    /// The lag, unless a part of it is unknown.
-    pub(crate) fn whole(&self) -> Option<i64> {
-        self.whole
     }
 }
 
@@ -215,12 +235,14 @@ impl Backlog {
 }
 
 impl Position {
+    pub(crate) fn is_committed(&self) -> bool {
+        self.offset.0 >= 0
+    }
+
     pub(crate) fn lag(&self) -> Option<i64> {
-        let behind = || {
-            self.end
-                .filter(|_| self.offset.0 >= 0)
-                .map(|end| (end.0 - self.offset.max(self.lag_start).0).max(0))
-        };
+        // Each leader of `__consumer_offsets` skips many offsets, which are no lag.
+        let from = if is_internal(&self.topic) { self.offset.max(self.start) } else { self.offset };
+        let behind = || self.end.filter(|_| self.is_committed()).map(|end| (end.0 - from.0).max(0));
         self.backlog.map_or_else(behind, |it| it.records)
     }
 
@@ -235,13 +257,13 @@ impl Position {
         let bounds = led_bounds(broker, topic.partition(partition)?);
         let (topic, partition, is_led) = (topic.name.clone(), partition as usize, bounds.is_some());
         let mut position =
-            Self { topic, partition, offset, lag_start: Offset::ZERO, end: None, is_led, backlog: None };
+            Self { topic, partition, offset, start: Offset::ZERO, end: None, is_led, backlog: None };
         bounds.iter().for_each(|it| position.set_bounds(it.log_start.0, it.high_watermark.0));
         Some(position)
     }
 
     pub(crate) fn set_bounds(&mut self, start: i64, end: i64) {
-        self.lag_start = if is_internal(&self.topic) { Offset(start) } else { Offset::ZERO };
+        self.start = Offset(start);
         self.end = Some(Offset(end));
     }
 
@@ -262,18 +284,22 @@ impl Position {
 }
 
 /// The time of the next batch, from its header. A marker at the end is nothing that a group could read.
+/// The time is negative if there is none. `None` if the log cannot be read.
 pub(crate) async fn first_unread_time(log: &Arc<dyn Log>, offset: Offset) -> Option<TimestampMs> {
     let mut offset = offset.max(log.bounds().log_start);
     // Consumers of transactions usually commit the offset of a marker.
     for _ in 0..2 {
+        if offset >= log.bounds().high_watermark {
+            break;
+        }
         let read = log.read_now_or_later(ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
-        let header = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?).ok()?;
+        let Ok(header) = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?) else { break };
         if !header.is_control() && header.max_timestamp.0 >= 0 {
             return Some(header.max_timestamp);
         }
         offset = header.next_offset();
     }
-    None
+    Some(TimestampMs::NONE)
 }
 
 /// The current offsets of a group. Those of a topic follow each other.
@@ -311,8 +337,10 @@ pub(crate) async fn oldest_ms<'a>(
     let (topics, now, mut oldest) = (broker.topics(), broker.clock().wall(), 0);
     for position in positions.filter(|it| it.lag() != Some(0)) {
         let log = position.log(&topics).filter(|_| position.is_led && Instant::now() < deadline)?;
-        let time = timeout_at(deadline, first_unread_time(log, position.offset)).await.ok()?;
-        oldest = oldest.max(time.map_or(0, |time| now.0.saturating_sub(time.0)));
+        let time = timeout_at(deadline, first_unread_time(log, position.offset)).await.ok()??;
+        if time.0 >= 0 {
+            oldest = oldest.max(now.0.saturating_sub(time.0));
+        }
     }
     Some(oldest)
 }
@@ -321,17 +349,22 @@ pub(crate) async fn oldest_ms<'a>(
 pub(crate) fn by_topic(positions: &[Position]) -> Vec<TopicLag> {
     let topics = positions.chunk_by(|one, other| one.topic == other.topic);
     let lag = |positions: &[Position]| {
-        let own = || positions.iter().filter(|it| it.is_led);
+        let own = || positions.iter().filter(|it| it.is_led && it.is_committed());
+        let led = positions.iter().filter(|it| it.is_led).map(Total::of).fold(Total::default(), Total::plus);
         TopicLag {
             name: positions[0].topic.clone(),
-            led: own().filter_map(Position::lag).sum(),
+            led: led.known,
+            led_uncommitted: led.uncommitted,
             // A client can commit any number.
             committed: own().fold(0, |sum: u64, it| sum.saturating_add_signed(it.done())),
             own_partitions: own().count() as u32,
-            whole: positions.iter().map(Position::lag).sum(),
+            has_commits: positions.iter().any(Position::is_committed),
+            total: positions.iter().filter(|it| !it.is_led).map(Total::of).fold(led, Total::plus),
         }
     };
-    topics.map(lag).collect()
+    let mut topics = Vec::from_iter(topics.map(lag).filter(|it| it.has_commits || it.total.is_incomplete()));
+    topics.shrink_to_fit();
+    topics
 }
 
 fn measuring(services: &Services, others: Rc<Others>) -> Measuring {
@@ -364,6 +397,7 @@ async fn measure(broker: Arc<Broker>, groups: Groups, others: Rc<Others>) -> Res
         LagSnapshot { is_incomplete, taken, missing: others.missing.clone(), ..LagSnapshot::default() };
     for (overview, is_own) in overviews.into_values() {
         let mut positions = positions(&broker, &overview.id, overview.kind == GroupKind::Share).await?;
+        reading(&groups, &overview, is_own, &others).await?.complete(&broker, &mut positions);
         let known = broker.topics();
         for position in positions.iter_mut().filter(|it| !it.is_led) {
             if let Some(extent) = position.log(&known).and_then(|log| others.extent(&broker, log)) {
@@ -382,6 +416,24 @@ async fn measure(broker: Arc<Broker>, groups: Groups, others: Rc<Others>) -> Res
         snapshot.groups.push(GroupLag { overview, is_own, topics });
     }
     Ok(snapshot)
+}
+
+/// Only the coordinator knows the assignments. Other brokers learn them from a survey.
+async fn reading(
+    groups: &Groups,
+    group: &GroupOverview,
+    is_own: bool,
+    others: &Others,
+) -> Result<Reading, GroupError> {
+    if is_own && group.members > 0 {
+        match groups.describe(&group.id).await {
+            Ok(Some(described)) => return Ok(Reading::of(&described, groups.embedded_protocol())),
+            Ok(None) | Err(GroupError::Moved) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    let assigned = others.assigned.get(&group.id).into_iter().flatten().cloned().collect();
+    Ok(Reading { assigned, has_subscribed: group.members > 0 || !group.protocol_type.is_empty() })
 }
 
 /// The first stored groups that fit into `room` bytes, and whether there are more. If so, it is not safe to list all groups at once.
