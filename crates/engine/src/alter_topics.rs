@@ -10,6 +10,7 @@ use crate::{
     alter_settings::AlterError,
     broker::Broker,
     settings::{SettingChanges, TopicSettings},
+    topic_memory::partition_bytes,
     topics::{PARTITIONS_MAX, Topic},
 };
 
@@ -20,7 +21,7 @@ pub enum AddPartitionsError {
     Unknown,
     #[error("internal topics cannot be changed")]
     Internal,
-    /// The number of partitions is out of range.
+    /// The number of partitions is out of range, or the broker has no memory for them.
     #[error("{0}")]
     Count(String),
     #[error(transparent)]
@@ -98,6 +99,8 @@ impl Broker {
                 ));
             }
             let count = check_count(count, topic.partitions.len(), broker.topics().partitions())?;
+            let more = (count as usize - topic.partitions.len()) * partition_bytes(&name);
+            broker.check_topic_memory(more).map_err(AddPartitionsError::Count)?;
             if validate_only {
                 return Ok(());
             }

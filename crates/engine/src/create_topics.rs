@@ -44,6 +44,7 @@ impl Broker {
             let (partitions, settings) =
                 self.check_beside(&request, &claimed).map_err(|error| (index, error))?;
             claimed.add(&request.name, partitions, &settings);
+            self.check_declared_memory(claimed.held_bytes).map_err(|error| (index, error))?;
             Ok((request, partitions, settings))
         };
         requests.into_iter().enumerate().map(check).collect()

@@ -21,7 +21,8 @@ impl Broker {
 
     /// The same for a topic whose settings change.
     pub(crate) fn check_topic_growth(&self, old: &TopicSettings, new: &TopicSettings) -> Result<(), String> {
-        self.check_throttled_growth(0, new.throttled_bytes().saturating_sub(old.throttled_bytes()))
+        self.check_throttled_growth(0, new.throttled_bytes().saturating_sub(old.throttled_bytes()))?;
+        self.check_settings_memory(old, new)
     }
 
     /// The same for `more` bytes of throttled replicas, after `pending` bytes that are not published yet.

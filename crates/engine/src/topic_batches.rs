@@ -18,6 +18,7 @@ use crate::{
     names,
     ordered::{check_order, view_name_taken},
     settings::TopicSettings,
+    topic_memory::new_topic_bytes,
     topics::{CreateError, DeleteError, PARTITIONS_MAX, Topic, TopicRequest, Topics, finished},
 };
 
@@ -62,6 +63,7 @@ pub(crate) struct Claimed {
     names: HashMap<String, String>,
     partitions: usize,
     throttled_bytes: usize,
+    pub(crate) held_bytes: usize,
 }
 
 impl Claimed {
@@ -71,6 +73,7 @@ impl Claimed {
         self.names.extend([name].into_iter().chain(view).map(|name| (names::metric_name(name), name.into())));
         self.partitions += partitions as usize + usize::from(view.is_some());
         self.throttled_bytes += settings.throttled_bytes();
+        self.held_bytes += new_topic_bytes(name, partitions, settings);
     }
 
     /// The existing or claimed topic that has this name, or collides with it.
@@ -108,6 +111,8 @@ impl Broker {
         settings.check_lengths()?;
         self.check_throttled_growth(claimed.throttled_bytes, settings.throttled_bytes())
             .map_err(CreateError::Limit)?;
+        let more = claimed.held_bytes + new_topic_bytes(&request.name, partitions, &settings);
+        self.check_new_topic_memory(&request.name, more)?;
         claimed.add(&request.name, partitions, &settings);
         Ok((partitions, settings))
     }
@@ -181,6 +186,7 @@ impl Broker {
             self.publish(|topics| deleted.iter().for_each(|topic| topics.remove(topic.id)));
             self.delete_contents(&deleted).await;
             self.cancel_scheduled_records(&deleted).await;
+            deleted.iter().for_each(|topic| self.forget_topic(&topic.name));
         }
         outcomes
     }
@@ -208,7 +214,7 @@ impl Broker {
             topics.iter().flat_map(|topic| &topic.partitions).map(|log| storage.delete_log(log)).collect();
         for deleted in logs {
             if let Err(error) = deleted.await {
-                self.notices().failed("removing the files of a deleted topic", &error);
+                self.task_failed("removing the files of a deleted topic", &error);
                 break;
             }
         }
@@ -216,7 +222,7 @@ impl Broker {
             let deleting =
                 join_all(topics.iter().map(|topic| storage.groups().delete_offsets_of_topic(topic.id)));
             if let Some(error) = deleting.await.into_iter().find_map(Result::err) {
-                self.notices().failed("deleting the offsets of a deleted topic", &error);
+                self.failed("deleting the offsets of a deleted topic", &error);
             }
         }
     }

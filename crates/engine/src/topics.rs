@@ -25,7 +25,7 @@ use crate::{
     topic_batches::Claimed,
 };
 
-/// The maximum number of partitions of all topics together. Each partition takes memory.
+/// The maximum number of partitions of all topics together. Their memory has a limit too.
 pub const PARTITIONS_MAX: usize = 200_000;
 
 /// A new random id. Its text does not begin with `-`, because command-line tools would take it for an option.
@@ -150,6 +150,8 @@ pub struct Topics {
     partitions: usize,
     /// The sum over all stored topics.
     throttled_bytes: usize,
+    /// The sum over all stored topics.
+    held_bytes: usize,
     /// The internal topics that have no rows. See [`internal`].
     built_in: Arc<[Arc<Topic>]>,
 }
@@ -162,6 +164,7 @@ impl Topics {
             dotted: HashMap::new(),
             partitions: 0,
             throttled_bytes: 0,
+            held_bytes: 0,
             built_in: built_in.into(),
         };
         all.insert(topics);
@@ -206,6 +209,11 @@ impl Topics {
         self.throttled_bytes
     }
 
+    /// The [estimated memory](crate::topic_memory) of all topics together.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
     pub(crate) fn with_all(&self, topics: impl IntoIterator<Item = Arc<Topic>>) -> Self {
         let mut next = self.clone();
         next.insert(topics);
@@ -218,6 +226,7 @@ impl Topics {
             self.remove(topic.id);
             self.partitions += topic.partitions.len();
             self.throttled_bytes += topic.given.throttled_bytes();
+            self.held_bytes += topic.held_bytes();
             if topic.name.contains('.') {
                 self.dotted.insert(names::metric_name(&topic.name), topic.clone());
             }
@@ -231,6 +240,7 @@ impl Topics {
         let Some(topic) = self.by_id.remove(&id) else { return };
         self.partitions -= topic.partitions.len();
         self.throttled_bytes -= topic.given.throttled_bytes();
+        self.held_bytes -= topic.held_bytes();
         self.dotted.remove(&names::metric_name(&topic.name));
         self.by_name.remove(&topic.name);
     }
@@ -261,7 +271,7 @@ pub enum CreateError {
     /// A topic with this name exists.
     #[error("topic '{0}' already exists")]
     Exists(String),
-    /// The number of partitions is out of range.
+    /// The number of partitions is out of range, or the broker has no memory for them.
     #[error("{0}")]
     Partitions(String),
     /// The replication factor is out of range.

@@ -261,13 +261,12 @@ impl Api {
     ];
 }
 
-/// The APIs that change nothing, and whose responses can be far larger than their requests. Metadata and OffsetFetch are
-/// such APIs too, but know the size of a response in advance.
-const LISTINGS: [ApiKey; 16] = [
+/// The APIs that change nothing, and whose responses can be far larger than their requests. Metadata, OffsetFetch and
+/// DescribeConfigs are such APIs too, but take their memory themselves.
+const LISTINGS: [ApiKey; 15] = [
     ApiKey::CONSUMER_GROUP_DESCRIBE,
     ApiKey::DESCRIBE_ACLS,
     ApiKey::DESCRIBE_CLIENT_QUOTAS,
-    ApiKey::DESCRIBE_CONFIGS,
     ApiKey::DESCRIBE_GROUPS,
     ApiKey::DESCRIBE_LOG_DIRS,
     ApiKey::DESCRIBE_PRODUCERS,

@@ -52,11 +52,18 @@ impl Pem {
     /// Puts each BEGIN and END marker on a line of its own. Values in a properties file have no line ends or spell them out, and `cat`
     /// joins two markers if a file lacks the last line end.
     pub fn new(text: &str) -> Self {
-        let line = |part: &str| match part.starts_with("BEGIN ") || part.starts_with("END ") {
-            true => format!("-----{part}-----\n"),
-            false => part.split_whitespace().chain(["\n"]).collect(),
-        };
-        Self(text.replace("\\n", "\n").split("-----").map(line).collect())
+        let mut lines = String::with_capacity(text.len());
+        for part in text.split("-----") {
+            if part.starts_with("BEGIN ") || part.starts_with("END ") {
+                lines.extend(["-----", part, "-----"]);
+            } else {
+                // Only ASCII has a meaning here, and other characters would double the size of a binary file.
+                let chars = part.split("\\n").flat_map(str::chars).filter(|it| !it.is_whitespace());
+                lines.extend(chars.map(|it| if it.is_ascii() { it } else { '?' }));
+            }
+            lines.push('\n');
+        }
+        Self(lines)
     }
 
     /// All certificates, and at least one. A damaged section is an error.

@@ -19,6 +19,7 @@ mod routes;
 pub mod rows;
 #[cfg(test)]
 mod tests;
+mod weight;
 
 pub use error::Error;
 pub use identity::Digest;

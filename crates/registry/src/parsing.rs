@@ -85,6 +85,7 @@ impl Registry {
         given: &Schema,
         normalize: bool,
     ) -> Result<Result<Candidate, String>, Error> {
+        self.check_weight(&given.schema).map_err(|why| invalid(&why))?;
         let turn = self.turn().await?;
         let (mut schema, imports) = (given.clone(), self.imports(given).await?);
         let work = move || {

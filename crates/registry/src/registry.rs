@@ -1,6 +1,10 @@
 //! Keeps the index in step with the store, and commits changes.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, atomic::AtomicUsize},
+    time::Duration,
+};
 
 use ottla_lean::{boxed, task::spawn};
 use ottla_schema::Definition;
@@ -18,6 +22,7 @@ use crate::{
     error::Code,
     index::{Index, JSON_GROWTH},
     rows::Schema,
+    weight::BODIES_WEIGHT_MAX,
 };
 
 /// How many rows are read and applied in one step.
@@ -41,6 +46,9 @@ pub struct Registry {
     pub(crate) listing: Mutex<()>,
     /// One schema at a time is parsed or compared, which bounds the memory for that.
     pub(crate) worker: Arc<Semaphore>,
+    /// Has a permit for each byte of the [weight](crate::weight) of bodies.
+    pub(crate) bodies: Semaphore,
+    pub(crate) parsing_bytes_max: AtomicUsize,
 }
 
 /// The contents of a registry, with those that are soft-deleted.
@@ -69,6 +77,8 @@ impl Registry {
             changing: Mutex::default(),
             listing: Mutex::default(),
             worker: Arc::new(Semaphore::new(1)),
+            bodies: Semaphore::new(BODIES_WEIGHT_MAX),
+            parsing_bytes_max: AtomicUsize::new(usize::MAX),
         })
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    change::{Given, SettingChanges, check_stored, to_stored},
+    change::{Given, SettingChanges, check_stored, held_bytes, to_stored},
     error::{Scope, SettingError},
     value::Value,
 };
@@ -53,6 +53,11 @@ impl ClientMetricsSettings {
     /// Whether no setting is given. Such a subscription does not exist.
     pub fn is_empty(&self) -> bool {
         self.given.is_empty()
+    }
+
+    /// Approximately how many bytes the values hold.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.given.values().map(held_bytes).sum()
     }
 
     /// The settings as text, for the store.

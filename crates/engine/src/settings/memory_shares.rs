@@ -1,5 +1,8 @@
 //! How `memory.budget` is divided. Frames and conversions divide their shares further.
 
+/// The smallest `memory.budget`.
+pub const BUDGET_BYTES_MIN: u64 = 32 << 20;
+
 /// A single conversion may use this much memory with any budget. Batches of the default size need that with some codecs.
 pub const CONVERSION_BYTES_MIN: usize = 8 << 20;
 
@@ -31,12 +34,14 @@ pub struct MemoryShares {
     /// budget.
     pub session_partitions: usize,
     /// The limit for each of these kinds of stored state: permissions, passwords, quotas, settings of groups, lists
-    /// of throttled replicas, and transactions.
+    /// of throttled replicas, subscriptions to client metrics, and transactions.
     pub stored: usize,
     /// The limit for the windows and sessions of share groups.
     pub queues: usize,
     /// The limit for the index and the caches of the schema registry.
     pub schemas: usize,
+    /// The limit for topics and partitions, unless the host has less memory. MQTT does not lower it.
+    pub topics: usize,
 }
 
 impl MemoryShares {
@@ -61,6 +66,7 @@ impl MemoryShares {
             stored: budget / 16,
             queues: budget / 8,
             schemas: budget / 4,
+            topics: (budget + mqtt).saturating_mul(4),
         }
     }
 }
@@ -99,6 +105,7 @@ mod tests {
             stored: 16 * MIB,
             queues: 32 * MIB,
             schemas: 64 * MIB,
+            topics: 1024 * MIB,
         };
         assert_eq!(MemoryShares::of(256 << 20, false), expected);
     }

@@ -45,7 +45,7 @@ pub use disk_threads::DiskThreads;
 pub use error::{Scope, SettingError, nearest};
 pub use group::OwnGroupSettings;
 pub use http::HttpSettings;
-pub use memory_shares::{CONVERSION_BYTES_MIN, MemoryShares};
+pub use memory_shares::{BUDGET_BYTES_MIN, CONVERSION_BYTES_MIN, MemoryShares};
 pub use mqtt::MqttSettings;
 pub use queues::{
     DEAD_LETTERS_ENABLE, DEAD_LETTERS_TOPIC, QueueLimits, QueueSettings, SCHEDULE_TARGET, StartRule,

@@ -14,6 +14,7 @@ use super::{
     validation::{VALIDATION_SETTINGS, Validation},
     value::{Value, Values},
 };
+use crate::stored_limit::ENTRY_BYTES;
 
 /// The settings by which an ordered topic and its view name each other. They never change.
 pub(super) const ORDER_SETTINGS: [&str; 2] = [ORDER_TOPIC, ORDER_VIEW];
@@ -149,6 +150,11 @@ impl TopicSettings {
     /// Checks the lengths of values that a client gave. Stored and declared topics may have longer ones.
     pub(crate) fn check_lengths(&self) -> Result<(), SettingError> {
         self.given.iter().try_for_each(|(name, value)| check_length(name, &value.to_string()))
+    }
+
+    /// Approximately how many bytes the settings hold, here and in the store.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.given.values().map(|value| ENTRY_BYTES + held_bytes(value)).sum()
     }
 
     /// Approximately how many bytes the lists of throttled replicas hold. All other values are short.

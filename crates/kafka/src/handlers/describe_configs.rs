@@ -27,12 +27,15 @@ use tokio::task::yield_now;
 use super::config_resource::{ConfigResource, Refusal, TOPIC};
 use crate::{
     context::{Call, Context},
+    memory::ResponseRoom,
     reply::{Frame, Part, Reply},
 };
 
 /// Once a response has this many bytes, its remaining resources are refused. It suffices for 10,000 topics with
 /// synonyms.
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
+/// The most bytes that [`enclose`] adds.
+const ENCLOSING_BYTES: usize = 14;
 /// How many resources are described before other tasks of the thread run.
 const RESOURCES_AT_ONCE: usize = 16;
 
@@ -40,7 +43,6 @@ pub(crate) fn handle(context: &Context, call: Call, request: DescribeConfigsRequ
     Reply::Later(Box::pin(answer(context.clone(), call, request)))
 }
 
-/// Encodes each result at once, because its structs take several times as much memory as its bytes.
 async fn answer(
     context: Context,
     call: Call,
@@ -53,6 +55,25 @@ async fn answer(
     drop(named);
     let topics = request.resources.iter().filter(|it| it.resource_type == TOPIC);
     context.look_for_topics(topics.map(|it| &it.resource_name)).await;
+    let mut bytes = 0;
+    loop {
+        let mut room = ResponseRoom::wait(&context, bytes).await;
+        match build(&context, call, &request, &mut room).await? {
+            Ok(frame) => return Ok(room.attach(frame)),
+            // The response holds nothing while it waits for more, and then begins again.
+            Err(expected) => bytes = expected.max(2 * bytes),
+        }
+    }
+}
+
+/// Encodes each result at once, because its structs take several times as much memory as its bytes. If `room` cannot grow, the
+/// inner error has the expected size of the response.
+async fn build(
+    context: &Context,
+    call: Call,
+    request: &DescribeConfigsRequest,
+    room: &mut ResponseRoom,
+) -> Result<Result<Frame, usize>, EncodeError> {
     let flexible = call.version >= DescribeConfigsResponse::FLEXIBLE_FROM;
     let version = Version { number: call.version, flexible };
     let mut body = Encoder::new();
@@ -68,7 +89,7 @@ async fn answer(
             ..DescribeConfigsResult::default()
         };
         let found = if body.len() < RESPONSE_BYTES_MAX {
-            look_up(&context, call, &request, resource)
+            look_up(context, call, request, resource)
         } else {
             Err((ErrorCode::POLICY_VIOLATION, "the response is full: request fewer resources".into()))
         };
@@ -77,11 +98,15 @@ async fn answer(
             Err((code, why)) => (result.error_code, result.error_message) = (code, Some(why.into())),
         }
         result.write(&mut body, version)?;
+        let bytes = body.len() + ENCLOSING_BYTES;
+        if !room.try_grow(&context.memory, bytes) {
+            return Ok(Err(bytes.div_ceil(number) * request.resources.len()));
+        }
         if number % RESOURCES_AT_ONCE == 0 {
             yield_now().await;
         }
     }
-    Ok(enclose(call, flexible, body))
+    Ok(Ok(enclose(call, flexible, body)))
 }
 
 /// Adds the rest of the frame to the encoded array of results.

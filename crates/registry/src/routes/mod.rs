@@ -92,6 +92,7 @@ impl Request<'_> {
             return self.schema_json(id, None).await;
         }
         let caught_up = self.registry.catch_up().await;
+        let _admitted = self.registry.admit(self.body).await;
         Box::pin(self.route(method, path)).await.map_err(|error| caught_up.err().unwrap_or(error))
     }
 

@@ -198,3 +198,14 @@ fn a_full_disk_refuses_only_changes() {
     store.fail_changes(None);
     assert_eq!(api.add("s", &record("a c?")), Ok((2, 2)));
 }
+
+#[test]
+fn little_memory_refuses_only_a_heavy_schema_that_is_new() {
+    let heavy = |kind| json!({ "schema": format!(r#"{{"type":"{kind}","x":[{}0]}}"#, "{},".repeat(20_000)) });
+    let api = Api::new();
+    assert_eq!(api.add("a", &heavy("int")), Ok((1, 1)));
+    api.registry.limit_parsing(0);
+    assert_eq!(api.add("a", &heavy("int")), Ok((1, 1)));
+    assert_eq!(api.add("b", &heavy("long")), Err(42201));
+    assert_eq!(api.add("b", &json!({ "schema": r#""long""# })), Ok((2, 1)));
+}

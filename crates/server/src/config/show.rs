@@ -9,7 +9,7 @@ use std::{
 use ottla_engine::settings::{BROKER, Setting, TOPIC, Value};
 use ottla_lean::LeanSort;
 
-use super::{Config, Place, topics::DeclaredTopic, values};
+use super::{Config, Place, memory::BUDGET, topics::DeclaredTopic, values};
 
 /// The column in which comments begin, unless a line is longer.
 const COMMENT_COLUMN: usize = 60;
@@ -20,7 +20,10 @@ const COMMENT_COLUMN: usize = 60;
 /// If `out` fails.
 pub fn show(config: &Config, out: &mut impl Write) -> io::Result<()> {
     let Config { data, listen, advertise, .. } = config;
-    let mut line = |text: &str, name: &str| show_line(out, text, config.places.get(name));
+    let mut line = |text: &str, name: &str| match name {
+        BUDGET => writeln!(out, "{text:<COMMENT_COLUMN$} # {}", config.budget_origin()),
+        _ => show_line(out, text, config.places.get(name)),
+    };
     line(&format!("data = {}", string(&data.to_string_lossy())), "data")?;
     let listen: Vec<String> = listen.iter().map(|address| string(address)).collect();
     line(&format!("listen = [{}]", listen.join(", ")), "listen")?;
@@ -50,7 +53,7 @@ pub fn show(config: &Config, out: &mut impl Write) -> io::Result<()> {
         show_line(out, "[[mqtt.route]]", Some(&route.place))?;
         route.values.iter().try_for_each(|(key, value)| writeln!(out, "{key} = {}", string(value)))?;
     }
-    for warning in config.warnings() {
+    for warning in config.warnings().iter().chain(&config.budget_fault()) {
         writeln!(out, "# warning: {warning}")?;
     }
     for note in config.notes() {

@@ -1,0 +1,110 @@
+//! Runs the broker under a limit of the address space, where a failed allocation ends the process.
+
+use std::{fs, thread};
+
+use ottla_protocol::{
+    ErrorCode,
+    messages::{
+        create_topics::{CreatableTopic, CreateTopicsRequest},
+        describe_configs::{DescribeConfigsRequest, DescribeConfigsResource},
+    },
+};
+use rustix::process::Signal;
+
+use super::process::{Ottla, dir, limited};
+
+/// 256 MiB, which leave 64 MiB for the budget and 64 MiB for topics.
+const LIMIT: &str = "ulimit -v 262144";
+const ONE_THREAD: [&str; 2] = ["--set", "num.network.threads=1"];
+
+/// Returns the outcome of the last topic.
+fn create(broker: &Ottla, names: &[String], num_partitions: i32) -> ErrorCode {
+    let topic = |name: &String| CreatableTopic {
+        name: name.clone().into(),
+        num_partitions,
+        replication_factor: 1,
+        ..CreatableTopic::default()
+    };
+    let request = CreateTopicsRequest {
+        topics: names.iter().map(topic).collect(),
+        timeout_ms: 60_000,
+        ..Default::default()
+    };
+    broker.client().call(5, &request).topics.last().unwrap().error_code
+}
+
+#[test]
+fn a_budget_that_does_not_fit_is_reported_and_the_default_fits() {
+    for (args, origin, is_raised) in [
+        (&["--memory", "65MiB"][..], "65 MiB (--memory)", true),
+        (&[], "64 MiB (default, because the address space is limited to 256 MiB by ulimit -v)", false),
+    ] {
+        let dir = dir();
+        let broker = Ottla::start_limited(dir.path(), LIMIT, &[args, &ONE_THREAD].concat());
+        assert_eq!(broker.line("memory"), Some(origin));
+        broker.stop(Signal::TERM);
+        let log = fs::read_to_string(dir.path().join("log")).unwrap();
+        assert_eq!(log.contains("budget-too-large"), is_raised, "{log}");
+        let shown = limited(dir.path(), LIMIT).args(["serve", "--show-config"]).args(args).output().unwrap();
+        let shown = String::from_utf8(shown.stdout).unwrap();
+        assert_eq!(shown.contains("# warning: memory.budget is 65 MiB, but the address space"), is_raised);
+        assert_eq!(shown.contains("# default, because the address space"), !is_raised);
+    }
+}
+
+#[test]
+fn data_with_too_many_partitions_opens_but_cannot_grow() {
+    let dir = dir();
+    let broker = Ottla::start(dir.path(), &[]);
+    for name in ["a", "b", "c"] {
+        assert_eq!(create(&broker, &[name.into()], 9000), ErrorCode::NONE);
+    }
+    broker.kill();
+    let broker = Ottla::start_limited(dir.path(), LIMIT, &ONE_THREAD);
+    assert_eq!(create(&broker, &["d".into()], 1), ErrorCode::INVALID_PARTITIONS);
+    broker.stop(Signal::TERM);
+    let log = fs::read_to_string(dir.path().join("log")).unwrap();
+    assert!(log.contains("27000 partitions may need 66 MiB, and the limit is 64 MiB"), "{log}");
+}
+
+#[test]
+fn a_configuration_that_needs_too_much_memory_is_refused() {
+    let dir = dir();
+    let topics = Vec::from_iter((0..150_000).map(|n| format!("[topics.t{n}]\npartitions = 1\n"))).concat();
+    for (name, text) in [("a.toml", topics), ("a.properties", "a\n".repeat(2 << 20))] {
+        fs::write(dir.path().join(name), text).unwrap();
+        let output =
+            limited(dir.path(), LIMIT).args(["serve", "--show-config", "--config", name]).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{error}");
+        assert!(error.contains("it may need more than 128 MiB of memory"), "{error}");
+    }
+}
+
+#[test]
+fn large_descriptions_of_settings_wait_for_memory_and_are_complete() {
+    let dir = dir();
+    let broker = Ottla::start_limited(dir.path(), LIMIT, &[ONE_THREAD, ["--memory", "32MiB"]].concat());
+    // Each response has over 2 MiB, so only one fits at a time.
+    let names = Vec::from_iter((0..350).map(|n| format!("t{n}")));
+    assert_eq!(create(&broker, &names, 1), ErrorCode::NONE);
+    let resource = |name: String| DescribeConfigsResource {
+        resource_type: 2,
+        resource_name: name.into(),
+        ..Default::default()
+    };
+    let request = &DescribeConfigsRequest {
+        resources: names.into_iter().map(resource).collect(),
+        include_synonyms: true,
+        include_documentation: true,
+        ..Default::default()
+    };
+    thread::scope(|scope| {
+        for mut client in (0..3).map(|_| broker.client()) {
+            scope.spawn(move || {
+                let results = client.call(4, request).results;
+                assert_eq!(results.iter().filter(|it| !it.configs.is_empty()).count(), 350);
+            });
+        }
+    });
+}

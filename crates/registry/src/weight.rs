@@ -1,0 +1,50 @@
+//! Bounds the memory for parsing. A parsed text can be a hundred times as large as the text.
+
+use std::sync::atomic::Ordering;
+
+use tokio::sync::SemaphorePermit;
+
+use crate::Registry;
+
+/// The weight of all bodies that are in work at once. A heavier body runs alone.
+pub(crate) const BODIES_WEIGHT_MAX: usize = 8 << 20;
+/// A body of up to this weight never waits.
+const LIGHT_WEIGHT_MAX: usize = 128 << 10;
+/// A schema of up to this weight is parsed on any host. It has about 8,000 fields of Protobuf.
+const PARSING_LIMIT_MIN: usize = 16 << 20;
+
+impl Registry {
+    /// Refuses new schemas that need more memory than this while they are parsed.
+    pub fn limit_parsing(&self, bytes: usize) {
+        self.parsing_bytes_max.store(bytes.max(PARSING_LIMIT_MIN), Ordering::Relaxed);
+    }
+
+    pub(crate) fn check_weight(&self, schema: &str) -> Result<(), String> {
+        let (needed, most) = (weight(schema.as_bytes()), self.parsing_bytes_max.load(Ordering::Relaxed));
+        if needed <= most {
+            return Ok(());
+        }
+        Err(format!(
+            "parsing it may take {} MiB, but the limit is {} MiB; let the broker's process have more memory beside memory.budget",
+            needed.div_ceil(1 << 20),
+            most >> 20
+        ))
+    }
+
+    /// Waits until a request may parse this body.
+    pub(crate) async fn admit(&self, body: &[u8]) -> Option<SemaphorePermit<'_>> {
+        let weight = Some(weight(body)).filter(|weight| *weight > LIGHT_WEIGHT_MAX)?;
+        self.bodies.acquire_many(weight.min(BODIES_WEIGHT_MAX) as u32).await.ok()
+    }
+}
+
+/// An estimate of the bytes that JSON or Protobuf takes while it is parsed.
+fn weight(text: &[u8]) -> usize {
+    let of_byte = |byte: &u8| match byte {
+        b';' => 1500,
+        b'{' => 800,
+        b'[' | b',' => 120,
+        _ => 16,
+    };
+    text.iter().map(of_byte).sum()
+}

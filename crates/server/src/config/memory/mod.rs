@@ -1,0 +1,137 @@
+//! Fits the broker into the memory that the host allows: the default budget, and the room beside the budget.
+
+mod causes;
+mod file_cost;
+mod linux;
+#[cfg(test)]
+mod tests;
+
+use std::{fmt, fs, path::Path};
+
+use ottla_engine::{
+    Broker,
+    settings::{BUDGET_BYTES_MIN, BrokerSettings},
+};
+use ottla_storage::conditions::Case;
+use rustix::process::{Resource, getrlimit};
+
+use self::causes::BUDGET_TOO_LARGE;
+pub(super) use self::file_cost::{COST_PER_BYTE, file_cost};
+use super::Config;
+
+pub(super) const BUDGET: &str = "memory.budget";
+/// The resident memory of the program beside its budget, in bytes.
+const PROGRAM_BYTES: u64 = 32 << 20;
+/// The address space for the program, the stacks of its threads, and buffers that grow.
+const PROGRAM_ADDRESSES: u64 = 128 << 20;
+/// The address space that a budget must leave for topics and other state.
+const STATE_ADDRESSES: u64 = 64 << 20;
+
+/// A limit for the memory of the process, in bytes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum MemoryLimit {
+    /// The limit of a container, or of a unit of systemd.
+    Cgroup(u64),
+    /// The memory of the machine, without swap.
+    Machine(u64),
+    /// `ulimit -v`.
+    AddressSpace(u64),
+}
+
+impl MemoryLimit {
+    pub(super) fn of_process() -> Vec<Self> {
+        // The name of an unrelated mount need not be UTF-8.
+        let read = |path: &Path| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+        let mut limits = linux::limits(&read);
+        limits.extend(getrlimit(Resource::As).current.map(Self::AddressSpace));
+        limits
+    }
+
+    /// The memory that is left beside the program and a budget. It is at least an eighth of the limit, because a broker
+    /// rarely uses its whole budget.
+    pub(super) fn spare(self, budget: u64) -> usize {
+        let (limit, program) = match self {
+            Self::Cgroup(limit) | Self::Machine(limit) => (limit, PROGRAM_BYTES),
+            Self::AddressSpace(limit) => (limit, PROGRAM_ADDRESSES),
+        };
+        limit.saturating_sub(program).saturating_sub(budget).max(limit / 8).try_into().unwrap_or(usize::MAX)
+    }
+
+    fn largest_budget(self) -> u64 {
+        match self {
+            Self::Cgroup(limit) | Self::Machine(limit) => limit.saturating_sub(PROGRAM_BYTES),
+            Self::AddressSpace(limit) => limit.saturating_sub(PROGRAM_ADDRESSES + STATE_ADDRESSES),
+        }
+    }
+
+    /// In whole MiB. Real memory must also hold the page cache and the buffers of sockets.
+    fn default_budget(self) -> u64 {
+        let bytes = match self {
+            Self::Cgroup(limit) | Self::Machine(limit) => limit / 2,
+            Self::AddressSpace(_) => self.largest_budget(),
+        };
+        (bytes >> 20 << 20).max(BUDGET_BYTES_MIN)
+    }
+}
+
+impl fmt::Display for MemoryLimit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Cgroup(limit) => write!(f, "the container or service is limited to {} MiB", limit >> 20),
+            Self::Machine(limit) => write!(f, "the machine has {} MiB", limit >> 20),
+            Self::AddressSpace(limit) => {
+                write!(f, "the address space is limited to {} MiB by ulimit -v", limit >> 20)
+            }
+        }
+    }
+}
+
+/// The limits of the host, as they were at the start.
+#[derive(Debug)]
+pub(super) struct HostMemory {
+    limits: Vec<MemoryLimit>,
+    /// The limit that has lowered the default budget.
+    deciding: Option<MemoryLimit>,
+}
+
+impl HostMemory {
+    /// Lowers the budget to suit the limits, unless it was given.
+    pub(super) fn fit(settings: &mut BrokerSettings, limits: Vec<MemoryLimit>) -> Self {
+        let tightest = limits.iter().copied().min_by_key(|limit| limit.default_budget());
+        let deciding = tightest
+            .filter(|it| settings.given(BUDGET).is_none() && it.default_budget() < settings.memory_budget);
+        if let Some(limit) = deciding {
+            settings.apply(BUDGET, &limit.default_budget().to_string()).expect("the default is valid");
+        }
+        Self { limits, deciding }
+    }
+}
+
+impl Config {
+    /// Where the memory budget came from, for people.
+    pub fn budget_origin(&self) -> String {
+        match (self.place(BUDGET), self.memory.deciding) {
+            (Some(place), _) => place.to_string(),
+            (None, Some(limit)) => format!("default, because {limit}"),
+            (None, None) => "default".into(),
+        }
+    }
+
+    /// The reason why the budget does not fit, if it does not.
+    pub(super) fn budget_fault(&self) -> Option<String> {
+        let limit = self.memory.limits.iter().min_by_key(|limit| limit.largest_budget())?;
+        let (budget, most) = (self.settings.memory_budget, limit.largest_budget());
+        (budget > most).then(|| {
+            format!("{BUDGET} is {} MiB, but {limit}, which leaves {} MiB for it", budget >> 20, most >> 20)
+        })
+    }
+
+    /// Tells a broker about the limits of its host.
+    pub(crate) fn limit_memory(&self, broker: &Broker) {
+        let spare = self.memory.limits.iter().map(|limit| limit.spare(self.settings.memory_budget)).min();
+        broker.set_spare_memory(spare.unwrap_or(usize::MAX));
+        let case = self.budget_fault().map(|fault| Case::of_broker(&fault));
+        broker.conditions().set(&BUDGET_TOO_LARGE, Vec::from_iter(case));
+    }
+}

@@ -1,0 +1,77 @@
+use super::{MemoryLimit::*, *};
+
+const V1: &str = "cgroup cgroup rw,memory";
+const V2: &str = "cgroup2 cgroup2 rw,nsdelegate";
+
+/// The cgroup `root` is mounted at `/c`, and has these files.
+#[track_caller]
+fn check(groups: &str, (root, system): (&str, &str), files: &[(&str, &str)], expected: Option<u64>) {
+    let read = |path: &Path| match path.to_str().unwrap() {
+        "/proc/self/cgroup" => groups.into(),
+        "/proc/self/mountinfo" => {
+            format!("1 0 8:1 / / rw - ext4 /dev/a rw\n2 1 0:9 {root} /c rw shared:4 - {system}\n")
+        }
+        "/proc/meminfo" => "MemTotal:       3 kB\nMemFree:       1 kB\n".into(),
+        _ => files
+            .iter()
+            .find(|it| Path::new("/c").join(it.0) == path)
+            .map_or(String::new(), |it| format!("{}\n", it.1)),
+    };
+    assert_eq!(linux::limits(&read), Vec::from_iter(expected.map(Cgroup).into_iter().chain([Machine(3072)])));
+}
+
+#[test]
+fn version_2_has_the_lowest_limit_of_the_group_and_its_parents() {
+    check("0::/", ("/", V2), &[("memory.max", "7"), ("memory.high", "max")], Some(7));
+    check("0::/", ("/", V2), &[("memory.max", "max")], None);
+    check("0::/a/b:c", ("/", V2), &[("a/b:c/memory.max", "7"), ("a/b:c/memory.high", "6")], Some(6));
+    check("1:cpu:/x\n0::/a/b", ("/", V2), &[("a/b/memory.max", "7"), ("a/memory.max", "5")], Some(5));
+    check("0::/a\\x2db/c", ("/a\\134x2db", V2), &[("c/memory.max", "7")], Some(7));
+}
+
+#[test]
+fn version_1_also_has_the_limit_of_hidden_parents() {
+    let (groups, own) = ("5:cpu:/x\n4:memory:/docker/a\n0::/", "memory.limit_in_bytes");
+    check(groups, ("/docker/a", V1), &[(own, "7")], Some(7));
+    check(groups, ("/docker/a", V1), &[(own, "9223372036854771712")], None);
+    check(
+        groups,
+        ("/docker/a", V1),
+        &[(own, "7"), ("memory.stat", "rss 1\nhierarchical_memory_limit 5")],
+        Some(5),
+    );
+    check(groups, ("/", V1), &[("docker/memory.limit_in_bytes", "7")], Some(7));
+}
+
+#[test]
+fn other_groups_and_missing_files_give_no_limit() {
+    check("0::/../a", ("/", V2), &[("memory.max", "7")], None);
+    check("0::/ab", ("/a", V2), &[("memory.max", "7")], None);
+    assert_eq!(linux::limits(&|_| String::new()), []);
+}
+
+#[test]
+fn the_tightest_limit_lowers_only_a_default_budget() {
+    for (limits, expected_mib) in [
+        (vec![], 256),
+        (vec![Machine(64 << 30), Cgroup(512 << 20), AddressSpace(448 << 20)], 256),
+        (vec![Machine(401 << 20)], 200),
+        (vec![Machine(400 << 20), Cgroup(128 << 20)], 64),
+        (vec![Cgroup(128 << 20), AddressSpace(240 << 20)], 48),
+        (vec![Cgroup(0)], 32),
+    ] {
+        let mut settings = BrokerSettings::default();
+        let is_lowered = HostMemory::fit(&mut settings, limits.clone()).deciding.is_some();
+        assert_eq!((settings.memory_budget, is_lowered), (expected_mib << 20, expected_mib < 256));
+        settings.apply(BUDGET, "256MiB").unwrap();
+        HostMemory::fit(&mut settings, limits);
+        assert_eq!(settings.memory_budget, 256 << 20);
+    }
+}
+
+#[test]
+fn ten_thousand_declared_topics_fit_into_a_small_container() {
+    let topic = |n| format!("[topics.orders-{n}]\npartitions = 3\n\"retention.ms\" = \"7d\"\n\n");
+    let file = Vec::from_iter((0..10_000).map(topic)).concat();
+    assert!(file_cost(file.as_bytes()) < Cgroup(128 << 20).spare(0));
+}
