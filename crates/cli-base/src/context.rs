@@ -174,7 +174,7 @@ impl Context {
 
     /// A client that has not connected yet. The user's properties replace `defaults`, and `flags` replace both.
     pub fn client(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Kafka> {
-        Ok(KafkaBuilder::from(self.config(defaults, flags)?).build()?)
+        Ok(KafkaBuilder::from(self.config(defaults, flags)?).check_cluster_id(true).build()?)
     }
 
     /// The settings of [`Context::client`].

@@ -125,6 +125,10 @@ impl From<ottla_client::Error> for Failure {
                 (Exit::Failed, "Stop the members first. `ottla group describe` lists them.")
             }
             ("GROUP_ID_NOT_FOUND", _) => (Exit::NotFound, "`ottla group list` lists the groups."),
+            ("INCONSISTENT_CLUSTER_ID", _) => (
+                Exit::Unreachable,
+                "The command has left the other cluster alone. `ottla doctor` checks the advertised addresses.",
+            ),
             ("SECURITY_DISABLED", _) => (Exit::Failed, "Set authorizer.class.name on the brokers."),
             (code, _) if code.ends_with("AUTHORIZATION_FAILED") => {
                 (Exit::Denied, "An administrator can grant the permission with `ottla acl add`.")

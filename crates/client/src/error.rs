@@ -195,6 +195,11 @@ impl Error {
         self.inner.code
     }
 
+    pub(crate) fn with_code(mut self, code: ErrorCode) -> Self {
+        Arc::make_mut(&mut self.inner).code = Some(code);
+        self
+    }
+
     /// Changes the kind. Everything else stays the same.
     pub(crate) fn with_kind(mut self, kind: ErrorKind) -> Self {
         Arc::make_mut(&mut self.inner).kind = kind;
@@ -224,12 +229,11 @@ impl Error {
             code if code.is_retriable() => ErrorKind::Retriable,
             _ => ErrorKind::Broker,
         };
-        let mut error = match reason.filter(|reason| !reason.is_empty()) {
+        let error = match reason.filter(|reason| !reason.is_empty()) {
             Some(reason) => Self::new(kind, format!("{doing} was refused: {code}: {reason}")),
             None => Self::new(kind, format!("{doing} was refused: {code}")),
         };
-        Arc::make_mut(&mut error.inner).code = Some(code);
-        error
+        error.with_code(code)
     }
 }
 

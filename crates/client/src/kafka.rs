@@ -22,6 +22,7 @@ use crate::{
     net::{
         address::Address,
         call::{Call, Request},
+        cluster_id::FirstClusterId,
         connector::Connector,
         pool::{Peer, Pool, Purpose},
         versions::Wanted,
@@ -435,6 +436,14 @@ impl KafkaBuilder {
         self
     }
 
+    /// Whether the client refuses brokers whose cluster id differs from that of the first broker that answered. This
+    /// protects another cluster to which an advertised address leads, and costs one request for each connection. The
+    /// error has the kind `Auth` and the code `INCONSISTENT_CLUSTER_ID`. Default: no.
+    pub fn check_cluster_id(mut self, check: bool) -> Self {
+        self.config.client.checks_cluster_id = check;
+        self
+    }
+
     /// Encrypts all connections, whatever `security.protocol` says. Settings that `tls` leaves out come from the
     /// properties `ssl.*`. Needs the feature `tls`. Default: no encryption.
     pub fn tls(mut self, tls: Tls) -> Self {
@@ -479,7 +488,9 @@ impl KafkaBuilder {
         if config.seeds.is_empty() {
             return Err(Error::new(ErrorKind::Config, "a client needs the address of at least one broker"));
         }
-        let connector = Arc::new(Connector::new(&config.security)?);
+        let mut connector = Connector::new(&config.security)?;
+        connector.cluster_id = config.checks_cluster_id.then(FirstClusterId::default);
+        let connector = Arc::new(connector);
         let seeds =
             config.seeds.iter().map(|seed| seed.trim().strip_prefix(connector.scheme()).unwrap_or(seed));
         let seeds = seeds.map(str::parse).collect::<Result<_, _>>()?;

@@ -36,6 +36,8 @@ pub(crate) struct ClientConfig {
     pub(crate) metadata_max_age: Duration,
     /// Whether brokers may create a missing topic when the client asks for it.
     pub(crate) allow_auto_create_topics: bool,
+    /// Whether brokers with another cluster id than the first are refused.
+    pub(crate) checks_cluster_id: bool,
     /// TLS, SASL and the dialer.
     pub(crate) security: SecurityConfig,
 }
@@ -55,6 +57,7 @@ impl Default for ClientConfig {
             retry_backoff_max: Duration::from_secs(1),
             metadata_max_age: Duration::from_secs(300),
             allow_auto_create_topics: false,
+            checks_cluster_id: false,
             security: SecurityConfig::default(),
         }
     }

@@ -45,6 +45,7 @@ impl Question {
         let request = |_| self.request.clone();
         let answer = connection.call(EMPTY_IS_NONE_FROM, request, ANSWER_MAX, now + self.timeout).await;
         let mut answer = answer.map_err(|failure| failure.error)?;
+        self.pool.accept_cluster(answer.cluster_id.as_deref())?;
         if version < EPOCHS_FROM {
             let partitions = answer.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions.for_each(|partition| partition.leader_epoch = -1);

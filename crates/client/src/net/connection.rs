@@ -331,12 +331,25 @@ impl Driver {
             let stream = connector.open(&self.address, within).await?;
             let mut wire = Wire::new(stream, self.settings.client_id.clone());
             let versions = shake_hands(&mut wire, &self.broker).await.map_err(named)?;
-            let Some(sasl) = &connector.sasl else { return Ok((wire, versions, None)) };
-            // Only now, so that a dead broker causes no load on the identity provider.
-            awaited = "the callback for credentials";
-            let credentials = sasl.credentials().await?;
-            awaited = &self.broker;
-            let ends_at = sasl.authenticate(&mut wire, &versions, credentials).await.map_err(named)?;
+            let mut ends_at = None;
+            if let Some(sasl) = &connector.sasl {
+                // Only now, so that a dead broker causes no load on the identity provider.
+                awaited = "the callback for credentials";
+                let credentials = sasl.credentials().await?;
+                awaited = &self.broker;
+                ends_at = sasl.authenticate(&mut wire, &versions, credentials).await.map_err(named)?;
+            }
+            if let Some(cluster_id) = &connector.cluster_id {
+                match cluster_id.check(&mut wire, &versions).await {
+                    Err(error)
+                        if error.kind() == ErrorKind::Retriable
+                            && versions.newest::<SaslHandshakeRequest>().is_ok() =>
+                    {
+                        return Err(Box::pin(connector.missing_sasl(&self.address)).await.unwrap_or(error));
+                    }
+                    checked => checked.map_err(named)?,
+                }
+            }
             Ok((wire, versions, ends_at.map(|end| Session::until(end, &self.settings))))
         };
         let connected = tokio::select! {

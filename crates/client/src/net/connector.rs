@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::tls::Encryptor;
 use super::{
     address::Address,
+    cluster_id::FirstClusterId,
     handshake::shake_hands,
     sasl::{self, Authenticator},
     stream::Stream,
@@ -33,6 +34,8 @@ pub(crate) struct Connector {
     #[cfg(feature = "tls")]
     tls: Option<Encryptor>,
     pub(super) sasl: Option<Authenticator>,
+    /// Set if the client stays in one cluster.
+    pub(crate) cluster_id: Option<FirstClusterId>,
 }
 
 impl Connector {
@@ -50,6 +53,7 @@ impl Connector {
             #[cfg(feature = "tls")]
             tls: tls.map(|tls| Encryptor::new(tls, config.tls_extension.clone())).transpose()?,
             sasl: sasl.map(Authenticator::new).transpose()?,
+            cluster_id: None,
         })
     }
 

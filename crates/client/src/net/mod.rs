@@ -9,6 +9,7 @@
 //! | `sasl` | authentication, and the renewal of sessions |
 //! | `versions` | the API versions that a broker supports |
 //! | `handshake` | the steps from an open socket to a connection that is ready for requests |
+//! | `cluster_id` | the check that all brokers belong to one cluster |
 //! | `call` | a request without its type |
 //! | `connection` | requests in flight to a broker, and their responses |
 //! | `wire` | frames, and requests during the handshake |
@@ -17,6 +18,7 @@
 
 pub(crate) mod address;
 pub(crate) mod call;
+pub(crate) mod cluster_id;
 pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod handshake;

@@ -152,6 +152,11 @@ impl Pool {
         Ok(kept.connection.clone())
     }
 
+    /// Refuses the id of a second cluster, if the client stays in one.
+    pub(crate) fn accept_cluster(&self, id: Option<&str>) -> Result<(), Error> {
+        self.settings.connector.cluster_id.as_ref().map_or(Ok(()), |first| first.accept(id))
+    }
+
     /// Whether there is a connection that is ready for requests.
     pub(crate) fn is_up(&self, peer: &Peer, purpose: Purpose) -> bool {
         let open = self.open.lock();
