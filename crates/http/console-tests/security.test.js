@@ -125,7 +125,7 @@ scenario("a reader of one topic can open every page, and sees no other topic", a
   await broker.user("guest", "READ TOPIC menu");
   await user.signsIn("guest", "topics/menu");
   await user.sees("green tea");
-  const tabs = ["produce", "partitions", "analysis", "history", "settings"].map((it) => `topics/menu/${it}`);
+  const tabs = ["partitions", "analysis", "history", "settings"].map((it) => `topics/menu/${it}`);
   for (const route of [...tabs, "topics", "groups", "schemas", "connections", "memory", "settings", ""]) {
     await user.opens(route);
     await user.page.waitForSelector(`[aria-current=page][href="#/${route}"]`);
@@ -133,6 +133,15 @@ scenario("a reader of one topic can open every page, and sees no other topic", a
     await user.sees("secrets", false);
   }
   await user.inspects("overview-reader");
+  user.expectedErrors(/403/);
+});
+
+scenario("a page offers only the actions that its user may do", async (user) => {
+  await broker.topic("tickets", [{ value: "no tea" }]);
+  await broker.user("clerk", "WRITE TOPIC tickets");
+  await user.signsIn("clerk", "topics/tickets/partitions");
+  await user.sees("Produce");
+  for (const action of ["Delete topic", "Empty topic", "Add partitions"]) await user.sees(action, false);
   user.expectedErrors(/403/);
 });
 

@@ -35,9 +35,8 @@ scenario("an open transaction is found and aborted, but only with the permission
   await user.clicks("All ids");
   await user.sees("billing-7 Ongoing");
   assert.deepEqual(await user.texts("tbody a"), ["billing-7"]);
-  await user.clicks("Abort billing-7", "Abort");
-  await user.sees("User:intern lacks the permission WRITE on TRANSACTIONAL_ID");
-  await user.clicks("Cancel", "Sign out");
+  assert.deepEqual(await user.texts("tbody button"), []);
+  await user.clicks("Sign out");
 
   await user.signsIn("admin", "transactions/all");
   await user.sees("stock-import CompleteCommit");
@@ -57,7 +56,6 @@ scenario("an open transaction is found and aborted, but only with the permission
   await user.sees("No open transactions");
   assert.equal((await broker.api("open-transactions")).total, 0);
   assert.equal((await broker.messages("orders")).length, 20);
-  user.expectedErrors(/403/);
 });
 
 // No client can make a transaction hang, so this test answers in place of the broker.

@@ -95,6 +95,7 @@ impl Endpoint {
         POST "/api/v1/permissions" => permissions::add, "adds permissions";
         DELETE "/api/v1/permissions" => permissions::remove, "removes permissions";
         GET "/api/v1/permissions/check" => permissions::check, "whether a user may do something, and the rule that decides";
+        GET "/api/v1/permissions/own" => permissions::own, "the `operations` that you may do with the resource of a `resource_type` and `name`; without a name, with any such resource";
         GET "/api/v1/quotas" => quotas::list, "lists [quotas](../use/http-admin.md#quotas)";
         PATCH "/api/v1/quotas" => quotas::change, "sets or removes quotas";
         GET "/api/v1/mqtt/sessions" => operator::sessions, "lists [MQTT sessions](../use/mqtt-devices.md#over-http)";

@@ -121,6 +121,8 @@ impl Reply {
             (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::CACHE_CONTROL, "no-store"),
+            // Otherwise nginx holds the lines of a stream back until its buffer is full.
+            (header::HeaderName::from_static("x-accel-buffering"), "no"),
         ];
         for (name, value) in always {
             response.headers_mut().insert(name, HeaderValue::from_static(value));

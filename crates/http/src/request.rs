@@ -38,7 +38,7 @@ impl Caller {
         RegistryUser::new(broker, self.client(), self.peer)
     }
 
-    fn client(&self) -> Client<'_> {
+    pub(crate) fn client(&self) -> Client<'_> {
         Client { principal: &self.principal, host: &self.host }
     }
 }

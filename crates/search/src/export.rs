@@ -63,8 +63,18 @@ pub fn csv<'a>(
 /// Writes a text in quotes.
 pub fn csv_cell(out: &mut impl Write, text: &str) -> io::Result<()> {
     out.write_all(b"\"")?;
-    Cell::new(out).write_all(text.as_bytes())?;
+    Cell { out, could_start_formula: !is_negative_number(text) }.write_all(text.as_bytes())?;
     out.write_all(b"\"")
+}
+
+/// Whether the whole text is a number such as `-12`, `-0,5` or `-1.5e-3`. A plus sign stays text, as in a phone number.
+fn is_negative_number(text: &str) -> bool {
+    let are_digits = |it: &str| !it.is_empty() && it.bytes().all(|byte| byte.is_ascii_digit());
+    text.strip_prefix('-').is_some_and(|rest| {
+        let (digits, exponent) = rest.split_once(['e', 'E']).unwrap_or((rest, "0"));
+        digits.splitn(2, ['.', ',']).all(are_digits)
+            && are_digits(exponent.strip_prefix(['-', '+']).unwrap_or(exponent))
+    })
 }
 
 /// Doubles each quote, and puts an apostrophe before what a spreadsheet could take for a formula.

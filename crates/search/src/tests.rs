@@ -233,6 +233,11 @@ fn no_cell_becomes_a_formula() {
         export::csv(&mut out, &record(key, value), &export::Decoded::default()).unwrap();
         String::from_utf8(out).unwrap().split(",\"[{").next().unwrap().to_owned()
     };
+    for (number, text) in
+        [("-12", "-1+2"), ("-0,5", "-e1"), ("-1.5E-3", "-1e1-A1"), ("-0.25", "+4930123"), ("-0", "-inf")]
+    {
+        assert_eq!(line(number, text.as_bytes()), format!("1,2,3,\"{number}\",\"'{text}\""));
+    }
     assert_eq!(line("=1+1", b"\xff"), "1,2,3,\"'=1+1\",base64:/w==");
     assert_eq!(line("\t@a", b"a-b \"c\";+1\n-2"), "1,2,3,\"\t'@a\",\"a-b \"\"c\"\";'+1\n'-2\"");
 }

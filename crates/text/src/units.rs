@@ -1,7 +1,7 @@
 //! Converts values with units, such as `7d` and `1GiB`, to the plain numbers that Kafka's settings take.
 //!
 //! The name of a setting tells its unit, so this also works for the settings of a cluster that is not Ottla.
-//! Only files and commands use this module. The broker's wire protocol takes no units, as in Kafka.
+//! Files, commands and the HTTP API use this module. Kafka's protocol takes no units.
 
 use std::{borrow::Cow, time::Duration};
 

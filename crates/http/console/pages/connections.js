@@ -2,6 +2,7 @@
 
 import { call, path } from "../lib/api.js";
 import { count, dateTime, rate, size } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { refresh } from "../lib/poll.js";
 import { html } from "../lib/preact.js";
 import { useBrokerChoice } from "../widgets/broker-choice.js";
@@ -34,6 +35,7 @@ const COLUMNS = [
 /** @param {{broker?: Broker}} props */
 export function ConnectionsPage({ broker }) {
   const dialog = useDialog();
+  const may = useMay("CLUSTER");
   const { prefix, control } = useBrokerChoice(broker);
   /** @param {Connection} connection */
   function closer({ id, peer }) {
@@ -43,7 +45,7 @@ export function ConnectionsPage({ broker }) {
         <p>Its pending requests get no answer. Most clients connect again by themselves.</p>
       <//>`;
     const ask = () => dialog.open(`Close the connection from ${peer}?`, confirmation);
-    return html`<button class="small" aria-label="Close ${peer}" onClick=${ask}>Close</button>`;
+    return may("ALTER") && html`<button class="small" aria-label="Close ${peer}" onClick=${ask}>Close</button>`;
   }
   /** @type {import("../widgets/table.js").Layout<Connection>} */
   const layout = {

@@ -2,6 +2,7 @@
 
 import { call, path } from "../lib/api.js";
 import { count, dateTime, plural } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { refresh, usePoll } from "../lib/poll.js";
 import { html, useState } from "../lib/preact.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
@@ -19,6 +20,7 @@ export function DeadLetters({ group }) {
   /** @type {import("../lib/poll.js").Polled<DeadLetterList>} */
   const polled = usePoll(url, POLL_MS);
   const dialog = useDialog();
+  const may = useMay("TOPIC");
   const [result, setResult] = useState(/** @type {Resent | null} */ (null));
   async function send() {
     setResult(null);
@@ -33,13 +35,13 @@ export function DeadLetters({ group }) {
   /** @param {DeadLetterList} list */
   function view({ topic, waiting, items, more, other_partitions }) {
     if (topic === null) return noTopic;
+    const ask = () => dialog.open("Send all dead letters again?", confirmation);
     return html`
       ${waiting?.obstacle && heldNotice(waiting)}
       ${other_partitions > 0 && otherPartitions(other_partitions)}
       <div class="row">
         <p class="muted">${more ? "The first letters" : "The letters"} in ${topicLink(topic)} that were not sent again.</p>
-        <button class="push" disabled=${!items.length && !more}
-          onClick=${() => dialog.open("Send all dead letters again?", confirmation)}>Send again</button>
+        ${may("WRITE") && html`<button class="push" disabled=${!items.length && !more} onClick=${ask}>Send again</button>`}
       </div>
       ${items.length ? html`<${Table} layout=${layout(topic)} rows=${items} />` : none(more)}`;
   }

@@ -3,6 +3,7 @@
 import { path, readMessage, withQuery } from "../lib/api.js";
 import { bytesOf, hex, hexDump, readable } from "../lib/data.js";
 import { dateTime, size } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { excerpt, isJson, jsonPieces, plainPieces, withMatches } from "../lib/pieces.js";
 import { h, html, useLayoutEffect, useMemo, useRef, useState } from "../lib/preact.js";
 import { closeButton, Dialog } from "../widgets/dialog.js";
@@ -88,13 +89,14 @@ export function MessageDialog({ topic, place, found, query, onClose }) {
   useLayoutEffect(() => body.current?.querySelector("mark")?.scrollIntoView({ block: "center" }), [message]);
   // The page around the dialog is drawn again at each poll.
   const contents = useMemo(() => message && details(message, load.run), [message]);
+  const may = useMay("TOPIC", topic);
   return html`
     <${Dialog} title=${`Partition ${partition}, offset ${offset}`} onClose=${onClose}>
       <div class="stack message" ref=${body}>
         ${problem(load.error)}
         ${contents ?? (!load.error && html`<p class="loading">Loading…</p>`)}
         <div class="row end">
-          <a class="button" href=${withQuery(path`#/topics/${topic}/produce`, where)}>Send again…</a>
+          ${may("WRITE") && html`<a class="button" href=${withQuery(path`#/topics/${topic}/produce`, where)}>Send again…</a>`}
           ${closeButton("Close")}
         </div>
       </div>

@@ -2,6 +2,7 @@
 
 import { call, path } from "../lib/api.js";
 import { size } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { refresh } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { DialogForm, useDialog } from "../widgets/dialog.js";
@@ -14,6 +15,7 @@ const LEADER = { title: "Leader", kind: "number", cell: (it) => it.leader ?? "â€
 /** @param {{topic: Topic}} props */
 export function PartitionsTab({ topic }) {
   const dialog = useDialog();
+  const may = useMay("TOPIC", topic.name);
   /** @param {Partition} it */
   const link = ({ partition }) => html`
     <a href=${path`#/topics/${topic.name}/messages?partition=${partition}`}>Partition ${partition}</a>`;
@@ -33,7 +35,7 @@ export function PartitionsTab({ topic }) {
   return html`
     <div class="heading">
       <p class="muted">The stable offset stays behind the end while a transaction is open.</p>
-      <button onClick=${() => dialog.open("Add partitions", h(AddPartitions, { topic }))}>Add partitions</button>
+      ${may("ALTER") && html`<button onClick=${() => dialog.open("Add partitions", h(AddPartitions, { topic }))}>Add partitions</button>`}
     </div>
     <${PagedTable} url=${path`topics/${topic.name}/partitions`} layout=${layout} />
     ${dialog.view}`;

@@ -1,5 +1,6 @@
 // The settings of the broker.
 
+import { useMay } from "../lib/may.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { useBrokerChoice } from "../widgets/broker-choice.js";
@@ -12,11 +13,12 @@ export function SettingsPage({ broker }) {
   const [url, fields] = [`${prefix}settings`, control && { all_brokers: !prefix }];
   /** @type {import("../lib/poll.js").Polled<{items: Setting[]}>} */
   const polled = usePoll(url, 10_000);
+  const mayEdit = useMay("CLUSTER")("ALTER_CONFIGS");
   return html`
     <${Heading} title="Settings" />
     ${control}
     ${control && html`<p class="notice">${prefix ? FOR_ONE : forAll(broker)}</p>`}
-    ${loaded(polled, ({ items }) => h(SettingsTable, { settings: items, url, fields }))}`;
+    ${loaded(polled, ({ items }) => h(SettingsTable, { settings: items, url, fields, mayEdit }))}`;
 }
 
 const FOR_ONE = "A new value applies to this broker only. A reset also removes the value for all brokers.";

@@ -2,6 +2,7 @@
 
 import { call, path } from "../lib/api.js";
 import { count, rate, short, size } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { refresh, usePoll } from "../lib/poll.js";
 import { h, html, useState } from "../lib/preact.js";
 import { go } from "../lib/route.js";
@@ -39,6 +40,8 @@ export function TopicPage({ name, tab = "messages", query }) {
   /** @type {import("../lib/poll.js").Polled<TopicDetail>} */
   const polled = usePoll(url);
   const dialog = useDialog();
+  const may = useMay("TOPIC", name);
+  const mayDelete = useMay("CLUSTER")("DELETE") || may("DELETE");
   const remove = () => dialog.open(`Delete ${name}?`, h(DeleteTopic, { name, view: polled.data?.view }));
   // Each emptying starts the list of messages anew.
   const [emptyings, setEmptyings] = useState(0);
@@ -51,10 +54,10 @@ export function TopicPage({ name, tab = "messages", query }) {
   const schemas = useTopicSchemas(viewed ?? name);
   const policy = polled.data?.settings.find((it) => it.name === "cleanup.policy")?.value;
   const buttons = html`
-    ${policy?.includes("delete") && html`<button onClick=${empty}>Empty topic</button>`}
-    ${!viewed && html`<button onClick=${remove}>Delete topic</button>`}`;
+    ${policy?.includes("delete") && may("DELETE") && html`<button onClick=${empty}>Empty topic</button>`}
+    ${!viewed && mayDelete && html`<button onClick=${remove}>Delete topic</button>`}`;
   const links = Object.entries(TABS)
-    .filter(([it]) => !(viewed && it === "produce"))
+    .filter(([it]) => it !== "produce" || (!viewed && may("WRITE")))
     .map(([it, title]) => html`<a href="#/${url}/${it}" aria-current=${it === tab && "page"}>${title}</a>`);
   /** @param {TopicDetail} topic */
   const view = (topic) => html`
@@ -67,7 +70,7 @@ export function TopicPage({ name, tab = "messages", query }) {
     ${tab === "partitions" && h(PartitionsTab, { topic })}
     ${tab === "analysis" && h(AnalysisTab, { topic })}
     ${tab === "history" && h(Plots, { plots: PLOTS, subject: { topic: name } })}
-    ${tab === "settings" && h(SettingsTable, { settings: topic.settings, url })}`;
+    ${tab === "settings" && h(SettingsTable, { settings: topic.settings, url, mayEdit: may("ALTER_CONFIGS") })}`;
   return html`
     <${Heading} title=${name}>${polled.data && buttons}<//>
     ${loaded(polled, view)}

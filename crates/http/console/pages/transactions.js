@@ -2,6 +2,7 @@
 
 import { call, path, withQuery } from "../lib/api.js";
 import { count, dateTime, duration } from "../lib/format.js";
+import { useMay } from "../lib/may.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
 import { useDialog } from "../widgets/dialog.js";
@@ -73,6 +74,8 @@ export function TransactionsPage({ parts: [view, id] }) {
 /** @param {{view: keyof VIEWS}} props */
 function Lists({ view }) {
   const dialog = useDialog();
+  const mayAbort = useMay("TRANSACTIONAL_ID")("WRITE");
+  const mayAbortHanging = ["ALTER", "CLUSTER_ACTION"].some(useMay("CLUSTER"));
   /** @type {import("../lib/poll.js").Polled<List<OpenTransaction>>} */
   const { data: hanging } = usePoll("open-transactions?hanging=true&limit=1", HANGING_POLL_MS);
   const warning = html`
@@ -83,6 +86,7 @@ function Lists({ view }) {
     IDS,
     (it) =>
       it.state === "Ongoing" &&
+      mayAbort &&
       rowButton(
         "Abort",
         it.id,
@@ -90,6 +94,7 @@ function Lists({ view }) {
       ),
   );
   const partitions = withActions(PARTITIONS, (it) => {
+    if (!(it.hanging ? mayAbortHanging : mayAbort)) return null;
     const ask = it.hanging ? abortHanging(dialog, it) : it.id !== null && abort(dialog, it.id, () => startOf(it));
     return ask && rowButton("Abort", `in ${it.topic}, partition ${it.partition}`, ask);
   });
@@ -125,6 +130,7 @@ function OneId({ id }) {
   /** @type {import("../lib/poll.js").Polled<Transaction & {topics: TransactionTopic[]}>} */
   const polled = usePoll(path`transactions/${id}`);
   const dialog = useDialog();
+  const may = useMay("TRANSACTIONAL_ID", id);
   const details = loaded(
     polled,
     (it) => html`
@@ -140,7 +146,7 @@ function OneId({ id }) {
   );
   return html`
     <${Heading} title=${id}>
-      <button disabled=${polled.data?.state !== "Ongoing"} onClick=${abort(dialog, id, async () => polled.data?.started)}>Abort transaction</button>
+      ${may("WRITE") && html`<button disabled=${polled.data?.state !== "Ongoing"} onClick=${abort(dialog, id, async () => polled.data?.started)}>Abort transaction</button>`}
     <//>
     ${details}
     ${dialog.view}`;

@@ -15,9 +15,9 @@ const FILTERS = { All: () => true, Changed: (it) => it.source !== "default", Edi
 
 /**
  * `url` takes the changes, with the further `fields`.
- * @param {{settings: Setting[], url: string, fields?: object}} props
+ * @param {{settings: Setting[], url: string, fields?: object, mayEdit: boolean}} props
  */
-export function SettingsTable({ settings, url, fields }) {
+export function SettingsTable({ settings, url, fields, mayEdit }) {
   const [search, setSearch] = useQueryState("search", "");
   const [filter, setFilter] = useQueryChoice("show", Object.keys(FILTERS));
   const dialog = useDialog();
@@ -40,7 +40,7 @@ export function SettingsTable({ settings, url, fields }) {
       },
       { title: "Default", kind: "name muted", cell: (it) => show(it, it.default) },
       { title: "Source", cell: (it) => it.source },
-      { title: "Change", kind: "number", cell: (it) => (it.dynamic ? edit(it) : html`<em>at start</em>`) },
+      { title: "Change", kind: "number", cell: (it) => (it.dynamic ? mayEdit && edit(it) : html`<em>at start</em>`) },
     ],
   };
   const wanted = search.trim().toLowerCase();

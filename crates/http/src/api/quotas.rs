@@ -1,11 +1,10 @@
 //! Lists, sets and removes the quotas of users, client ids and addresses.
 
 use ottla_engine::rules::{Operation, QuotaChange, QuotaEntity, QuotaKind, ResourceKind};
-use ottla_lean::SortedMap;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{complete, done, ranked_list};
+use super::{complete, done, ranked_list, settings::NewSettings};
 use crate::{
     reply::{Answer, Error},
     request::{CLUSTER, Request, parse_json},
@@ -47,12 +46,12 @@ pub(crate) async fn change(request: Request) -> Answer {
     struct Body {
         clients: Clients,
         /// `null` removes a quota.
-        quotas: SortedMap<String, Option<f64>>,
+        quotas: NewSettings,
     }
     request.check(Operation::AlterConfigs, ResourceKind::Cluster, CLUSTER)?;
     let Body { clients, quotas } = parse_json(&request.body)?;
     let (entity, mut changes) = (entity(clients)?, Vec::new());
-    for (name, value) in quotas {
+    for (name, value) in quotas.texts()? {
         let Some(kind) = QuotaKind::from_name(&name).filter(|kind| entity.can_have(*kind)) else {
             let possible = QuotaKind::ALL.into_iter().filter(|kind| entity.can_have(*kind));
             let names = Vec::from_iter(possible.map(QuotaKind::name)).join(", ");
@@ -60,6 +59,14 @@ pub(crate) async fn change(request: Request) -> Answer {
                 "{name:?} is not a quota of these clients; they can have: {names}"
             )));
         };
+        let number = |text: String| {
+            text.trim()
+                .parse::<f64>()
+                .ok()
+                .filter(|it| it.is_finite())
+                .ok_or_else(|| Error::invalid(format!("{name} must be a number")))
+        };
+        let value = value.map(number).transpose()?;
         value.map_or(Ok(()), |value| kind.check(value)).map_err(Error::invalid)?;
         changes.push(QuotaChange { entity: entity.clone(), kind, value });
     }

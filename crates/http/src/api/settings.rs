@@ -8,12 +8,13 @@ use ottla_engine::{
     },
 };
 use ottla_lean::SortedMap;
+use ottla_text::units;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
 use super::{complete, done};
 use crate::{
-    reply::{Answer, Reply},
+    reply::{Answer, Error, Reply},
     request::{CLUSTER, Request, parse_json},
 };
 
@@ -22,24 +23,33 @@ use crate::{
 pub(super) struct NewSettings(SortedMap<String, Option<Box<RawValue>>>);
 
 impl NewSettings {
-    pub(super) fn texts(&self) -> Vec<(String, Option<String>)> {
-        let text = |raw: &RawValue| parse_json(raw.get().as_bytes()).unwrap_or_else(|_| raw.get().to_owned());
-        self.0.iter().map(|(name, value)| (name.clone(), value.as_deref().map(text))).collect()
+    /// The values without units.
+    pub(super) fn texts(&self) -> Result<Vec<(String, Option<String>)>, Error> {
+        let text = |name: &str, raw: &RawValue| {
+            let text: String = parse_json(raw.get().as_bytes()).unwrap_or_else(|_| raw.get().to_owned());
+            units::plain(name, &text)
+                .map(String::from)
+                .map_err(|demand| Error::invalid(format!("{name} {demand}")))
+        };
+        self.0
+            .iter()
+            .map(|(name, value)| Ok((name.clone(), value.as_deref().map(|raw| text(name, raw)).transpose()?)))
+            .collect()
     }
 
-    pub(super) fn changes(&self) -> SettingChanges {
+    pub(super) fn changes(&self) -> Result<SettingChanges, Error> {
         let change =
             |(name, text): (_, Option<_>)| (name, text.map_or(SettingChange::Reset, SettingChange::Set));
-        SettingChanges::Some(self.texts().into_iter().map(change).collect())
+        Ok(SettingChanges::Some(self.texts()?.into_iter().map(change).collect()))
     }
 
     pub(super) fn names(&self) -> Vec<&String> {
         self.0.keys().collect()
     }
 
-    fn only_resets(mut self) -> Option<SettingChanges> {
+    fn only_resets(mut self) -> Option<Self> {
         self.0.retain(|_, value| value.is_none());
-        (!self.0.is_empty()).then(|| self.changes())
+        (!self.0.is_empty()).then_some(self)
     }
 }
 
@@ -62,11 +72,11 @@ pub(crate) async fn change(request: Request) -> Answer {
     let Change { settings, all_brokers } = parse_json(&request.body)?;
     let whose = if all_brokers { Brokers::All } else { Brokers::This };
     complete(Box::pin(async move {
-        request.broker().alter_broker(whose, settings.changes(), false).await?;
+        request.broker().alter_broker(whose, settings.changes()?, false).await?;
         request.audit("changed settings", &(format_args!("Broker({whose:?})"), settings.names()));
         // Otherwise a value for all brokers would stay in effect.
         if let Some(resets) = settings.only_resets().filter(|_| !all_brokers) {
-            request.broker().alter_broker(Brokers::All, resets, false).await?;
+            request.broker().alter_broker(Brokers::All, resets.changes()?, false).await?;
         }
         done()
     }))

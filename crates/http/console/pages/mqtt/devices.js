@@ -2,6 +2,7 @@
 
 import { call, path, withQuery } from "../../lib/api.js";
 import { count, dateTime } from "../../lib/format.js";
+import { useMay } from "../../lib/may.js";
 import { usePoll } from "../../lib/poll.js";
 import { html } from "../../lib/preact.js";
 import { go } from "../../lib/route.js";
@@ -73,6 +74,7 @@ export function Device({ user, clientId, query: { after } }) {
   /** @type {import("../../lib/poll.js").Polled<import("./paging.js").Page<Subscription> & {session: Session}>} */
   const polled = usePoll(withQuery(url, { after }));
   const dialog = useDialog();
+  const may = useMay("CLUSTER");
   const disconnect = confirming(dialog, {
     title: `Disconnect ${clientId}?`,
     text: "The broker closes the connection. Most devices connect again by themselves.",
@@ -103,8 +105,8 @@ export function Device({ user, clientId, query: { after } }) {
   );
   return html`
     <${Heading} title=${clientId}>
-      <button disabled=${!polled.data?.session.connected} onClick=${disconnect}>Disconnect</button>
-      <button disabled=${!polled.data} onClick=${remove}>Delete session</button>
+      ${may("ALTER") && html`<button disabled=${!polled.data?.session.connected} onClick=${disconnect}>Disconnect</button>`}
+      ${may("ALTER") && html`<button disabled=${!polled.data} onClick=${remove}>Delete session</button>`}
     <//>
     ${details}
     ${dialog.view}`;

@@ -2,6 +2,7 @@
 
 import { call } from "../../lib/api.js";
 import { rate } from "../../lib/format.js";
+import { useMay } from "../../lib/may.js";
 import { refresh } from "../../lib/poll.js";
 import { h, html } from "../../lib/preact.js";
 import { DialogForm, useDialog } from "../../widgets/dialog.js";
@@ -44,6 +45,7 @@ const QUOTAS = {
 
 export function Quotas() {
   const dialog = useDialog();
+  const may = useMay("CLUSTER");
   /** @param {Quota} given */
   function buttons(given) {
     const row = `${given.quota} of ${describe(given.clients)}`;
@@ -54,12 +56,12 @@ export function Quotas() {
       action: () => set(given.clients, given.quota, null),
     });
     const edit = () => dialog.open(`Change the ${row}`, h(QuotaForm, { given }));
-    return [rowButton("Edit", row, edit), rowButton("Remove", row, remove)];
+    return may("ALTER_CONFIGS") && [rowButton("Edit", row, edit), rowButton("Remove", row, remove)];
   }
   return html`
     <div class="heading">
       <p class="muted">Each broker slows down the clients that exceed a quota. The most specific quota applies.</p>
-      <button onClick=${() => dialog.open("New quota", html`<${QuotaForm} />`)}>Set quota</button>
+      ${may("ALTER_CONFIGS") && html`<button onClick=${() => dialog.open("New quota", html`<${QuotaForm} />`)}>Set quota</button>`}
     </div>
     <${PagedTable} url="quotas" layout=${withActions(QUOTAS, buttons)} searchLabel="Search quotas">
       <${Empty} title="No quotas yet"><p>A quota keeps one client from slowing down the others.</p><//>
@@ -83,7 +85,7 @@ function QuotaForm({ given }) {
       const name = part === "user" ? userName(values.user) : values[part].trim();
       return name === "*" ? [`default_${part}`, true] : [part, name];
     });
-    await set(given?.clients ?? Object.fromEntries(fields), values.quota, Number(values.value));
+    await set(given?.clients ?? Object.fromEntries(fields), values.quota, values.value);
     refresh();
   }
   const inputs = parts.map(
@@ -96,14 +98,14 @@ function QuotaForm({ given }) {
   return html`
     <${DialogForm} submit="Save" action=${save}>
       ${!given && choice}
-      <label>${`Limit in ${KINDS[values.quota]?.unit}`}<input type="number" step="any" required ...${bind("value")} /></label>
+      <label>${`Limit in ${KINDS[values.quota]?.unit}`}<input required ...${bind("value")} /></label>
     <//>`;
 }
 
 /**
  * @param {Clients} clients
  * @param {string} quota
- * @param {number | null} value Null removes the quota.
+ * @param {string | null} value Null removes the quota.
  */
 const set = (clients, quota, value) => call("PATCH", "quotas", { clients, quotas: { [quota]: value } });
 

@@ -1,6 +1,7 @@
 // The users that have a password, and the dialogs that change them.
 
 import { call, path } from "../../lib/api.js";
+import { useMay } from "../../lib/may.js";
 import { refresh } from "../../lib/poll.js";
 import { h, html } from "../../lib/preact.js";
 import { DialogForm, useDialog } from "../../widgets/dialog.js";
@@ -26,6 +27,7 @@ const USERS = {
 /** @param {import("./index.js").ViewProps} props */
 export function Users({ broker }) {
   const dialog = useDialog();
+  const may = useMay("CLUSTER");
   /** @param {User} user */
   function buttons({ name }) {
     const url = path`users/${name}`;
@@ -43,6 +45,7 @@ export function Users({ broker }) {
       action: () => call("DELETE", url),
     });
     const change = () => dialog.open(`New password for ${name}`, h(PasswordForm, { name }));
+    if (!may("ALTER")) return null;
     return [
       rowButton("New password", `for ${name}`, change),
       rowButton("Disconnect", name, disconnect),
@@ -52,7 +55,7 @@ export function Users({ broker }) {
   return html`
     <div class="heading">
       <p class="muted">Users with a password. Those with a certificate or a token are not listed.</p>
-      <button onClick=${() => dialog.open("New user", html`<${PasswordForm} />`)}>Add user</button>
+      ${may("ALTER") && html`<button onClick=${() => dialog.open("New user", html`<${PasswordForm} />`)}>Add user</button>`}
     </div>
     <${PagedTable} url="users" layout=${withActions(USERS, buttons)} searchLabel="Search users">
       <${Empty} title="No users yet"><p>Clients need a user on listeners that ask for a password.</p><//>

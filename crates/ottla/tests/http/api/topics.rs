@@ -10,7 +10,7 @@ fn setting(list: &Value, name: &str) -> Value {
 #[test]
 fn topics_are_created_listed_changed_and_deleted() {
     let (web, path) = (Web::start(&[]), "/api/v1/topics/a");
-    create(&web, "a", 2, json!({"retention.ms": 600_000}));
+    create(&web, "a", 2, json!({"retention.ms": "10min", "segment.bytes": "2MiB", "segment.ms": 600_000}));
     create(&web, "b", 1, json!({}));
     create(&web, "ab", 3, json!({}));
     send(&web, "b", json!([{"value": "x"}]));
@@ -39,6 +39,12 @@ fn topics_are_created_listed_changed_and_deleted() {
     assert_eq!(web.call("PATCH", path, &json!({"partitions": 4, "settings": {"retention.ms": null}})).0, 200);
     assert_eq!(setting(&web.get(path)["settings"], "retention.ms")[2], "default");
     assert_eq!(web.get(path)["partitions"], 4);
+    assert_eq!(web.call("PATCH", path, &json!({"settings": {"retention.ms": "7d"}})).0, 200);
+    assert_eq!(
+        ["retention.ms", "segment.bytes"].map(|it| setting(&web.get(path)["settings"], it)[0].clone()),
+        ["604800000", "2097152"]
+    );
+    assert_eq!(web.request("GET", "/api/v1/topics/a/records", &[], b"").headers()["x-accel-buffering"], "no");
     assert_eq!(
         ["DELETE", "DELETE", "GET"].map(|method| web.call(method, path, &Value::Null).0),
         [200, 404, 404]
