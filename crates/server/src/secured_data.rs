@@ -32,6 +32,8 @@ pub(crate) async fn admit(
     let stored = store.access_mark().await.map_err(StartError::from)?;
     let choice = config.settings.given(SETTING).map(ToString::to_string).unwrap_or_default();
     let wanted = match &stored {
+        // Releases up to 0.3.0 allowed open starts on their secured data, and scripts may rely on that.
+        None if authenticates && choice != "protect" && has_rules(store).await? => return Ok(None),
         _ if authenticates => AccessMark::Secured { config: config_file(config).unwrap_or_default() },
         _ if choice == "forget" => AccessMark::Open,
         Some(AccessMark::Secured { config: file })
@@ -51,6 +53,12 @@ pub(crate) async fn admit(
         }
     }
     Ok(Some(wanted))
+}
+
+/// Whether the data has users or permissions.
+async fn has_rules(store: &dyn SecurityStore) -> Result<bool, StartError> {
+    let rows = store.load_security().await?;
+    Ok(!rows.users.is_empty() || !rows.acls.is_empty())
 }
 
 /// The absolute path of the file with the settings for security, if they come from a file.

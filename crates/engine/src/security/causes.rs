@@ -31,6 +31,6 @@ pub(super) static ACL_NEVER_MATCHES: Cause = Cause {
     what: "A permission (ACL) matches no request.",
     why: "Such a Deny protects nothing, and such an Allow grants nothing.",
     fix: "Add the rule that was meant, and remove a wrong one with `ottla acl remove`. To see all rules:",
-    command: Command::client("acl list"),
+    command: Command::client("ottla acl list"),
     ends_after: None,
 };

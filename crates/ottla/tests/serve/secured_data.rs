@@ -55,6 +55,10 @@ fn data_without_a_mark_starts_with_a_condition() {
     shell.run("for name in admin ann; do echo secret | ottla user add $name --data data; done");
     assert_eq!(outcome(&shell, &[]), "healthy");
     fs::remove_file(shell.dir.path().join("data/access.state")).unwrap();
+    assert_eq!(outcome(&shell, &[SASL, ("secured.data", "protect")]), "healthy");
+    assert_eq!(outcome(&shell, &[]), "refused");
+    fs::remove_file(shell.dir.path().join("data/access.state")).unwrap();
+    assert_eq!(outcome(&shell, &[SASL]), "healthy");
     let server = start(&shell, &[]).unwrap();
     assert_eq!(condition(&server), "secured-data-open");
     for (user, expected) in [("admin", "users-unused"), ("ann", "healthy")] {
