@@ -23,6 +23,8 @@ use ottla_server::{
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// ApiVersions v0: length, API key, version, correlation id and client id.
 const API_VERSIONS: &[u8] = b"\0\0\0\x16\0\x12\0\0\0\0\0\x01\0\x0cottla-health";
+/// The start of the answer with which a listener with TLS refuses another protocol.
+const TLS_ALERT: [u8; 2] = [21, 3];
 /// The most bytes that are read of an answer.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 
@@ -55,6 +57,9 @@ fn check(args: &Flags) -> Result<SocketAddr, String> {
                 format!("no answer within {TIMEOUT:?}; it may still be starting")
             }
             io::ErrorKind::UnexpectedEof => "it closed the connection".into(),
+            io::ErrorKind::ConnectionRefused if args.config.is_none() && args.listen.is_empty() => {
+                format!("{error}; if it has another address, add --config FILE or --listen HOST:PORT")
+            }
             _ => error.to_string(),
         },
     };
@@ -69,7 +74,12 @@ fn ask(address: SocketAddr, tls: bool) -> io::Result<()> {
         false => stream.write_all(API_VERSIONS)?,
     }
     let mut start = [0; 10];
-    stream.read_exact(&mut start)?;
+    stream.read_exact(&mut start[..2])?;
+    // Not every user may read the configuration that turns TLS on.
+    if !tls && start.starts_with(&TLS_ALERT) {
+        return ask(address, true);
+    }
+    stream.read_exact(&mut start[2..])?;
     // A handshake record with ServerHello, or the correlation id and no error.
     if !matches!((tls, start), (true, [22, 3, _, _, _, 2, ..]) | (false, [.., 0, 0, 0, 1, 0, 0])) {
         return Err(io::Error::other("it answers in another protocol"));

@@ -64,3 +64,16 @@ def test_a_broker_does_not_outlive_a_killed_test(tmp_path, monkeypatch):
     killed = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
     assert killed.stdout.startswith("127.0.0.1:")
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.ottla(settings={"num.partitions": 3, "node.id": 2}, args=["--mqtt", "--memory", "64MiB"])
+class TestMarkers:
+    @pytest.mark.ottla(settings={"node.id": 5}, args=["--memory=48MiB"])
+    def test_a_marker_adds_to_the_outer_one(self, kafka):
+        values = {it["name"]: it["value"] for it in get(kafka, "settings")["items"]}
+        assert [values[name] for name in ("num.partitions", "node.id", "memory.budget")] == ["3", "5", str(48 << 20)]
+        assert is_open(kafka.mqtt)
+
+    @pytest.mark.ottla(settings={}, args=[])
+    def test_empty_options_drop_the_outer_ones(self, kafka):
+        assert (list(kafka.brokers), kafka.mqtt) == ([0], "")

@@ -37,8 +37,8 @@ where the setting was given.
 | a list | Elements separated by commas, or a TOML array. `super.users` has semicolons instead of commas. |
 | a path | `~` at its start means the home directory. |
 
-Units work in the file, in variables and flags, and in `ottla config set`, `ottla topic` and `ottla quota set`. In TOML, put a
-value with a unit in quotes. Kafka's tools, client libraries and the HTTP API must send plain numbers.
+Units work in the file, in variables and flags, in the console and the HTTP API, and in `ottla config set`, `ottla topic` and `ottla quota set`. In TOML, put a
+value with a unit in quotes. Kafka's tools and client libraries must send plain numbers.
 
 If a value has the right type but cannot mean anything, such as `admin` instead of `User:admin` in `super.users`, the broker
 starts and prints a warning. `ottla serve --show-config` prints these warnings too.

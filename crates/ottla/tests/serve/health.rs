@@ -25,6 +25,7 @@ fn health_needs_no_credentials() {
         let ottla = Ottla::start_on(dir.path(), &["--listen", &listen, "--set", &keystore]);
         let address = ottla.line("listening on").unwrap().split(' ').find(|it| it.contains(':')).unwrap();
         check(&format!("{protocol}://{address}"), 0, "answers");
+        check(address, 0, "answers");
     }
 }
 

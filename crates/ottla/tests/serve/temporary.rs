@@ -76,6 +76,10 @@ fn its_line_has_all_addresses_or_the_error() {
     let mqtt: SocketAddr = line(&["--mqtt"])["mqtt"].as_str().unwrap().parse().unwrap();
     assert_ne!(mqtt.port(), 1883);
 
+    let _taken = std::net::TcpListener::bind("127.0.0.1:8081");
+    let registry: SocketAddr = line(&["--registry"])["registry_listen"].as_str().unwrap().parse().unwrap();
+    assert_ne!(registry.port(), 8081);
+
     let mut refused = Process::spawn(&mut temporary(dir.path(), &["--set", "num.partition=3"])).unwrap();
     assert!(read_line(&mut refused)["error"].as_str().unwrap().contains("did you mean num.partitions?"));
     assert_eq!(refused.wait().unwrap().code(), Some(2));

@@ -39,6 +39,7 @@ pub(super) struct Addresses {
     pub brokers: Vec<(i32, SocketAddr)>,
     pub http: Option<SocketAddr>,
     pub mqtt: Option<SocketAddr>,
+    pub registry: Option<SocketAddr>,
 }
 
 pub(super) struct Site {
@@ -123,6 +124,7 @@ impl Site {
             addresses.mqtt = addresses.mqtt.or(mqtt);
         }
         addresses.http = self.consoles.lock().iter().find(|(id, _)| *id == self.ids[0]).map(|it| it.1);
+        addresses.registry = members.iter().find_map(|it| it.running()?.description().http.registry_address);
         self.settle(&members).await?;
         if self.cluster.is_some() && addresses.mqtt.is_some() {
             addresses.mqtt = self.mqtt.serve(&temporary::load(&self.flags, self.shape)?).await?;
