@@ -59,7 +59,18 @@ impl Authority {
 
     /// The content of [`BROKER_FILE`]: a certificate for these names, the authority's certificate, and a new key.
     pub fn issue(&self, names: &[String], now: Duration) -> Result<String, rcgen::Error> {
+        self.issue_backdated(names, now, Duration::ZERO)
+    }
+
+    /// The same for a certificate that is also valid for this long before `now`.
+    pub(crate) fn issue_backdated(
+        &self,
+        names: &[String],
+        now: Duration,
+        earlier: Duration,
+    ) -> Result<String, rcgen::Error> {
         let mut params = params(RENEWED_NAME, now, BROKER_DAYS);
+        params.not_before -= earlier.min(now.saturating_sub(DAY));
         params.subject_alt_names = CertificateParams::new(names)?.subject_alt_names;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];

@@ -127,8 +127,9 @@ pub fn renew_if_due(dir: &Path, now: Duration, is_confirmed: &dyn Fn() -> bool) 
             return Err(format!("{doubt}. If the clock is right, delete {BROKER_FILE}"));
         }
     }
+    // The renewal may be due only because the clock is ahead. Apple's systems refuse a validity of more than 825 days.
     let renewed = Authority::new(&key, to_pem(&authorities))
-        .and_then(|authority| authority.issue(&names, now))
+        .and_then(|authority| authority.issue_backdated(&names, now, IMPLAUSIBLE_JUMP))
         .map_err(about(KEY_FILE))?;
     if !Pem::new(&renewed).certificates().is_ok_and(|chain| is_good(&chain[0], &anchor, &names, now)) {
         return Err(format!("{KEY_FILE} and {CERTIFICATE_FILE} are not from the same run of `ottla init`"));

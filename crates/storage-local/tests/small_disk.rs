@@ -416,3 +416,15 @@ async fn an_unreadable_segment_and_the_retention_that_needs_it_show_until_it_is_
     }
     small.store.close();
 }
+
+#[tokio::test]
+async fn a_timestamp_that_stops_retention_shows_until_its_time_is_near() {
+    let mut small = SmallStore::new(1, &limited());
+    small.write_ahead(0, 1, 30 * 86_400_000).await;
+    small.logs[0].set_settings(LogSettings { retention_age: Some(Duration::from_secs(1)), ..expendable() });
+    for expected in [1, 0] {
+        small.clock.advance(Duration::from_secs(14 * 86_400));
+        assert!(eventually(|| small.store.store.conditions().cases("retention-fails").len() == expected));
+    }
+    small.store.close();
+}

@@ -37,7 +37,7 @@ fn check(dir: &TempDir, now: Duration, expected: Result<bool, &str>) {
 fn a_certificate_is_renewed_90_days_before_it_expires() {
     let dir = directory();
     fs::write(dir.path().join("broker.new"), "left by a crash").unwrap();
-    for (day, is_renewed) in [(0, false), (274, false), (276, true), (277, false), (1000, true)] {
+    for (day, is_renewed) in [(0, false), (274, false), (276, true), (0, false), (277, false), (1000, true)] {
         check(&dir, CREATED + DAY * day, Ok(is_renewed));
     }
     assert_eq!(fs::metadata(dir.path().join(BROKER_FILE)).unwrap().mode() & 0o777, 0o600);

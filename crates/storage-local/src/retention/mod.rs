@@ -18,7 +18,7 @@ use std::{collections::HashMap, io, ops::Range, sync::Arc};
 
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
-    AppendError, Log, TimeJudge,
+    AppendError, Clock, Log, TimeJudge,
     conditions::{Case, Conditions, causes::RETENTION_FAILS},
     log_deletion,
 };
@@ -41,6 +41,10 @@ use crate::{
 
 /// A quiet log whose records were all deleted keeps its active segment, unless it has at least this many bytes.
 const EMPTIED_BYTES: u64 = 1 << 20;
+
+/// A timestamp this far in the future counts as a fault.
+const FAR_AHEAD_DAYS: i64 = 7;
+const DAY_MS: i64 = 86_400_000;
 
 /// The logs of a store.
 pub(crate) type Logs = Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>;
@@ -145,6 +149,10 @@ impl Retention {
             // The judge has seen the timestamps of all batches in `state` by now.
             let now = self.time.now_for_age(age);
             let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
+            let mut fail = |detail: String| {
+                self.conditions.raise(&RETENTION_FAILS, Case::of_log(&log.name(), &detail));
+                failing.push(log.name());
+            };
             while let Some(segment) = state.segments.get(count) {
                 match self.readers.is_older(log, segment, TimestampMs(limit)) {
                     Ok(true) => count += 1,
@@ -152,12 +160,18 @@ impl Retention {
                     // Compaction or a deletion has removed the segment meanwhile.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => break,
                     Err(error) => {
-                        let detail = format!("cannot tell which records are old: {error}");
-                        self.conditions.raise(&RETENTION_FAILS, Case::of_log(&log.name(), &detail));
-                        failing.push(log.name());
+                        fail(format!("cannot tell which records are old: {error}"));
                         break;
                     }
                 }
+            }
+            let kept_by = state.segments.get(count).map_or(state.tail_time, |it| it.newest_timestamp());
+            if let Some(days @ FAR_AHEAD_DAYS..) =
+                kept_by.map(|it| it.0.saturating_sub(self.time.wall().0) / DAY_MS)
+            {
+                fail(format!(
+                    "a timestamp lies {days} days in the future, so its segment and all later ones stay"
+                ));
             }
             // The records that are in no segment yet belong to the active one.
             let tail_is_old = state.tail_time.is_none_or(|time| time.0 < limit);

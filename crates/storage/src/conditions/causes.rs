@@ -16,8 +16,8 @@ pub static RETENTION_FAILS: Cause = Cause {
     severity: Severity::Warning,
     what: "Retention fails.",
     why: "Old records stay, so the storage can fill up.",
-    fix: "Remove the cause of the error. If the oldest records cannot be read, `ottla topic delete-records` can delete \
-          them.",
+    fix: "Remove the cause of the error. If the oldest records cannot be read or have a wrong time, \
+          `ottla topic delete-records` can delete them.",
     command: None,
     ends_after: None,
 };

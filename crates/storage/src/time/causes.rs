@@ -3,7 +3,8 @@
 use super::timeline::{DAY, Doubts, HOUR, MINUTE};
 use crate::conditions::{Case, Cause, Command, Conditions, Severity};
 
-const FIX: &str = "Correct the clock of the broker's machine. If it is right, confirm it:";
+const FIX: &str = "Look at `date` on the broker's machine, and correct a wrong clock. Confirm only a right one, because the \
+                   broker then deletes all data that is too old by it:";
 const CONFIRM: &str = "ottla config set --all-brokers clock.confirmed.at=$(date +%s)";
 
 static JUMPED: Cause = Cause {
@@ -11,7 +12,7 @@ static JUMPED: Cause = Cause {
     severity: Severity::Note,
     what: "The broker was off for days, or its clock has jumped.",
     why: "The skipped time does not count as age, so old data stays for up to one more retention period.",
-    fix: "If the clock is right, you need not act. To confirm it:",
+    fix: "If the clock is right, you need not act. Confirming it deletes the data that has expired meanwhile:",
     command: Command::client(CONFIRM),
     ends_after: None,
 };
@@ -31,7 +32,8 @@ static BEHIND: Cause = Cause {
     code: "clock-behind",
     severity: Severity::Warning,
     what: "The broker's clock seems to be behind.",
-    why: "The broker may refuse records and tokens because their times are in its future. Scheduled records come late.",
+    why: "The broker may refuse records and tokens because their times are in its future. Scheduled records come late. If \
+          the stored time is the wrong one, the broker gives new records timestamps in the future.",
     fix: FIX,
     command: Command::client(CONFIRM),
     ends_after: None,

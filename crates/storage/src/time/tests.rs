@@ -2,7 +2,7 @@ use super::{
     timeline::{DAY, HOUR, MINUTE},
     *,
 };
-use crate::ManualClock;
+use crate::{ManualClock, Random, SeededRandom};
 
 const BEGIN: i64 = 1_800_000_000_000;
 const WEEK: i64 = 7 * DAY;
@@ -135,6 +135,35 @@ fn timestamps_of_a_clock_that_was_behind_survive_its_correction() {
 }
 
 #[test]
+fn records_of_a_producer_with_the_ignored_clock_survive_its_correction() {
+    for step in [30 * DAY, BEGIN] {
+        let run = Run::at(BEGIN).restart(-step);
+        run.judge.note_appended(run.clock.wall());
+        run.pass(2 * WEEK);
+        let stamp = run.clock.wall();
+        run.judge.note_appended(stamp);
+        let restarted = run.restart(step);
+        run.set(step);
+        for run in [run, restarted] {
+            run.pass(WEEK - HOUR);
+            assert_eq!((run.deletes(stamp.0, WEEK), &*run.codes()), (false, ""));
+            run.pass(2 * HOUR);
+            assert!(run.deletes(stamp.0 + step, WEEK));
+        }
+    }
+}
+
+#[test]
+fn old_records_after_a_downtime_cause_a_warning_only_if_they_keep_coming() {
+    let run = Run::at(BEGIN).restart(5 * DAY);
+    for expected in ["clock-jumped", "clock-ahead"] {
+        run.judge.note_appended(TimestampMs(BEGIN + 3 * DAY));
+        assert_eq!(run.codes(), expected);
+        run.pass(2 * HOUR);
+    }
+}
+
+#[test]
 fn evidence_overrules_a_stored_time_that_was_wrong() {
     let run = Run::at(BEGIN + DECADE).restart(-DECADE);
     assert!(!run.deletes(BEGIN, WEEK));
@@ -183,5 +212,24 @@ fn damage_to_the_state_is_noticed() {
         let mut bytes = run.judge.to_stored();
         bytes[at] ^= 1;
         assert!(!run.judge.resume(&bytes) && !run.judge.resume(&bytes[..at]));
+    }
+}
+
+#[test]
+fn any_state_with_a_valid_crc_is_refused_or_usable() {
+    let (random, original) =
+        (SeededRandom::new(1), Run::at(BEGIN).restart(DECADE).restart(WEEK).judge.to_stored());
+    let number = || random.next_u64().cast_signed() >> (random.next_u64() % 64);
+    for _ in 0..5000 {
+        let mut bytes = original[..STORED_TIME_BYTES - 4].to_vec();
+        bytes[12 + random.next_u64() as usize % 60..][..8].copy_from_slice(&number().to_le_bytes());
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        let Run { judge, .. } = Run::at(number() >> 8);
+        judge.resume(&bytes);
+        judge.note_appended(TimestampMs(number()));
+        assert!(
+            judge.now_for_age(Duration::MAX) <= judge.wall()
+                && judge.millis_since(TimestampMs(number())) >= 0
+        );
     }
 }

@@ -69,6 +69,8 @@ pub(super) struct Doubts {
 #[derive(Default)]
 pub(super) struct Timeline {
     uptime: i64,
+    /// The uptime at the start of this run.
+    started: i64,
     /// The time that the machine's clock shows.
     shown: i64,
     /// The broker's time at uptime 0.
@@ -89,7 +91,7 @@ pub(super) struct Timeline {
 impl Timeline {
     pub(super) fn new(uptime: i64, shown: i64) -> Self {
         let (uptime, shown) = (bounded(uptime), bounded(shown));
-        Self { uptime, shown, zero: shown - uptime, ..Self::default() }
+        Self { uptime, started: uptime, shown, zero: shown - uptime, ..Self::default() }
     }
 
     pub(super) fn resume(&mut self, StoredTime { time, was_behind, mut jumps }: StoredTime) {
@@ -186,6 +188,9 @@ impl Timeline {
     }
 
     pub(super) fn note_appended(&mut self, timestamp: i64) {
+        if self.ignores_clock && self.agrees(timestamp) {
+            return self.protect_from_correction();
+        }
         let mut lag = self.now() - bounded(timestamp);
         // Such a record is old by any clock.
         if timestamp < YEAR_2001 || lag > self.sum(&Jump::is_open) + DAY {
@@ -254,6 +259,15 @@ impl Timeline {
         }
     }
 
+    /// A producer has used the clock that the broker ignores. The correction of that clock must not age its records.
+    fn protect_from_correction(&mut self) {
+        let (size, until) = (self.now() - self.shown, self.uptime);
+        match self.jumps.last_mut().filter(|it| !it.is_open() && (it.size - size).abs() <= TOLERANCE) {
+            Some(jump) => jump.until = until,
+            None => self.add(Jump { size, until, is_downtime: false, trust: Trust::Confirmed }),
+        }
+    }
+
     fn add(&mut self, jump: Jump) {
         if jump.size <= TOLERANCE {
             return;
@@ -311,7 +325,9 @@ impl Timeline {
 
     /// Whether the jump is probably a fault.
     fn is_suspect(&self, jump: &Jump) -> bool {
-        jump.is_implausible() || jump.size > HOUR && jump.until > self.uptime
+        // In the first hour after a downtime, producers send the records that they have kept.
+        let is_backlog = jump.is_downtime && jump.until <= self.started + 2 * HOUR;
+        jump.is_implausible() || jump.size > HOUR && jump.until > self.uptime && !is_backlog
     }
 
     /// Whether the jump is unusual, and so new that a time server may yet undo it.
