@@ -138,9 +138,11 @@ impl From<ServeArgs> for Flags {
             ..
         } = args;
         set.extend(insecure.then(|| "secured.data=open".into()));
-let (mqtt_default, registry_default) = if temporary { ("127.0.0.1:0", "auto") } else { ("127.0.0.1:1883", "127.0.0.1:8081") };
-let mqtt = mqtt.into_iter().map(|it| if it == NO_ADDRESS { mqtt_default.into() } else { it }).collect();
-let registry = registry.map(|it| if it == NO_ADDRESS { registry_default.into() } else { it });
+        let (mqtt_default, registry_default) =
+            if temporary { ("127.0.0.1:0", "auto") } else { ("127.0.0.1:1883", "127.0.0.1:8081") };
+        let mqtt =
+            mqtt.into_iter().map(|it| if it == NO_ADDRESS { mqtt_default.into() } else { it }).collect();
+        let registry = registry.map(|it| if it == NO_ADDRESS { registry_default.into() } else { it });
         Self { config, data, listen, advertise, mqtt, registry, memory, cluster, bucket, node_id, zone, set }
     }
 }

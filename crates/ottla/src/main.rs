@@ -13,6 +13,7 @@ mod health;
 mod init;
 mod log;
 mod log_levels;
+mod log_variable;
 mod manual;
 mod output;
 mod owner;

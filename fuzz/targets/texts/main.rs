@@ -5,10 +5,8 @@
 
 mod commands;
 mod configuration;
-#[path = "../../../crates/ottla/src/log.rs"]
-mod log;
-#[path = "../../../crates/ottla/src/log_levels.rs"]
-mod log_levels;
+#[path = "../../../crates/ottla/src/log_variable.rs"]
+mod log_variable;
 mod logins;
 
 // An included file imports these from its crate.
@@ -46,7 +44,8 @@ const PARSERS: &[Parser] = &[
     Parser::new("offsets-file", commands::offsets_file),
     Parser::new("profiles", commands::profiles).with_mib(1),
     // The library compiles the value of each field to an automaton.
-    Parser::new("log-levels", |it| log::parse(&String::from_utf8_lossy(it)).faults.is_empty()).with_mib(256),
+    Parser::new("log-levels", |it| log_variable::parse(&String::from_utf8_lossy(it)).faults.is_empty())
+        .with_mib(256),
 ];
 
 #[global_allocator]
