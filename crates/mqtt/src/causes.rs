@@ -25,7 +25,7 @@ pub(crate) static STUCK_DEVICE: Cause = Cause {
 
 pub(crate) static UNROUTABLE_RECORDS: Cause = Cause {
     code: "unroutable-records",
-    severity: Severity::Warning,
+    severity: Severity::Note,
     what: "Records of a routed topic are no MQTT messages.",
     why: "MQTT subscribers do not get them.",
     fix: "Correct their producer. The key of a record, or its header mqtt.topic, must be an MQTT topic that the routes \

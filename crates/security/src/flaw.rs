@@ -12,6 +12,8 @@ pub enum Flaw {
     /// The broker spells the subject of a certificate in this way instead.
     Subject(String),
     Host,
+    /// The host is `0.0.0.0` or `::`.
+    UnspecifiedHost,
     /// The name of a topic has a `*` that is no wildcard.
     Star,
     MqttFilter(String),
@@ -26,7 +28,11 @@ impl Flaw {
             let is_of_mqtt = name.starts_with("mqtt:") || name.starts_with(MQTT_FILTER_PREFIX);
             name.contains('*') && (pattern, name) != (Pattern::Literal, "*") && !is_of_mqtt
         });
-        Self::of_principal(principal).or_else(|| Self::of_host(host)).or(has_star.then_some(Self::Star))
+        let is_unspecified = host.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
+        Self::of_principal(principal)
+            .or_else(|| Self::of_host(host))
+            .or(is_unspecified.then_some(Self::UnspecifiedHost))
+            .or(has_star.then_some(Self::Star))
     }
 
     pub fn of_principal(principal: &str) -> Option<Self> {
@@ -55,6 +61,7 @@ impl fmt::Display for Flaw {
                 write!(f, "no client has this principal; write User:{}", name.replace(char::is_control, " "))
             }
             Self::Host => f.write_str("the host must be an IP address, a network such as 10.0.0.0/8, or *"),
+            Self::UnspecifiedHost => f.write_str("no client has this address; write * for all hosts"),
             Self::Star => f.write_str("* stands for all topics only as a whole name; use a prefix without it"),
             Self::MqttFilter(why) => f.write_str(why),
             Self::Unconfirmed => f.write_str(
@@ -79,6 +86,7 @@ mod tests {
             ("User: ann", "*", "a", user("ann")),
             ("Group:admins", "*", "a", user("NAME")),
             ("User:CN=a, O=b", "*", "a", Some(Flaw::Subject("CN=a,O=b".into()))),
+            ("User:ann", "0.0.0.0", "a", Some(Flaw::UnspecifiedHost)),
             ("User:ann", "localhost", "a", Some(Flaw::Host)),
             ("User:ann", "10.0.0.*", "a", Some(Flaw::Host)),
             ("User:ann", "*", "a*", Some(Flaw::Star)),

@@ -72,3 +72,13 @@ pub(crate) static CERTIFICATE_NOT_RENEWED: Cause = Cause {
     command: None,
     ends_after: None,
 };
+
+pub(crate) static ANONYMOUS_ACCESS: Cause = Cause {
+    code: "anonymous-access",
+    severity: Severity::Note,
+    what: "Clients can avoid the login.",
+    why: "A listener requires none, and a setting gives its clients permissions. They may be able to change users too.",
+    fix: "Unless only trusted programs reach that address, require a login there too.",
+    command: None,
+    ends_after: None,
+};

@@ -85,8 +85,10 @@ impl Running {
             |(socket, secured): &(TcpListener, Secured)| Ok((socket.local_addr()?, secured.clone()));
         let kafka =
             listeners.kafka.iter().map(described).collect::<Result<Vec<_>, _>>().map_err(Error::System)?;
-        let authenticates =
-            kafka.iter().any(|it| it.1.authenticates) || mqtt.iter().any(|it| it.authenticates);
+        let open = kafka.iter().filter(|it| !it.1.authenticates).map(|it| it.0);
+        let open =
+            Vec::from_iter(open.chain(mqtt.iter().filter(|it| !it.authenticates).map(|it| it.address)));
+        let authenticates = open.len() < kafka.len() + mqtt.len();
         let wanted = match parts.storage {
             Some(given) => Wanted::Given(given),
             None => Wanted::of(&config, &kafka, parts.host)?,
@@ -116,6 +118,7 @@ impl Running {
         // With authentication, the broker denies everything that no permission allows. Groups must know that when they load.
         if authenticates {
             broker.check_permissions();
+            secured_data::report_open_listeners(&broker, &open);
         }
         let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
         let (owner, groups) = Owner::load(broker.clone(), groups).await?;

@@ -1,13 +1,14 @@
 //! Marks data as secured when a broker requires authentication, and refuses a later start that would serve it to everyone.
 
-use std::path;
+use std::{net::SocketAddr, path};
 
-use ottla_engine::{StartError, rules::ANONYMOUS, settings::BrokerSettings, shell::quoted};
-use ottla_storage::{AccessMark, IfMarked, SecurityStore, StateStoreError};
+use ottla_engine::{Broker, StartError, rules::ANONYMOUS, settings::BrokerSettings, shell::quoted};
+use ottla_storage::{AccessMark, IfMarked, SecurityStore, StateStoreError, conditions::Case};
 use ottla_text::home;
 
 use crate::{
     Error,
+    causes::ANONYMOUS_ACCESS,
     config::{Config, Place},
 };
 
@@ -16,11 +17,21 @@ const SETTING: &str = "secured.data";
 /// Whether a broker serves everyone. `authenticates` tells whether any listener does. An authorizer alone also keeps strangers out,
 /// unless a setting lets them pass.
 pub(crate) fn is_open(settings: &BrokerSettings, authenticates: bool) -> bool {
-    let is_anonymous = |user: &String| user.strip_prefix("User:") == Some(ANONYMOUS);
-    !authenticates
-        && (!settings.checks_permissions
-            || settings.allows_without_acl
-            || settings.super_users.iter().any(is_anonymous))
+    !authenticates && (!settings.checks_permissions || lets_anonymous_pass(settings))
+}
+
+/// Reports the listeners without a login of a broker that has others with one.
+pub(crate) fn report_open_listeners(broker: &Broker, open: &[SocketAddr]) {
+    if lets_anonymous_pass(&broker.settings()) {
+        let detail = "super.users or allow.everyone.if.no.acl.found lets ANONYMOUS pass";
+        let cases = open.iter().map(|address| Case::new(&address.to_string(), &detail));
+        broker.conditions().set(&ANONYMOUS_ACCESS, cases.collect());
+    }
+}
+
+fn lets_anonymous_pass(settings: &BrokerSettings) -> bool {
+    settings.allows_without_acl
+        || settings.super_users.iter().any(|user| user.strip_prefix("User:") == Some(ANONYMOUS))
 }
 
 /// Checks that this start may serve the data, and updates the data's mark. Returns the mark.

@@ -81,9 +81,9 @@ pub async fn describe(admin: &Admin, named: &[String], context: &Context) -> Res
     )
 }
 
-/// An incomplete lag never shows as 0. JSON keeps the number, and its field `uncommitted` marks it.
+/// People never see an incomplete lag as 0. Scripts rely on the number, so they get it with a note.
 fn total(progress: &GroupProgress, context: &Context) -> Option<i64> {
-    lag::total(progress).filter(|lag| *lag > 0 || context.format == Format::Json || is_complete(progress))
+    lag::total(progress).filter(|lag| *lag > 0 || context.format != Format::Table || is_complete(progress))
 }
 
 fn is_complete(progress: &GroupProgress) -> bool {

@@ -379,3 +379,13 @@ fn sick_broker(mut stream: TcpStream, controller_id: i32) -> Option<()> {
         }
     }
 }
+
+#[test]
+fn a_refused_probe_leaves_the_broker_healthy() {
+    let broker = TestBroker::start(&[]);
+    Shell::new(broker.address()).check(
+        "ottla topic create t --set order.view=view >/dev/null
+         ottla doctor --probe view -o plain | grep -c probe-failed; ottla doctor | tail -1",
+        "1\nAll is well.",
+    );
+}

@@ -17,7 +17,7 @@ fn start(shell: &Shell, settings: &[(&str, &str)]) -> Result<Server, Error> {
 
 fn condition(server: &Server) -> &'static str {
     let is_raised = |code: &&str| !server.broker().conditions().cases(code).is_empty();
-    ["secured-data-open", "users-unused"].into_iter().find(is_raised).unwrap_or("healthy")
+    ["secured-data-open", "users-unused", "anonymous-access"].into_iter().find(is_raised).unwrap_or("healthy")
 }
 
 fn outcome(shell: &Shell, settings: &[(&str, &str)]) -> &'static str {
@@ -30,7 +30,7 @@ fn outcome(shell: &Shell, settings: &[(&str, &str)]) -> &'static str {
 #[test]
 fn data_stays_secured_until_its_operator_gives_that_up() {
     let shell = Shell::new("");
-    let starts: [(&[_], _); 12] = [
+    let starts: [(&[_], _); 13] = [
         (&[("admin.password", "secret")], "healthy"),
         (&[], "healthy"),
         (&[SASL], "healthy"),
@@ -39,6 +39,7 @@ fn data_stays_secured_until_its_operator_gives_that_up() {
         (&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")], "refused"),
         (&[("secured.data", "open")], "secured-data-open"),
         (&[AUTHORIZER, ("super.users", "User:ANONYMOUS")], "refused"),
+        (&[SASL, ("super.users", "User:ANONYMOUS")], "anonymous-access"),
         (&[("secured.data", "forget")], "healthy"),
         (&[], "healthy"),
         (&[SASL], "healthy"),

@@ -14,7 +14,8 @@ use crate::{
     failure::{Failure, Result},
 };
 
-/// The key of the record. Consumers can skip it, and compacted topics need one.
+/// The key of the record. Consumers can skip it, and compacted topics need one. It is also the client id, for which
+/// Ottla raises no condition after a refusal.
 const KEY: &str = "ottla-doctor";
 
 /// A record that came back. Both times include connecting.
@@ -42,7 +43,7 @@ pub async fn send(context: &Context, seeds: (&str, &str), topic: &str, limit: Du
         // An open transaction of another producer would hide the record.
         ("isolation.level", "read_uncommitted"),
     ];
-    let kafka = context.client(&[], &overrides)?;
+    let kafka = context.client(&[("client.id", KEY)], &overrides)?;
     let (producer, mut consumer) = (kafka.producer().build()?, kafka.consumer().build()?);
     let value = format!(r#"{{"probe":"{}"}}"#, jiff::Timestamp::now());
 

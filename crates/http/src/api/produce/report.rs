@@ -25,7 +25,10 @@ impl Reporter {
 
     pub(super) fn records(&self, reason: RefusedFor, count: usize, why: &dyn Display) {
         let why = format_args!("the HTTP client at {}: {why}", self.client);
-        self.broker.report_refused(Refused::new(&self.topic, reason, count as u64), &why);
+        let mut refused = Refused::new(&self.topic, reason, count as u64);
+        // Many programs create their topic after this answer.
+        refused.is_retried |= reason == RefusedFor::Topic;
+        self.broker.report_refused(refused, &why);
     }
 
     /// Reports one record, and returns its error.

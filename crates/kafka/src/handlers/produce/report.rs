@@ -13,6 +13,9 @@ use ottla_storage::AppendError;
 use super::{Refusal, Started};
 use crate::{context::Context, metrics};
 
+/// `ottla doctor --probe` reports its own refusals.
+const PROBE_CLIENT: &str = "ottla-doctor";
+
 /// The partition of a batch, and its number of records.
 #[derive(Clone, Copy)]
 pub(super) struct Offered {
@@ -80,7 +83,9 @@ pub(super) fn resend(context: &Context, name: &str, id: Uuid, offered: Offered, 
 fn report_refusal(context: &Context, acks: i16, topic: &Started, offered: Offered, refusal: &Refusal) {
     let Some(reason) = refusal.reason else { return };
     let mut refused = Refused::new(&topic.name, reason, offered.records.into());
+    let is_probe = context.session.connection.names.lock().client_id.as_deref() == Some(PROBE_CLIENT);
     match refusal.code {
+        _ if is_probe => return context.broker().count_refused(refused),
         // Only a deleted topic has an unknown id. The client asks for the new one.
         ErrorCode::UNKNOWN_TOPIC_ID => return context.broker().count_refused(refused),
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => refused.is_retried = true,
