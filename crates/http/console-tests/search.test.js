@@ -25,6 +25,7 @@ scenario("a search finds and marks what the page shows", async (user) => {
   await user.page.reload();
   await user.sees("local time");
   await user.clicks("Close");
+  await user.page.waitForSelector("a[download]");
   const files = await user.page.$$eval("a[download]", (links) =>
     Promise.all(links.map(async (it) => (await fetch(it.href)).text())),
   );

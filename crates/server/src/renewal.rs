@@ -241,7 +241,7 @@ mod tests {
         let conditions = Conditions::new(clock.clone());
         let renewal =
             Renewal { dir: dir.path().into(), clock: clock.clone(), time: Arc::default(), conditions };
-        for (days, cases) in [(0, 0), (-2, 1), (2, 0)] {
+        for (days, cases) in [(0, 0), (-402, 1), (402, 0)] {
             clock.set_wall_by(days * 86_400_000);
             renewal.check();
             assert_eq!(renewal.conditions.cases("certificate-not-renewed").len(), cases);

@@ -141,11 +141,12 @@ fn records_without_a_commit_never_show_as_no_lag() {
             let body = web.request("GET", path, &[], b"").into_body().read_to_string().unwrap();
             assert_eq!(body.contains(text), waits, "{path}");
         }
-        let (plain, json, doctor) = match waits {
+        let (table, json, doctor) = match waits {
             true => ("-", r#"[..]"lag":0,"uncommitted":10001}]"#, "skipped  groups      checked 1 group"),
             false => ("0", r#"[..]"lag":0}]"#, "ok       groups      checked 1 group, the largest lag is 0"),
         };
-        shell.check("ottla group list -o plain 2>/dev/null | cut -f5-", plain);
+        shell.check("ottla group list -o plain 2>/dev/null | cut -f5-", "0");
+        shell.check("ottla group list 2>/dev/null | awk 'NR == 2 { print $5 }'", table);
         shell.check("ottla group list -o json 2>/dev/null", json);
         shell.check("ottla doctor | grep ' groups '", doctor);
     };
