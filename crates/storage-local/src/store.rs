@@ -324,7 +324,7 @@ impl LogStore {
         let producer_max_age_ms = Arc::new(AtomicI64::new(millis(options.producer_expiration)));
         let pacer = Arc::new(Pacer::new(clock.clone()));
         let team = Arc::new(CleanerTeam::new(options.cleaners, options.cleaner_bytes));
-        let cleaners = Vec::from_iter((0..team.size).map(|number| Cleaner {
+        let cleaner = |number| Cleaner {
             time: time.clone(),
             conditions: conditions.clone(),
             number,
@@ -342,7 +342,9 @@ impl LogStore {
             clock: clock.clone(),
             random: random.clone(),
             faults: faults.clone(),
-        }));
+        };
+        let (retention_cleaner, cleaners) =
+            (cleaner(None), Vec::from_iter((0..team.size).map(Some).map(cleaner)));
         let scrubber = Scrubber {
             conditions: conditions.clone(),
             state: scrub.clone(),
@@ -399,7 +401,7 @@ impl LogStore {
             flush_queue: flush_queue.clone(),
             removals: removals.clone(),
             faults: faults.clone(),
-            writer: run_writer(),
+            cleaner: retention_cleaner,
             time: time.clone(),
             disk_limit,
         };

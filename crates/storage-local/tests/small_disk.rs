@@ -13,7 +13,7 @@ use ottla_storage::{
     SeededRandom, Storage, SyncError,
 };
 use ottla_storage_local::{Environment, KnownLogs, LocalLog, LocalStorage, Options, RealDisk};
-use ottla_testing_internal::{PATIENCE, SimDisk, eventually};
+use ottla_testing_internal::{NOTHING, PATIENCE, PowerCut, SimDisk, eventually};
 use parking_lot::Mutex;
 
 use crate::{fixture, harness::Store};
@@ -220,6 +220,24 @@ impl SmallStore {
         }));
     }
 
+    /// Lets time pass until the logs have these starts, and the disk is within its limit.
+    fn reach(&self, starts: &[i64]) {
+        assert!(
+            eventually(|| {
+                self.settle();
+                self.starts()[..] >= *starts
+            }),
+            "{:?}",
+            self.starts()
+        );
+        assert_eq!((&self.starts()[..], self.excess()), (starts, 0));
+    }
+
+    /// The offsets that a consumer gets.
+    async fn offsets(&self, log: usize) -> Vec<i64> {
+        self.store.read_all(&self.logs[log]).await.iter().map(|batch| batch.0).collect()
+    }
+
     fn starts(&self) -> Vec<i64> {
         self.logs.iter().map(|log| log.bounds().log_start.0).collect()
     }
@@ -253,39 +271,67 @@ async fn the_limit_holds_with_default_segments_and_keeps_the_newest_records() {
 }
 
 #[tokio::test]
-async fn a_new_limit_deletes_the_oldest_active_segment_even_without_room() {
-    for is_full in [false, true] {
+async fn a_new_limit_shortens_the_oldest_active_segment_or_deletes_it_without_room() {
+    for (is_full, start) in [(false, 72), (true, 96)] {
         let mut small = SmallStore::new(4, &unlimited());
         // The oldest log is too small to matter.
         for (log, batches) in [(3, 1), (1, 3 * BATCHES), (0, 3 * BATCHES), (2, 3 * BATCHES)] {
             small.write(log, batches).await;
         }
         let mut small = small.restart(|disk| disk.refuses_new_files = is_full);
-        assert_eq!(small.starts(), [0; 4], "consumers get time for the newest records");
-        small.settle();
-        assert_eq!(small.starts(), [0, 96, 0, 0]);
+        small.reach(&[0, start, 0, 0]);
         small.disk.state.lock().refuses_new_files = false;
         small.write(1, 1).await;
         let small = small.restart(|_| {});
-        assert_eq!(small.store.read_all(&small.logs[1]).await.len(), 1);
+        assert_eq!(small.offsets(1).await, Vec::from_iter(start..97));
         small.store.close();
     }
 }
 
 #[tokio::test]
-async fn the_only_segment_stays_until_newer_records_follow_or_the_disk_is_almost_full() {
-    for (batches, foreign_bytes) in [(2 * BATCHES, 0), (0, 4 * MIB)] {
-        let mut small = SmallStore::new(1, &unlimited());
-        small.write(0, 9 * BATCHES).await;
-        let mut small = small.restart(|_| {});
-        small.check();
-        assert_eq!((small.starts(), small.excess()), (vec![0], (small.disk.used() - LIMIT).div_ceil(MIB)));
-        small.write(0, batches).await;
-        small.disk.state.lock().foreign_bytes = foreign_bytes;
-        small.settle();
-        assert_eq!((small.starts(), small.excess()), (vec![288], 0));
+async fn a_new_limit_keeps_the_newer_half_of_each_log_or_what_the_free_space_allows() {
+    // 440 batches fill 85 % of the disk, and 49 take two thirds of the rest.
+    for (logs, batches, start) in [(1, 288, 144), (1, 440, 391), (4, 110, 61)] {
+        let mut small = SmallStore::new(logs as u64, &unlimited());
+        for turn in 0..2 * logs {
+            small.write(turn % logs, batches / 2).await;
+        }
+        let small = small.restart(|_| {});
+        small.reach(&vec![start; logs]);
+        let small = small.restart(|_| {});
+        for log in 0..logs {
+            assert_eq!(small.offsets(log).await, Vec::from_iter(start..batches.cast_signed()));
+        }
         small.store.close();
     }
+}
+
+#[tokio::test]
+async fn a_power_cut_while_a_segment_is_shortened_keeps_its_end() {
+    let (sim, clock) = (SimDisk::recording(Path::new(ROOT)), Arc::new(ManualClock::at(1_700_000_000_000)));
+    let open =
+        |sim: SimDisk| SmallStore::open(sim.clone(), SmallDisk::on(sim), clock.clone(), 1, &unlimited());
+    let fill = |disk: &mut SmallDiskState| disk.foreign_bytes = 6 * MIB + MIB / 4;
+    let mut small = open(sim.clone());
+    small.write(0, 72).await;
+    let first = sim.record().ops().len();
+    let small = small.restart(fill);
+    small.reach(&[36]);
+    small.store.close();
+    let (record, mut was_resumed) = (sim.record(), false);
+    for at in first..=record.ops().len() {
+        let mut small =
+            open(SimDisk::from_image(PowerCut::new(&record, at, NOTHING).image(Path::new(ROOT), at as u64)));
+        let start = small.starts()[0];
+        assert!(matches!(start, 0 | 36), "{start} after step {at}");
+        if start == 36 && small.disk.used() > 2 * MIB && !was_resumed {
+            (small, was_resumed) = (small.restart(fill), true);
+            small.reach(&[36]);
+        }
+        assert_eq!(small.offsets(0).await, Vec::from_iter(start..72), "after step {at}");
+        small.store.close();
+    }
+    assert!(was_resumed);
 }
 
 #[tokio::test]

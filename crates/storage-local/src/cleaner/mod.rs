@@ -5,6 +5,8 @@
 //! | `plan` | closes the segments that are due, and hands the closed ones to the planner |
 //! | `round` | one round: maps the keys of the new records, then rewrites the segments in order |
 //! | `source`, `output` | read the old segments, and write a new one |
+//! | `replace` | puts the new segment in the place of the old ones |
+//! | `shorten` | copies the end of a segment, for the limit for the whole disk |
 //! | `team` | divides the logs and the memory among several threads |
 //! | `pacer` | pauses, the limit of bytes per second, and the stop |
 //!
@@ -16,7 +18,9 @@
 mod output;
 mod pacer;
 mod plan;
+mod replace;
 mod round;
+mod shorten;
 mod source;
 mod team;
 
@@ -36,7 +40,7 @@ use ottla_storage::{
 use parking_lot::Mutex;
 
 use self::team::Failure;
-pub(crate) use self::{pacer::Pacer, team::CleanerTeam};
+pub(crate) use self::{pacer::Pacer, plan::Closed, team::CleanerTeam};
 use crate::{
     arena::Arena,
     faults::Faults,
@@ -49,10 +53,10 @@ use crate::{
 /// The longest pause while a log waits for a checkpoint.
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
 
-/// A cleaner thread.
+/// A cleaner thread, or the cleaner of the retention thread.
 pub(crate) struct Cleaner {
-    /// Its number in the team.
-    pub(crate) number: usize,
+    /// Its number in the team; `None` in the retention thread.
+    pub(crate) number: Option<usize>,
     pub(crate) team: Arc<CleanerTeam>,
     pub(crate) logs: Logs,
     pub(crate) files: Arc<SegmentFiles>,
@@ -88,7 +92,8 @@ impl Cleaner {
             let is_recent =
                 |failure: &Failure| self.clock.monotonic() - failure.at < pace.pause_after_error();
             logs.retain(|log| {
-                team.cleaner_of(log.id()) == self.number && !failed.get(&log.id()).is_some_and(is_recent)
+                Some(team.cleaner_of(log.id())) == self.number
+                    && !failed.get(&log.id()).is_some_and(is_recent)
             });
             drop(failed);
             self.closed_at = logs.iter().filter_map(|log| self.closed_at.remove_entry(&log.id())).collect();
@@ -120,9 +125,15 @@ impl Cleaner {
         }
     }
 
+    /// Waits until this many bytes may be read or written. Retention must keep up with producers, so only the stop affects it.
+    fn allow(&self, bytes: usize) -> io::Result<()> {
+        if self.number.is_some() { self.pacer.allow(bytes) } else { self.pacer.sleep(Duration::ZERO) }
+    }
+
     /// Runs a round if one is due, and returns the time until the next visit.
     fn visit(&mut self, log: &Arc<LocalLog>) -> io::Result<Duration> {
         let Some(compaction) = log.settings().compaction else { return Ok(Duration::MAX) };
+        let _rewriting = log.rewriting.lock();
         let now = self.time.now_for_compaction(&compaction);
         let Some(plan) = self.plan(log, now.earliest)? else { return Ok(Duration::MAX) };
         Ok(match plan.need.clone() {

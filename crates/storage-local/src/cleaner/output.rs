@@ -124,7 +124,7 @@ impl<'a> Output<'a> {
 
     /// Sends a piece to the disk as soon as the previous one has arrived.
     fn write_piece(&mut self) -> io::Result<()> {
-        self.cleaner.pacer.allow(PIECE)?;
+        self.cleaner.allow(PIECE)?;
         check_space(self.cleaner)?;
         self.count_copy();
         let at = self.batches.written;
@@ -156,9 +156,11 @@ impl NewFile {
     }
 }
 
-fn check_space(Cleaner { files, removals, pacer, .. }: &Cleaner) -> io::Result<()> {
+fn check_space(Cleaner { files, removals, pacer, number, .. }: &Cleaner) -> io::Result<()> {
+    // Retention only copies when the disk is nearly full, so it leaves less.
+    let parts = if number.is_some() { 1 } else { 8 };
     let space = || files.disk().space(files.root());
-    if !removals.make_room(|size| FREE_MIN.min(size / 16), || pacer.sleep(ROOM_PAUSE), space)? {
+    if !removals.make_room(|size| FREE_MIN.min(size / 16) / parts, || pacer.sleep(ROOM_PAUSE), space)? {
         return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment"));
     }
     Ok(())

@@ -54,7 +54,7 @@ impl Pacer {
     }
 
     /// Waits for at most this long. Fails with `Interrupted` after the stop.
-    pub(super) fn sleep(&self, time: Duration) -> io::Result<()> {
+    pub(crate) fn sleep(&self, time: Duration) -> io::Result<()> {
         let mut state = self.state.lock();
         self.changed.wait_while_for(&mut state, |state| !state.is_stopped, time);
         if state.is_stopped { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }

@@ -9,17 +9,13 @@ use ottla_storage::{
 };
 
 use super::Cleaner;
-use crate::{
-    full_disk::is_full,
-    log::LocalLog,
-    segment::{Segment, headers::Headers},
-};
+use crate::{full_disk::is_full, log::LocalLog, segment::Segment};
 
 /// A closed segment.
-pub(super) struct Closed {
-    pub(super) segment: Arc<Segment>,
+pub(crate) struct Closed {
+    pub(crate) segment: Arc<Segment>,
     /// The base offset of the next one.
-    pub(super) end: Offset,
+    pub(crate) end: Offset,
 }
 
 impl Closed {
@@ -64,7 +60,7 @@ impl Cleaner {
             settings.cleanable_end(last_stable),
             segments.iter().map(Closed::summary),
             |at| self.readers.segment_time(log, &segments[at].segment),
-            |at| self.first_time(log, &segments[at].segment),
+            |at| self.readers.first_time(log, &segments[at].segment),
         )?;
         // Recovery could still truncate the segments that are newer than the last checkpoint.
         let need = cleanable.need(checkpointed.unwrap_or(Offset::ZERO));
@@ -95,15 +91,5 @@ impl Cleaner {
             self.closed_at.insert(log.id(), now);
         }
         Ok(())
-    }
-
-    /// The time of a segment's first batch.
-    fn first_time(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<TimestampMs> {
-        let file = self.readers.open_log(segment)?;
-        let first = Headers::new(&file, 0, segment.len()).next();
-        match first.inspect_err(|_| file.suspect())? {
-            Some((_, header)) if header.max_timestamp != TimestampMs::NONE => Ok(header.max_timestamp),
-            _ => self.readers.segment_time(log, segment),
-        }
     }
 }

@@ -20,13 +20,10 @@ use super::{
     Cleaner,
     output::Output,
     plan::{Closed, LogPlan},
+    replace::Replacement,
     source::Source,
 };
-use crate::{
-    full_disk::is_full,
-    log::LocalLog,
-    segment::{OpenParts, Segment, cleaned::Cleaned, files::Part, swap},
-};
+use crate::{log::LocalLog, segment::cleaned::Cleaned};
 
 /// The most segments that become one. Their files are open during the swap.
 const MERGED_MAX: usize = 8;
@@ -93,9 +90,7 @@ impl Cleaner {
         let mut rewrite =
             Rewrite { cleaner: self, log, settings, rules, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {
-            let replaced = rewrite.replace_next(base);
-            self.removals.set_copy_bytes(log.id(), 0);
-            bytes_after += replaced?;
+            bytes_after += self.replace(log, base, rewrite.write(base))?;
         }
         {
             let mut metrics = self.metrics.lock();
@@ -131,36 +126,8 @@ impl Cleaner {
 }
 
 impl Rewrite<'_> {
-    /// Replaces the next segments by one, and returns its length.
-    fn replace_next(&mut self, base: Offset) -> io::Result<u64> {
-        let (Cleaner { files, faults, retention, .. }, log) = (self.cleaner, self.log);
-        let prepared = self.write(base).and_then(|(old, new)| Ok((self.claim(&old)?, old, new)));
-        // If the new files stay, the next attempt or the next start removes them.
-        let (open, old, new) = prepared.inspect_err(|_| drop(swap::discard(files, log.id(), base)))?;
-        let len = new.len();
-        let fail = |error: &io::Error| {
-            if !log.is_deleted() {
-                faults.report(&format!("replacing compacted segments of {} failed: {error}", log.name()));
-            }
-        };
-        swap::commit(files, log.id(), base).inspect_err(|error| {
-            // Only the rename can report a full disk, and then nothing is committed.
-            if is_full(error) {
-                drop(swap::discard(files, log.id(), base));
-                log.with(|view| view.is_swapping = false);
-                retention.remove_segments(log.clone());
-            } else {
-                fail(error);
-            }
-        })?;
-        self.swap(old, open, new).inspect_err(fail)?;
-        log.with(|view| view.is_swapping = false);
-        retention.remove_segments(log.clone());
-        Ok(len)
-    }
-
-    /// Compacts the next segments into a new one. Returns the old ones and the new one.
-    fn write(&mut self, base: Offset) -> io::Result<(Vec<Arc<Segment>>, Segment)> {
+    /// Compacts the next segments into a new one.
+    fn write(&mut self, base: Offset) -> io::Result<Replacement> {
         let settings = &self.settings;
         let mut output = Output::create(self.cleaner, self.log.id(), base, settings)?;
         let (mut old, mut cleaned, mut epoch) = (Vec::new(), Cleaned::unknown(base, base), LeaderEpoch(0));
@@ -190,46 +157,8 @@ impl Rewrite<'_> {
             cleaned.time = cleaned.time.max(self.cleaner.readers.segment_time(self.log, &closed.segment)?);
             old.push(closed.segment.clone());
         }
-        Ok((old, output.finish(cleaned, epoch)?))
-    }
-
-    /// Opens the files of the old segments, and keeps retention away from them. Fails if they must not be replaced any more.
-    fn claim(&self, old: &[Arc<Segment>]) -> io::Result<Vec<OpenParts>> {
-        let open = |segment: &Arc<Segment>| {
-            let parts =
-                Part::ALWAYS.into_iter().map(|part| Ok((part, self.cleaner.files.of(segment, part)?)));
-            parts
-                .filter(|it: &io::Result<_>| {
-                    !it.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound)
-                })
-                .collect()
-        };
-        let open = old.iter().map(open).collect::<io::Result<_>>()?;
-        let is_claimed = self.log.is_compacted()
-            && self.log.with(|view| {
-                view.is_swapping = view.segments.first().is_some_and(|first| first.base() <= old[0].base());
-                view.is_swapping
-            });
-        if is_claimed { Ok(open) } else { Err(ErrorKind::Interrupted.into()) }
-    }
-
-    /// Completes a committed swap.
-    fn swap(&self, old: Vec<Arc<Segment>>, open: Vec<OpenParts>, new: Segment) -> io::Result<()> {
-        let (Cleaner { files, removals, writer, .. }, log, base) = (self.cleaner, self.log, new.base());
-        old.iter().zip(&open).for_each(|(segment, parts)| segment.retire(parts.clone()));
-        swap::move_in(files, log.id(), base)?;
-        // The flusher must not be adding to the `.txnindex` of an old segment.
-        let writing = log.lock_files();
-        log.with(|view| {
-            let at = view.segments.partition_point(|segment| segment.base() < base);
-            view.segments.splice(at..at + old.len(), [Arc::new(new)]);
-            view.forget_removed_indexes();
-        });
-        drop(writing);
-        writer.flush_queue.mark_changed(log);
-        swap::finish(files, log.id(), base, old.into_iter().skip(1).map(|segment| segment.base()))?;
-        removals.free(open.into_iter().flatten().map(|(_, file)| file));
-        Ok(())
+        let new = output.finish(cleaned, epoch)?;
+        if self.log.is_compacted() { Ok((old, new)) } else { Err(ErrorKind::Interrupted.into()) }
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, RecordBatch, batch::HEADER_SIZE};
 use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError, compaction::BatchVisibility};
 
-use super::{Cleaner, plan::Closed};
+use super::{Cleaner, plan::Closed, shorten::Cut};
 use crate::{
     arena::Loan,
     log::{LocalLog, LogFile},
@@ -72,6 +72,13 @@ impl<'a> Source<'a> {
         })
     }
 
+    /// Avoids reading the deleted batches before a cut, unless the seal needs them. Call it before the first read.
+    pub(super) fn skip_to(&mut self, cut: Cut) {
+        if self.closed.segment.seal().is_none() {
+            (self.at, self.next) = (cut.at, cut.offset);
+        }
+    }
+
     /// The next batch; `None` at the end.
     pub(super) fn next(&mut self) -> io::Result<Option<RecordBatch>> {
         while self.at < self.closed.segment.len() {
@@ -126,7 +133,7 @@ impl<'a> Source<'a> {
                 return Err(ErrorKind::Interrupted.into());
             }
             self.buffer.resize(len.max(WINDOW.min((self.closed.segment.len() - self.at) as usize)), 0);
-            self.cleaner.pacer.allow(self.buffer.len() - have)?;
+            self.cleaner.allow(self.buffer.len() - have)?;
             if have + self.file.read_at(&mut self.buffer[have..], self.at + have as u64)? < self.buffer.len()
             {
                 return Err(self.damaged(&"the file ends too early"));

@@ -100,6 +100,16 @@ impl Readers {
         }
     }
 
+    /// The time of a segment's first batch.
+    pub(crate) fn first_time(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<TimestampMs> {
+        let file = self.open_log(segment)?;
+        let first = Headers::new(&file, 0, segment.len()).next();
+        match first.inspect_err(|_| file.suspect())? {
+            Some((_, header)) if header.max_timestamp != TimestampMs::NONE => Ok(header.max_timestamp),
+            _ => self.segment_time(log, segment),
+        }
+    }
+
     /// Whether all records of a segment are older than `limit`. If it was written later, its indexes are no proof: they ignore
     /// batches without a greatest timestamp. A damaged batch may be such a one.
     pub(crate) fn is_older(

@@ -63,6 +63,8 @@ pub struct LocalLog {
     recent_reads: AtomicU32,
     /// Held while a thread writes segments, and while a deletion removes them.
     files: Mutex<Option<Padding>>,
+    /// Held by the one thread that may replace segments.
+    pub(crate) rewriting: Mutex<()>,
     readers: Arc<Readers>,
     traffic: LogTraffic,
 }
@@ -80,6 +82,7 @@ impl LocalLog {
             is_bypassing: AtomicBool::new(false),
             recent_reads: AtomicU32::new(0),
             files: Mutex::default(),
+            rewriting: Mutex::default(),
             traffic: LogTraffic::default(),
             readers,
         }

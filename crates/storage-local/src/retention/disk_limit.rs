@@ -2,8 +2,6 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use ottla_lean::SortedSet;
-use ottla_records::{LogId, Offset};
 use ottla_storage::{
     BLOCK, Clock, Log, LogSettings,
     conditions::{Case, Conditions, causes::RETENTION_FAILS},
@@ -27,8 +25,6 @@ use crate::{
 
 /// How long a file system may take to report freed space. btrfs waits for its next commit.
 const FREEING_DELAY: Duration = Duration::from_secs(30);
-/// How long consumers get after a start to read the end of a large segment from before the limit.
-const CATCH_UP_TIME: Duration = Duration::from_secs(60);
 pub(super) const SETTING: &str = "log.retention.disk.percent";
 
 /// `log.retention.disk.percent`.
@@ -40,9 +36,6 @@ pub(crate) struct DiskLimit {
     clock: Arc<dyn Clock>,
     conditions: Conditions,
     recent: Option<RecentDeletions>,
-    started: Duration,
-    /// The large segments with the newest records of their logs at the first check. They stay for [`CATCH_UP_TIME`].
-    held: Option<SortedSet<(LogId, Offset)>>,
 }
 
 /// Deletions whose space the file system may still report as used.
@@ -114,12 +107,6 @@ pub(super) fn is_expendable(settings: &LogSettings) -> bool {
     settings.is_expendable && settings.kept_from.is_none()
 }
 
-/// The last segment of a log that has records, if it is much larger than the limit would have made it.
-fn large_end(log: &LocalLog, sizes: SegmentSizes) -> Option<(LogId, Offset)> {
-    let last = log.with(|view| view.segments.iter().rfind(|it| it.len() > 0).cloned())?;
-    (last.len() > 2 * u64::from(sizes.of_log(log.size()))).then(|| (log.id(), last.base()))
-}
-
 impl DiskLimit {
     pub(crate) fn new(
         files: Arc<SegmentFiles>,
@@ -127,7 +114,7 @@ impl DiskLimit {
         clock: Arc<dyn Clock>,
         conditions: Conditions,
     ) -> Self {
-        Self { files, percent, started: clock.monotonic(), held: None, clock, conditions, recent: None }
+        Self { files, percent, clock, conditions, recent: None }
     }
 
     /// Chooses the segments that must go, and tells `queue` how the logs may grow until the next check.
@@ -168,11 +155,6 @@ impl DiskLimit {
         if !knows_all {
             return Ok(Vec::new());
         }
-        let held =
-            self.held.get_or_insert_with(|| logs.iter().filter_map(|log| large_end(log, sizes)).collect());
-        if now >= self.started + CATCH_UP_TIME {
-            *held = SortedSet::new();
-        }
         if expected + step <= limit {
             self.report(0);
             return Ok(Vec::new());
@@ -182,15 +164,14 @@ impl DiskLimit {
         let spared_bytes = (room / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
         let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
         let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
-        let oldest = Oldest { readers, files: &self.files, now: self.clock.wall() };
-        let mut is_waiting = false;
-        oldest.choose(&mut logs, |last, more| {
-            is_waiting = held.contains(&(last.log(), last.base()));
+        // Producers get the rest of the free space during a copy.
+        let copy_bytes = (free + temporary) / 3 * 2;
+        let oldest = Oldest { readers, files: &self.files, now: self.clock.wall(), sizes, copy_bytes };
+        oldest.choose(&mut logs, |more| {
             let left = expected.saturating_sub(freed);
-            // A large segment from before the limit may hold the newest records too. It must not fill the disk.
+            // The newest records may lie in a large segment, and find no room for their copy. It must not fill the disk.
             let is_urgent = more > newest && left > limit + headroom / 2;
-            let goes =
-                !is_waiting && left + step > limit && (freed + more + newest <= available || is_urgent);
+            let goes = left + step > limit && (freed + more + newest <= available || is_urgent);
             freed += if goes { more } else { 0 };
             goes
         });
@@ -198,7 +179,8 @@ impl DiskLimit {
             let first = RecentDeletions { until: now + FREEING_DELAY, bytes: 0, other_bytes };
             self.recent.get_or_insert(first).bytes += freed;
         }
-        if !is_waiting {
+        // Another check follows a copy, and may delete more.
+        if logs.iter().all(|log| log.shortened.is_none()) {
             self.report(expected.saturating_sub(freed + bytes.pending + limit));
         }
         Ok(logs)

@@ -6,10 +6,11 @@
 //!
 //! Records are deleted in whole segments, oldest first. The new log start is durable before a file is removed,
 //! so a crash never brings records back. If all records of a log are deleted, the flusher leaves the active
-//! segment, so that it can be removed too.
+//! segment, so that it can be removed too. Only [`large_segments`] deletes a part of a segment.
 
 mod disk_limit;
 mod expired;
+mod large_segments;
 mod oldest;
 mod queue;
 mod segment_sizes;
@@ -31,11 +32,12 @@ pub(crate) use self::{
 };
 use self::{expired::Expired, queue::Work};
 use crate::{
+    cleaner::Cleaner,
     faults::Faults,
     flusher::FlushQueue,
     full_disk::is_full,
     log::{LocalLog, Readers, view::LogView},
-    segment::{Segment, remover::Removals, run_writer::RunWriter},
+    segment::{Segment, remover::Removals},
     wal::inbox::{Control, WalInbox},
 };
 
@@ -59,8 +61,8 @@ pub(crate) struct Retention {
     pub(crate) removals: Arc<Removals>,
     pub(crate) faults: Faults,
     pub(crate) conditions: Conditions,
-    /// Moves the records of quiet logs into segments.
-    pub(crate) writer: RunWriter,
+    /// Shortens large segments. Its writer moves the records of quiet logs into segments.
+    pub(crate) cleaner: Cleaner,
     pub(crate) time: Arc<TimeJudge>,
     /// `None` without a limit for the whole disk.
     pub(crate) disk_limit: Option<DiskLimit>,
@@ -132,7 +134,7 @@ impl Retention {
         };
         if settings.retention_age.is_some()
             && log.with(is_due)
-            && let Err(error) = self.writer.flush_log(log, 0)
+            && let Err(error) = self.cleaner.writer.flush_log(log, 0)
             && !is_full(&error)
         {
             self.faults.report(&format!("writing a segment failed: {error}"));
@@ -210,12 +212,13 @@ impl Retention {
             .into_iter()
             .map(|(log, start)| self.move_log_start(log.clone(), start, disk_limit::SETTING));
         self.finish(moves.collect());
+        self.shorten_all(logs.into_iter().filter_map(|log| log.shortened).collect());
     }
 
     /// Returns the offset after a segment, which it closes if necessary. `None` if the segment is busy or was replaced.
     fn close(&mut self, log: &Arc<LocalLog>, segment: &Arc<Segment>) -> Option<Offset> {
         let is_active = log.with(|view| view.active.is_some_and(|active| active.base == segment.base()));
-        match if is_active { self.writer.close_segment(log) } else { Ok(true) } {
+        match if is_active { self.cleaner.writer.close_segment(log) } else { Ok(true) } {
             Ok(true) => {}
             Ok(false) => return None,
             // The flusher leaves the segment once its records are deleted, which needs neither room nor intact files.

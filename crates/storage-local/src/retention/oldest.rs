@@ -4,6 +4,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, io, sync::Arc};
 
 use ottla_records::TimestampMs;
 
+use super::{large_segments::LargeSegment, segment_sizes::SegmentSizes};
 use crate::{
     log::{LocalLog, Readers},
     segment::{
@@ -13,6 +14,11 @@ use crate::{
     },
 };
 
+/// A smaller segment is not worth a copy.
+const LARGE_BYTES: u64 = 1 << 20;
+/// With less room, the files of a copy would not fit.
+const COPY_BYTES_MIN: u64 = 64 << 10;
+
 /// A log whose records may be deleted, at one moment.
 pub(super) struct ExpendableLog {
     pub(super) log: Arc<LocalLog>,
@@ -21,6 +27,8 @@ pub(super) struct ExpendableLog {
     closed: usize,
     /// How many of the segments will be deleted.
     chosen: usize,
+    /// The segment after them, if its older part will be deleted.
+    pub(super) shortened: Option<LargeSegment>,
     /// The length of the other segments and of the tail.
     pub(super) bytes: u64,
 }
@@ -32,7 +40,7 @@ impl ExpendableLog {
         let closed = segments.len().saturating_sub(1);
         segments.pop_if(|active| active.len() < spared_bytes.max(1));
         let bytes = segments.iter().map(|it| disk_bytes(it)).sum::<u64>() + tail_bytes;
-        Self { log, segments, closed, chosen: 0, bytes }
+        Self { log, segments, closed, chosen: 0, shortened: None, bytes }
     }
 
     /// The newest of the segments that will be deleted.
@@ -46,6 +54,9 @@ pub(super) struct Oldest<'a> {
     pub(super) readers: &'a Readers,
     pub(super) files: &'a SegmentFiles,
     pub(super) now: TimestampMs,
+    pub(super) sizes: SegmentSizes,
+    /// The room for the copy of a segment's end.
+    pub(super) copy_bytes: u64,
 }
 
 /// The next segments of a log. The greatest candidate goes first: the oldest, or else that of the largest log.
@@ -60,21 +71,38 @@ struct Candidate {
 }
 
 impl Oldest<'_> {
-    /// Chooses the oldest segments, as long as `accept` agrees. It gets the last of those that go together, and their length.
-    pub(super) fn choose(&self, logs: &mut [ExpendableLog], mut accept: impl FnMut(&Segment, u64) -> bool) {
+    /// Chooses the oldest segments, as long as `accept` agrees. It gets the bytes that go together.
+    pub(super) fn choose(&self, logs: &mut [ExpendableLog], mut accept: impl FnMut(u64) -> bool) {
         let mut candidates = BinaryHeap::new();
         for (number, log) in logs.iter().enumerate() {
             candidates.extend(self.next_of(number, log));
         }
         while let Some(Candidate { log: number, end, .. }) = candidates.pop() {
             let log = &mut logs[number];
-            let bytes = log.segments[log.chosen..end].iter().map(|it| disk_bytes(it)).sum();
-            if !accept(&log.segments[end - 1], bytes) {
+            let kept = self.kept_bytes(log, end - 1);
+            let bytes = log.segments[log.chosen..end].iter().map(|it| disk_bytes(it)).sum::<u64>()
+                - kept.unwrap_or(0);
+            // If the rest of a shortened segment is the oldest, the next check continues with it.
+            if log.shortened.is_some() || !accept(bytes) {
                 return;
             }
-            (log.chosen, log.bytes) = (end, log.bytes.saturating_sub(bytes));
+            log.shortened = kept.map(|kept_bytes| LargeSegment {
+                log: log.log.clone(),
+                segment: log.segments[end - 1].clone(),
+                kept_bytes,
+            });
+            (log.chosen, log.bytes) = (end - usize::from(kept.is_some()), log.bytes.saturating_sub(bytes));
             candidates.extend(self.next_of(number, log));
         }
+    }
+
+    /// How much of a segment stays, if it holds most of its log and is much larger than the limit would have made it.
+    /// At most half stays, so all its copies together are no larger than the segment.
+    fn kept_bytes(&self, log: &ExpendableLog, at: usize) -> Option<u64> {
+        let (segment, usual) = (&log.segments[at], u64::from(self.sizes.of_log(log.bytes)));
+        let is_large = segment.len() > LARGE_BYTES.max(2 * usual).max(log.bytes / 2);
+        let can_copy = self.copy_bytes >= COPY_BYTES_MIN && !segment.is_indivisible();
+        (is_large && can_copy && log.shortened.is_none()).then(|| self.copy_bytes.min(segment.len() / 2))
     }
 
     /// A segment of unknown age goes together with the next one, which was written later.
@@ -99,6 +127,12 @@ impl Oldest<'_> {
 
     fn time(&self, log: &ExpendableLog, at: usize) -> io::Result<TimestampMs> {
         let segment = &log.segments[at];
+        if self.kept_bytes(log, at).is_some()
+            && let Ok(first) = self.readers.first_time(&log.log, segment)
+            && first <= self.now
+        {
+            return Ok(first);
+        }
         let mut time = self.readers.segment_time(&log.log, segment)?;
         // Otherwise one timestamp in the future would cost all other logs their records.
         if time > self.now {

@@ -87,7 +87,7 @@ impl RetentionQueue {
         std::mem::take(&mut self.state.lock().disk)
     }
 
-    fn check_disk(&self) {
+    pub(super) fn check_disk(&self) {
         self.state.lock().disk = true;
         self.wake.notify_one();
     }

@@ -70,6 +70,7 @@ pub(crate) struct Segment {
     index_is_wrong: bool,
     /// Whether a rebuild of the indexes was already requested.
     rebuilding: AtomicBool,
+    is_indivisible: AtomicBool,
     /// Set if compaction has written the segment.
     cleaned: Option<Cleaned>,
     /// Held while the indexes are rebuilt, so that the segment keeps its file names.
@@ -99,6 +100,7 @@ impl Segment {
             ahead: Mutex::default(),
             index_is_wrong: false,
             rebuilding: AtomicBool::new(false),
+            is_indivisible: AtomicBool::new(false),
             cleaned: None,
             names: Mutex::default(),
             retired: OnceLock::new(),
@@ -140,6 +142,15 @@ impl Segment {
     /// Keeps the segment from being retired. `None` if it already is.
     pub(crate) fn hold_names(&self) -> Option<MutexGuard<'_, ()>> {
         Some(self.names.lock()).filter(|_| self.retired.get().is_none())
+    }
+
+    /// Whether the limit for the whole disk has failed to delete only a part of it.
+    pub(crate) fn is_indivisible(&self) -> bool {
+        self.is_indivisible.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_indivisible(&self) {
+        self.is_indivisible.store(true, Ordering::Relaxed);
     }
 
     /// Marks an index as missing or cut.

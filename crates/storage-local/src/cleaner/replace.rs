@@ -1,0 +1,103 @@
+//! Puts a new segment in the place of old ones, on the disk and for readers.
+
+use std::{
+    io::{self, ErrorKind},
+    sync::Arc,
+};
+
+use ottla_records::Offset;
+use ottla_storage::Log;
+
+use super::Cleaner;
+use crate::{
+    full_disk::is_full,
+    log::LocalLog,
+    segment::{OpenParts, Segment, files::Part, swap},
+};
+
+/// The old segments, and the new one.
+pub(super) type Replacement = (Vec<Arc<Segment>>, Segment);
+
+impl Cleaner {
+    /// Returns the length of the new segment at `base`. Removes its files if writing them has failed.
+    pub(super) fn replace(
+        &self,
+        log: &Arc<LocalLog>,
+        base: Offset,
+        written: io::Result<Replacement>,
+    ) -> io::Result<u64> {
+        let replaced = self.commit(log, base, written);
+        self.removals.set_copy_bytes(log.id(), 0);
+        replaced
+    }
+
+    fn commit(&self, log: &Arc<LocalLog>, base: Offset, written: io::Result<Replacement>) -> io::Result<u64> {
+        let Self { files, faults, retention, .. } = self;
+        let prepared = written.and_then(|(old, new)| Ok((self.claim(log, &old)?, old, new)));
+        // If the new files stay, the next attempt or the next start removes them.
+        let (open, old, new) = prepared.inspect_err(|_| drop(swap::discard(files, log.id(), base)))?;
+        let len = new.len();
+        let fail = |error: &io::Error| {
+            if !log.is_deleted() {
+                faults.report(&format!("replacing compacted segments of {} failed: {error}", log.name()));
+            }
+        };
+        swap::commit(files, log.id(), base).inspect_err(|error| {
+            // Only the rename can report a full disk, and then nothing is committed.
+            if is_full(error) {
+                drop(swap::discard(files, log.id(), base));
+                log.with(|view| view.is_swapping = false);
+                retention.remove_segments(log.clone());
+            } else {
+                fail(error);
+            }
+        })?;
+        self.swap(log, old, open, new).inspect_err(fail)?;
+        log.with(|view| view.is_swapping = false);
+        retention.remove_segments(log.clone());
+        Ok(len)
+    }
+
+    /// Opens the files of the old segments, and keeps retention away from them. Fails if they must not be replaced any more.
+    fn claim(&self, log: &LocalLog, old: &[Arc<Segment>]) -> io::Result<Vec<OpenParts>> {
+        let open = |segment: &Arc<Segment>| {
+            let parts = Part::ALWAYS.into_iter().map(|part| Ok((part, self.files.of(segment, part)?)));
+            parts
+                .filter(|it: &io::Result<_>| {
+                    !it.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+                })
+                .collect()
+        };
+        let open = old.iter().map(open).collect::<io::Result<_>>()?;
+        let is_claimed = log.with(|view| {
+            view.is_swapping = view.segments.first().is_some_and(|first| first.base() <= old[0].base());
+            view.is_swapping
+        });
+        if is_claimed { Ok(open) } else { Err(ErrorKind::Interrupted.into()) }
+    }
+
+    /// Completes a committed swap.
+    fn swap(
+        &self,
+        log: &Arc<LocalLog>,
+        old: Vec<Arc<Segment>>,
+        open: Vec<OpenParts>,
+        new: Segment,
+    ) -> io::Result<()> {
+        let (Self { files, removals, writer, .. }, base) = (self, new.base());
+        old.iter().zip(&open).for_each(|(segment, parts)| segment.retire(parts.clone()));
+        swap::move_in(files, log.id(), base)?;
+        // The flusher must not be adding to the `.txnindex` of an old segment.
+        let writing = log.lock_files();
+        log.with(|view| {
+            let at = view.segments.partition_point(|segment| segment.base() < base);
+            view.segments.splice(at..at + old.len(), [Arc::new(new)]);
+            view.forget_removed_indexes();
+        });
+        drop(writing);
+        writer.flush_queue.mark_changed(log);
+        swap::finish(files, log.id(), base, old.into_iter().skip(1).map(|segment| segment.base()))?;
+        removals.free(open.into_iter().flatten().map(|(_, file)| file));
+        Ok(())
+    }
+}
