@@ -169,6 +169,24 @@ async fn a_damaged_batch_moves_from_the_wal_into_a_segment_and_its_log_goes_on()
 }
 
 #[tokio::test]
+async fn a_batch_whose_length_and_magic_byte_are_damaged_in_the_wal_reaches_its_segment_intact() {
+    let dir = quiet_directory(false).await;
+    let (store, mut record) = (open(dir.path()), vec![0; RECORD]);
+    let wal = File::options().read(true).write(true).open(wal_file(dir.path())).unwrap();
+    wal.read_exact_at(&mut record, 5 * RECORD as u64).unwrap();
+    let batch = record.windows(17).position(|it| it[..8] == 4_i64.to_be_bytes() && it[16] == 2).unwrap();
+    wal.write_all_at(&[0xff; 17], (5 * RECORD + batch) as u64).unwrap();
+    let (mut writer, log) = (Writer::new(&store), store.open_log(FIRST, settings()));
+    for number in 10..600 {
+        writer.write(&log, plain(number)).await;
+    }
+    assert!(eventually(|| (log.memory().records as u64) < log.size() / 2));
+    assert!(log.clone().read(ReadRequest::new(Offset(4), 1 << 20)).await.unwrap().bytes() > 0);
+    drop((writer, log));
+    store.close().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_damaged_wal_file_and_checkpoint_are_replaced_from_memory() {
     let dir = quiet_directory(false).await;
     let store = open_scrubbing(dir.path());

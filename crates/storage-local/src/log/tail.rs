@@ -26,6 +26,8 @@ const COPY_MAX: usize = 1 << 20;
 const BATCHES_MAX: usize = 4096;
 /// The most disk reads for one response. More would delay other readers.
 const READS_MAX: usize = 64;
+/// The bytes of a batch's base offset, length, leader epoch and magic byte.
+const BEFORE_CRC: usize = 17;
 
 /// Reads batches of the tail that are not in memory. `None` if they have moved into a segment meanwhile.
 pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>, ReadError> {
@@ -70,10 +72,10 @@ pub(crate) fn batch_to_flush(entry: &TailEntry) -> io::Result<(Bytes, bool)> {
     let (window, start) = read_window(entry, entry)?;
     let mut batch = window.as_slice()[(entry.at - start) as usize..][..entry.len as usize].to_vec();
     let known = BatchHeader::empty(entry.base, (entry.next.0 - entry.base.0) as i32, entry.epoch);
+    // A damaged length or magic byte must not cost the other fields. The CRC covers neither.
+    batch[..BEFORE_CRC].copy_from_slice(&known.to_bytes()[..BEFORE_CRC]);
     let header = BatchHeader {
-        base_offset: entry.base,
         length: batch.len(),
-        leader_epoch: entry.epoch,
         crc: entry.crc,
         last_offset_delta: known.last_offset_delta,
         max_timestamp: entry.max_timestamp,
