@@ -154,6 +154,11 @@ impl MachineRecording {
 }
 
 impl MachineImage {
+    /// Removes a file of the logs' disk from the data directory.
+    pub fn remove(&mut self, name: &str) {
+        self.logs.apply(&Op::Remove(self.root.join(name)));
+    }
+
     /// Writes the real files into `root`, and returns the simulated ones with their paths below `root`.
     fn install(self, root: &Path) -> std::io::Result<Image> {
         if self.state.is_empty() {

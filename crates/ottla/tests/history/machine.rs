@@ -28,7 +28,7 @@ pub struct Machine {
     pub ahead_ms: i64,
     /// How much time passes between the next start and the first client.
     pub idle_ms: i64,
-    image: MachineImage,
+    pub image: MachineImage,
     events: Vec<Event>,
 }
 

@@ -23,6 +23,8 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{BatchMut, Offset, ProducerEpoch, ProducerId, RecordBatch, Sequence};
+use ottla_storage_local::formats::watermark::WAL_MARK;
+use ottla_testing_internal::Op;
 
 use super::{
     check::{Rule, check},
@@ -208,6 +210,7 @@ fn acknowledges_before_the_twin_is_readable() {
 fn never_syncs_its_batches() {
     let mut machine = Machine::new(Durability::Fsync);
     machine.options.wal_file_bytes = 512 << 10;
+    machine.options.checkpoint_interval = Duration::from_secs(3600);
     let uptime = machine.run(|target, history| {
         let (connection, mut producer) = (&mut target.connect(), Producer::new(0, Protocol::Idempotent));
         create_topics(connection);
@@ -216,7 +219,11 @@ fn never_syncs_its_batches() {
     });
     let end = uptime.steps_from(uptime.events.len())[0];
     let is_caught = |seed| {
-        let machine = uptime.cut(end, seed, &|_, path| path.extension().is_some_and(|of| of == "wal"));
+        let mut machine = uptime.cut(end, seed, &|op, path| {
+            matches!(op, Op::Write { at: 1.., .. }) && path.extension().is_some_and(|of| of == "wal")
+        });
+        // With its watermark, the broker would notice the loss itself, and refuse to start.
+        machine.image.remove(WAL_MARK);
         let events = machine.run(|target, history| conclude(&mut target.connect(), history)).events;
         check(&events).contains_key(&Rule::LostWrite)
     };
