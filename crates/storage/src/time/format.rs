@@ -33,7 +33,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<StoredTime> {
     for _ in 0..rest.try_get_u8().ok()? {
         let (size, until) = (number(rest, 0)?, number(rest, -TIME_MAX)?);
         let [is_downtime, trust] = rest.try_get_u16().ok()?.to_be_bytes();
-        let trust = *[Trust::Unexplained, Trust::Likely, Trust::Confirmed].get(usize::from(trust))?;
+        let trust = *[Trust::Unexplained, Trust::Likely, Trust::Confirmed, Trust::Presumed]
+            .get(usize::from(trust))?;
         jumps.push(Jump { size, until, is_downtime: is_downtime != 0, trust });
     }
     Some(StoredTime { time, was_behind, jumps })

@@ -85,9 +85,28 @@ fn producers_with_the_right_time_keep_their_records() {
 }
 
 #[test]
+fn a_producer_shows_that_a_usual_downtime_was_a_wrong_clock() {
+    for (downtime, ahead) in [(0, 3 * DAY), (2 * DAY, 9 * HOUR)] {
+        let run = Run::at(BEGIN).restart(downtime + ahead).restart(0);
+        for expected in ["", "clock-ahead"] {
+            let right = run.clock.wall().0 - ahead;
+            run.judge.note_appended(TimestampMs(right));
+            assert_eq!(run.codes(), expected);
+            run.pass(5 * HOUR);
+            assert!(!run.deletes(right, 6 * HOUR));
+        }
+    }
+}
+
+#[test]
 fn downtime_needs_no_operator() {
     let weekend = Run::at(BEGIN).restart(3 * DAY);
-    assert_eq!((weekend.deletes(BEGIN, DAY), &*weekend.codes()), (true, ""));
+    for deletes in [false, true] {
+        assert_eq!((weekend.deletes(BEGIN, DAY), &*weekend.codes()), (deletes, ""));
+        weekend.pass(HOUR);
+    }
+    let short_runs = (0..9).fold(Run::at(BEGIN), |run, _| run.restart(DAY));
+    assert!(short_runs.deletes(BEGIN, WEEK));
     let month = Run::at(BEGIN).restart(30 * DAY);
     assert_eq!((month.deletes(BEGIN, WEEK), &*month.codes()), (false, "clock-jumped"));
     month.pass(HOUR);
@@ -127,6 +146,7 @@ fn timestamps_of_a_clock_that_was_behind_survive_its_correction() {
             assert_eq!((run.judge.wall().0, &*run.codes()), (BEGIN, ""));
             run.judge.note_operator(TimestampMs(BEGIN));
             let run = run.restart(DAY);
+            run.pass(HOUR);
             assert!(!run.deletes(stamp, WEEK) && run.deletes(BEGIN, HOUR));
             run.pass(WEEK);
             assert!(run.deletes(BEGIN, WEEK));

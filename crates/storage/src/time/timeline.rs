@@ -16,7 +16,9 @@ pub(super) const DAY: i64 = 24 * HOUR;
 const TOLERANCE: i64 = MINUTE;
 /// Two clocks agree if they differ by no more than this.
 const AGREEMENT: i64 = 5 * MINUTE;
-/// A start believes a downtime of up to a long weekend.
+/// A start believes a downtime of less than this at once. A clock in the wrong time zone is further ahead.
+const SHORT_DOWNTIME: i64 = HOUR - AGREEMENT;
+/// The broker believes a downtime of up to a long weekend if nothing contradicts it for an hour.
 const USUAL_DOWNTIME: i64 = 4 * DAY;
 /// A longer jump is more likely a fault than downtime.
 pub const IMPLAUSIBLE_JUMP: Duration = Duration::from_millis(IMPLAUSIBLE as u64);
@@ -48,6 +50,8 @@ pub(super) enum Trust {
     /// The clock was behind, or a remote producer agrees. That is no proof: a container has the clock of its host.
     Likely = 1,
     Confirmed = 2,
+    /// A usual downtime that nothing has contradicted yet.
+    Presumed = 3,
 }
 
 /// The state that survives a restart. Its uptime is 0.
@@ -102,6 +106,10 @@ impl Timeline {
         jumps.iter_mut().for_each(|jump| jump.until += stored_at);
         *self = Self { jumps, store_due: stored_at + STORE_INTERVAL, ..Self::new(self.uptime, self.shown) };
         if is_usual {
+            self.believe_presumed();
+            if step > SHORT_DOWNTIME {
+                self.add(Jump { size: step, until: self.uptime, is_downtime: true, trust: Trust::Presumed });
+            }
             return;
         }
         if step < 0 {
@@ -130,6 +138,7 @@ impl Timeline {
     /// Takes a new reading of both clocks.
     pub(super) fn advance(&mut self, uptime: i64, shown: i64) {
         (self.uptime, self.shown) = (bounded(uptime), bounded(shown));
+        self.believe_presumed();
         let (before, step) = (self.now(), self.shown - self.now());
         if self.ignores_clock && step < -TOLERANCE {
             return;
@@ -178,7 +187,7 @@ impl Timeline {
             // The stored time, at which downtime begins, can be older than the last timestamps.
             let slack = if jump.is_downtime { STORE_INTERVAL } else { TOLERANCE };
             let is_before = age - jump.size + slack >= (self.uptime - jump.until).max(0);
-            if is_before { age - jump.size } else { age }
+            if is_before && jump.trust != Trust::Presumed { age - jump.size } else { age }
         };
         self.jumps.iter().rfold(by_clock, without).min(by_clock - self.ahead_of_others()).max(0)
     }
@@ -198,8 +207,11 @@ impl Timeline {
         }
         for jump in self.jumps.iter_mut().rev().filter(|jump| jump.is_open()) {
             // Renewing for an hour keeps the writes rare.
-            if lag > (jump.size / 2).min(DAY) && jump.until <= self.uptime + MINUTE {
+            if jump.explains(lag) && jump.until <= self.uptime + MINUTE {
                 (jump.until, self.store_due) = (self.uptime + HOUR, 0);
+                if jump.trust == Trust::Presumed {
+                    jump.trust = Trust::Unexplained;
+                }
             }
             lag -= jump.size;
         }
@@ -266,6 +278,10 @@ impl Timeline {
             Some(jump) => jump.until = until,
             None => self.add(Jump { size, until, is_downtime: false, trust: Trust::Confirmed }),
         }
+    }
+
+    fn believe_presumed(&mut self) {
+        self.jumps.retain(|jump| jump.trust != Trust::Presumed || self.uptime < jump.until + HOUR);
     }
 
     fn add(&mut self, jump: Jump) {
@@ -343,6 +359,14 @@ impl Timeline {
 impl Jump {
     fn is_open(&self) -> bool {
         self.trust != Trust::Confirmed
+    }
+
+    /// Whether a producer whose timestamps are this far behind may have the right time.
+    fn explains(&self, lag: i64) -> bool {
+        if self.is_downtime && self.size <= USUAL_DOWNTIME {
+            return (SHORT_DOWNTIME..=self.size + AGREEMENT).contains(&lag);
+        }
+        lag > (self.size / 2).min(DAY)
     }
 
     fn is_implausible(&self) -> bool {
