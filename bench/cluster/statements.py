@@ -8,7 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-SOURCES = Path(__file__).resolve().parents[2] / "crates/storage-cluster/src/postgres"
+SOURCES = Path(__file__).resolve().parents[2] / "internal/storage/cluster/src/postgres"
 ROUNDS = 100
 ROWS = """
 INSERT INTO broker SELECT n, n, 'a', '{PLAINTEXT}', ARRAY['broker-' || n], '{9092}', 0, 'normal'

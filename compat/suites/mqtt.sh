@@ -56,7 +56,7 @@ with_chromium() {  # The console's tests have Puppeteer in their lock file.
   export CHROMIUM=${CHROMIUM:-/usr/bin/chromium-headless-shell}
   with_mqtt_js; from_apt "$CHROMIUM" chromium-headless-shell; fetch "$root/.ci/install-npm-packages"
   # A killed browser leaves its profile in TMPDIR.
-  adapter=(env "NODE_PATH=$prefix/node_modules:$root/crates/http/console-tests/node_modules" "TMPDIR=$dir" node "$source/with_chromium.js")
+  adapter=(env "NODE_PATH=$prefix/node_modules:$root/internal/frontends/http/console-tests/node_modules" "TMPDIR=$dir" node "$source/with_chromium.js")
 }
 with_hivemq() {
   local jars=$cache/hivemq-1.3.7

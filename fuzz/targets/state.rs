@@ -3,17 +3,17 @@
 #![no_main]
 #![allow(dead_code, reason = "the included files have more than their parsers")]
 
-#[path = "../../crates/mirror/src/commit_text.rs"]
+#[path = "../../internal/tools/mirror/src/commit_text.rs"]
 mod commit_text;
-#[path = "../../crates/storage-cluster/src/peers/message.rs"]
+#[path = "../../internal/storage/cluster/src/peers/message.rs"]
 mod message;
-#[path = "../../crates/storage-cluster/src/postgres/notice.rs"]
+#[path = "../../internal/storage/cluster/src/postgres/notice.rs"]
 mod notice;
-#[path = "../../crates/mirror/src/offset_map.rs"]
+#[path = "../../internal/tools/mirror/src/offset_map.rs"]
 mod offset_map;
-#[path = "../../crates/gateway/src/ports.rs"]
+#[path = "../../internal/tools/gateway/src/ports.rs"]
 mod ports;
-#[path = "../../crates/engine/src/queues/rows.rs"]
+#[path = "../../internal/broker/engine/src/queues/rows.rs"]
 mod rows;
 
 use std::time::Duration;

@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn errors_name_the_cause() {
         let (pem, other) = (Authority::new().sign("a"), Authority::new().sign("b"));
-        let encrypted = include_bytes!("../../outbound/tests/stores/key-pkcs8.pem");
+        let encrypted = include_bytes!("../../../internal/shared/outbound/tests/stores/key-pkcs8.pem");
         for (file, more, cause) in [
             (&b"\xfe\xed\xfe\xed\0\0\0\x02"[..], None, "keystore is damaged"),
             (&encrypted[..], None, "set ssl.key.password"),

@@ -4,7 +4,7 @@
 
 mod data_directory;
 #[allow(dead_code, reason = "these files have more than their parsers")]
-#[path = "../../../crates/transfer/src/kafka/mod.rs"]
+#[path = "../../../internal/tools/transfer/src/kafka/mod.rs"]
 mod kafka;
 mod kafka_directory;
 mod state;

@@ -1,10 +1,10 @@
 //! The pages of the state database and of its journal, for their verification and for a salvage.
 
 #[allow(dead_code, reason = "only the checksum is needed")]
-#[path = "../../../crates/storage-local/src/state/pages/journal.rs"]
+#[path = "../../../internal/storage/local/src/state/pages/journal.rs"]
 mod journal;
 #[allow(dead_code, reason = "only the encoder is needed")]
-#[path = "../../../crates/storage-local/src/state/pages/seal.rs"]
+#[path = "../../../internal/storage/local/src/state/pages/seal.rs"]
 mod seal;
 
 use std::{
@@ -27,7 +27,7 @@ use self::{
 
 const JOURNAL_FILE: &str = "state.db-wal";
 /// A database from before the checksums.
-const UNSEALED: &[u8] = include_bytes!("../../../crates/storage-local/tests/golden/v4/state.db");
+const UNSEALED: &[u8] = include_bytes!("../../../internal/storage/local/tests/golden/v4/state.db");
 
 /// The same database and its journal, after the migration and some commits.
 static SEALED: LazyLock<[Vec<u8>; 2]> = LazyLock::new(|| {

@@ -1,6 +1,6 @@
 //! The arguments and the input of commands. Each argument is a line. No command runs.
 
-#[path = "../../../crates/cli/src/group/offsets_file.rs"]
+#[path = "../../../internal/tools/cli/src/group/offsets_file.rs"]
 mod offsets_file;
 
 use std::io::Write;

@@ -1,8 +1,8 @@
 //! Settings and their files. No check opens a file or resolves a name that its input gives.
 
-#[path = "../../../crates/storage-cluster/src/postgres/password_file.rs"]
+#[path = "../../../internal/storage/cluster/src/postgres/password_file.rs"]
 mod password_file;
-#[path = "../../../crates/engine/src/groups/pattern_syntax.rs"]
+#[path = "../../../internal/broker/engine/src/groups/pattern_syntax.rs"]
 mod pattern_syntax;
 
 use std::{ffi::OsString, io, net::SocketAddr, path::Path};

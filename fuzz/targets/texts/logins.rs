@@ -4,7 +4,7 @@
 mod challenge;
 #[path = "../../../crates/client/src/config/security/jaas.rs"]
 mod client_jaas;
-#[path = "../../../crates/cli-base/src/jaas.rs"]
+#[path = "../../../internal/tools/cli-base/src/jaas.rs"]
 mod command_jaas;
 #[path = "../../../crates/server/src/tokens/issuer.rs"]
 mod issuer;
@@ -14,7 +14,7 @@ mod keys;
 mod pem;
 #[path = "../../../crates/server/src/tokens/rules.rs"]
 mod rules;
-#[path = "../../../crates/mqtt/src/connection/upgrade.rs"]
+#[path = "../../../internal/frontends/mqtt/src/connection/upgrade.rs"]
 mod upgrade;
 
 use std::sync::LazyLock;

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::web::Web;
 use crate::serve::process::{Ottla, dir};
 
-pub const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../outbound/tests/stores");
+pub const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../internal/shared/outbound/tests/stores");
 const DAY_SECONDS: u64 = 86_400;
 
 /// Runs a command in the directory of the stores.

@@ -78,7 +78,7 @@ fn files_of_another_authority_replace_nothing() {
     take(BROKER_FILE);
     check(&dir, late, Ok(false));
     // This certificate has version 1.
-    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../outbound/tests/stores");
+    let stores = concat!(env!("CARGO_MANIFEST_DIR"), "/../../internal/shared/outbound/tests/stores");
     fs::copy(format!("{stores}/key-pkcs8.pem"), dir.path().join(BROKER_FILE)).unwrap();
     check(&dir, late, Ok(false));
 }

@@ -299,7 +299,7 @@ fn the_advice_for_a_damaged_backup_saves_the_rest() {
 
 #[test]
 fn a_restore_fails_for_a_damaged_segment_but_not_for_an_index() {
-    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../storage-local/tests/golden/v4");
+    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/../../internal/storage/local/tests/golden/v4");
     for (suffix, expected) in [("index", 0), ("log", 6)] {
         let dir = dir();
         let dir = dir.path();

@@ -1,0 +1,25 @@
+//! The tools that work on the files of a data directory. A running broker needs none of them.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`inspect`] | prints files, and checks a directory for damage |
+//! | [`repair`] | keeps everything that is intact, so that a broker can start |
+//! | `backup` | copies a directory while a broker uses it |
+//! | [`offline`] | adds whole logs for an import, and reads them for an export |
+//! | `idle_state` | changes users while no broker runs |
+//!
+//! They read and write through [`ottla_storage_local::formats`]. Most of their tests need a running store too, and are in
+//! `internal/storage/local/tests`.
+
+mod backup;
+mod idle_state;
+pub mod inspect;
+pub mod offline;
+pub mod repair;
+
+pub use backup::{BackupError, BackupSummary, backup, restore};
+pub use idle_state::{IdleState, IdleStateError};
+use ottla_storage::Counter;
+
+/// The bytes of segments that this process has copied, checked or converted. A command shows its progress with it.
+pub static SEGMENT_BYTES_DONE: Counter = Counter::new();
