@@ -121,7 +121,7 @@ impl Running {
             secured_data::report_open_listeners(&broker, &open);
         }
         let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
-        let (owner, groups) = Owner::load(broker.clone(), groups).await?;
+        let (owner, groups) = Owner::load(broker.group_parts(), groups).await?;
         self.group_owner = Some(spawn_on(&Handle::current(), owner.run()));
 
         let settings = &config.settings;

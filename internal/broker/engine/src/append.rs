@@ -21,6 +21,7 @@ use thiserror::Error;
 use crate::{
     Broker, BrokerHandle, MemoryFor, Topic,
     schemas::Validator,
+    topics::Order,
     transactions::{TransactionLock, partition_of},
 };
 
@@ -69,6 +70,21 @@ pub fn compressed_if_possible(batch: Bytes, level: Level, limits: &ProduceLimits
     let memory = usual_recompression_memory(level, batch.len()).min(4 << 20);
     let compressed = recompress_produced(&batch, level, limits, memory).ok();
     compressed.filter(|it| it.len() <= limits.size_max).unwrap_or(batch)
+}
+
+impl Topic {
+    /// Checks that clients can write to the topic.
+    ///
+    /// # Errors
+    /// If it is internal or a view.
+    pub fn check_writable(&self) -> Result<(), ProduceError> {
+        match &self.order {
+            _ if self.is_internal => Err(ProduceError::Internal),
+            Order::View => Err(ProduceError::View(self.given.viewed_name().unwrap_or_default().into())),
+            Order::Topic(view) if view.get().is_none() => Err(ProduceError::ViewMissing),
+            _ => Ok(()),
+        }
+    }
 }
 
 impl Broker {
@@ -161,7 +177,7 @@ impl BrokerHandle {
         reach: Reach,
     ) -> Result<Ticket, ProduceError> {
         let log = writable(topic, partition)?;
-        if topic.settings.schedule_target.is_some() && self.broker.queues.are_lanes_full() {
+        if topic.settings.schedule_target.is_some() && self.broker.waiting.is_full() {
             return Err(ProduceError::SchedulesFull);
         }
         let checked = match validator {

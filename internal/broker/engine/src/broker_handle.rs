@@ -1,139 +1,41 @@
-//! A network thread's handle on the broker. With it, the thread appends records (`append.rs`) and waits for logs to advance.
-//!
-//! One task of the thread runs [`Advances::run`]. This task receives the results of each commit for its
-//! thread, completes the tickets, and wakes the tasks that wait for the logs that advanced. All of this
-//! happens on the one thread.
+//! A network thread's handle on the broker. With it, the thread appends records and waits for logs to advance.
 
-use std::{cell::RefCell, collections::HashMap, rc::Rc, sync::Arc};
+use std::sync::Arc;
 
-use ottla_lean::task::spawn;
-use ottla_records::LogId;
-use ottla_storage::{Appender, DeliveryReceiver, Log};
-use tokio::sync::{Notify, mpsc, oneshot};
+use ottla_storage::{Appender, Log};
+use tokio::sync::mpsc;
 
-use crate::broker::Broker;
-
-type Waiters = Rc<RefCell<HashMap<LogId, Vec<Rc<Waiter>>>>>;
-
-/// A task that waits for logs to advance.
-#[derive(Default)]
-struct Waiter {
-    notify: Notify,
-    advanced: RefCell<Vec<LogId>>,
-}
+use crate::{Advances, Broker, Watch, Watcher};
 
 /// A network thread's handle on the broker. It stays on its thread.
 pub struct BrokerHandle {
     pub(crate) broker: Arc<Broker>,
     pub(crate) appender: Box<dyn Appender>,
-    waiters: Waiters,
+    pub(crate) watcher: Watcher,
 }
 
 impl BrokerHandle {
     /// Creates a handle for the current thread. The second value must run as a task of the same thread.
     pub fn open(broker: Arc<Broker>) -> (Self, Advances) {
         let (appender, deliveries) = broker.storage().appender();
-        let waiters = Waiters::default();
         let (pinger, pings) = mpsc::channel(1);
         broker.threads.lock().push(pinger);
-        let advances = Advances { deliveries, pings, waiters: waiters.clone() };
-        (Self { broker, appender, waiters }, advances)
+        let (watcher, advances) = Watcher::new(appender.number(), deliveries, pings);
+        (Self { broker, appender, watcher }, advances)
     }
 
     pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
     }
 
-    /// Watches logs: [`Watch::advanced`] returns once any of them has advanced since this call. So that no
-    /// advance is missed, callers read the logs after this call and before they wait.
+    /// See [`Watcher::watch`].
     pub fn watch<'a>(&self, logs: impl IntoIterator<Item = &'a Arc<dyn Log>>) -> Watch {
-        let waiter = Rc::new(Waiter::default());
-        let mut waiters = self.waiters.borrow_mut();
-        let mut watched = Vec::new();
-        for log in logs {
-            waiters.entry(log.id()).or_default().push(waiter.clone());
-            log.watch(self.appender.number());
-            watched.push(log.clone());
-        }
-        drop(waiters);
-        Watch { waiter, logs: watched, waiters: self.waiters.clone(), appender: self.appender.number() }
+        self.watcher.watch(logs)
     }
 }
 
 impl std::fmt::Debug for BrokerHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("BrokerHandle").field("appender", &self.appender.number()).finish_non_exhaustive()
-    }
-}
-
-/// A set of watched logs. Dropping it ends the watch.
-pub struct Watch {
-    waiter: Rc<Waiter>,
-    logs: Vec<Arc<dyn Log>>,
-    waiters: Waiters,
-    appender: usize,
-}
-
-impl Watch {
-    /// Waits until some of the logs have advanced, and returns their ids.
-    pub async fn advanced(&self) -> Vec<LogId> {
-        loop {
-            let advanced = self.waiter.advanced.take();
-            if !advanced.is_empty() {
-                return advanced;
-            }
-            self.waiter.notify.notified().await;
-        }
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        let mut waiters = self.waiters.borrow_mut();
-        for log in &self.logs {
-            let Some(of_log) = waiters.get_mut(&log.id()) else { continue };
-            of_log.retain(|waiter| !Rc::ptr_eq(waiter, &self.waiter));
-            if of_log.is_empty() {
-                waiters.remove(&log.id());
-                log.unwatch(self.appender);
-            }
-        }
-    }
-}
-
-/// Receives the results of commits for one thread.
-pub struct Advances {
-    deliveries: DeliveryReceiver,
-    pings: mpsc::Receiver<oneshot::Sender<()>>,
-    waiters: Waiters,
-}
-
-impl Advances {
-    /// Completes tickets and wakes waiting tasks until the storage is closed.
-    pub async fn run(mut self) {
-        spawn(async move {
-            while let Some(ping) = self.pings.recv().await {
-                let _ = ping.send(());
-            }
-        });
-        while let Some(delivery) = self.deliveries.recv().await {
-            for (ticket, answer) in delivery.answers {
-                // The receiver is gone if the connection was closed.
-                let _ = ticket.send(answer);
-            }
-            let waiters = self.waiters.borrow();
-            for log in delivery.advanced {
-                for waiter in waiters.get(&log).into_iter().flatten() {
-                    waiter.advanced.borrow_mut().push(log);
-                    waiter.notify.notify_one();
-                }
-            }
-        }
-    }
-}
-
-impl std::fmt::Debug for Advances {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Advances").finish_non_exhaustive()
     }
 }

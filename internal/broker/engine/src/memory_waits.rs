@@ -15,7 +15,7 @@ use ottla_storage::{
     report_long_wait,
 };
 
-use crate::{broker::Broker, metrics::ConnectionUsage};
+use crate::{Env, metrics::ConnectionUsage};
 
 /// How many connections the condition names.
 const HOLDERS_NAMED: usize = 3;
@@ -31,33 +31,33 @@ pub enum MemoryFor {
     Records,
 }
 
-impl Broker {
+impl Env {
     /// Runs a wait for memory, and reports it once if it takes long.
     pub async fn wait_for_memory<T>(&self, share: MemoryFor, wait: impl Future<Output = T>) -> T {
         let mut wait = pin!(wait);
         if let Poll::Ready(memory) = poll_fn(|context| Poll::Ready(wait.as_mut().poll(context))).await {
             return memory;
         }
-        let _waiter = (share == MemoryFor::Records).then(|| Waiter::new(&self.metrics().waiting_for_storage));
+        let _waiter = (share == MemoryFor::Records).then(|| Waiter::new(&self.metrics.waiting_for_storage));
         report_long_wait(wait, || self.raise_long_wait(share)).await
     }
 
     fn raise_long_wait(&self, share: MemoryFor) {
         // Thousands of clients may wait at once, and the search for the holders visits every connection.
-        let second = self.clock().monotonic().as_secs() + 1;
-        if self.metrics().long_wait_seconds[share as usize].swap(second, Ordering::Relaxed) != second {
+        let second = self.clock.monotonic().as_secs() + 1;
+        if self.metrics.long_wait_seconds[share as usize].swap(second, Ordering::Relaxed) != second {
             let (name, holders) = (share.name(), self.holders(share));
             let detail = format!("a client has waited {LONG_WAIT:?} for {name} (memory.budget): {holders}");
             let command = format!("ottla serve --memory {}MiB", 2 * (self.settings().memory_budget >> 20));
-            self.conditions()
+            self.conditions
                 .raise(&MEMORY_WAITS, Case::new(name, &detail).with_command(CommandKind::Local, command));
         }
-        self.metrics().long_memory_waits.add(1);
+        self.metrics.long_memory_waits.add(1);
     }
 
-    /// Whether a producer waits until the storage has room. Unsent responses can keep that room occupied.
+    /// Whether a producer waits until the storage has free memory. Unsent responses can hold that memory.
     pub fn is_storage_memory_short(&self) -> bool {
-        self.metrics().waiting_for_storage.load(Ordering::Relaxed) > 0
+        self.metrics.waiting_for_storage.load(Ordering::Relaxed) > 0
     }
 
     fn holders(&self, share: MemoryFor) -> String {
@@ -65,19 +65,19 @@ impl Broker {
             MemoryFor::Requests => self.largest_connections(|usage| &usage.request_bytes),
             MemoryFor::Responses => format!(
                 "groups, conversions and responses hold {} KiB; {}",
-                self.memory().used() >> 10,
+                self.memory.used() >> 10,
                 self.largest_connections(|usage| &usage.response_bytes)
             ),
             MemoryFor::Records => {
-                let storage = self.storage().metrics();
-                let place = if storage.bucket.is_some() { "bucket" } else { "disk" };
-                format!("records that wait for the {place} hold {} KiB", storage.memory.records >> 10)
+                let storage = self.storage.metrics();
+                let medium = if storage.bucket.is_some() { "bucket" } else { "disk" };
+                format!("records that wait for the {medium} hold {} KiB", storage.memory.records >> 10)
             }
         }
     }
 
     fn largest_connections(&self, bytes: fn(&ConnectionUsage) -> &AtomicUsize) -> String {
-        let all = self.metrics().connections.all().into_iter();
+        let all = self.metrics.connections.all().into_iter();
         let mut holders: Vec<_> = all.map(|it| (bytes(&it.usage).load(Ordering::Relaxed), it)).collect();
         holders.retain(|(bytes, _)| *bytes >= 1 << 10);
         holders.lean_sort_by_key(|(bytes, _)| Reverse(*bytes));

@@ -2,12 +2,12 @@
 //!
 //! The MQTT server answers most of them, on its own thread. In a cluster, a broker passes those to the one that runs the server.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_lean::boxed;
+use ottla_lean::{boxed, task::spawn};
 use ottla_security::{CLUSTER, Operation, ResourceKind};
-use ottla_storage::PeerService;
+use ottla_storage::{PeerCall, PeerService};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -16,7 +16,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{Broker, MQTT_STATE_TOPIC};
+use crate::{Broker, MQTT_STATE_TOPIC, ownership::CATCH_UP};
 
 /// The most items in the answer to a call.
 pub const PAGE_ITEMS_MAX: usize = 1000;
@@ -138,12 +138,7 @@ impl Broker {
 
     /// Whether an MQTT server answers calls, here or elsewhere in the cluster.
     pub fn serves_mqtt(&self) -> bool {
-        self.mqtt_calls.get().is_some() || self.mqtt_node().is_some()
-    }
-
-    /// The broker that the cluster has chosen for MQTT.
-    pub(crate) fn mqtt_node(&self) -> Option<i32> {
-        self.cluster()?.owner_of_together()
+        self.mqtt_calls.get().is_some() || self.ownership().mqtt_node().is_some()
     }
 
     /// Checks that this broker takes MQTT clients now.
@@ -154,17 +149,36 @@ impl Broker {
         if !self.serves_mqtt() {
             return Err(mqtt_is_off());
         }
-        let older = self.cluster().and_then(|cluster| {
+        let older = self.ownership().cluster().and_then(|cluster| {
             cluster.view().nodes.iter().map(|it| it.id).find(|id| !cluster.answers_calls(*id))
         });
-        Err(OperatorError::Unavailable(match (self.mqtt_node(), older) {
+        Err(OperatorError::Unavailable(match (self.ownership().mqtt_node(), older) {
             (Some(node), _) if node != self.settings().node_id => format!("broker {node} serves MQTT"),
             // A broker that is no member knows of nobody who answers calls.
-            (_, Some(node)) if self.cluster().is_some_and(|it| it.answers_calls(self.settings().node_id)) => {
+            (_, Some(node))
+                if self.ownership().cluster().is_some_and(|it| it.answers_calls(self.settings().node_id)) =>
+            {
                 format!("MQTT needs an upgrade of broker {node}")
             }
             _ => NOT_RUNNING.into(),
         }))
+    }
+
+    /// Answers the calls of other brokers, until the storage closes.
+    pub(crate) async fn answer_peers(self: &Arc<Self>) {
+        let Some(mut calls) = self.ownership().cluster().map(|it| it.serve(PeerService::Engine)) else {
+            return;
+        };
+        while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
+            let broker = self.clone();
+            spawn(async move {
+                if body != CATCH_UP {
+                    let _ = answer.send(broker.answer_passed_call(&body).await);
+                } else if broker.controller().catch_up().await.is_ok() {
+                    let _ = answer.send(Bytes::new());
+                }
+            });
+        }
     }
 
     /// Answers a call that another broker has passed on. That broker has checked the permissions.
@@ -182,7 +196,9 @@ impl Broker {
     #[boxed]
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
         if let OperatorCall::DisconnectUser(user) = &call {
-            return Ok(json!({ "connections": self.disconnect_users(std::slice::from_ref(user)) }));
+            return Ok(
+                json!({ "connections": self.security().disconnect_users(std::slice::from_ref(user)) }),
+            );
         }
         if let OperatorCall::Queues = call {
             return self.queue_health().await.map_err(|error| OperatorError::Unavailable(error.to_string()));
@@ -195,8 +211,10 @@ impl Broker {
         if let OperatorCall::MqttRoutes = call {
             return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);
         }
-        let other = self.mqtt_node().filter(|node| *node != self.settings().node_id);
-        let Some((cluster, node)) = self.cluster().zip(other) else { return self.ask_own_mqtt(call).await };
+        let other = self.ownership().mqtt_node().filter(|node| *node != self.settings().node_id);
+        let Some((cluster, node)) = self.ownership().cluster().zip(other) else {
+            return self.ask_own_mqtt(call).await;
+        };
         let answer =
             cluster.ask(node, PeerService::Engine, json!(call).to_string().into(), ANSWER_TIME).await;
         answer.ok().and_then(|answer| serde_json::from_slice(&answer).ok()).unwrap_or_else(|| {
@@ -215,7 +233,9 @@ impl Broker {
             return Err(OperatorError::Invalid(format!("the limit must be from 1 to {PAGE_ITEMS_MAX}")));
         }
         // Only a server that is about to start is worth the wait.
-        if self.cluster().is_some() && self.mqtt_node() != Some(self.settings().node_id) {
+        if self.ownership().cluster().is_some()
+            && self.ownership().mqtt_node() != Some(self.settings().node_id)
+        {
             self.check_mqtt()?;
         }
         let (server, (sender, answer)) = (self.mqtt_calls.get().ok_or_else(mqtt_is_off)?, oneshot::channel());

@@ -62,7 +62,8 @@ pub(super) async fn measure(broker: &Broker) {
 }
 
 async fn ask(broker: &Broker) -> io::Result<DiskUse> {
-    let (turn, storage) = (broker.measurements.disk.turn.clone().lock_owned().await, broker.storage.clone());
+    let (turn, storage) =
+        (broker.measurements.disk.turn.clone().lock_owned().await, broker.env.storage.clone());
     let read = move || {
         let _turn = turn;
         Ok(DiskUse { dir: storage.data_dir()?, inodes: storage.inodes() })

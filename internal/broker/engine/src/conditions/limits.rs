@@ -38,7 +38,7 @@ fn is_almost_full(used: usize, limit: usize) -> bool {
 
 fn memory(broker: &Broker) {
     let (settings, registry) = (broker.settings(), broker.registry().size());
-    let groups = broker.measurements.group_bytes.get().map_or(0, |it| it.load(Ordering::Relaxed));
+    let groups = broker.metrics().group_bytes.get().map_or(0, |it| it.load(Ordering::Relaxed));
     for (cause, is_short, bytes) in [
         (&GROUP_MEMORY, is_almost_full(groups, settings.memory_shares().groups), groups),
         (&QUEUE_MEMORY, broker.is_queue_memory_almost_full(), broker.queue_memory().used()),

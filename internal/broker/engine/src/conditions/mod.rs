@@ -15,14 +15,12 @@ mod precautions;
 mod queues;
 
 use std::{
-    sync::{Arc, OnceLock, atomic::AtomicUsize},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use ottla_lean::boxed;
 use ottla_storage::conditions::{Case, Cause};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 pub use self::{
     disk::DiskUse,
@@ -30,8 +28,6 @@ pub use self::{
 };
 use crate::Broker;
 
-/// The time between two measurements that need only memory.
-const INTERVAL: Duration = Duration::from_secs(10);
 /// The time between two measurements that need the disk or the database.
 const STORAGE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long a measurement waits for the disk or the database. Doctor may wait only 3 s for the answer.
@@ -40,24 +36,9 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// The state of the measurements.
 #[derive(Default)]
 pub(crate) struct Measurements {
-    /// The memory that groups have reserved.
-    pub(crate) group_bytes: OnceLock<Arc<AtomicUsize>>,
     /// The measurements that need more than the engine knows.
     of_server: OnceLock<fn(&Broker)>,
     disk: disk::DiskGauge,
-    next_at: Mutex<Duration>,
-    due: Notify,
-}
-
-impl Measurements {
-    /// The owner of the groups calls this whenever it wakes, so the measurements need no timer of their own.
-    pub(crate) fn tick(&self, now: Duration) {
-        let mut next_at = self.next_at.lock();
-        if now >= *next_at {
-            *next_at = now + INTERVAL;
-            self.due.notify_one();
-        }
-    }
 }
 
 impl Broker {
@@ -71,7 +52,7 @@ impl Broker {
     pub async fn keep_conditions(self: Arc<Self>) {
         let mut storage_at = self.clock().monotonic() + STORAGE_INTERVAL;
         loop {
-            self.measurements.due.notified().await;
+            self.metrics().timer.due.notified().await;
             let now = self.clock().monotonic();
             if now >= storage_at {
                 storage_at = now + STORAGE_INTERVAL;
@@ -90,6 +71,12 @@ impl Broker {
         tokio::join!(disk::measure(self), queues::measure_waiting(self));
         precautions::measure(self);
         self.measure_in_memory();
+    }
+
+    /// Ends the conditions whose end only the logs show. Call it before reading the table.
+    pub fn review_failures(&self) {
+        self.refused().review_refused();
+        self.transactions().review_hanging_transactions();
     }
 
     fn measure_in_memory(&self) {

@@ -3,19 +3,33 @@
 mod causes;
 mod streak;
 
-use std::fmt::Display;
+use std::{fmt::Display, sync::Arc};
 
-use ottla_storage::conditions::{Case, Named};
+use ottla_lean::SortedMap;
+use ottla_storage::{
+    Clock,
+    conditions::{Case, Conditions, Named},
+};
+use parking_lot::Mutex;
 
 use self::causes::{REFUSED_REQUESTS, TASK_FAILED, WORK_FAILS};
 pub use self::causes::{SKIPPED_RECORDS, UNDELIVERED_RECORDS};
 pub(crate) use self::{
-    causes::{ABORTED_TRANSACTIONS, IGNORED_SETTINGS, TRANSACTION_HANGING},
+    causes::{ABORTED_TRANSACTIONS, TRANSACTION_HANGING},
     streak::Streak,
 };
-use crate::Broker;
+use crate::{Notices, Ownership};
 
-impl Broker {
+pub struct Failures {
+    pub(crate) ownership: Arc<Ownership>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) conditions: Conditions,
+    pub(crate) notices: Arc<Notices>,
+    /// The recent failures of each kind of work.
+    pub(crate) streaks: Mutex<SortedMap<&'static str, Streak>>,
+}
+
+impl Failures {
     /// Reports a failure of work that the broker or a client soon tries again. It becomes a condition if it lasts.
     pub fn failed(&self, what: &'static str, error: &dyn Display) {
         self.failed_for(Vec::new(), what, error);
@@ -30,28 +44,30 @@ impl Broker {
     #[cold]
     pub fn failed_for(&self, names: Vec<Named>, what: &'static str, error: &dyn Display) {
         // All work fails in a broker that is out of touch, and that has its own condition.
-        if self.is_in_touch() && self.streaks.lock().entry(what).or_default().add(self.clock().monotonic()) {
-            self.conditions().raise(&WORK_FAILS, Case { names, ..Case::new(what, error) });
+        if self.ownership.is_in_touch()
+            && self.streaks.lock().entry(what).or_default().add(self.clock.monotonic())
+        {
+            self.conditions.raise(&WORK_FAILS, Case { names, ..Case::new(what, error) });
         } else {
-            self.notices().failed(what, error);
+            self.notices.failed(what, error);
         }
     }
 
     /// Reports that an upload must keep its memory.
     pub fn spool_failed(&self, error: &dyn Display) {
-        let advice = "slow uploads can delay other producers; make room in the data directory, or for a cluster in TMPDIR";
+        let advice = "slow uploads can delay other producers; free some space in the data directory, or for a cluster in TMPDIR";
         self.failed("moving an upload to a temporary file", &format_args!("{error}, so {advice}"));
     }
 
     /// Reports a failure of work that seldom runs. Its condition lasts until the task succeeds.
     pub fn task_failed(&self, what: &'static str, error: &dyn Display) {
-        if self.is_in_touch() {
-            self.conditions().raise(&TASK_FAILED, Case::new(what, error));
+        if self.ownership.is_in_touch() {
+            self.conditions.raise(&TASK_FAILED, Case::new(what, error));
         }
     }
 
     pub(crate) fn task_succeeded(&self, what: &'static str) {
-        self.conditions().clear(&TASK_FAILED, what);
+        self.conditions.clear(&TASK_FAILED, what);
     }
 
     /// Reports a request that a limit or a setting refuses. `why` names that setting.
@@ -62,12 +78,6 @@ impl Broker {
     /// Like [`refused_request`](Self::refused_request), for a reason that has these names in it.
     #[cold]
     pub fn refused_request_for(&self, names: Vec<Named>, what: &'static str, why: &dyn Display) {
-        self.conditions().raise(&REFUSED_REQUESTS, Case { names, ..Case::new(what, why) });
-    }
-
-    /// Ends the conditions whose end only the logs show. Call it before reading the table.
-    pub fn review_failures(&self) {
-        self.review_refused();
-        self.review_hanging_transactions();
+        self.conditions.raise(&REFUSED_REQUESTS, Case { names, ..Case::new(what, why) });
     }
 }

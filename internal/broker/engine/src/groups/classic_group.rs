@@ -12,19 +12,18 @@ use ottla_coordinator::{
     consumer::{CommitVia, Topics},
 };
 use ottla_lean::boxed;
-use ottla_records::TimestampMs;
-use ottla_storage::{GroupChange, GroupKind, OffsetRow, StoredGroup};
+use ottla_storage::{GroupKind, OffsetRow, StoredGroup};
 
 use super::{
+    claims::{CommitClaim, FetchClaim},
     consumer_group::Consumers,
-    documents::{UnreadableGroup, classic_rows, read_classic},
+    description::{GroupDescription, Subscription},
+    documents::{UnreadableGroup, read_classic, replace_rows},
     error::GroupError,
-    group::{CONSUMER, Group, GroupDescription, StateMachine, Subscription},
+    group::{CONSUMER, Group},
     handle::Groups,
-    memory::MEMBER_BYTES,
-    offsets::{CommitClaim, FetchClaim},
     settings::GroupSettings,
-    step::Step,
+    step::{StateMachine, Step, grow_by_join},
     streams_group,
 };
 
@@ -149,8 +148,8 @@ impl Groups {
 
     /// Handles the heartbeat of a classic group's member (Heartbeat).
     pub async fn heartbeat(&self, group: &str, member: Member) -> Result<(), GroupError> {
-        self.run_short(group, move |group, broker| {
-            group.machine.classic_heartbeat(&member.claim(), broker.clock().monotonic())
+        self.run_short(group, move |group, parts| {
+            group.machine.classic_heartbeat(&member.claim(), parts.env.clock.monotonic())
         })
         .await
     }
@@ -270,32 +269,6 @@ pub(super) fn restore(
     }
 }
 
-/// The changes that replace all stored rows of a group.
-pub(super) fn replace_rows(
-    id: &Arc<str>,
-    stored: &classic::Stored,
-    empty_since: Option<TimestampMs>,
-) -> Vec<GroupChange> {
-    let StoredGroup { row, members } = classic_rows(id, stored, empty_since);
-    vec![GroupChange::PutGroup(row), GroupChange::ReplaceMembers { group: id.clone(), members }]
-}
-
-/// Checks the memory for a join. `by_rejoin` is the growth if the sender is a member already.
-pub(super) fn grow_by_join(
-    by_rejoin: Option<usize>,
-    joining: &Joining,
-    step: &mut Step<'_>,
-) -> Result<(), GroupError> {
-    step.grow(by_rejoin.unwrap_or_else(|| new_member_bytes(joining)), by_rejoin.is_some())
-}
-
-fn new_member_bytes(joining: &Joining) -> usize {
-    let protocols = joining.protocols.iter().map(|own| 64 + own.name.len() + own.metadata.len());
-    let texts = [&*joining.client_id, &*joining.client_host, joining.fresh_id.as_str()];
-    let instance = joining.instance_id.as_ref().map_or(0, |instance| instance.as_str().len());
-    MEMBER_BYTES + protocols.sum::<usize>() + texts.into_iter().map(str::len).sum::<usize>() + instance
-}
-
 /// Runs a request on the classic group, or on a new one if the group is of another kind and empty.
 fn run_as_classic(
     group: &mut Group,
@@ -322,7 +295,7 @@ fn run_as_classic(
 fn record(effects: ClassicEffects, step: &mut Step<'_>) {
     // Each change contains the whole group, so the last one is enough.
     if let Some(classic::Change::Store(stored)) = effects.changes.last() {
-        let empty_since = stored.members.is_empty().then(|| step.context.broker.clock().wall());
+        let empty_since = stored.members.is_empty().then(|| step.context.parts.env.clock.wall());
         step.outcome.changes = replace_rows(&step.id, stored, empty_since);
     }
     step.reply_to_waiting(effects.answers);

@@ -15,17 +15,16 @@ use ottla_lean::{LeanSort, SortedSet, boxed};
 use ottla_storage::{GroupChange, GroupKind, OffsetRow, StoredGroup};
 
 use super::{
-    classic_group::{grow_by_join, replace_rows},
-    documents::{UnreadableGroup, consumer_member_row, consumer_row, read_consumer},
+    claims::{CommitClaim, FetchClaim},
+    description::{GroupDescription, Subscription},
+    documents::{UnreadableGroup, consumer_member_row, consumer_row, read_consumer, replace_rows},
     error::GroupError,
-    group::{CONSUMER, EMPTY, Group, GroupDescription, StateMachine, Subscription},
+    group::{CONSUMER, EMPTY, Group},
     handle::Groups,
     memory::MEMBER_BYTES,
-    offsets::{CommitClaim, FetchClaim},
-    owner::Event,
     patterns::{Resolved, SubscribedPattern, Subscriber},
     settings::GroupSettings,
-    step::Step,
+    step::{Event, StateMachine, Step, grow_by_join},
 };
 
 impl Groups {
@@ -63,7 +62,7 @@ impl Groups {
     /// are left out.
     #[boxed]
     pub async fn resolve(&self, subscriber: Option<Subscriber>, pattern: &str) -> Pattern {
-        self.resolver().resolve(self.broker(), subscriber, pattern).await
+        self.resolver().resolve(self.parts(), subscriber, pattern).await
     }
 }
 

@@ -17,8 +17,11 @@ use ottla_coordinator::{
 };
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{PartitionIndex, TimestampMs, TopicId};
-use ottla_storage::{GroupKind, GroupRow, MemberRow, StoredGroup};
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned, de::Error as _};
+use ottla_storage::{GroupChange, GroupKind, GroupRow, MemberRow, StoredGroup};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{DeserializeOwned, Error as _},
+};
 use thiserror::Error;
 
 /// The newest version of the documents.
@@ -181,7 +184,7 @@ pub(super) fn classic_rows(
 }
 
 /// Restores a classic group from its rows.
-pub(super) fn read_classic(group: &StoredGroup) -> Result<classic::Stored, UnreadableGroup> {
+pub(crate) fn read_classic(group: &StoredGroup) -> Result<classic::Stored, UnreadableGroup> {
     let unreadable = |what| UnreadableGroup { group: group.row.id.clone(), what };
     let document: ClassicDocument = read(&group.row.state).map_err(unreadable)?;
     let member = |row: &MemberRow| {
@@ -263,7 +266,7 @@ pub(super) fn consumer_member_row(id: &MemberId, member: consumer::StoredMember<
 }
 
 /// Restores a consumer group from its rows.
-pub(super) fn read_consumer(group: &StoredGroup) -> Result<consumer::Stored, UnreadableGroup> {
+pub(crate) fn read_consumer(group: &StoredGroup) -> Result<consumer::Stored, UnreadableGroup> {
     let unreadable = |what| UnreadableGroup { group: group.row.id.clone(), what };
     let document: ConsumerDocument = read(&group.row.state).map_err(unreadable)?;
     let mut stored = consumer::Stored {
@@ -435,6 +438,16 @@ fn with_epochs(topics: SortedMap<String, Vec<(i32, i32)>>) -> Result<Partitions<
     partitions_of(topics)
         .map(|found| found.map(|(topic, (index, epoch))| (at(topic, index), MemberEpoch(epoch))))
         .collect()
+}
+
+/// The changes that replace all stored rows of a group.
+pub(super) fn replace_rows(
+    id: &Arc<str>,
+    stored: &classic::Stored,
+    empty_since: Option<TimestampMs>,
+) -> Vec<GroupChange> {
+    let StoredGroup { row, members } = classic_rows(id, stored, empty_since);
+    vec![GroupChange::PutGroup(row), GroupChange::ReplaceMembers { group: id.clone(), members }]
 }
 
 #[cfg(test)]

@@ -13,8 +13,7 @@ use ottla_coordinator::consumer::Topics as _;
 use ottla_records::TopicId;
 use ottla_storage::{Expirable, Expiry, GroupKind, StateStoreError};
 
-use super::{error::GroupError, group::EMPTY, handle::Groups};
-use crate::broker::Broker;
+use super::{error::GroupError, group::EMPTY, handle::Groups, parts::GroupParts};
 
 /// How many groups one call to the store returns.
 const PAGE: usize = 200;
@@ -23,8 +22,8 @@ const EXPIRED_AT_ONCE: usize = 1000;
 
 /// Checks all groups once.
 pub(super) async fn sweep(groups: &Groups, retention: Duration) -> Result<(), GroupError> {
-    delete_offsets_of_gone_topics(groups.broker()).await?;
-    let now = groups.broker().time().now_for_age(retention);
+    delete_offsets_of_gone_topics(groups.parts()).await?;
+    let now = groups.parts().env.time.now_for_age(retention);
     let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
     let expiry = Expiry { now, retention_ms };
     expire_of_memberless(groups, expiry).await?;
@@ -34,12 +33,12 @@ pub(super) async fn sweep(groups: &Groups, retention: Duration) -> Result<(), Gr
 
 /// Deletes offsets of deleted topics. They can remain if the broker was killed or the disk was full during
 /// the deletion.
-pub(super) async fn delete_offsets_of_gone_topics(broker: &Arc<Broker>) -> Result<(), StateStoreError> {
-    let store = broker.storage().groups();
+pub(super) async fn delete_offsets_of_gone_topics(parts: &Arc<GroupParts>) -> Result<(), StateStoreError> {
+    let store = parts.env.storage.groups();
     let found = store.offset_topics(None).await?;
     // A topic exists before offsets are committed for it. So a missing topic has been deleted.
-    broker.catch_up().await?;
-    let topics = broker.topics();
+    parts.controller.catch_up().await?;
+    let topics = parts.catalog.topics();
     for topic in found {
         if topics.with_id(topic.id).is_none() {
             store.delete_offsets_of_topic(topic.id).await?;
@@ -53,7 +52,7 @@ async fn expire_of_memberless(groups: &Groups, expiry: Expiry) -> Result<(), Gro
     loop {
         let store = groups.store();
         let found = store.groups_with_expired_offsets(expiry, after.as_deref(), PAGE).await?;
-        for id in found.groups.into_iter().filter(|id| groups.broker().coordinates(id)) {
+        for id in found.groups.into_iter().filter(|id| groups.parts().env.ownership.coordinates(id)) {
             expire(groups, &id, Expirable::OfMemberless, expiry).await?;
         }
         match found.next {
@@ -93,7 +92,7 @@ async fn expire(groups: &Groups, group: &str, which: Expirable, expiry: Expiry) 
                 }
                 _ => return Ok(None),
             };
-            let store = step.context.broker.storage().groups();
+            let store = step.context.parts.env.storage.groups();
             Ok(Some(store.expire_offsets(&group.id, which, expiry, EXPIRED_AT_ONCE)))
         });
         let Some(expiring) = begun.await? else { return Ok(()) };
@@ -115,7 +114,7 @@ async fn forget_empty(groups: &Groups) -> Result<(), GroupError> {
             .into_iter()
             .filter(|it| it.kind.is_some_and(|kind| kind != GroupKind::Share) && !it.has_members)
         {
-            if groups.broker().coordinates(&group.id) && !store.has_offsets(&group.id).await? {
+            if groups.parts().env.ownership.coordinates(&group.id) && !store.has_offsets(&group.id).await? {
                 let forget = groups.ask(&group.id, |group, step, requester| {
                     // Offsets that were committed since the check are kept.
                     if !group.has_members() && !group.is_share_group() {

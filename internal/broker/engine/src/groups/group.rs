@@ -1,29 +1,13 @@
-//! A group in memory, and the trait that each kind of group implements.
-//!
-//! A new kind needs a file like `consumer_group.rs`, with its [`StateMachine`] and its requests. In this file it needs
-//! one arm in [`Group::new`] and one variant of [`GroupDescription`].
+//! A group in memory.
 
-use std::{any::Any, collections::HashSet, sync::Arc, time::Duration};
+use std::{any::Any, sync::Arc};
 
-use ottla_coordinator::{
-    Token,
-    classic::{self, ClassicGroup},
-    consumer::{self, Topics},
-    share, streams,
-};
-use ottla_storage::{GroupChange, GroupKind, GroupListing, OffsetRow, StoredGroup};
+use ottla_storage::{GroupChange, GroupKind, GroupListing, QueueChange};
 
 use super::{
-    classic_group, consumer_group,
-    documents::UnreadableGroup,
     error::GroupError,
     memory::Share,
-    offsets::{CommitClaim, FetchClaim},
-    patterns::{Resolved, SubscribedPattern},
-    settings::GroupSettings,
-    share_group,
-    step::{Outcome, Step, StepContext},
-    streams_group,
+    step::{Outcome, StateMachine, Step, StepContext},
 };
 
 /// The protocol type of consumer groups.
@@ -57,113 +41,6 @@ impl GroupOverview {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GroupDescription {
-    Classic(classic::Description),
-    /// A group of KIP-848.
-    Consumer(consumer::GroupDescription),
-    Share(share::Description),
-    Streams(streams::Description),
-}
-
-impl GroupDescription {
-    /// A group that has committed offsets but never had members.
-    pub(super) fn of_offsets_alone() -> Self {
-        Self::Classic(ClassicGroup::new(Arc::default()).describe())
-    }
-}
-
-/// The topics that the members of a group subscribe to.
-pub(super) enum Subscription {
-    /// Exactly these topics.
-    Topics(HashSet<Arc<str>>),
-    /// Unknown, or may change at any moment.
-    Unknown,
-}
-
-impl Subscription {
-    /// Whether a member may subscribe to this topic.
-    pub(super) fn may_have(&self, name: &str) -> bool {
-        match self {
-            Self::Topics(topics) => topics.contains(name),
-            Self::Unknown => true,
-        }
-    }
-}
-
-/// The behaviour that all kinds of group have. Methods that get a [`Step`] add their changes and replies to it.
-pub(super) trait StateMachine: Any + Send {
-    fn kind(&self) -> GroupKind;
-
-    /// Kafka's name for the group's state.
-    fn state_name(&self) -> &'static str;
-
-    /// Empty if the group never had members.
-    fn protocol_type(&self) -> &str;
-
-    /// The number of members, including clients that have been given a member id to join with.
-    fn member_count(&self) -> usize;
-
-    /// Approximately how many bytes it holds.
-    fn held_bytes(&self) -> usize;
-
-    fn subscription(&self, settings: &GroupSettings) -> Subscription;
-
-    fn describe(&self, topics: &dyn Topics) -> GroupDescription;
-
-    fn configure(&mut self, id: &str, settings: &GroupSettings);
-
-    /// When `tick` must be called next.
-    fn next_deadline(&self) -> Option<Duration>;
-
-    /// Handles all timeouts that are due.
-    fn tick(&mut self, step: &mut Step<'_>);
-
-    /// Makes all members give up their partitions, and assigns them again.
-    fn force_rebalance(&mut self, step: &mut Step<'_>);
-
-    /// Refuses a commit if its sender is an unknown member, or its generation or epoch is stale.
-    fn may_commit(
-        &mut self,
-        claim: &CommitClaim,
-        offsets: &[OffsetRow],
-        now: Duration,
-    ) -> Result<(), GroupError>;
-
-    fn may_fetch_offsets(&self, claim: &FetchClaim) -> Result<(), GroupError>;
-
-    /// Marks the group as dead. Fails if it has members.
-    fn delete(&mut self) -> Result<(), GroupError>;
-
-    /// Handles a Heartbeat request, if this kind serves members of the classic protocol.
-    fn classic_heartbeat(&mut self, _: &classic::Claim<'_>, _now: Duration) -> Result<(), GroupError> {
-        Err(classic::Refusal::UnknownMember.into())
-    }
-
-    /// Returns the refusals for its waiting requests, before the group is dropped.
-    fn close(&mut self) -> Vec<(Token, classic::Answer)> {
-        Vec::new()
-    }
-
-    /// Whether it has no state worth keeping.
-    fn is_blank(&self) -> bool {
-        false
-    }
-
-    /// Whether changes to topics can affect it.
-    fn watches_topics(&self) -> bool {
-        false
-    }
-
-    /// The regular expressions that members subscribe to.
-    fn patterns(&self) -> Vec<SubscribedPattern> {
-        Vec::new()
-    }
-
-    /// Handles changed topics and newly resolved regular expressions.
-    fn topics_changed(&mut self, _: &Resolved, _: &mut Step<'_>) {}
-}
-
 pub(super) struct Group {
     pub(super) id: Arc<str>,
     pub(super) machine: Box<dyn StateMachine>,
@@ -178,27 +55,22 @@ pub(super) struct Group {
 }
 
 impl Group {
-    /// Restores a group from its rows, and starts all sessions again. A group without rows is a blank classic one.
-    ///
-    /// # Errors
-    /// If the rows are inconsistent.
-    pub(super) fn new(
-        id: Arc<str>,
-        stored: Option<&StoredGroup>,
-        settings: &GroupSettings,
-        now: Duration,
-    ) -> Result<Self, UnreadableGroup> {
-        let machine: Box<dyn StateMachine> = match stored {
-            None => Box::new(ClassicGroup::new(settings.classic.clone())),
-            Some(stored) => match stored.row.kind {
-                GroupKind::Classic => Box::new(classic_group::restore(stored, settings, now)?),
-                GroupKind::Share => Box::new(share_group::restore(stored, settings, now)?),
-                GroupKind::Streams => Box::new(streams_group::restore(stored, settings, now)?),
-                GroupKind::Consumer => Box::new(consumer_group::restore(stored, settings, now)?),
-            },
-        };
-        let is_stored = stored.is_some();
-        Ok(Self { id, machine, is_stored, settings_version: 0, counted_bytes: 0, uncounted_steps: 0 })
+    pub(super) fn new(id: Arc<str>, machine: Box<dyn StateMachine>, is_stored: bool) -> Self {
+        Self { id, machine, is_stored, settings_version: 0, counted_bytes: 0, uncounted_steps: 0 }
+    }
+
+    /// Begins a step with the current settings.
+    pub(super) fn begin_step<'a>(&mut self, context: &'a mut StepContext) -> Step<'a> {
+        let version = context.renew_settings();
+        if version != self.settings_version {
+            self.machine.configure(&self.id, &context.settings);
+            self.settings_version = version;
+        }
+        Step::new(self.id.clone(), self.is_stored, context)
+    }
+
+    pub(super) fn is_share_group(&self) -> bool {
+        self.machine.kind() == GroupKind::Share
     }
 
     /// The state machine, if it is of this kind.
@@ -276,4 +148,9 @@ impl Group {
         }
         context.share.change(self.counted_bytes, 0);
     }
+}
+
+/// Deletes the state of a share group in all partitions.
+pub(super) fn forget_all(group: &Arc<str>) -> QueueChange {
+    QueueChange::Forget { group: Some(group.clone()), topic: None }
 }

@@ -11,14 +11,14 @@ use ottla_storage::{GroupStore, conditions::Named};
 use tokio::sync::oneshot;
 
 use super::{
+    description::GroupDescription,
     error::GroupError,
-    group::{Group, GroupDescription, GroupOverview},
+    group::{Group, GroupOverview, forget_all},
+    parts::GroupParts,
     patterns::Resolver,
-    share_group::forget_all,
     step::{Requester, Step, StepContext},
     table::{Message, Table, Work},
 };
-use crate::broker::Broker;
 
 /// How many groups are read from the store at a time.
 const LIST_PAGE: usize = 1000;
@@ -60,7 +60,7 @@ impl Groups {
             let page = self.store().list_groups(last.as_deref(), LIST_PAGE).await?;
             let Some(end) = page.last() else { break };
             last = Some(end.id.clone());
-            let own = page.into_iter().filter(|listing| self.broker().coordinates(&listing.id));
+            let own = page.into_iter().filter(|listing| self.parts().env.ownership.coordinates(&listing.id));
             groups.extend(own.map(|listing| (listing.id.clone(), GroupOverview::of(listing))));
         }
         groups.extend(self.in_memory().await?.into_iter().map(|group| (group.id.clone(), group)));
@@ -87,7 +87,7 @@ impl Groups {
         self.run(group, |group, step| {
             group.delete(step)?;
             // The offsets are deleted first. If a crash leaves a group without offsets, it can be deleted again.
-            let store = step.context.broker.storage().groups();
+            let store = step.context.parts.env.storage.groups();
             let offsets = match group.is_share_group() {
                 true => store.change_queues(vec![forget_all(&group.id)]),
                 false => store.delete_offsets_of_group(&group.id),
@@ -96,7 +96,7 @@ impl Groups {
             Ok(())
         })
         .await?;
-        self.broker().conditions().forget(&Named::Group(group.into()));
+        self.parts().env.conditions.forget(&Named::Group(group.into()));
         Ok(())
     }
 
@@ -118,7 +118,7 @@ impl Groups {
         answer.await.is_ok()
     }
 
-    /// How much of [`Broker::memory`] the groups have reserved, in bytes.
+    /// How much of the memory for responses the groups have reserved, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.0.reserved_bytes.load(Ordering::Relaxed)
     }
@@ -133,11 +133,11 @@ impl Groups {
     pub(super) async fn run_short<T: Send + 'static>(
         &self,
         group: &str,
-        work: impl FnOnce(&mut Group, &Broker) -> Result<T, GroupError> + Send + 'static,
+        work: impl FnOnce(&mut Group, &GroupParts) -> Result<T, GroupError> + Send + 'static,
     ) -> Result<T, GroupError> {
         match self.table().run_if_free(group, work) {
             Ok(done) => done,
-            Err(work) => self.run(group, |group, step| work(group, &step.context.broker)).await,
+            Err(work) => self.run(group, |group, step| work(group, &step.context.parts)).await,
         }
     }
 
@@ -199,11 +199,11 @@ impl Groups {
         &self.0.resolver
     }
 
-    pub(super) fn broker(&self) -> &Arc<Broker> {
-        &self.0.table.broker
+    pub(super) fn parts(&self) -> &Arc<GroupParts> {
+        &self.0.table.parts
     }
 
     pub(super) fn store(&self) -> &dyn GroupStore {
-        self.broker().storage().groups()
+        self.parts().env.storage.groups()
     }
 }

@@ -5,19 +5,23 @@
 //! |---|---|
 //! | `handle` | [`Groups`]: the handle through which protocol adapters use groups |
 //! | `offsets` | committing, fetching and deleting offsets |
-//! | `group` | one group, and the trait that each kind of group implements |
+//! | `group` | one group in memory |
+//! | `claims`, `description` | the requests and answers that all kinds of group share |
 //! | `classic_group`, `consumer_group`, `share_group`, `streams_group` | the requests and steps of one kind of group |
 //! | `table` | the groups in memory: a lock for each shard, and a queue for each group |
 //! | `owner` | [`Owner`]: the task that runs queued requests, timeouts and changes of topics |
 //! | `scheduler` | the owner's work on single groups: loading, running, storing and evicting |
-//! | `step` | one step of a group, with its changes and replies |
+//! | `step` | one step of a group, with its changes and replies, and the trait that each kind implements |
 //! | `error` | [`GroupError`]: the errors of requests to groups |
+//! | `parts` | the parts of the broker that groups use |
 //! | `settings` | the settings of groups |
 //! | `patterns` | regular expressions in subscriptions, and the topics they match |
 //! | `pattern_syntax` | their syntax, which is RE2/J's |
 //! | `expiry` | the deletion of expired offsets |
 //! | `memory` | the memory budget of groups |
 //! | `documents` | groups as rows of the state database and back |
+//!
+//! A new kind needs a file like `consumer_group.rs`, an arm in `scheduler::restore` and a variant of [`GroupDescription`].
 //!
 //! Invariants:
 //! - Only the owner's task changes the rows of a group, and only it runs work that can take long. Short requests run
@@ -29,8 +33,10 @@
 //!   rows.
 //! - A group in memory holds the tenure of its shard, and is dropped when that ends.
 
+mod claims;
 mod classic_group;
 mod consumer_group;
+mod description;
 mod documents;
 mod error;
 mod expiry;
@@ -39,6 +45,7 @@ mod handle;
 mod memory;
 mod offsets;
 mod owner;
+mod parts;
 mod pattern_syntax;
 mod patterns;
 mod scheduler;
@@ -50,13 +57,16 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use claims::{CommitClaim, FetchClaim};
 pub use classic_group::{LeavingMember, Member, SyncRequest};
+pub use description::GroupDescription;
 pub use documents::UnreadableGroup;
+pub(crate) use documents::{read_classic, read_consumer};
 pub use error::GroupError;
-pub use group::{GroupDescription, GroupOverview};
+pub use group::GroupOverview;
 pub use handle::Groups;
-pub use offsets::{CommitClaim, FetchClaim};
 pub use owner::Owner;
+pub use parts::GroupParts;
 pub use patterns::Subscriber;
 pub(crate) use patterns::compile_for;
 pub use settings::{GroupSettings, SubscriptionTopics};

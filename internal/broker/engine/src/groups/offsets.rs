@@ -1,35 +1,15 @@
 //! Commits, fetches and deletes offsets. They exist only as rows, and the group in memory decides who may use them.
 
-mod metadata;
-
-use ottla_coordinator::{
-    InstanceId, MemberEpoch, MemberId, classic,
-    consumer::{CommitVia, Topics as _},
-};
+use ottla_coordinator::{classic, consumer::Topics as _};
 use ottla_lean::boxed;
 use ottla_storage::{GroupKind, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
 
-use super::{error::GroupError, group::CONSUMER, handle::Groups};
-
-/// The sender of an offset commit, according to the request.
-#[derive(Clone, Debug)]
-pub struct CommitClaim {
-    /// Empty if the sender is no member.
-    pub member_id: MemberId,
-    /// The instance id of a static member.
-    pub instance_id: Option<InstanceId>,
-    /// The generation, or the member epoch of KIP-848. -1 if the sender is no member.
-    pub epoch: i32,
-    pub via: CommitVia,
-}
-
-/// The sender of an offset fetch, according to the request (from OffsetFetch 9).
-#[derive(Clone, Debug)]
-pub struct FetchClaim {
-    pub member_id: Option<MemberId>,
-    /// -1 if the sender is no member.
-    pub epoch: MemberEpoch,
-}
+use super::{
+    claims::{CommitClaim, FetchClaim},
+    error::GroupError,
+    group::CONSUMER,
+    handle::Groups,
+};
 
 impl Groups {
     /// Commits offsets (OffsetCommit). They are durable when this returns. After an error, none is committed.
@@ -54,16 +34,16 @@ impl Groups {
         mut offsets: Vec<OffsetRow>,
         store: impl FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F + Send + 'static,
     ) -> Result<F, GroupError> {
-        self.run_short(group, move |group, broker| {
+        self.run_short(group, move |group, parts| {
             if group.is_blank() && claim.epoch >= 0 {
                 return Err(GroupError::NotFound);
             }
-            group.machine.may_commit(&claim, &offsets, broker.clock().monotonic())?;
+            group.machine.may_commit(&claim, &offsets, parts.env.clock.monotonic())?;
             // A topic may have been deleted since the request was read. Its offsets are then left out. If a topic
             // still exists here, it can only be deleted after this commit, and its offsets are deleted with it.
-            Ok(broker.while_topics_stay(|topics| {
+            Ok(parts.catalog.while_topics_stay(|topics| {
                 offsets.retain(|row| topics.with_id(row.key.topic).is_some());
-                store(broker.storage().groups(), &group.id, offsets)
+                store(parts.env.storage.groups(), &group.id, offsets)
             }))
         })
         .await
@@ -107,7 +87,7 @@ impl Groups {
             Some(claim) if claim.member_id.is_some() || claim.epoch.0 >= 0 => {
                 self.run_short(group, move |group, _| group.machine.may_fetch_offsets(&claim)).await
             }
-            _ if self.broker().coordinates(group) => Ok(()),
+            _ if self.parts().env.ownership.coordinates(group) => Ok(()),
             _ => Err(GroupError::Moved),
         }
     }
@@ -130,7 +110,7 @@ impl Groups {
                 |key: &OffsetKey| topics.name(key.topic).is_none_or(|name| !subscription.may_have(&name));
             let deleted: Vec<bool> = keys.iter().map(is_free).collect();
             let free = keys.into_iter().zip(&deleted).filter(|(_, is_free)| **is_free).map(|(key, _)| key);
-            let stored = step.context.broker.storage().groups().delete_offsets(&group.id, free.collect());
+            let stored = step.context.parts.env.storage.groups().delete_offsets(&group.id, free.collect());
             Ok((deleted, stored))
         });
         let (deleted, stored) = begun.await?;

@@ -4,20 +4,19 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::join_all};
 use ottla_lean::boxed;
-use ottla_storage::{Reservation, StateStoreError, StoredGroup};
 use tokio::{sync::mpsc, time::sleep};
 
 use super::{
     error::GroupError,
     expiry::{delete_offsets_of_gone_topics, sweep},
     handle::Groups,
-    patterns::Resolved,
+    parts::GroupParts,
     scheduler::Scheduler,
     settings::GroupSettings,
-    step::StepContext,
+    step::{Event, StepContext},
     table::{Message, Table},
 };
-use crate::{broker::Broker, cluster::ShardWatch};
+use crate::ownership::ShardWatch;
 
 /// How many groups are read at a time.
 const LOAD_PAGE: usize = 1000;
@@ -27,23 +26,6 @@ const SLEEP_MAX: Duration = Duration::from_millis(500);
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How many messages are handled before timeouts and events are checked.
 const MESSAGES_AT_ONCE: usize = 64;
-
-/// The result of background work.
-pub(super) enum Event {
-    Loaded(Arc<str>, Result<Option<StoredGroup>, StateStoreError>),
-    Written {
-        id: Arc<str>,
-        is_durable: bool,
-    },
-    Resolved(Resolved),
-    /// A regular expression has another subscriber.
-    SubscriberChanged,
-    Granted(Option<Reservation>),
-    /// The groups of gained shards are in memory.
-    Adopted,
-    /// The check for expired offsets has ended.
-    Swept,
-}
 
 /// The owner of all groups.
 pub struct Owner {
@@ -67,18 +49,18 @@ impl Owner {
     /// # Errors
     /// If the store fails, or if the stored state of a group cannot be read.
     #[boxed]
-    pub async fn load(broker: Arc<Broker>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
+    pub async fn load(parts: Arc<GroupParts>, settings: GroupSettings) -> Result<(Self, Groups), GroupError> {
         let (to_owner, messages) = mpsc::unbounded_channel();
-        let table = Arc::new(Table::new(broker.clone(), to_owner));
+        let table = Arc::new(Table::new(parts.clone(), to_owner));
         let GroupSettings { expiry_interval, offsets_retention, .. } = settings;
-        let context = StepContext::new(broker.clone(), settings);
-        let _ = broker.measurements.group_bytes.set(context.share.gauge());
+        let context = StepContext::new(parts.clone(), settings);
+        let _ = parts.env.metrics.group_bytes.set(context.share.gauge());
         let [handle, groups] = Groups::pair(&table, &context);
         let mut scheduler = Scheduler::new(table, context);
-        delete_offsets_of_gone_topics(&broker).await?;
+        delete_offsets_of_gone_topics(&parts).await?;
         // Otherwise the groups are loaded when the broker gains their shards.
-        if broker.owns_all_shards() {
-            load_all(&broker, &mut scheduler).await?;
+        if parts.env.ownership.owns_all_shards() {
+            load_all(&parts, &mut scheduler).await?;
         }
         let mut owner = Self {
             messages,
@@ -87,7 +69,7 @@ impl Owner {
             resolve_at: None,
             resolved_at: None,
             is_resolving: false,
-            sweep_at: Some(broker.clock().monotonic().saturating_add(expiry_interval)),
+            sweep_at: Some(parts.env.clock.monotonic().saturating_add(expiry_interval)),
             expiry_interval,
             offsets_retention,
         };
@@ -104,8 +86,8 @@ impl Owner {
     }
 
     async fn serve(&mut self) {
-        let mut topics = self.groups.broker().topic_changes();
-        let mut shards = ShardWatch::new(self.groups.broker());
+        let mut topics = self.groups.parts().catalog.topic_changes();
+        let mut shards = ShardWatch::new(&self.groups.parts().env.ownership);
         let mut messages = Vec::new();
         loop {
             let sleep = sleep(self.until_next());
@@ -195,7 +177,7 @@ impl Owner {
             self.scheduler.context.ask_for_memory(0);
         }
         self.scheduler.run_due(now);
-        self.groups.broker().measurements.tick(now);
+        self.groups.parts().env.metrics.timer.tick(now);
     }
 
     /// Starts to resolve the regular expressions of all groups.
@@ -207,17 +189,17 @@ impl Owner {
         self.is_resolving = true;
         let groups = self.groups.clone();
         self.scheduler.context.start(async move {
-            Event::Resolved(groups.resolver().resolve_all(groups.broker(), patterns).await)
+            Event::Resolved(groups.resolver().resolve_all(groups.parts(), patterns).await)
         });
     }
 
     /// Starts to load the groups with members in gained shards, so that their timeouts run.
     fn adopt_gained(&self, shards: &mut ShardWatch) {
-        let Some(is_gained) = shards.gained(self.groups.broker()) else { return };
+        let Some(is_gained) = shards.gained(&self.groups.parts().env.ownership) else { return };
         let groups = self.groups.clone();
         self.scheduler.context.start(async move {
             if let Err(error) = load_some(&groups, is_gained).await {
-                groups.broker().failed("loading groups", &error);
+                groups.parts().env.failures.failed("loading groups", &error);
             }
             Event::Adopted
         });
@@ -228,9 +210,9 @@ impl Owner {
         self.scheduler.context.start(async move {
             let task = "deleting expired offsets";
             match sweep(&groups, retention).await {
-                Ok(()) => groups.broker().task_succeeded(task),
+                Ok(()) => groups.parts().env.failures.task_succeeded(task),
                 Err(GroupError::Moved | GroupError::Stopping) => {}
-                Err(error) => groups.broker().task_failed(task, &error),
+                Err(error) => groups.parts().env.failures.task_failed(task, &error),
             }
             Event::Swept
         });
@@ -263,10 +245,10 @@ async fn load_some(groups: &Groups, is_wanted: impl Fn(&str) -> bool) -> Result<
     }
 }
 
-async fn load_all(broker: &Broker, scheduler: &mut Scheduler) -> Result<(), GroupError> {
+async fn load_all(parts: &GroupParts, scheduler: &mut Scheduler) -> Result<(), GroupError> {
     let mut last: Option<Arc<str>> = None;
     loop {
-        let page = broker.storage().groups().load_groups(last.as_deref(), LOAD_PAGE).await?;
+        let page = parts.env.storage.groups().load_groups(last.as_deref(), LOAD_PAGE).await?;
         let Some(end) = page.last() else { return Ok(()) };
         last = Some(end.row.id.clone());
         page.into_iter().try_for_each(|stored| scheduler.restore(stored))?;

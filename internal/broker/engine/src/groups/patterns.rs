@@ -19,8 +19,7 @@ use regex_syntax::{
 };
 use tokio::sync::Semaphore;
 
-use super::pattern_syntax;
-use crate::broker::Broker;
+use super::{parts::GroupParts, pattern_syntax};
 
 /// The maximum compiled size of an expression, in bytes.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
@@ -71,7 +70,7 @@ impl Resolver {
     /// Finds the broker's topics that an expression matches. An empty text is no expression.
     pub(super) async fn resolve(
         &self,
-        broker: &Arc<Broker>,
+        parts: &Arc<GroupParts>,
         subscriber: Option<Subscriber>,
         text: &str,
     ) -> Pattern {
@@ -81,8 +80,8 @@ impl Resolver {
         let text: Arc<str> = text.into();
         let refused = |reason: Arc<str>| Pattern::Refused { text: text.clone(), reason };
         let Ok(_turn) = self.turn.acquire().await else { return refused("the broker is stopping".into()) };
-        let (broker, asked) = (broker.clone(), (text.clone(), subscriber));
-        match spawn_blocking(move || names(&asked, &broker)).await {
+        let (parts, asked) = (parts.clone(), (text.clone(), subscriber));
+        match spawn_blocking(move || names(&asked, &parts)).await {
             Ok(Ok(topics)) => Pattern::Resolved { text, topics },
             Ok(Err(reason)) => refused(reason),
             Err(_) => refused("the broker is stopping".into()),
@@ -93,16 +92,16 @@ impl Resolver {
     /// out, but there should be none: only valid ones are accepted into subscriptions.
     pub(super) async fn resolve_all(
         &self,
-        broker: &Arc<Broker>,
+        parts: &Arc<GroupParts>,
         mut patterns: Vec<SubscribedPattern>,
     ) -> Resolved {
         let Ok(_turn) = self.turn.acquire().await else { return Resolved::new() };
         // An expression keeps its topics until its subscriber is known.
-        patterns.retain(|(_, subscriber)| subscriber.is_some() || !broker.checks_permissions());
-        let broker = broker.clone();
+        patterns.retain(|(_, subscriber)| subscriber.is_some() || !parts.security.checks_permissions());
+        let parts = parts.clone();
         let resolve = move || {
             let resolved = patterns.into_iter().filter_map(|pattern| {
-                let names = names(&pattern, &broker).ok()?;
+                let names = names(&pattern, &parts).ok()?;
                 Some((pattern, names))
             });
             resolved.collect()
@@ -112,14 +111,14 @@ impl Resolver {
 }
 
 /// The names of the topics that an expression matches, in order.
-fn names((text, subscriber): &SubscribedPattern, broker: &Broker) -> Result<Vec<Arc<str>>, Arc<str>> {
+fn names((text, subscriber): &SubscribedPattern, parts: &GroupParts) -> Result<Vec<Arc<str>>, Arc<str>> {
     let pattern = compile(text)?;
     let is_visible = |name: &str| {
         subscriber.as_ref().is_none_or(|Subscriber { principal, host }| {
-            broker.allows(Client { principal, host }, Operation::Describe, ResourceKind::Topic, name)
+            parts.security.allows(Client { principal, host }, Operation::Describe, ResourceKind::Topic, name)
         })
     };
-    let topics = broker.topics();
+    let topics = parts.catalog.topics();
     let all = topics.listed().map(|topic| &topic.name);
     Ok(all.filter(|name| is_match(&pattern, name) && is_visible(name)).cloned().collect())
 }

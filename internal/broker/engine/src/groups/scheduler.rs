@@ -3,15 +3,20 @@
 use std::{collections::VecDeque, mem, sync::Arc, time::Duration};
 
 use futures_util::stream::FuturesUnordered;
+use ottla_coordinator::classic::ClassicGroup;
 use ottla_lean::SortedSet;
-use ottla_storage::{BoxFuture, StateStoreError, StoredGroup, conditions::Named};
+use ottla_storage::{BoxFuture, GroupKind, StateStoreError, StoredGroup, conditions::Named};
 
 use super::{
+    classic_group, consumer_group,
+    documents::UnreadableGroup,
     error::GroupError,
     group::{Group, GroupOverview},
-    owner::Event,
     patterns::{Resolved, SubscribedPattern},
-    step::{Outcome, Step, StepContext},
+    settings::GroupSettings,
+    share_group,
+    step::{Event, Outcome, StateMachine, Step, StepContext},
+    streams_group,
     table::{Entry, Table},
 };
 
@@ -59,9 +64,9 @@ impl Scheduler {
         }
         let Some(mut group) = entry.group.take() else {
             entry.is_busy = true;
-            let (broker, id) = (self.table.broker.clone(), id.clone());
+            let (parts, id) = (self.table.parts.clone(), id.clone());
             return self.context.start(async move {
-                let stored = broker.storage().groups().load_group(&id).await;
+                let stored = parts.env.storage.groups().load_group(&id).await;
                 Event::Loaded(id, stored)
             });
         };
@@ -95,8 +100,7 @@ impl Scheduler {
 
     /// Runs one step. Starts to store its changes, or replies at once if it has none. Returns whether it has changes.
     fn step(&mut self, group: &mut Group, run: impl FnOnce(&mut Group, &mut Step<'_>)) -> bool {
-        self.context.configure(group);
-        let mut step = Step::new(group, &mut self.context);
+        let mut step = group.begin_step(&mut self.context);
         run(group, &mut step);
         let mut outcome = step.outcome;
         group.finish_step(&mut outcome, &mut self.context.share);
@@ -105,7 +109,7 @@ impl Scheduler {
             replies.into_iter().for_each(|reply| reply(Ok(())));
             return false;
         }
-        let (id, write) = (group.id.clone(), self.table.broker.storage().groups().change_groups(changes));
+        let (id, write) = (group.id.clone(), self.table.parts.env.storage.groups().change_groups(changes));
         self.writes.push(Box::pin(async move {
             let written = async {
                 if let Some(earlier) = earlier_write {
@@ -140,7 +144,11 @@ impl Scheduler {
                 self.visit(id);
             }
             Err(error) => {
-                self.table.broker.failed_for(vec![Named::Group(id.to_string())], "reading a group", &error);
+                self.table.parts.env.failures.failed_for(
+                    vec![Named::Group(id.to_string())],
+                    "reading a group",
+                    &error,
+                );
                 let removed = self.table.lock(id).remove(id);
                 self.discard(id, removed, &error);
             }
@@ -224,7 +232,7 @@ impl Scheduler {
 
     /// Builds a group from its rows, if it has any, and counts its memory.
     fn build(&mut self, id: &Arc<str>, stored: Option<StoredGroup>) -> Result<Box<Group>, GroupError> {
-        let mut group = Group::new(id.clone(), stored.as_ref(), &self.context.settings, self.context.now())?;
+        let mut group = restore(id.clone(), stored.as_ref(), &self.context.settings, self.context.now())?;
         group.count_memory(&mut self.context.share);
         Ok(Box::new(group))
     }
@@ -271,4 +279,26 @@ impl Scheduler {
 /// Whether the group's rows contain its whole state, and no work is pending.
 fn is_evictable(entry: &Entry) -> bool {
     entry.group.as_deref().is_some_and(Group::is_memberless) && entry.is_free()
+}
+
+/// Restores a group from its rows, and starts all sessions again. A group without rows is a blank classic one.
+///
+/// # Errors
+/// If the rows are inconsistent.
+fn restore(
+    id: Arc<str>,
+    stored: Option<&StoredGroup>,
+    settings: &GroupSettings,
+    now: Duration,
+) -> Result<Group, UnreadableGroup> {
+    let machine: Box<dyn StateMachine> = match stored {
+        None => Box::new(ClassicGroup::new(settings.classic.clone())),
+        Some(stored) => match stored.row.kind {
+            GroupKind::Classic => Box::new(classic_group::restore(stored, settings, now)?),
+            GroupKind::Share => Box::new(share_group::restore(stored, settings, now)?),
+            GroupKind::Streams => Box::new(streams_group::restore(stored, settings, now)?),
+            GroupKind::Consumer => Box::new(consumer_group::restore(stored, settings, now)?),
+        },
+    };
+    Ok(Group::new(id, machine, stored.is_some()))
 }

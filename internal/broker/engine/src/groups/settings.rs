@@ -10,7 +10,7 @@ use ottla_coordinator::{
 };
 
 use crate::{
-    client_settings::OwnSettingsOfGroups,
+    live_settings::OwnSettingsOfGroups,
     settings::{BrokerSettings, QueueSettings},
 };
 

@@ -1,7 +1,7 @@
 //! Share groups (KIP-932): the requests of their members, and those that move or delete their offsets. Their records are in
 //! [`queues`](crate::queues).
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use ottla_coordinator::{
     GroupEpoch, MemberEpoch, classic,
@@ -15,14 +15,15 @@ use ottla_storage::{
 };
 
 use super::{
+    claims::{CommitClaim, FetchClaim},
+    description::{GroupDescription, Subscription},
     documents::{UnreadableGroup, read_share_members, share_member_row, share_row},
     error::GroupError,
-    group::{Group, GroupDescription, StateMachine, Subscription},
+    group::forget_all,
     handle::Groups,
-    offsets::{CommitClaim, FetchClaim},
     patterns::Resolved,
     settings::GroupSettings,
-    step::Step,
+    step::{StateMachine, Step},
 };
 use crate::queues::start_at;
 
@@ -51,12 +52,12 @@ impl Groups {
         starts: Vec<(OffsetKey, Offset)>,
     ) -> Result<(), GroupError> {
         self.change_share_offsets(group, true, move |step| {
-            let (broker, topics) = (&step.context.broker, step.context.broker.topics());
+            let (parts, topics) = (&step.context.parts, step.context.parts.catalog.topics());
             let reset = |(partition, start): (OffsetKey, Offset)| {
                 let (topic, key) =
                     (topics.with_id(partition.topic)?, ShareKey { group: step.id.clone(), partition });
                 let bounds = topic.partition(partition.partition.0)?.bounds();
-                let row = start_at(key, start, topic.partitions.len(), &**broker.random());
+                let row = start_at(key, start, topic.partitions.len(), &*parts.env.random);
                 Some(QueueChange::Reset(ShareRow { log: (bounds.log_start, bounds.high_watermark), ..row }))
             };
             starts.into_iter().filter_map(reset).collect()
@@ -120,22 +121,11 @@ impl Groups {
             };
             if !changes.is_empty() {
                 step.outcome.earlier_write =
-                    Some(step.context.broker.storage().groups().change_queues(changes));
+                    Some(step.context.parts.env.storage.groups().change_queues(changes));
             }
             Ok(answer)
         })
         .await
-    }
-}
-
-/// Deletes the state of a share group in all partitions.
-pub(super) fn forget_all(group: &Arc<str>) -> QueueChange {
-    QueueChange::Forget { group: Some(group.clone()), topic: None }
-}
-
-impl Group {
-    pub(super) fn is_share_group(&self) -> bool {
-        self.machine.kind() == GroupKind::Share
     }
 }
 

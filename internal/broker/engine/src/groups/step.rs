@@ -1,30 +1,125 @@
 //! One step of a group on the owner's task: a request, a timeout, or a change of topics.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{any::Any, collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::stream::FuturesUnordered;
 use ottla_coordinator::{
-    Token, classic,
+    Token,
+    classic::{self, Joining},
     consumer::{self, TopicInfo},
 };
 use ottla_records::TopicId;
-use ottla_storage::{BoxFuture, GroupChange, StateStoreError};
+use ottla_storage::{
+    BoxFuture, GroupChange, GroupKind, OffsetRow, Reservation, StateStoreError, StoredGroup,
+};
 use tokio::sync::oneshot;
 
 use super::{
+    claims::{CommitClaim, FetchClaim},
+    description::{GroupDescription, Subscription},
     error::GroupError,
-    group::{Group, StateMachine},
-    memory::{Share, Short},
-    owner::Event,
+    memory::{MEMBER_BYTES, Share, Short},
+    parts::GroupParts,
+    patterns::{Resolved, SubscribedPattern},
     settings::GroupSettings,
 };
-use crate::{broker::Broker, topics::Topics};
+use crate::Topics;
 
 /// Takes the answer to a request. The receiver may be gone.
 pub(super) type Requester<T> = oneshot::Sender<Result<T, GroupError>>;
 
 /// Answers a request. It gets the result of storing the step's changes.
 type Reply = Box<dyn FnOnce(Result<(), StateStoreError>) + Send>;
+
+/// The behaviour that all kinds of group have. Methods that get a [`Step`] add their changes and replies to it.
+pub(super) trait StateMachine: Any + Send {
+    fn kind(&self) -> GroupKind;
+
+    /// Kafka's name for the group's state.
+    fn state_name(&self) -> &'static str;
+
+    /// Empty if the group never had members.
+    fn protocol_type(&self) -> &str;
+
+    /// The number of members, including clients that have been given a member id to join with.
+    fn member_count(&self) -> usize;
+
+    /// Approximately how many bytes it holds.
+    fn held_bytes(&self) -> usize;
+
+    fn subscription(&self, settings: &GroupSettings) -> Subscription;
+
+    fn describe(&self, topics: &dyn consumer::Topics) -> GroupDescription;
+
+    fn configure(&mut self, id: &str, settings: &GroupSettings);
+
+    /// When `tick` must be called next.
+    fn next_deadline(&self) -> Option<Duration>;
+
+    /// Handles all timeouts that are due.
+    fn tick(&mut self, step: &mut Step<'_>);
+
+    /// Makes all members give up their partitions, and assigns them again.
+    fn force_rebalance(&mut self, step: &mut Step<'_>);
+
+    /// Refuses a commit if its sender is an unknown member, or its generation or epoch is stale.
+    fn may_commit(
+        &mut self,
+        claim: &CommitClaim,
+        offsets: &[OffsetRow],
+        now: Duration,
+    ) -> Result<(), GroupError>;
+
+    fn may_fetch_offsets(&self, claim: &FetchClaim) -> Result<(), GroupError>;
+
+    /// Marks the group as dead. Fails if it has members.
+    fn delete(&mut self) -> Result<(), GroupError>;
+
+    /// Handles a Heartbeat request, if this kind serves members of the classic protocol.
+    fn classic_heartbeat(&mut self, _: &classic::Claim<'_>, _now: Duration) -> Result<(), GroupError> {
+        Err(classic::Refusal::UnknownMember.into())
+    }
+
+    /// Returns the refusals for its waiting requests, before the group is dropped.
+    fn close(&mut self) -> Vec<(Token, classic::Answer)> {
+        Vec::new()
+    }
+
+    /// Whether it has no state worth keeping.
+    fn is_blank(&self) -> bool {
+        false
+    }
+
+    /// Whether changes to topics can affect it.
+    fn watches_topics(&self) -> bool {
+        false
+    }
+
+    /// The regular expressions that members subscribe to.
+    fn patterns(&self) -> Vec<SubscribedPattern> {
+        Vec::new()
+    }
+
+    /// Handles changed topics and newly resolved regular expressions.
+    fn topics_changed(&mut self, _: &Resolved, _: &mut Step<'_>) {}
+}
+
+/// The result of background work.
+pub(super) enum Event {
+    Loaded(Arc<str>, Result<Option<StoredGroup>, StateStoreError>),
+    Written {
+        id: Arc<str>,
+        is_durable: bool,
+    },
+    Resolved(Resolved),
+    /// A regular expression has another subscriber.
+    SubscriberChanged,
+    Granted(Option<Reservation>),
+    /// The groups of gained shards are in memory.
+    Adopted,
+    /// The check for expired offsets has ended.
+    Swept,
+}
 
 pub(super) struct Step<'a> {
     pub(super) id: Arc<str>,
@@ -52,7 +147,7 @@ pub(super) struct Outcome {
 
 /// The state that the steps of all groups share. Only the owner uses it.
 pub(super) struct StepContext {
-    pub(super) broker: Arc<Broker>,
+    pub(super) parts: Arc<GroupParts>,
     pub(super) settings: GroupSettings,
     /// The version of the broker's settings from which these follow.
     settings_version: u64,
@@ -65,13 +160,12 @@ pub(super) struct StepContext {
 }
 
 impl<'a> Step<'a> {
-    pub(super) fn new(group: &Group, context: &'a mut StepContext) -> Self {
-        let (id, is_stored) = (group.id.clone(), group.is_stored);
+    pub(super) fn new(id: Arc<str>, is_stored: bool, context: &'a mut StepContext) -> Self {
         Self { id, is_stored, now: context.now(), context, outcome: Outcome::default() }
     }
 
     pub(super) fn topics(&self) -> TopicsView {
-        TopicsView(self.context.broker.topics())
+        TopicsView(self.context.parts.catalog.topics())
     }
 
     /// Checks that the group may grow by about `bytes`. Data that it already holds must not be counted.
@@ -83,7 +177,9 @@ impl<'a> Step<'a> {
         self.context.share.check(bytes).map_err(|short| match short {
             Short::Full => {
                 self.context
-                    .broker
+                    .parts
+                    .env
+                    .failures
                     .refused_request("adding members or tasks to a group", &GroupError::NoMemory);
                 if by_member { GroupError::Busy } else { GroupError::NoMemory }
             }
@@ -116,34 +212,31 @@ impl<'a> Step<'a> {
 }
 
 impl StepContext {
-    pub(super) fn new(broker: Arc<Broker>, mut settings: GroupSettings) -> Self {
-        settings.own = broker.client_settings.groups();
+    pub(super) fn new(parts: Arc<GroupParts>, mut settings: GroupSettings) -> Self {
+        settings.own = parts.env.live_settings.groups.clone();
         Self {
-            settings: settings.with_lowest_epoch(broker.lowest_group_epoch()),
-            settings_version: broker.settings_version(),
-            share: Share::new(broker.memory().clone(), broker.settings().memory_shares().groups),
+            settings: settings.with_lowest_epoch(parts.lowest_group_epoch()),
+            settings_version: parts.env.live_settings.settings_version(),
+            share: Share::new(parts.env.memory.clone(), parts.env.settings().memory_shares().groups),
             waiting: HashMap::new(),
             last_token: 0,
             background: FuturesUnordered::new(),
-            broker,
+            parts,
         }
     }
 
-    /// Gives a group the current settings before its next step.
-    pub(super) fn configure(&mut self, group: &mut Group) {
-        let version = self.broker.settings_version();
+    /// Adopts changed settings of the broker. Returns their version.
+    pub(super) fn renew_settings(&mut self) -> u64 {
+        let version = self.parts.env.live_settings.settings_version();
         if version != self.settings_version {
-            self.settings = self.settings.renewed(&self.broker.settings());
+            self.settings = self.settings.renewed(&self.parts.env.settings());
             self.settings_version = version;
         }
-        if version != group.settings_version {
-            group.machine.configure(&group.id, &self.settings);
-            group.settings_version = version;
-        }
+        version
     }
 
     pub(super) fn now(&self) -> Duration {
-        self.broker.clock().monotonic()
+        self.parts.env.clock.monotonic()
     }
 
     /// Runs a future in the background, and passes its result to the owner.
@@ -186,4 +279,20 @@ impl consumer::Topics for TopicsView {
     fn name(&self, id: TopicId) -> Option<Arc<str>> {
         self.0.with_id(id).map(|topic| topic.name.clone())
     }
+}
+
+/// Checks the memory for a join. `by_rejoin` is the growth if the sender is a member already.
+pub(super) fn grow_by_join(
+    by_rejoin: Option<usize>,
+    joining: &Joining,
+    step: &mut Step<'_>,
+) -> Result<(), GroupError> {
+    step.grow(by_rejoin.unwrap_or_else(|| new_member_bytes(joining)), by_rejoin.is_some())
+}
+
+fn new_member_bytes(joining: &Joining) -> usize {
+    let protocols = joining.protocols.iter().map(|own| 64 + own.name.len() + own.metadata.len());
+    let texts = [&*joining.client_id, &*joining.client_host, joining.fresh_id.as_str()];
+    let instance = joining.instance_id.as_ref().map_or(0, |instance| instance.as_str().len());
+    MEMBER_BYTES + protocols.sum::<usize>() + texts.into_iter().map(str::len).sum::<usize>() + instance
 }

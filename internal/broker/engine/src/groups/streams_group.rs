@@ -14,14 +14,14 @@ use ottla_lean::boxed;
 use ottla_storage::{GroupChange, GroupKind, OffsetRow, StoredGroup};
 
 use super::{
+    claims::{CommitClaim, FetchClaim},
+    description::{GroupDescription, Subscription},
     documents::{UnreadableGroup, read_streams_member, read_streams_row, streams_member_row, streams_row},
     error::GroupError,
-    group::{GroupDescription, StateMachine, Subscription},
     handle::Groups,
-    offsets::{CommitClaim, FetchClaim},
     patterns::Resolved,
     settings::GroupSettings,
-    step::Step,
+    step::{StateMachine, Step},
 };
 use crate::{is_internal, validate};
 
@@ -115,7 +115,7 @@ fn reserve(step: &mut Step<'_>, bytes: usize) -> bool {
 fn record(streams: &mut StreamsGroup, step: &mut Step<'_>) {
     let (changed, group, rows) = (streams.take_changed(), &step.id, &mut step.outcome.changes);
     if changed.group {
-        let empty_since = streams.members().is_empty().then(|| step.context.broker.clock().wall());
+        let empty_since = streams.members().is_empty().then(|| step.context.parts.env.clock.wall());
         rows.push(GroupChange::PutGroup(streams_row(group, streams, empty_since)));
     }
     rows.extend(changed.members.iter().map(|id| match streams.members().get(id) {

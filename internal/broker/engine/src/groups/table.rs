@@ -16,10 +16,10 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     error::GroupError,
     group::{Group, GroupOverview},
+    parts::GroupParts,
     patterns::Resolved,
     step::Step,
 };
-use crate::broker::Broker;
 
 /// Work that the owner runs on a group. If the group cannot be loaded, it gets the error instead.
 pub(super) type Work = Box<dyn FnOnce(Result<(&mut Group, &mut Step<'_>), GroupError>) + Send>;
@@ -37,7 +37,7 @@ pub(super) enum Message {
 }
 
 pub(super) struct Table {
-    pub(super) broker: Arc<Broker>,
+    pub(super) parts: Arc<GroupParts>,
     /// Ordered maps, so that the owner visits groups in the same order in every run.
     shards: Vec<Mutex<SortedMap<Arc<str>, Entry>>>,
     to_owner: mpsc::UnboundedSender<Message>,
@@ -71,8 +71,8 @@ impl Entry {
 }
 
 impl Table {
-    pub(super) fn new(broker: Arc<Broker>, to_owner: mpsc::UnboundedSender<Message>) -> Self {
-        Self { broker, shards: Shard::all().map(|_| Mutex::default()).collect(), to_owner }
+    pub(super) fn new(parts: Arc<GroupParts>, to_owner: mpsc::UnboundedSender<Message>) -> Self {
+        Self { parts, shards: Shard::all().map(|_| Mutex::default()).collect(), to_owner }
     }
 
     /// Locks the shard of a group.
@@ -83,12 +83,12 @@ impl Table {
     /// Runs short work on the caller's thread if the group is in its entry and free. Otherwise returns the work.
     pub(super) fn run_if_free<T, W>(&self, id: &str, work: W) -> Result<T, W>
     where
-        W: FnOnce(&mut Group, &Broker) -> T,
+        W: FnOnce(&mut Group, &GroupParts) -> T,
     {
         let mut shard = self.lock(id);
         let Some(entry) = shard.get_mut(id).filter(|entry| entry.is_free()) else { return Err(work) };
         let Some(group) = &mut entry.group else { return Err(work) };
-        let done = work(group, &self.broker);
+        let done = work(group, &self.parts);
         entry.is_used = true;
         // The owner notices a later deadline by itself, when it visits the group too early.
         let next = group.machine.next_deadline();
@@ -113,7 +113,7 @@ impl Table {
         let entry = match shard.get_mut(id) {
             Some(entry) => entry,
             None => {
-                let tenure = self.broker.tenure(id).ok_or(GroupError::Moved)?;
+                let tenure = self.parts.env.ownership.tenure(id).ok_or(GroupError::Moved)?;
                 shard.entry(id.into()).or_insert(Entry { tenure, ..Entry::default() })
             }
         };

@@ -6,6 +6,7 @@ mod connections;
 mod mqtt;
 mod requests;
 mod threads;
+mod timer;
 mod window;
 
 use std::sync::{
@@ -29,6 +30,9 @@ pub use self::{
 /// The counters of a broker.
 #[derive(Default)]
 pub struct Metrics {
+    /// The memory that groups have reserved.
+    pub(crate) group_bytes: OnceLock<Arc<AtomicUsize>>,
+    pub(crate) timer: timer::MeasurementTimer,
     /// The open connections.
     pub connections: Connections,
     /// The running HTTP requests that have named a user. They end when that user is removed.

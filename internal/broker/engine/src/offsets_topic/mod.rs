@@ -5,7 +5,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `format` | Kafka's keys and values |
+//! | `format` | Kafka's keys and values; `metadata` derives those of a stored group |
 //! | `extent` | the offsets of one leader epoch |
 //! | `published` | the records of that epoch, in the file |
 //! | `log` | those records as a [`Log`] |
@@ -14,6 +14,7 @@
 mod extent;
 mod format;
 mod log;
+mod metadata;
 mod published;
 mod scan;
 
@@ -24,11 +25,8 @@ use ottla_storage::Log;
 use tokio::time::{Instant, timeout};
 
 use self::extent::Extent;
-pub(crate) use self::{
-    format::{GroupMetadata, MemberMetadata, assignment, subscription},
-    log::OffsetsLog,
-};
-use crate::Broker;
+pub(crate) use self::log::OffsetsLog;
+use crate::{Catalog, Controller, Env};
 
 /// The shortest pause between two scans. `__consumer_offsets` wakes no reader, so a reader must ask again after this time.
 pub const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
@@ -40,10 +38,17 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The topic has a reader for this long after a request for records.
 const READER_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl Broker {
+pub struct OffsetsTopic {
+    pub(crate) env: Arc<Env>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) controller: Arc<Controller>,
+    pub(crate) log: Arc<OffsetsLog>,
+}
+
+impl OffsetsTopic {
     /// Whether this is the log of `__consumer_offsets`, which advances only when a reader [refreshes](Self::refresh) it.
     pub fn needs_refresh(&self, log: &Arc<dyn Log>) -> bool {
-        log.id() == self.offsets_log.id()
+        log.id() == self.log.id()
     }
 
     /// Brings a log up to date, if it [needs that](Self::needs_refresh).
@@ -58,7 +63,7 @@ impl Broker {
     /// Like [`refresh`](Self::refresh), but does not wait.
     pub fn begin_refresh(self: &Arc<Self>, log: &Arc<dyn Log>) {
         if self.needs_refresh(log) {
-            *self.offsets_log.read_at.lock() = Some(Instant::now());
+            *self.log.read_at.lock() = Some(Instant::now());
             self.begin_scan(log);
         }
     }
@@ -70,37 +75,37 @@ impl Broker {
         if !self.needs_refresh(log) {
             return;
         }
-        let has_reader = self.offsets_log.read_at.lock().is_some_and(|it| it.elapsed() < READER_TIMEOUT);
+        let has_reader = self.log.read_at.lock().is_some_and(|it| it.elapsed() < READER_TIMEOUT);
         if has_reader {
             self.begin_scan(log);
             self.await_scan().await;
         }
-        let Ok(extent) = self.offsets_log.extent().map(|it| *it) else { return };
+        let Ok(extent) = self.log.extent().map(|it| *it) else { return };
         let is_current = has_reader && extent.is_scanned;
         if !is_current && (extent.start < extent.end || self.may_have_groups().await) {
-            self.offsets_log.change_extent(extent.epoch, Extent::reserve);
+            self.log.change_extent(extent.epoch, Extent::reserve);
         }
     }
 
     async fn may_have_groups(&self) -> bool {
-        let first = timeout(WAIT_MAX, self.storage().groups().list_groups(None, 1)).await;
+        let first = timeout(WAIT_MAX, self.env.storage.groups().list_groups(None, 1)).await;
         !matches!(first, Ok(Ok(groups)) if groups.is_empty())
     }
 
     async fn await_scan(&self) {
-        drop(timeout(WAIT_MAX, self.offsets_log.next_scan.lock()).await);
+        drop(timeout(WAIT_MAX, self.log.next_scan.lock()).await);
     }
 
     /// Starts a scan if one is due.
     fn begin_scan(self: &Arc<Self>, log: &Arc<dyn Log>) {
-        if let Some(epoch) = self.leader_epoch_of(log)
-            && let Ok(mut next) = self.offsets_log.next_scan.clone().try_lock_owned()
+        if let Some(epoch) = self.env.ownership.leader_epoch_of(log)
+            && let Ok(mut next) = self.log.next_scan.clone().try_lock_owned()
             && next.is_none_or(|(scanned, due)| scanned != epoch || due <= Instant::now())
         {
-            let broker = self.clone();
+            let topic = self.clone();
             spawn(async move {
                 let begun = Instant::now();
-                scan::run(&broker, epoch).await;
+                topic.scan(epoch).await;
                 let pause = (begun.elapsed() * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX);
                 *next = Some((epoch, Instant::now() + pause));
             });

@@ -11,10 +11,10 @@ use thiserror::Error;
 use tokio::task::yield_now;
 
 use super::{
+    OffsetsTopic,
     format::{self, GroupMetadata},
     published::{Published, STEP_BYTES, STEP_RECORDS},
 };
-use crate::Broker;
 
 /// How many groups or offsets one call of the store returns.
 const PAGE: usize = 250;
@@ -30,30 +30,32 @@ enum ScanError {
 }
 
 struct Scan<'a> {
-    broker: &'a Arc<Broker>,
+    topic: &'a Arc<OffsetsTopic>,
     epoch: LeaderEpoch,
     /// The keys and values that are not compared yet.
     pending: Vec<(Vec<u8>, Vec<u8>)>,
     pending_bytes: usize,
 }
 
-pub(super) async fn run(broker: &Arc<Broker>, epoch: LeaderEpoch) {
-    let scan = Scan { broker, epoch, pending: Vec::new(), pending_bytes: 0 };
-    match scan.compare_all().await {
-        Ok(()) | Err(ScanError::Log(ReadError::Moved)) => {}
-        Err(error) => broker.failed("updating __consumer_offsets", &error),
+impl OffsetsTopic {
+    pub(super) async fn scan(self: &Arc<Self>, epoch: LeaderEpoch) {
+        let scan = Scan { topic: self, epoch, pending: Vec::new(), pending_bytes: 0 };
+        match scan.compare_all().await {
+            Ok(()) | Err(ScanError::Log(ReadError::Moved)) => {}
+            Err(error) => self.env.failures.failed("updating __consumer_offsets", &error),
+        }
     }
 }
 
 impl Scan<'_> {
     async fn compare_all(mut self) -> Result<(), ScanError> {
         // Offsets of unknown topics count as deleted.
-        self.broker.catch_up().await?;
-        let (log, now) = (&self.broker.offsets_log, self.broker.clock().wall());
+        self.topic.controller.catch_up().await?;
+        let (log, now) = (&self.topic.log, self.topic.env.clock.wall());
         log.with_records(self.epoch, move |it, _| it.begin_scan(now)).await?;
         let mut last: Option<Arc<str>> = None;
         loop {
-            let page = self.broker.storage().groups().list_groups(last.as_deref(), PAGE).await?;
+            let page = self.topic.env.storage.groups().list_groups(last.as_deref(), PAGE).await?;
             let Some(end) = page.last() else { break };
             last = Some(end.id.clone());
             for group in page {
@@ -76,15 +78,16 @@ impl Scan<'_> {
 
     async fn compare_group(&mut self, group: &GroupListing) -> Result<(), ScanError> {
         let stored = match group.kind {
-            Some(_) => self.broker.storage().groups().load_group(&group.id).await?,
+            Some(_) => self.topic.env.storage.groups().load_group(&group.id).await?,
             None => None,
         };
         let members = stored.iter().flat_map(|it| &it.members);
         let is_small = members.map(|it| it.state.len()).sum::<usize>() <= SMALL_GROUP_BYTES;
-        let broker = self.broker.clone();
+        let topic = self.topic.clone();
         let encode = move || {
             // The group's coordinator reports a document that cannot be read. The other columns are still right.
-            let metadata = stored.as_ref().and_then(|it| GroupMetadata::read(it, &broker.topics()).ok());
+            let metadata =
+                stored.as_ref().and_then(|it| GroupMetadata::read(it, &topic.catalog.topics()).ok());
             format::group_value(stored.as_ref(), metadata.unwrap_or_default())
         };
         let value =
@@ -96,8 +99,8 @@ impl Scan<'_> {
         let mut from = None;
         loop {
             yield_now().await;
-            let page = self.broker.storage().groups().read_offset_page(group, from, PAGE).await?;
-            let topics = self.broker.topics();
+            let page = self.topic.env.storage.groups().read_offset_page(group, from, PAGE).await?;
+            let topics = self.topic.catalog.topics();
             // The offsets of a deleted topic may remain for a while, and a new topic may have its name.
             for row in page.rows.iter().filter(|row| topics.with_id(row.key.topic).is_some()) {
                 self.compare(format::offset_key(group, row), format::offset_value(row)).await?;
@@ -121,6 +124,6 @@ impl Scan<'_> {
     async fn compare_pending(&mut self) -> Result<(), ScanError> {
         let records = mem::take(&mut self.pending);
         self.pending_bytes = 0;
-        Ok(self.broker.offsets_log.with_records(self.epoch, move |it, _| it.put(&records)).await?)
+        Ok(self.topic.log.with_records(self.epoch, move |it, _| it.put(&records)).await?)
     }
 }

@@ -94,9 +94,7 @@ impl Broker {
     pub(super) async fn measure_lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
         let lanes = self.storage().groups().lanes().await?;
         let bytes: u64 = lanes.iter().map(|it| it.disk_bytes()).sum();
-        self.queues
-            .are_lanes_full
-            .store(bytes >= self.settings().queues.waiting_bytes_max, Ordering::Relaxed);
+        self.waiting.is_full.store(bytes >= self.settings().queues.waiting_bytes_max, Ordering::Relaxed);
         Ok(lanes)
     }
 
@@ -147,7 +145,7 @@ impl BrokerHandle {
             let wait = wait.into_iter().chain(poll).min();
             tokio::select! {
                 biased;
-                () = broker.queues.lanes_changed.notified() => {}
+                () = broker.waiting.changed.notified() => {}
                 () = sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 // Thousands of topics may be created one after the other.
                 _ = topics.changed(), if !is_idle || poll.is_some() => sleep(POLL_INTERVAL / 4).await,
@@ -288,7 +286,7 @@ impl BrokerHandle {
             QueueChange::Add(lane.clone(), vec![Forward { due, batch }]),
         ];
         self.broker.storage().groups().change_queues(changes).await?;
-        self.broker.queues.lanes_changed.notify_one();
+        self.broker.waiting.changed.notify_one();
         Ok(())
     }
 

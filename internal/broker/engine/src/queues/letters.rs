@@ -89,7 +89,7 @@ impl Queue {
                 source: self.key.group.clone(),
             };
             // Letters leave their lane at once if their topic takes them, so only the others need room.
-            if broker.queues.are_lanes_full() && broker.target_of(&lane).is_err() {
+            if broker.waiting.is_full() && broker.target_of(&lane).is_err() {
                 return Err(QueueError::LanesFull);
             }
             add = Some(QueueChange::Add(lane, self.letters(broker, &mut dead, copies_records).await?));
@@ -102,7 +102,7 @@ impl Queue {
         });
         if let Ok(Some(written)) = written {
             written.await?;
-            broker.queues.lanes_changed.notify_one();
+            broker.waiting.changed.notify_one();
         }
         Ok(())
     }

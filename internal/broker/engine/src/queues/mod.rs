@@ -38,7 +38,7 @@ mod upkeep;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -90,8 +90,6 @@ pub(crate) struct Queues {
     table: Mutex<SortedMap<ShareKey, Arc<Queue>>>,
     memory: Budget,
     last_holder: AtomicU64,
-    /// Whether the lanes have reached `queue.waiting.bytes`.
-    are_lanes_full: AtomicBool,
     /// The oversized record or batch of each topic, with the monotonic time at which its report ends.
     oversized: Mutex<SortedMap<Arc<str>, (health::Oversized, Duration)>>,
     /// Held from reading records of lanes until deleting them. It is closed when the broker stops.
@@ -100,7 +98,6 @@ pub(crate) struct Queues {
     finding_survivors: Arc<tokio::sync::Mutex<()>>,
     opened: Notify,
     has_dead_records: Notify,
-    lanes_changed: Notify,
 }
 
 impl Queues {
@@ -109,18 +106,12 @@ impl Queues {
             table: Mutex::default(),
             memory: Budget::new(memory_bytes),
             last_holder: AtomicU64::new(0),
-            are_lanes_full: AtomicBool::new(false),
             oversized: Mutex::default(),
             forwarding: Semaphore::new(1),
             finding_survivors: Arc::default(),
             opened: Notify::new(),
             has_dead_records: Notify::new(),
-            lanes_changed: Notify::new(),
         }
-    }
-
-    pub(crate) fn are_lanes_full(&self) -> bool {
-        self.are_lanes_full.load(Ordering::Relaxed)
     }
 
     fn pressure(&self) -> Pressure {

@@ -9,7 +9,7 @@ use ottla_storage::{Log, QueueChange, ShareKey, ShareRow, conditions::Case};
 use tokio::time::sleep;
 
 use super::{QueueError, copies, due_time, health::Oversized, rows, targets::Sorter};
-use crate::{Broker, BrokerHandle, Topic, cluster::ShardWatch, failures::SKIPPED_RECORDS, read::Isolation};
+use crate::{Broker, BrokerHandle, Topic, failures::SKIPPED_RECORDS, ownership::ShardWatch, read::Isolation};
 
 /// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -30,7 +30,7 @@ impl BrokerHandle {
     pub(super) async fn read_schedules(&self) {
         let broker = &self.broker;
         let (mut topics, mut shards, mut positions) =
-            (broker.topic_changes(), ShardWatch::new(broker), SortedMap::new());
+            (broker.topic_changes(), ShardWatch::new(broker.ownership()), SortedMap::new());
         loop {
             let sources = sources(broker);
             positions.retain(|key, _| sources.binary_search_by_key(&key, |it| &it.0).is_ok());
@@ -126,7 +126,7 @@ impl Source {
             .change_queues([QueueChange::Advance(row.clone())].into_iter().chain(sorter.changes()).collect())
             .await?;
         log.release_before(row.start);
-        broker.queues.lanes_changed.notify_one();
+        broker.waiting.changed.notify_one();
         Ok(row)
     }
 
@@ -137,7 +137,7 @@ impl Source {
         offsets: Range<i64>,
         sorter: &mut Sorter,
     ) -> Result<i64, QueueError> {
-        if broker.queues.are_lanes_full() {
+        if broker.waiting.is_full() {
             return Err(QueueError::LanesFull);
         }
         let add = |record: &Record<'_>| {

@@ -9,10 +9,10 @@ use ottla_records::{RecordBatch, TimestampMs};
 use ottla_storage::{Forward, Lane, QueueChange};
 
 use super::copies::STEP_BYTES;
-use crate::{Broker, Topic, partition_for};
-
-/// The partition of the lane for a target that does not exist yet.
-const UNDECIDED: i32 = -1;
+use crate::{
+    Broker, partition_for,
+    waiting::{UNDECIDED, undecided},
+};
 
 /// Sorts scheduled records into the lanes of a target.
 pub(super) struct Sorter {
@@ -41,45 +41,11 @@ impl Sorter {
 }
 
 impl Broker {
-    /// Cancels the scheduled records that have lost both their target and their schedule with these topics. It only renames their
-    /// lanes, so it is quick, and new topics with the same names get none of them. After a failure they stay.
-    pub(crate) async fn cancel_scheduled_records(&self, deleted: &[Arc<Topic>]) {
-        let exists = |name: &Arc<str>| self.topics().named(name).is_some();
-        let rename = |lane: Lane| {
-            if lane.has_dead_letters || exists(&lane.topic) || self.named_by_source(&lane).is_some() {
-                return None;
-            }
-            let find = |name: &Arc<str>| deleted.iter().find(|it| it.name == *name);
-            let source = find(&lane.source);
-            source.or_else(|| find(&lane.topic))?;
-            // Records that were moving to a corrected target still get there.
-            let target = source.and_then(|it| it.settings.schedule_target.clone()).filter(exists);
-            let unique = format!("#{:x}", self.random().next_u64());
-            Some(QueueChange::Rename(lane, undecided(unique.into(), target.unwrap_or_default())))
-        };
-        let renamed = async {
-            let store = self.storage().groups();
-            let changes = Vec::from_iter(store.lanes().await?.into_iter().filter_map(|it| rename(it.lane)));
-            if changes.is_empty() { Ok(()) } else { store.change_queues(changes).await }
-        };
-        if let Err(error) = renamed.await {
-            self.failed("cancelling scheduled records", &error);
-        }
-        self.queues.lanes_changed.notify_one();
-    }
-
     /// The topic to whose lanes the records must move. `None` if they are in the right lane.
     pub(super) fn moves_to(&self, lane: &Lane) -> Option<Arc<str>> {
         match self.target_of(lane) {
             Ok(_) => (lane.partition == UNDECIDED).then(|| lane.topic.clone()),
-            Err(_) => self.named_by_source(lane).filter(|it| *it != lane.topic),
-        }
-    }
-
-    fn named_by_source(&self, lane: &Lane) -> Option<Arc<str>> {
-        match lane.has_dead_letters {
-            true => self.queue_settings(&lane.source).dead_letters,
-            false => self.topics().named(&lane.source)?.settings.schedule_target.clone(),
+            Err(_) => self.waiting.named_by_source(lane).filter(|it| *it != lane.topic),
         }
     }
 
@@ -112,8 +78,4 @@ impl Broker {
         }
         Ok(store.change_queues(changes).await?)
     }
-}
-
-fn undecided(source: Arc<str>, topic: Arc<str>) -> Lane {
-    Lane { topic, partition: UNDECIDED, has_dead_letters: false, source }
 }

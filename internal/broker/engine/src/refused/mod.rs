@@ -10,10 +10,11 @@ use std::{fmt::Display, sync::Arc};
 
 use ottla_lean::SortedMap;
 use ottla_storage::conditions::{Case, Named};
+use parking_lot::Mutex;
 
 use self::episode::Episode;
 pub use self::reason::RefusedFor;
-use crate::{Broker, names, schemas::without_record};
+use crate::{Catalog, Env, names, schemas::without_record};
 
 /// How many pairs of a topic and a reason have their own count, and how many have an episode.
 const PAIRS_MAX: usize = 500;
@@ -31,8 +32,14 @@ pub struct Refused<'a> {
     pub is_retried: bool,
 }
 
+pub struct RefusedRecords {
+    env: Arc<Env>,
+    catalog: Arc<Catalog>,
+    refused: Mutex<Tally>,
+}
+
 #[derive(Default)]
-pub(crate) struct RefusedRecords {
+struct Tally {
     counts: SortedMap<(Arc<str>, RefusedFor), u64>,
     other_counts: [u64; RefusedFor::ALL.len()],
     episodes: SortedMap<(Arc<str>, RefusedFor), Episode>,
@@ -44,7 +51,11 @@ impl<'a> Refused<'a> {
     }
 }
 
-impl Broker {
+impl RefusedRecords {
+    pub(crate) fn new(env: Arc<Env>, catalog: Arc<Catalog>) -> Self {
+        Self { env, catalog, refused: Mutex::default() }
+    }
+
     /// Counts refused records, and raises their condition.
     #[cold]
     pub fn report_refused(&self, refused: Refused<'_>, why: &dyn Display) {
@@ -53,14 +64,15 @@ impl Broker {
         if self.continue_episode(Refused { topic, ..refused }) {
             let mut case = Case::new(&subject(topic), &without_record(&why.to_string()));
             case.names.extend((!topic.is_empty()).then(|| Named::Topic(topic.into())));
-            self.conditions().raise(refused.reason.cause(), case);
+            self.env.conditions.raise(refused.reason.cause(), case);
         }
     }
 
     /// Only counts refused records. The caller raises a condition of its own.
     pub fn count_refused(&self, Refused { topic, reason, records, .. }: Refused<'_>) {
-        let key = self.topics().named(topic).filter(|_| topic != OTHER).map(|it| (it.name.clone(), reason));
-        let RefusedRecords { counts, other_counts, .. } = &mut *self.refused.lock();
+        let key =
+            self.catalog.topics().named(topic).filter(|_| topic != OTHER).map(|it| (it.name.clone(), reason));
+        let Tally { counts, other_counts, .. } = &mut *self.refused.lock();
         let count = match key.filter(|key| counts.len() < PAIRS_MAX || counts.contains_key(key)) {
             Some(key) => counts.entry(key).or_default(),
             None => &mut other_counts[reason as usize],
@@ -82,17 +94,17 @@ impl Broker {
 
     /// Ends the conditions of topics that take records again.
     pub(crate) fn review_refused(&self) {
-        let now = self.clock().monotonic();
+        let now = self.env.clock.monotonic();
         for ((topic, reason), episode) in self.refused.lock().episodes.iter_mut() {
             if episode.ends(now, &|| self.progress_of(topic)) {
-                self.conditions().clear(reason.cause(), &subject(topic));
+                self.env.conditions.clear(reason.cause(), &subject(topic));
             }
         }
     }
 
     /// Drops the counts and all conditions of a deleted topic.
     pub(crate) fn forget_topic(&self, name: &Arc<str>) {
-        self.conditions().forget(&Named::Topic(name.to_string()));
+        self.env.conditions.forget(&Named::Topic(name.to_string()));
         let mut refused = self.refused.lock();
         for key in RefusedFor::ALL.map(|reason| (name.clone(), reason)) {
             refused.counts.remove(&key);
@@ -103,11 +115,11 @@ impl Broker {
     /// Returns whether the condition must be raised now.
     fn continue_episode(&self, Refused { topic, reason, is_retried, .. }: Refused<'_>) -> bool {
         let (key, episodes) = ((topic.into(), reason), &mut self.refused.lock().episodes);
-        let now = self.clock().monotonic();
+        let now = self.env.clock.monotonic();
         if !episodes.contains_key(&key) {
             episodes.retain(|_, it| !it.is_over(now));
-            // Invented names must leave room for the topics that exist.
-            let most = if self.topics().named(topic).is_some() { PAIRS_MAX } else { PAIRS_MAX / 2 };
+            // Invented names must leave entries for the topics that exist.
+            let most = if self.catalog.topics().named(topic).is_some() { PAIRS_MAX } else { PAIRS_MAX / 2 };
             if episodes.len() >= most {
                 return !is_retried;
             }
@@ -117,7 +129,7 @@ impl Broker {
 
     /// A number that changes when a topic takes records.
     fn progress_of(&self, topic: &str) -> i64 {
-        let topics = self.topics();
+        let topics = self.catalog.topics();
         let logs = topics.named(topic).into_iter().flat_map(|it| &it.partitions);
         logs.fold(0, |sum, log| sum.wrapping_add(log.bounds().high_watermark.0))
     }

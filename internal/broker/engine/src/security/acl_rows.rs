@@ -3,13 +3,11 @@
 //! Versions up to 0.3.0 stored an Allow for a network, and ignored it. An upgrade must not grant it. So it counts only together
 //! with a second row, its confirmation, which has a suffix after the host. Those versions can still remove the first row.
 
-use std::iter;
+use std::{fmt, iter};
 
 use ottla_lean::SortedSet;
 use ottla_security::{Acl, Acls, Network, Operation, Pattern, Permission, ResourceKind};
 use ottla_storage::{AclRow, StateStoreError};
-
-use super::invalid_row;
 
 const CONFIRMED: &str = " (confirmed)";
 
@@ -68,4 +66,9 @@ fn from_row(row: &AclRow) -> Option<Acl> {
         operation: Operation::ALL.into_iter().find(|it| it.name() == row.operation)?,
         permission: Permission::ALL.into_iter().find(|it| it.name() == row.permission)?,
     })
+}
+
+/// The error that stops a start. Skipping the row instead could drop a prohibition.
+pub(super) fn invalid_row(table: &str, row: &dyn fmt::Debug) -> StateStoreError {
+    StateStoreError::Failed(format!("table {table} has an invalid row; correct or delete it: {row:?}").into())
 }

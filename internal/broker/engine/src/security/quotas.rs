@@ -1,37 +1,18 @@
 //! The quotas of clients, and how much of them they have used.
 
-use std::{
-    net::IpAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicU8, Ordering},
-    },
-    time::Duration,
-};
+use std::{net::IpAddr, sync::atomic::Ordering, time::Duration};
 
-use ottla_lean::boxed;
-use ottla_security::{Bucket, QuotaChange, QuotaEntity, QuotaKind, QuotaUsage, Quotas};
+use ottla_security::{Bucket, QuotaChange, QuotaEntity, QuotaKind, Quotas};
 use ottla_storage::{QuotaRow, SecurityChange, StateStoreError};
-use parking_lot::{Mutex, RwLock};
 
-use super::{SecurityError, check_lengths, invalid_row};
+use super::{ClientQuotas, Security, SecurityError, acl_rows::invalid_row};
 use crate::{
-    broker::Broker,
+    env::ENTRY_BYTES,
     settings::{BrokerSettings, QuotaWindows},
-    stored_limit::ENTRY_BYTES,
 };
 
 /// The maximum number of quotas. They are all in memory.
 const QUOTAS_MAX: usize = 10_000;
-
-/// The quotas, and how much of them was used.
-#[derive(Default)]
-pub(super) struct ClientQuotas {
-    quotas: RwLock<Quotas>,
-    usage: Mutex<QuotaUsage>,
-    /// The kinds of which any quota exists, one bit each. Without quotas, requests cost no more than reading this.
-    kinds: AtomicU8,
-}
 
 impl ClientQuotas {
     /// Replaces all quotas. Fails if a stored one is invalid.
@@ -95,24 +76,24 @@ fn bucket(settings: &BrokerSettings, kind: QuotaKind, rate: f64) -> Bucket {
     }
 }
 
-impl Broker {
+impl Security {
     pub fn quotas(&self) -> Quotas {
-        self.security.quotas.quotas.read().clone()
+        self.quotas.quotas.read().clone()
     }
 
     /// Whether there is any quota.
     pub fn has_quotas(&self) -> bool {
-        self.security.quotas.kinds.load(Ordering::Relaxed) != 0
+        self.quotas.kinds.load(Ordering::Relaxed) != 0
     }
 
     /// The bucket of a client, with the entity that shares it. `None` if it has no quota of this kind.
     fn client_bucket(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<(QuotaEntity, Bucket)> {
-        let quotas = &self.security.quotas;
+        let quotas = &self.quotas;
         if !quotas.has(kind) {
             return None;
         }
         let (sharing, rate) = quotas.quotas.read().of_client(kind, user, client_id)?;
-        Some((sharing, bucket(&self.settings(), kind, rate)))
+        Some((sharing, bucket(&self.env.settings(), kind, rate)))
     }
 
     /// Counts what a client has used. Returns how long it has to wait now. Request times are in seconds.
@@ -120,7 +101,7 @@ impl Broker {
         let Some((sharing, bucket)) = self.client_bucket(kind, user, client_id) else {
             return Duration::ZERO;
         };
-        self.security.quotas.usage.lock().take((kind, sharing), &bucket, amount, self.clock().monotonic())
+        self.quotas.usage.lock().take((kind, sharing), &bucket, amount, self.env.clock.monotonic())
     }
 
     /// The same, but only for a client that does not have to wait already.
@@ -135,8 +116,8 @@ impl Broker {
         amount: f64,
     ) -> Result<(), Duration> {
         let Some((sharing, bucket)) = self.client_bucket(kind, user, client_id) else { return Ok(()) };
-        let (owner, now) = ((kind, sharing), self.clock().monotonic());
-        let mut usage = self.security.quotas.usage.lock();
+        let (owner, now) = ((kind, sharing), self.env.clock.monotonic());
+        let mut usage = self.quotas.usage.lock();
         match usage.wait(&owner, &bucket, now) {
             Duration::ZERO => {
                 usage.take(&owner, &bucket, amount, now);
@@ -149,7 +130,7 @@ impl Broker {
     /// How much a client may use at once: nothing while it has to wait. `None` if it has no quota of this kind.
     pub fn quota_room(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64> {
         let (sharing, bucket) = self.client_bucket(kind, user, client_id)?;
-        let wait = self.security.quotas.usage.lock().wait((kind, sharing), &bucket, self.clock().monotonic());
+        let wait = self.quotas.usage.lock().wait((kind, sharing), &bucket, self.env.clock.monotonic());
         Some(if wait.is_zero() { bucket.size() } else { 0.0 })
     }
 
@@ -158,11 +139,11 @@ impl Broker {
     /// # Errors
     /// How long the address has to wait, if the connection exceeds its quota. Then it does not count.
     pub fn use_connection_quota(&self, ip: IpAddr) -> Result<(), Duration> {
-        let quotas = &self.security.quotas;
+        let quotas = &self.quotas;
         let kind = QuotaKind::ConnectionCreationRate;
         let rate = if quotas.has(kind) { quotas.quotas.read().of_address(ip) } else { None };
         let Some(rate) = rate else { return Ok(()) };
-        let (bucket, now) = (bucket(&self.settings(), kind, rate), self.clock().monotonic());
+        let (bucket, now) = (bucket(&self.env.settings(), kind, rate), self.env.clock.monotonic());
         quotas.usage.lock().take_if_held((kind, ip.to_canonical()), &bucket, 1.0, now)
     }
 
@@ -170,41 +151,26 @@ impl Broker {
     /// (`max.connection.creation.rate`).
     pub fn pace_connection(&self) -> Duration {
         let kind = QuotaKind::ConnectionCreationRate;
-        let Some(rate) = self.settings().connection_creation_rate_max else { return Duration::ZERO };
-        let (bucket, now) = (bucket(&self.settings(), kind, rate.into()), self.clock().monotonic());
-        self.security.quotas.usage.lock().take(kind, &bucket, 1.0, now)
+        let Some(rate) = self.env.settings().connection_creation_rate_max else { return Duration::ZERO };
+        let (bucket, now) = (bucket(&self.env.settings(), kind, rate.into()), self.env.clock.monotonic());
+        self.quotas.usage.lock().take(kind, &bucket, 1.0, now)
     }
 
-    /// Changes quotas. The values must be valid. The change completes even if the caller is dropped.
-    ///
-    /// # Errors
-    /// See [`SecurityError`]. Then nothing changes.
-    #[boxed]
-    pub async fn alter_quotas(self: &Arc<Self>, changes: Vec<QuotaChange>) -> Result<(), SecurityError> {
-        if changes.is_empty() {
-            return Ok(());
+    pub(crate) async fn alter_quotas(&self, changes: Vec<QuotaChange>) -> Result<(), SecurityError> {
+        let mut quotas = self.quotas();
+        let before = held_bytes(&quotas);
+        for QuotaChange { entity, kind, value } in &changes {
+            quotas.set(entity.clone(), *kind, *value);
         }
-        let parts = changes
-            .iter()
-            .flat_map(|QuotaChange { entity, .. }| [&entity.user, &entity.client_id, &entity.ip]);
-        check_lengths(parts.flatten().flatten())?;
-        let changed = self.change_topics(async move |broker| {
-            let mut quotas = broker.quotas();
-            let before = held_bytes(&quotas);
-            for QuotaChange { entity, kind, value } in &changes {
-                quotas.set(entity.clone(), *kind, *value);
-            }
-            if quotas.len() > QUOTAS_MAX {
-                return Err(SecurityError::Limit(format!("the broker supports at most {QUOTAS_MAX} quotas")));
-            }
-            broker.check_growth("quotas", before, held_bytes(&quotas)).map_err(SecurityError::Limit)?;
-            let stored = changes.into_iter().map(to_stored).collect();
-            broker.storage().security().change_security(stored).await?;
-            let current = &broker.security.quotas;
-            current.kinds.store(kinds(&quotas), Ordering::Relaxed);
-            *current.quotas.write() = quotas;
-            Ok(())
-        });
-        changed.await?
+        if quotas.len() > QUOTAS_MAX {
+            return Err(SecurityError::Limit(format!("the broker supports at most {QUOTAS_MAX} quotas")));
+        }
+        self.env.check_growth("quotas", before, held_bytes(&quotas)).map_err(SecurityError::Limit)?;
+        let stored = changes.into_iter().map(to_stored).collect();
+        self.env.storage.security().change_security(stored).await?;
+        let current = &self.quotas;
+        current.kinds.store(kinds(&quotas), Ordering::Relaxed);
+        *current.quotas.write() = quotas;
+        Ok(())
     }
 }

@@ -3,43 +3,34 @@
 use ottla_storage::{AccessMark, IfMarked, StateStoreError, conditions::Case};
 
 use super::{
-    ADMIN, ADMIN_PASSWORD,
+    ADMIN, ADMIN_PASSWORD, Openness, Security,
     causes::{ACL_NEVER_MATCHES, SECURED_DATA_OPEN, USERS_UNUSED},
 };
-use crate::broker::Broker;
 
 /// Each change of permissions describes at most so many flaws again.
 const FLAWS_MAX: usize = 200;
 
-/// Tells whether the broker serves everyone.
-#[derive(Clone)]
-pub(super) enum Openness {
-    Restricted,
-    /// With the mark of the data.
-    Open(Option<AccessMark>),
-}
-
-impl Broker {
+impl Security {
     /// Notes that the broker serves everyone, and reports it if the data was secured.
     pub fn note_open(&self, mark: Option<AccessMark>) {
-        *self.security.openness.write() = Openness::Open(mark);
+        *self.openness.write() = Openness::Open(mark);
         self.report_openness();
     }
 
     /// Reports the effects of the changes that other brokers have made.
     pub(crate) async fn report_followed_security(&self) -> Result<(), StateStoreError> {
         self.report_acls();
-        if matches!(*self.security.openness.read(), Openness::Open(_)) {
-            self.note_open(self.storage().security().access_mark().await?);
+        if matches!(*self.openness.read(), Openness::Open(_)) {
+            self.note_open(self.env.storage.security().access_mark().await?);
         }
         Ok(())
     }
 
     /// Marks the data before an open broker stores its first user. Otherwise it would look like secured data of an older version.
     pub(super) async fn prepare_first_user(&self) -> Result<(), StateStoreError> {
-        let is_unmarked = matches!(*self.security.openness.read(), Openness::Open(None));
-        if is_unmarked && self.security.users.read().is_empty() && self.security.acls.read().is_empty() {
-            self.storage().security().mark_access(AccessMark::Open, IfMarked::Keep).await?;
+        let is_unmarked = matches!(*self.openness.read(), Openness::Open(None));
+        if is_unmarked && self.users.read().is_empty() && self.acls.read().is_empty() {
+            self.env.storage.security().mark_access(AccessMark::Open, IfMarked::Keep).await?;
             self.note_open(Some(AccessMark::Open));
         }
         Ok(())
@@ -47,19 +38,19 @@ impl Broker {
 
     pub(crate) fn report_acls(&self) {
         if self.checks_permissions() {
-            let acls = self.security.acls.read();
+            let acls = self.acls.read();
             let flaws = acls.flaws().iter().take(FLAWS_MAX);
             let cases = flaws.map(|(acl, flaw)| Case::new(&acl.to_string(), flaw)).collect();
-            self.conditions().set(&ACL_NEVER_MATCHES, cases);
+            self.env.conditions.set(&ACL_NEVER_MATCHES, cases);
         }
     }
 
     pub(super) fn report_openness(&self) {
-        let Openness::Open(mark) = self.security.openness.read().clone() else { return };
-        let has_acls = !self.security.acls.read().is_empty();
-        let users = self.security.users.read();
+        let Openness::Open(mark) = self.openness.read().clone() else { return };
+        let has_acls = !self.acls.read().is_empty();
+        let users = self.users.read();
         // An open broker can have this user for its console.
-        let is_admin_configured = self.settings().given(ADMIN_PASSWORD).is_some();
+        let is_admin_configured = self.env.settings().given(ADMIN_PASSWORD).is_some();
         let (evidence, has_unused_users) = match mark {
             Some(AccessMark::Secured { .. }) => (Some("the data is marked as secured"), false),
             Some(AccessMark::Open) => (None, false),
@@ -71,7 +62,9 @@ impl Broker {
             None if users.contains_key(ADMIN) => (Some("the data has the user admin"), false),
             None => (None, !users.is_empty()),
         };
-        self.conditions().set(&SECURED_DATA_OPEN, Vec::from_iter(evidence.map(|it| Case::of_broker(&it))));
-        self.conditions().set(&USERS_UNUSED, Vec::from_iter(has_unused_users.then(|| Case::of_broker(&""))));
+        self.env.conditions.set(&SECURED_DATA_OPEN, Vec::from_iter(evidence.map(|it| Case::of_broker(&it))));
+        self.env
+            .conditions
+            .set(&USERS_UNUSED, Vec::from_iter(has_unused_users.then(|| Case::of_broker(&""))));
     }
 }

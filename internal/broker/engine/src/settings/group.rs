@@ -13,7 +13,7 @@ use super::{
     topic::from_broker,
     value::{Value, Values},
 };
-use crate::stored_limit::ENTRY_BYTES;
+use crate::env::ENTRY_BYTES;
 
 const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";

@@ -14,7 +14,7 @@ use super::{
     validation::{VALIDATION_SETTINGS, Validation},
     value::{Value, Values},
 };
-use crate::stored_limit::ENTRY_BYTES;
+use crate::env::ENTRY_BYTES;
 
 /// The settings by which an ordered topic and its view name each other. They never change.
 pub(super) const ORDER_SETTINGS: [&str; 2] = [ORDER_TOPIC, ORDER_VIEW];

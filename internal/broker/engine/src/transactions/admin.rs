@@ -5,17 +5,17 @@ use std::{collections::HashSet, ops::ControlFlow, sync::Arc};
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
 use ottla_lean::{boxed, task::spawn_blocking};
-use ottla_records::{Marker, Outcome, TimestampMs};
+use ottla_records::{Marker, Outcome};
 use ottla_storage::{
     AppendError, Log,
     conditions::{Case, CommandKind},
 };
 
 use super::{
-    TransactionError, now,
+    TransactionError, Transactions, now,
     rows::{self, Pages},
 };
-use crate::{Broker, Topic, failures::TRANSACTION_HANGING, groups::compile_for};
+use crate::{Ownership, Topic, failures::TRANSACTION_HANGING, groups::compile_for};
 
 /// A transactional id in a list.
 #[derive(Clone, Debug)]
@@ -26,22 +26,7 @@ pub struct TransactionOverview {
     pub state: State,
 }
 
-/// A summary of the transactional ids in memory.
-#[derive(Clone, Debug, Default)]
-pub struct TransactionMetrics {
-    pub memory_bytes: usize,
-    /// How many have an unfinished transaction, or a request in progress.
-    pub open: usize,
-    /// The start and the id of the oldest unfinished transaction, among the ids without a request in progress.
-    pub oldest: Option<(TimestampMs, Arc<str>)>,
-}
-
-impl Broker {
-    /// Sums up the transactions, without waiting for any.
-    pub fn transaction_metrics(&self) -> TransactionMetrics {
-        self.transactions.metrics()
-    }
-
+impl Transactions {
     /// The state of an id, if it is known.
     ///
     /// # Errors
@@ -51,13 +36,13 @@ impl Broker {
         if id.is_empty() {
             return Err(TransactionError::EmptyId);
         }
-        if !self.coordinates(id) {
+        if !self.env.ownership.coordinates(id) {
             return Err(TransactionError::Moved);
         }
         if let Some(transaction) = self.look_at(id, Transaction::clone).await {
             return Ok(Some(transaction));
         }
-        Ok(rows::restore(self.storage().groups(), id, now(&**self.clock())).await?)
+        Ok(rows::restore(self.env.storage.groups(), id, now(&*self.env.clock)).await?)
     }
 
     /// Calls `each` with this broker's ids in order, until it breaks. A regular expression selects the ids that it matches whole.
@@ -69,7 +54,7 @@ impl Broker {
         pattern: Option<String>,
         each: impl FnMut(TransactionOverview) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, TransactionError> {
-        self.list_ids(pattern, Self::coordinates, each).await
+        self.list_ids(pattern, Ownership::coordinates, each).await
     }
 
     /// The same with the ids of all brokers. In a cluster, the store has each state that a client has been told.
@@ -86,10 +71,10 @@ impl Broker {
     async fn list_ids(
         &self,
         pattern: Option<String>,
-        is_wanted: fn(&Self, &str) -> bool,
+        is_wanted: fn(&Ownership, &str) -> bool,
         mut each: impl FnMut(TransactionOverview) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, TransactionError> {
-        let _one_at_a_time = self.transactions.listing.lock().await;
+        let _one_at_a_time = self.listing.lock().await;
         let pattern = match pattern {
             Some(text) => {
                 Some(off_thread(move || compile_for(&text, true)).await?.map_err(TransactionError::Pattern)?)
@@ -97,8 +82,8 @@ impl Broker {
             None => None,
         };
         let mut pages = Pages::default();
-        while let Some(mut page) = pages.next(self.storage().groups()).await? {
-            page.retain(|(id, _)| is_wanted(self, id));
+        while let Some(mut page) = pages.next(self.env.storage.groups()).await? {
+            page.retain(|(id, _)| is_wanted(&self.env.ownership, id));
             if let Some(pattern) = pattern.clone() {
                 page =
                     off_thread(move || page.into_iter().filter(|(id, _)| pattern.is_match(&**id)).collect())
@@ -108,7 +93,7 @@ impl Broker {
                 let (record, state) = self
                     .look_at(&id, |it| (*it.record(), it.state()))
                     .await
-                    .filter(|_| self.coordinates(&id))
+                    .filter(|_| self.env.ownership.coordinates(&id))
                     .unwrap_or((stored, stored.state()));
                 TransactionOverview { id, record, state }
             });
@@ -138,7 +123,7 @@ impl Broker {
         if topic.is_view() && marker.outcome == Outcome::Commit {
             return Err(Refusal::InvalidState.into());
         }
-        if !self.leads(log) {
+        if !self.env.ownership.leads(log) {
             return Err(AppendError::Moved.into());
         }
         let Some(open) = find() else { return Ok(()) };
@@ -153,7 +138,7 @@ impl Broker {
                 return Err(Refusal::InvalidState.into());
             }
             // The view must agree with its partitions.
-            if let Some(ordered) = self.topics().viewed_by(topic).cloned() {
+            if let Some(ordered) = self.catalog.topics().viewed_by(topic).cloned() {
                 for partition in ordered
                     .partitions
                     .iter()
@@ -179,8 +164,8 @@ impl Broker {
 
     /// Reports the transactions that the start has found without an id, as long as they are open.
     pub(crate) fn review_hanging_transactions(&self) {
-        let topics = self.topics();
-        let cases = self.transactions.hanging.iter().filter_map(|(at, producer)| {
+        let topics = self.catalog.topics();
+        let cases = self.hanging.iter().filter_map(|(at, producer)| {
             let topic = topics.with_id(at.topic)?;
             let log = topic.partition(at.partition.0)?;
             log.open_transactions().iter().find(|open| open.producer == *producer)?;
@@ -189,12 +174,12 @@ impl Broker {
             let case = Case::of_log(&log.name(), &format_args!("its producer id is {}", producer.id.0));
             Some(case.with_command(CommandKind::Client, command))
         });
-        self.conditions().set(&TRANSACTION_HANGING, cases.collect());
+        self.env.conditions.set(&TRANSACTION_HANGING, cases.collect());
     }
 
     /// Reads the state of an id that is in memory.
     pub(super) async fn look_at<T>(&self, id: &str, read: impl FnOnce(&Transaction) -> T) -> Option<T> {
-        self.transactions.get(id)?.lock().await.transaction.as_ref().map(read)
+        self.get(id)?.lock().await.transaction.as_ref().map(read)
     }
 }
 

@@ -15,8 +15,8 @@ use ottla_storage::{
     Admission, Log, ProducerEntry, Refusals, StateStoreError, Ticket, conditions::Case, follows,
 };
 
-use super::{TransactionError, TransactionLock, partition_of};
-use crate::{Broker, Topic};
+use super::{TransactionError, TransactionLock, Transactions, partition_of};
+use crate::Topic;
 
 /// The reasons why none of the transactional batches of a request is appended.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ impl From<TransactionError> for BatchesError {
     }
 }
 
-impl Broker {
+impl Transactions {
     /// Prepares the transactional batches of a request. Pass the result to [`append`](crate::BrokerHandle::append).
     ///
     /// `batches` lists the topic, the partition and the header of each. With `joins`, their partitions join the transaction
@@ -51,7 +51,7 @@ impl Broker {
         joins: bool,
         batches: impl Fn() -> I,
     ) -> Result<Option<TransactionLock>, BatchesError> {
-        if self.capabilities().admits_transactions {
+        if self.env.storage.capabilities().admits_transactions {
             return Ok(None);
         }
         let own = || {
@@ -104,7 +104,7 @@ impl TransactionLock {
     ) -> Result<Self, TransactionError> {
         for (partition, log, header) in batches {
             if self.slot.inherited.as_mut().is_some_and(|checked| checked.insert(partition))
-                && !continues(&self.broker.storage().producers(&log).await, &header)
+                && !continues(&self.coordinator.env.storage.producers(&log).await, &header)
             {
                 self.abort().await?;
                 let why =

@@ -10,10 +10,10 @@ use ottla_storage::{GroupStore, OffsetKey, PendingOffsets};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    OFFSETS_PARTITION, TransactionError, TransactionLock, TransactionalOffsets, batches::admitted,
-    rows::Pages,
+    OFFSETS_PARTITION, TransactionError, TransactionLock, TransactionalOffsets, Transactions,
+    batches::admitted, rows::Pages,
 };
-use crate::{Broker, cluster::ShardWatch, groups::Groups};
+use crate::{groups::Groups, ownership::ShardWatch};
 
 /// How long a request waits for the markers of its transaction. A leader that takes over needs less.
 const MARKERS_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -22,30 +22,31 @@ const MARKERS_PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration:
 /// The pause before the next attempt to load the open transactions.
 const LOAD_PAUSE: Duration = Duration::from_secs(1);
 
-impl Broker {
+impl Transactions {
     /// Drops the ids of lost shards, and loads the open transactions of gained ones, so that they can time out.
     pub(crate) async fn follow_transactions(self: &Arc<Self>) {
         let dropping = async {
-            let mut watch = ShardWatch::new(self);
+            let mut watch = ShardWatch::new(&self.env.ownership);
             loop {
                 watch.changed().await;
-                self.transactions.retain(|id| self.coordinates(id));
+                self.retain(|id| self.env.ownership.coordinates(id));
             }
         };
         let loading = async {
-            let (mut watch, mut topics) = (ShardWatch::new(self), self.topic_changes());
+            let (mut watch, mut topics) =
+                (ShardWatch::new(&self.env.ownership), self.catalog.topic_changes());
             loop {
                 tokio::select! {
                     () = watch.changed() => {}
                     Ok(()) = topics.changed() => {}
                 }
-                if let Some(is_gained) = watch.gained(self)
+                if let Some(is_gained) = watch.gained(&self.env.ownership)
                     && let Err(error) = self.load_open_transactions(is_gained).await
                 {
-                    self.failed("loading transactions", &error);
+                    self.env.failures.failed("loading transactions", &error);
                     // A transaction that is not in memory would never time out.
                     sleep(LOAD_PAUSE).await;
-                    watch = ShardWatch::new(self);
+                    watch = ShardWatch::new(&self.env.ownership);
                 }
             }
         };
@@ -57,7 +58,7 @@ impl Broker {
         is_gained: impl Fn(&str) -> bool,
     ) -> Result<(), TransactionError> {
         let mut pages = Pages::default();
-        while let Some(page) = pages.next(self.storage().groups()).await? {
+        while let Some(page) = pages.next(self.env.storage.groups()).await? {
             let open = page.iter().filter(|(id, record)| record.state() == State::Ongoing && is_gained(id));
             let loaded = join_all(open.map(|(id, _)| self.with_lock(id, |_| async { Ok(()) }))).await;
             // The next owner loads the transactions of a shard that has moved on.
@@ -77,11 +78,11 @@ impl Broker {
         sender: ProducerInstance,
         TransactionalOffsets { group, claim, rows, .. }: TransactionalOffsets,
     ) -> Result<(), TransactionError> {
-        let (broker, transaction) = (self.clone(), id.into());
+        let (coordinator, transaction) = (self.clone(), id.into());
         let requires = OffsetKey { topic: OFFSETS_PARTITION.topic, partition: OFFSETS_PARTITION.partition };
         let store = move |_: &dyn GroupStore, group: &str, rows| {
             let offsets = PendingOffsets { transaction, sender, requires, group: group.into(), rows };
-            broker.cluster().map(|cluster| cluster.add_pending_offsets(offsets))
+            coordinator.env.ownership.cluster().map(|cluster| cluster.add_pending_offsets(offsets))
         };
         let stored = groups.begin_commit(&group, claim, rows, store).await?.ok_or(TransactionError::Moved)?;
         Ok(admitted(stored.await?)?)
@@ -92,7 +93,9 @@ impl TransactionLock {
     /// Waits a while for the leaders to write the markers. The next transaction must not begin before that: a leader
     /// would take its batches for those of the last one.
     pub(super) async fn await_markers(&mut self) {
-        let (Some(cluster), began) = (self.broker.cluster(), Instant::now()) else { return };
+        let (Some(cluster), began) = (self.coordinator.env.ownership.cluster(), Instant::now()) else {
+            return;
+        };
         while self.slot.awaits_markers && !self.slot.tenure.is_over() && began.elapsed() < MARKERS_WAIT_MAX {
             match cluster.has_pending_markers(&self.id).await {
                 Ok(true) => sleep((began.elapsed() / 4).clamp(MARKERS_PAUSE.0, MARKERS_PAUSE.1)).await,

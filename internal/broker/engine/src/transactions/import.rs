@@ -7,10 +7,9 @@ use ottla_lean::boxed;
 use ottla_records::{ProducerId, TimestampMs};
 use ottla_storage::TransactionRow;
 
-use super::{TransactionError, rows};
-use crate::Broker;
+use super::{TransactionError, Transactions, rows};
 
-impl Broker {
+impl Transactions {
     /// Stores an id of another cluster. It replaces an earlier import.
     ///
     /// # Errors
@@ -22,11 +21,11 @@ impl Broker {
         imported: Imported,
     ) -> Result<(), TransactionError> {
         self.with_lock(id, move |mut lock| async move {
-            let unused = lock.broker.next_producer_id().await?;
+            let unused = lock.coordinator.next_producer_id().await?;
             let known = lock.transaction().ok().map(Transaction::record);
             let mut record =
                 imported.to_record(known, unused, lock.now().wall).ok_or(Refusal::InvalidState)?;
-            record.timeout = record.timeout.min(lock.broker.settings().transaction_max_timeout);
+            record.timeout = record.timeout.min(lock.coordinator.env.settings().transaction_max_timeout);
             lock.make(Some(Change::to(record))).await
         })
         .await

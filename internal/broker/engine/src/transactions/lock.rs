@@ -12,22 +12,22 @@ use ottla_storage::{
 use tokio::{sync::OwnedMutexGuard, task::yield_now};
 
 use super::{
-    TransactionError, now, rows,
+    TransactionError, Transactions, now, rows,
     table::{PartitionMemory, Slot},
 };
-use crate::{Broker, Topic, failures::ABORTED_TRANSACTIONS};
+use crate::{Topic, failures::ABORTED_TRANSACTIONS};
 
 /// How many markers are appended before other tasks get the thread.
 const MARKERS_AT_ONCE: usize = 500;
 
 /// The lock of one transactional id. Its other requests wait until this is dropped.
 pub struct TransactionLock {
-    pub(super) broker: Arc<Broker>,
+    pub(super) coordinator: Arc<Transactions>,
     pub(super) id: Arc<str>,
     pub(super) slot: OwnedMutexGuard<Slot>,
 }
 
-impl Broker {
+impl Transactions {
     /// Runs `work` with the lock of an id. It runs to its end even if the caller stops waiting.
     pub(super) async fn with_lock<T: Send + 'static, F>(
         self: &Arc<Self>,
@@ -37,8 +37,8 @@ impl Broker {
     where
         F: Future<Output = Result<T, TransactionError>> + Send,
     {
-        let (broker, id) = (self.clone(), id.into());
-        let task = spawn(async move { work(TransactionLock::take(broker, id).await?).await });
+        let (coordinator, id) = (self.clone(), id.into());
+        let task = spawn(async move { work(TransactionLock::take(coordinator, id).await?).await });
         task.await
             .unwrap_or(Err(TransactionError::Stopping))
             .inspect_err(|error| self.report_transaction_error(error))
@@ -47,16 +47,16 @@ impl Broker {
     fn report_transaction_error(&self, error: &TransactionError) {
         let what = "changing a transaction";
         match error {
-            TransactionError::Store(_) | TransactionError::NoMemory => self.failed(what, error),
-            TransactionError::TooLarge(_) => self.refused_request(what, error),
+            TransactionError::Store(_) | TransactionError::NoMemory => self.env.failures.failed(what, error),
+            TransactionError::TooLarge(_) => self.env.failures.refused_request(what, error),
             _ => {}
         }
     }
 
     pub(super) fn append_marker(&self, topic: &Topic, log: &Arc<dyn Log>, marker: Marker) -> Ticket {
-        let bytes = marker.to_batch(self.clock().wall(), self.leader_epoch().0);
+        let bytes = marker.to_batch(self.env.clock.wall(), self.env.ownership.leader_epoch().0);
         let header = BatchHeader::parse(&bytes).expect("a marker is a batch");
-        self.storage().append_marker(
+        self.env.storage.append_marker(
             log.clone(),
             Produced { bytes, header, stamp: Stamp::Keep, order_view: topic.order_view() },
         )
@@ -65,16 +65,16 @@ impl Broker {
 
 impl TransactionLock {
     /// Waits for the lock, and then runs the overdue steps.
-    async fn take(broker: Arc<Broker>, id: Arc<str>) -> Result<Self, TransactionError> {
+    async fn take(coordinator: Arc<Transactions>, id: Arc<str>) -> Result<Self, TransactionError> {
         if id.is_empty() {
             return Err(TransactionError::EmptyId);
         }
-        let tenure = broker.tenure(&id).ok_or(TransactionError::Moved)?;
-        let slot = broker.transactions.get_or_add(&id, tenure)?.lock_owned().await;
-        let mut lock = Self { broker, id, slot };
+        let tenure = coordinator.env.ownership.tenure(&id).ok_or(TransactionError::Moved)?;
+        let slot = coordinator.get_or_add(&id, tenure)?.lock_owned().await;
+        let mut lock = Self { coordinator, id, slot };
         if lock.slot.tenure.is_over() {
             // The slot may have been added just after those of its shard were dropped.
-            lock.broker.transactions.retain(|id| *id != *lock.id);
+            lock.coordinator.retain(|id| *id != *lock.id);
             return Err(TransactionError::Moved);
         }
         if lock.slot.is_unsure {
@@ -83,8 +83,9 @@ impl TransactionLock {
         let now = lock.now();
         lock.slot.used_at = now.monotonic;
         if lock.slot.transaction.is_none() {
-            lock.slot.transaction = rows::restore(lock.broker.storage().groups(), &lock.id, now).await?;
-            lock.slot.awaits_markers = lock.broker.cluster().is_some();
+            lock.slot.transaction =
+                rows::restore(lock.coordinator.env.storage.groups(), &lock.id, now).await?;
+            lock.slot.awaits_markers = lock.coordinator.env.ownership.cluster().is_some();
         }
         lock.write_markers().await;
         if lock.slot.awaits_markers {
@@ -104,15 +105,15 @@ impl TransactionLock {
     }
 
     pub(super) fn now(&self) -> Now {
-        now(&**self.broker.clock())
+        now(&*self.coordinator.env.clock)
     }
 
     /// The producer in its next epoch, or one with a new id. After a start it gets a new id, because epochs are too short to
     /// leave a gap for those that the original of a copy may have used.
     pub(super) async fn next_producer(&self) -> Result<ProducerInstance, StateStoreError> {
         match self.transaction().ok().and_then(|it| it.record().next_producer()) {
-            Some(next) if !self.broker.is_inherited(next.id) => Ok(next),
-            _ => Ok(ProducerInstance::new(self.broker.next_producer_id().await?.0, 0)),
+            Some(next) if !self.coordinator.is_inherited(next.id) => Ok(next),
+            _ => Ok(ProducerInstance::new(self.coordinator.next_producer_id().await?.0, 0)),
         }
     }
 
@@ -125,18 +126,20 @@ impl TransactionLock {
     /// Reports an abort that nobody has asked for. `why` has the `names` in it.
     pub(super) fn report_abort(&self, names: Vec<Named>, why: &str) {
         let case = Case { names, ..Case::new(&format!("transactional id {:?}", self.id), &why) };
-        self.broker
-            .conditions()
+        self.coordinator
+            .env
+            .conditions
             .raise(&ABORTED_TRANSACTIONS, case.naming(Named::TransactionalId(self.id.to_string())));
     }
 
     /// Makes a change, if there is one.
     pub(super) async fn make(&mut self, change: Option<Change>) -> Result<(), TransactionError> {
         let Some(change) = change else { return Ok(()) };
-        let stored = change.must_store.then(|| (self.broker.clone(), rows::to_stored(&self.id, &change)));
+        let stored =
+            change.must_store.then(|| (self.coordinator.clone(), rows::to_stored(&self.id, &change)));
         let store = async {
-            let Some((broker, stored)) = stored else { return Ok(()) };
-            Ok(broker.storage().groups().change_transaction(stored).await?)
+            let Some((coordinator, stored)) = stored else { return Ok(()) };
+            Ok(coordinator.env.storage.groups().change_transaction(stored).await?)
         };
         self.make_with(change, store).await
     }
@@ -147,7 +150,7 @@ impl TransactionLock {
         change: Change,
         store: impl Future<Output = Result<(), TransactionError>>,
     ) -> Result<(), TransactionError> {
-        let memory = self.broker.transactions.reserve_partitions(&self.slot, &change.partitions)?;
+        let memory = self.coordinator.reserve_partitions(&self.slot, &change.partitions)?;
         if change.record.marker().is_some() {
             self.slot.appending.closed().await;
         }
@@ -171,14 +174,14 @@ impl TransactionLock {
 
     /// Writes the missing markers. The next holder of the lock repeats those that fail; the decision holds anyway.
     async fn write_markers(&mut self) {
-        if self.broker.cluster().is_some() {
+        if self.coordinator.env.ownership.cluster().is_some() {
             if let Some(transaction) = self.slot.transaction.as_mut().filter(|it| !it.markers().is_empty()) {
                 transaction.markers_left(Vec::new());
                 (self.slot.awaits_markers, self.slot.partitions) = (true, PartitionMemory::default());
             }
             return self.await_markers().await;
         }
-        let Self { broker, slot, .. } = self;
+        let Self { coordinator, slot, .. } = self;
         let Some(transaction) = slot.transaction.as_mut().filter(|it| !it.markers().is_empty()) else {
             return;
         };
@@ -187,11 +190,11 @@ impl TransactionLock {
             if !tickets.is_empty() {
                 yield_now().await;
             }
-            let topics = broker.topics();
+            let topics = coordinator.catalog.topics();
             tickets.extend(markers.iter().filter_map(|&(partition, marker)| {
                 let topic = topics.with_id(partition.topic).filter(|topic| !topic.is_internal)?;
                 Some((
-                    broker.append_marker(topic, topic.partition(partition.partition.0)?, marker),
+                    coordinator.append_marker(topic, topic.partition(partition.partition.0)?, marker),
                     (partition, marker),
                 ))
             }));
@@ -199,7 +202,7 @@ impl TransactionLock {
         let mut left = Vec::new();
         for (ticket, marker) in tickets {
             if let Some(error) = ticket.await.err().filter(|error| *error != AppendError::Deleted) {
-                broker.failed("writing the marker of a transaction", &error);
+                coordinator.env.failures.failed("writing the marker of a transaction", &error);
                 left.push(marker);
             }
         }

@@ -11,6 +11,7 @@
 //! | `open` | the open transactions of partitions, and the ids that they belong to |
 //! | `upkeep` | time-outs, missing markers and expired ids |
 //! | `cluster` | the steps that differ when other brokers lead the partitions |
+//! | `producer_ids` | gives out producer ids, also to producers without transactions |
 //! | `rows` | records as rows of the store, and back |
 //!
 //! Invariants:
@@ -25,6 +26,7 @@ mod cluster;
 mod import;
 mod lock;
 mod open;
+mod producer_ids;
 mod requests;
 mod rows;
 mod table;
@@ -40,14 +42,14 @@ use ottla_records::PartitionIndex;
 use ottla_storage::{AppendError, Clock, StateStoreError};
 use thiserror::Error;
 
-pub(crate) use self::table::Transactions;
 pub use self::{
-    admin::{TransactionMetrics, TransactionOverview},
+    admin::TransactionOverview,
     batches::BatchesError,
     import::imported_row,
     lock::TransactionLock,
     open::OpenInPartition,
     requests::TransactionalOffsets,
+    table::{TransactionMetrics, Transactions},
 };
 use crate::{Topic, groups::GroupError, internal::OFFSETS_TOPIC};
 

@@ -11,8 +11,8 @@ use ottla_lean::{LeanSort, boxed};
 use ottla_records::ProducerId;
 use ottla_storage::OpenTransaction;
 
-use super::{TransactionError, partition_of, rows::Pages};
-use crate::{Broker, Topic, Topics};
+use super::{TransactionError, Transactions, partition_of, rows::Pages};
+use crate::{Topic, Topics};
 
 /// Transactional ids, by their producers.
 type Owners = HashMap<ProducerId, Arc<str>>;
@@ -39,7 +39,7 @@ impl Topics {
     }
 }
 
-impl Broker {
+impl Transactions {
     /// The open transactions in the partitions of these topics that this broker leads.
     ///
     /// # Errors
@@ -51,7 +51,9 @@ impl Broker {
     ) -> Result<Vec<OpenInPartition>, TransactionError> {
         let mut found = Vec::new();
         for topic in topics {
-            for (partition, log) in topic.partitions.iter().enumerate().filter(|(_, log)| self.leads(log)) {
+            for (partition, log) in
+                topic.partitions.iter().enumerate().filter(|(_, log)| self.env.ownership.leads(log))
+            {
                 let open =
                     |transaction| OpenInPartition { topic: topic.clone(), partition, transaction, id: None };
                 found.extend(log.open_transactions().into_iter().map(open));
@@ -80,9 +82,7 @@ impl Broker {
         if producers.is_empty() {
             return owners;
         }
-        for id in
-            self.transactions.ids(|slot| slot.is_none_or(|slot| slot.transaction.as_ref().is_some_and(owns)))
-        {
+        for id in self.ids(|slot| slot.is_none_or(|slot| slot.transaction.as_ref().is_some_and(owns))) {
             let found = self.look_at(&id, owned).await.unwrap_or_default();
             owners.extend(found.into_iter().map(|producer| (producer, id.clone())));
             if owners.len() == producers.len() {
@@ -98,8 +98,8 @@ impl Broker {
         producers: &HashSet<ProducerId>,
     ) -> Result<Owners, TransactionError> {
         let (mut owners, mut pages) = (Owners::new(), Pages::default());
-        while self.cluster().is_some() && owners.len() < producers.len() {
-            let Some(page) = pages.next(self.storage().groups()).await? else { break };
+        while self.env.ownership.cluster().is_some() && owners.len() < producers.len() {
+            let Some(page) = pages.next(self.env.storage.groups()).await? else { break };
             for (id, record) in page {
                 let known = record.previous.map(|it| it.producer.id).into_iter().chain([record.producer.id]);
                 owners.extend(known.filter(|it| producers.contains(it)).map(|it| (it, id.clone())));

@@ -10,11 +10,8 @@ use ottla_lean::boxed;
 use ottla_records::{Outcome, ProducerInstance};
 use ottla_storage::{GroupStore, OffsetRow, TransactionChange};
 
-use super::{OFFSETS_PARTITION, TransactionError, TransactionLock, rows};
-use crate::{
-    Broker,
-    groups::{CommitClaim, Groups},
-};
+use super::{OFFSETS_PARTITION, TransactionError, TransactionLock, Transactions, rows};
+use crate::groups::{CommitClaim, Groups};
 
 /// Offsets that count if their transaction commits.
 #[derive(Debug)]
@@ -27,7 +24,7 @@ pub struct TransactionalOffsets {
     pub joins: bool,
 }
 
-impl Broker {
+impl Transactions {
     /// Gives a transactional id to a producer. Aborts its open transaction, and fences earlier producers. `sender` is
     /// `None` for a new instance.
     #[boxed]
@@ -37,10 +34,10 @@ impl Broker {
         sender: Option<ProducerInstance>,
         timeout: Duration,
     ) -> Result<ProducerInstance, TransactionError> {
-        let most = self.settings().transaction_max_timeout;
+        let most = self.env.settings().transaction_max_timeout;
         if !id.is_empty() && (timeout.is_zero() || timeout > most) {
             let error = TransactionError::Timeout(most);
-            self.refused_request("starting a transactional producer", &error);
+            self.env.failures.refused_request("starting a transactional producer", &error);
             return Err(error);
         }
         self.with_lock(id, move |mut lock| async move {
@@ -89,7 +86,7 @@ impl Broker {
         sender: ProducerInstance,
         offsets: TransactionalOffsets,
     ) -> Result<(), TransactionError> {
-        if self.capabilities().admits_transactions {
+        if self.env.storage.capabilities().admits_transactions {
             return self.commit_in_any_transaction(groups, id, sender, offsets).await;
         }
         let TransactionalOffsets { group, claim, rows, joins } = offsets;

@@ -7,16 +7,16 @@ use ottla_coordinator::{
     transaction::{State, Transaction},
 };
 use ottla_lean::SortedSet;
-use ottla_records::ProducerInstance;
-use ottla_storage::{Budget, Clock, Refusals, Reservation, StateStoreError, Storage, Tenure};
+use ottla_records::{ProducerInstance, TimestampMs};
+use ottla_storage::{Budget, Refusals, Reservation, StateStoreError, Tenure};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use super::{
-    OFFSETS_PARTITION, TransactionError, TransactionMetrics, now, partition_of,
+    OFFSETS_PARTITION, TransactionError, now, partition_of,
     rows::{self, Pages},
 };
-use crate::Topics;
+use crate::{Catalog, Env};
 
 /// The memory for an id, besides its text.
 const ID_BYTES: usize = 1024;
@@ -100,8 +100,22 @@ impl Slot {
     }
 }
 
-/// The transactional ids in memory.
-pub(crate) struct Transactions {
+/// A summary of the transactional ids in memory.
+#[derive(Clone, Debug, Default)]
+pub struct TransactionMetrics {
+    pub memory_bytes: usize,
+    /// How many have an unfinished transaction, or a request in progress.
+    pub open: usize,
+    /// The start and the id of the oldest unfinished transaction, among the ids without a request in progress.
+    pub oldest: Option<(TimestampMs, Arc<str>)>,
+}
+
+/// The transaction coordinator.
+pub struct Transactions {
+    pub(super) env: Arc<Env>,
+    pub(super) catalog: Arc<Catalog>,
+    /// The reserved producer ids: the next one, and how many are left.
+    pub(super) producer_ids: tokio::sync::Mutex<(i64, u32)>,
     slots: Mutex<HashMap<Arc<str>, SharedSlot>>,
     memory: Budget,
     /// One open transaction at a time may exceed `memory`. Otherwise all of them could wait for each other until they time out.
@@ -115,12 +129,15 @@ pub(crate) struct Transactions {
 impl Transactions {
     /// Finds the transactions that are open in the store or in a log. They are kept even beyond `memory_bytes`.
     pub(crate) async fn load(
-        storage: &dyn Storage,
-        topics: &Topics,
-        clock: &dyn Clock,
+        env: &Arc<Env>,
+        catalog: Arc<Catalog>,
         memory_bytes: usize,
     ) -> Result<Self, StateStoreError> {
+        let (storage, topics, clock) = (&env.storage, catalog.topics(), &*env.clock);
         let mut table = Self {
+            env: env.clone(),
+            catalog,
+            producer_ids: tokio::sync::Mutex::default(),
             slots: Mutex::default(),
             memory: Budget::new(memory_bytes),
             overdraft: Arc::new(Semaphore::new(1)),
@@ -132,7 +149,7 @@ impl Transactions {
             return Ok(table);
         }
         let mut in_logs: HashMap<_, Vec<_>> = HashMap::new();
-        // A view gets its own marker before any twin. After a repair, its open transaction can differ from those of the partitions.
+        // A view gets its own marker before any view batch. After a repair, its open transaction can differ from those of the partitions.
         let (views, others): (Vec<_>, Vec<_>) = topics.all().partition(|topic| topic.is_view());
         for topic in views.into_iter().chain(others) {
             for (index, log) in (0..).zip(topic.partitions.iter()) {
@@ -169,6 +186,7 @@ impl Transactions {
             }
         }
         table.hanging = in_logs.into_values().flatten().collect();
+        table.review_hanging_transactions();
         Ok(table)
     }
 
@@ -201,7 +219,8 @@ impl Transactions {
             .collect()
     }
 
-    pub(super) fn metrics(&self) -> TransactionMetrics {
+    /// Sums up the transactions, without waiting for any.
+    pub fn transaction_metrics(&self) -> TransactionMetrics {
         let open = self.ids(|slot| !slot.is_some_and(Slot::is_idle));
         let start = |id: &str| self.get(id)?.try_lock().ok()?.transaction.as_ref()?.record().started_at();
         TransactionMetrics {
@@ -226,11 +245,11 @@ impl Transactions {
             return Err(TransactionError::TooLarge(self.memory.total() / 2 / PARTITION_BYTES));
         }
         // New transactions leave a quarter to the open ones, which may need it before they can end.
-        let has_room = || held > 0 || self.memory.free() >= more + self.memory.total() / 4;
-        if !has_room() {
+        let fits = || held > 0 || self.memory.free() >= more + self.memory.total() / 4;
+        if !fits() {
             self.evict(Duration::MAX);
         }
-        if !has_room() {
+        if !fits() {
             return Err(TransactionError::NoMemory);
         }
         let (reservation, overdraft) = match self.reserve(more) {
@@ -241,7 +260,7 @@ impl Transactions {
         Ok(PartitionMemory { bytes: more, reservation, overdraft })
     }
 
-    /// Reserves memory. Idle ids make room for it.
+    /// Reserves memory. It evicts idle ids if necessary.
     fn reserve(&self, bytes: usize) -> Result<Reservation, TransactionError> {
         let after_eviction = || {
             self.evict(Duration::MAX);

@@ -7,8 +7,7 @@ use ottla_coordinator::transaction::{Record, Transaction};
 use ottla_lean::boxed;
 use tokio::time::sleep;
 
-use super::{TransactionError, now, rows::Pages};
-use crate::Broker;
+use super::{TransactionError, Transactions, now, rows::Pages};
 
 /// How late a time-out may be noticed.
 const TICK: Duration = Duration::from_millis(500);
@@ -17,7 +16,7 @@ const IDLE: Duration = Duration::from_secs(120);
 /// How many overdue transactions end at a time.
 const AT_ONCE: usize = 250;
 
-impl Broker {
+impl Transactions {
     /// Ends overdue transactions and deletes expired ids. It must run as long as producers can use transactions, and never
     /// returns.
     #[boxed]
@@ -30,11 +29,11 @@ impl Broker {
         };
         let expiring = async {
             loop {
-                sleep(self.settings().transactional_id_check_interval).await;
+                sleep(self.env.settings().transactional_id_check_interval).await;
                 let task = "deleting expired transactional ids";
                 match self.expire_transactional_ids().await {
-                    Ok(()) => self.task_succeeded(task),
-                    Err(error @ TransactionError::Store(_)) => self.task_failed(task, &error),
+                    Ok(()) => self.env.failures.task_succeeded(task),
+                    Err(error @ TransactionError::Store(_)) => self.env.failures.task_failed(task, &error),
                     // The id has moved, or is in use again.
                     Err(_) => {}
                 }
@@ -44,36 +43,33 @@ impl Broker {
     }
 
     async fn end_overdue_transactions(self: &Arc<Self>) {
-        let now = now(&**self.clock());
+        let now = now(&*self.env.clock);
         let is_overdue = |it: &Transaction| {
             it.is_timed_out(now) || it.overdue_store(now).is_some() || !it.markers().is_empty()
         };
-        let ids = self
-            .transactions
-            .ids(|slot| slot.and_then(|slot| slot.transaction.as_ref()).is_some_and(is_overdue));
+        let ids = self.ids(|slot| slot.and_then(|slot| slot.transaction.as_ref()).is_some_and(is_overdue));
         for ids in ids.chunks(AT_ONCE) {
             // Taking the lock runs the overdue steps. After an error, the next tick tries again.
             join_all(ids.iter().map(|id| self.with_lock(id, |_| async { Ok(()) }))).await;
         }
-        self.transactions
-            .evict(now.monotonic.saturating_sub(IDLE.min(self.settings().transactional_id_expiration)));
+        self.evict(now.monotonic.saturating_sub(IDLE.min(self.env.settings().transactional_id_expiration)));
     }
 
     async fn expire_transactional_ids(self: &Arc<Self>) -> Result<(), TransactionError> {
-        let age = self.settings().transactional_id_expiration;
+        let age = self.env.settings().transactional_id_expiration;
         let limit =
-            self.time().now_for_age(age).0.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX));
+            self.env.time.now_for_age(age).0.saturating_sub(age.as_millis().try_into().unwrap_or(i64::MAX));
         let is_old = move |record: &Record| record.updated_at.0 <= limit;
         let mut pages = Pages::default();
-        while let Some(page) = pages.next(self.storage().groups()).await? {
+        while let Some(page) = pages.next(self.env.storage.groups()).await? {
             // An id in memory was used a moment ago, whatever the wall clock says.
             let old = page.iter().filter(|(id, record)| {
-                is_old(record) && self.coordinates(id) && self.transactions.get(id).is_none()
+                is_old(record) && self.env.ownership.coordinates(id) && self.get(id).is_none()
             });
             let deletions = old.map(|(id, _)| {
                 self.with_lock(id, move |mut lock| async move {
                     if lock.slot.transaction.take_if(|it| it.is_idle() && is_old(it.record())).is_some() {
-                        lock.broker.storage().groups().delete_transaction(&lock.id).await?;
+                        lock.coordinator.env.storage.groups().delete_transaction(&lock.id).await?;
                     }
                     Ok(())
                 })

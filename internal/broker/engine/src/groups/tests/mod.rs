@@ -89,7 +89,7 @@ impl Fixture {
             consumer,
             ..GroupSettings::new(&broker.settings(), subscription, EMBEDDED)
         };
-        let (mut owner, groups) = Owner::load(broker.clone(), settings).await.unwrap();
+        let (mut owner, groups) = Owner::load(broker.group_parts(), settings).await.unwrap();
         owner.scheduler.memberless_max = 2;
         (groups, spawn(owner.run()))
     }
@@ -117,7 +117,7 @@ impl Fixture {
     async fn create(&self, name: &str, partitions: i32) -> Arc<crate::Topic> {
         let topic =
             TopicRequest { name: name.into(), partitions: Some(partitions), ..TopicRequest::default() };
-        self.broker.create(topic).await.unwrap()
+        self.broker.controller().create(topic).await.unwrap()
     }
 
     /// Makes the group's only member leave.

@@ -34,7 +34,7 @@ async fn offsets_are_deleted_with_their_topic() {
         ..fixture.offset(0, 5)
     };
     fixture.groups.commit(GROUP, nobody(), vec![fixture.offset(0, 1), other.clone()]).await.unwrap();
-    fixture.broker.delete(clicks.id).await.unwrap();
+    fixture.broker.controller().delete(clicks.id).await.unwrap();
     let page = fixture.groups.fetch_offset_page(GROUP, None, None, 10).await.unwrap();
     assert_eq!(page.rows, [fixture.offset(0, 1)]);
 }
@@ -49,7 +49,7 @@ async fn a_commit_that_races_with_the_deletion_of_its_topic_leaves_no_offset() {
         topic_name: "clicks".into(),
         ..fixture.offset(0, 5)
     };
-    fixture.broker.delete(clicks.id).await.unwrap();
+    fixture.broker.controller().delete(clicks.id).await.unwrap();
     fixture.groups.commit(GROUP, nobody(), vec![late, fixture.offset(0, 1)]).await.unwrap();
     let page = fixture.groups.fetch_offset_page(GROUP, None, None, 10).await.unwrap();
     assert_eq!(page.rows, [fixture.offset(0, 1)]);
@@ -62,7 +62,7 @@ async fn remaining_offsets_of_deleted_topics_are_deleted_later() {
     fixture.groups.commit(GROUP, nobody(), vec![fixture.offset(0, 1)]).await.unwrap();
     let store = MemoryStorage::of(fixture.broker.storage()).groups().clone();
     store.fail_changes(Some(StateStoreError::DiskFull));
-    fixture.broker.delete(topic).await.unwrap();
+    fixture.broker.controller().delete(topic).await.unwrap();
     assert!(store.has_offsets(GROUP).await.unwrap());
     store.fail_changes(None);
     fixture.clock.advance(Duration::from_secs(24 * 3600));
@@ -210,7 +210,12 @@ async fn offsets_from_before_a_correction_of_the_clock_survive_its_confirmation(
     fixture.clock.set_wall_by(500 * 86_400_000);
     for (seconds, cases) in [(1, 1), (fixture.broker.clock().wall().0 / 1000, 0)] {
         let change = ("clock.confirmed.at".into(), SettingChange::Set(seconds.to_string()));
-        fixture.broker.alter_broker(Brokers::All, SettingChanges::Some(vec![change]), false).await.unwrap();
+        fixture
+            .broker
+            .controller()
+            .alter_broker(Brokers::All, SettingChanges::Some(vec![change]), false)
+            .await
+            .unwrap();
         assert_eq!(fixture.broker.conditions().cases("clock-ahead").len(), cases);
         crate::groups::expiry::sweep(&fixture.groups, LONG).await.unwrap();
         assert_eq!(fixture.committed(0).await, Some(1));

@@ -30,7 +30,7 @@ async fn a_subscribed_topic_is_assigned_when_it_is_created() {
     fixture.create("clicks", 3).await;
     until_assigned(&fixture, 7).await;
     let clicks = fixture.broker.topics().named("clicks").unwrap().id;
-    fixture.broker.delete(clicks).await.unwrap();
+    fixture.broker.controller().delete(clicks).await.unwrap();
     until_assigned(&fixture, 4).await;
 }
 
@@ -63,7 +63,7 @@ async fn a_regular_expression_follows_created_and_deleted_topics() {
     fixture.restart().await;
     fixture.clock.advance(Duration::from_secs(2));
     let orders = fixture.broker.topics().named("orders").unwrap().id;
-    fixture.broker.delete(orders).await.unwrap();
+    fixture.broker.controller().delete(orders).await.unwrap();
     until_assigned(&fixture, 2).await;
 }
 

@@ -4,10 +4,10 @@ use ottla_coordinator::{classic, consumer};
 use ottla_lean::SortedMap;
 use ottla_storage::{GroupKind, StoredGroup};
 
+use super::format::{GroupMetadata, MemberMetadata, assignment, subscription};
 use crate::{
     Topics,
-    groups::documents::{UnreadableGroup, read_classic, read_consumer},
-    offsets_topic::{GroupMetadata, MemberMetadata, assignment, subscription},
+    groups::{UnreadableGroup, read_classic, read_consumer},
 };
 
 impl GroupMetadata {

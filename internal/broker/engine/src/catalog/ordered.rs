@@ -1,104 +1,27 @@
 //! Ordered topics: a topic with `order.view` has a view, which is a read-only topic with all its records in one order.
 //!
-//! The view is an ordinary log. The storage appends a twin of each batch and marker to it; see [`Produced::order_view`]. So
+//! The view is an ordinary log. The storage appends a copy of each batch and marker to it; see [`Produced::order_view`]. So
 //! reads, groups and retention treat it like any other. The two topics are created and deleted in one change.
 //!
 //! [`Produced::order_view`]: ottla_storage::Produced::order_view
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use ottla_lean::SortedMap;
 use ottla_security::{Operation, ResourceKind};
 use ottla_storage::{
-    CreateTopicError, Log, NewTopic, ORDER_TOPIC, ORDER_VIEW, StateStoreError, Storage, StoredSettings,
-    TopicRow, TopicState,
+    CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, StateStoreError, Storage, StoredSettings, TopicRow,
+    TopicState,
 };
 
+use super::{Catalog, CreateError};
 use crate::{
-    Broker, CreateError, ProduceError, Topic, TopicRequest, Topics,
-    client_settings::ClientSettings,
-    internal, names,
+    LiveSettings, Topic, Topics, internal, names,
     settings::{BrokerSettings, TopicSettings},
-    topics::fresh_id,
+    topics::{Order, fresh_id},
 };
 
-/// Tells whether a topic is plain, ordered, or a view.
-#[derive(Clone, Debug)]
-pub(crate) enum Order {
-    None,
-    /// An ordered topic. It has the log of its view once both are in a snapshot.
-    Topic(OnceLock<Arc<dyn Log>>),
-    View,
-}
-
-impl Order {
-    pub(crate) fn of(settings: &TopicSettings) -> Self {
-        match (settings.view_name(), settings.viewed_name()) {
-            (Some(_), _) => Self::Topic(OnceLock::new()),
-            (None, Some(_)) => Self::View,
-            (None, None) => Self::None,
-        }
-    }
-}
-
-impl Topic {
-    /// Whether it is the view of an ordered topic.
-    pub fn is_view(&self) -> bool {
-        matches!(self.order, Order::View)
-    }
-
-    /// Checks that clients can write to the topic.
-    ///
-    /// # Errors
-    /// If it is internal or a view.
-    pub fn check_writable(&self) -> Result<(), ProduceError> {
-        match &self.order {
-            _ if self.is_internal => Err(ProduceError::Internal),
-            Order::View => Err(ProduceError::View(self.given.viewed_name().unwrap_or_default().into())),
-            Order::Topic(view) if view.get().is_none() => Err(ProduceError::ViewMissing),
-            _ => Ok(()),
-        }
-    }
-
-    /// The log that gets the twins of the topic's batches.
-    pub(crate) fn order_view(&self) -> Option<Arc<dyn Log>> {
-        match &self.order {
-            Order::Topic(view) => view.get().cloned(),
-            Order::None | Order::View => None,
-        }
-    }
-}
-
-impl Topics {
-    /// The view of an ordered topic.
-    pub fn view_of(&self, topic: &Topic) -> Option<&Arc<Topic>> {
-        self.named(topic.given.view_name()?).filter(|view| view.given.viewed_name() == Some(&topic.name))
-    }
-
-    /// The ordered topic of a view.
-    pub fn viewed_by(&self, view: &Topic) -> Option<&Arc<Topic>> {
-        self.named(view.given.viewed_name()?).filter(|topic| topic.given.view_name() == Some(&view.name))
-    }
-
-    /// Gives an ordered topic the log of its view. `added` is either of the two.
-    pub(crate) fn link_view(&self, added: &Topic) {
-        let topic = self.viewed_by(added).map_or(added, |topic| topic);
-        if let (Order::Topic(link), Some(log)) =
-            (&topic.order, self.view_of(topic).and_then(|view| view.partition(0)))
-        {
-            link.get_or_init(|| log.clone());
-        }
-    }
-}
-
-impl TopicRequest {
-    /// The name of the view that the request would create too. The client needs the permission for both names.
-    pub fn view_name(&self) -> Option<&str> {
-        self.settings.iter().rfind(|(name, _)| name == ORDER_VIEW)?.1.as_deref().map(str::trim)
-    }
-}
-
-impl Broker {
+impl Catalog {
     /// The second topic for which this operation needs the same permission. Reading a view reveals the records of its topic,
     /// and deleting an ordered topic deletes its view.
     pub fn also_affected(&self, operation: Operation, kind: ResourceKind, name: &str) -> Option<Arc<str>> {
@@ -113,18 +36,18 @@ impl Broker {
     }
 
     /// The settings that the view would get if the topic were created now, with these settings and partitions.
-    pub(crate) fn first_view_settings(
+    pub(super) fn first_view_settings(
         &self,
         topic: &Topic,
         given: &TopicSettings,
         partitions: usize,
     ) -> TopicSettings {
-        given.of_view(&topic.name, partitions as u32, &self.settings())
+        given.of_view(&topic.name, partitions as u32, &self.env.settings())
     }
 
     /// Lets the view of a topic keep more records, before the topic gets these settings and partitions. Returns `false` if
     /// another broker has changed the view in the meantime.
-    pub(crate) async fn extend_view_retention(
+    pub(super) async fn extend_view_retention(
         &self,
         topic: &Topic,
         given: &TopicSettings,
@@ -132,14 +55,14 @@ impl Broker {
     ) -> Result<bool, StateStoreError> {
         let Some(view) = self.topics().view_of(topic).cloned() else { return Ok(true) };
         let old = self.first_view_settings(topic, &topic.given, topic.partitions.len());
-        let (new, broker) = (self.first_view_settings(topic, given, partitions), self.settings());
+        let (new, broker) = (self.first_view_settings(topic, given, partitions), self.env.settings());
         let next = view.given.following((&old, &broker), (&new, &broker));
         Ok(next == view.given || self.replace_settings(&view, next).await?)
     }
 
     /// The same for all views, before the broker gets these settings.
     pub(crate) async fn prepare_views(&self, new: &BrokerSettings) -> Result<bool, StateStoreError> {
-        let (topics, old) = (self.topics(), self.settings());
+        let (topics, old) = (self.topics(), self.env.settings());
         for topic in topics.all() {
             let Some(view) = topics.view_of(topic) else { continue };
             let next = view.given.following_defaults(&topic.given, topic.partitions.len(), [&old, new]);
@@ -151,26 +74,26 @@ impl Broker {
     }
 
     /// Stores an ordered topic and its view. Returns the topic's row, and the view with its log.
-    pub(crate) async fn store_ordered(
+    pub(super) async fn store_ordered(
         &self,
         topic: NewTopic,
         settings: &TopicSettings,
         view_name: &str,
     ) -> Result<(TopicRow, Arc<Topic>), CreateTopicError> {
-        let given = settings.of_view(&topic.name, topic.partitions, &self.settings());
+        let given = settings.of_view(&topic.name, topic.partitions, &self.env.settings());
         let view = NewTopic {
-            id: fresh_id(&**self.random()),
+            id: fresh_id(&*self.env.random),
             name: view_name.into(),
             partitions: 1,
             settings: given.to_stored(),
             replicas: topic.replicas,
         };
-        let [topic, view] = self.storage().topics().create_ordered(topic, view).await?;
-        Ok((topic, Arc::new(Topic::open(self.storage(), &self.settings(), view, given))))
+        let [topic, view] = self.env.storage.topics().create_ordered(topic, view).await?;
+        Ok((topic, Arc::new(Topic::open(&*self.env.storage, &self.env.settings(), view, given))))
     }
 }
 
-/// Does the work of [`Broker::prepare_views`] at a start with other defaults than the `earlier` ones. It must precede the opening of
+/// Does the work of [`Catalog::prepare_views`] at a start with other defaults than the `earlier` ones. It must precede the opening of
 /// the logs, which could delete records at once. Returns `false` if another broker has made a change in the meantime.
 pub(crate) async fn prepare_stored_views(
     storage: &dyn Storage,
@@ -192,8 +115,8 @@ pub(crate) async fn prepare_stored_views(
     for (name, text) in earlier {
         let _unknown_to_this_release = old.apply(name, text);
     }
-    let old = ClientSettings::load(storage, old).await?.broker();
-    let new = ClientSettings::load(storage, configured.clone()).await?.broker();
+    let old = LiveSettings::load(storage, old).await?.broker();
+    let new = LiveSettings::load(storage, configured.clone()).await?.broker();
     let by_name = SortedMap::from_iter(rows.iter().map(|row| (&row.name, row)));
     for view in &rows {
         if let Some(topic) = view.settings.get(ORDER_TOPIC).and_then(|name| by_name.get(name))
@@ -210,7 +133,7 @@ pub(crate) async fn prepare_stored_views(
 }
 
 /// Checks `order.view` and `order.topic` for a new topic. Returns the name of its view, which may still be taken.
-pub(crate) fn check_order<'a>(
+pub(super) fn check_order<'a>(
     topic: &str,
     settings: &'a TopicSettings,
 ) -> Result<Option<&'a str>, CreateError> {
@@ -233,7 +156,7 @@ pub(crate) fn check_order<'a>(
 }
 
 /// The error for a view whose name is taken. With [`CreateError::Exists`], clients would assume that the ordered topic exists.
-pub(crate) fn view_name_taken(view: &str) -> CreateError {
+pub(super) fn view_name_taken(view: &str) -> CreateError {
     CreateError::View(format!(
         "{ORDER_VIEW} must name a new topic, but '{view}' is taken. If a client has created it by asking for it, stop that \
          client and delete the topic"

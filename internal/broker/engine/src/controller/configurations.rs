@@ -1,4 +1,4 @@
-//! Keeps the stored configurations of a cluster's brokers up to date. `settings/agreed.rs` derives the effective settings from them.
+//! Keeps the stored configurations of a cluster's brokers up to date. `ottla-settings` derives the effective settings from them.
 //!
 //! Invariant: a configuration counts until its broker replaces it, or has been away for an hour. So a broker with an outdated
 //! file deletes nothing early while the others restart.
@@ -6,20 +6,21 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_lean::SortedMap;
-use ottla_storage::{SettingsOwner, StateStoreError, StoredSettings};
+use ottla_storage::{SettingsOwner, StateStoreError, Storage, StoredSettings};
 
+use super::Controller;
 use crate::{
-    broker::Broker,
-    settings::{Configurations, unknown_configuration},
+    catalog::prepare_stored_views,
+    settings::{BrokerSettings, Configurations, configurations, unknown_configuration},
 };
 
 /// How often a broker looks for absent brokers, if nothing else happens.
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const ABSENCE_MAX: Duration = Duration::from_secs(3600);
 
 /// One broker's watch over the stored configurations.
 #[derive(Default)]
-pub(crate) struct ConfigurationWatch {
+pub(super) struct ConfigurationWatch {
     /// Since when each broker with a stored configuration has been away.
     absences: SortedMap<i32, Duration>,
     /// The version of the settings that was checked last, and the warnings about it.
@@ -28,15 +29,15 @@ pub(crate) struct ConfigurationWatch {
 
 impl ConfigurationWatch {
     /// Makes the changes that are due, and warns if this broker's configuration has been overruled.
-    pub(crate) async fn check(&mut self, broker: &Arc<Broker>) {
-        let (own, view) = (&broker.client_settings, broker.view());
+    pub(super) async fn check(&mut self, controller: &Arc<Controller>) {
+        let (own, view) = (&controller.env.live_settings, controller.env.ownership.view());
         let is_member = |node| view.nodes.iter().any(|it| it.id == node);
-        let gone = self.gone(&own.configurations.read(), is_member, broker.clock().monotonic());
-        if broker.is_in_touch() && broker.next_configuration(&gone).is_some() {
-            let store = async move |broker: Arc<Broker>| broker.store_configurations(&gone).await;
-            let _only_at_shutdown = broker.change_topics(store).await;
+        let gone = self.gone(&own.configurations.read(), is_member, controller.env.clock.monotonic());
+        if controller.env.ownership.is_in_touch() && controller.next_configuration(&gone).is_some() {
+            let store = async move |controller: Arc<Controller>| controller.store_configurations(&gone).await;
+            let _only_at_shutdown = controller.change(store).await;
         }
-        let version = Some(broker.settings_version());
+        let version = Some(controller.env.live_settings.settings_version());
         if self.reported.0 != version {
             let warnings = own.configured.clone().agree_with(&own.configurations.read());
             // No condition: configurations differ during each rolling change, and the brokers agree on the safe value.
@@ -54,7 +55,7 @@ impl ConfigurationWatch {
     }
 }
 
-impl Broker {
+impl Controller {
     /// Stores this broker's configuration, notes the members that do not tell theirs, and forgets those that are `gone`. The caller
     /// must be the only one that changes settings. After a failure, the next check tries again.
     pub(crate) async fn store_configurations(&self, gone: &[i32]) {
@@ -66,17 +67,17 @@ impl Broker {
             Ok::<_, StateStoreError>(())
         };
         if let Err(error) = changes.await {
-            self.failed("storing the configuration of a broker", &error);
+            self.env.failures.failed("storing the configuration of a broker", &error);
         }
     }
 
     /// A broker whose stored configuration must change, with the new one.
     fn next_configuration(&self, gone: &[i32]) -> Option<(i32, StoredSettings)> {
-        let (cluster, configured) = (self.cluster()?, &self.client_settings.configured);
+        let (cluster, configured) = (self.env.ownership.cluster()?, &self.env.live_settings.configured);
         let (me, own, view) = (configured.node_id, configured.to_share(), cluster.view());
         let mut old = Vec::from_iter(view.nodes.iter().map(|node| node.id));
         old.retain(|node| *node != me && !cluster.answers_calls(*node));
-        let stored = self.client_settings.configurations.read();
+        let stored = self.env.live_settings.configurations.read();
         // This comes first, because the broker's new configuration may permit deletions.
         if let Some(node) = old.into_iter().find(|node| !stored.contains_key(node)) {
             return Some((node, unknown_configuration()));
@@ -95,12 +96,12 @@ impl Broker {
         node: i32,
         stored: StoredSettings,
     ) -> Result<(), StateStoreError> {
-        let mut all = self.client_settings.configurations.read().clone();
+        let mut all = self.env.live_settings.configurations.read().clone();
         all.insert(node, stored.clone());
-        let (before, mut after) = (self.settings(), self.client_settings.configured.clone());
+        let (before, mut after) = (self.env.settings(), self.env.live_settings.configured.clone());
         after.agree_with(&all);
         let after = after.with_changes_of(&before);
-        if self.prepare_views(&after).await?
+        if self.catalog.prepare_views(&after).await?
             && self.store_settings(SettingsOwner::Configuration(node), stored).await?
         {
             for [before, now] in after.shortened(&before.to_share()) {
@@ -112,6 +113,53 @@ impl Broker {
         }
         Ok(())
     }
+}
+
+/// Adds the settings of an earlier start that must not get lost, and stores those of this one. Returns the added ones.
+pub(crate) async fn remember_configured(
+    storage: &dyn Storage,
+    settings: &mut BrokerSettings,
+) -> Result<Option<StoredSettings>, StateStoreError> {
+    let earlier = storage.settings().load_configured().await?;
+    let brokers = match storage.cluster() {
+        Some(_) => configurations(storage.settings().load_settings().await?),
+        None => Configurations::new(),
+    };
+    // In a cluster, the last start may be that of a broker with an outdated file. So this broker's own last start comes first.
+    let own = brokers.get(&settings.node_id);
+    let kept = earlier.as_ref().map(|earlier| {
+        own.into_iter().chain([earlier]).flat_map(|it| settings.keep_remembered(it)).collect()
+    });
+    // A cluster warns when its brokers agree on the shorter value.
+    for [before, now] in
+        earlier.iter().filter(|_| brokers.is_empty()).flat_map(|earlier| settings.shortened(earlier))
+    {
+        // No condition: the operator has asked for the shorter retention.
+        tracing::warn!(
+            "this broker has {now}, so it deletes data that the previous start has kept with {before}"
+        );
+    }
+    let configured = settings.to_remember();
+    if earlier.as_ref() != Some(&configured) || (own.is_none() && !brokers.is_empty()) {
+        let storing = async {
+            // Each stored configuration leads to the settings on which the brokers have agreed so far.
+            if let Some(earlier) =
+                brokers.values().find(|it| **it != unknown_configuration()).or(earlier.as_ref())
+            {
+                while !prepare_stored_views(storage, earlier, settings).await? {}
+            }
+            storage.settings().store_configured(configured).await
+        };
+        match storing.await {
+            // The broker must start, so that somebody can delete topics.
+            Err(error @ StateStoreError::DiskFull) => {
+                // No condition: the full disk has its own, and the next start stores the retention.
+                tracing::warn!("the configured retention is not stored: {error}")
+            }
+            stored => stored?,
+        }
+    }
+    Ok(kept)
 }
 
 #[cfg(test)]

@@ -2,58 +2,27 @@
 //!
 //! Only growth is refused. So a broker opens more topics than its limit allows, and clients can then delete some.
 
-mod causes;
-#[cfg(test)]
-mod tests;
-
 use ottla_storage::conditions::Case;
 
-use self::causes::TOO_MANY_PARTITIONS;
-use crate::{Broker, CreateError, MQTT_REFUSED_TOPIC, Topic, is_internal, settings::TopicSettings};
+use super::{Catalog, CreateError, causes::TOO_MANY_PARTITIONS};
+use crate::{MQTT_REFUSED_TOPIC, is_internal, settings::TopicSettings, topic_bytes};
 
-/// The peak of a partition with records. `docs/internals/memory.md` has the measurements.
-const PARTITION_BYTES: usize = 2560;
-/// The same for a topic without its partitions.
-const TOPIC_BYTES: usize = 1280;
 /// A topic can always get settings of this size, so that an operator can change its retention.
 const FEW_SETTINGS_BYTES: usize = 2 << 10;
 
-/// An estimate of the most memory that a topic takes, without its settings and its records.
-pub fn topic_bytes(name: &str, partitions: usize) -> usize {
-    TOPIC_BYTES + 4 * name.len() + partitions * partition_bytes(name)
-}
-
-pub(crate) fn partition_bytes(topic: &str) -> usize {
-    PARTITION_BYTES + 4 * topic.len()
-}
-
-/// The estimate for a new topic with its settings, and with its view if it has one.
-pub(crate) fn new_topic_bytes(name: &str, partitions: u32, settings: &TopicSettings) -> usize {
-    let view = settings.view_name().map_or(0, |view| topic_bytes(view, 1) + settings.held_bytes());
-    topic_bytes(name, partitions as usize) + settings.held_bytes() + view
-}
-
-impl Topic {
-    pub(crate) fn held_bytes(&self) -> usize {
-        topic_bytes(&self.name, self.partitions.len()) + self.given.held_bytes()
-    }
-}
-
-impl Broker {
-    /// Tells the broker how much memory the host leaves beside the budget and the program. Call it once.
-    pub fn set_spare_memory(&self, bytes: usize) {
+impl Catalog {
+    pub(crate) fn set_spare_memory(&self, bytes: usize) {
         let _ = self.spare_memory.set(bytes);
-        self.registry().limit_parsing(bytes / 2);
         self.report_topic_memory();
     }
 
     /// Checks that the topics may grow by `more` bytes. The error is a message.
-    pub(crate) fn check_topic_memory(&self, more: usize) -> Result<(), String> {
+    pub(super) fn check_topic_memory(&self, more: usize) -> Result<(), String> {
         self.check_with_excess(more, 0)
     }
 
     /// The same for a new topic. The broker's own topics always fit, because a start can need them.
-    pub(crate) fn check_new_topic_memory(&self, name: &str, more: usize) -> Result<(), CreateError> {
+    pub(super) fn check_new_topic_memory(&self, name: &str, more: usize) -> Result<(), CreateError> {
         if is_internal(name) || name == MQTT_REFUSED_TOPIC {
             return Ok(());
         }
@@ -61,21 +30,25 @@ impl Broker {
     }
 
     /// The same for declared topics. A refusal ends the start, so they may also take the memory of the budget.
-    pub(crate) fn check_declared_memory(&self, more: usize) -> Result<(), CreateError> {
-        self.check_with_excess(more, self.settings().memory_budget as usize).map_err(CreateError::Partitions)
+    pub(super) fn check_declared_memory(&self, more: usize) -> Result<(), CreateError> {
+        self.check_with_excess(more, self.env.settings().memory_budget as usize)
+            .map_err(CreateError::Partitions)
     }
 
     /// The same for a topic whose settings change.
-    pub(crate) fn check_settings_memory(
-        &self,
-        old: &TopicSettings,
-        new: &TopicSettings,
-    ) -> Result<(), String> {
+    pub(super) fn check_topic_growth(&self, old: &TopicSettings, new: &TopicSettings) -> Result<(), String> {
+        self.check_throttled_growth(0, new.throttled_bytes().saturating_sub(old.throttled_bytes()))?;
         let (old, new) = (old.held_bytes(), new.held_bytes());
         if new > old.max(FEW_SETTINGS_BYTES) { self.check_topic_memory(new - old) } else { Ok(()) }
     }
 
-    pub(crate) fn report_topic_memory(&self) {
+    /// The same for `more` bytes of throttled replicas, after `pending` bytes that are not published yet.
+    pub(super) fn check_throttled_growth(&self, pending: usize, more: usize) -> Result<(), String> {
+        let before = self.topics().throttled_bytes() + pending;
+        self.env.check_growth("lists of throttled replicas", before, before + more)
+    }
+
+    pub(super) fn report_topic_memory(&self) {
         let (topics, (most, remedy)) = (self.topics(), self.topic_memory_limit());
         let case = (topics.held_bytes() > most / 10 * 9).then(|| {
             Case::of_broker(&format_args!(
@@ -85,7 +58,7 @@ impl Broker {
                 most >> 20
             ))
         });
-        self.conditions().set(&TOO_MANY_PARTITIONS, Vec::from_iter(case));
+        self.env.conditions.set(&TOO_MANY_PARTITIONS, Vec::from_iter(case));
     }
 
     fn check_with_excess(&self, more: usize, excess: usize) -> Result<(), String> {
@@ -102,7 +75,7 @@ impl Broker {
 
     /// The limit in bytes, and how to raise it.
     fn topic_memory_limit(&self) -> (usize, &'static str) {
-        let share = self.settings().memory_shares().topics;
+        let share = self.env.settings().memory_shares().topics;
         match self.spare_memory.get() {
             Some(&spare) if spare < share => {
                 (spare, "let the broker's process have more memory beside memory.budget")
@@ -110,4 +83,10 @@ impl Broker {
             _ => (share, "raise memory.budget"),
         }
     }
+}
+
+/// The estimate for a new topic with its settings, and with its view if it has one.
+pub(super) fn new_topic_bytes(name: &str, partitions: u32, settings: &TopicSettings) -> usize {
+    let view = settings.view_name().map_or(0, |view| topic_bytes(view, 1) + settings.held_bytes());
+    topic_bytes(name, partitions as usize) + settings.held_bytes() + view
 }

@@ -1,0 +1,124 @@
+//! Changes to existing topics: their settings, and the number of their partitions.
+
+use std::sync::Arc;
+
+use ottla_storage::StateStoreError;
+
+use super::{AddPartitionsError, AlterError, Catalog};
+use crate::{
+    PARTITIONS_MAX, Topic,
+    settings::{SettingChanges, TopicSettings},
+    topics::partition_bytes,
+};
+
+impl Catalog {
+    /// Returns `false`, and changes nothing, if another broker has changed or deleted the topic in the meantime.
+    pub(crate) async fn try_alter_topic(
+        &self,
+        name: &str,
+        changes: &SettingChanges,
+        validate_only: bool,
+    ) -> Result<bool, AlterError> {
+        let topics = self.topics();
+        let topic = topics.named(name).ok_or(AlterError::Unknown)?;
+        let mut given = topic.given.changed(changes)?;
+        given.refuse_own_target(name)?;
+        if let Some(ordered) = topics.viewed_by(topic) {
+            given = given.or_retention_of(&self.first_view_settings(
+                ordered,
+                &ordered.given,
+                ordered.partitions.len(),
+            ));
+        }
+        self.check_topic_growth(&topic.given, &given).map_err(AlterError::Limit)?;
+        if validate_only || given == topic.given {
+            return Ok(true);
+        }
+        if self.is_protected(topic.id) {
+            return Err(AlterError::Internal);
+        }
+        Ok(self.extend_view_retention(topic, &given, topic.partitions.len()).await?
+            && self.replace_settings(topic, given).await?)
+    }
+
+    /// Stores and applies new settings. Returns `false` if another broker has changed or deleted the topic in the meantime.
+    pub(super) async fn replace_settings(
+        &self,
+        topic: &Topic,
+        given: TopicSettings,
+    ) -> Result<bool, StateStoreError> {
+        let seen = self.env.ownership.followed.lock().topics;
+        if !self.env.storage.topics().set_settings(topic.id, given.to_stored(), seen).await? {
+            return Ok(false);
+        }
+        self.env.notices.without_effect(&topic.name, &given);
+        let settings = given.resolve(&self.env.settings());
+        for (index, log) in topic.partitions.iter().enumerate() {
+            log.set_settings(settings.log_settings(&topic.name, index, log.id()));
+        }
+        let changed = Topic { given, settings, ..topic.clone_parts() };
+        self.publish(|topics| topics.insert([Arc::new(changed)]));
+        Ok(true)
+    }
+
+    /// In a cluster, the caller must then read the topic again, because another broker may have added some of the partitions.
+    pub(crate) async fn add_partitions(
+        &self,
+        name: &str,
+        count: i32,
+        validate_only: bool,
+    ) -> Result<(), AddPartitionsError> {
+        let topic = self.topics().named(name).cloned().ok_or(AddPartitionsError::Unknown)?;
+        if topic.is_internal {
+            return Err(AddPartitionsError::Internal);
+        }
+        if topic.is_view() {
+            return Err(AddPartitionsError::Count(
+                "the view of an ordered topic has exactly one partition".into(),
+            ));
+        }
+        let count = check_count(count, topic.partitions.len(), self.topics().partitions())?;
+        let more = (count as usize - topic.partitions.len()) * partition_bytes(name);
+        self.check_topic_memory(more).map_err(AddPartitionsError::Count)?;
+        if validate_only {
+            return Ok(());
+        }
+        if !self.extend_view_retention(&topic, &topic.given, count as usize).await? {
+            return Err(
+                StateStoreError::Failed("another broker has just changed the topic's view".into()).into()
+            );
+        }
+        let logs = self.env.storage.topics().add_partitions(topic.id, count).await?;
+        let logs = logs.ok_or(AddPartitionsError::Unknown)?;
+        if self.env.ownership.cluster().is_some() {
+            return Ok(());
+        }
+        let mut partitions = topic.partitions.clone();
+        for log in logs {
+            let settings = topic.settings.log_settings(&topic.name, partitions.len(), log);
+            partitions.push(self.env.storage.open_log(log, settings));
+        }
+        let changed = Topic { partitions, ..topic.clone_parts() };
+        self.publish(|topics| topics.insert([Arc::new(changed)]));
+        Ok(())
+    }
+}
+
+fn check_count(count: i32, present: usize, all: usize) -> Result<u32, AddPartitionsError> {
+    let refuse = |what: String| Err(AddPartitionsError::Count(what));
+    match u32::try_from(count) {
+        Ok(count) if count as usize > present => {
+            let left = PARTITIONS_MAX.saturating_sub(all);
+            if count as usize - present > left {
+                let what =
+                    format!("the broker supports at most {PARTITIONS_MAX} partitions, and {left} are left");
+                return refuse(what);
+            }
+            Ok(count)
+        }
+        Ok(count) if count as usize == present => refuse(format!("the topic already has {count} partitions")),
+        _ => refuse(format!(
+            "the topic has {present} partitions, and their number cannot be reduced to {count}"
+        )),
+    }
+}

@@ -1,0 +1,95 @@
+//! Runs all changes to topics, settings, users and permissions, one at a time. In a cluster, each broker has a controller.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `topics`, `settings`, `security` | the changes that clients ask for |
+//! | `follow` | adopts the changes of other brokers |
+//! | `configurations` | stores the configurations of the brokers |
+//!
+//! Invariant: a change that has begun is completed even if its caller is dropped, as happens to the handler
+//! of a closed connection. Otherwise the store and the memory would differ until the next start.
+
+mod configurations;
+mod follow;
+mod security;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+use std::{fmt, panic::resume_unwind, sync::Arc};
+
+use ottla_lean::{
+    boxed,
+    task::{JoinHandle, spawn},
+};
+use ottla_registry::Registry;
+use ottla_storage::StateStoreError;
+
+pub(crate) use self::configurations::remember_configured;
+pub use self::topics::{OwnTopicError, TOPICS_PER_BATCH, TopicBatch};
+use crate::{Catalog, Env, RefusedRecords, Security, WaitingRecords};
+
+pub struct Controller {
+    pub(crate) env: Arc<Env>,
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) registry: Arc<Registry>,
+    pub(crate) refused: Arc<RefusedRecords>,
+    pub(crate) waiting: Arc<WaitingRecords>,
+    /// Held during a change.
+    pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Controller {
+    /// Waits until all changes that have begun are complete.
+    #[boxed]
+    pub async fn finish_topic_changes(&self) {
+        drop(self.changing.lock().await);
+    }
+
+    /// Runs one change, after all earlier ones. The caller may be dropped at any time: while it
+    /// waits for the lock, nothing has changed yet, and after that the change runs in its own task. So there
+    /// is at most one such task.
+    async fn change<T: Send + 'static, C>(
+        self: &Arc<Self>,
+        change: impl FnOnce(Arc<Self>) -> C,
+    ) -> Result<T, StateStoreError>
+    where
+        C: Future<Output = T> + Send + 'static,
+    {
+        finished(self.begin_change(change).await).await
+    }
+
+    /// The first half of [`change`](Self::change): waits for the lock, and starts the task.
+    async fn begin_change<T: Send + 'static, C>(
+        self: &Arc<Self>,
+        change: impl FnOnce(Arc<Self>) -> C,
+    ) -> JoinHandle<T>
+    where
+        C: Future<Output = T> + Send + 'static,
+    {
+        let lock = self.changing.clone().lock_owned().await;
+        let (this, change) = (self.clone(), change(self.clone()));
+        spawn(async move {
+            let _lock = lock;
+            // The change builds on those of other brokers. If the store fails here, it fails for the change too.
+            let _ = this.follow().await;
+            change.await
+        })
+    }
+}
+
+impl fmt::Debug for Controller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Controller").finish_non_exhaustive()
+    }
+}
+
+/// Waits for the task of a change.
+async fn finished<T: 'static>(task: JoinHandle<T>) -> Result<T, StateStoreError> {
+    task.await.map_err(|error| match error.try_into_panic() {
+        Ok(panic) => resume_unwind(panic),
+        Err(_) => StateStoreError::Failed("the broker is stopping".into()),
+    })
+}

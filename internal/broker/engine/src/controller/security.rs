@@ -1,0 +1,80 @@
+//! Checks changes to permissions, users and quotas, and runs them in their turn.
+
+use std::sync::Arc;
+
+use ottla_lean::boxed;
+use ottla_security::{Acl, AclFilter, QuotaChange};
+
+use super::Controller;
+use crate::{SECURITY_TEXT_MAX, SecurityError, UserChange};
+
+impl Controller {
+    /// Adds permissions, and confirms those that exist. The change completes even if the caller is dropped.
+    ///
+    /// # Errors
+    /// See [`SecurityError`]. Then nothing changes.
+    #[boxed]
+    pub async fn add_acls(self: &Arc<Self>, new: Vec<Acl>) -> Result<(), SecurityError> {
+        if new.is_empty() {
+            return Ok(());
+        }
+        let texts = new.iter().flat_map(|acl| [&acl.name, &acl.principal, &acl.host]);
+        check_lengths(texts)?;
+        new.iter().try_for_each(|acl| acl.mqtt_filter().map(drop)).map_err(SecurityError::Limit)?;
+        self.change(async move |this| this.security.add_acls(new).await).await?
+    }
+
+    /// Removes the permissions that any of these filters selects. Returns them for each filter.
+    ///
+    /// # Errors
+    /// If storage fails, or if the filters overlap so much that the lists get too large. Then nothing changes.
+    #[boxed]
+    pub async fn remove_acls(
+        self: &Arc<Self>,
+        filters: Vec<AclFilter>,
+    ) -> Result<Vec<Vec<Acl>>, SecurityError> {
+        if filters.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.change(async move |this| this.security.remove_acls(filters).await).await?
+    }
+
+    /// Changes the passwords of users. Removing the last password of a user ends that user's connections.
+    ///
+    /// # Errors
+    /// See [`SecurityError`]. Then nothing changes.
+    #[boxed]
+    pub async fn alter_users(
+        self: &Arc<Self>,
+        changes: Vec<(String, UserChange)>,
+    ) -> Result<(), SecurityError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        check_lengths(changes.iter().map(|(name, _)| name))?;
+        self.change(async move |this| this.security.alter_users(changes).await).await?
+    }
+
+    /// Changes quotas. The values must be valid. The change completes even if the caller is dropped.
+    ///
+    /// # Errors
+    /// See [`SecurityError`]. Then nothing changes.
+    #[boxed]
+    pub async fn alter_quotas(self: &Arc<Self>, changes: Vec<QuotaChange>) -> Result<(), SecurityError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let parts = changes
+            .iter()
+            .flat_map(|QuotaChange { entity, .. }| [&entity.user, &entity.client_id, &entity.ip]);
+        check_lengths(parts.flatten().flatten())?;
+        self.change(async move |this| this.security.alter_quotas(changes).await).await?
+    }
+}
+
+fn check_lengths<'a>(mut texts: impl Iterator<Item = &'a String>) -> Result<(), SecurityError> {
+    if texts.any(|text| text.len() > SECURITY_TEXT_MAX) {
+        return Err(SecurityError::Limit(format!("a text has more than {SECURITY_TEXT_MAX} bytes")));
+    }
+    Ok(())
+}

@@ -1,0 +1,129 @@
+use std::{sync::Arc, time::Duration};
+
+use ottla_lean::LeanSort;
+use ottla_storage::{SeededRandom, StateStoreError};
+use ottla_storage_memory::MemoryStorage;
+use tokio::time::timeout;
+
+use super::{broker, request, restart};
+use crate::{Broker, CreateError, DeleteError, PARTITIONS_MAX, TopicRequest, topics::fresh_id};
+
+fn names(broker: &Broker) -> Vec<Arc<str>> {
+    broker.topics().all().map(|topic| topic.name.clone()).collect()
+}
+
+/// Starts an operation and drops it while the store is working on it.
+async fn begin_and_leave(broker: &Broker, work: impl Future) {
+    let held = MemoryStorage::of(broker.storage()).topics().hold_answers().await;
+    assert!(timeout(Duration::from_millis(20), work).await.is_err(), "it ended before it was dropped");
+    drop(held);
+    broker.controller().finish_topic_changes().await;
+}
+
+#[tokio::test]
+async fn a_creation_completes_if_its_caller_is_dropped() {
+    let broker = broker(&[]).await;
+    begin_and_leave(&broker, broker.controller().create(request("a", 2))).await;
+    let topic = broker.topics().named("a").cloned().expect("it was created");
+    assert_eq!(topic.partitions.len(), 2);
+    broker.controller().delete(topic.id).await.unwrap();
+    broker.controller().create(request("a", 1)).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_deletion_completes_if_its_caller_is_dropped() {
+    let first = broker(&[]).await;
+    let topic = first.controller().create(request("a", 2)).await.unwrap();
+    begin_and_leave(&first, first.controller().delete(topic.id)).await;
+    assert_eq!(names(&first), []);
+    assert!(first.storage().topics().load().await.unwrap().is_empty(), "its logs were deleted too");
+    let next = restart(&first, &[]).await;
+    assert_eq!(names(&next), []);
+}
+
+#[tokio::test]
+async fn a_topic_stays_if_the_store_fails_to_delete_it() {
+    let broker = broker(&[]).await;
+    let topic = broker.controller().create(request("a", 1)).await.unwrap();
+    MemoryStorage::of(broker.storage()).topics().fail_changes(Some(StateStoreError::DiskFull));
+    assert!(matches!(
+        broker.controller().delete(topic.id).await,
+        Err(DeleteError::Store(StateStoreError::DiskFull))
+    ));
+    assert!(matches!(broker.controller().create(request("b", 1)).await, Err(CreateError::Store(_))));
+    assert_eq!(names(&broker), ["a".into()]);
+    MemoryStorage::of(broker.storage()).topics().fail_changes(None);
+    broker.controller().delete(topic.id).await.unwrap();
+    assert_eq!(names(&broker), []);
+}
+
+#[test]
+fn ids_do_not_begin_with_a_dash() {
+    let random = SeededRandom::new(3);
+    let mut ids: Vec<String> = (0..1000).map(|_| fresh_id(&random).to_string()).collect();
+    assert!(ids.iter().all(|id| !id.starts_with('-')));
+    ids.lean_sort();
+    ids.dedup();
+    assert_eq!(ids.len(), 1000);
+}
+
+#[tokio::test]
+async fn the_total_number_of_partitions_is_limited() {
+    let broker = broker(&[]).await;
+    let most = PARTITIONS_MAX as i32;
+    assert!(broker.catalog().check_create(&request("a", most)).is_ok());
+    broker.controller().create(request("a", 3)).await.unwrap();
+    let refused = broker.catalog().check_create(&request("b", most - 2)).unwrap_err();
+    assert!(matches!(refused, CreateError::Partitions(_)), "{refused}");
+    assert!(refused.to_string().contains(&format!("{} are left", most - 3)), "{refused}");
+    assert!(broker.catalog().check_create(&request("b", most - 3)).is_ok());
+}
+
+#[tokio::test]
+async fn earlier_topics_of_a_batch_count_against_the_limit() {
+    let requests = vec![request("a", 2), request("b", PARTITIONS_MAX as i32 - 1), request("c", 1)];
+    let outcomes = broker(&[]).await.controller().begin_creating(requests).await.outcomes().await;
+    assert!(matches!(outcomes[..], [Ok(_), Err(CreateError::Partitions(_)), Ok(_)]), "{outcomes:?}");
+}
+
+#[tokio::test]
+async fn errors_are_reported_in_kafkas_order() {
+    let broker = broker(&[("strict.replication", "true")]).await;
+    broker.controller().create(request("a.b", 1)).await.unwrap();
+    let wrong = |name: &str, setting: &str, partitions| TopicRequest {
+        replication_factor: Some(7),
+        settings: vec![(setting.into(), Some("1".into()))],
+        ..request(name, partitions)
+    };
+    let refused = |request: TopicRequest| broker.catalog().check_create(&request).unwrap_err();
+    assert!(matches!(refused(wrong("a b", "none", 0)), CreateError::Name(_)));
+    assert!(matches!(refused(wrong("a.b", "none", 0)), CreateError::Exists(_)));
+    assert!(matches!(refused(wrong("a_b", "none", 0)), CreateError::Collision(..)));
+    assert!(matches!(refused(wrong("c", "none", 0)), CreateError::Setting(_)));
+    assert!(matches!(refused(wrong("c", "retention.ms", 0)), CreateError::Partitions(_)));
+    assert!(matches!(refused(wrong("c", "retention.ms", 1)), CreateError::ReplicationFactor(_)));
+}
+
+#[tokio::test]
+async fn concurrent_requests_create_a_topic_once() {
+    let broker = broker(&[("num.partitions", "2")]).await;
+    let (one, other) =
+        tokio::join!(broker.controller().get_or_create("a"), broker.controller().get_or_create("a"));
+    let (one, other) = (one.unwrap(), other.unwrap());
+    assert_eq!((one.id, one.partitions.len()), (other.id, 2));
+    assert_eq!(broker.topics().partitions(), 2);
+}
+
+#[tokio::test]
+async fn a_deleted_topic_stays_deleted_after_a_restart() {
+    let first = broker(&[]).await;
+    let topic = first.controller().create(request("a", 2)).await.unwrap();
+    first.controller().create(request("b", 1)).await.unwrap();
+    first.controller().delete(topic.id).await.unwrap();
+    assert!(matches!(first.controller().delete(topic.id).await, Err(DeleteError::Unknown)));
+    assert!(first.topics().named("a").is_none() && first.topics().with_id(topic.id).is_none());
+
+    let next = restart(&first, &[]).await;
+    assert_eq!(names(&next), ["b".into()]);
+    assert_eq!(next.cluster_id(), first.cluster_id());
+}

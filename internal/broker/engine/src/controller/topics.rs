@@ -1,0 +1,189 @@
+//! Creates, extends and deletes topics. The [catalog](crate::Catalog) has the rules.
+
+use std::sync::Arc;
+
+use ottla_lean::{boxed, task::JoinHandle};
+use ottla_records::TopicId;
+use ottla_storage::StateStoreError;
+use thiserror::Error;
+
+use super::{Controller, finished};
+use crate::{
+    AddPartitionsError, AlterError, CreateError, DeleteError, Topic, TopicOutcome, TopicRequest,
+    settings::SettingChanges,
+};
+
+/// The most topics that callers should put into a batch. A batch is checked in one step, and published in
+/// another, and other work of the thread waits meanwhile.
+pub const TOPICS_PER_BATCH: usize = 250;
+
+/// A batch that has begun. It completes even if this is dropped.
+#[derive(Debug)]
+pub struct TopicBatch<E> {
+    len: usize,
+    task: JoinHandle<Vec<TopicOutcome<E>>>,
+    /// Set if the batch deletes topics.
+    deleter: Option<Arc<Controller>>,
+}
+
+impl<E: 'static + From<StateStoreError>> TopicBatch<E> {
+    /// Waits until the batch is complete. Returns an outcome for each topic, in the order of the requests.
+    pub async fn outcomes(self) -> Vec<TopicOutcome<E>> {
+        let all_failed = |error: StateStoreError| (0..self.len).map(|_| Err(error.clone().into())).collect();
+        let outcomes = finished(self.task).await.unwrap_or_else(all_failed);
+        // The client may create a topic again at once. A broker that still knew the old one would store offsets under the old id, and lose them.
+        // The task has released its lock by now, so two brokers that delete topics do not wait for each other.
+        if let Some(controller) = self.deleter
+            && outcomes.iter().any(Result::is_ok)
+        {
+            controller.env.ownership.let_others_catch_up().await;
+        }
+        outcomes
+    }
+}
+
+/// The reasons why the broker cannot take a topic for itself.
+#[derive(Debug, Error)]
+pub enum OwnTopicError {
+    /// It cannot be created.
+    #[error(transparent)]
+    Create(#[from] CreateError),
+    /// Its settings cannot be changed.
+    #[error(transparent)]
+    Alter(#[from] AlterError),
+}
+
+impl Controller {
+    /// Creates a topic. Clients can write to it when this returns. Once the topic's row is being written, the
+    /// creation completes even if the caller is dropped.
+    #[boxed]
+    pub async fn create(self: &Arc<Self>, request: TopicRequest) -> Result<Arc<Topic>, CreateError> {
+        self.begin_creating(vec![request]).await.outcomes().await.remove(0)
+    }
+
+    /// The topic with this name. It is created with default settings if it does not exist.
+    pub async fn get_or_create(self: &Arc<Self>, name: &str) -> Result<Arc<Topic>, CreateError> {
+        self.get_or_create_with(name, None).await
+    }
+
+    /// The same, with this number of partitions instead of `num.partitions`.
+    #[boxed]
+    pub async fn get_or_create_with(
+        self: &Arc<Self>,
+        name: &str,
+        partitions: Option<i32>,
+    ) -> Result<Arc<Topic>, CreateError> {
+        match self.create(TopicRequest { name: name.to_owned(), partitions, ..TopicRequest::default() }).await
+        {
+            Err(CreateError::Exists(_)) => {
+                // Another broker may have created it a moment ago.
+                self.catch_up().await?;
+                self.catalog.topics().named(name).cloned().ok_or_else(|| CreateError::Exists(name.to_owned()))
+            }
+            other => other,
+        }
+    }
+
+    /// Waits for earlier changes to topics, and begins to [create](Self::create) these.
+    #[boxed]
+    pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError> {
+        let len = requests.len();
+        let task = self.begin_change(async move |this| this.catalog.create_batch(&requests).await).await;
+        TopicBatch { len, task, deleter: None }
+    }
+
+    /// Creates topics. Clients can write to them when this returns. If one of them is refused, none is created. If
+    /// storage fails, some may have been. The work completes even if the caller is dropped.
+    ///
+    /// # Errors
+    /// See [`CreateError`]. The number is the index of the refused topic.
+    #[boxed]
+    pub async fn create_all(
+        self: &Arc<Self>,
+        requests: Vec<TopicRequest>,
+    ) -> Result<(), (usize, CreateError)> {
+        let changed = self.change(async move |this| {
+            let checked = this.catalog.check_all(requests)?;
+            this.catalog.store_all(checked).await
+        });
+        changed.await.map_err(|error| (0, error.into()))?
+    }
+
+    /// Creates an internal topic with one partition, or gives an existing one these settings. Until the broker stops, clients
+    /// can neither change nor delete it.
+    #[boxed]
+    pub async fn own_topic(
+        self: &Arc<Self>,
+        name: &str,
+        settings: &[(&str, &str)],
+    ) -> Result<Arc<Topic>, OwnTopicError> {
+        let settings = Vec::from_iter(
+            settings.iter().map(|(name, value)| (String::from(*name), Some(String::from(*value)))),
+        );
+        let find = || self.catalog.topics().named(name).cloned().ok_or(AlterError::Unknown);
+        if let Ok(topic) = find() {
+            let altered = self.alter_topic(name, SettingChanges::All(settings), false).await;
+            // A protected topic has the settings already.
+            if !self.catalog.is_protected(topic.id) {
+                altered?;
+            }
+        } else {
+            let request = TopicRequest {
+                name: name.into(),
+                partitions: Some(1),
+                replication_factor: Some(1),
+                settings,
+            };
+            match self.create(request).await {
+                // Another broker was quicker.
+                Err(CreateError::Exists(_)) => self.catch_up().await.map_err(CreateError::from)?,
+                created => drop(created?),
+            }
+        }
+        let (topic, mut own) = (find()?, self.catalog.own_topics.lock());
+        if !own.contains(&topic.id) {
+            own.push(topic.id);
+        }
+        Ok(topic)
+    }
+
+    /// Gives a topic more partitions, `count` in total, or only checks that if `validate_only` is set. The change
+    /// completes even if the caller is dropped.
+    #[boxed]
+    pub async fn add_partitions(
+        self: &Arc<Self>,
+        topic: &str,
+        count: i32,
+        validate_only: bool,
+    ) -> Result<(), AddPartitionsError> {
+        let name = topic.to_owned();
+        let changed = self.change(async move |this| {
+            this.catalog.add_partitions(&name, count, validate_only).await?;
+            if validate_only { Ok(()) } else { Ok(this.follow().await?) }
+        });
+        changed.await?
+    }
+
+    /// Deletes a topic. When this returns, clients no longer see the topic, not even after a restart, and its
+    /// committed offsets are deleted. Once the topic's row is being marked, the deletion completes even if
+    /// the caller is dropped.
+    #[boxed]
+    pub async fn delete(self: &Arc<Self>, id: TopicId) -> Result<(), DeleteError> {
+        self.begin_deleting(vec![id]).await.outcomes().await.remove(0).map(drop)
+    }
+
+    /// Waits for earlier changes to topics, and begins to [delete](Self::delete) these.
+    #[boxed]
+    pub async fn begin_deleting(self: &Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<DeleteError> {
+        let len = ids.len();
+        let task = self.begin_change(async move |this| {
+            let (outcomes, deleted) = this.catalog.delete_batch(&ids).await;
+            if !deleted.is_empty() {
+                this.waiting.cancel_scheduled_records(&deleted).await;
+            }
+            deleted.iter().for_each(|topic| this.refused.forget_topic(&topic.name));
+            outcomes
+        });
+        TopicBatch { len, task: task.await, deleter: Some(self.clone()) }
+    }
+}

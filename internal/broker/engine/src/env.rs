@@ -1,0 +1,48 @@
+//! The services that all parts of the engine use. They know no topics, users, groups or queues.
+
+use std::sync::Arc;
+
+use ottla_records::TimestampMs;
+use ottla_storage::{Budget, Clock, Random, Storage, TimeJudge, conditions::Conditions};
+
+use crate::{
+    LiveSettings, Notices, Ownership, failures::Failures, metrics::Metrics, settings::BrokerSettings,
+};
+
+/// The storage, the clock, the settings and the reports of one broker.
+pub struct Env {
+    pub(crate) storage: Arc<dyn Storage>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) time: Arc<TimeJudge>,
+    pub(crate) started_at: TimestampMs,
+    pub(crate) random: Arc<dyn Random>,
+    pub(crate) live_settings: Arc<LiveSettings>,
+    pub(crate) ownership: Arc<Ownership>,
+    /// The memory for responses until they are written, and for groups.
+    pub(crate) memory: Budget,
+    pub(crate) conditions: Conditions,
+    pub(crate) failures: Failures,
+    pub(crate) notices: Arc<Notices>,
+    pub(crate) metrics: Metrics,
+}
+
+impl Env {
+    pub(crate) fn settings(&self) -> Arc<BrokerSettings> {
+        self.live_settings.broker()
+    }
+
+    /// Checks that a kind of stored state may change its size from `before` to `after` bytes. The error is a message.
+    ///
+    /// Each start loads this state into memory. Only growth is refused, so a broker starts with a smaller budget too.
+    pub(crate) fn check_growth(&self, kind: &str, before: usize, after: usize) -> Result<(), String> {
+        let most = self.settings().memory_shares().stored;
+        if after > before && after > most {
+            return Err(format!(
+                "all {kind} may take at most {most} bytes: remove some, or raise memory.budget"
+            ));
+        }
+        Ok(())
+    }
+}
+/// How many bytes an entry counts in addition to its texts.
+pub(crate) const ENTRY_BYTES: usize = 256;

@@ -1,0 +1,147 @@
+//! The current settings of the broker, of groups, and of subscriptions to client metrics. The
+//! [controller](crate::Controller) changes them while the broker runs.
+
+mod causes;
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
+
+use ottla_lean::SortedMap;
+use ottla_storage::{
+    SettingsOwner, StateStoreError, Storage, TimeJudge,
+    conditions::{Case, Named},
+};
+use parking_lot::RwLock;
+
+pub(crate) use self::causes::IGNORED_SETTINGS;
+use crate::settings::{
+    BrokerSettings, Brokers, ClientMetricsSettings, Configurations, OwnGroupSettings, QueueSettings,
+    SettingError,
+};
+
+/// The settings that clients gave to groups, by group.
+pub(crate) type OwnSettingsOfGroups = Arc<RwLock<SortedMap<Arc<str>, OwnGroupSettings>>>;
+
+#[derive(Debug)]
+pub struct LiveSettings {
+    /// The settings of the start, without the stored ones.
+    pub(crate) configured: BrokerSettings,
+    /// In a cluster, what the brokers have stored of their configurations.
+    pub(crate) configurations: RwLock<Configurations>,
+    pub(crate) broker: RwLock<Arc<BrokerSettings>>,
+    pub(crate) groups: OwnSettingsOfGroups,
+    pub(crate) client_metrics: RwLock<SortedMap<Arc<str>, ClientMetricsSettings>>,
+    /// Rises with each change to the settings of the broker or of a group.
+    pub(crate) version: AtomicU64,
+}
+
+impl LiveSettings {
+    /// Adds the stored settings to those of the start. A stored setting that is no longer valid is reported and
+    /// ignored, so that the broker starts.
+    pub(crate) async fn load(
+        storage: &dyn Storage,
+        configured: BrokerSettings,
+    ) -> Result<Self, StateStoreError> {
+        let (mut broker, mut configurations) = (configured.clone(), Configurations::new());
+        let (mut groups, mut client_metrics) = (SortedMap::new(), SortedMap::new());
+        let mut ignored = Vec::new();
+        for (owner, stored) in storage.settings().load_settings().await? {
+            let refused = match &owner {
+                SettingsOwner::AllBrokers => broker.add_stored(Brokers::All, &stored),
+                SettingsOwner::ThisBroker => broker.add_stored(Brokers::This, &stored),
+                SettingsOwner::Group(id) => {
+                    let (settings, refused) = OwnGroupSettings::of_stored(&stored);
+                    groups.insert(id.as_str().into(), settings);
+                    refused
+                }
+                SettingsOwner::ClientMetrics(name) => {
+                    let (settings, refused) = ClientMetricsSettings::of_stored(&stored);
+                    client_metrics.insert(name.as_str().into(), settings);
+                    refused
+                }
+                SettingsOwner::Configuration(node) => {
+                    configurations.insert(*node, stored);
+                    continue;
+                }
+            };
+            if !refused.is_empty() {
+                ignored.push(case_of(
+                    &owner,
+                    &Vec::from_iter(refused.iter().map(SettingError::to_string)).join("; "),
+                ));
+            }
+        }
+        if let Some(conditions) = storage.conditions() {
+            conditions.set(&IGNORED_SETTINGS, ignored);
+        }
+        broker.agree_with(&configurations);
+        Ok(Self {
+            configured,
+            configurations: RwLock::new(configurations),
+            broker: RwLock::new(Arc::new(broker)),
+            groups: Arc::new(RwLock::new(groups)),
+            client_metrics: RwLock::new(client_metrics),
+            version: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn broker(&self) -> Arc<BrokerSettings> {
+        self.broker.read().clone()
+    }
+
+    /// Rises with each change to the settings of the broker or of a group.
+    pub fn settings_version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    /// The settings that clients gave to a group.
+    pub fn group_settings(&self, group: &str) -> OwnGroupSettings {
+        self.groups.read().get(group).cloned().unwrap_or_default()
+    }
+
+    /// The settings in effect for a share group.
+    pub fn queue_settings(&self, group: &str) -> QueueSettings {
+        QueueSettings::of(&self.group_settings(group), &self.broker())
+    }
+
+    /// The groups that have settings of their own.
+    pub fn groups_with_settings(&self) -> Vec<Arc<str>> {
+        self.groups.read().keys().cloned().collect()
+    }
+
+    /// The settings of a subscription to metrics of clients. One that does not exist has the defaults.
+    pub fn client_metrics(&self, name: &str) -> ClientMetricsSettings {
+        self.client_metrics.read().get(name).cloned().unwrap_or_default()
+    }
+
+    /// The names of the subscriptions to metrics of clients.
+    pub fn client_metrics_names(&self) -> Vec<Arc<str>> {
+        self.client_metrics.read().keys().cloned().collect()
+    }
+}
+
+/// Gives the storage the settings that can change while it runs.
+pub(crate) fn configure_storage(storage: &dyn Storage, time: &TimeJudge, settings: &BrokerSettings) {
+    if let Some(confirmed_at) = settings.clock_confirmed_at {
+        time.note_operator(confirmed_at);
+    }
+    storage.set_producer_expiration(settings.producer_id_expiration);
+    storage.set_cleaner_pace(settings.cleaner_pace);
+    if let Some(cluster) = storage.cluster() {
+        cluster.set_deletion_delay(settings.cluster.deletion_delay);
+    }
+}
+
+pub(crate) fn case_of(owner: &SettingsOwner, detail: &str) -> Case {
+    match owner {
+        SettingsOwner::AllBrokers => Case::new("all brokers", &detail),
+        SettingsOwner::ThisBroker => Case::new("this broker", &detail),
+        SettingsOwner::Group(id) => {
+            Case::new(&format!("group {id:?}"), &detail).naming(Named::Group(id.clone()))
+        }
+        SettingsOwner::ClientMetrics(name) => Case::new(&format!("client metrics {name:?}"), &detail),
+        SettingsOwner::Configuration(node) => Case::new(&format!("broker {node}"), &detail),
+    }
+}

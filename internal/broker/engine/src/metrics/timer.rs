@@ -1,0 +1,26 @@
+//! Tells the [monitor](crate::conditions) when to measure, without waking an idle broker more often.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+/// The time between two measurements that need only memory.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(crate) struct MeasurementTimer {
+    next_at: Mutex<Duration>,
+    pub(crate) due: Notify,
+}
+
+impl MeasurementTimer {
+    /// The owner of the groups calls this whenever it wakes, so the measurements need no timer of their own.
+    pub(crate) fn tick(&self, now: Duration) {
+        let mut next_at = self.next_at.lock();
+        if now >= *next_at {
+            *next_at = now + INTERVAL;
+            self.due.notify_one();
+        }
+    }
+}

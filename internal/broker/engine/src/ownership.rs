@@ -1,0 +1,218 @@
+//! Tells which broker serves each log, group and transaction.
+//!
+//! A broker that runs alone is a cluster of one, and owns all shards. So protocol adapters use these functions for both.
+
+use std::{io, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use ottla_lean::SortedMap;
+use ottla_records::LeaderEpoch;
+use ottla_storage::{
+    Cluster, ClusterView, Leader, Log, Node, PeerService, SHARDS, Shard, Storage, Tenure, Versions,
+};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::{LiveSettings, Topic, settings::BrokerSettings};
+
+/// How long the deletion of a topic waits for the other brokers. One of them may be frozen.
+const OTHER_BROKERS_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The call that asks another broker to catch up. All other calls of the engine are an operator's.
+pub(crate) const CATCH_UP: &str = "catch up";
+
+/// The data directory or the bucket.
+#[derive(Debug)]
+pub struct LogDir {
+    pub name: String,
+    /// `None` for a bucket, like `free_bytes`.
+    pub total_bytes: Option<u64>,
+    pub free_bytes: Option<u64>,
+}
+
+pub struct Ownership {
+    storage: Arc<dyn Storage>,
+    settings: Arc<LiveSettings>,
+    /// In a cluster, the versions of the stored state that the broker has adopted.
+    pub(crate) followed: Mutex<Versions>,
+    /// The view while there is no cluster.
+    view_of_one: Arc<ClusterView>,
+}
+
+impl Ownership {
+    pub(crate) fn new(storage: Arc<dyn Storage>, settings: Arc<LiveSettings>, followed: Versions) -> Self {
+        let view_of_one = Arc::new(view_of_one(&settings.broker(), storage.leader_epoch()));
+        Self { storage, settings, followed: Mutex::new(followed), view_of_one }
+    }
+
+    /// The cluster, unless this broker runs alone.
+    pub fn cluster(&self) -> Option<&dyn Cluster> {
+        self.storage.cluster()
+    }
+
+    /// The brokers, and the leader of each shard.
+    pub fn view(&self) -> Arc<ClusterView> {
+        self.cluster().map_or_else(|| self.view_of_one.clone(), Cluster::view)
+    }
+
+    /// Groups the brokers that may serve readers by zone, from their ids and zones. Also returns how many replicas each partition
+    /// must show at least. A broker of version 0.2.0 would show other replicas, so only leaders serve readers while one runs.
+    pub fn reading_zones<'a>(
+        &self,
+        brokers: impl Iterator<Item = (i32, Option<&'a str>)>,
+    ) -> Option<(SortedMap<String, Vec<i32>>, usize)> {
+        let (mut by_zone, settings) = (SortedMap::<String, Vec<i32>>::new(), self.settings.broker());
+        let cluster = self.cluster().filter(|_| settings.cluster.reads_in_zone)?;
+        for (node, zone) in brokers {
+            if node != settings.node_id && !cluster.answers_calls(node) {
+                return None;
+            }
+            if let Some(zone) = zone {
+                by_zone.entry(zone.into()).or_default().push(node);
+            }
+        }
+        let least_replicas = if settings.cluster.has_replica_in_each_zone { by_zone.len() } else { 0 };
+        (by_zone.len() > 1).then_some((by_zone, least_replicas))
+    }
+
+    /// The place of the records.
+    ///
+    /// # Errors
+    /// If the file system does not tell its size.
+    pub fn log_dir(&self) -> io::Result<LogDir> {
+        if self.cluster().is_some() {
+            let name = self.settings.broker().cluster.bucket.as_deref().unwrap_or("database").into();
+            return Ok(LogDir { name, total_bytes: None, free_bytes: None });
+        }
+        let dir = self.storage.data_dir()?;
+        let name = dir.path.to_string_lossy().into();
+        // A quota or the storage's reserve can refuse records although the file system reports room.
+        let free_bytes = if self.storage.metrics().is_disk_full { 0 } else { dir.free_bytes };
+        Ok(LogDir { name, total_bytes: Some(dir.total_bytes), free_bytes: Some(free_bytes) })
+    }
+
+    /// The leader epoch of a shard, if this broker serves it.
+    pub fn epoch(&self, shard: Shard) -> Option<LeaderEpoch> {
+        self.cluster().map_or_else(|| Some(self.leader_epoch()), |cluster| cluster.epoch(shard))
+    }
+
+    /// Whether clients take this broker for the leader of shards that it does not serve yet.
+    pub fn is_loading(&self) -> bool {
+        let (view, me) = (self.view(), Some(self.settings.broker().node_id));
+        Shard::all().any(|shard| view.leader(shard).node == me && self.epoch(shard).is_none())
+    }
+
+    /// Whether a client that asks each broker for its groups or transactions could miss some. No broker lists those of a
+    /// shard that is loading or has no owner.
+    pub fn has_incomplete_lists(&self) -> bool {
+        self.view().leaders.iter().any(|leader| leader.node.is_none()) || self.is_loading()
+    }
+
+    /// The leader epoch. It rises with each start. In a cluster, only [`leader_epoch_of`](Self::leader_epoch_of) has a meaning.
+    pub fn leader_epoch(&self) -> LeaderEpoch {
+        self.storage.leader_epoch()
+    }
+
+    /// The leader epoch of a log, if this broker leads it.
+    pub fn leader_epoch_of(&self, log: &Arc<dyn Log>) -> Option<LeaderEpoch> {
+        match self.cluster() {
+            Some(cluster) => cluster.epoch(Shard::of_log(log.id())),
+            None => Some(self.leader_epoch()),
+        }
+    }
+
+    /// Whether this broker leads a log. It knows the offsets and the size of no other.
+    pub fn leads(&self, log: &Arc<dyn Log>) -> bool {
+        self.leader_epoch_of(log).is_some()
+    }
+
+    /// Whether this broker leads all partitions of a topic.
+    pub fn leads_all(&self, topic: &Topic) -> bool {
+        self.cluster().is_none() || topic.partitions.iter().all(|log| self.leads(log))
+    }
+
+    /// Whether this broker coordinates the group or the transactional id with this name.
+    pub fn coordinates(&self, name: &str) -> bool {
+        self.tenure(name).is_some()
+    }
+
+    /// Whether the broker owns all shards from its start to its end.
+    pub(crate) fn owns_all_shards(&self) -> bool {
+        self.cluster().is_none()
+    }
+
+    /// The right to coordinate a group or a transactional id, if this broker has it.
+    pub(crate) fn tenure(&self, name: &str) -> Option<Tenure> {
+        match self.cluster() {
+            Some(cluster) => cluster.tenure(Shard::of_name(name)).filter(|_| self.is_in_step(cluster)),
+            None => Some(Tenure::default()),
+        }
+    }
+
+    /// Whether the broker knows the current leaders, topics and permissions. Otherwise it must not answer clients.
+    pub fn is_in_touch(&self) -> bool {
+        self.cluster().is_none_or(|cluster| !cluster.view().is_outdated && self.is_in_step(cluster))
+    }
+
+    /// Whether the broker has read all topics since it last joined. Until then, it could deny offsets that a group has.
+    fn is_in_step(&self, cluster: &dyn Cluster) -> bool {
+        self.followed.lock().incarnation == cluster.view().versions.incarnation
+    }
+
+    /// Waits until the other brokers have caught up, but does not wait long.
+    pub(crate) async fn let_others_catch_up(&self) {
+        let Some(cluster) = self.cluster() else { return };
+        let (view, own) = (cluster.view(), self.settings.broker().node_id);
+        let ask =
+            |node: &Node| cluster.ask(node.id, PeerService::Engine, CATCH_UP.into(), OTHER_BROKERS_WAIT_MAX);
+        let calls = Vec::from_iter(view.nodes.iter().filter(|node| node.id != own).map(ask));
+        join_all(calls).await;
+    }
+
+    /// The broker that the cluster has chosen for MQTT.
+    pub(crate) fn mqtt_node(&self) -> Option<i32> {
+        self.cluster()?.owner_of_together()
+    }
+}
+
+/// Notices which shards a broker has gained.
+pub(crate) struct ShardWatch {
+    changes: Option<watch::Receiver<Arc<ClusterView>>>,
+    /// The epoch in which the broker was last seen to serve each shard.
+    epochs: Vec<Option<LeaderEpoch>>,
+}
+
+impl ShardWatch {
+    pub(crate) fn new(ownership: &Ownership) -> Self {
+        let mut changes = ownership.cluster().map(Cluster::changes);
+        changes.iter_mut().for_each(watch::Receiver::mark_changed);
+        Self { changes, epochs: Vec::new() }
+    }
+
+    /// Waits until a tenure may have begun or ended. Outside a cluster, that is never.
+    pub(crate) async fn changed(&mut self) {
+        if let Some(changes) = &mut self.changes
+            && changes.changed().await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
+    }
+
+    /// If the broker has gained shards since the last call, returns a test for the names in them.
+    pub(crate) fn gained(&mut self, ownership: &Ownership) -> Option<impl Fn(&str) -> bool + use<>> {
+        let cluster = ownership.cluster().filter(|cluster| ownership.is_in_step(*cluster))?;
+        let before =
+            std::mem::replace(&mut self.epochs, Shard::all().map(|shard| cluster.epoch(shard)).collect());
+        let is_new =
+            |(index, epoch): (usize, &Option<_>)| epoch.is_some() && before.get(index) != Some(epoch);
+        let gained = Vec::from_iter(self.epochs.iter().enumerate().map(is_new));
+        gained.contains(&true).then_some(move |name: &str| gained[Shard::of_name(name).index()])
+    }
+}
+
+/// The view of a broker that runs alone.
+fn view_of_one(settings: &BrokerSettings, epoch: LeaderEpoch) -> ClusterView {
+    let node = Node { id: settings.node_id, zone: settings.cluster.zone.clone(), endpoints: Vec::new() };
+    let leaders = vec![Leader { node: Some(node.id), epoch }; SHARDS];
+    ClusterView { nodes: vec![node], leaders, ..ClusterView::default() }
+}

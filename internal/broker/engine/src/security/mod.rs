@@ -1,0 +1,137 @@
+//! Users, permissions and quotas, which clients can change while the broker runs.
+//!
+//! Invariant: only the [controller](crate::Controller) makes changes, one at a time. Each is stored before it acts.
+
+pub mod acl_rows;
+mod acls;
+mod causes;
+mod quotas;
+mod reports;
+mod users;
+
+use std::{
+    collections::HashSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU8},
+    },
+};
+
+use ottla_lean::SortedMap;
+use ottla_security::{Acls, Credential, Mechanism, Policy, QuotaUsage, Quotas};
+use ottla_storage::{AccessMark, SecurityRows, StateStoreError, UserRow};
+use parking_lot::{Mutex, RwLock};
+use thiserror::Error;
+
+use self::acl_rows::invalid_row;
+pub use self::users::{USERS_MAX, UserChange, credentials, user_row};
+use crate::{Catalog, Env, settings::BrokerSettings};
+
+/// The user that [`ADMIN_PASSWORD`] creates.
+pub const ADMIN: &str = "admin";
+/// The setting with the first password of that user.
+pub const ADMIN_PASSWORD: &str = "admin.password";
+/// The maximum length of each text of a permission, and of a user's name, in bytes.
+pub const SECURITY_TEXT_MAX: usize = 1000;
+
+/// The reasons why users, permissions or quotas are not changed.
+#[derive(Debug, Error)]
+pub enum SecurityError {
+    /// There would be too many, or a text is too long or invalid.
+    #[error("{0}")]
+    Limit(String),
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
+}
+
+/// The passwords of each user, in the order in which they were set.
+type Users = SortedMap<String, Vec<Credential>>;
+
+/// The users, permissions and quotas.
+pub struct Security {
+    env: Arc<Env>,
+    catalog: Arc<Catalog>,
+    users: RwLock<Users>,
+    acls: RwLock<Acls>,
+    policy: RwLock<Arc<Policy>>,
+    /// Whether permissions are checked.
+    is_on: AtomicBool,
+    openness: RwLock<Openness>,
+    /// For answers about users who do not exist.
+    secret: Vec<u8>,
+    quotas: ClientQuotas,
+}
+
+/// The quotas, and how much of them was used.
+#[derive(Default)]
+struct ClientQuotas {
+    quotas: RwLock<Quotas>,
+    usage: Mutex<QuotaUsage>,
+    /// The kinds of which any quota exists, one bit each. Without quotas, requests cost no more than reading this.
+    kinds: AtomicU8,
+}
+
+/// Tells whether the broker serves everyone.
+#[derive(Clone)]
+enum Openness {
+    Restricted,
+    /// With the mark of the data.
+    Open(Option<AccessMark>),
+}
+
+impl Security {
+    pub(crate) async fn load(env: &Arc<Env>, catalog: Arc<Catalog>) -> Result<Self, StateStoreError> {
+        let (storage, settings, random) = (&env.storage, env.settings(), &env.random);
+        let proposed = [random.next_16(), random.next_16()].concat();
+        let secret = match storage.security().decoy_secret(proposed.clone()).await {
+            // The broker must start on a full disk. A later start stores a secret.
+            Err(StateStoreError::DiskFull) => proposed,
+            stored => stored?,
+        };
+        let security = Self {
+            env: env.clone(),
+            catalog,
+            users: RwLock::default(),
+            acls: RwLock::default(),
+            policy: RwLock::new(Arc::new(policy(&settings))),
+            is_on: AtomicBool::new(settings.checks_permissions),
+            openness: RwLock::new(Openness::Restricted),
+            secret,
+            quotas: ClientQuotas::default(),
+        };
+        security.replace(storage.security().load_security().await?)?;
+        security.report_acls();
+        Ok(security)
+    }
+
+    /// Replaces the users, permissions and quotas by these stored ones. Returns the users who are gone.
+    pub(crate) fn replace(&self, rows: SecurityRows) -> Result<Vec<String>, StateStoreError> {
+        let mut users = Users::new();
+        for row in rows.users {
+            let mechanism = mechanism(&row.mechanism).ok_or_else(|| invalid_row("users", &row))?;
+            let UserRow { name, salt, iterations, stored_key, server_key, .. } = row;
+            let credential = Credential { mechanism, salt, iterations, stored_key, server_key };
+            users.entry(name).or_insert_with(|| Vec::with_capacity(1)).push(credential);
+        }
+        let acls = acl_rows::load(&rows.acls)?;
+        self.quotas.replace(rows.quotas)?;
+        let removed = self.users.read().keys().filter(|name| !users.contains_key(*name)).cloned().collect();
+        *self.users.write() = users;
+        *self.acls.write() = acls;
+        Ok(removed)
+    }
+
+    /// Adopts changed settings.
+    pub(crate) fn configure(&self, settings: &BrokerSettings) {
+        *self.policy.write() = Arc::new(policy(settings));
+    }
+}
+
+fn policy(settings: &BrokerSettings) -> Policy {
+    let super_users: HashSet<String> = settings.super_users.iter().cloned().collect();
+    Policy { super_users, allows_without_acl: settings.allows_without_acl }
+}
+
+fn mechanism(name: &str) -> Option<Mechanism> {
+    Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name)
+}

@@ -1,0 +1,139 @@
+//! Looks up and changes the passwords of users.
+
+use ottla_lean::{LeanSort, SortedSet};
+use ottla_security::{Credential, ITERATIONS_DEFAULT, Mechanism, text_salt};
+use ottla_storage::{Random, SecurityChange, UserRow};
+
+use super::{Security, SecurityError, Users};
+use crate::{env::ENTRY_BYTES, metrics::ClientNames};
+
+/// The maximum number of passwords. They are all in memory.
+pub const USERS_MAX: usize = 100_000;
+
+/// A change to a password.
+#[derive(Clone, Debug)]
+pub enum UserChange {
+    Set(Credential),
+    Remove(Mechanism),
+}
+
+impl Security {
+    /// The mechanisms for which users have a password, with the number of iterations, sorted by user.
+    pub fn users(&self) -> Vec<(String, Mechanism, u32)> {
+        let users = self.users.read();
+        let each = users
+            .iter()
+            .flat_map(|(name, all)| all.iter().map(|it| (name.clone(), it.mechanism, it.iterations)));
+        let mut listed: Vec<_> = each.collect();
+        listed.lean_sort();
+        listed
+    }
+
+    /// Whether a user has a password for a mechanism.
+    pub fn has_password(&self, user: &str, mechanism: Mechanism) -> bool {
+        self.stored_credential(user, mechanism).is_some()
+    }
+
+    fn stored_credential(&self, user: &str, mechanism: Mechanism) -> Option<Credential> {
+        self.users.read().get(user)?.iter().find(|it| it.mechanism == mechanism).cloned()
+    }
+
+    /// A user's stored credential. An unknown user gets a decoy that looks like a real one.
+    pub fn credential(&self, user: &str, mechanism: Mechanism) -> Credential {
+        let found = self.stored_credential(user, mechanism);
+        found.unwrap_or_else(|| Credential::decoy(mechanism, user, &self.secret))
+    }
+
+    /// The user's newest credential. The broker checks a password in clear text against it.
+    pub fn password_credential(&self, user: &str) -> Credential {
+        let found = self.users.read().get(user).and_then(|all| all.last().cloned());
+        found.unwrap_or_else(|| Credential::decoy(Mechanism::Sha512, user, &self.secret))
+    }
+
+    /// Ends the connections of these users to this broker, in every protocol. Returns how many there were.
+    pub fn disconnect_users(&self, users: &[String]) -> usize {
+        let users = SortedSet::from_iter(users.iter().filter_map(|user| ClientNames::cut(user)));
+        let lists = [&self.env.metrics.connections, &self.env.metrics.http_requests];
+        if users.is_empty() { 0 } else { lists.into_iter().map(|list| list.revoke(&users)).sum() }
+    }
+
+    pub(crate) async fn alter_users(&self, changes: Vec<(String, UserChange)>) -> Result<(), SecurityError> {
+        let changed = self.changed_users(&changes)?;
+        self.prepare_first_user().await?;
+        let row = |(name, change): &(String, UserChange)| match change {
+            UserChange::Set(credential) => SecurityChange::SetUser(user_row(name, credential)),
+            UserChange::Remove(mechanism) => {
+                SecurityChange::RemoveUser { name: name.clone(), mechanism: mechanism.name().into() }
+            }
+        };
+        self.env.storage.security().change_security(changes.iter().map(row).collect()).await?;
+        let (mut users, mut removed) = (self.users.write(), Vec::new());
+        for (name, all) in changed {
+            if all.is_empty() {
+                removed.extend(users.remove_entry(&name).map(|(name, _)| name));
+            } else {
+                users.insert(name, all);
+            }
+        }
+        drop(users);
+        self.report_openness();
+        self.disconnect_users(&removed);
+        Ok(())
+    }
+
+    /// The users that these changes name, with the passwords that they would have. Checks the limits.
+    fn changed_users(&self, changes: &[(String, UserChange)]) -> Result<Users, SecurityError> {
+        let users = self.users.read();
+        let mut changed = Users::new();
+        for (name, change) in changes {
+            let all =
+                changed.entry(name.clone()).or_insert_with(|| users.get(name).cloned().unwrap_or_default());
+            match change {
+                UserChange::Set(credential) => {
+                    all.retain(|it| it.mechanism != credential.mechanism);
+                    all.reserve_exact(1);
+                    all.push(credential.clone());
+                }
+                UserChange::Remove(mechanism) => all.retain(|it| it.mechanism != *mechanism),
+            }
+        }
+        let (count_before, bytes_before) = measure(users.iter());
+        let (count, bytes) =
+            measure(users.iter().filter(|(name, _)| !changed.contains_key(*name)).chain(&changed));
+        if count > count_before.max(USERS_MAX) {
+            return Err(SecurityError::Limit(format!("the broker supports at most {USERS_MAX} passwords")));
+        }
+        self.env.check_growth("passwords", bytes_before, bytes).map_err(SecurityError::Limit)?;
+        Ok(changed)
+    }
+}
+
+/// The stored form of a password: one credential for each mechanism. This takes a few milliseconds.
+pub fn credentials(password: &str, random: &dyn Random) -> [Credential; 2] {
+    Mechanism::ALL.map(|it| {
+        Credential::new(
+            it,
+            password,
+            text_salt(&[random.next_16(), random.next_16()].concat()),
+            ITERATIONS_DEFAULT,
+        )
+    })
+}
+
+/// The row of a user with this password.
+pub fn user_row(name: &str, credential: &Credential) -> UserRow {
+    UserRow {
+        name: name.into(),
+        mechanism: credential.mechanism.name().into(),
+        salt: credential.salt.clone(),
+        iterations: credential.iterations,
+        stored_key: credential.stored_key.clone(),
+        server_key: credential.server_key.clone(),
+    }
+}
+
+/// The number of passwords, and approximately how many bytes they hold.
+fn measure<'a>(users: impl Iterator<Item = (&'a String, &'a Vec<Credential>)>) -> (usize, usize) {
+    let each = users.flat_map(|(name, all)| all.iter().map(|it| ENTRY_BYTES + name.len() + it.salt.len()));
+    each.fold((0, 0), |(count, sum), bytes| (count + 1, sum + bytes))
+}
