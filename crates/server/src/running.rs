@@ -106,7 +106,8 @@ impl Running {
         (self.storage, self.cluster_thread) = (Some(storage.clone()), thread);
         let flags = http::bootstrap(&config, &kafka).flags("localhost");
         let broker = start_engine(&mut config, &flags, authenticates, storage, clock, random).await?;
-        if let (Kept::InCluster { .. }, Some(cluster)) = (&kept, broker.cluster()) {
+        if let Kept::InCluster { .. } = kept {
+            let cluster = broker.ownership().peers();
             spawn(cluster_listeners::follow(config.settings.node_id, cluster.changes(), conditions.clone()));
         }
         renewal_time.get_or_init(|| broker.time().clone());
@@ -117,7 +118,7 @@ impl Running {
         parts.log_levels.into_iter().for_each(|levels| broker.set_log_levels(levels));
         // With authentication, the broker denies everything that no permission allows. Groups must know that when they load.
         if authenticates {
-            broker.check_permissions();
+            broker.security().check_permissions();
             secured_data::report_open_listeners(&broker, &open);
         }
         let groups = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
@@ -152,8 +153,8 @@ impl Running {
         ottla_kafka::serve(&mut network, &groups, kafka_listeners, &kafka_config).map_err(Error::System)?;
         parts.before_serving.into_iter().for_each(|call| call());
         let passwords = network.passwords().clone();
-        broker.measure_also(crate::measured::measure);
-        self.measuring = Some(spawn_on(&Handle::current(), broker.clone().keep_conditions()));
+        broker.monitor().measure_also(crate::measured::measure);
+        self.measuring = Some(spawn_on(&Handle::current(), broker.monitor().clone().keep_conditions()));
         self.broker = Some(broker.clone());
         self.network = Some(network.start().map_err(Error::System)?);
         self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords));
@@ -169,7 +170,7 @@ impl Running {
         http.iter().for_each(HttpServer::stopping);
         mqtt.prepare().await;
         if let Some(broker) = broker {
-            broker.stop_forwarding().await;
+            broker.delivery().stop().await;
         }
         // Clients learn the new leaders from this broker, while it still answers.
         if let Some(cluster) = cluster {
@@ -219,7 +220,7 @@ async fn start_engine(
     let broker = Arc::new(Broker::start(storage, config.settings.clone(), clock, random).await?);
     config.limit_memory(&broker);
     if secured_data::is_open(&config.settings, authenticates) {
-        broker.note_open(mark);
+        broker.security().note_open(mark);
     }
     if let Some(password) = config.settings.given(ADMIN_PASSWORD) {
         admin::create(&broker, &password.to_string()).await?;

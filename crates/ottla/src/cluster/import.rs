@@ -121,7 +121,7 @@ impl Copier<'_> {
         }
         let groups = self.copy_groups()?;
         self.copy_shares()?;
-        self.copy_lanes()?;
+        self.copy_pending_records()?;
         self.copy_schemas()?;
         let next_producer_id = self.copy_transactions()?;
         self.copy_settings_and_security()?;
@@ -245,21 +245,21 @@ impl Copier<'_> {
     }
 
     /// Copies the scheduled records and dead letters that wait. The store keeps the order of the changes.
-    fn copy_lanes(&mut self) -> Result {
+    fn copy_pending_records(&mut self) -> Result {
         let (source, mut count) = (self.source, 0);
-        for lane in source.lanes()?.into_iter().map(|it| it.lane) {
-            let (mut forwards, mut bytes) = (Vec::new(), 0);
-            source.forwards(&lane, &mut |forward| -> Result {
-                (count, bytes) = (count + 1, bytes + forward.batch.len());
-                forwards.push(forward);
-                if forwards.len() < ROWS_AT_ONCE && bytes <= BYTES_AT_ONCE {
+        for route in source.routes()?.into_iter().map(|it| it.route) {
+            let (mut records, mut bytes) = (Vec::new(), 0);
+            source.pending_records(&route, &mut |record| -> Result {
+                (count, bytes) = (count + 1, bytes + record.batch.len());
+                records.push(record);
+                if records.len() < ROWS_AT_ONCE && bytes <= BYTES_AT_ONCE {
                     return Ok(());
                 }
-                let add = QueueChange::Add(lane.clone(), mem::take(&mut forwards));
+                let add = QueueChange::Add(route.clone(), mem::take(&mut records));
                 self.change_queues(mem::take(&mut bytes), vec![add])
             })?;
-            if !forwards.is_empty() {
-                self.change_queues(bytes, vec![QueueChange::Add(lane, forwards)])?;
+            if !records.is_empty() {
+                self.change_queues(bytes, vec![QueueChange::Add(route, records)])?;
             }
         }
         if count > 0 {

@@ -196,11 +196,11 @@ async fn rows(storage: &dyn Storage, topics: &[TopicRow]) -> Result<Rows, StateS
     for group in ["", "workers"] {
         groups.shares(group, None).await?.iter().for_each(|row| add("share", group, row));
     }
-    for lane in groups.lanes().await? {
+    for summary in groups.routes().await? {
         add(
             "waiting records",
-            &lane.lane.topic,
-            &(&lane, groups.forwards(&lane.lane, TimestampMs(i64::MAX), ALL).await?),
+            &summary.route.to_row().topic,
+            &(&summary, groups.pending_records(&summary.route, TimestampMs(i64::MAX), ALL).await?),
         );
     }
     Ok(rows)

@@ -384,7 +384,7 @@ fn schema_validation_stops_no_letter_but_skips_it_on_the_way_back_and_is_not_exp
 }
 
 #[test]
-fn the_doctor_and_the_findings_name_a_stalled_group_and_full_lanes() {
+fn the_doctor_and_the_findings_name_a_stalled_group_and_the_limit_of_waiting_records() {
     let web = Web::start(&[]);
     let mut member = fill(&web, "share.retry.backoff.ms=3600000 share.partition.max.record.locks=100");
     post(&web, "/api/v1/topics/t/records", json!({"records": vec![json!({"value": "x"}); 200]}));
@@ -433,26 +433,47 @@ fn a_first_record_from_the_future_that_fits_only_compressed_is_sent_again() {
     assert_eq!(client(&web, "consume t --share q -n 1"), value + "\n");
 }
 
-/// Rejects three records, of which the second needs more memory than the smallest budget has. Then it sends the letters again.
-fn check_large_letter(has_copy: bool, compression: Compression, topic: &str) {
-    let web = Web::start(&["--memory", "32MiB"]);
-    let settings = "--set errors.deadletterqueue.group.enable=true --set retention.ms=-1 --set max.message.bytes=8000000";
-    client(&web, &format!("topic create t dlq.q -p 1 {settings}"));
+/// Rejects three records, of which the second has this size.
+fn reject_large(web: &Web, has_copy: bool, (compression, codec): (Compression, &str), bytes: usize) {
+    let settings = "--set errors.deadletterqueue.group.enable=true --set retention.ms=-1 --set max.message.bytes=8100000";
+    client(web, &format!("topic create t dlq.q -p 1 {settings} --set compression.type={codec}"));
     let settings = "share.auto.offset.reset=earliest errors.deadletterqueue.topic.name=dlq.q";
     client(
-        &web,
+        web,
         &format!("config set --group q {settings} errors.deadletterqueue.copy.record.enable={has_copy}"),
     );
-    let mut member = Member::join(&web);
-    for (offset, size) in (0..).zip([1, 5_000_000, 2]) {
-        append_values(&web, compression, &[&"x".repeat(size)]);
+    let mut member = Member::join(web);
+    for (offset, size) in (0..).zip([1, bytes, 2]) {
+        append_values(web, compression, &[&"x".repeat(size)]);
         assert_eq!(member.take(), [offset]);
         member.answer(&[(offset, REJECT)]);
         assert!(eventually(|| web.get("/api/v1/topics/dlq.q")["records"] == offset + 1));
     }
+}
+
+#[test]
+fn the_smallest_budget_lists_a_large_letter_and_sends_it_again_with_the_codec_of_its_topic() {
+    let (plain, lz4) = ((Compression::None, "producer"), (Compression::Lz4, "lz4"));
+    for (has_copy, codec) in [(true, plain), (true, lz4), (false, lz4)] {
+        let web = Web::start(&["--memory", "32MiB"]);
+        reject_large(&web, has_copy, codec, 8_000_000);
+        assert_eq!(web.get(LETTERS)["items"][1]["has_copy"], has_copy);
+        while post(&web, RESEND, json!({}))["more"] == true {}
+        let sizes = Vec::from_iter(client(&web, "consume t --share q -n 3").lines().map(str::len));
+        assert_eq!(sizes, [1, 8_000_000, 2]);
+        assert_eq!(web.get("/api/v1/topics/t")["bytes"].as_u64().unwrap() < 1_000_000, codec == lz4);
+    }
+}
+
+/// Lowers the budget, so that the second of three rejected records is too large. Then it sends the letters again.
+fn check_large_letter(has_copy: bool, topic: &str) {
+    let web = Web::start(&[]);
+    reject_large(&web, has_copy, (Compression::Lz4, "lz4"), 9 << 20);
+    let Web { broker, dir, .. } = web;
+    broker.stop(Signal::TERM);
+    let web = Web::start_in(dir, &["--listen", "127.0.0.1:0", "--memory", "32MiB"]);
     assert_eq!(web.get(LETTERS)["items"][0]["offset"], 0);
-    let error =
-        format!("the record at offset 1 of partition 0 of the topic {topic} needs a larger memory.budget");
+    let error = format!("{topic}-0: the record at offset 1 needs a memory.budget of at least 73 MiB");
     for sent in ["; letters that were sent before that: 1", ""] {
         let (status, answer) = web.call("POST", RESEND, &json!({}));
         assert_eq!(json!([status, answer["error"]]), json!([409, format!("{error}{sent}")]));
@@ -463,10 +484,10 @@ fn check_large_letter(has_copy: bool, compression: Compression, topic: &str) {
 
 #[test]
 fn a_letter_that_is_too_large_to_read_is_named_and_stays_unsent() {
-    check_large_letter(true, Compression::None, "dlq.q");
+    check_large_letter(true, "dlq.q");
 }
 
 #[test]
 fn an_original_that_is_too_large_to_decompress_is_not_taken_for_gone() {
-    check_large_letter(false, Compression::Lz4, "t");
+    check_large_letter(false, "t");
 }

@@ -6,12 +6,13 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use ottla_budget::{Budget, RecordWorkers};
 use ottla_lean::boxed;
 use ottla_records::{LogId, TopicId};
 use ottla_registry::Registry;
 use ottla_storage::{
-    Budget, Capabilities, Clock, Random, StateStoreError, Storage, StorageError, StoredSettings, TimeJudge,
-    TopicRow, TopicState, Versions, conditions::Conditions,
+    Capabilities, Clock, Random, StateStoreError, Storage, StorageError, StoredSettings, TimeJudge, TopicRow,
+    TopicState, Versions, conditions::Conditions,
 };
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -20,16 +21,18 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     Catalog, Controller, Env, LiveSettings, LogLevels, Notices, OffsetsTopic, Ownership, RefusedRecords,
     Security, Topic, Topics, WaitingRecords,
-    conditions::Measurements,
+    conditions::Monitor,
     controller::remember_configured,
+    delivery::Delivery,
     failures::Failures,
     groups::GroupParts,
     internal::{INTERNAL, OFFSETS_LOG},
     live_settings::configure_storage,
     metrics::Metrics,
     offsets_topic::OffsetsLog,
-    operator::MqttCall,
+    operator::Operator,
     queues::Queues,
+    records::{RecordReader, RecordWriter},
     settings::{BrokerSettings, SettingError, TopicSettings},
     topics::fresh_id,
     transactions::Transactions,
@@ -50,26 +53,26 @@ pub enum StartError {
 }
 
 pub struct Broker {
-    pub(crate) env: Arc<Env>,
-    pub(crate) catalog: Arc<Catalog>,
-    pub(crate) refused: Arc<RefusedRecords>,
-    pub(crate) security: Arc<Security>,
-    pub(crate) controller: Arc<Controller>,
-    pub(crate) offsets_topic: Arc<OffsetsTopic>,
-    pub(crate) transactions: Arc<Transactions>,
+    env: Arc<Env>,
+    catalog: Arc<Catalog>,
+    refused: Arc<RefusedRecords>,
+    security: Arc<Security>,
+    controller: Arc<Controller>,
+    offsets_topic: Arc<OffsetsTopic>,
+    transactions: Arc<Transactions>,
     registry: Arc<Registry>,
-    pub(crate) waiting: Arc<WaitingRecords>,
-    pub(crate) queues: Queues,
-    pub(crate) measurements: Measurements,
+    writer: Arc<RecordWriter>,
+    workers: RecordWorkers,
+    reader: RecordReader,
+    queues: Arc<Queues>,
+    delivery: Arc<Delivery>,
+    monitor: Arc<Monitor>,
+    operator: Arc<Operator>,
     cluster_id: String,
     kept_settings: Option<StoredSettings>,
     /// Reaches each thread that has a handle.
     pub(crate) threads: Mutex<Vec<mpsc::Sender<oneshot::Sender<()>>>>,
     log_levels: OnceLock<Arc<dyn LogLevels>>,
-    /// Reaches the MQTT server, if there is one.
-    pub(crate) mqtt_calls: OnceLock<mpsc::Sender<MqttCall>>,
-    /// The MQTT routes of this broker, in words.
-    pub(crate) mqtt_routes: OnceLock<String>,
 }
 
 impl Broker {
@@ -83,25 +86,33 @@ impl Broker {
     ) -> Result<Self, StartError> {
         let (env, kept_settings) = open_env(storage, settings, clock, random).await?;
         let settings = env.settings();
+        let workers = RecordWorkers::shared(env.storage.workers(), settings.memory.workers);
+        let reader = RecordReader::new(workers.clone(), env.conditions.clone());
         let catalog = Arc::new(Catalog::new(env.clone()));
         let security = Arc::new(Security::load(&env, catalog.clone()).await?);
         let cluster_id = env.storage.topics().cluster_id(&fresh_id(&*env.random).to_string()).await?;
         // Open logs apply their retention, so a start with invalid permissions must end before this.
-        let log = Arc::new(OffsetsLog::new(&env.storage));
+        let log = Arc::new(OffsetsLog::new(&env));
         catalog.open(open_topics(&*env.storage, &settings, &log).await?);
-        let transactions =
-            Arc::new(Transactions::load(&env, catalog.clone(), settings.memory_shares().stored).await?);
-        let registry = Registry::new(env.storage.clone(), settings.memory_shares().schemas);
+        let transactions = Arc::new(Transactions::load(&env, catalog.clone()).await?);
+        let registry = Registry::new(env.storage.clone(), settings.memory.schemas);
         registry.follow().await?;
         let refused = Arc::new(RefusedRecords::new(env.clone(), catalog.clone()));
         let waiting = Arc::new(WaitingRecords::new(env.clone(), catalog.clone()));
+        let writer = Arc::new(RecordWriter {
+            env: env.clone(),
+            catalog: catalog.clone(),
+            registry: registry.clone(),
+            waiting: waiting.clone(),
+            workers: workers.clone(),
+        });
         let controller = Arc::new(Controller {
             env: env.clone(),
             catalog: catalog.clone(),
             security: security.clone(),
             registry: registry.clone(),
             refused: refused.clone(),
-            waiting: waiting.clone(),
+            waiting,
             changing: Arc::default(),
         });
         controller.store_configurations(&[]).await;
@@ -111,8 +122,18 @@ impl Broker {
             controller: controller.clone(),
             log,
         });
-        let broker = Self {
-            queues: Queues::new(settings.memory_shares().queues),
+        let queues = Arc::new(Queues::new(env.clone(), catalog.clone(), reader.clone()));
+        let delivery =
+            Arc::new(Delivery::new(controller.clone(), queues.clone(), reader.clone(), writer.clone()));
+        if env.ownership.owns_all_shards() {
+            queues.rewind().await?;
+        }
+        let monitor =
+            Arc::new(Monitor::new(&controller, transactions.clone(), queues.clone(), delivery.clone()));
+        let operator = Arc::new(Operator::new(controller.clone(), monitor.clone()));
+        Ok(Self {
+            queues,
+            delivery,
             env,
             catalog,
             refused,
@@ -121,23 +142,28 @@ impl Broker {
             offsets_topic,
             transactions,
             registry,
-            waiting,
+            workers,
+            reader,
+            writer,
             cluster_id,
             kept_settings,
-            measurements: Measurements::default(),
+            monitor,
+            operator,
             log_levels: OnceLock::new(),
-            mqtt_calls: OnceLock::new(),
-            mqtt_routes: OnceLock::new(),
             threads: Mutex::default(),
-        };
-        if broker.env.ownership.owns_all_shards() {
-            broker.rewind_queues().await?;
-        }
-        Ok(broker)
+        })
     }
 
     pub fn env(&self) -> &Arc<Env> {
         &self.env
+    }
+
+    pub fn workers(&self) -> &RecordWorkers {
+        &self.workers
+    }
+
+    pub fn reader(&self) -> &RecordReader {
+        &self.reader
     }
 
     pub fn catalog(&self) -> &Arc<Catalog> {
@@ -160,8 +186,28 @@ impl Broker {
         &self.offsets_topic
     }
 
+    pub fn writer(&self) -> &Arc<RecordWriter> {
+        &self.writer
+    }
+
     pub fn transactions(&self) -> &Arc<Transactions> {
         &self.transactions
+    }
+
+    pub fn queues(&self) -> &Queues {
+        &self.queues
+    }
+
+    pub fn delivery(&self) -> &Delivery {
+        &self.delivery
+    }
+
+    pub fn monitor(&self) -> &Arc<Monitor> {
+        &self.monitor
+    }
+
+    pub fn operator(&self) -> &Operator {
+        &self.operator
     }
 
     pub fn live_settings(&self) -> &LiveSettings {
@@ -222,7 +268,7 @@ impl Broker {
         &self.registry
     }
 
-    /// The table in which the parts raise their faults. Readers use [`health`](Self::health).
+    /// The table in which the parts raise their faults. Readers use [`health`](Monitor::health).
     pub fn conditions(&self) -> &Conditions {
         &self.env.conditions
     }
@@ -277,8 +323,9 @@ impl Broker {
 
     /// Tells the broker how much memory the host leaves beside the budget and the program. Call it once.
     pub fn set_spare_memory(&self, bytes: usize) {
-        self.catalog.set_spare_memory(bytes);
-        self.registry.limit_parsing(bytes / 2);
+        let plan = self.settings().memory.on_host(bytes);
+        self.catalog.limit_memory(plan.topics);
+        self.registry.limit_parsing(plan.schema_parsing);
     }
 
     /// Keeps the broker in step with its cluster. It must run as long as the broker serves clients, and never returns.
@@ -287,7 +334,7 @@ impl Broker {
         tokio::join!(
             self.controller.keep_following(),
             self.transactions.follow_transactions(),
-            self.answer_peers()
+            self.operator.answer_peers()
         );
     }
 }
@@ -331,7 +378,7 @@ async fn open_env(
     };
     let env = Env {
         started_at: time.now_for_numbers(),
-        memory: Budget::new(settings.memory_shares().responses),
+        memory: Budget::new(settings.memory.responses).with_headroom(settings.memory.responses_headroom),
         metrics: Metrics::default(),
         storage,
         clock,

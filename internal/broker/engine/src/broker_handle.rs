@@ -1,17 +1,18 @@
 //! A network thread's handle on the broker. With it, the thread appends records and waits for logs to advance.
 
-use std::sync::Arc;
+use std::{rc::Rc, sync::Arc};
 
-use ottla_storage::{Appender, Log};
+use ottla_lean::boxed;
+use ottla_storage::Log;
 use tokio::sync::mpsc;
 
-use crate::{Advances, Broker, Watch, Watcher};
+use crate::{Advances, Broker, Watch, Watcher, records::BatchAppender};
 
 /// A network thread's handle on the broker. It stays on its thread.
 pub struct BrokerHandle {
-    pub(crate) broker: Arc<Broker>,
-    pub(crate) appender: Box<dyn Appender>,
-    pub(crate) watcher: Watcher,
+    broker: Arc<Broker>,
+    appender: BatchAppender,
+    watcher: Watcher,
 }
 
 impl BrokerHandle {
@@ -21,11 +22,24 @@ impl BrokerHandle {
         let (pinger, pings) = mpsc::channel(1);
         broker.threads.lock().push(pinger);
         let (watcher, advances) = Watcher::new(appender.number(), deliveries, pings);
+        let appender = BatchAppender::new(broker.writer().clone(), appender);
         (Self { broker, appender, watcher }, advances)
+    }
+
+    pub fn appender(&self) -> &BatchAppender {
+        &self.appender
     }
 
     pub fn broker(&self) -> &Arc<Broker> {
         &self.broker
+    }
+
+    /// Runs the background work of queues and delivery. One thread must run it as long as the broker serves clients. It never returns.
+    #[boxed(?Send)]
+    pub async fn keep_queues(self: Rc<Self>) {
+        let queues = self.broker.queues();
+        let delivery = self.broker.delivery().run(self.appender(), &self.watcher);
+        tokio::join!(queues.run_timer(), queues.follow_shared_topics(self.broker.controller()), delivery);
     }
 
     /// See [`Watcher::watch`].
@@ -36,6 +50,6 @@ impl BrokerHandle {
 
 impl std::fmt::Debug for BrokerHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("BrokerHandle").field("appender", &self.appender.number()).finish_non_exhaustive()
+        f.debug_struct("BrokerHandle").field("appender", &self.appender).finish_non_exhaustive()
     }
 }

@@ -1,24 +1,34 @@
 //! The methods that [`Broker`] had in release 0.3, and that now belong to its parts. Programs reach them through `Server::broker`.
 
-use std::{fmt::Display, io, net::IpAddr, ops::ControlFlow, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, fmt::Display, io, net::IpAddr, ops::ControlFlow, sync::Arc, time::Duration,
+};
 
+use ottla_budget::{Budget, Reservation};
 use ottla_coordinator::{
     assignor::TopicPartition,
+    share::{Acknowledgement, Holder},
     transaction::{Adding, Imported, Transaction},
 };
-use ottla_lean::SortedMap;
-use ottla_records::{BatchHeader, LeaderEpoch, Marker, Outcome, ProducerId, ProducerInstance, TopicId};
+use ottla_records::{
+    BatchHeader, LeaderEpoch, Marker, Offset, Outcome, ProducerId, ProducerInstance, TimestampMs, TopicId,
+};
 use ottla_security::{
-    Acl, AclFilter, Client, Credential, Flaw, Mechanism, Operation, QuotaChange, QuotaKind, Quotas, Reason,
+    Acl, AclFilter, Client, Credential, Mechanism, Operation, QuotaChange, QuotaKind, Quotas, Reason,
     ResourceKind,
 };
-use ottla_storage::{AccessMark, Cluster, ClusterView, Log, Shard, StateStoreError, conditions::Named};
-use tokio::sync::watch;
+use ottla_storage::{Cluster, ClusterView, Log, Route, RouteRow, RouteSummary, Shard, StateStoreError};
+use serde_json::Value;
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::{
-    AddPartitionsError, AlterError, Broker, CreateError, DeleteError, LogDir, MemoryFor, OwnTopicError,
-    Refused, RefusedFor, SecurityError, Topic, TopicBatch, TopicRequest, Topics, UserChange,
+    AddPartitionsError, AlterError, Broker, CreateError, DeleteError, LogDir, MemoryFor, Notices,
+    OwnTopicError, SecurityError, Topic, TopicBatch, TopicRequest, Topics, UserChange,
+    delivery::Obstacle,
     groups::Groups,
+    operator::{MqttCall, OperatorCall, OperatorError},
+    queues::{Progress, Queue, QueueError, QueueRequest, Taken},
+    schemas::Validator,
     settings::{
         Brokers, ClientMetricsSettings, OwnGroupSettings, QueueSettings, SettingChanges, TopicSettings,
     },
@@ -28,141 +38,167 @@ use crate::{
     },
 };
 
-/// Defines methods with this receiver. Each calls the method of the same name on the part.
+/// Defines deprecated methods. Each calls the method of the same name on the part. The first type is that of `self`.
 macro_rules! forward {
-    ($receiver:ty => $part:ident: $(fn $name:ident($($arg:ident: $type:ty),*) $(-> $result:ty)?;)+) => {
+    ($part:ident:) => {};
+    ($part:ident: fn $($rest:tt)*) => { forward!($part: [] [] $($rest)*); };
+    ($part:ident: async fn $($rest:tt)*) => { forward!($part: [async] [.await] $($rest)*); };
+    ($part:ident: [$($prefix:tt)*] [$($suffix:tt)*] $name:ident($this:ty $(, $arg:ident: $type:ty)*) $(-> $result:ty)?; $($rest:tt)*) => {
         impl Broker {
-            $(#[inline] pub fn $name(self: $receiver, $($arg: $type),*) $(-> $result)? { self.$part().$name($($arg),*) })+
+            #[deprecated = concat!("call it on `", stringify!($part), "()`")]
+            #[inline]
+            pub $($prefix)* fn $name(self: $this, $($arg: $type),*) $(-> $result)? {
+                self.$part().$name($($arg),*) $($suffix)*
+            }
         }
-    };
-    ($receiver:ty => $part:ident: $(async fn $name:ident($($arg:ident: $type:ty),*) $(-> $result:ty)?;)+) => {
-        impl Broker {
-            $(pub async fn $name(self: $receiver, $($arg: $type),*) $(-> $result)? { self.$part().$name($($arg),*).await })+
-        }
+        forward!($part: $($rest)*);
     };
 }
 
-forward! { &Self => live_settings:
-    fn settings_version() -> u64;
-    fn group_settings(group: &str) -> OwnGroupSettings;
-    fn queue_settings(group: &str) -> QueueSettings;
-    fn groups_with_settings() -> Vec<Arc<str>>;
-    fn client_metrics(name: &str) -> ClientMetricsSettings;
-    fn client_metrics_names() -> Vec<Arc<str>>;
+forward! { live_settings:
+    fn settings_version(&Self) -> u64;
+    fn group_settings(&Self, group: &str) -> OwnGroupSettings;
+    fn queue_settings(&Self, group: &str) -> QueueSettings;
+    fn groups_with_settings(&Self) -> Vec<Arc<str>>;
+    fn client_metrics(&Self, name: &str) -> ClientMetricsSettings;
+    fn client_metrics_names(&Self) -> Vec<Arc<str>>;
 }
-forward! { &Self => ownership:
-    fn cluster() -> Option<&dyn Cluster>;
-    fn view() -> Arc<ClusterView>;
-    fn log_dir() -> io::Result<LogDir>;
-    fn epoch(shard: Shard) -> Option<LeaderEpoch>;
-    fn is_loading() -> bool;
-    fn leader_epoch() -> LeaderEpoch;
-    fn leader_epoch_of(log: &Arc<dyn Log>) -> Option<LeaderEpoch>;
-    fn leads(log: &Arc<dyn Log>) -> bool;
-    fn leads_all(topic: &Topic) -> bool;
-    fn coordinates(name: &str) -> bool;
-    fn is_in_touch() -> bool;
+forward! { storage:
+    fn cluster(&Self) -> Option<&dyn Cluster>;
 }
-forward! { &Self => env:
-    fn is_storage_memory_short() -> bool;
+forward! { ownership:
+    fn view(&Self) -> Arc<ClusterView>;
+    fn log_dir(&Self) -> io::Result<LogDir>;
+    fn epoch(&Self, shard: Shard) -> Option<LeaderEpoch>;
+    fn is_loading(&Self) -> bool;
+    fn leader_epoch(&Self) -> LeaderEpoch;
+    fn leader_epoch_of(&Self, log: &Arc<dyn Log>) -> Option<LeaderEpoch>;
+    fn leads(&Self, log: &Arc<dyn Log>) -> bool;
+    fn leads_all(&Self, topic: &Topic) -> bool;
+    fn coordinates(&Self, name: &str) -> bool;
+    fn is_in_touch(&Self) -> bool;
 }
-forward! { &Self => catalog:
-    fn topic_changes() -> watch::Receiver<u64>;
-    fn check_create(request: &TopicRequest) -> Result<(u32, TopicSettings), CreateError>;
-    fn creation_checker() -> impl FnMut(&TopicRequest) -> Result<(u32, TopicSettings), CreateError>;
-    fn chosen_replicas(asked: Option<i16>) -> Option<i16>;
-    fn also_affected(operation: Operation, kind: ResourceKind, name: &str) -> Option<Arc<str>>;
+forward! { env:
+    fn is_storage_memory_short(&Self) -> bool;
 }
-forward! { &Self => security:
-    fn checks_permissions() -> bool;
-    fn check_permissions();
-    fn allows(client: Client<'_>, operation: Operation, kind: ResourceKind, name: &str) -> bool;
-    fn explain(client: Client<'_>, operation: Operation, kind: ResourceKind, name: &str) -> Option<(Reason, String)>;
-    fn allows_by_any_name(client: Client<'_>, operation: Operation, kind: ResourceKind, names: &[String]) -> bool;
-    fn allows_any(client: Client<'_>, operation: Operation, kind: ResourceKind) -> bool;
-    fn acls(filter: &AclFilter) -> Vec<Acl>;
-    fn mqtt_filter_names() -> Vec<String>;
-    fn users() -> Vec<(String, Mechanism, u32)>;
-    fn has_password(user: &str, mechanism: Mechanism) -> bool;
-    fn credential(user: &str, mechanism: Mechanism) -> Credential;
-    fn password_credential(user: &str) -> Credential;
-    fn disconnect_users(users: &[String]) -> usize;
-    fn quotas() -> Quotas;
-    fn has_quotas() -> bool;
-    fn use_quota(kind: QuotaKind, user: &str, client_id: &str, amount: f64) -> Duration;
-    fn use_free_quota(kind: QuotaKind, user: &str, client_id: &str, amount: f64) -> Result<(), Duration>;
-    fn quota_room(kind: QuotaKind, user: &str, client_id: &str) -> Option<f64>;
-    fn use_connection_quota(ip: IpAddr) -> Result<(), Duration>;
-    fn pace_connection() -> Duration;
+forward! { catalog:
+    fn topic_changes(&Self) -> watch::Receiver<u64>;
+    fn check_create(&Self, request: &TopicRequest) -> Result<(u32, TopicSettings), CreateError>;
+    fn creation_checker(&Self) -> impl FnMut(&TopicRequest) -> Result<(u32, TopicSettings), CreateError>;
+    fn chosen_replicas(&Self, asked: Option<i16>) -> Option<i16>;
+    fn also_affected(&Self, operation: Operation, kind: ResourceKind, name: &str) -> Option<Arc<str>>;
 }
-forward! { &Arc<Self> => controller:
-    async fn alter_topic(topic: &str, changes: SettingChanges, validate_only: bool) -> Result<(), AlterError>;
-    async fn alter_broker(whose: Brokers, changes: SettingChanges, validate_only: bool) -> Result<(), AlterError>;
-    async fn alter_group(group: &str, changes: SettingChanges, validate_only: bool) -> Result<(), AlterError>;
-    async fn alter_client_metrics(name: &str, changes: SettingChanges, validate_only: bool) -> Result<(), AlterError>;
-    async fn add_partitions(topic: &str, count: i32, validate_only: bool) -> Result<(), AddPartitionsError>;
-    async fn look_for_topics(lacks: impl FnOnce(&Topics) -> bool);
-    async fn catch_up() -> Result<(), StateStoreError>;
-    async fn create_all(requests: Vec<TopicRequest>) -> Result<(), (usize, CreateError)>;
-    async fn own_topic(name: &str, settings: &[(&str, &str)]) -> Result<Arc<Topic>, OwnTopicError>;
-    async fn add_acls(new: Vec<Acl>) -> Result<(), SecurityError>;
-    async fn remove_acls(filters: Vec<AclFilter>) -> Result<Vec<Vec<Acl>>, SecurityError>;
-    async fn alter_users(changes: Vec<(String, UserChange)>) -> Result<(), SecurityError>;
-    async fn alter_quotas(changes: Vec<QuotaChange>) -> Result<(), SecurityError>;
-    async fn begin_creating(requests: Vec<TopicRequest>) -> TopicBatch<CreateError>;
-    async fn begin_deleting(ids: Vec<TopicId>) -> TopicBatch<DeleteError>;
-    async fn create(request: TopicRequest) -> Result<Arc<Topic>, CreateError>;
-    async fn get_or_create(name: &str) -> Result<Arc<Topic>, CreateError>;
-    async fn get_or_create_with(name: &str, partitions: Option<i32>) -> Result<Arc<Topic>, CreateError>;
-    async fn delete(id: TopicId) -> Result<(), DeleteError>;
+forward! { security:
+    fn checks_permissions(&Self) -> bool;
+    fn check_permissions(&Self);
+    fn allows(&Self, client: Client<'_>, operation: Operation, kind: ResourceKind, name: &str) -> bool;
+    fn explain(&Self, client: Client<'_>, operation: Operation, kind: ResourceKind, name: &str)
+        -> Option<(Reason, String)>;
+    fn allows_by_any_name(&Self, client: Client<'_>, operation: Operation, kind: ResourceKind, names: &[String])
+        -> bool;
+    fn allows_any(&Self, client: Client<'_>, operation: Operation, kind: ResourceKind) -> bool;
+    fn acls(&Self, filter: &AclFilter) -> Vec<Acl>;
+    fn mqtt_filter_names(&Self) -> Vec<String>;
+    fn users(&Self) -> Vec<(String, Mechanism, u32)>;
+    fn has_password(&Self, user: &str, mechanism: Mechanism) -> bool;
+    fn credential(&Self, user: &str, mechanism: Mechanism) -> Credential;
+    fn password_credential(&Self, user: &str) -> Credential;
+    fn disconnect_users(&Self, users: &[String]) -> usize;
+    fn quotas(&Self) -> Quotas;
+    fn has_quotas(&Self) -> bool;
+    fn use_quota(&Self, kind: QuotaKind, user: &str, client_id: &str, amount: f64) -> Duration;
+    fn use_free_quota(&Self, kind: QuotaKind, user: &str, client_id: &str, amount: f64) -> Result<(), Duration>;
+    fn quota_room(&Self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64>;
+    fn use_connection_quota(&Self, ip: IpAddr) -> Result<(), Duration>;
+    fn pace_connection(&Self) -> Duration;
 }
-forward! { &Self => controller:
-    fn may_lack_topics(lacks: impl FnOnce(&Topics) -> bool) -> bool;
+forward! { controller:
+    async fn alter_topic(&Arc<Self>, topic: &str, changes: SettingChanges, validate_only: bool)
+        -> Result<(), AlterError>;
+    async fn alter_broker(&Arc<Self>, whose: Brokers, changes: SettingChanges, validate_only: bool)
+        -> Result<(), AlterError>;
+    async fn alter_group(&Arc<Self>, group: &str, changes: SettingChanges, validate_only: bool)
+        -> Result<(), AlterError>;
+    async fn alter_client_metrics(&Arc<Self>, name: &str, changes: SettingChanges, validate_only: bool)
+        -> Result<(), AlterError>;
+    async fn add_partitions(&Arc<Self>, topic: &str, count: i32, validate_only: bool)
+        -> Result<(), AddPartitionsError>;
+    async fn look_for_topics(&Arc<Self>, lacks: impl FnOnce(&Topics) -> bool);
+    async fn catch_up(&Arc<Self>) -> Result<(), StateStoreError>;
+    async fn create_all(&Arc<Self>, requests: Vec<TopicRequest>) -> Result<(), (usize, CreateError)>;
+    async fn own_topic(&Arc<Self>, name: &str, settings: &[(&str, &str)]) -> Result<Arc<Topic>, OwnTopicError>;
+    async fn add_acls(&Arc<Self>, new: Vec<Acl>) -> Result<(), SecurityError>;
+    async fn remove_acls(&Arc<Self>, filters: Vec<AclFilter>) -> Result<Vec<Vec<Acl>>, SecurityError>;
+    async fn alter_users(&Arc<Self>, changes: Vec<(String, UserChange)>) -> Result<(), SecurityError>;
+    async fn alter_quotas(&Arc<Self>, changes: Vec<QuotaChange>) -> Result<(), SecurityError>;
+    async fn begin_creating(&Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError>;
+    async fn begin_deleting(&Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<DeleteError>;
+    async fn create(&Arc<Self>, request: TopicRequest) -> Result<Arc<Topic>, CreateError>;
+    async fn get_or_create(&Arc<Self>, name: &str) -> Result<Arc<Topic>, CreateError>;
+    async fn get_or_create_with(&Arc<Self>, name: &str, partitions: Option<i32>) -> Result<Arc<Topic>, CreateError>;
+    async fn delete(&Arc<Self>, id: TopicId) -> Result<(), DeleteError>;
+    fn may_lack_topics(&Self, lacks: impl FnOnce(&Topics) -> bool) -> bool;
+    async fn finish_topic_changes(&Self);
 }
-forward! { &Self => controller:
-    async fn finish_topic_changes();
+forward! { offsets_topic:
+    fn needs_refresh(&Self, log: &Arc<dyn Log>) -> bool;
+    async fn refresh(&Arc<Self>, log: &Arc<dyn Log>);
+    async fn refresh_end(&Arc<Self>, log: &Arc<dyn Log>);
+    fn begin_refresh(&Arc<Self>, log: &Arc<dyn Log>);
 }
-forward! { &Self => offsets_topic:
-    fn needs_refresh(log: &Arc<dyn Log>) -> bool;
+forward! { transactions:
+    async fn next_producer_id(&Self) -> Result<ProducerId, StateStoreError>;
+    async fn describe_transaction(&Self, id: &str) -> Result<Option<Transaction>, TransactionError>;
+    async fn list_transactions(&Self, pattern: Option<String>, each: impl FnMut(TransactionOverview) -> ControlFlow<()>)
+        -> Result<ControlFlow<()>, TransactionError>;
+    async fn list_all_transactions(&Self, each: impl FnMut(TransactionOverview) -> ControlFlow<()>)
+        -> Result<ControlFlow<()>, TransactionError>;
+    async fn open_transactions(&Self, topics: &[Arc<Topic>]) -> Result<Vec<OpenInPartition>, TransactionError>;
+    fn transaction_metrics(&Self) -> TransactionMetrics;
+    async fn force_end(&Arc<Self>, topic: &Topic, log: &Arc<dyn Log>, marker: Marker) -> Result<(), TransactionError>;
+    async fn import_transaction(&Arc<Self>, id: &str, imported: Imported) -> Result<(), TransactionError>;
+    async fn init_transactions(&Arc<Self>, id: &str, sender: Option<ProducerInstance>, timeout: Duration)
+        -> Result<ProducerInstance, TransactionError>;
+    async fn add_to_transaction(&Arc<Self>, id: &str, sender: ProducerInstance, partitions: Vec<TopicPartition>, adding: Adding)
+        -> Result<TransactionLock, TransactionError>;
+    async fn commit_in_transaction(&Arc<Self>, groups: Groups, id: &str, sender: ProducerInstance, offsets: TransactionalOffsets)
+        -> Result<(), TransactionError>;
+    async fn end_transaction(&Arc<Self>, id: &str, sender: ProducerInstance, outcome: Outcome, raises_epoch: bool)
+        -> Result<ProducerInstance, TransactionError>;
 }
-forward! { &Arc<Self> => offsets_topic:
-    async fn refresh(log: &Arc<dyn Log>);
-    async fn refresh_end(log: &Arc<dyn Log>);
+forward! { writer:
+    fn batch_bytes_max(&Self, topic: &Topic) -> usize;
+    fn validator(&Arc<Self>, topic: &Topic) -> Option<Validator>;
 }
-forward! { &Arc<Self> => offsets_topic:
-    fn begin_refresh(log: &Arc<dyn Log>);
+forward! { operator:
+    fn receive_mqtt_calls(&Self, routes: String) -> mpsc::Receiver<MqttCall>;
+    fn serves_mqtt(&Self) -> bool;
+    fn check_mqtt(&Self) -> Result<(), OperatorError>;
+    async fn operate(&Self, call: OperatorCall) -> Result<Value, OperatorError>;
 }
-forward! { &Self => transactions:
-    async fn next_producer_id() -> Result<ProducerId, StateStoreError>;
-    async fn describe_transaction(id: &str) -> Result<Option<Transaction>, TransactionError>;
-    async fn list_transactions(pattern: Option<String>, each: impl FnMut(TransactionOverview) -> ControlFlow<()>) -> Result<ControlFlow<()>, TransactionError>;
-    async fn list_all_transactions(each: impl FnMut(TransactionOverview) -> ControlFlow<()>) -> Result<ControlFlow<()>, TransactionError>;
-    async fn open_transactions(topics: &[Arc<Topic>]) -> Result<Vec<OpenInPartition>, TransactionError>;
+forward! { queues:
+    fn new_holder(&Self) -> Holder;
+    async fn keep_start(&Self, group: &Arc<str>, topic: &Topic, partition: i32);
 }
-forward! { &Self => transactions:
-    fn transaction_metrics() -> TransactionMetrics;
-}
-forward! { &Arc<Self> => transactions:
-    async fn force_end(topic: &Topic, log: &Arc<dyn Log>, marker: Marker) -> Result<(), TransactionError>;
-    async fn import_transaction(id: &str, imported: Imported) -> Result<(), TransactionError>;
-    async fn init_transactions(id: &str, sender: Option<ProducerInstance>, timeout: Duration) -> Result<ProducerInstance, TransactionError>;
-    async fn add_to_transaction(id: &str, sender: ProducerInstance, partitions: Vec<TopicPartition>, adding: Adding) -> Result<TransactionLock, TransactionError>;
-    async fn commit_in_transaction(groups: Groups, id: &str, sender: ProducerInstance, offsets: TransactionalOffsets) -> Result<(), TransactionError>;
-    async fn end_transaction(id: &str, sender: ProducerInstance, outcome: Outcome, raises_epoch: bool) -> Result<ProducerInstance, TransactionError>;
+forward! { delivery:
+    fn oversized_records(&Self) -> Vec<(Arc<str>, String)>;
 }
 
 impl Broker {
+    #[deprecated = "call it on `ownership()`"]
     pub fn reading_zones<'a>(
         &self,
         brokers: impl Iterator<Item = (i32, Option<&'a str>)>,
-    ) -> Option<(SortedMap<String, Vec<i32>>, usize)> {
-        self.ownership().reading_zones(brokers)
+    ) -> Option<(BTreeMap<String, Vec<i32>>, usize)> {
+        self.ownership().reading_zones(brokers).map(|(zones, least)| (zones.into_iter().collect(), least))
     }
 
+    #[deprecated = "call it on `env()`"]
     pub async fn wait_for_memory<T>(&self, share: MemoryFor, wait: impl Future<Output = T>) -> T {
         self.env().wait_for_memory(share, wait).await
     }
 
+    #[deprecated = "call it on `transactions()`"]
     pub async fn lock_for_batches<'a, I: Iterator<Item = (&'a Topic, i32, BatchHeader)>>(
         self: &Arc<Self>,
         id: &str,
@@ -173,30 +209,132 @@ impl Broker {
         self.transactions().lock_for_batches(id, sender, joins, batches).await
     }
 
+    #[deprecated = "call it on `transactions()`"]
     pub async fn keep_transactions(self: Arc<Self>) {
         self.transactions().clone().keep_transactions().await
     }
+
+    #[deprecated = "use queues().memory"]
+    pub fn queue_memory(&self) -> &Budget {
+        self.queues().memory()
+    }
+
+    #[deprecated = "use queues().reserve"]
+    pub fn reserve_for_queues(&self, bytes: usize) -> Result<Reservation, QueueError> {
+        self.queues().reserve(bytes)
+    }
+
+    #[deprecated = "use queues().open"]
+    pub fn open_queue(
+        &self,
+        group: &Arc<str>,
+        topic: &Topic,
+        partition: i32,
+        waiter: &Arc<Notify>,
+    ) -> Result<Arc<ReleasedQueue>, QueueError> {
+        Ok(Arc::new(ReleasedQueue(self.queues().open(group, topic, partition, waiter)?)))
+    }
+
+    #[deprecated = "use queues().progress"]
+    pub async fn queue_progress(&self, group: &str) -> Result<Vec<Progress>, StateStoreError> {
+        self.queues().progress(group).await
+    }
+
+    #[deprecated = "use the condition queue-memory"]
+    pub fn is_queue_memory_almost_full(&self) -> bool {
+        self.queues().is_memory_almost_full()
+    }
+
+    #[deprecated = "use the condition queue-stalled"]
+    pub fn stalled_groups(&self) -> BTreeMap<Arc<str>, usize> {
+        self.queues().stalled_groups().into_iter().collect()
+    }
+
+    #[deprecated = "use workers().record_bytes_max"]
+    pub fn schedule_decoding_bytes(&self) -> usize {
+        self.workers().record_bytes_max()
+    }
+
+    #[deprecated = "use delivery().stop"]
+    pub async fn stop_forwarding(&self) {
+        self.delivery().stop().await;
+    }
+
+    #[deprecated = "use delivery().waiting"]
+    pub async fn lanes(&self) -> Result<Vec<LaneStatus>, StateStoreError> {
+        let status = |RouteSummary { route, records, bytes, first_due }| LaneStatus {
+            summary: LaneSummary { lane: route.to_row(), records, bytes, first_due },
+            obstacle: self.delivery().target_of(&route).err(),
+        };
+        let routes = self.storage().groups().routes().await?;
+        Ok(routes.into_iter().filter(|it| it.route.topic().is_some()).map(status).collect())
+    }
 }
 
-// Unreleased.
-forward! { &Self => ownership:
-    fn has_incomplete_lists() -> bool;
+#[derive(Clone, Debug)]
+pub struct LaneStatus {
+    pub summary: LaneSummary,
+    pub obstacle: Option<Obstacle>,
 }
-forward! { &Self => failures:
-    fn failed(what: &'static str, error: &dyn Display);
-    fn failed_in(log: &str, what: &'static str, error: &dyn Display);
-    fn failed_for(names: Vec<Named>, what: &'static str, error: &dyn Display);
-    fn spool_failed(error: &dyn Display);
-    fn task_failed(what: &'static str, error: &dyn Display);
-    fn refused_request(what: &'static str, why: &dyn Display);
-    fn refused_request_for(names: Vec<Named>, what: &'static str, why: &dyn Display);
+
+/// A [`RouteSummary`] with the fields of release 0.3.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LaneSummary {
+    pub lane: RouteRow,
+    pub records: u64,
+    pub bytes: u64,
+    pub first_due: TimestampMs,
 }
-forward! { &Self => refused:
-    fn report_refused(refused: Refused<'_>, why: &dyn Display);
-    fn count_refused(refused: Refused<'_>);
-    fn refused_records() -> Vec<(Arc<str>, RefusedFor, u64)>;
+
+impl LaneSummary {
+    pub fn disk_bytes(&self) -> u64 {
+        let Self { lane, records, bytes, first_due } = self.clone();
+        RouteSummary { route: Route::from_row(lane), records, bytes, first_due }.disk_bytes()
+    }
 }
-forward! { &Self => security:
-    fn acl_flaw(acl: &Acl) -> Option<Flaw>;
-    fn note_open(mark: Option<AccessMark>);
+
+/// A [`Queue`] with the signatures of release 0.3.
+#[derive(Debug)]
+pub struct ReleasedQueue(Arc<Queue>);
+
+impl ReleasedQueue {
+    pub fn log(&self) -> &Arc<dyn Log> {
+        self.0.log()
+    }
+
+    pub async fn refresh(&self, _: &Broker) -> Result<(), QueueError> {
+        self.0.refresh().await
+    }
+
+    pub async fn fetch(&self, _: &Broker, asked: &mut QueueRequest) -> Result<Option<Taken>, QueueError> {
+        self.0.fetch(asked).await
+    }
+
+    pub async fn acknowledge(
+        &self,
+        _: &Broker,
+        holder: Holder,
+        acknowledgements: &[Acknowledgement],
+    ) -> Result<impl Future<Output = Result<(), StateStoreError>> + use<>, QueueError> {
+        self.0.acknowledge(holder, acknowledgements).await
+    }
+
+    pub fn give_back(&self, _: &Broker, holder: Holder) {
+        self.0.give_back(holder);
+    }
+
+    pub fn is_held_by(&self, holder: Holder) -> bool {
+        self.0.is_held_by(holder)
+    }
+
+    pub fn may_rest(&self, _: &Broker) -> Option<Offset> {
+        self.0.may_rest()
+    }
+}
+
+impl Notices {
+    #[deprecated = "use failures().spool_failed"]
+    pub fn unspooled(&self, error: &dyn Display) {
+        self.failed("moving an upload to a temporary file", error);
+    }
 }

@@ -2,25 +2,45 @@
 //! records, groups, queues and transactions. It uses domain types. A protocol adapter translates requests into calls of a
 //! [`Broker`] and a [`BrokerHandle`].
 //!
+//! The broker only starts its parts and hands them out. A module imports no module of a row above its own.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `broker_handle`, `lag`, `forwarders` | a network thread's handle; consumer lag; the deprecated methods of release 0.3 |
+//! | `broker` | starts the parts |
+//! | `operator`, `conditions` | the calls of operators, and the measurements for doctor |
+//! | `delivery` | dead letters and scheduled records |
+//! | `queues` | the records of share groups |
+//! | `records`, `schemas`, `read`, `followed` | writing, validating and reading records |
+//! | `transactions` | the transaction coordinator, and producer ids |
+//! | `groups`, `offsets_topic`, `share_rows` | the group coordinator; `__consumer_offsets`; the stored state of share groups |
+//! | `controller` | runs each change to topics, settings, users and permissions, and follows other brokers |
+//! | `security`, `refused`, `waiting` | users, ACLs and quotas; counts of refused records; the state of pending deliveries |
+//! | `catalog` | the current topics, and the rules for changing them |
+//! | `env`, `memory_waits`, `failures` | the storage, the clock and the reports that every part uses |
+//! | `ownership` | which broker serves a log, a group or a transaction |
+//! | `topics`, `live_settings`, `metrics`, `watch` and the rest | basic types |
+//!
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O of
 //! its own: storage, clock and randomness are passed in.
 
-mod append;
 mod broker;
 mod broker_handle;
 mod catalog;
 pub mod conditions;
 mod controller;
+pub mod delivery;
 mod env;
 pub mod failures;
+mod followed;
 mod forwarders;
 pub mod groups;
 mod internal;
+pub mod lag;
 mod live_settings;
 mod log_levels;
 mod memory_waits;
 pub mod metrics;
-mod names;
 mod notices;
 mod offsets_topic;
 pub mod operator;
@@ -28,10 +48,12 @@ mod ownership;
 mod partitioner;
 pub mod queues;
 pub mod read;
+pub mod records;
 mod refused;
 pub mod schemas;
 mod security;
-pub mod settings;
+#[doc(hidden)]
+pub mod share_rows;
 pub mod shell;
 pub mod temporary_database;
 mod topics;
@@ -39,7 +61,6 @@ pub mod transactions;
 mod waiting;
 mod watch;
 
-pub use append::{ProduceError, Reach, compressed_if_possible, holds_back_later_batches};
 pub use broker::{Broker, StartError};
 pub use broker_handle::BrokerHandle;
 pub use catalog::{
@@ -47,6 +68,7 @@ pub use catalog::{
 };
 pub use controller::{Controller, OwnTopicError, TOPICS_PER_BATCH, TopicBatch};
 pub use env::Env;
+pub use followed::Followed;
 pub use live_settings::LiveSettings;
 /// The state machines of groups, with the types of their requests and answers.
 pub use ottla_coordinator as coordinator;
@@ -66,9 +88,13 @@ pub use security::{
 pub use names::{InvalidName, NAME_LEN_MAX, collides, metric_name, validate};
 pub use notices::Notices;
 pub use offsets_topic::{OffsetsTopic, REFRESH_INTERVAL};
+/// The settings of brokers, topics and groups.
+pub use ottla_settings as settings;
 pub use ownership::{LogDir, Ownership};
 pub use partitioner::partition_for;
-pub use refused::{Refused, RefusedFor, RefusedRecords};
+pub use records::{ProduceError, Reach};
+pub use refused::{Refused, RefusedFor, RefusedRecords, without_record};
+use settings::names;
 pub use topics::{PARTITIONS_MAX, Topic, Topics, TrimError, topic_bytes};
 pub(crate) use waiting::WaitingRecords;
 pub use watch::{Advances, Watch, Watcher};

@@ -2,7 +2,10 @@
 //!
 //! The MQTT server answers most of them, on its own thread. In a cluster, a broker passes those to the one that runs the server.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use ottla_lean::{boxed, task::spawn};
@@ -16,7 +19,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{Broker, MQTT_STATE_TOPIC, ownership::CATCH_UP};
+use crate::{Controller, Env, MQTT_STATE_TOPIC, Security, conditions::Monitor, ownership::CATCH_UP};
 
 /// The most items in the answer to a call.
 pub const PAGE_ITEMS_MAX: usize = 1000;
@@ -127,7 +130,24 @@ impl OperatorCall {
     }
 }
 
-impl Broker {
+/// Answers the calls.
+pub struct Operator {
+    env: Arc<Env>,
+    security: Arc<Security>,
+    controller: Arc<Controller>,
+    monitor: Arc<Monitor>,
+    /// Reaches the MQTT server, if there is one.
+    mqtt_calls: OnceLock<mpsc::Sender<MqttCall>>,
+    /// The MQTT routes of this broker, in words.
+    mqtt_routes: OnceLock<String>,
+}
+
+impl Operator {
+    pub(crate) fn new(controller: Arc<Controller>, monitor: Arc<Monitor>) -> Self {
+        let (env, security) = (controller.env.clone(), controller.security.clone());
+        Self { env, security, controller, monitor, mqtt_calls: OnceLock::new(), mqtt_routes: OnceLock::new() }
+    }
+
     /// Makes the caller the MQTT server that answers calls. Only the first caller gets any. `routes` describes its routes.
     pub fn receive_mqtt_calls(&self, routes: String) -> mpsc::Receiver<MqttCall> {
         let _ = self.mqtt_routes.set(routes);
@@ -138,26 +158,22 @@ impl Broker {
 
     /// Whether an MQTT server answers calls, here or elsewhere in the cluster.
     pub fn serves_mqtt(&self) -> bool {
-        self.mqtt_calls.get().is_some() || self.ownership().mqtt_node().is_some()
+        self.mqtt_calls.get().is_some() || self.env.ownership.mqtt_node().is_some()
     }
 
     /// Checks that this broker takes MQTT clients now.
     pub fn check_mqtt(&self) -> Result<(), OperatorError> {
-        if self.metrics().mqtt.active.get() > 0 {
+        if self.env.metrics.mqtt.active.get() > 0 {
             return Ok(());
         }
         if !self.serves_mqtt() {
             return Err(mqtt_is_off());
         }
-        let older = self.ownership().cluster().and_then(|cluster| {
-            cluster.view().nodes.iter().map(|it| it.id).find(|id| !cluster.answers_calls(*id))
-        });
-        Err(OperatorError::Unavailable(match (self.ownership().mqtt_node(), older) {
-            (Some(node), _) if node != self.settings().node_id => format!("broker {node} serves MQTT"),
+        let older = self.env.ownership.older_brokers(&self.env.ownership.view()).first().copied();
+        Err(OperatorError::Unavailable(match (self.env.ownership.mqtt_node(), older) {
+            (Some(node), _) if node != self.env.settings().node_id => format!("broker {node} serves MQTT"),
             // A broker that is no member knows of nobody who answers calls.
-            (_, Some(node))
-                if self.ownership().cluster().is_some_and(|it| it.answers_calls(self.settings().node_id)) =>
-            {
+            (_, Some(node)) if self.env.ownership.peers().answers_calls(self.env.settings().node_id) => {
                 format!("MQTT needs an upgrade of broker {node}")
             }
             _ => NOT_RUNNING.into(),
@@ -166,15 +182,13 @@ impl Broker {
 
     /// Answers the calls of other brokers, until the storage closes.
     pub(crate) async fn answer_peers(self: &Arc<Self>) {
-        let Some(mut calls) = self.ownership().cluster().map(|it| it.serve(PeerService::Engine)) else {
-            return;
-        };
+        let mut calls = self.env.ownership.peers().serve(PeerService::Engine);
         while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
-            let broker = self.clone();
+            let operator = self.clone();
             spawn(async move {
                 if body != CATCH_UP {
-                    let _ = answer.send(broker.answer_passed_call(&body).await);
-                } else if broker.controller().catch_up().await.is_ok() {
+                    let _ = answer.send(operator.answer_passed_call(&body).await);
+                } else if operator.controller.catch_up().await.is_ok() {
                     let _ = answer.send(Bytes::new());
                 }
             });
@@ -182,7 +196,7 @@ impl Broker {
     }
 
     /// Answers a call that another broker has passed on. That broker has checked the permissions.
-    pub(crate) async fn answer_passed_call(&self, body: &[u8]) -> Bytes {
+    async fn answer_passed_call(&self, body: &[u8]) -> Bytes {
         let result = match serde_json::from_slice(body) {
             Ok(call) => self.ask_own_mqtt(call).await,
             Err(_) => {
@@ -196,25 +210,23 @@ impl Broker {
     #[boxed]
     pub async fn operate(&self, call: OperatorCall) -> Result<Value, OperatorError> {
         if let OperatorCall::DisconnectUser(user) = &call {
-            return Ok(
-                json!({ "connections": self.security().disconnect_users(std::slice::from_ref(user)) }),
-            );
+            return Ok(json!({ "connections": self.security.disconnect_users(std::slice::from_ref(user)) }));
         }
         if let OperatorCall::Queues = call {
-            return self.queue_health().await.map_err(|error| OperatorError::Unavailable(error.to_string()));
+            let health = self.monitor.queue_health(PAGE_ITEMS_MAX).await;
+            return health.map_err(|error| OperatorError::Unavailable(error.to_string()));
         }
         if let OperatorCall::Conditions = call {
             // The user is unknown here, so the answer has no names.
-            self.measure().await;
-            return Ok(json!(self.health(&|_, _| false)));
+            self.monitor.measure().await;
+            return Ok(json!(self.monitor.health(&|_, _| false)));
         }
         if let OperatorCall::MqttRoutes = call {
             return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);
         }
-        let other = self.ownership().mqtt_node().filter(|node| *node != self.settings().node_id);
-        let Some((cluster, node)) = self.ownership().cluster().zip(other) else {
-            return self.ask_own_mqtt(call).await;
-        };
+        let other = self.env.ownership.mqtt_node().filter(|node| *node != self.env.settings().node_id);
+        let Some(node) = other else { return self.ask_own_mqtt(call).await };
+        let cluster = self.env.ownership.peers();
         let answer =
             cluster.ask(node, PeerService::Engine, json!(call).to_string().into(), ANSWER_TIME).await;
         answer.ok().and_then(|answer| serde_json::from_slice(&answer).ok()).unwrap_or_else(|| {
@@ -233,8 +245,8 @@ impl Broker {
             return Err(OperatorError::Invalid(format!("the limit must be from 1 to {PAGE_ITEMS_MAX}")));
         }
         // Only a server that is about to start is worth the wait.
-        if self.ownership().cluster().is_some()
-            && self.ownership().mqtt_node() != Some(self.settings().node_id)
+        if !self.env.ownership.owns_all_shards()
+            && self.env.ownership.mqtt_node() != Some(self.env.settings().node_id)
         {
             self.check_mqtt()?;
         }

@@ -6,7 +6,7 @@ use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_lean::task::spawn_local;
 use ottla_network::Passwords;
 use ottla_storage::PeerService;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Semaphore;
 
 use crate::{
     api::{body::BodyMemory, records::Searches},
@@ -33,8 +33,6 @@ pub(crate) struct Services {
     pub(crate) changes: Arc<Semaphore>,
     /// The same for the schema registry, whose requests must not take the places of an operator's.
     pub(crate) registrations: Arc<Semaphore>,
-    /// Held while dead letters are sent again, so that two requests do not send the same ones.
-    pub(crate) resending: Mutex<()>,
     /// On this broker's partitions.
     pub(crate) lag: Lag,
     pub(crate) surveys: Surveys,
@@ -46,29 +44,28 @@ pub(crate) struct Services {
 impl Services {
     /// Starts the tasks of the thread.
     pub(crate) fn start(broker: Arc<Broker>, groups: Groups, passwords: Arc<Passwords>) -> Rc<Self> {
-        let searches = Searches::new(&broker.settings(), broker.memory());
+        let [lag, cluster_lag] = [(); 2].map(|()| Lag::new(broker.clone(), groups.clone()));
+        let searches = Searches::new(&broker);
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
         let services = Rc::new(Self {
-            bodies: BodyMemory::new(handle.broker().memory().clone()),
+            bodies: BodyMemory::new(handle.broker().memory().clone(), &handle.broker().settings().memory),
             handle,
             groups,
             passwords,
             sessions: Sessions::default(),
             changes: Arc::new(Semaphore::new(CHANGES_MAX)),
             registrations: Arc::new(Semaphore::new(CHANGES_MAX)),
-            resending: Mutex::default(),
-            lag: Lag::default(),
-            surveys: Surveys::default(),
+            lag,
+            surveys: Surveys::new(cluster_lag),
             searches,
             rates: Rates::default(),
             observed: Observed::default(),
         });
         spawn_local(observe::sample(Rc::downgrade(&services)));
-        if let Some(cluster) = services.broker().cluster() {
-            spawn_local(cluster::serve(Rc::downgrade(&services), cluster.serve(PeerService::Http)));
-            spawn_local(observe::note_departures(Rc::downgrade(&services), cluster.changes()));
-        }
+        let cluster = services.broker().ownership().peers();
+        spawn_local(cluster::serve(Rc::downgrade(&services), cluster.serve(PeerService::Http)));
+        spawn_local(observe::note_departures(Rc::downgrade(&services), cluster.changes()));
         services
     }
 
@@ -78,7 +75,7 @@ impl Services {
 
     /// Makes lists and metrics show a change of groups.
     pub(crate) async fn renew_groups(&self) {
-        self.lag.renew(self).await;
+        self.lag.renew().await;
         self.surveys.outdate();
     }
 
@@ -93,8 +90,8 @@ impl Services {
 
     /// Whether others may need the memory or the place that a response holds.
     pub(crate) fn is_short(&self) -> bool {
-        let memory = self.broker().memory();
-        memory.is_short() || memory.free() < memory.total() / 2 || self.searches.lack_places()
+        let (memory, low) = (self.broker().memory(), self.broker().settings().memory.http_responses_low);
+        memory.is_short() || memory.free() < low || self.searches.is_short()
     }
 
     pub(crate) fn broker(&self) -> &Arc<Broker> {

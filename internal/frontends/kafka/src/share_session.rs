@@ -11,6 +11,7 @@ use std::{
     },
 };
 
+use ottla_budget::Reservation;
 use ottla_engine::{
     Broker, Topic,
     coordinator::share::Holder,
@@ -19,7 +20,7 @@ use ottla_engine::{
 use ottla_lean::SortedMap;
 use ottla_protocol::ErrorCode;
 use ottla_records::Offset;
-use ottla_storage::{Log, OffsetKey, Reservation};
+use ottla_storage::{Log, OffsetKey};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -128,9 +129,9 @@ impl ShareSessions {
 impl ShareSession {
     fn open(context: &Context, (group, member): &Names, open_sessions: usize) -> Result<Self, ErrorCode> {
         let broker = context.broker().clone();
-        let memory = broker.reserve_for_queues(SESSION_BYTES + group.len() + member.len()).ok();
+        let memory = broker.queues().reserve(SESSION_BYTES + group.len() + member.len()).ok();
         let Some(_memory) = memory.filter(|_| open_sessions < broker.settings().queues.sessions_max) else {
-            broker.refused_request(
+            broker.failures().refused_request(
                 "opening a share session",
                 &"group.share.max.share.sessions or memory.budget is too low",
             );
@@ -138,7 +139,7 @@ impl ShareSession {
         };
         Ok(Self {
             group: group.clone(),
-            holder: broker.new_holder(),
+            holder: broker.queues().new_holder(),
             waiter: Arc::default(),
             partitions: Mutex::default(),
             has_reader: AtomicBool::new(true),
@@ -164,7 +165,7 @@ impl ShareSession {
         match all.get_mut(&key) {
             Some(partition) => partition.is_wanted = is_wanted,
             None if is_wanted => {
-                let _memory = self.broker.reserve_for_queues(PARTITION_BYTES)?;
+                let _memory = self.broker.queues().reserve(PARTITION_BYTES)?;
                 all.insert(key, Partition { link: Link::Closed, is_wanted, _memory });
             }
             None => {}
@@ -188,7 +189,7 @@ impl ShareSession {
     /// Drops the queues that may rest.
     pub(crate) fn save_memory(&self) {
         for partition in self.partitions.lock().all.values_mut() {
-            if let Some(end) = partition.queue().and_then(|it| it.may_rest(&self.broker)) {
+            if let Some(end) = partition.queue().and_then(|it| it.may_rest()) {
                 partition.link = Link::Resting(end);
             }
         }
@@ -198,7 +199,7 @@ impl ShareSession {
     pub(crate) fn is_resting(&self, key: OffsetKey, log: &Arc<dyn Log>) -> bool {
         let partitions = self.partitions.lock();
         let Some(Partition { link: Link::Resting(end), .. }) = partitions.all.get(&key) else { return false };
-        *end == log.bounds().high_watermark && self.broker.leads(log)
+        *end == log.bounds().high_watermark && self.broker.ownership().leads(log)
     }
 
     pub(crate) fn served(&self, key: OffsetKey, queue: &Arc<Queue>) {
@@ -218,12 +219,12 @@ impl ShareSession {
         if let Some(queue) = self.partitions.lock().all.get(&key).and_then(|it| it.queue().cloned()) {
             return Ok(queue);
         }
-        let opened = self.broker.open_queue(&self.group, topic, key.partition.0, &self.waiter);
+        let opened = self.broker.queues().open(&self.group, topic, key.partition.0, &self.waiter);
         if let Err(QueueError::NoMemory) = opened {
-            self.broker.keep_start(&self.group, topic, key.partition.0).await;
+            self.broker.queues().keep_start(&self.group, topic, key.partition.0).await;
         }
         let queue = opened?;
-        queue.refresh(&self.broker).await?;
+        queue.refresh().await?;
         self.keep(key, &queue);
         Ok(queue)
     }
@@ -234,7 +235,7 @@ impl Drop for ShareSession {
         // A stop of the broker is no failure of the member. Locks are not stored, so the next start frees the records without counting.
         if !*self.stopping.borrow() {
             let queues = self.partitions.get_mut().all.values().filter_map(Partition::queue);
-            queues.for_each(|queue| queue.give_back(&self.broker, self.holder));
+            queues.for_each(|queue| queue.give_back(self.holder));
         }
     }
 }

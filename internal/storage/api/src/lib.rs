@@ -1,7 +1,7 @@
 //! The storage interfaces of the broker.
 //!
 //! This crate contains the traits ([`Storage`], [`Log`], [`Appender`], [`TopicStore`], [`GroupStore`],
-//! [`OffsetStore`], [`TransactionStore`], [`QueueStore`], [`SettingStore`], [`SecurityStore`], [`SchemaStore`]), their types, the byte [`Budget`], the rules of [`compaction`], and the abstractions for time, randomness and the disk
+//! [`OffsetStore`], [`TransactionStore`], [`QueueStore`], [`SettingStore`], [`SecurityStore`], [`SchemaStore`]), their types, the rules of [`compaction`], and the abstractions for time, randomness and the disk
 //! ([`Clock`], [`Random`], [`Disk`]). The implementation on local disk is in `ottla-storage-local`, the one for a
 //! [`Cluster`] in `ottla-storage-cluster`, and the one in memory, for tests, in `ottla-storage-memory`.
 //!
@@ -9,7 +9,6 @@
 //! except that [`SystemClock`] and [`SystemRandom`] read the clock and the entropy of the machine.
 
 mod admission;
-mod budget;
 mod capabilities;
 mod clock;
 pub mod clock_numbers;
@@ -32,14 +31,14 @@ mod schemas;
 mod security;
 mod settings;
 mod state_error;
+mod storage;
 mod time;
 mod topics;
 mod transactions;
 
 pub use admission::Admission;
-pub use budget::{Budget, LONG_WAIT, Reservation, Waiter, as_own_holder, report_long_wait};
 pub use capabilities::Capabilities;
-pub use clock::{Clock, ManualClock, SystemClock};
+pub use clock::{Clock, ManualClock, SystemClock, WallTime};
 pub use cluster::{
     Cluster, ClusterCall, ClusterView, Endpoint, Following, Leader, LogProducers, Node, PendingOffsets,
     SHARDS, Shard, Tenure, Versions,
@@ -50,9 +49,9 @@ pub use damage::{Damage, DamageReport};
 pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{
-    AppendError, Appended, Appender, BoxFuture, DataDir, Delivery, DeliveryReceiver, EpochEnd, FileRange,
-    FoundRecord, Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
-    Stamp, Storage, StorageError, Ticket, TicketSender, TimeQuery, log_deletion,
+    AppendError, Appended, Appender, BoxFuture, Delivery, DeliveryReceiver, EpochEnd, FileRange, FoundRecord,
+    Log, LogBounds, LogSettings, Produced, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Stamp,
+    Ticket, TicketSender, TimeQuery, log_deletion,
 };
 pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
 pub use metrics::{
@@ -68,7 +67,10 @@ pub use producers::{
     PRODUCER_BYTES, PRODUCER_ENTRY_BYTES, ProducerBatch, ProducerEntry, Producers, REMEMBERED_BATCHES,
     Refusals, Sender, Sequenced, UndoProducer, follows,
 };
-pub use queues::{FORWARDS_MAX, Forward, Lane, LaneSummary, QueueChange, QueueStore, ShareKey, ShareRow};
+pub use queues::{
+    Destination, PENDING_RECORDS_MAX, PendingRecord, QueueChange, QueueStore, Route, RouteRow, RouteSummary,
+    ShareKey, ShareRow,
+};
 pub use random::{Random, SeededRandom, SystemRandom};
 pub use schemas::{SCHEMA_IDS_SKIPPED, SchemaChange, SchemaKey, SchemaRow, SchemaStore};
 pub use security::{
@@ -76,7 +78,8 @@ pub use security::{
 };
 pub use settings::{SettingStore, SettingsOwner, StoredSettings, settings_from_text, settings_to_text};
 pub use state_error::StateStoreError;
-pub use time::{IMPLAUSIBLE_JUMP, STORED_TIME_BYTES, TimeJudge, WallTime};
+pub use storage::{DataDir, Storage, StorageError};
+pub use time::{IMPLAUSIBLE_JUMP, STORED_TIME_BYTES, TimeJudge};
 pub use topics::{
     CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, ProducerIdBlock, TopicRow, TopicState, TopicStore,
 };

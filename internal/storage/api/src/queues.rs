@@ -1,4 +1,4 @@
-//! The store of queues: how far each share group has come in each partition, and the records that wait to be forwarded to a topic.
+//! The store of queues: how far each share group has come in each partition, and the pending records that wait for a topic.
 //!
 //! The leader of a partition claims its rows by giving them a random version, and each of its changes needs the version before.
 //! So after a failed change, a reset, or the claim of another broker, none of its later changes takes effect.
@@ -32,46 +32,104 @@ pub struct ShareRow {
     pub state: Bytes,
 }
 
-/// The records that one source has for one partition. The topic need not exist.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Lane {
-    /// Empty if the records are cancelled.
-    pub topic: Arc<str>,
-    /// It counts modulo the topic's number of partitions. It is -1 for scheduled records whose topic did not exist yet.
-    pub partition: i32,
-    /// Otherwise they are scheduled records.
-    pub has_dead_letters: bool,
+/// The source and the destination of pending records.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Route {
     /// The share group, or the topic with the schedule. It need not exist any more.
+    pub source: Arc<str>,
+    pub destination: Destination,
+}
+
+/// Where pending records go. The topic need not exist, and the partition counts modulo its number of partitions.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Destination {
+    DeadLetters {
+        topic: Arc<str>,
+        partition: i32,
+    },
+    Scheduled {
+        topic: Arc<str>,
+        partition: i32,
+    },
+    /// Scheduled records that get their partitions when the topic exists.
+    Unpartitioned {
+        topic: Arc<str>,
+    },
+    /// Scheduled records that only await their deletion.
+    Cancelled,
+}
+
+/// A [`Route`] as the databases store and sort it. `docs/internals/formats/state.md` describes the columns.
+#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct RouteRow {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub has_dead_letters: bool,
     pub source: Arc<str>,
 }
 
-impl Lane {
-    /// Whether its records only await their deletion.
+impl RouteRow {
     pub fn is_cancelled(&self) -> bool {
         self.topic.is_empty()
     }
 }
 
-/// A lane that has records.
+impl Route {
+    /// `None` if the records are cancelled.
+    pub fn topic(&self) -> Option<&Arc<str>> {
+        match &self.destination {
+            Destination::DeadLetters { topic, .. }
+            | Destination::Scheduled { topic, .. }
+            | Destination::Unpartitioned { topic } => Some(topic),
+            Destination::Cancelled => None,
+        }
+    }
+
+    pub fn has_dead_letters(&self) -> bool {
+        matches!(self.destination, Destination::DeadLetters { .. })
+    }
+
+    pub fn to_row(&self) -> RouteRow {
+        let (topic, partition, has_dead_letters) = match self.destination.clone() {
+            Destination::DeadLetters { topic, partition } => (topic, partition, true),
+            Destination::Scheduled { topic, partition } => (topic, partition, false),
+            Destination::Unpartitioned { topic } => (topic, -1, false),
+            Destination::Cancelled => (Arc::default(), -1, false),
+        };
+        RouteRow { topic, partition, has_dead_letters, source: self.source.clone() }
+    }
+
+    pub fn from_row(RouteRow { topic, partition, has_dead_letters, source }: RouteRow) -> Self {
+        let destination = match (&*topic, partition, has_dead_letters) {
+            (_, _, true) => Destination::DeadLetters { topic, partition },
+            ("", -1, false) => Destination::Cancelled,
+            (_, -1, false) => Destination::Unpartitioned { topic },
+            (_, _, false) => Destination::Scheduled { topic, partition },
+        };
+        Self { source, destination }
+    }
+}
+
+/// A route that has records.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct LaneSummary {
-    pub lane: Lane,
+pub struct RouteSummary {
+    pub route: Route,
     pub records: u64,
     /// The size of their batches.
     pub bytes: u64,
     pub first_due: TimestampMs,
 }
 
-impl LaneSummary {
+impl RouteSummary {
     /// About what the records take on the disk, with their rows.
     pub fn disk_bytes(&self) -> u64 {
         self.bytes + 64 * self.records
     }
 }
 
-/// A record that waits in a lane.
+/// A scheduled record or a dead letter that has not reached its topic yet.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Forward {
+pub struct PendingRecord {
     pub due: TimestampMs,
     /// An uncompressed batch with this record alone.
     pub batch: Bytes,
@@ -90,13 +148,13 @@ pub enum QueueChange {
     },
     /// Sets [`ShareRow::log`] in all rows of a partition.
     NoteLog(OffsetKey, (Offset, Offset)),
-    Add(Lane, Vec<Forward>),
-    /// Deletes the records with these numbers, if they are in this lane.
-    Remove(Lane, Vec<i64>),
+    Add(Route, Vec<PendingRecord>),
+    /// Deletes the records with these numbers, if they have this route.
+    Remove(Route, Vec<i64>),
     /// Like `Remove`, but the store refuses all changes of the call if one of the records is gone. It must be the call's first change.
-    Take(Lane, Vec<i64>),
-    /// Gives all records of the first lane to the second, which must be empty. The time does not depend on their number.
-    Rename(Lane, Lane),
+    Take(Route, Vec<i64>),
+    /// Gives all records of the first route to the second, which must be empty. The time does not depend on their number.
+    Rename(Route, Route),
 }
 
 /// The store of queues. Every change is durable when its call returns. Changes and claims take effect in the order of the calls, also
@@ -124,18 +182,38 @@ pub trait QueueStore: Send + Sync + 'static {
     /// The topics that have rows, sorted.
     async fn shared_topics(&self) -> Result<Vec<TopicId>, StateStoreError>;
 
-    /// The lanes that have records, sorted.
-    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError>;
+    /// The routes that have records, in the order of their rows.
+    async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError>;
 
-    /// The records of a lane that are due by `time`, with their numbers: by due time, and then in the order of their arrival. It
-    /// returns at most [`FORWARDS_MAX`], and ends with the one that exceeds `bytes`.
-    async fn forwards(
+    /// The records of a route that are due by `time`, with their numbers: by due time, and then in the order of their arrival. It
+    /// returns at most [`PENDING_RECORDS_MAX`], and ends with the one that exceeds `bytes`.
+    async fn pending_records(
         &self,
-        lane: &Lane,
+        route: &Route,
         time: TimestampMs,
         bytes: usize,
-    ) -> Result<Vec<(i64, Forward)>, StateStoreError>;
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError>;
 }
 
-/// The most records that [`QueueStore::forwards`] returns.
-pub const FORWARDS_MAX: usize = 2000;
+/// The most records that [`QueueStore::pending_records`] returns.
+pub const PENDING_RECORDS_MAX: usize = 2000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_destination_keeps_its_stored_columns() {
+        for (destination, topic, partition, has_dead_letters) in [
+            (Destination::DeadLetters { topic: "t".into(), partition: 2 }, "t", 2, true),
+            (Destination::Scheduled { topic: "t".into(), partition: 0 }, "t", 0, false),
+            (Destination::Unpartitioned { topic: "t".into() }, "t", -1, false),
+            (Destination::Cancelled, "", -1, false),
+        ] {
+            let route = Route { source: "s".into(), destination };
+            let row = RouteRow { topic: topic.into(), partition, has_dead_letters, source: "s".into() };
+            assert_eq!(route.to_row(), row);
+            assert_eq!(Route::from_row(row), route);
+        }
+    }
+}

@@ -7,11 +7,11 @@ use async_trait::async_trait;
 use futures_util::FutureExt;
 use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    AccessMark, BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, Forward,
-    GroupChange, GroupListing, GroupStore, IfMarked, Lane, LaneSummary, NewTopic, OffsetCursor, OffsetKey,
-    OffsetPage, OffsetRow, OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SchemaChange,
-    SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner,
-    ShareKey, ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore,
+    AccessMark, BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange,
+    GroupListing, GroupStore, IfMarked, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
+    OffsetStore, OffsetTopic, PendingRecord, ProducerIdBlock, QueueChange, QueueStore, Route, RouteSummary,
+    SchemaChange, SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore,
+    SettingsOwner, ShareKey, ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore,
     TransactionChange, TransactionRow, TransactionStore,
 };
 use parking_lot::Mutex;
@@ -164,12 +164,17 @@ impl QueueStore for SimStores {
         self.read(async |tables| tables.groups.shared_topics().await)
     }
 
-    async fn lanes(&self) -> Stored<Vec<LaneSummary>> {
-        self.read(async |tables| tables.groups.lanes().await)
+    async fn routes(&self) -> Stored<Vec<RouteSummary>> {
+        self.read(async |tables| tables.groups.routes().await)
     }
 
-    async fn forwards(&self, lane: &Lane, time: TimestampMs, bytes: usize) -> Stored<Vec<(i64, Forward)>> {
-        self.read(async |tables| tables.groups.forwards(lane, time, bytes).await)
+    async fn pending_records(
+        &self,
+        route: &Route,
+        time: TimestampMs,
+        bytes: usize,
+    ) -> Stored<Vec<(i64, PendingRecord)>> {
+        self.read(async |tables| tables.groups.pending_records(route, time, bytes).await)
     }
 }
 

@@ -8,7 +8,7 @@ use ottla_lean::SortedMap;
 use ottla_storage::ShareRow;
 use ottla_storage_tools::offline::{OfflineError, StoredData};
 
-use crate::{Job, Result, copied::Copied, counted, export::write_file};
+use crate::{Job, Result, copied::Copied, counted, write_file};
 
 const ADDRESS: &str = "--bootstrap-server 127.0.0.1:9092";
 
@@ -45,8 +45,9 @@ pub(crate) fn write_starts(job: &Job<'_>, source: &StoredData, copied: &Copied, 
 /// Warns about the records that wait for the exported topics, and for topics that do not exist.
 pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<()> {
     let mut counts = SortedMap::<_, u64>::new();
-    for summary in source.lanes()?.into_iter().filter(|it| job.wants(&it.lane.topic)) {
-        *counts.entry((summary.lane.topic, summary.lane.has_dead_letters)).or_default() += summary.records;
+    for summary in source.routes()? {
+        let Some(topic) = summary.route.topic().filter(|it| job.wants(it)) else { continue };
+        *counts.entry((topic.clone(), summary.route.has_dead_letters())).or_default() += summary.records;
     }
     for ((topic, are_dead_letters), count) in counts {
         let (noun, advice) = match are_dead_letters {
@@ -62,7 +63,7 @@ pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<()> {
     Ok(())
 }
 
-/// Warns about the records that a schedule has not read yet, as behind an open transaction. No lane has them.
+/// Warns about the records that a schedule has not read yet, as behind an open transaction. They are not pending yet.
 pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -> Result<()> {
     let mut positions = SortedMap::new();
     source.shares::<OfflineError>(|group, rows| {

@@ -50,7 +50,7 @@ pub enum State {
     Waiting(Duration),
     /// It is locked until this time.
     Held(Holder, Duration),
-    /// It is finished as soon as its dead letter is stored.
+    /// It is finished as soon as `delivery/dead_letters.rs` in the engine has stored its dead letter.
     Dead(Cause),
     /// The run had this many records; the count stops at 65,535. Its other offsets were gaps, markers or aborted records.
     Finished(u16),

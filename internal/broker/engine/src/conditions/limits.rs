@@ -5,43 +5,46 @@ use std::sync::atomic::Ordering;
 use ottla_lean::SortedSet;
 use ottla_storage::conditions::{Case, CommandKind, Named};
 
-use super::causes::{
-    DURABILITY, GROUP_MEMORY, LIMITED_PRODUCER, LONG_TRANSACTION, MERGING_BEHIND, OUT_OF_TOUCH, QUEUE_MEMORY,
-    SCHEMA_MEMORY,
+use super::{
+    Monitor,
+    causes::{
+        DURABILITY, GROUP_MEMORY, LIMITED_PRODUCER, LONG_TRANSACTION, MERGING_BEHIND, OUT_OF_TOUCH,
+        QUEUE_MEMORY, SCHEMA_MEMORY,
+    },
 };
-use crate::{Broker, settings::Durability};
+use crate::settings::Durability;
 
 /// The default of doctor's `--max-transaction-age`.
 const TRANSACTION_MS_MAX: i64 = 300_000;
 
-pub(super) fn measure(broker: &Broker) {
-    if let Some(bucket) = broker.storage().metrics().bucket {
+pub(super) fn measure(monitor: &Monitor) {
+    if let Some(bucket) = monitor.env.storage.metrics().bucket {
         let lost = || Case::of_broker(&"it does not know the current leaders, topics and permissions");
-        broker.set_case(&OUT_OF_TOUCH, (!broker.is_in_touch()).then(lost));
+        monitor.set_case(&OUT_OF_TOUCH, (!monitor.env.ownership.is_in_touch()).then(lost));
         // A failing bucket stops merging too, and has its own condition.
         let is_behind = !bucket.is_failing && is_almost_full(bucket.runs, bucket.runs_max);
         let behind =
             || Case::of_broker(&format_args!("its index has {} of {} entries", bucket.runs, bucket.runs_max));
-        broker.set_case(&MERGING_BEHIND, is_behind.then(behind));
+        monitor.set_case(&MERGING_BEHIND, is_behind.then(behind));
     } else {
-        let is_unsynced = broker.settings().durability == Durability::Os;
-        broker.set_case(&DURABILITY, is_unsynced.then(|| Case::of_broker(&"it has durability=os")));
+        let is_unsynced = monitor.env.settings().durability == Durability::Os;
+        monitor.set_case(&DURABILITY, is_unsynced.then(|| Case::of_broker(&"it has durability=os")));
     }
-    memory(broker);
-    broker.set_case(&LONG_TRANSACTION, long_transaction(broker));
-    broker.conditions().set(&LIMITED_PRODUCER, limited_producers(broker));
+    memory(monitor);
+    monitor.set_case(&LONG_TRANSACTION, long_transaction(monitor));
+    monitor.env.conditions.set(&LIMITED_PRODUCER, limited_producers(monitor));
 }
 
 fn is_almost_full(used: usize, limit: usize) -> bool {
     used > limit / 10 * 9
 }
 
-fn memory(broker: &Broker) {
-    let (settings, registry) = (broker.settings(), broker.registry().size());
-    let groups = broker.metrics().group_bytes.get().map_or(0, |it| it.load(Ordering::Relaxed));
+fn memory(monitor: &Monitor) {
+    let (settings, registry) = (monitor.env.settings(), monitor.registry.size());
+    let groups = monitor.env.metrics.group_bytes.get().map_or(0, |it| it.load(Ordering::Relaxed));
     for (cause, is_short, bytes) in [
-        (&GROUP_MEMORY, is_almost_full(groups, settings.memory_shares().groups), groups),
-        (&QUEUE_MEMORY, broker.is_queue_memory_almost_full(), broker.queue_memory().used()),
+        (&GROUP_MEMORY, is_almost_full(groups, settings.memory.groups), groups),
+        (&QUEUE_MEMORY, monitor.queues.is_memory_almost_full(), monitor.queues.memory().used()),
         (&SCHEMA_MEMORY, registry.is_almost_full, registry.bytes),
     ] {
         let case = || {
@@ -49,22 +52,22 @@ fn memory(broker: &Broker) {
             Case::of_broker(&format_args!("{} KiB are in use", bytes >> 10))
                 .with_command(CommandKind::Local, words)
         };
-        broker.set_case(cause, is_short.then(case));
+        monitor.set_case(cause, is_short.then(case));
     }
 }
 
-fn long_transaction(broker: &Broker) -> Option<Case> {
-    let transactions = broker.transaction_metrics();
+fn long_transaction(monitor: &Monitor) -> Option<Case> {
+    let transactions = monitor.transactions.transaction_metrics();
     let (start, id) = transactions.oldest?;
-    let age_ms = broker.clock().wall().0.saturating_sub(start.0);
+    let age_ms = monitor.env.clock.wall().0.saturating_sub(start.0);
     (age_ms > TRANSACTION_MS_MAX).then(|| {
         let detail = format!("open for {} minutes, and the oldest of {}", age_ms / 60_000, transactions.open);
         Case::new(&id, &detail).with_argument(&id).naming(Named::TransactionalId(id.to_string()))
     })
 }
 
-fn limited_producers(broker: &Broker) -> Vec<Case> {
-    let connections = broker.metrics().connections.all();
+fn limited_producers(monitor: &Monitor) -> Vec<Case> {
+    let connections = monitor.env.metrics.connections.all();
     let clients = connections.iter().filter(|it| it.usage.window.is_limit()).map(|it| {
         format!("{:?} at {}", it.names.lock().client_id.as_deref().unwrap_or_default(), it.peer.ip())
     });

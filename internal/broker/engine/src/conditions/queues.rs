@@ -2,22 +2,24 @@
 
 use std::sync::Arc;
 
-use ottla_lean::SortedMap;
-use ottla_storage::conditions::{Case, CommandKind, Named};
+use ottla_storage::{
+    StateStoreError,
+    conditions::{Case, CommandKind, Named},
+};
+use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::{
-    PATIENCE,
+    Monitor, PATIENCE,
     causes::{DEAD_LETTERS_BLOCKED, QUEUE_OVERSIZED, QUEUE_SPACE, QUEUE_STALLED, SCHEDULE_BLOCKED},
 };
 use crate::{
-    Broker,
-    queues::{LaneStatus, Obstacle},
+    delivery::{Obstacle, Waiting},
     settings::{DEAD_LETTERS_ENABLE, SCHEDULE_TARGET},
     shell,
 };
 
-pub(super) fn measure(broker: &Broker) {
+pub(super) fn measure(monitor: &Monitor) {
     let stalled = |(group, partitions): (Arc<str>, usize)| {
         let name = if shell::is_safe(&group) { shell::quoted(&group) } else { "GROUP".into() };
         let words = format!("ottla config set --group={name} share.retry.backoff.ms=MILLISECONDS");
@@ -25,32 +27,36 @@ pub(super) fn measure(broker: &Broker) {
             .with_command(CommandKind::Client, words)
             .naming(Named::Group(group.to_string()))
     };
-    broker.conditions().set(&QUEUE_STALLED, broker.stalled_groups().into_iter().map(stalled).collect());
+    monitor
+        .env
+        .conditions
+        .set(&QUEUE_STALLED, monitor.queues.stalled_groups().into_iter().map(stalled).collect());
     let oversized =
         |(topic, what): (Arc<str>, String)| Case::new(&topic, &what).naming(Named::Topic(topic.to_string()));
-    broker
-        .conditions()
-        .set(&QUEUE_OVERSIZED, broker.oversized_records().into_iter().map(oversized).collect());
+    monitor
+        .env
+        .conditions
+        .set(&QUEUE_OVERSIZED, monitor.delivery.oversized_records().into_iter().map(oversized).collect());
 }
 
 /// Measures the records that wait in the store.
-pub(super) async fn measure_waiting(broker: &Broker) {
-    let why = match timeout(PATIENCE, broker.lanes()).await {
-        Ok(Ok(lanes)) => {
-            broker.set_case(&QUEUE_SPACE, little_space(broker, &lanes));
-            broker.conditions().set(&DEAD_LETTERS_BLOCKED, blocked(broker, &lanes, true));
-            return broker.conditions().set(&SCHEDULE_BLOCKED, blocked(broker, &lanes, false));
+pub(super) async fn measure_waiting(monitor: &Monitor) {
+    let why = match timeout(PATIENCE, monitor.delivery.waiting()).await {
+        Ok(Ok(waiting)) => {
+            monitor.set_case(&QUEUE_SPACE, little_space(monitor, &waiting));
+            monitor.env.conditions.set(&DEAD_LETTERS_BLOCKED, blocked(monitor, &waiting, true));
+            return monitor.env.conditions.set(&SCHEDULE_BLOCKED, blocked(monitor, &waiting, false));
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => "timed out".into(),
     };
     for cause in [&QUEUE_SPACE, &DEAD_LETTERS_BLOCKED, &SCHEDULE_BLOCKED] {
-        broker.conditions().set_unknown(cause, &format_args!("cannot read the database: {why}"));
+        monitor.env.conditions.set_unknown(cause, &format_args!("cannot read the database: {why}"));
     }
 }
 
-fn little_space(broker: &Broker, lanes: &[LaneStatus]) -> Option<Case> {
-    let (bytes, settings) = (lanes.iter().map(|it| it.summary.disk_bytes()).sum(), broker.settings());
+fn little_space(monitor: &Monitor, waiting: &[Waiting]) -> Option<Case> {
+    let (bytes, settings) = (waiting.iter().map(|it| it.bytes).sum(), monitor.env.settings());
     settings.queues.is_space_almost_full(bytes).then(|| {
         let words = format!("ottla config set --broker {} queue.waiting.bytes=SIZE", settings.node_id);
         Case::of_broker(&format_args!(
@@ -63,25 +69,17 @@ fn little_space(broker: &Broker, lanes: &[LaneStatus]) -> Option<Case> {
 }
 
 /// One case for each topic that cannot take its records. In a cluster, one broker reports each topic.
-fn blocked(broker: &Broker, lanes: &[LaneStatus], has_dead_letters: bool) -> Vec<Case> {
-    let creates_topics = has_dead_letters && broker.settings().queues.creates_dead_letter_topics;
-    let mut topics = SortedMap::new();
-    for LaneStatus { summary, obstacle } in lanes {
-        if let Some(obstacle) = obstacle
-            && summary.lane.has_dead_letters == has_dead_letters
-            && !(creates_topics && *obstacle == Obstacle::Missing)
-            && broker.coordinates(&summary.lane.topic)
-        {
-            topics.entry(&*summary.lane.topic).or_insert((obstacle, 0)).1 += summary.records;
-        }
-    }
-    let case = |(topic, (obstacle, records)): (&str, (&Obstacle, u64))| {
+fn blocked(monitor: &Monitor, waiting: &[Waiting], has_dead_letters: bool) -> Vec<Case> {
+    let creates_topics = has_dead_letters && monitor.env.settings().queues.creates_dead_letter_topics;
+    let case = |Waiting { topic, records, obstacle, .. }: &Waiting| {
+        let obstacle = obstacle.as_ref().filter(|it| !(creates_topics && **it == Obstacle::Missing))?;
         let detail = format!("{obstacle}; records that wait: {records}");
-        Case { argument: (*obstacle == Obstacle::Missing).then(|| topic.into()), ..Case::new(topic, &detail) }
-            .with_command(CommandKind::Client, remedy(obstacle, topic, has_dead_letters))
-            .naming(Named::Topic(topic.into()))
+        let argument = (*obstacle == Obstacle::Missing).then(|| topic.to_string());
+        let case = Case { argument, ..Case::new(topic, &detail) }.naming(Named::Topic(topic.to_string()));
+        Some(case.with_command(CommandKind::Client, remedy(obstacle, topic, has_dead_letters)))
     };
-    topics.into_iter().map(case).collect()
+    let own = waiting.iter().filter(|it| monitor.env.ownership.coordinates(&it.topic));
+    own.filter(|it| it.has_dead_letters == has_dead_letters).filter_map(case).collect()
 }
 
 fn remedy(obstacle: &Obstacle, topic: &str, has_dead_letters: bool) -> String {
@@ -92,5 +90,28 @@ fn remedy(obstacle: &Obstacle, topic: &str, has_dead_letters: bool) -> String {
         (Obstacle::Scheduled, _) => format!("ottla config unset --topic={topic} {SCHEDULE_TARGET}"),
         (_, true) => "ottla config set --group=GROUP errors.deadletterqueue.topic.name=TOPIC".into(),
         (_, false) => format!("ottla config set --topic=SOURCE {SCHEDULE_TARGET}=TOPIC"),
+    }
+}
+
+impl Monitor {
+    /// The answer to `OperatorCall::Queues`, for the doctor of 0.3.
+    pub(crate) async fn queue_health(&self, items_max: usize) -> Result<Value, StateStoreError> {
+        let waiting_bytes: u64 = self.delivery.waiting().await?.iter().map(|it| it.bytes).sum();
+        let (stalled, memory, limits) =
+            (self.queues.stalled_groups(), self.queues.memory(), &self.env.settings().queues);
+        Ok(json!({
+            "memory": {
+                "bytes": memory.used(),
+                "limit": memory.total(),
+                "is_almost_full": self.queues.is_memory_almost_full(),
+            },
+            "waiting": {
+                "bytes": waiting_bytes,
+                "limit": limits.waiting_bytes_max,
+                "is_almost_full": limits.is_space_almost_full(waiting_bytes),
+            },
+            "stalled": Vec::from_iter(stalled.iter().map(|(group, count)| (&**group, count)).take(items_max)),
+            "oversized": Vec::from_iter(self.delivery.oversized_records().iter().map(|(topic, what)| (&**topic, what)).take(items_max)),
+        }))
     }
 }

@@ -6,11 +6,12 @@ use ottla_coordinator::share::{Acquired, BatchRecords, Holder, Taking, Took};
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{Read, ReadError, ReadPiece, ReadRequest};
 
-use super::{Queue, QueueError, queue::Loaded, survivors::Survivors};
-use crate::{
-    Broker,
-    read::{AbortedList, Isolation, read_stored},
+use super::{
+    context::QueueError,
+    queue::{Loaded, Queue},
+    remaining_offsets::RemainingOffsets,
 };
+use crate::read::{AbortedList, Isolation, read_stored};
 
 /// The least bytes that a read asks for, and the bytes of a file that are copied to find the next headers.
 const READ_BYTES_MIN: usize = 4096;
@@ -43,19 +44,15 @@ pub struct Taken {
 
 impl Queue {
     /// Does not wait for new records.
-    pub async fn fetch(
-        &self,
-        broker: &Broker,
-        asked: &mut QueueRequest,
-    ) -> Result<Option<Taken>, QueueError> {
-        if let Ok(None) = self.wanted_offsets(broker) {
+    pub async fn fetch(&self, asked: &mut QueueRequest) -> Result<Option<Taken>, QueueError> {
+        if let Ok(None) = self.wanted_offsets() {
             return Ok(None);
         }
         let mut turn = self.turn.lock().await;
-        let mut survivors = turn.take();
-        self.load(broker).await?;
+        let mut remaining = turn.take();
+        self.load().await?;
         for _ in 0..EMPTY_READS_MAX {
-            let Some((offsets, isolation)) = self.wanted_offsets(broker)? else { return Ok(None) };
+            let Some((offsets, isolation)) = self.wanted_offsets()? else { return Ok(None) };
             let max_bytes = self.expected_bytes(asked.records).min(asked.bytes);
             let request = ReadRequest {
                 at_least_one: asked.at_least_one,
@@ -73,21 +70,22 @@ impl Queue {
                 return Ok(None);
             }
             let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
-            let now = broker.clock().monotonic();
-            let Found { bytes, acquired, to_decode } = self.with(broker, |it| {
+            let now = self.context.env.clock.monotonic();
+            let Found { bytes, acquired, to_decode } = self.with(|it| {
                 if read.pieces.is_empty() {
                     // Compaction has removed them all.
                     it.is_dirty |= it.window.skip(offsets.start..offsets.end.min(aborted.end.0));
                 }
-                acquire(it, offsets.start, &headers, survivors.as_deref(), aborted, asked, now)
+                acquire(it, offsets.start, &headers, remaining.as_deref(), aborted, asked, now)
             })?;
             if let Some(last) = acquired.last() {
-                survivors.take_if(|it| it.offsets.last() < Some(&last.offsets.end));
-                *turn = survivors.and_then(|it| it.kept(broker));
+                remaining.take_if(|it| it.offsets.last() < Some(&last.offsets.end));
+                *turn = remaining.and_then(|it| it.kept(&self.context));
                 (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(bytes), false);
                 return Ok(Some(Taken { read, bytes, acquired }));
             } else if let Some(batch) = to_decode {
-                survivors = Some(Box::new(Survivors::find(broker, read, batch, offsets.start).await?));
+                remaining =
+                    Some(Box::new(RemainingOffsets::find(&self.context, read, batch, offsets.start).await?));
             } else if asked.records <= 0 {
                 // The next record must be delivered alone.
                 return Ok(None);
@@ -98,16 +96,16 @@ impl Queue {
     }
 
     /// From the first available record to the end of those that the group may see.
-    fn wanted_offsets(&self, broker: &Broker) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
+    fn wanted_offsets(&self) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
         let bounds = self.log.bounds();
-        self.with(broker, |it| {
+        self.with(|it| {
             it.is_dirty |= it.window.skip(it.window.start()..bounds.log_start.0);
             let isolation = it.settings.isolation;
             let offsets =
                 it.window.next_available(&it.settings.rules).map(|next| next..isolation.end(bounds).0);
             let Some(offsets) = offsets.filter(|it| !it.is_empty()) else { return Ok(None) };
             // Records that come again add no run, and finishing them frees memory.
-            it.count_memory(broker)
+            it.count_memory(&self.context)
                 .or_else(|error| if offsets.start < it.window.end() { Ok(()) } else { Err(error) })?;
             Ok(Some((offsets, isolation)))
         })?
@@ -128,7 +126,7 @@ struct Found {
     /// The length of the batches up to the last one with an acquired record.
     bytes: usize,
     acquired: Vec<Acquired>,
-    /// The position and the header of the next batch, if it cannot be divided without its survivors.
+    /// The position and the header of the next batch, if it cannot be divided without its remaining offsets.
     to_decode: Option<(usize, BatchHeader)>,
 }
 
@@ -137,7 +135,7 @@ fn acquire(
     it: &mut Loaded,
     start: i64,
     headers: &[BatchHeader],
-    survivors: Option<&Survivors>,
+    remaining: Option<&RemainingOffsets>,
     mut aborted: AbortedList,
     asked: &mut QueueRequest,
     now: std::time::Duration,
@@ -160,7 +158,7 @@ fn acquire(
         if !is_visible {
             continue;
         }
-        let (offsets, records) = match survivors.filter(|it| it.are_next_in(header, start)) {
+        let (offsets, records) = match remaining.filter(|it| it.are_next_in(header, start)) {
             _ if header.record_count > header.last_offset_delta => (offsets, BatchRecords::All),
             Some(known) => (known.part.clone(), BatchRecords::At(&known.offsets)),
             None => (offsets, BatchRecords::Unknown),

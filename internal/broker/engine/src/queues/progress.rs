@@ -7,8 +7,8 @@ use ottla_records::{Offset, TimestampMs, TopicId};
 use ottla_storage::{OffsetKey, QueueChange, ShareRow, StateStoreError};
 use tokio::time::sleep;
 
-use super::rows;
-use crate::{Broker, Topic};
+use super::table::Queues;
+use crate::{Controller, Topic, share_rows};
 
 /// How often a broker of a cluster notes its logs, and after how many such rounds it looks for new groups and deleted topics.
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,25 +29,30 @@ pub struct Progress {
     pub since: Option<TimestampMs>,
 }
 
-impl Broker {
+impl Queues {
     /// The partitions that a share group has begun, sorted by the ids of their topics.
     #[boxed]
-    pub async fn queue_progress(&self, group: &str) -> Result<Vec<Progress>, StateStoreError> {
+    pub async fn progress(&self, group: &str) -> Result<Vec<Progress>, StateStoreError> {
         // The empty name belongs to schedules.
-        let rows =
-            if group.is_empty() { Vec::new() } else { self.storage().groups().shares(group, None).await? };
-        Ok(rows.iter().filter_map(|row| self.progress(row)).collect())
+        let rows = if group.is_empty() {
+            Vec::new()
+        } else {
+            self.context.env.storage.groups().shares(group, None).await?
+        };
+        Ok(rows.iter().filter_map(|row| self.progress_of(row)).collect())
     }
 
-    fn progress(&self, row: &ShareRow) -> Option<Progress> {
-        let (topic, partition) =
-            (self.topics().with_id(row.key.partition.topic)?.clone(), row.key.partition.partition.0);
+    fn progress_of(&self, row: &ShareRow) -> Option<Progress> {
+        let (topic, partition) = (
+            self.context.catalog.topics().with_id(row.key.partition.topic)?.clone(),
+            row.key.partition.partition.0,
+        );
         let log = topic.partition(partition)?;
         let bounds = log.bounds();
-        let is_led = bounds.high_watermark.0 >= 0 && self.leads(log);
+        let is_led = bounds.high_watermark.0 >= 0 && self.context.env.ownership.leads(log);
         let (first, end) = if is_led { (bounds.log_start, bounds.high_watermark) } else { row.log };
-        let queue = self.queues.table.lock().get(&row.key).cloned();
-        let held = queue.and_then(|queue| queue.with(self, |it| it.window.held()).ok());
+        let queue = self.table.lock().get(&row.key).cloned();
+        let held = queue.and_then(|queue| queue.with(|it| it.window.held()).ok());
         // Where retention has passed the start, it is not known which of the finished records are gone.
         let unfinished = (end.0 - row.start.0 - row.finished).min(end.0 - first.0);
         let lag = (end.0 >= 0).then_some(unfinished.max(0));
@@ -56,36 +61,39 @@ impl Broker {
             partition,
             start: row.start.max(first),
             lag,
-            since: rows::origin_of(row).map(|it| it.time).filter(|it| *it != TimestampMs::NONE),
+            since: share_rows::origin_of(row).map(|it| it.time).filter(|it| *it != TimestampMs::NONE),
             in_flight: is_led.then(|| held.unwrap_or(0)),
         })
     }
 
     /// Deletes the rows of deleted topics. In a cluster, it also notes how the logs grow. Never returns.
-    pub(super) async fn follow_shared_topics(self: &Arc<Self>) {
-        let (mut changes, mut noted) = (self.topic_changes(), SortedMap::new());
+    pub(crate) async fn follow_shared_topics(&self, controller: &Arc<Controller>) {
+        let (mut changes, mut noted) = (self.context.catalog.topic_changes(), SortedMap::new());
+        let is_alone = self.context.env.ownership.owns_all_shards();
         loop {
-            let topics = self.shared_topics().await.unwrap_or_default();
+            let topics = self.shared_topics(controller).await.unwrap_or_default();
             for _ in 0..ROUNDS {
                 sleep(NOTE_INTERVAL).await;
-                if self.cluster().is_some() {
+                if !is_alone {
                     self.note_logs(&topics, &mut noted).await;
                 }
             }
             noted.clear();
-            if self.cluster().is_none() {
+            if is_alone {
                 let _ = changes.changed().await;
             }
         }
     }
 
-    async fn shared_topics(self: &Arc<Self>) -> Result<Vec<TopicId>, StateStoreError> {
-        let store = self.storage().groups();
+    async fn shared_topics(&self, controller: &Arc<Controller>) -> Result<Vec<TopicId>, StateStoreError> {
+        let store = self.context.env.storage.groups();
         let found = store.shared_topics().await?;
-        let gone = || Vec::from_iter(found.iter().filter(|id| self.topics().with_id(**id).is_none()));
+        let gone = || {
+            Vec::from_iter(found.iter().filter(|id| self.context.catalog.topics().with_id(**id).is_none()))
+        };
         if !gone().is_empty() {
             // A topic exists before it has rows. So if it is still missing after this, it has been deleted.
-            self.catch_up().await?;
+            controller.catch_up().await?;
             let forget = |id: &TopicId| QueueChange::Forget { group: None, topic: Some(*id) };
             store.change_queues(gone().into_iter().map(forget).collect()).await?;
         }
@@ -93,9 +101,11 @@ impl Broker {
     }
 
     async fn note_logs(&self, ids: &[TopicId], noted: &mut SortedMap<OffsetKey, (Offset, Offset)>) {
-        let (topics, mut changes) = (self.topics(), Vec::new());
+        let (topics, mut changes) = (self.context.catalog.topics(), Vec::new());
         for topic in ids.iter().filter_map(|id| topics.with_id(*id)) {
-            for (index, log) in (0..).zip(&topic.partitions).filter(|(_, log)| self.leads(log)) {
+            for (index, log) in
+                (0..).zip(&topic.partitions).filter(|(_, log)| self.context.env.ownership.leads(log))
+            {
                 let bounds = log.bounds();
                 let (at, log) = (topic.offset_key(index), (bounds.log_start, bounds.high_watermark));
                 if log.1.0 >= 0 && noted.insert(at, log) != Some(log) {
@@ -103,7 +113,7 @@ impl Broker {
                 }
             }
         }
-        if !changes.is_empty() && self.storage().groups().change_queues(changes).await.is_err() {
+        if !changes.is_empty() && self.context.env.storage.groups().change_queues(changes).await.is_err() {
             noted.clear();
         }
     }

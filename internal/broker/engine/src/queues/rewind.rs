@@ -9,16 +9,16 @@ use ottla_storage::{
     conditions::{Case, Named},
 };
 
-use super::rows;
-use crate::{Broker, failures::SKIPPED_RECORDS};
+use super::table::Queues;
+use crate::{failures::SKIPPED_RECORDS, share_rows};
 
 /// How many groups are listed at a time.
 const PAGE: usize = 1000;
 
-impl Broker {
+impl Queues {
     /// A single broker calls this before it takes records. A cluster commits its logs and its rows in the same database.
-    pub(crate) async fn rewind_queues(&self) -> Result<(), StateStoreError> {
-        let store = self.storage().groups();
+    pub(crate) async fn rewind(&self) -> Result<(), StateStoreError> {
+        let store = self.context.env.storage.groups();
         if store.shared_topics().await?.is_empty() {
             return Ok(());
         }
@@ -35,7 +35,7 @@ impl Broker {
     }
 
     async fn rewind_group(&self, group: &str) -> Result<(), StateStoreError> {
-        let store = self.storage().groups();
+        let store = self.context.env.storage.groups();
         let rows = store.shares(group, None).await?;
         let changes = Vec::from_iter(rows.iter().filter_map(|it| self.rewound(it)).map(QueueChange::Reset));
         if changes.is_empty() {
@@ -51,7 +51,7 @@ impl Broker {
                 let why = format!("it is ahead of the log, and may skip new records: {error}");
                 let mut case = Case::new(&who, &why);
                 case.names.extend((!group.is_empty()).then(|| Named::Group(group.into())));
-                self.conditions().raise(&SKIPPED_RECORDS, case);
+                self.context.env.conditions.raise(&SKIPPED_RECORDS, case);
             }
             Err(error) => return Err(error),
         }
@@ -60,9 +60,13 @@ impl Broker {
 
     /// `None` unless the row is ahead of its log.
     fn rewound(&self, row: &ShareRow) -> Option<ShareRow> {
-        let (at, clock) = (row.key.partition, &**self.clock());
-        let bounds = self.topics().with_id(at.topic)?.partition(at.partition.0)?.bounds();
-        let window = rows::decode(row, self.queue_settings(&row.key.group).rules.backoff_max, clock)?;
+        let (at, clock) = (row.key.partition, &*self.context.env.clock);
+        let bounds = self.context.catalog.topics().with_id(at.topic)?.partition(at.partition.0)?.bounds();
+        let window = share_rows::decode(
+            row,
+            self.context.env.live_settings.queue_settings(&row.key.group).rules.backoff_max,
+            clock,
+        )?;
         let window = window.cut(bounds.high_watermark.0)?;
         Some(ShareRow {
             key: row.key.clone(),
@@ -70,7 +74,7 @@ impl Broker {
             start: Offset(window.start()),
             finished: window.finished(),
             log: (bounds.log_start, bounds.high_watermark),
-            state: rows::encode(&window, rows::origin_of(row)?, clock).into(),
+            state: share_rows::encode(&window, share_rows::origin_of(row)?, clock).into(),
         })
     }
 }

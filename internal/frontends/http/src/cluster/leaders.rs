@@ -2,7 +2,10 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use ottla_engine::{Broker, Topic};
+use ottla_engine::{
+    Broker, Topic,
+    lag::{Backlog, first_unread_time},
+};
 use ottla_lean::SortedMap;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{Log, Shard, TimeQuery};
@@ -15,7 +18,6 @@ use super::{
 };
 use crate::{
     api::{partitions::led_bounds, peers::Peers},
-    lag::{Backlog, first_unread_time},
     reply::Error,
 };
 
@@ -152,7 +154,7 @@ pub(super) async fn look(
     if let Detail::Backlog(group) = detail
         && !places.is_empty()
     {
-        for it in broker.queue_progress(group).await? {
+        for it in broker.queues().progress(group).await? {
             queues.insert((it.topic.id, it.partition as usize), (it.start.0, Backlog::of(&it)));
         }
     }

@@ -7,13 +7,11 @@
 //! | `forward` | passes a client's request to the broker that must answer it, or to all that have a part of the answer |
 //! | `leaders` | the current figures of some partitions |
 //! | `survey` | the cached figures of all partitions and groups, for lists |
-//! | `followed` | keeps other brokers' partitions readable |
 //!
 //! Invariants: only a client's request causes calls, and `/metrics` causes none. A request is passed on at most once. A sum with an
 //! unknown part is `null`.
 
 mod calls;
-mod followed;
 pub(crate) mod forward;
 pub(crate) mod leaders;
 mod missing;
@@ -22,7 +20,6 @@ pub(crate) mod survey;
 
 pub(crate) use self::{
     calls::{Answers, PATIENCE, other_nodes},
-    followed::Followed,
     missing::Missing,
     serve::serve,
 };

@@ -35,7 +35,7 @@ impl<'a> Gauges<'a> {
         Self {
             counters,
             connections: counters.connections.all(),
-            storage: broker.storage().metrics(),
+            storage: broker.env().storage_metrics(),
             adapter: counters.adapter_memory.get().map(|measure| measure()).unwrap_or_default(),
             shared_bytes: broker.memory().used(),
         }
@@ -51,6 +51,7 @@ pub(super) struct Facts<'a> {
     pub(super) transactions: TransactionMetrics,
     pub(super) group_bytes: usize,
     pub(super) queue_bytes: usize,
+    pub(super) worker_bytes: usize,
     pub(super) registry: ottla_engine::registry::RegistrySize,
     pub(super) history_bytes: usize,
     pub(super) topics: Vec<TopicFacts>,
@@ -77,24 +78,25 @@ impl<'a> Facts<'a> {
             topics: topics.all().map(|topic| TopicFacts::of(broker, topic)).collect(),
             share: Share {
                 moves: broker.capabilities().moves_shards,
-                brokers: broker.is_in_touch().then(|| broker.view().nodes.len()),
-                shards: Shard::all().filter_map(|shard| broker.epoch(shard)).count(),
+                brokers: broker.ownership().is_in_touch().then(|| broker.ownership().view().nodes.len()),
+                shards: Shard::all().filter_map(|shard| broker.ownership().epoch(shard)).count(),
                 topics: topics
                     .all()
-                    .filter(|it| it.partitions.first().is_some_and(|log| broker.leads(log)))
+                    .filter(|it| it.partitions.first().is_some_and(|log| broker.ownership().leads(log)))
                     .count(),
                 partitions: topics
                     .all()
                     .flat_map(|it| &it.partitions)
-                    .filter(|log| broker.leads(log))
+                    .filter(|log| broker.ownership().leads(log))
                     .count(),
             },
             now: broker.clock().wall(),
             uptime: broker.clock().monotonic(),
             settings: broker.settings(),
-            transactions: broker.transaction_metrics(),
+            transactions: broker.transactions().transaction_metrics(),
             group_bytes: services.groups.memory_bytes(),
-            queue_bytes: broker.queue_memory().used(),
+            worker_bytes: broker.workers().used(),
+            queue_bytes: broker.queues().memory().used(),
             registry: broker.registry().size(),
             history_bytes: services.observed.history.borrow().bytes()
                 + services.observed.trends.borrow().bytes(),
@@ -136,5 +138,5 @@ impl TopicFacts {
 
 /// The lag of all groups. `None` while the disk hangs or fails, because the other facts matter most then.
 pub(super) async fn lag(services: &Services) -> Option<Rc<LagSnapshot>> {
-    timeout(LAG_PATIENCE, services.lag.snapshot(services)).await.ok().filter(|lag| lag.error.is_none())
+    timeout(LAG_PATIENCE, services.lag.snapshot()).await.ok().filter(|lag| lag.error.is_none())
 }

@@ -4,6 +4,8 @@ use std::collections::BinaryHeap;
 
 use ottla_engine::{
     conditions::{ShownCase, ShownCondition},
+    delivery::MARK_PREFIX,
+    lag::{GroupLag, Total},
     rules::ResourceKind,
     shell,
 };
@@ -11,10 +13,7 @@ use ottla_storage::conditions::{Cause, Severity};
 use serde_json::{Map, Value, json};
 
 use super::{Visible, disk, facts::Facts, history::History};
-use crate::{
-    api::dead_letters::MARK_PREFIX,
-    lag::{GroupLag, LagSnapshot, Total},
-};
+use crate::lag::LagSnapshot;
 
 /// The default of doctor's `--max-lag`.
 const LAG_MAX: i64 = 10_000;
@@ -42,7 +41,7 @@ pub(super) fn report(
     command_flags: &str,
 ) -> Value {
     let mut findings = Findings { items: Vec::new(), folds: Map::new(), visible, command_flags };
-    let mut health = facts.broker.health(visible);
+    let mut health = facts.broker.monitor().health(visible);
     match shared {
         Shared::Include(Some(lag)) => {
             findings.lagging(lag, true);
@@ -53,7 +52,7 @@ pub(super) fn report(
     }
     health.conditions.iter().for_each(|it| findings.condition(it));
     // One finding explains all gaps of a broker that is out of touch.
-    for gap in health.unknown.iter().filter(|_| facts.broker.is_in_touch()) {
+    for gap in health.unknown.iter().filter(|_| facts.broker.ownership().is_in_touch()) {
         findings.add("not_checked", "warning", "A check has failed", &format!("Not checked: {gap}."), None);
     }
     if let Shared::Include(Some(lag)) = shared {

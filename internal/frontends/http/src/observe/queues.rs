@@ -2,15 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_engine::Broker;
+use ottla_engine::{
+    Broker,
+    delivery::Waiting,
+    lag::{oldest_ms, positions},
+};
 use ottla_storage::GroupKind;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{exposition::Exposition, facts::LAG_PATIENCE, rates::OTHER};
-use crate::{
-    api::waiting::Waiting,
-    lag::{LagSnapshot, oldest_ms, positions},
-};
+use crate::{api::waiting, lag::LagSnapshot};
 
 /// How long a scrape reads the rows of share groups and the times of their records.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ struct Pair {
 
 /// `None` while the store hangs or fails.
 pub(super) async fn waiting(broker: &Broker) -> Option<Vec<Waiting>> {
-    timeout(LAG_PATIENCE, Waiting::all(broker)).await.ok()?.ok()
+    timeout(LAG_PATIENCE, broker.delivery().waiting()).await.ok()?.ok()
 }
 
 impl QueueFacts {
@@ -41,7 +42,7 @@ impl QueueFacts {
         lag: Option<&LagSnapshot>,
         mut waiting: Option<Vec<Waiting>>,
     ) -> Self {
-        waiting.iter_mut().for_each(|all| all.retain(|it| broker.coordinates(&it.topic)));
+        waiting.iter_mut().for_each(|all| all.retain(|it| broker.ownership().coordinates(&it.topic)));
         let (mut facts, deadline) = (
             Self { pairs: Vec::new(), is_complete: lag.is_some_and(|it| !it.is_incomplete), waiting },
             Instant::now() + PATIENCE,
@@ -99,7 +100,7 @@ impl QueueFacts {
         let Some(waiting) = &self.waiting else { return };
         for kind in [false, true] {
             let counted = waiting.iter().filter(|it| it.has_dead_letters == kind && counts(it));
-            out.sample(&[("kind", Waiting::kind(kind))], &counted.map(|it| it.records).sum::<u64>());
+            out.sample(&[("kind", waiting::kind(kind))], &counted.map(|it| it.records).sum::<u64>());
         }
     }
 }

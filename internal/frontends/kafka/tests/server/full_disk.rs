@@ -293,11 +293,11 @@ fn scheduled_records_wait_for_room() {
     let later = &create_with(client, "later", 1, &[("schedule.target", "now")]);
     produce(client, 9, later, 0, &batch(&["first", "second"]));
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let lanes = || runtime.block_on(broker.broker().lanes()).unwrap();
-    assert!(eventually(|| !lanes().is_empty()));
+    let routes = || runtime.block_on(broker.broker().storage().groups().routes()).unwrap();
+    assert!(eventually(|| !routes().is_empty()));
     broker.storage().simulate_full_disk(true);
     create(client, "now", 1);
-    assert!(eventually(|| lanes()[0].summary.lane.partition == 0));
+    assert!(eventually(|| routes()[0].route.to_row().partition == 0));
     assert_eq!(produce(client, 9, later, 0, &batch(&["refused"])).error_code, ErrorCode::KAFKA_STORAGE_ERROR);
     assert!(first_batch(client, "now").is_empty());
     make_room(&broker, later);

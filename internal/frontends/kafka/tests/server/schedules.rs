@@ -1,5 +1,7 @@
 //! Topics with `schedule.target`.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 use std::path::Path;
 
 use bytes::Bytes;
@@ -16,7 +18,9 @@ use ottla_records::{
     BatchBuilder, Compression, NewHeader, NewRecord, RecordBatch, TimestampMs, batch::HEADER_SIZE,
     convert::recompress,
 };
-use ottla_storage::{Clock, Forward, Lane, LogBounds, QueueChange, SystemClock};
+use ottla_storage::{
+    Clock, Destination, LogBounds, PendingRecord, QueueChange, Random, Route, SeededRandom, SystemClock,
+};
 use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::{
@@ -77,7 +81,7 @@ fn restarted(dir: &Path) -> TestBroker {
 
 fn waiting(broker: &TestBroker) -> u64 {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    runtime.block_on(broker.broker().lanes()).unwrap().iter().map(|it| it.summary.records).sum()
+    runtime.block_on(broker.broker().delivery().waiting()).unwrap().iter().map(|it| it.records).sum()
 }
 
 fn delete(client: &mut TestClient, topic: &str) {
@@ -273,23 +277,31 @@ fn the_sources_of_one_missing_target_keep_their_records_apart() {
     delete(&mut client, "cancelled");
     create(&mut client, "missing", 1);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    assert!(eventually(|| runtime.block_on(broker.broker().storage().groups().lanes()).unwrap().is_empty()));
+    assert!(eventually(|| runtime.block_on(broker.broker().storage().groups().routes()).unwrap().is_empty()));
     assert_eq!(records(&mut client, "missing", 1), ["patient"]);
     assert_eq!(records(&mut client, "now", 4001), ["later"; 4001]);
 }
 
 #[test]
-fn a_record_that_is_too_large_for_the_budget_waits_alone() {
+fn a_record_above_the_largest_batch_of_its_target_is_compressed_or_refused_or_waits_alone() {
     let dir = tempfile::tempdir().unwrap();
     let broker = TestBroker::in_directory(dir.path(), &["memory.budget=32MiB"]);
     let mut client = broker.client();
     let later =
         create_with(&mut client, "later", 1, &[("schedule.target", "now"), ("max.message.bytes", "6000000")]);
+    let (random, mut builder, text) = (SeededRandom::new(1), BatchBuilder::new(), "x".repeat(4_300_000));
+    let noise = Vec::from_iter((0..text.len() / 8).flat_map(|_| random.next_u64().to_be_bytes()));
+    builder.push(&NewRecord { value: Some(&noise), ..Default::default() }).unwrap();
+    let noise = builder.build().unwrap();
+    for batch in [batch(&["before", &text]), noise.clone(), batch(&["behind"])] {
+        assert_eq!(produce(&mut client, 9, &later, 0, &batch).error_code, ErrorCode::NONE);
+    }
+    // An ordered topic halves the largest batch.
     create_with(&mut client, "now", 1, &[("order.view", "all")]);
-    let all = batch(&["before", &"x".repeat(5_000_000), "behind"]);
-    assert_eq!(produce(&mut client, 9, &later, 0, &all).error_code, ErrorCode::NONE);
-    assert_eq!(records(&mut client, "now", 2), ["before", "behind"]);
+    assert!(records(&mut client, "now", 3) == ["before", &text, "behind"]);
     assert!(eventually(|| waiting(&broker) == 1));
+    assert!(broker.measured("queue-oversized")[0].starts_with("now: a record of 4300074 bytes waits"));
+    assert_eq!(produce(&mut client, 9, &later, 0, &noise).error_code, ErrorCode::MESSAGE_TOO_LARGE);
 }
 
 #[test]
@@ -325,9 +337,10 @@ fn a_dead_letter_does_not_wait_for_a_clock_that_has_moved_back() {
     let dir = tempfile::tempdir().unwrap();
     let broker = TestBroker::in_directory(dir.path(), &[]);
     create_with(&mut broker.client(), "dlq.jobs", 1, &[("errors.deadletterqueue.group.enable", "true")]);
-    let lane =
-        Lane { topic: "dlq.jobs".into(), partition: 0, has_dead_letters: true, source: "workers".into() };
-    let add = QueueChange::Add(lane, vec![Forward { due: TimestampMs(NEVER), batch: batch(&["letter"]) }]);
+    let destination = Destination::DeadLetters { topic: "dlq.jobs".into(), partition: 0 };
+    let route = Route { source: "workers".into(), destination };
+    let add =
+        QueueChange::Add(route, vec![PendingRecord { due: TimestampMs(NEVER), batch: batch(&["letter"]) }]);
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(broker.storage().groups().change_queues(vec![add])).unwrap();
     drop(broker);

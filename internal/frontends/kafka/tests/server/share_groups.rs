@@ -1,5 +1,7 @@
 //! Share groups and dead letters.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 use std::ops::RangeInclusive;
 
 use ottla_protocol::{
@@ -397,7 +399,7 @@ fn a_group_without_memory_skips_no_record() {
         let mut client = broker.client();
         let topic = create(&mut client, "t", 1);
         let taken =
-            broker.broker().reserve_for_queues(broker.broker().queue_memory().total() - free).unwrap();
+            broker.broker().queues().reserve(broker.broker().queues().memory().total() - free).unwrap();
         let mut member = Member::join(&broker, "m", &topic);
         let request = member.request(&[], 500, 0);
         let response = member.client.call(2, &request);
@@ -416,7 +418,7 @@ fn only_small_windows_take_the_last_quarter_of_the_memory() {
     let broker = TestBroker::start(&[]);
     let (mut client, topic) = start(&broker, &[]);
     produce(&mut client, 9, &topic, 0, &batch(&["x"; 494]));
-    let taken = broker.broker().reserve_for_queues(broker.broker().queue_memory().total() / 4 * 3).unwrap();
+    let taken = broker.broker().queues().reserve(broker.broker().queues().memory().total() / 4 * 3).unwrap();
     let mut member = Member::join(&broker, "m", &topic);
     // These are two batches of three records, and a part of the third.
     assert_eq!(member.take(500), [(0, 105, 1)]);
@@ -428,7 +430,7 @@ fn only_small_windows_take_the_last_quarter_of_the_memory() {
 }
 
 #[test]
-fn deleted_and_undecodable_records_get_letters_even_while_the_lanes_are_full() {
+fn deleted_and_undecodable_records_get_letters_even_at_the_limit_of_waiting_records() {
     let broker = TestBroker::start(&["queue.waiting.bytes=1"]);
     let settings = [
         ("errors.deadletterqueue.topic.name", "dlq.t"),
@@ -455,8 +457,9 @@ fn deleted_and_undecodable_records_get_letters_even_while_the_lanes_are_full() {
 
 #[test]
 fn the_letter_of_a_large_compressed_record_has_a_copy_or_says_why_not() {
-    let no_copy = " The letter has no copy, because decompressing the batch needs a larger memory.budget.";
-    for (bytes, copied, remark) in [(3 << 20, 3 << 20, ""), (17 << 20, 0, no_copy)] {
+    let no_copy =
+        " The letter has no copy: t-0: the record at offset 6 needs a memory.budget of at least 137 MiB.";
+    for (bytes, copied, remark) in [(8_388_500, 8_388_500, ""), (17 << 20, 0, no_copy)] {
         let broker = TestBroker::start(&["memory.budget=32MiB"]);
         let settings = [
             ("errors.deadletterqueue.topic.name", "dlq.t"),
@@ -477,9 +480,28 @@ fn the_letter_of_a_large_compressed_record_has_a_copy_or_says_why_not() {
         let headers = letter.trim_start_matches('x');
         assert_eq!(letter.len() - headers.len(), copied);
         let stored = broker.broker().topics().named("dlq.t").unwrap().partitions[0].size();
-        assert!(stored > copied as u64, "letters must stay uncompressed");
+        assert!(stored < 100_000, "the letter lacks the codec of its topic");
         assert_eq!(headers.trim_start(), format!("t 0 6 q 1 Offset rejected by client.{remark}"));
     }
+}
+
+#[test]
+fn a_letter_that_exceeds_the_largest_batch_is_compressed() {
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let settings = [
+        ("errors.deadletterqueue.topic.name", "dlq.t"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    let (mut client, topic) = start(&broker, &settings);
+    // An ordered topic halves the largest batch.
+    let settings = [("errors.deadletterqueue.group.enable", "true"), ("order.view", "all")];
+    create_with(&mut client, "dlq.t", 1, &settings);
+    let value = "x".repeat(5_000_000);
+    produce(&mut client, 9, &topic, 0, &zstd(&value));
+    let mut member = Member::join(&broker, "m", &topic);
+    assert_eq!(member.take(500), [(0, 6, 1)]);
+    member.answer(&[(0..=5, ACCEPT), (6..=6, REJECT)]);
+    assert!(records(&mut client, "dlq.t", 1) == [value + " t 0 6 q 1 Offset rejected by client."]);
 }
 
 #[test]
@@ -612,7 +634,7 @@ fn good_records_pass_those_in_back_off_also_after_a_restart_but_an_outage_stalls
         assert_eq!(member.take_now(), [(first, first + 1999, 1)]);
         member.answer(&[(first..=first + 499, RELEASE), (first + 500..=first + 1999, ACCEPT)]);
     }
-    let taken = broker.broker().reserve_for_queues(broker.broker().queue_memory().total() / 2).unwrap();
+    let taken = broker.broker().queues().reserve(broker.broker().queues().memory().total() / 2).unwrap();
     assert_eq!(member.take_now(), [], "the other half of the memory is for other groups");
     drop((taken, client, member, broker));
 
@@ -631,10 +653,10 @@ fn good_records_pass_those_in_back_off_also_after_a_restart_but_an_outage_stalls
 fn partitions_without_a_backlog_give_their_memory_to_others() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
-    let (topic, memory) = (create(&mut client, "t", 40), broker.broker().queue_memory());
+    let (topic, memory) = (create(&mut client, "t", 40), broker.broker().queues().memory());
     configure(&mut client, &[]);
     // This leaves room for about ten queues.
-    let taken = broker.broker().reserve_for_queues(memory.total() / 16 * 15 - 15_000).unwrap();
+    let taken = broker.broker().queues().reserve(memory.total() / 16 * 15 - 15_000).unwrap();
     let mut member = Member::join(&broker, "m", &topic);
     let mut fetch = |max_wait_ms, meanwhile: &mut dyn FnMut()| {
         let mut request = member.request(&[], 500, max_wait_ms);

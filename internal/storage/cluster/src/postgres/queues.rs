@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, FORWARDS_MAX, Forward, Lane, LaneSummary, OffsetKey, QueueChange, QueueStore, ShareKey,
-    ShareRow, StateStoreError,
+    BoxFuture, OffsetKey, PENDING_RECORDS_MAX, PendingRecord, QueueChange, QueueStore, Route, RouteRow,
+    RouteSummary, ShareKey, ShareRow, StateStoreError,
 };
 use tokio_postgres::Row;
 
@@ -14,18 +14,19 @@ use super::{
     groups::limit,
 };
 
-/// A statement whose first four parameters name a lane.
-macro_rules! with_lane {
-    ($text:expr, $lane:expr $(, $parameter:expr)* $(,)?) => {
-        sql!($text, $lane.topic.to_string(), $lane.partition, $lane.has_dead_letters, bytea(&$lane.source) $(, $parameter)*)
-    };
+/// A statement whose first four parameters name a route.
+macro_rules! with_route {
+    ($text:expr, $route:expr $(, $parameter:expr)* $(,)?) => {{
+        let row = $route.to_row();
+        sql!($text, row.topic.to_string(), row.partition, row.has_dead_letters, bytea(&row.source) $(, $parameter)*)
+    }};
 }
 
 #[async_trait]
 impl QueueStore for Postgres {
     fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
-        // All brokers change the totals of the same lanes, in any order. Each deadlock would stall their other changes for a second.
-        let has_lanes = changes.iter().any(|it| {
+        // All brokers change the totals of the same routes, in any order. Each deadlock would stall their other changes for a second.
+        let has_routes = changes.iter().any(|it| {
             matches!(
                 it,
                 QueueChange::Add(..)
@@ -34,7 +35,7 @@ impl QueueStore for Postgres {
                     | QueueChange::Rename(..)
             )
         });
-        let turn = has_lanes.then(|| sql!("SELECT pg_advisory_xact_lock(0, 2)"));
+        let turn = has_routes.then(|| sql!("SELECT pg_advisory_xact_lock(0, 2)"));
         Box::pin(self.change(turn.into_iter().chain(changes.into_iter().flat_map(statements)).collect()))
     }
 
@@ -80,45 +81,47 @@ impl QueueStore for Postgres {
         }))
     }
 
-    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
+    async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
         let query = sql!(
             "SELECT topic, partition, has_dead_letters, records, bytes, (SELECT coalesce(min(due), 0) FROM forward f WHERE f.lane = l.number),
              source FROM lane l ORDER BY topic COLLATE \"C\", partition, has_dead_letters, source"
         );
-        Ok(column(&self.read(query).await?, |row| LaneSummary {
-            lane: Lane {
+        Ok(column(&self.read(query).await?, |row| RouteSummary {
+            route: Route::from_row(RouteRow {
                 topic: row.get::<_, &str>(0).into(),
                 partition: row.get(1),
                 has_dead_letters: row.get(2),
                 source: row.text(6).into(),
-            },
+            }),
             records: row.get::<_, i64>(3).unsigned_abs(),
             bytes: row.get::<_, i64>(4).unsigned_abs(),
             first_due: TimestampMs(row.get(5)),
         }))
     }
 
-    async fn forwards(
+    async fn pending_records(
         &self,
-        lane: &Lane,
+        route: &Route,
         time: TimestampMs,
         bytes: usize,
-    ) -> Result<Vec<(i64, Forward)>, StateStoreError> {
-        let query = with_lane!(
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        let query = with_route!(
             "SELECT number, due, batch FROM (
                  SELECT *, sum(length(batch)) OVER (ORDER BY due, number) - length(batch) AS bytes_before FROM (
                      SELECT number, due, batch FROM forward
                      WHERE lane = (SELECT number FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)) AND due <= $5
                      ORDER BY due, number LIMIT $6) earliest) counted
              WHERE bytes_before <= $7 ORDER BY due, number",
-            lane,
+            route,
             time.0,
-            limit(FORWARDS_MAX),
+            limit(PENDING_RECORDS_MAX),
             limit(bytes),
         );
-        let forward =
-            |row: &Row| Forward { due: TimestampMs(row.get(1)), batch: row.bytes(2).unwrap_or_default() };
-        Ok(column(&self.read(query).await?, |row| (row.get(0), forward(row))))
+        let record = |row: &Row| PendingRecord {
+            due: TimestampMs(row.get(1)),
+            batch: row.bytes(2).unwrap_or_default(),
+        };
+        Ok(column(&self.read(query).await?, |row| (row.get(0), record(row))))
     }
 }
 
@@ -151,34 +154,37 @@ fn statements(change: QueueChange) -> Vec<Sql> {
             start.0,
             end.0,
         )],
-        QueueChange::Add(_, forwards) if forwards.is_empty() => Vec::new(),
-        QueueChange::Add(lane, forwards) => vec![with_lane!(
+        QueueChange::Add(_, records) if records.is_empty() => Vec::new(),
+        QueueChange::Add(route, records) => vec![with_route!(
             "WITH counted AS (INSERT INTO lane (topic, partition, has_dead_letters, source, records, bytes) VALUES ($1, $2, $3, $4, $5, $6)
                               ON CONFLICT (topic, partition, has_dead_letters, source)
                               DO UPDATE SET records = lane.records + $5, bytes = lane.bytes + $6 RETURNING number)
              INSERT INTO forward (lane, due, batch) SELECT (SELECT number FROM counted), * FROM unnest($7::bigint[], $8::bytea[])",
-            lane,
-            forwards.len() as i64,
-            forwards.iter().map(|it| it.batch.len() as i64).sum::<i64>(),
-            column(&forwards, |it| it.due.0),
-            column(&forwards, |it| it.batch.to_vec()),
+            route,
+            records.len() as i64,
+            records.iter().map(|it| it.batch.len() as i64).sum::<i64>(),
+            column(&records, |it| it.due.0),
+            column(&records, |it| it.batch.to_vec()),
         )],
-        QueueChange::Remove(lane, numbers) => remove(&lane, 0, numbers),
-        QueueChange::Take(lane, numbers) => remove(&lane, numbers.len(), numbers),
-        QueueChange::Rename(from, to) => vec![with_lane!(
-            "UPDATE lane SET topic = $5, partition = $6, has_dead_letters = $7, source = $8
-             WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)",
-            from,
-            to.topic.to_string(),
-            to.partition,
-            to.has_dead_letters,
-            bytea(&to.source),
-        )],
+        QueueChange::Remove(route, numbers) => remove(&route, 0, numbers),
+        QueueChange::Take(route, numbers) => remove(&route, numbers.len(), numbers),
+        QueueChange::Rename(from, to) => {
+            let to = to.to_row();
+            vec![with_route!(
+                "UPDATE lane SET topic = $5, partition = $6, has_dead_letters = $7, source = $8
+                 WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)",
+                from,
+                to.topic.to_string(),
+                to.partition,
+                to.has_dead_letters,
+                bytea(&to.source),
+            )]
+        }
     }
 }
 
-/// The division refuses the change if fewer than `least` of the records are there. The `+ 0` keeps the planner from scanning the lane.
-fn remove(lane: &Lane, least: usize, numbers: Vec<i64>) -> Vec<Sql> {
+/// The division refuses the change if fewer than `least` of the records are there. The `+ 0` keeps the planner from scanning all records of the route.
+fn remove(route: &Route, least: usize, numbers: Vec<i64>) -> Vec<Sql> {
     let delete = "WITH gone AS (
             DELETE FROM forward WHERE number = ANY($5)
             AND lane + 0 = (SELECT number FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)) RETURNING length(batch)),
@@ -187,7 +193,7 @@ fn remove(lane: &Lane, least: usize, numbers: Vec<i64>) -> Vec<Sql> {
             WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4))
         SELECT 1 / (count(*) >= $6)::int FROM gone";
     let delete_empty = "DELETE FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4) AND records = 0";
-    vec![with_lane!(delete, lane, numbers, least as i64), with_lane!(delete_empty, lane)]
+    vec![with_route!(delete, route, numbers, least as i64), with_route!(delete_empty, route)]
 }
 
 fn with_row(text: &'static str, row: ShareRow) -> Sql {

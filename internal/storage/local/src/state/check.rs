@@ -224,7 +224,7 @@ fn transactions(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
     Ok(problems)
 }
 
-/// Finds waiting records that are damaged or that their lanes do not count, and rows of share groups that do not exist.
+/// Finds waiting records that are damaged or that the totals of their routes omit, and rows of share groups that do not exist.
 fn queues(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
     if !schema::has_queues(db)? {
         return Ok(Vec::new());
@@ -234,7 +234,7 @@ fn queues(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
     const NO_GROUP: &str = "group_id <> '' AND group_id NOT IN
         (SELECT id FROM groups WHERE kind = 'consumer' AND protocol_type = 'share')";
     let rules = [
-        ("forwards", "lane NOT IN (SELECT number FROM lanes)", "of a missing lane", false),
+        ("forwards", "lane NOT IN (SELECT number FROM lanes)", "without a row in table lanes", false),
         ("lanes", MISCOUNTED, "whose totals differ from table forwards", false),
         ("shares", NO_GROUP, "of a missing share group", true),
     ];

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
-use ottla_storage::{FORWARDS_MAX, Forward, Lane, LaneSummary, OffsetKey, QueueChange, ShareKey, ShareRow};
+use ottla_storage::{
+    OffsetKey, PENDING_RECORDS_MAX, PendingRecord, QueueChange, Route, RouteRow, RouteSummary, ShareKey,
+    ShareRow,
+};
 use rusqlite::{Connection, OptionalExtension, Row, params};
 
 use super::{error::RequestError, schema};
@@ -26,11 +29,11 @@ pub(super) fn change(db: &Connection, changes: &[QueueChange]) -> Result<(), Req
                 .execute(params![at.topic.0, at.partition.0, start.0, end.0])
                 .map(drop)?)
         }
-        QueueChange::Add(lane, forwards) => add(db, lane, forwards),
-        QueueChange::Remove(lane, numbers) => remove(db, lane, numbers).map(drop),
-        QueueChange::Take(lane, numbers) => match remove(db, lane, numbers)? == numbers.len() {
+        QueueChange::Add(route, records) => add(db, route, records),
+        QueueChange::Remove(route, numbers) => remove(db, route, numbers).map(drop),
+        QueueChange::Take(route, numbers) => match remove(db, route, numbers)? == numbers.len() {
             true => Ok(()),
-            false => Err(RequestError::Refused("the lane has changed meanwhile".into())),
+            false => Err(RequestError::Refused("the pending records have changed meanwhile".into())),
         },
         QueueChange::Rename(from, to) => rename(db, from, to),
     })
@@ -105,65 +108,69 @@ pub(super) fn topics(db: &Connection) -> Result<Vec<TopicId>, RequestError> {
     Ok(select.query_map([], |row| row.get(0).map(TopicId))?.collect::<Result<_, _>>()?)
 }
 
-pub(super) fn number_of(db: &Connection, lane: &Lane) -> rusqlite::Result<Option<i64>> {
+pub(super) fn number_of(db: &Connection, route: &Route) -> rusqlite::Result<Option<i64>> {
     let sql = "SELECT number FROM lanes WHERE topic = ?1 AND partition_index = ?2 AND has_dead_letters = ?3 AND source = ?4";
-    let values = params![&*lane.topic, lane.partition, lane.has_dead_letters, &*lane.source];
+    let route = route.to_row();
+    let values = params![&*route.topic, route.partition, route.has_dead_letters, &*route.source];
     db.prepare_cached(sql)?.query_row(values, |row| row.get(0)).optional()
 }
 
-fn rename(db: &Connection, from: &Lane, to: &Lane) -> Result<(), RequestError> {
+fn rename(db: &Connection, from: &Route, to: &Route) -> Result<(), RequestError> {
     let sql = "UPDATE lanes SET topic = ?1, partition_index = ?2, has_dead_letters = ?3, source = ?4 WHERE number = ?5";
+    let to = to.to_row();
     let values = params![&*to.topic, to.partition, to.has_dead_letters, &*to.source, number_of(db, from)?];
     Ok(db.execute(sql, values).map(drop)?)
 }
 
-/// Adds to the totals of a lane, and returns its number. A lane without records has no row.
-fn count(db: &Connection, lane: &Lane, records: i64, bytes: i64) -> Result<i64, RequestError> {
+/// Adds to the totals of a route, and returns its number. A route without records has no row.
+fn count(db: &Connection, route: &Route, records: i64, bytes: i64) -> Result<i64, RequestError> {
     let mut add = db.prepare_cached(
         "INSERT INTO lanes (topic, partition_index, has_dead_letters, records, bytes, source) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
          ON CONFLICT DO UPDATE SET records = records + ?4, bytes = bytes + ?5 RETURNING number",
     )?;
-    let values = params![&*lane.topic, lane.partition, lane.has_dead_letters, records, bytes, &*lane.source];
+    let route = route.to_row();
+    let values =
+        params![&*route.topic, route.partition, route.has_dead_letters, records, bytes, &*route.source];
     let number = add.query_row(values, |row| row.get(0))?;
     db.prepare_cached("DELETE FROM lanes WHERE number = ?1 AND records = 0")?.execute([number])?;
     Ok(number)
 }
 
-fn add(db: &Connection, lane: &Lane, forwards: &[Forward]) -> Result<(), RequestError> {
+fn add(db: &Connection, route: &Route, records: &[PendingRecord]) -> Result<(), RequestError> {
     schema::require_version_7(db)?;
     let number =
-        count(db, lane, forwards.len() as i64, forwards.iter().map(|it| it.batch.len() as i64).sum())?;
+        count(db, route, records.len() as i64, records.iter().map(|it| it.batch.len() as i64).sum())?;
     let mut insert = db.prepare_cached("INSERT INTO forwards (lane, due, batch) VALUES (?1, ?2, ?3)")?;
-    forwards.iter().try_for_each(|it| Ok(insert.execute(params![number, it.due.0, &*it.batch]).map(drop)?))
+    records.iter().try_for_each(|it| Ok(insert.execute(params![number, it.due.0, &*it.batch]).map(drop)?))
 }
 
 /// Returns how many of the records were there.
-fn remove(db: &Connection, lane: &Lane, numbers: &[i64]) -> Result<usize, RequestError> {
-    let Some(lane_number) = number_of(db, lane)? else { return Ok(0) };
+fn remove(db: &Connection, route: &Route, numbers: &[i64]) -> Result<usize, RequestError> {
+    let Some(route_number) = number_of(db, route)? else { return Ok(0) };
     let mut delete =
         db.prepare_cached("DELETE FROM forwards WHERE number = ?1 AND lane = ?2 RETURNING length(batch)")?;
     let (mut records, mut bytes) = (0, 0);
     for number in numbers {
-        for length in delete.query_map([*number, lane_number], |row| row.get::<_, i64>(0))? {
+        for length in delete.query_map([*number, route_number], |row| row.get::<_, i64>(0))? {
             (records, bytes) = (records + 1, bytes + length?);
         }
     }
-    count(db, lane, -records, -bytes).map(|_| records as usize)
+    count(db, route, -records, -bytes).map(|_| records as usize)
 }
 
-pub(super) fn lanes(db: &Connection) -> Result<Vec<LaneSummary>, RequestError> {
+pub(super) fn routes(db: &Connection) -> Result<Vec<RouteSummary>, RequestError> {
     let mut select = db.prepare_cached(
         "SELECT topic, partition_index, has_dead_letters, records, bytes, (SELECT coalesce(min(due), 0) FROM forwards WHERE lane = lanes.number),
          source FROM lanes ORDER BY 1, 2, 3, source",
     )?;
     let summary = |row: &Row<'_>| {
-        Ok(LaneSummary {
-            lane: Lane {
+        Ok(RouteSummary {
+            route: Route::from_row(RouteRow {
                 topic: row.get(0)?,
                 partition: row.get(1)?,
                 has_dead_letters: row.get(2)?,
                 source: row.get(6)?,
-            },
+            }),
             records: row.get::<_, i64>(3)?.unsigned_abs(),
             bytes: row.get::<_, i64>(4)?.unsigned_abs(),
             first_due: TimestampMs(row.get(5)?),
@@ -172,27 +179,33 @@ pub(super) fn lanes(db: &Connection) -> Result<Vec<LaneSummary>, RequestError> {
     Ok(select.query_map([], summary)?.collect::<Result<_, _>>()?)
 }
 
-pub(super) fn forwards(
+pub(super) fn pending_records(
     db: &Connection,
-    lane: &Lane,
+    route: &Route,
     time: TimestampMs,
     bytes_max: usize,
-) -> Result<Vec<(i64, Forward)>, RequestError> {
+) -> Result<Vec<(i64, PendingRecord)>, RequestError> {
     let mut select = db.prepare_cached(
         "SELECT number, due, batch FROM forwards WHERE due <= ?4
          AND lane = (SELECT number FROM lanes WHERE topic = ?1 AND partition_index = ?2 AND has_dead_letters = ?3 AND source = ?5)
          ORDER BY due, number",
     )?;
-    let mut rows =
-        select.query(params![&*lane.topic, lane.partition, lane.has_dead_letters, time.0, &*lane.source])?;
+    let route = route.to_row();
+    let mut rows = select.query(params![
+        &*route.topic,
+        route.partition,
+        route.has_dead_letters,
+        time.0,
+        &*route.source
+    ])?;
     let (mut found, mut bytes) = (Vec::new(), 0);
-    while found.len() < FORWARDS_MAX
+    while found.len() < PENDING_RECORDS_MAX
         && bytes <= bytes_max
         && let Some(row) = rows.next()?
     {
         let batch = Bytes::from(row.get::<_, Vec<u8>>(2)?);
         bytes += batch.len();
-        found.push((row.get(0)?, Forward { due: TimestampMs(row.get(1)?), batch }));
+        found.push((row.get(0)?, PendingRecord { due: TimestampMs(row.get(1)?), batch }));
     }
     Ok(found)
 }

@@ -19,7 +19,7 @@ use std::{
 use ottla_lean::LeanSort;
 use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{
-    Forward, GroupRow, Lane, LaneSummary, MemberRow, OffsetKey, OffsetRow, SchemaKey, SchemaRow,
+    GroupRow, MemberRow, OffsetKey, OffsetRow, PendingRecord, Route, RouteSummary, SchemaKey, SchemaRow,
     SecurityRows, SettingsOwner, ShareRow, StoredSettings, TopicRow, TransactionRow,
 };
 use rusqlite::{
@@ -280,29 +280,29 @@ impl ReadOnlyStateDb {
         Ok(())
     }
 
-    /// Reads the lanes in which scheduled records or dead letters wait.
-    pub fn lanes(&self) -> Result<Vec<LaneSummary>, StateError> {
+    /// Reads the routes of the pending scheduled records and dead letters.
+    pub fn routes(&self) -> Result<Vec<RouteSummary>, StateError> {
         if !self.has_queues()? {
             return Ok(Vec::new());
         }
-        queues::lanes(&self.db).map_err(|failure| self.failed(failure))
+        queues::routes(&self.db).map_err(|failure| self.failed(failure))
     }
 
-    /// Calls `show` with the records of one of the [`lanes`](Self::lanes) in the order of their delivery, until it fails.
-    pub fn forwards<E: From<StateError>>(
+    /// Calls `show` with the records of one of the [`routes`](Self::routes) in the order of their delivery, until it fails.
+    pub fn pending_records<E: From<StateError>>(
         &self,
-        lane: &Lane,
-        mut show: impl FnMut(Forward) -> Result<(), E>,
+        route: &Route,
+        mut show: impl FnMut(PendingRecord) -> Result<(), E>,
     ) -> Result<(), E> {
         let failed = |error: rusqlite::Error| self.failed(error.into());
-        let number = queues::number_of(&self.db, lane).map_err(failed)?;
+        let number = queues::number_of(&self.db, route).map_err(failed)?;
         let select = "SELECT due, batch FROM forwards WHERE lane = ?1 ORDER BY due, number";
         let mut select = self.db.prepare_cached(select).map_err(failed)?;
-        let forwards = select.query_map([number], |row| {
-            Ok(Forward { due: TimestampMs(row.get(0)?), batch: row.get::<_, Vec<u8>>(1)?.into() })
+        let records = select.query_map([number], |row| {
+            Ok(PendingRecord { due: TimestampMs(row.get(0)?), batch: row.get::<_, Vec<u8>>(1)?.into() })
         });
-        for forward in forwards.map_err(failed)? {
-            show(forward.map_err(failed)?)?;
+        for record in records.map_err(failed)? {
+            show(record.map_err(failed)?)?;
         }
         Ok(())
     }
@@ -391,7 +391,7 @@ impl ReadOnlyStateDb {
             .count_groups()
             .and_then(|_| self.transactions(|_| Ok(())))
             .and_then(|()| self.shares(|_, _| Ok(())))
-            .and_then(|()| self.lanes())
+            .and_then(|()| self.routes())
             .and_then(|_| self.schema_rows(|row| self.schema_body(&row.key).map(drop)))
             && problems.iter().all(|problem| problem.is_unused)
         {

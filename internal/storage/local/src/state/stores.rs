@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, Forward, GroupChange,
-    GroupListing, GroupStore, Lane, LaneSummary, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
-    OffsetStore, OffsetTopic, ProducerIdBlock, QueueChange, QueueStore, SchemaChange, SchemaRow, SchemaStore,
-    SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, ShareKey, ShareRow,
-    StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange, TransactionRow,
-    TransactionStore,
+    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing,
+    GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic,
+    PendingRecord, ProducerIdBlock, QueueChange, QueueStore, Route, RouteSummary, SchemaChange, SchemaRow,
+    SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, ShareKey,
+    ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange,
+    TransactionRow, TransactionStore,
 };
 use rusqlite::Connection;
 
@@ -259,18 +259,18 @@ impl QueueStore for StateDb {
         self.read(queues::topics).await
     }
 
-    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
-        self.read(queues::lanes).await
+    async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
+        self.read(queues::routes).await
     }
 
-    async fn forwards(
+    async fn pending_records(
         &self,
-        lane: &Lane,
+        route: &Route,
         time: TimestampMs,
         bytes: usize,
-    ) -> Result<Vec<(i64, Forward)>, StateStoreError> {
-        let lane = lane.clone();
-        self.read(move |db| queues::forwards(db, &lane, time, bytes)).await
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        let route = route.clone();
+        self.read(move |db| queues::pending_records(db, &route, time, bytes)).await
     }
 }
 

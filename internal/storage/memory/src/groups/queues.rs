@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, FORWARDS_MAX, Forward, GroupKind, Lane, LaneSummary, OffsetKey, QueueChange, QueueStore,
-    ShareKey, ShareRow, StateStoreError,
+    BoxFuture, GroupKind, OffsetKey, PENDING_RECORDS_MAX, PendingRecord, QueueChange, QueueStore, Route,
+    RouteRow, RouteSummary, ShareKey, ShareRow, StateStoreError,
 };
 
 use super::MemoryGroups;
@@ -15,8 +15,8 @@ use super::MemoryGroups;
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     shares: SortedMap<ShareKey, ShareRow>,
-    /// The records of each lane, by their due times and numbers.
-    lanes: SortedMap<Lane, SortedMap<(TimestampMs, i64), Forward>>,
+    /// The records of each route, by their due times and numbers.
+    routes: SortedMap<RouteRow, SortedMap<(TimestampMs, i64), PendingRecord>>,
     dues: SortedMap<i64, TimestampMs>,
     last_number: i64,
 }
@@ -26,8 +26,8 @@ impl Queues {
     fn admits(&self, changes: &[QueueChange]) -> bool {
         let mut versions = SortedMap::new();
         changes.iter().all(|change| {
-            if let QueueChange::Take(lane, numbers) = change {
-                return numbers.iter().all(|number| self.has(lane, *number));
+            if let QueueChange::Take(route, numbers) = change {
+                return numbers.iter().all(|number| self.has(route, *number));
             }
             let (QueueChange::Advance(row) | QueueChange::Reset(row)) = change else { return true };
             let before =
@@ -36,9 +36,9 @@ impl Queues {
         })
     }
 
-    fn has(&self, lane: &Lane, number: i64) -> bool {
-        self.lanes
-            .get(lane)
+    fn has(&self, route: &Route, number: i64) -> bool {
+        self.routes
+            .get(&route.to_row())
             .zip(self.dues.get(&number))
             .is_some_and(|(records, due)| records.contains_key(&(*due, number)))
     }
@@ -56,27 +56,27 @@ impl Queues {
             QueueChange::NoteLog(at, log) => {
                 self.shares.values_mut().filter(|row| row.key.partition == at).for_each(|row| row.log = log);
             }
-            QueueChange::Add(lane, forwards) => {
-                for forward in forwards {
+            QueueChange::Add(route, records) => {
+                for record in records {
                     self.last_number += 1;
-                    self.dues.insert(self.last_number, forward.due);
-                    self.lanes
-                        .entry(lane.clone())
+                    self.dues.insert(self.last_number, record.due);
+                    self.routes
+                        .entry(route.to_row())
                         .or_default()
-                        .insert((forward.due, self.last_number), forward);
+                        .insert((record.due, self.last_number), record);
                 }
             }
             QueueChange::Rename(from, to) => {
-                let records = self.lanes.remove(&from);
-                self.lanes.extend(records.map(|it| (to, it)));
+                let records = self.routes.remove(&from.to_row());
+                self.routes.extend(records.map(|it| (to.to_row(), it)));
             }
-            QueueChange::Remove(lane, mut numbers) | QueueChange::Take(lane, mut numbers) => {
-                numbers.retain(|number| self.has(&lane, *number));
-                let records = self.lanes.entry(lane).or_default();
+            QueueChange::Remove(route, mut numbers) | QueueChange::Take(route, mut numbers) => {
+                numbers.retain(|number| self.has(&route, *number));
+                let records = self.routes.entry(route.to_row()).or_default();
                 for number in numbers {
                     self.dues.remove(&number).and_then(|due| records.remove(&(due, number)));
                 }
-                self.lanes.retain(|_, records| !records.is_empty());
+                self.routes.retain(|_, records| !records.is_empty());
             }
         }
     }
@@ -129,25 +129,31 @@ impl QueueStore for MemoryGroups {
         })
     }
 
-    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
-        let summary = |(lane, records): (&Lane, &SortedMap<_, Forward>)| {
+    async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
+        let summary = |(row, records): (&RouteRow, &SortedMap<_, PendingRecord>)| {
             let (first_due, bytes) =
                 (records.values().next()?.due, records.values().map(|it| it.batch.len() as u64).sum());
-            Some(LaneSummary { lane: lane.clone(), records: records.len() as u64, bytes, first_due })
+            Some(RouteSummary {
+                route: Route::from_row(row.clone()),
+                records: records.len() as u64,
+                bytes,
+                first_due,
+            })
         };
-        self.read(|_| self.queues.lock().lanes.iter().filter_map(summary).collect())
+        self.read(|_| self.queues.lock().routes.iter().filter_map(summary).collect())
     }
 
-    async fn forwards(
+    async fn pending_records(
         &self,
-        lane: &Lane,
+        route: &Route,
         time: TimestampMs,
         bytes: usize,
-    ) -> Result<Vec<(i64, Forward)>, StateStoreError> {
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
         self.read(|_| {
             let (queues, mut taken) = (self.queues.lock(), 0);
-            let due = queues.lanes.get(lane).into_iter().flat_map(|it| it.range(..=(time, i64::MAX)));
-            let fitting = due.take(FORWARDS_MAX).take_while(|(_, it)| {
+            let due =
+                queues.routes.get(&route.to_row()).into_iter().flat_map(|it| it.range(..=(time, i64::MAX)));
+            let fitting = due.take(PENDING_RECORDS_MAX).take_while(|(_, it)| {
                 taken += it.batch.len();
                 taken - it.batch.len() <= bytes
             });

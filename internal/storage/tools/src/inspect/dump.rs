@@ -427,7 +427,7 @@ impl Dump<'_> {
         db.shares(|_, rows| {
             rows.iter().try_for_each(|row| self.line(format_args!("  {}", show::Share(row))))
         })?;
-        db.lanes()?.iter().try_for_each(|lane| self.line(format_args!("  {}", show::Lane(lane))))?;
+        db.routes()?.iter().try_for_each(|route| self.line(format_args!("  {}", show::Route(route))))?;
         db.schema_rows(|row| self.line(format_args!("  {}", show::Registry(&row))))?;
         db.transactions(|part| self.line(format_args!("  {}", show::Transaction(part))))
     }

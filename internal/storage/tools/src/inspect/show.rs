@@ -4,7 +4,7 @@ use std::fmt::{self, Display};
 
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome, TimestampMs, TimestampType};
 use ottla_storage::{
-    Aborted, GroupRow, LaneSummary, MemberRow, OffsetKey, OffsetRow, ProducerEntry, SchemaKey, SchemaRow,
+    Aborted, GroupRow, MemberRow, OffsetKey, OffsetRow, ProducerEntry, RouteSummary, SchemaKey, SchemaRow,
     ShareRow, TopicRow, TopicState,
 };
 use ottla_storage_local::formats::{
@@ -205,14 +205,15 @@ impl Display for Share<'_> {
 }
 
 /// The records that wait for a partition.
-pub(super) struct Lane<'a>(pub(super) &'a LaneSummary);
+pub(super) struct Route<'a>(pub(super) &'a RouteSummary);
 
-impl Display for Lane<'_> {
+impl Display for Route<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LaneSummary { lane, records, bytes, first_due } = self.0;
-        let kind = if lane.has_dead_letters { "dead_letters" } else { "scheduled" };
-        write!(f, "lane topic={:?} partition={} kind={kind}", lane.topic, lane.partition)?;
-        write!(f, " records={records} bytes={bytes} first_due={first_due} source={:?}", lane.source)
+        let RouteSummary { route, records, bytes, first_due } = self.0;
+        let route = route.to_row();
+        let kind = if route.has_dead_letters { "dead_letters" } else { "scheduled" };
+        write!(f, "lane topic={:?} partition={} kind={kind}", route.topic, route.partition)?;
+        write!(f, " records={records} bytes={bytes} first_due={first_due} source={:?}", route.source)
     }
 }
 

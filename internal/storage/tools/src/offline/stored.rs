@@ -10,8 +10,8 @@ use std::{
 use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
-    Access, AccessMark, Disk, FileKind, Forward, GroupKind, Lane, LaneSummary, OffsetRow, ProducerEntry,
-    Producers, SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings,
+    Access, AccessMark, Disk, FileKind, GroupKind, OffsetRow, PendingRecord, ProducerEntry, Producers, Route,
+    RouteSummary, SchemaKey, SchemaRow, SecurityRows, SettingsOwner, ShareRow, StoredGroup, StoredSettings,
     TopicRow, TopicState, TransactionRow,
 };
 use ottla_storage_local::{
@@ -185,18 +185,18 @@ impl StoredData {
         self.db.shares(each)
     }
 
-    /// The lanes in which scheduled records or dead letters wait.
-    pub fn lanes(&self) -> Result<Vec<LaneSummary>, OfflineError> {
-        Ok(self.db.lanes()?.into_iter().filter(|it| !it.lane.is_cancelled()).collect())
+    /// The routes of the pending scheduled records and dead letters.
+    pub fn routes(&self) -> Result<Vec<RouteSummary>, OfflineError> {
+        Ok(self.db.routes()?.into_iter().filter(|it| !it.route.to_row().is_cancelled()).collect())
     }
 
-    /// Calls `each` with the records of a lane, in the order of their delivery.
-    pub fn forwards(
+    /// Calls `each` with the records of a route, in the order of their delivery.
+    pub fn pending_records(
         &self,
-        lane: &Lane,
-        each: &mut dyn FnMut(Forward) -> Result<(), AnyError>,
+        route: &Route,
+        each: &mut dyn FnMut(PendingRecord) -> Result<(), AnyError>,
     ) -> Result<(), AnyError> {
-        self.db.forwards(lane, each)
+        self.db.pending_records(route, each)
     }
 
     /// Calls `each` with the rows of the schema registry, in the order of their revisions.

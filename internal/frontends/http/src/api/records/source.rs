@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_engine::{Topic, rules::Operation};
+use ottla_engine::{Followed, Topic, rules::Operation};
 use ottla_lean::LeanSort;
 use ottla_records::TopicId;
 use tokio::time::timeout;
@@ -13,7 +13,7 @@ use crate::{
         peers::{Peers, TAKEOVER_PATIENCE},
         topics,
     },
-    cluster::{Followed, PATIENCE},
+    cluster::PATIENCE,
     reply::Error,
     request::Request,
 };
@@ -41,14 +41,14 @@ impl Source {
     ) -> Result<Self, Error> {
         let (mut partitions, mut followed) = (options.partitions(topic)?, Followed::default());
         // A broker that was frozen may have lost its partitions, and would miss their newest records. The database no longer answers it.
-        if !matches!(timeout(TAKEOVER_PATIENCE, request.broker().catch_up()).await, Ok(Ok(()))) {
+        if !matches!(timeout(TAKEOVER_PATIENCE, request.broker().controller().catch_up()).await, Ok(Ok(()))) {
             return Err(Error::unavailable("the database does not answer this broker; try again"));
         }
-        let mut lacking = followed.reach(request.broker(), topic, &partitions, PATIENCE).await;
+        let mut lacking = followed.reach(request.broker().ownership(), topic, &partitions, PATIENCE).await;
         lacking.lean_sort();
         if let Some(first) = lacking.first() {
             let (error, all) = (Peers::of(request.broker()).not_leader(topic, *first), partitions.len());
-            // A file has no place for a warning. And any candidate for a key may have its newest record.
+            // A file cannot carry a warning. And any candidate for a key may have its newest record.
             if options.format.is_file() || purpose == Purpose::LastValue || lacking.len() == all {
                 return Err(error);
             }
@@ -77,9 +77,14 @@ impl Source {
             *next = topic.partitions.len();
         }
         if let Some(log) = topic.partition(0) {
-            broker.begin_refresh(log);
+            broker.offsets_topic().begin_refresh(log);
         }
-        match self.followed.reach(broker, &topic, &self.partitions, TAKEOVER_PATIENCE).await.first() {
+        match self
+            .followed
+            .reach(broker.ownership(), &topic, &self.partitions, TAKEOVER_PATIENCE)
+            .await
+            .first()
+        {
             Some(partition) => Err(Peers::of(broker).not_leader(&topic, *partition)),
             None => Ok(topic),
         }
@@ -87,11 +92,11 @@ impl Source {
 
     /// How many partitions a search reads at a time.
     pub(super) fn reads_at_once(&self) -> usize {
-        if self.request.broker().cluster().is_some() { CLUSTER_READS_AT_ONCE } else { 1 }
+        if self.request.broker().capabilities().reads_at_once > 1 { CLUSTER_READS_AT_ONCE } else { 1 }
     }
 
     /// Whether a partition has moved since [`topic`](Self::topic) returned this one.
     pub(super) fn has_moved(&self, topic: &Topic) -> bool {
-        !self.followed.lacking(self.request.broker(), topic, &self.partitions).is_empty()
+        !self.followed.lacking(self.request.broker().ownership(), topic, &self.partitions).is_empty()
     }
 }

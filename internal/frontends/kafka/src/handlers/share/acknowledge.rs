@@ -56,7 +56,7 @@ pub(crate) async fn answer(
             .map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
         batches.entry(key_of(topic.topic_id, partition.partition_index)).or_default().extend(each);
     }
-    let settings = context.broker().queue_settings(&session.group);
+    let settings = context.broker().live_settings().queue_settings(&session.group);
     let begun = begin(&context, &session, batches, request.is_renew_ack, &settings).await;
     drop(session);
     let partitions = begun.finish(&context).await.into_iter().map(|(key, (error_code, error_message))| {
@@ -100,7 +100,7 @@ pub(super) async fn begin(
                 ));
             }
             let queue = session.queue(&topic, key).await.map_err(|error| context.refusal_of(&error))?;
-            let durable = queue.acknowledge(context.broker(), session.holder, &acknowledgements).await;
+            let durable = queue.acknowledge(session.holder, &acknowledgements).await;
             Ok(Box::pin(durable.map_err(|error| context.refusal_of(&error))?) as BoxFuture<_>)
         };
         begun.insert(key, apply.await);

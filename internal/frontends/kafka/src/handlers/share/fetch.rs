@@ -60,7 +60,7 @@ async fn keep_starts(context: &Context, request: &ShareFetchRequest) {
     for asked in &request.topics {
         for index in asked.partitions.iter().map(|it| it.partition_index) {
             if let Ok(topic) = context.shared_topic(key_of(asked.topic_id, index)) {
-                context.broker().keep_start(&group, &topic, index).await;
+                context.broker().queues().keep_start(&group, &topic, index).await;
             }
         }
     }
@@ -114,7 +114,7 @@ async fn respond(
     for topic in &request.forgotten_topics_data {
         topic.partitions.iter().for_each(|index| drop(session.want(key_of(topic.topic_id, *index), false)));
     }
-    let settings = context.broker().queue_settings(&session.group);
+    let settings = context.broker().live_settings().queue_settings(&session.group);
     let begun = acknowledge::begin(context, &session, batches, request.is_renew_ack, &settings).await;
     if epoch != CLOSES && !request.is_renew_ack {
         let may_wait = !begun.has_refusals() && context.fetch_quota() != Some(0);
@@ -153,6 +153,7 @@ async fn fetch(
     let wanted = session.wanted();
     context
         .broker()
+        .controller()
         .look_for_topics(|topics| wanted.iter().any(|key| topics.with_id(key.topic).is_none()))
         .await;
     session.save_memory();
@@ -228,7 +229,7 @@ async fn take(
         if asked.records <= 0 || !asked.at_least_one && (asked.bytes == 0 || has_read_enough()) {
             break;
         }
-        match queue.fetch(broker, &mut asked).await {
+        match queue.fetch(&mut asked).await {
             Ok(None) | Err(QueueError::Outdated) => {}
             Ok(Some(taken)) => {
                 session.served(*key, queue);

@@ -75,13 +75,13 @@ impl Context {
             QueueError::Read(error @ ReadError::Deleted) => return refusal(errors::read(error), error),
             QueueError::Read(error) => errors::read(error),
             // These limits have their own conditions.
-            QueueError::NoMemory | QueueError::LanesFull => {
+            QueueError::NoMemory => {
                 return refusal(ErrorCode::KAFKA_STORAGE_ERROR, error);
             }
             QueueError::Store(_) => ErrorCode::KAFKA_STORAGE_ERROR,
             QueueError::Unreadable => ErrorCode::UNKNOWN_SERVER_ERROR,
         };
-        self.broker().failed("serving a share group", error);
+        self.broker().failures().failed("serving a share group", error);
         refusal(code, error)
     }
 }

@@ -70,7 +70,7 @@ async fn describe_topics(context: &Context, asked: &AskedGroup) -> Result<Vec<De
                 .collect()
         }
     };
-    let view = broker.view();
+    let view = broker.ownership().view();
     let describe = |(topic_name, indexes): (Str, Vec<i32>)| {
         let denied = context.check_for_share(Operation::Describe, ResourceKind::Topic, &topic_name).err();
         let partition = |partition_index| {
@@ -100,10 +100,10 @@ async fn describe_topics(context: &Context, asked: &AskedGroup) -> Result<Vec<De
 
 /// The partitions in which a group has offsets. Only its coordinator answers.
 async fn progress(context: &Context, group: &str) -> Result<Vec<Progress>, Refusal> {
-    if !context.broker().coordinates(group) {
+    if !context.broker().ownership().coordinates(group) {
         return Err(refused_by_group(context, &GroupError::Moved));
     }
-    context.broker().queue_progress(group).await.map_err(|error| refused_by_group(context, &error.into()))
+    context.broker().queues().progress(group).await.map_err(|error| refused_by_group(context, &error.into()))
 }
 
 /// A topic that the client may read.

@@ -21,10 +21,10 @@ use std::{
     },
 };
 
+use ottla_conformance as conformance;
 use ottla_lean::{SortedSet, task::spawn};
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{CreateTopicError, NewTopic, TopicState, TopicStore};
-use ottla_storage_memory::conformance;
 use rusqlite::types::ToSql;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -142,7 +142,7 @@ fn it_conforms() {
     run(conformance::queues(&*db));
     run(conformance::transactions(&*db));
     db.close();
-    // The records that the tests leave in a lane are only words.
+    // The pending records that the tests leave are only words.
     let problems = Vec::from_iter(StateDb::check(&fixture.path()).unwrap().into_iter().map(|it| it.what));
     assert_eq!(problems, ["table forwards has 2 damaged batches"]);
     assert_eq!(fixture.faults(), [""; 0]);

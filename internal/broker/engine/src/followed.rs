@@ -2,35 +2,43 @@
 
 use std::{collections::HashMap, time::Duration};
 
-use ottla_engine::{Broker, Topic};
 use ottla_records::LogId;
 use ottla_storage::{Following, Shard};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::api::peers::Peers;
+use crate::{Ownership, Topic};
 
 /// The pause before a leader that has refused is asked again. It may be taking the partition over.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Its logs are readable until it is dropped, or their leader changes.
-#[derive(Default)]
-pub(crate) struct Followed(HashMap<LogId, Following>);
+#[derive(Debug, Default)]
+pub struct Followed(HashMap<LogId, Following>);
 
 impl Followed {
     /// Makes these partitions readable, with all records that were acknowledged before. Returns those for which that has failed.
-    pub(crate) async fn reach(
+    pub async fn reach(
         &mut self,
-        broker: &Broker,
+        ownership: &Ownership,
         topic: &Topic,
         partitions: &[usize],
         patience: Duration,
     ) -> Vec<usize> {
-        let Some(cluster) = broker.cluster() else { return Vec::new() };
+        let cluster = ownership.peers();
+        // A broker of version 0.2.0 answers no calls.
+        let has_older_leader = |log| {
+            let (view, shard) = (ownership.view(), Shard::of_log(log));
+            !view.is_outdated
+                && view
+                    .leader(shard)
+                    .node
+                    .is_some_and(|it| view.node(it).is_some() && !cluster.answers_calls(it))
+        };
         let (deadline, mut pause) = (Instant::now() + patience, Duration::ZERO);
         loop {
-            let (peers, lacking) = (Peers::of(broker), self.lacking(broker, topic, partitions));
+            let lacking = self.lacking(ownership, topic, partitions);
             let logs = lacking.iter().map(|it| topic.partitions[*it].id());
-            let logs = Vec::from_iter(logs.filter(|log| !peers.has_older_leader(Shard::of_log(*log))));
+            let logs = Vec::from_iter(logs.filter(|log| !has_older_leader(*log)));
             if logs.is_empty() || Instant::now() + pause >= deadline {
                 return lacking;
             }
@@ -47,11 +55,11 @@ impl Followed {
     }
 
     /// The partitions that are not readable now.
-    pub(crate) fn lacking(&self, broker: &Broker, topic: &Topic, partitions: &[usize]) -> Vec<usize> {
+    pub fn lacking(&self, ownership: &Ownership, topic: &Topic, partitions: &[usize]) -> Vec<usize> {
         let is_readable = |partition: usize| {
             let log = &topic.partitions[partition];
             let is_followed = || self.0.get(&log.id()).is_some_and(|it| !it.is_over());
-            (broker.leads(log) || is_followed()) && log.bounds().high_watermark.0 >= 0
+            (ownership.leads(log) || is_followed()) && log.bounds().high_watermark.0 >= 0
         };
         partitions.iter().copied().filter(|it| !is_readable(*it)).collect()
     }

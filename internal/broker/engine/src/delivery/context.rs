@@ -1,0 +1,78 @@
+//! The parts that delivery uses, and its reports of records that are too large for the memory budget.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_lean::SortedMap;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::{
+    Catalog, Controller, Env,
+    queues::Queues,
+    records::{RecordReader, RecordWriter},
+    waiting::WaitingRecords,
+};
+
+/// Passes dead letters and scheduled records on to their topics.
+pub struct Delivery {
+    pub(super) env: Arc<Env>,
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) waiting: Arc<WaitingRecords>,
+    pub(super) controller: Arc<Controller>,
+    pub(super) queues: Arc<Queues>,
+    pub(super) reader: RecordReader,
+    pub(super) writer: Arc<RecordWriter>,
+    /// Held from reading pending records until deleting them. It is closed when the broker stops.
+    pub(super) appending: Semaphore,
+    /// Held while dead letters are sent again, so that two requests do not send the same ones.
+    pub(super) resending: tokio::sync::Mutex<()>,
+    oversized: Mutex<SortedMap<Arc<str>, Oversized>>,
+}
+
+/// The report of a topic's oversized record.
+struct Oversized {
+    /// 0 if the size is unknown.
+    bytes: usize,
+    text: String,
+    /// The monotonic time at which the report ends.
+    until: Duration,
+}
+
+impl Delivery {
+    pub(crate) fn new(
+        controller: Arc<Controller>,
+        queues: Arc<Queues>,
+        reader: RecordReader,
+        writer: Arc<RecordWriter>,
+    ) -> Self {
+        Self {
+            env: controller.env.clone(),
+            catalog: controller.catalog.clone(),
+            waiting: controller.waiting.clone(),
+            controller,
+            queues,
+            reader,
+            writer,
+            appending: Semaphore::new(1),
+            resending: Default::default(),
+            oversized: Mutex::default(),
+        }
+    }
+
+    /// The topics whose scheduled records or dead letters this broker cannot pass on because of their size, each with a description.
+    pub(crate) fn oversized_records(&self) -> Vec<(Arc<str>, String)> {
+        let (now, topics) = (self.env.clock.monotonic(), self.catalog.topics());
+        let reports = self.oversized.lock();
+        let current = reports.iter().filter(|(topic, it)| it.until > now && topics.named(topic).is_some());
+        current.map(|(topic, it)| (topic.clone(), it.text.clone())).collect()
+    }
+
+    /// Reports a record for `lifetime`, unless the topic's report names a larger one. Each attempt renews the report.
+    pub(super) fn note_oversized(&self, topic: &Arc<str>, bytes: usize, text: String, lifetime: Duration) {
+        let (now, mut reports) = (self.env.clock.monotonic(), self.oversized.lock());
+        reports.retain(|_, it| it.until > now);
+        if reports.get(topic).is_none_or(|known| known.bytes <= bytes) {
+            reports.insert(topic.clone(), Oversized { bytes, text, until: now + lifetime });
+        }
+    }
+}

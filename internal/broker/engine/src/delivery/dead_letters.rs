@@ -1,0 +1,133 @@
+//! A job becomes a dead letter here.
+//!
+//! 1. A member rejects the job, or its deliveries run out. The [window](ottla_coordinator::share::Window) marks it as dead.
+//! 2. `store_letters` builds its letter. One commit finishes the job and stores the letter as a pending record, so a crash loses none.
+//! 3. `append.rs` appends the letter to the dead-letter topic.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_coordinator::share::Cause;
+use ottla_lean::SortedMap;
+use ottla_records::{NewRecord, Record};
+use ottla_storage::{Destination, PendingRecord, QueueChange, ReadError, Route, conditions::Case};
+use tokio::time::{sleep, timeout};
+
+use super::{context::Delivery, copies, letter};
+use crate::{
+    failures::SKIPPED_RECORDS,
+    queues::{DeadRecords, Queue, QueueError},
+    read::Isolation,
+};
+
+/// The wait of a queue that cannot store its letters.
+const PAUSE: Duration = Duration::from_secs(1);
+
+impl Delivery {
+    /// Never returns.
+    pub(super) async fn write_dead_letters(&self) {
+        let (mut paused, mut next_disk_check, clock) = (SortedMap::new(), Duration::ZERO, &self.env.clock);
+        loop {
+            if paused.is_empty() {
+                self.queues.wait_for_dead_records().await;
+            } else {
+                let _ = timeout(PAUSE, self.queues.wait_for_dead_records()).await;
+            }
+            paused.retain(|_, until| *until > clock.monotonic());
+            let mut queues = self.queues.all();
+            queues.retain(|it| it.has_work() && !paused.contains_key(&it.key));
+            // A full disk refuses letters, and each refusal would end all locks of the queue. The metrics are too costly for each letter.
+            if !queues.is_empty() && clock.monotonic() >= next_disk_check {
+                while self.env.storage.metrics().is_disk_full {
+                    sleep(PAUSE).await;
+                }
+                next_disk_check = clock.monotonic() + PAUSE;
+            }
+            for queue in queues {
+                let stored = self.store_letters(&queue).await.inspect_err(|error| {
+                    let Case { subject, names, .. } = queue.case(&"");
+                    self.env.failures.failed_for(
+                        names,
+                        "storing dead letters",
+                        &format!("{subject}: {error}"),
+                    );
+                });
+                if !matches!(stored, Ok(true)) {
+                    paused.insert(queue.key.clone(), clock.monotonic() + PAUSE);
+                }
+            }
+        }
+    }
+
+    /// Stores the letters of the first dead records. If there are more, the queue wakes the caller again. Returns `false` if
+    /// `queue.waiting.bytes` holds the letters back.
+    async fn store_letters(&self, queue: &Arc<Queue>) -> Result<bool, QueueError> {
+        let Some(mut dead) = queue.dead_records() else { return Ok(true) };
+        let mut letters = None;
+        // The group may have lost its topic since the records died.
+        if let Some(topic) = dead.settings.dead_letters.clone() {
+            let destination = Destination::DeadLetters { topic, partition: queue.key.partition.partition.0 };
+            let route = Route { source: queue.key.group.clone(), destination };
+            // Letters leave the database at once if their topic takes them, so the limit applies only to the others.
+            if self.waiting.is_full() && self.target_of(&route).is_err() {
+                return Ok(false);
+            }
+            letters = Some(QueueChange::Add(route, self.build_letters(queue, &mut dead).await?));
+        }
+        if let Some(written) = queue.finish(dead, letters) {
+            written.await?;
+            self.waiting.changed.notify_one();
+        }
+        Ok(true)
+    }
+
+    /// Builds the letters of one step, and removes the later offsets from `dead`. A record that is deleted or unreadable gets a
+    /// letter without a copy, because waiting for it would stop the queue.
+    async fn build_letters(
+        &self,
+        queue: &Arc<Queue>,
+        dead: &mut DeadRecords,
+    ) -> Result<Vec<PendingRecord>, ReadError> {
+        let (copies_records, dead) = (dead.settings.copies_records, &mut dead.offsets);
+        let timestamp = self.env.clock.wall();
+        let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
+        let (mut found, mut decoded, mut remark) = (SortedMap::new(), 0..0, String::new());
+        let topic = self.catalog.topics().with_id(queue.key.partition.topic).cloned();
+        if (copies_records || topic.is_some_and(|it| it.settings.compaction.is_some()))
+            && let Some((&first, &last)) = dead.keys().next().zip(dead.keys().next_back())
+        {
+            let (source, wanted) = (queue.clone(), dead.clone());
+            let build = move |record: &Record<'_>| {
+                let (&offset, &death) = wanted.get_key_value(&record.offset.0)?;
+                let letter = copies::renewed(record, timestamp, |job| {
+                    letter::build(&source, offset, death, if copies_records { job } else { &empty }, "")
+                });
+                Some((offset, letter))
+            };
+            let request = copies::step(first..last + 1, Isolation::Uncommitted);
+            let page = self.reader.read(queue.log(), request, build).await?;
+            dead.split_off(&page.unreadable.as_ref().map_or(page.next, |it| it.offsets.end).0);
+            if let Some(unreadable) = page.unreadable.filter(|_| copies_records)
+                && let Some((offset, _)) = dead.range(page.next.0..).next()
+            {
+                // The reader has reported a record that is too large.
+                if unreadable.is_too_large() {
+                    remark = format!(" The letter has no copy: {unreadable}.");
+                } else {
+                    remark = " The letter has no copy, because the batch is damaged.".into();
+                    let why = format!("offset {offset} has become a dead letter.{remark}");
+                    self.env.conditions.raise(&SKIPPED_RECORDS, queue.case(&why));
+                }
+            }
+            found.extend(page.items);
+            decoded = queue.log().bounds().log_start.0..page.next.0;
+        }
+        let letters = dead.iter().filter_map(|(offset, death)| {
+            // The offsets that compaction has emptied are delivered with their batch, and run out of deliveries with it.
+            let is_gap = death.0 == Cause::Exhausted && decoded.contains(offset);
+            let remark = if *offset >= decoded.start.max(decoded.end) { &*remark } else { "" };
+            let without_copy = || (!is_gap).then(|| letter::build(queue, *offset, *death, &empty, remark));
+            Some(PendingRecord { due: timestamp, batch: found.remove(offset).or_else(without_copy)? })
+        });
+        Ok(letters.collect())
+    }
+}

@@ -1,0 +1,98 @@
+//! Writes and reads the headers of a dead letter (KIP-1191).
+
+use std::str::FromStr;
+
+use bytes::Bytes;
+use ottla_coordinator::share::Cause;
+use ottla_records::{NewHeader, NewRecord, Record, TimestampMs};
+
+use super::copies;
+use crate::queues::Queue;
+
+/// The beginning of the names of the headers that a letter adds.
+const PREFIX: &str = "__dlq.errors.";
+/// How many bytes of a text a [`Letter`] keeps. No name of a topic is longer.
+const SHOWN_BYTES: usize = 256;
+
+/// Describes a letter in a dead-letter topic.
+#[derive(Debug)]
+pub struct Letter {
+    pub offset: i64,
+    pub time: TimestampMs,
+    pub source_topic: String,
+    pub source_partition: usize,
+    pub source_offset: i64,
+    pub deliveries: Option<u16>,
+    pub reason: Option<String>,
+    /// Whether it has the key, the value and the headers of its job.
+    pub has_copy: bool,
+    /// The beginning of the value.
+    pub preview: Option<String>,
+}
+
+impl Letter {
+    /// `None` if the record is no letter of this group. Several groups can share a topic, and clients can write anything to it.
+    pub(super) fn parse(record: &Record<'_>, group: &str) -> Option<Self> {
+        header(record, "group").filter(|it| *it == group.as_bytes())?;
+        let has_headers = record.headers.clone().any(|it| !it.key.starts_with(PREFIX.as_bytes()));
+        Some(Self {
+            offset: record.offset.0,
+            time: record.timestamp,
+            source_topic: shown(header(record, "topic")?),
+            source_partition: number(record, "partition")?,
+            source_offset: number(record, "offset")?,
+            deliveries: number(record, "delivery.count"),
+            reason: header(record, "message").map(shown),
+            has_copy: record.key.is_some() || record.value.is_some() || has_headers,
+            preview: record.value.map(shown),
+        })
+    }
+}
+
+/// A batch with the letter for the job at an offset of a queue. `remark` ends the letter's message.
+pub(super) fn build(
+    queue: &Queue,
+    offset: i64,
+    (cause, deliveries): (Cause, u16),
+    job: &NewRecord<'_>,
+    remark: &str,
+) -> Bytes {
+    let message = match cause {
+        Cause::Rejected => "Offset rejected by client.",
+        Cause::Exhausted => "Offset delivery count exceeded the threshold.",
+    };
+    let texts = [
+        ("topic", queue.topic_name.to_string()),
+        ("partition", queue.key.partition.partition.to_string()),
+        ("offset", offset.to_string()),
+        ("group", queue.key.group.to_string()),
+        ("delivery.count", deliveries.to_string()),
+        ("message", [message, remark].concat()),
+    ]
+    .map(|(name, text)| ([PREFIX, name].concat(), text));
+    with_letter_headers(job, &texts)
+}
+
+/// A batch with the job of which a letter has a copy.
+pub(super) fn copied_job(letter: &Record<'_>, timestamp: TimestampMs) -> Bytes {
+    copies::renewed(letter, timestamp, |record| with_letter_headers(record, &[]))
+}
+
+/// Replaces the headers whose names have the [`PREFIX`].
+fn with_letter_headers(record: &NewRecord<'_>, texts: &[(String, String)]) -> Bytes {
+    let own = record.headers.iter().filter(|it| !it.key.starts_with(PREFIX)).copied();
+    let added = texts.iter().map(|(key, text)| NewHeader { key, value: Some(text.as_bytes()) });
+    copies::batch_of(&NewRecord { headers: &Vec::from_iter(own.chain(added)), ..*record })
+}
+
+fn header<'a>(record: &Record<'a>, name: &str) -> Option<&'a [u8]> {
+    record.headers.clone().find(|it| it.key.strip_prefix(PREFIX.as_bytes()) == Some(name.as_bytes()))?.value
+}
+
+fn number<T: FromStr>(record: &Record<'_>, name: &str) -> Option<T> {
+    str::from_utf8(header(record, name)?).ok()?.parse().ok()
+}
+
+fn shown(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES)]).into()
+}

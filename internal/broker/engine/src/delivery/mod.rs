@@ -1,0 +1,52 @@
+//! Delivery: the broker itself passes dead letters and scheduled records on to their topics.
+//!
+//! ```text
+//! a failed job in a queue ── dead_letters ──┐
+//!                                           ├─► pending records in the database ── append ──► the target topic
+//! a topic with a schedule ── schedules ─────┘
+//! ```
+//!
+//! | module | contents |
+//! |---|---|
+//! | `dead_letters` | turns failed jobs into dead letters |
+//! | `schedules` | copies the records of topics with `schedule.target` |
+//! | `append` | appends the pending records that are due |
+//! | `routes` | decides where pending records go, and moves them when their topic appears or changes |
+//! | `resend` | lists a group's dead letters, and sends their jobs again |
+//! | `letter` | the headers of a dead letter |
+//! | `copies` | copies a record for another topic |
+//! | `context` | [`Delivery`]: the parts that all of these use, and the reports of oversized records |
+//!
+//! `waiting.rs` cancels scheduled records when their topics are deleted. `docs/internals/queues.md` explains the whole.
+
+mod append;
+mod context;
+mod copies;
+mod dead_letters;
+mod letter;
+mod resend;
+mod routes;
+mod schedules;
+
+use ottla_budget::as_own_holder;
+
+pub use self::{
+    context::Delivery,
+    letter::Letter,
+    resend::{MARK_PREFIX, Resend, ResendError},
+    routes::{Obstacle, Waiting},
+};
+use crate::{records::BatchAppender, watch::Watcher};
+
+impl Delivery {
+    /// Never returns.
+    pub(crate) async fn run(&self, appender: &BatchAppender, watcher: &Watcher) {
+        // Schedules must not add records if the limit was reached before the start. `append_pending` reports a failure.
+        let _ = self.measure_routes().await;
+        tokio::join!(
+            as_own_holder(self.write_dead_letters()),
+            as_own_holder(self.read_schedules(watcher)),
+            as_own_holder(self.append_pending(appender))
+        );
+    }
+}

@@ -1,0 +1,323 @@
+//! Lists the dead letters of a group, and sends their jobs again.
+//!
+//! In each partition of the dead-letter topic, a *mark* is the offset up to which the letters were sent. The marks are the committed
+//! offsets of a consumer group without members, so an operator can see and reset them. Only the leader of a partition sends its
+//! letters. It appends the jobs of a step before it moves the mark, so a failure can repeat one step, but loses no job.
+
+use std::{cmp::Reverse, ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use ottla_lean::{LeanSort, SortedMap, boxed};
+use ottla_records::{LeaderEpoch, Offset, Record, TimestampMs};
+use ottla_storage::{AppendError, Log, OffsetRow, ReadError, StateStoreError, Ticket};
+use thiserror::Error;
+use tokio::time::{Instant, timeout};
+
+use super::{
+    context::Delivery,
+    copies,
+    letter::{self, Letter},
+};
+use crate::{
+    Followed, ProduceError, Reach, Topic,
+    queues::Progress,
+    read::Isolation,
+    records::{BatchAppender, Origin, Page, PageRequest, Unreadable},
+};
+
+/// The consumer group with the marks has this prefix before the id of the share group.
+pub const MARK_PREFIX: &str = "ottla-resend.";
+
+/// How long a list searches among the letters of other groups.
+const LIST_PATIENCE: Duration = Duration::from_secs(1);
+/// A request sends no further letter after this time. It waits twice as long for other requests.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a letter without a copy waits for the leader of its source.
+const LEADER_PATIENCE: Duration = Duration::from_millis(1500);
+/// The most letters in one step.
+const STEP_LETTERS: usize = 500;
+/// How many offsets at the start of a partition tell its age. The first ones may have no record.
+const FIRST_OFFSETS: i64 = 16;
+
+#[derive(Debug, Error)]
+pub enum ResendError {
+    #[error("the group reads no topic, so it would not get the records")]
+    NoSource,
+    #[error("other requests are sending dead letters; try again")]
+    Busy,
+    /// The user may not write to the source of a letter.
+    #[error("{0}")]
+    Denied(String),
+    /// The leader of the letter's source does not answer.
+    #[error("a letter has no copy of its record")]
+    NoLeader { topic: Arc<Topic>, partition: usize },
+    #[error(transparent)]
+    Unreadable(#[from] Unreadable),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Produce(#[from] ProduceError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
+}
+
+/// One request to send the dead letters of a group again.
+pub struct Resend<'a> {
+    pub sent: usize,
+    /// The letters whose jobs are gone, are refused by their topic, or belong to a topic that the group does not read.
+    pub skipped: usize,
+    delivery: &'a Delivery,
+    group: &'a str,
+    /// The dead-letter topic.
+    topic: &'a Topic,
+    /// The topics that the group reads, each with the partition that it has begun first. A forged letter must not make the user write
+    /// to any other topic.
+    sources: SortedMap<Arc<str>, Progress>,
+}
+
+impl Delivery {
+    /// The first `max` unsent letters in the partitions that this broker leads, each with its partition, and whether there may be more.
+    #[boxed]
+    pub async fn list_letters(
+        &self,
+        group: &str,
+        topic: &Topic,
+        max: usize,
+    ) -> Result<(Vec<(usize, Letter)>, bool), ResendError> {
+        let (mut letters, deadline) = (Vec::new(), Instant::now() + LIST_PATIENCE);
+        for (partition, mut offsets) in self.unsent(group, topic).await? {
+            while !offsets.is_empty() {
+                if letters.len() >= max || Instant::now() > deadline {
+                    return Ok((letters, true));
+                }
+                let log = &topic.partitions[partition];
+                let page = match self.read_letters(group, log, &offsets, max - letters.len(), None).await {
+                    // The error appears when these letters have been sent.
+                    Err(_) if !letters.is_empty() => return Ok((letters, true)),
+                    page => page?,
+                };
+                letters.extend(page.items.into_iter().map(|(letter, _)| (partition, letter)));
+                offsets.start = page.next.0;
+            }
+        }
+        Ok((letters, false))
+    }
+
+    /// Finds the topics that the group reads. [`Resend::run`] then sends the letters.
+    pub async fn prepare_resend<'a>(
+        &'a self,
+        group: &'a str,
+        topic: &'a Topic,
+    ) -> Result<Resend<'a>, ResendError> {
+        let mut progress = self.queues.progress(group).await?;
+        if progress.is_empty() {
+            return Err(ResendError::NoSource);
+        }
+        progress.lean_sort_by_key(|it| it.since.map(Reverse));
+        let sources = progress.into_iter().map(|it| (it.topic.name.clone(), it)).collect();
+        Ok(Resend { sent: 0, skipped: 0, delivery: self, group, topic, sources })
+    }
+
+    /// The partitions that this broker leads, each with its offsets after the mark.
+    async fn unsent(&self, group: &str, topic: &Topic) -> Result<Vec<(usize, Range<i64>)>, StateStoreError> {
+        let is_led = |partition: &usize| self.env.ownership.leads(&topic.partitions[*partition]);
+        let led = Vec::from_iter((0..topic.partitions.len()).filter(is_led));
+        let keys = led.iter().map(|partition| topic.offset_key(*partition as i32)).collect();
+        let marks = self.env.storage.groups().read_offsets(&[MARK_PREFIX, group].concat(), keys).await?;
+        let offsets = |partition: usize| {
+            let bounds = topic.partitions[partition].bounds();
+            let mark = marks.binary_search_by_key(&(partition as i32), |it| it.key.partition.0);
+            let start = mark.map_or(bounds.log_start, |at| marks[at].offset.max(bounds.log_start));
+            (bounds.high_watermark.0 >= 0).then_some((partition, start.0..bounds.last_stable.0))
+        };
+        Ok(led.into_iter().filter(is_led).filter_map(offsets).collect())
+    }
+
+    /// Reads one step of letters. With `copy_time`, it also returns their copies, with that timestamp. It fails if the first record
+    /// is unreadable.
+    async fn read_letters(
+        &self,
+        group: &str,
+        log: &Arc<dyn Log>,
+        offsets: &Range<i64>,
+        items_max: usize,
+        copy_time: Option<TimestampMs>,
+    ) -> Result<Page<(Letter, Option<Bytes>)>, ResendError> {
+        let group = group.to_owned();
+        let parse = move |record: &Record<'_>| {
+            let letter = Letter::parse(record, &group)?;
+            let copy = copy_time.filter(|_| letter.has_copy).map(|time| letter::copied_job(record, time));
+            Some((letter, copy))
+        };
+        let request = PageRequest { items_max, ..copies::step(offsets.clone(), Isolation::Committed) };
+        let page = self.reader.read(log, request, parse).await?;
+        match page.unreadable {
+            Some(unreadable) if page.next.0 == offsets.start => Err(unreadable.into()),
+            _ => Ok(page),
+        }
+    }
+
+    /// Reads the job of a letter without a copy from its source. `None` if the job is gone.
+    async fn original(
+        &self,
+        letter: &Letter,
+        source: &Progress,
+        followed: &mut Followed,
+    ) -> Result<Option<Bytes>, ResendError> {
+        let Letter { source_partition: partition, source_offset: offset, time, .. } = *letter;
+        let lacking = followed.reach(&self.env.ownership, &source.topic, &[partition], LEADER_PATIENCE).await;
+        let (log, now) = (&source.topic.partitions[partition], self.env.clock.wall());
+        let bounds = log.bounds();
+        let (start, end) = (bounds.log_start.0, bounds.high_watermark.0);
+        if !lacking.is_empty() || end < 0 {
+            return Err(ResendError::NoLeader { topic: source.topic.clone(), partition });
+        } else if !(start..end).contains(&offset) {
+            return Ok(None);
+        }
+        let copy = move |it: &Record<'_>| Some((it.timestamp, copies::renewed(it, now, copies::batch_of)));
+        let Some((produced_at, job)) = self.find(log, offset..offset + 1, copy).await? else {
+            return Ok(None);
+        };
+        // A topic that was created again after the letter has an unrelated record at this offset. If the group cannot rule that out,
+        // timestamps tell the topic's age. The first records count too, because the clock of the job's producer may be ahead.
+        let first = start..start.saturating_add(FIRST_OFFSETS).min(offset);
+        let predates_letter = source.since.is_some_and(|it| it <= time)
+            || produced_at <= time
+            || self.find(log, first, move |it| (it.timestamp <= time).then_some(())).await?.is_some();
+        Ok(predates_letter.then_some(job))
+    }
+
+    /// The first result of `convert` in one step of records.
+    async fn find<T: Send + 'static>(
+        &self,
+        log: &Arc<dyn Log>,
+        offsets: Range<i64>,
+        convert: impl FnMut(&Record<'_>) -> Option<T> + Send + 'static,
+    ) -> Result<Option<T>, ResendError> {
+        if offsets.is_empty() {
+            return Ok(None);
+        }
+        let request = PageRequest { items_max: 1, ..copies::step(offsets, Isolation::Uncommitted) };
+        let mut page = self.reader.read(log, request, convert).await?;
+        match (page.items.pop(), page.unreadable) {
+            (None, Some(unreadable)) => Err(unreadable.into()),
+            (found, _) => Ok(found),
+        }
+    }
+}
+
+impl Resend<'_> {
+    /// Sends the letters that exist now. Returns whether some are left for another request. `check_write` checks the user's
+    /// permission for a topic.
+    #[boxed(?Send)]
+    pub async fn run(
+        &mut self,
+        appender: &BatchAppender,
+        check_write: &dyn Fn(&str) -> Result<(), String>,
+    ) -> Result<bool, ResendError> {
+        let delivery = self.delivery;
+        let _turn = timeout(2 * PATIENCE, delivery.resending.lock()).await.map_err(|_| ResendError::Busy)?;
+        let deadline = Instant::now() + PATIENCE;
+        for (partition, mut offsets) in delivery.unsent(self.group, self.topic).await? {
+            if !offsets.is_empty() {
+                // If no mark can be stored, each attempt would send the same records.
+                self.set_mark(partition, offsets.start).await?;
+            }
+            while !offsets.is_empty() {
+                if Instant::now() > deadline {
+                    return Ok(true);
+                }
+                let (log, now) = (&self.topic.partitions[partition], delivery.env.clock.wall());
+                let page = delivery.read_letters(self.group, log, &offsets, STEP_LETTERS, Some(now)).await?;
+                for source in page.items.iter().filter_map(|(letter, _)| self.source_of(letter)) {
+                    check_write(&source.topic.name).map_err(ResendError::Denied)?;
+                    source.topic.check_writable()?;
+                }
+                offsets.start = self.step(appender, partition, page, deadline).await?;
+            }
+        }
+        Ok(false)
+    }
+
+    /// Sends letters until one fails or the deadline has passed, and moves the mark behind the sent ones. Returns the mark.
+    async fn step(
+        &mut self,
+        appender: &BatchAppender,
+        partition: usize,
+        page: Page<(Letter, Option<Bytes>)>,
+        deadline: Instant,
+    ) -> Result<i64, ResendError> {
+        let (mut tickets, mut followed, mut mark, mut failure) =
+            (Vec::new(), Followed::default(), page.next.0, None);
+        for (letter, copy) in page.items {
+            if !tickets.is_empty() && Instant::now() > deadline {
+                mark = letter.offset;
+                break;
+            }
+            match self.send(appender, &letter, copy, &mut followed).await {
+                Ok(ticket) => tickets.push(ticket),
+                Err(error) => {
+                    (mark, failure) = (letter.offset, Some(error));
+                    break;
+                }
+            }
+        }
+        for ticket in tickets {
+            match ticket {
+                Some(ticket) => self.sent += ticket.await.map(|_| 1)?,
+                None => self.skipped += 1,
+            }
+        }
+        self.set_mark(partition, mark).await?;
+        failure.map_or(Ok(mark), Err)
+    }
+
+    /// Begins to append the job of a letter. `None` if the letter is skipped.
+    async fn send(
+        &self,
+        appender: &BatchAppender,
+        letter: &Letter,
+        mut job: Option<Bytes>,
+        followed: &mut Followed,
+    ) -> Result<Option<Ticket>, ResendError> {
+        let Some(source) = self.source_of(letter) else { return Ok(None) };
+        if job.is_none() {
+            job = self.delivery.original(letter, source, followed).await?;
+        }
+        let Some(job) = job else { return Ok(None) };
+        let partition = letter.source_partition as i32;
+        match appender.write(&source.topic, partition, &job, Origin::Resent, Reach::Anywhere).await {
+            Err(error) if error.is_about_records() => {
+                let why = format!("offset {}: {error}", letter.offset);
+                // No condition: the letter stays in its topic, and the answer tells the user that it was skipped.
+                self.delivery.env.notices.failed("sending a dead letter again", &why);
+                Ok(None)
+            }
+            ticket => Ok(Some(ticket?)),
+        }
+    }
+
+    /// `None` if the group does not read the letter's source.
+    fn source_of(&self, letter: &Letter) -> Option<&Progress> {
+        self.sources
+            .get(&*letter.source_topic)
+            .filter(|it| letter.source_partition < it.topic.partitions.len())
+    }
+
+    async fn set_mark(&self, partition: usize, offset: i64) -> Result<(), StateStoreError> {
+        let env = &self.delivery.env;
+        let row = OffsetRow {
+            key: self.topic.offset_key(partition as i32),
+            topic_name: (*self.topic.name).into(),
+            offset: Offset(offset),
+            leader_epoch: LeaderEpoch::NONE,
+            metadata: String::new(),
+            committed_at: env.clock.wall(),
+            // The topic may keep its letters for longer than groups keep their offsets.
+            expires_at: Some(TimestampMs(i64::MAX)),
+        };
+        env.storage.groups().commit_offsets(&[MARK_PREFIX, self.group].concat(), vec![row]).await
+    }
+}

@@ -1,0 +1,159 @@
+//! Decides where pending records go, and moves the records whose route is outdated.
+//!
+//! Records whose topic cannot take them follow the topic that their source names now. Only the deletion of a topic cancels any.
+
+use std::{
+    error::Error,
+    sync::{Arc, atomic::Ordering},
+};
+
+use ottla_lean::{SortedMap, boxed};
+use ottla_records::{RecordBatch, TimestampMs};
+use ottla_storage::{Destination, PendingRecord, QueueChange, Route, RouteSummary, StateStoreError};
+use thiserror::Error;
+
+use super::{context::Delivery, copies::STEP_BYTES};
+use crate::{Topic, partition_for, settings::DEAD_LETTERS_ENABLE};
+
+/// Why a topic cannot take its pending records.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+pub enum Obstacle {
+    #[error("the topic does not exist")]
+    Missing,
+    #[error("the topic lacks {DEAD_LETTERS_ENABLE}=true")]
+    NotEnabled,
+    #[error("the name of the topic must begin with {0} (errors.deadletterqueue.topic.name.prefix)")]
+    WrongPrefix(Arc<str>),
+    #[error("the topic has a schedule.target itself")]
+    Scheduled,
+    #[error("{0}")]
+    ReadOnly(String),
+}
+
+/// The pending records of one kind that wait for a topic, in the whole cluster.
+#[derive(Debug)]
+pub struct Waiting {
+    pub topic: Arc<str>,
+    /// Otherwise they are scheduled records.
+    pub has_dead_letters: bool,
+    pub records: u64,
+    /// The space that counts against `queue.waiting.bytes`.
+    pub bytes: u64,
+    pub first_due: TimestampMs,
+    pub obstacle: Option<Obstacle>,
+}
+
+impl Delivery {
+    /// Sorted by topic.
+    #[boxed]
+    pub async fn waiting(&self) -> Result<Vec<Waiting>, StateStoreError> {
+        let mut sums = SortedMap::new();
+        for summary in self.env.storage.groups().routes().await? {
+            let Some(topic) = summary.route.topic().cloned() else { continue };
+            let (has_dead_letters, first_due) = (summary.route.has_dead_letters(), summary.first_due);
+            let sum = sums.entry((topic.clone(), has_dead_letters)).or_insert_with(|| {
+                let obstacle = self.target_of(&summary.route).err();
+                Waiting { topic, has_dead_letters, records: 0, bytes: 0, first_due, obstacle }
+            });
+            sum.records += summary.records;
+            sum.bytes += summary.disk_bytes();
+            sum.first_due = sum.first_due.min(first_due);
+        }
+        Ok(sums.into_values().collect())
+    }
+
+    /// Reads all routes, and notes whether their records have reached `queue.waiting.bytes`.
+    pub(super) async fn measure_routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
+        let routes = self.env.storage.groups().routes().await?;
+        let bytes: u64 = routes.iter().map(|it| it.disk_bytes()).sum();
+        self.waiting.is_full.store(bytes >= self.env.settings().queues.waiting_bytes_max, Ordering::Relaxed);
+        Ok(routes)
+    }
+
+    pub(crate) fn target_of(&self, route: &Route) -> Result<Arc<Topic>, Obstacle> {
+        let (name, has_dead_letters) = (route.topic().ok_or(Obstacle::Missing)?, route.has_dead_letters());
+        let prefix = &self.env.settings().queues.dead_letter_prefix;
+        if has_dead_letters && !name.starts_with(&**prefix) {
+            return Err(Obstacle::WrongPrefix(prefix.clone()));
+        }
+        let topic = self.catalog.topics().named(name).cloned().ok_or(Obstacle::Missing)?;
+        topic.check_writable().map_err(|error| Obstacle::ReadOnly(error.to_string()))?;
+        match topic.settings.schedule_target {
+            Some(_) => Err(Obstacle::Scheduled),
+            None if has_dead_letters && !topic.settings.takes_dead_letters => Err(Obstacle::NotEnabled),
+            None => Ok(topic),
+        }
+    }
+
+    /// The topic to which the records of a route must move. `None` if the route is right.
+    pub(super) fn moves_to(&self, route: &Route) -> Option<Arc<str>> {
+        let named_by_source = match (&route.destination, self.target_of(route)) {
+            (Destination::Unpartitioned { topic }, Ok(_)) => return Some(topic.clone()),
+            (Destination::Cancelled, _) | (_, Ok(_)) => None,
+            (Destination::DeadLetters { .. }, Err(_)) => {
+                self.env.live_settings.queue_settings(&route.source).dead_letters
+            }
+            (_, Err(_)) => self.catalog.topics().named(&route.source)?.settings.schedule_target.clone(),
+        };
+        named_by_source.filter(|it| Some(it) != route.topic())
+    }
+
+    /// Moves the first records of an outdated route, or deletes them if they are cancelled.
+    pub(super) async fn move_some(&self, route: &Route) -> Result<(), Box<dyn Error>> {
+        let store = self.env.storage.groups();
+        let records = store.pending_records(route, TimestampMs(i64::MAX), STEP_BYTES).await?;
+        if records.is_empty() {
+            return Err("the database counts them, but does not have them".into());
+        }
+        // The broker that has added them may know newer topics and settings.
+        self.controller.catch_up().await?;
+        let mut changes = vec![QueueChange::Take(route.clone(), records.iter().map(|it| it.0).collect())];
+        match (&route.destination, self.moves_to(route)) {
+            (Destination::Cancelled, _) => {}
+            (_, None) => return Ok(()),
+            (&Destination::DeadLetters { partition, .. }, Some(topic)) => {
+                let route =
+                    Route { destination: Destination::DeadLetters { topic, partition }, ..route.clone() };
+                changes.push(QueueChange::Add(route, records.into_iter().map(|it| it.1).collect()));
+            }
+            (_, Some(topic)) => {
+                let (choose, mut chosen) = (self.partitioner(&topic), Vec::new());
+                for (number, pending) in records {
+                    let batch = RecordBatch::parse(pending.batch.clone())?;
+                    let key = batch.records()?.next().transpose()?.and_then(|it| it.key);
+                    chosen.push((choose(key, number), pending));
+                }
+                changes.extend(add_scheduled(&route.source, &topic, chosen));
+            }
+        }
+        Ok(store.change_queues(changes).await?)
+    }
+
+    /// Chooses a partition of the target from a record's key, or else from a number. It returns `None` if the target is missing.
+    pub(super) fn partitioner(&self, target: &str) -> impl Fn(Option<&[u8]>, i64) -> Option<i32> + use<> {
+        let count = self.catalog.topics().named(target).map(|it| it.partitions.len());
+        move |key, number| {
+            count.map(|count| key.map_or(number as usize % count, |key| partition_for(key, count)) as i32)
+        }
+    }
+}
+
+/// The changes that store scheduled records. Each record comes with the choice of [`Delivery::partitioner`].
+pub(super) fn add_scheduled(
+    source: &Arc<str>,
+    target: &Arc<str>,
+    records: Vec<(Option<i32>, PendingRecord)>,
+) -> Vec<QueueChange> {
+    let mut by_partition = SortedMap::<_, Vec<_>>::new();
+    for (partition, record) in records {
+        by_partition.entry(partition).or_default().push(record);
+    }
+    let add = |(partition, records)| {
+        let destination = match partition {
+            Some(partition) => Destination::Scheduled { topic: target.clone(), partition },
+            None => Destination::Unpartitioned { topic: target.clone() },
+        };
+        QueueChange::Add(Route { source: source.clone(), destination }, records)
+    };
+    by_partition.into_iter().map(add).collect()
+}

@@ -1,0 +1,178 @@
+//! Schedules. The leader reads the committed records of a topic with `schedule.target`. One commit stores their copies as pending
+//! records and moves its position, which is the row of the empty group. Retention and compaction stop at that position.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_lean::{LeanSort, SortedMap};
+use ottla_records::{Offset, Record};
+use ottla_storage::{Log, PendingRecord, QueueChange, ReadError, ShareKey, ShareRow, conditions::Case};
+use tokio::time::sleep;
+
+use super::{context::Delivery, copies, routes::add_scheduled};
+use crate::{
+    Topic,
+    failures::SKIPPED_RECORDS,
+    ownership::ShardWatch,
+    queues::{QueueError, start_at},
+    read::Isolation,
+    schemas::due_time,
+    watch::Watcher,
+};
+
+/// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
+const PAUSE: Duration = Duration::from_millis(500);
+const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+/// The broker reports an oversized record for this long after its last attempt to read it.
+const REPORT_LIFETIME: Duration = Duration::from_secs(10);
+const READING: &str = "reading scheduled records";
+
+/// A partition with scheduled records that this broker leads.
+struct Source {
+    topic: Arc<Topic>,
+    partition: i32,
+    target: Arc<str>,
+}
+
+impl Source {
+    fn log(&self) -> &Arc<dyn Log> {
+        &self.topic.partitions[self.partition as usize]
+    }
+}
+
+impl Delivery {
+    /// Never returns.
+    pub(super) async fn read_schedules(&self, watcher: &Watcher) {
+        let (mut topics, mut shards, mut positions) =
+            (self.catalog.topic_changes(), ShardWatch::new(&self.env.ownership), SortedMap::new());
+        loop {
+            let sources = self.sources();
+            positions.retain(|key, _| sources.binary_search_by_key(&key, |it| &it.0).is_ok());
+            if sources.is_empty() {
+                sleep(IDLE_INTERVAL).await;
+            }
+            let watch = watcher.watch(sources.iter().map(|(_, it)| it.log()));
+            let mut paused = SortedMap::new();
+            loop {
+                let mut has_more = false;
+                paused.retain(|_, until| *until > self.env.clock.monotonic());
+                for (key, source) in &sources {
+                    if paused.contains_key(key) {
+                        continue;
+                    }
+                    let stepped = self.step(source, key, positions.remove(key)).await;
+                    let report = |error: &QueueError| {
+                        self.env.failures.failed_in(&source.log().name(), READING, error)
+                    };
+                    if let Ok(Some(position)) = stepped.inspect_err(report) {
+                        has_more |= position.start < source.log().bounds().last_stable;
+                        positions.insert(key.clone(), position);
+                    } else {
+                        paused.insert(key, self.env.clock.monotonic() + PAUSE);
+                    }
+                }
+                let pause = has_more.then_some(Duration::ZERO).or((!paused.is_empty()).then_some(PAUSE));
+                tokio::select! {
+                    biased;
+                    _ = topics.changed() => break,
+                    () = shards.changed() => break,
+                    _ = watch.advanced() => {}
+                    () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+                }
+            }
+        }
+    }
+
+    /// Sorted by their keys.
+    fn sources(&self) -> Vec<(ShareKey, Source)> {
+        let mut sources = Vec::new();
+        for topic in self.catalog.topics().all() {
+            let Some(target) = &topic.settings.schedule_target else { continue };
+            for (partition, _) in
+                (0..).zip(&topic.partitions).filter(|(_, log)| self.env.ownership.leads(log))
+            {
+                let key = ShareKey { group: Arc::default(), partition: topic.offset_key(partition) };
+                sources.push((key, Source { topic: topic.clone(), partition, target: target.clone() }));
+            }
+        }
+        sources.lean_sort_by(|one, other| one.0.cmp(&other.0));
+        sources
+    }
+
+    /// Stores copies of the next records. Returns the new position, or `None` if a limit holds the schedule back.
+    async fn step(
+        &self,
+        source: &Source,
+        key: &ShareKey,
+        known: Option<ShareRow>,
+    ) -> Result<Option<ShareRow>, QueueError> {
+        let (store, log) = (self.env.storage.groups(), source.log());
+        let mut row = match known {
+            Some(row) => row,
+            None => {
+                let new = start_at(key.clone(), Offset(0), source.topic.partitions.len(), &*self.env.random);
+                store.claim_share(key.clone(), new.version, Some(new)).await?.ok_or(QueueError::NoGroup)?
+            }
+        };
+        let (bounds, mut changes) = (log.bounds(), Vec::new());
+        if (0..row.start.0).contains(&bounds.high_watermark.0) {
+            // A repair has cut the log. The records that come next must not count as copied.
+            row.start = bounds.high_watermark;
+        } else {
+            log.release_before(row.start);
+            if row.start >= bounds.last_stable {
+                return Ok(Some(row));
+            }
+            let Some(copied) = self.copy(source, row.start, bounds.last_stable).await? else {
+                return Ok(None);
+            };
+            (row.start, changes) = copied;
+        }
+        row.version += 1;
+        changes.insert(0, QueueChange::Advance(row.clone()));
+        store.change_queues(changes).await?;
+        log.release_before(row.start);
+        self.waiting.changed.notify_one();
+        Ok(Some(row))
+    }
+
+    /// Returns the offset at which to go on, and the changes that store the copies. `None` if a limit holds the schedule back.
+    async fn copy(
+        &self,
+        source: &Source,
+        start: Offset,
+        end: Offset,
+    ) -> Result<Option<(Offset, Vec<QueueChange>)>, ReadError> {
+        if self.waiting.is_full() {
+            return Ok(None);
+        }
+        let (env, name, partition) = (self.env.clone(), source.log().name(), source.partition);
+        let choose = self.partitioner(&source.target);
+        let copy = move |record: &Record<'_>| {
+            let due = due_time(record).inspect_err(|error| {
+                let why = format!("offset {} of {name} is due at once: {error}", record.offset);
+                // No condition: the record is delivered, and newer ones with this mistake are refused.
+                env.notices.failed("scheduling a record", &why);
+            });
+            let due = due.ok().flatten().unwrap_or_else(|| env.clock.wall());
+            let pending = PendingRecord { due, batch: copies::renewed(record, due, copies::batch_of) };
+            Some((choose(record.key, record.offset.0 + i64::from(partition)), pending))
+        };
+        let request = copies::step(start.0..end.0, Isolation::Committed);
+        let page = self.reader.read(source.log(), request, copy).await?;
+        let Some(unreadable) = page.unreadable.filter(|_| page.next == start) else {
+            return Ok(Some((page.next, add_scheduled(&source.topic.name, &source.target, page.items))));
+        };
+        // Producers cannot write such records to a topic with a schedule, but the topic may have had them before.
+        let next = unreadable.offsets.end;
+        if unreadable.is_too_large() {
+            let text = format!(
+                "partition {partition} waits: {unreadable}. To give it up, delete the records before offset {next}"
+            );
+            self.note_oversized(&source.topic.name, 0, text, REPORT_LIFETIME);
+            return Ok(None);
+        }
+        let why = format!("the schedule has skipped to offset {next}: {unreadable}");
+        self.env.conditions.raise(&SKIPPED_RECORDS, Case::of_log(&source.log().name(), &why));
+        Ok(Some((next, Vec::new())))
+    }
+}

@@ -1,0 +1,51 @@
+//! The parts and the memory that all queues of a broker share, and their errors.
+
+use std::sync::Arc;
+
+use ottla_budget::{Budget, Reservation};
+use ottla_coordinator::share::NotHeld;
+use ottla_storage::{ReadError, StateStoreError};
+use thiserror::Error;
+use tokio::sync::Notify;
+
+use super::pressure::Pressure;
+use crate::{Catalog, Env, records::RecordReader};
+
+#[derive(Clone, Debug, Error)]
+pub enum QueueError {
+    #[error(transparent)]
+    NotHeld(#[from] NotHeld),
+    #[error("there is no such share group")]
+    NoGroup,
+    #[error("queues have reached their memory limit (an eighth of memory.budget); a larger budget raises it")]
+    NoMemory,
+    #[error("the stored state of the share group cannot be read; reset or delete its offsets")]
+    Unreadable,
+    /// The state in memory was dropped, and will be read again.
+    #[error("the state of the share group has changed meanwhile")]
+    Outdated,
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
+}
+
+pub(super) struct QueueContext {
+    pub(super) env: Arc<Env>,
+    pub(super) catalog: Arc<Catalog>,
+    pub(super) reader: RecordReader,
+    pub(super) memory: Budget,
+    pub(super) has_dead_records: Notify,
+}
+
+impl QueueContext {
+    pub(super) fn pressure(&self) -> Pressure {
+        Pressure::of(self.memory.used(), self.memory.total())
+    }
+
+    pub(super) fn reserve(&self, bytes: usize) -> Result<Reservation, QueueError> {
+        let mut reserved = self.memory.try_reserve(bytes).ok_or(QueueError::NoMemory)?;
+        reserved.hand_over();
+        Ok(reserved)
+    }
+}

@@ -1,0 +1,128 @@
+//! The open queues of a broker, and the timer that ends their locks.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use ottla_budget::{Budget, Reservation};
+use ottla_coordinator::share::Holder;
+use ottla_lean::{SortedMap, boxed};
+use ottla_storage::{ReadError, ShareKey};
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::sleep};
+
+use super::{
+    context::{QueueContext, QueueError},
+    pressure,
+    queue::Queue,
+};
+use crate::{Catalog, Env, Topic, records::RecordReader};
+
+/// How often locks and waits are checked while there are queues.
+const TICK: Duration = Duration::from_millis(50);
+
+pub struct Queues {
+    pub(super) context: Arc<QueueContext>,
+    /// The queues that sessions use, or that have work left.
+    pub(super) table: Mutex<SortedMap<ShareKey, Arc<Queue>>>,
+    last_holder: AtomicU64,
+    opened: Notify,
+}
+
+impl Queues {
+    pub(crate) fn new(env: Arc<Env>, catalog: Arc<Catalog>, reader: RecordReader) -> Self {
+        let memory = Budget::new(env.settings().memory.queues);
+        let context =
+            Arc::new(QueueContext { env, catalog, reader, memory, has_dead_records: Notify::new() });
+        Self { context, table: Mutex::default(), last_holder: AtomicU64::new(0), opened: Notify::new() }
+    }
+
+    /// The memory of queues, and of the sessions that use them.
+    pub fn memory(&self) -> &Budget {
+        &self.context.memory
+    }
+
+    pub fn reserve(&self, bytes: usize) -> Result<Reservation, QueueError> {
+        self.context.reserve(bytes)
+    }
+
+    /// A name for a new session.
+    pub fn new_holder(&self) -> Holder {
+        Holder(self.last_holder.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// The queue of a group in a partition that exists. `waiter` is notified whenever it may have records again, except for new ones.
+    pub fn open(
+        &self,
+        group: &Arc<str>,
+        topic: &Topic,
+        partition: i32,
+        waiter: &Arc<Notify>,
+    ) -> Result<Arc<Queue>, QueueError> {
+        let log = topic.partition(partition).ok_or(ReadError::Deleted)?.clone();
+        self.context.env.ownership.leader_epoch_of(&log).ok_or(ReadError::Moved)?;
+        let key = ShareKey { group: group.clone(), partition: topic.offset_key(partition) };
+        let mut table = self.table.lock();
+        if !table.contains_key(&key) {
+            let queue = Queue::new(self.context.clone(), key.clone(), topic.name.clone(), log)?;
+            table.insert(key.clone(), Arc::new(queue));
+            self.opened.notify_one();
+        }
+        let queue = table[&key].clone();
+        queue.add_waiter(waiter);
+        Ok(queue)
+    }
+
+    /// Stores the start of a group whose member cannot be served now. Otherwise a group that starts at the end would skip all
+    /// records until then. After a failure, the member's next request tries again.
+    #[boxed]
+    pub async fn keep_start(&self, group: &Arc<str>, topic: &Topic, partition: i32) {
+        let key = ShareKey { group: group.clone(), partition: topic.offset_key(partition) };
+        let store = self.context.env.storage.groups();
+        if let Some(log) = topic.partition(partition)
+            && store.shares(group, Some(key.partition)).await.is_ok_and(|rows| rows.is_empty())
+            && let Ok(row) = self.context.first_row(&key, log).await
+        {
+            let _ = store.claim_share(key, row.version, Some(row)).await;
+        }
+    }
+
+    /// Whether queues use so much of their memory that they will soon slow down.
+    pub(crate) fn is_memory_almost_full(&self) -> bool {
+        pressure::is_almost_full(self.memory().used(), self.memory().total())
+    }
+
+    /// The share groups whose records in back-off keep new ones from the members, with the number of such partitions on this broker.
+    pub(crate) fn stalled_groups(&self) -> SortedMap<Arc<str>, usize> {
+        let mut groups = SortedMap::new();
+        for queue in self.all().iter().filter(|it| it.is_stalled()) {
+            *groups.entry(queue.key.group.clone()).or_default() += 1;
+        }
+        groups
+    }
+
+    /// Waits until a queue may have dead records. Only one task may call this.
+    pub(crate) async fn wait_for_dead_records(&self) {
+        self.context.has_dead_records.notified().await;
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Queue>> {
+        self.table.lock().values().cloned().collect()
+    }
+
+    /// Ends the locks and waits that are due, and closes unused queues. Never returns.
+    pub(crate) async fn run_timer(&self) {
+        loop {
+            if self.table.lock().is_empty() {
+                self.opened.notified().await;
+            }
+            sleep(TICK).await;
+            self.all().iter().for_each(|queue| queue.tick());
+            self.table.lock().retain(|_, queue| Arc::strong_count(queue) > 1 || queue.has_work());
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The dead letters of a share group: lists them, and sends them again. Each leader of the dead-letter topic does its part, with
+//! [`ottla_engine::delivery`].
+
+use std::slice;
+
+use hyper::StatusCode;
+use ottla_engine::{
+    Broker, ProduceError,
+    delivery::{Letter, ResendError},
+    rules::{Operation, ResourceKind},
+};
+use ottla_lean::LeanSort;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{complete, partitions, peers::Peers, topics, waiting};
+use crate::{
+    cluster::{
+        PATIENCE, forward,
+        leaders::{self, Detail},
+    },
+    reply::{Answer, Error, Reply},
+    request::{Request, parse_json},
+};
+
+/// The most letters in a list.
+const LISTED_MAX: usize = 50;
+
+/// A leader's part of the list: the number of its partitions, its first letters, and whether there may be more.
+type ListPart = (usize, Vec<Value>, bool);
+
+pub(crate) async fn list(request: Request) -> Answer {
+    let (broker, group) = (request.broker(), &request.names[0]);
+    request.check(Operation::Describe, ResourceKind::Group, group)?;
+    let name = broker.live_settings().queue_settings(group).dead_letters;
+    let mut answer =
+        json!({ "topic": name, "waiting": null, "items": [], "more": false, "other_partitions": 0 });
+    let Some(name) = name else { return Ok(Reply::json(&answer)) };
+    request.check(Operation::Read, ResourceKind::Topic, &name)?;
+    if !request.is_part() {
+        let waiting = broker.delivery().waiting().await?;
+        answer["waiting"] =
+            waiting.iter().find(|it| it.has_dead_letters && it.topic == name).map(waiting::to_json).into();
+    }
+    let Some(topic) = broker.topics().named(&name).cloned() else { return Ok(Reply::json(&answer)) };
+    let leaders = Peers::of(broker).other_leaders(slice::from_ref(&topic));
+    let asking = forward::parts_of::<ListPart>(&request, &leaders, PATIENCE);
+    let mut covered = partitions::led(broker, &topic).len();
+    let listed = broker.delivery().list_letters(group, &topic, LISTED_MAX).await;
+    let (letters, mut has_more) = listed.map_err(|error| to_error(broker, error))?;
+    let mut items = Vec::from_iter(letters.iter().map(to_json));
+    if request.is_part() {
+        return Reply::of(&(covered, items, has_more));
+    }
+    let others = asking.await;
+    for (_, (partitions, first, may_have_more)) in others.parts {
+        (covered, has_more) = (covered.saturating_add(partitions), has_more || may_have_more);
+        items.extend(first);
+    }
+    items.lean_sort_by_key(|it| it["partition"].as_u64());
+    answer["more"] = (has_more || items.len() > LISTED_MAX).into();
+    answer["items"] = items.into_iter().take(LISTED_MAX).collect();
+    answer["other_partitions"] = topic.partitions.len().saturating_sub(covered).into();
+    Ok(others.missing.reply(answer))
+}
+
+pub(crate) async fn resend(request: Request) -> Answer {
+    complete(Box::pin(async move {
+        let (services, broker, group) = (&request.services, request.broker(), &request.names[0]);
+        request.check(Operation::Describe, ResourceKind::Group, group)?;
+        if !request.body.is_empty() {
+            parse_json::<NoOptions>(&request.body)?;
+        }
+        let name = broker.live_settings().queue_settings(group).dead_letters;
+        let name =
+            name.ok_or_else(|| Error::new(StatusCode::CONFLICT, "the group has no dead-letter topic"))?;
+        let topic = topics::find(&request, Operation::Read, &name)?;
+        let prepared = broker.delivery().prepare_resend(group, &topic).await;
+        let mut resend = prepared.map_err(|error| to_error(broker, error))?;
+        let check_write =
+            |name: &str| request.check(Operation::Write, ResourceKind::Topic, name).map_err(|it| it.message);
+        let own = async {
+            let partitions = partitions::led(broker, &topic).len();
+            let outcome = resend.run(services.handle.appender(), &check_write).await;
+            let has_more = matches!(outcome, Ok(true));
+            let error =
+                outcome.err().map(|it| to_error(broker, it)).map(|it| (it.status.as_u16(), it.message));
+            ResendPart { partitions, sent: resend.sent, skipped: resend.skipped, has_more, error }
+        };
+        if request.is_part() {
+            return Reply::of(&own.await);
+        }
+        // A leader that hangs would delay the answer, and send its letters at some later time.
+        let (_, mut missing) = leaders::ask(broker, &leaders::places(&topic), &Detail::None).await?;
+        let mut nodes = Peers::of(broker).other_leaders(slice::from_ref(&topic));
+        nodes.retain(|node| missing.brokers().all(|(silent, _)| silent != *node));
+        let asking = forward::parts_of::<ResendPart>(&request, &nodes, forward::WORK_PATIENCE);
+        let (own, others) = (own.await, asking.await);
+        let ResendPart { partitions, sent, skipped, has_more, error } =
+            others.parts.into_iter().map(|(_, part)| part).fold(own, ResendPart::join);
+        if sent > 0 || skipped > 0 || !others.missing.is_empty() {
+            request.audit("sent the dead letters of a group again", group);
+            services.renew_groups().await;
+        }
+        if let Some((status, mut message)) = error {
+            if sent > 0 {
+                message += &format!("; letters that were sent before that: {sent}");
+            }
+            return Err(Error::new(StatusCode::from_u16(status).map_err(Error::unavailable)?, message));
+        }
+        missing.extend(&others.missing);
+        let others = topic.partitions.len().saturating_sub(partitions);
+        Ok(missing
+            .reply(json!({ "sent": sent, "skipped": skipped, "more": has_more, "other_partitions": others })))
+    }))
+    .await?
+}
+
+/// The outcome in the partitions of one leader, or of several.
+#[derive(Deserialize, Serialize)]
+struct ResendPart {
+    partitions: usize,
+    sent: usize,
+    skipped: usize,
+    has_more: bool,
+    /// The status and the message.
+    error: Option<(u16, String)>,
+}
+
+impl ResendPart {
+    fn join(self, other: Self) -> Self {
+        Self {
+            partitions: self.partitions.saturating_add(other.partitions),
+            sent: self.sent.saturating_add(other.sent),
+            skipped: self.skipped.saturating_add(other.skipped),
+            has_more: self.has_more || other.has_more,
+            error: self.error.or(other.error),
+        }
+    }
+}
+
+/// A body that asks for something, such as a dry run, must not send anything.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NoOptions {}
+
+fn to_json((partition, letter): &(usize, Letter)) -> Value {
+    json!({
+        "partition": partition,
+        "offset": letter.offset,
+        "time": letter.time.0,
+        "source": { "topic": letter.source_topic, "partition": letter.source_partition, "offset": letter.source_offset },
+        "deliveries": letter.deliveries,
+        "reason": letter.reason,
+        "has_copy": letter.has_copy,
+        "preview": letter.preview,
+    })
+}
+
+fn to_error(broker: &Broker, error: ResendError) -> Error {
+    match error {
+        ResendError::NoSource => Error::new(StatusCode::CONFLICT, error),
+        ResendError::Denied(_) => Error::forbidden(error),
+        ResendError::Busy | ResendError::Store(_) => Error::unavailable(error),
+        ResendError::NoLeader { ref topic, partition } => {
+            let Error { status, message } = Peers::of(broker).not_leader(topic, partition);
+            Error::new(status, format!("{error}, and {message}"))
+        }
+        ResendError::Unreadable(error) if error.is_too_large() => Error::new(StatusCode::CONFLICT, error),
+        ResendError::Unreadable(error) => Error::new(StatusCode::INTERNAL_SERVER_ERROR, error),
+        ResendError::Read(error) => error.into(),
+        ResendError::Produce(error @ ProduceError::CannotValidate(_)) => Error::unavailable(error),
+        ResendError::Produce(error) => Error::invalid(error),
+        ResendError::Append(error) => error.into(),
+    }
+}
