@@ -4,8 +4,10 @@ use std::{
     any::Any,
     future::poll_fn,
     marker::PhantomData,
-    pin::Pin,
-    task::{Context, Poll},
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, Wake, Waker},
+    thread::{self, Thread},
 };
 
 use tokio::{runtime::Handle, task::JoinError};
@@ -31,6 +33,25 @@ pub fn spawn_local<T: Send + 'static>(future: impl Future<Output = T> + 'static)
 /// Works like [`tokio::task::spawn_blocking`].
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     JoinHandle(Task::spawn_blocking(Box::new(|| Box::new(work()))), PhantomData)
+}
+
+/// Blocks this thread until a future ends. The future must need no runtime. Unlike Tokio's functions, this also works inside one.
+pub fn block_thread_on<T>(future: impl Future<Output = T>) -> T {
+    struct Unpark(Thread);
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
+    // A task that has used up its share of Tokio's time would never see the result otherwise.
+    let mut future = pin!(tokio::task::coop::unconstrained(future));
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => thread::park(),
+        }
+    }
 }
 
 /// Works like [`tokio::task::JoinHandle`]: it gives the result of a task, and the task continues if it is dropped.
@@ -105,7 +126,7 @@ impl Task {
 
 #[cfg(test)]
 mod tests {
-    use std::{future::pending, sync::Arc};
+    use std::future::pending;
 
     use super::*;
 

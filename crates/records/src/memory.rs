@@ -44,15 +44,21 @@ impl Memory {
     /// a quarter. So all copies together cost no more than a few times its final size.
     #[inline]
     pub(crate) fn reserve(&self, buffer: &mut Vec<u8>, more: usize) -> Result<(), OutOfMemory> {
-        if buffer.capacity() - buffer.len() >= more { Ok(()) } else { self.grow(buffer, more) }
+        if buffer.capacity() - buffer.len() >= more { Ok(()) } else { self.grow(buffer, more, usize::MAX) }
     }
 
+    /// Enlarges a buffer that lacks space for `more` bytes. It gets no spare capacity beyond `final_size`.
     #[cold]
-    fn grow(&self, buffer: &mut Vec<u8>, more: usize) -> Result<(), OutOfMemory> {
+    pub(crate) fn grow(
+        &self,
+        buffer: &mut Vec<u8>,
+        more: usize,
+        final_size: usize,
+    ) -> Result<(), OutOfMemory> {
         let old = buffer.capacity();
         let needed = buffer.len().checked_add(more).ok_or(OutOfMemory)?;
         let (most, least) = (old.saturating_mul(2), old.saturating_add(old / 4));
-        let capacity = most.min(self.left()).max(least).max(needed);
+        let capacity = most.min(self.left()).max(least).min(final_size).max(needed);
         self.take(capacity)?;
         buffer.reserve_exact(capacity - buffer.len());
         self.give_back(old);

@@ -2,7 +2,6 @@
 
 use std::{env, net::SocketAddr, sync::Arc, time::Duration};
 
-use ottla_engine::settings::BrokerSettings;
 use ottla_lean::task::spawn_on;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Endpoint, Node, Random};
@@ -15,36 +14,18 @@ use ottla_storage_cluster::{
 use ottla_storage_sim::SimHost;
 use tokio::runtime::Handle;
 
+pub use crate::config::cluster::DATABASE;
 use crate::{
     Error,
-    config::{Config, ConfigError},
+    config::{Config, ConfigError, cluster::database_url},
     listener_security::Secured,
 };
 
-/// The setting with the database's URL.
-pub const DATABASE: &str = "cluster.database";
 /// The setting with the bucket's URL.
 pub const BUCKET: &str = "cluster.bucket";
 const NODE_ID: &str = "node.id";
-/// The defaults of a cluster without a bucket. Its requests cost nothing, its backups contain the objects, and its disk is small.
-const DEFAULTS_WITHOUT_BUCKET: [(&str, &str); 3] = [
-    ("cluster.upload.interval.ms", "20"),
-    ("cluster.deletion.delay.ms", "30000"),
-    ("log.retention.check.interval.ms", "15000"),
-];
 /// The largest segment in the database. Commits wait while Postgres writes one to its log.
 const SEGMENT_BYTES_WITHOUT_BUCKET: usize = 8 << 20;
-
-/// Applies the defaults of a cluster without a bucket, if the settings are for one.
-pub(crate) fn apply_defaults(settings: &mut BrokerSettings) {
-    if database_url(settings).is_some() && settings.cluster.bucket.is_none() {
-        for (name, value) in DEFAULTS_WITHOUT_BUCKET {
-            if settings.given(name).is_none() {
-                settings.apply(name, value).expect("the defaults are valid");
-            }
-        }
-    }
-}
 
 /// Whether the configuration is for a cluster.
 ///
@@ -57,41 +38,6 @@ pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
         }
         (database, _) => Ok(database.is_some()),
     }
-}
-
-/// Advice for the operator of a broker that cannot join.
-pub(crate) fn advice(error: &JoinError) -> &'static str {
-    match error {
-        JoinError::Database(lost)
-            if ["pooler", "former primary", "a backup", "is full"].iter().any(|it| lost.0.contains(it)) =>
-        {
-            ""
-        }
-        JoinError::Database(_) => {
-            "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
-        }
-        JoinError::Bucket(_) => "; check --bucket, the credentials, and an endpoint such as AWS_ENDPOINT_URL",
-        _ => "",
-    }
-}
-
-/// Whether a later attempt to join may succeed. In doubt it may: a bucket refuses good keys while the clock is wrong.
-pub(crate) fn may_pass(error: &JoinError) -> bool {
-    const REFUSALS: [&str; 5] = [
-        "password authentication failed",
-        "password missing",
-        "does not exist",
-        "permission denied for",
-        "Ottla needs",
-    ];
-    match error {
-        JoinError::Database(lost) => !REFUSALS.iter().any(|it| lost.0.contains(it)),
-        error => matches!(error, JoinError::Bucket(_)),
-    }
-}
-
-pub(crate) fn database_url(settings: &BrokerSettings) -> Option<String> {
-    settings.given(DATABASE).map(ToString::to_string).filter(|url| !url.is_empty())
 }
 
 /// The database, for a broker with this node id or only for reading.
@@ -209,16 +155,10 @@ pub(crate) async fn open_in_memory(
     ClusterStorage::open(environment, Box::new(host.stores()), options(config, node)).await
 }
 
-/// The size of the largest batch that the storage takes, if these are the settings of a cluster's broker.
-pub(crate) fn batch_bytes_max(settings: &BrokerSettings) -> Option<u32> {
-    database_url(settings)?;
-    Options::batch_bytes_max(settings.memory_shares().arena).try_into().ok()
-}
-
 fn options(config: &Config, node: Node) -> Options {
     let settings = &config.settings;
     Options {
-        memory_bytes: settings.memory_shares().arena,
+        memory_bytes: settings.memory.arena,
         upload_interval: settings.cluster.upload_interval,
         inline_bytes_per_second: settings.cluster.inline_bytes_per_second,
         balance_interval: settings.cluster.balance_interval,
@@ -226,6 +166,7 @@ fn options(config: &Config, node: Node) -> Options {
         // The stored settings may keep objects and producers for longer than the configured ones.
         deletion_delay: Duration::MAX,
         producer_expiration: Duration::MAX,
+        workers: settings.memory.workers,
         ..Options::new(node)
     }
 }

@@ -8,7 +8,8 @@ use std::{
 };
 
 use ottla_engine::{Broker, groups::Groups};
-use ottla_network::runtime::{block_on, block_thread_on};
+use ottla_lean::task::block_thread_on;
+use ottla_network::runtime::block_on;
 use tokio::{
     runtime::{self, Handle},
     sync::{oneshot, watch},

@@ -112,11 +112,11 @@ impl Wanted {
 /// The options of the store for this memory budget and this limit of open files.
 fn options(config: &Config, files: usize) -> Options {
     let settings = &config.settings;
-    let shares = settings.memory_shares();
+    let plan = settings.memory;
     Options {
-        arena_bytes: shares.arena,
-        producer_bytes: shares.producers,
-        cleaner_bytes: shares.cleaner,
+        arena_bytes: plan.arena,
+        producer_bytes: plan.producers,
+        cleaner_bytes: plan.cleaner,
         bypass_bytes: settings.wal_bypass_bytes,
         is_buffered: settings.durability == Durability::Os,
         wal_max: settings.wal_max,
@@ -128,7 +128,8 @@ fn options(config: &Config, files: usize) -> Options {
         readers: settings.disk_threads.readers,
         writers: settings.disk_threads.writers,
         cleaners: settings.disk_threads.cleaners,
-        max_batch: shares.large_frames,
+        max_batch: plan.large_frames,
+        workers: settings.memory.workers,
         ..Options::default()
     }
 }

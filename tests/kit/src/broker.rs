@@ -15,8 +15,9 @@ use ottla_engine::{
     rules::{Credential, ITERATIONS_MIN, Mechanism},
 };
 use ottla_kafka::{ListenerSecurity, Patience};
+use ottla_lean::task::block_thread_on;
 use ottla_mqtt::MqttConfig;
-use ottla_network::{Tls, runtime::block_thread_on};
+use ottla_network::Tls;
 use ottla_records::TimestampMs;
 use ottla_server::{
     Listeners, MqttAddress, Parts, Secured, Server,

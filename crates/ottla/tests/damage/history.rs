@@ -2,8 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use ottla_lean::SortedMap;
-use ottla_network::runtime::block_thread_on;
+use ottla_lean::{SortedMap, task::block_thread_on};
 use ottla_protocol::{
     ErrorCode,
     messages::{

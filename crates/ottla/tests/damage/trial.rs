@@ -3,8 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use ottla_engine::rules::{Client, Operation, ResourceKind};
-use ottla_lean::SortedMap;
-use ottla_network::runtime::block_thread_on;
+use ottla_lean::{SortedMap, task::block_thread_on};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Damage, LogSettings, Storage};
 use ottla_storage_local::LocalStorage;
@@ -217,7 +216,7 @@ impl Rules {
         let mut allowed =
             ["User:alice", "User:mallory"].map(|user| [(user, "bank"), (user, "events")]).concat();
         allowed.retain(|&(principal, topic)| {
-            server.broker().allows(
+            server.broker().security().allows(
                 Client { principal, host: "127.0.0.1" },
                 Operation::Read,
                 ResourceKind::Topic,

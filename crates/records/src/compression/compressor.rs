@@ -127,32 +127,32 @@ pub(crate) fn encoder(level: Level, checksum: Lz4Checksum) -> Result<Box<dyn Enc
     }
 }
 
-/// Like [`encoder`], but with tables that fit into `room` bytes, if the codec can work with smaller ones.
+/// Like [`encoder`], but with tables that fit into `bytes_max`, if the codec can work with smaller ones.
 /// [`encoder_size`] with the same arguments is their size.
 #[cfg_attr(not(feature = "zstd"), allow(unused_variables, reason = "only zstd uses it"))]
 pub(crate) fn encoder_within(
     level: Level,
     checksum: Lz4Checksum,
-    room: usize,
+    bytes_max: usize,
 ) -> Result<Box<dyn Encode>, CompressError> {
     match level.compression() {
         #[cfg(feature = "zstd")]
-        Compression::Zstd => Ok(Box::new(super::zstd::Encoder::within(level, room)?)),
+        Compression::Zstd => Ok(Box::new(super::zstd::Encoder::within(level, bytes_max)?)),
         _ => encoder(level, checksum),
     }
 }
 
-/// The memory for the tables of a codec, including its window, in bytes. It exceeds `room` only if the codec
+/// The memory for the tables of a codec, including its window, in bytes. It exceeds `bytes_max` only if the codec
 /// cannot work with less.
 #[cfg_attr(not(feature = "zstd"), allow(unused_variables, reason = "only zstd uses it"))]
-pub(crate) fn encoder_size(level: Level, room: usize) -> usize {
+pub(crate) fn encoder_size(level: Level, bytes_max: usize) -> usize {
     match level.compression() {
         Compression::Gzip => 384 << 10,
         Compression::Snappy => 64 << 10,
         #[cfg(feature = "lz4")]
         Compression::Lz4 => super::lz4::Encoder::size(level),
         #[cfg(feature = "zstd")]
-        Compression::Zstd => super::zstd::Tables::within(level, room).size,
+        Compression::Zstd => super::zstd::Tables::within(level, bytes_max).size,
         #[allow(unreachable_patterns, reason = "unreachable if all features are enabled")]
         Compression::None | Compression::Lz4 | Compression::Zstd => 0,
     }

@@ -5,7 +5,7 @@ use std::fmt;
 use ottla_lean::resize_zeroed;
 use thiserror::Error;
 
-use super::{Decode, Lz4Checksum, Room};
+use super::{Decode, DecodeLimits, Lz4Checksum};
 use crate::batch::Compression;
 
 /// The maximum size of the pieces in [`Decompressor::decompress`].
@@ -188,13 +188,13 @@ impl Pieces<'_> {
     fn fill(&mut self, piece: &mut [u8]) -> Result<usize, Fault> {
         let mut filled = 0;
         while filled < piece.len() {
-            let room = self.limit - self.size;
-            let count = if room == 0 {
+            let left = self.limit - self.size;
+            let count = if left == 0 {
                 self.decode_past_limit()?
             } else {
-                let end = piece.len().min(filled.saturating_add(room));
-                let room = Room { output: room, memory: self.memory };
-                self.decoder.decode(&mut piece[filled..end], room)?
+                let end = piece.len().min(filled.saturating_add(left));
+                let limits = DecodeLimits { output: left, memory: self.memory };
+                self.decoder.decode(&mut piece[filled..end], limits)?
             };
             if count == 0 {
                 break;
@@ -207,7 +207,7 @@ impl Pieces<'_> {
 
     /// At the limit, the compressed data must end without an error.
     fn decode_past_limit(&mut self) -> Result<usize, Fault> {
-        match self.decoder.decode(&mut [0], Room { output: 1, memory: self.memory })? {
+        match self.decoder.decode(&mut [0], DecodeLimits { output: 1, memory: self.memory })? {
             0 => Ok(0),
             _ => Err(Fault::TooLarge),
         }
@@ -326,7 +326,7 @@ pub(super) enum Fault {
 struct Plain<'a>(&'a [u8]);
 
 impl Decode for Plain<'_> {
-    fn decode(&mut self, piece: &mut [u8], _: Room) -> Result<usize, Fault> {
+    fn decode(&mut self, piece: &mut [u8], _: DecodeLimits) -> Result<usize, Fault> {
         let (taken, rest) = self.0.split_at(piece.len().min(self.0.len()));
         piece[..taken.len()].copy_from_slice(taken);
         self.0 = rest;

@@ -6,7 +6,7 @@ use flate2::bufread::GzDecoder;
 use flate2::{Compress, FlushCompress, Status};
 
 use super::decompressor::Fault;
-use super::{Decode, Encode, EncodeFault, Level, Room};
+use super::{Decode, DecodeLimits, Encode, EncodeFault, Level};
 use crate::memory::Memory;
 
 /// The window size that every gzip reader supports: 2^15 bytes.
@@ -14,7 +14,7 @@ const WINDOW_BITS: u8 = 15;
 /// The first bytes of each gzip member.
 const MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The minimum space for compressed bytes, in addition to half the size of the remaining input.
-const ROOM_MIN: usize = 256;
+const SPARE_BYTES_MIN: usize = 256;
 
 pub(super) struct Encoder(Compress);
 
@@ -35,7 +35,7 @@ impl Encoder {
         out: &mut Vec<u8>,
         memory: &Memory,
     ) -> Result<Status, EncodeFault> {
-        memory.reserve(out, ROOM_MIN + part.len() / 2)?;
+        memory.reserve(out, SPARE_BYTES_MIN + part.len() / 2)?;
         let before = self.0.total_in();
         let status = self.0.compress_vec(part, out, flush);
         // This is at most the length of the part.
@@ -72,7 +72,7 @@ impl<'a> Decoder<'a> {
 }
 
 impl Decode for Decoder<'_> {
-    fn decode(&mut self, piece: &mut [u8], _: Room) -> Result<usize, Fault> {
+    fn decode(&mut self, piece: &mut [u8], _: DecodeLimits) -> Result<usize, Fault> {
         loop {
             let count = self.0.read(piece).map_err(fault)?;
             let rest = *self.0.get_ref();

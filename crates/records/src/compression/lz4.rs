@@ -21,7 +21,7 @@ use twox_hash::XxHash32;
 
 use super::decompressor::Fault;
 use super::lz4_high::{Searcher, TABLES_SIZE};
-use super::{Block, Decode, Encode, EncodeFault, Level, Lz4Checksum, Room, take, take_array};
+use super::{Block, Decode, DecodeLimits, Encode, EncodeFault, Level, Lz4Checksum, take, take_array};
 use crate::batch::Compression;
 use crate::memory::Memory;
 
@@ -161,7 +161,7 @@ impl<'a> Decoder<'a> {
 }
 
 impl Decode for Decoder<'_> {
-    fn decode(&mut self, piece: &mut [u8], room: Room) -> Result<usize, Fault> {
+    fn decode(&mut self, piece: &mut [u8], limits: DecodeLimits) -> Result<usize, Fault> {
         loop {
             let given = self.block.give(piece);
             if given > 0 {
@@ -169,11 +169,11 @@ impl Decode for Decoder<'_> {
             }
             match &mut self.state {
                 State::Start => {
-                    let frame = Frame::start(&mut self.input, self.checksum, room)?;
+                    let frame = Frame::start(&mut self.input, self.checksum, limits)?;
                     self.state = State::InFrame(frame);
                 }
                 State::InFrame(frame) => {
-                    if !frame.read_block(&mut self.input, room, &mut self.block)? {
+                    if !frame.read_block(&mut self.input, limits, &mut self.block)? {
                         self.state = State::End;
                     }
                 }
@@ -194,7 +194,7 @@ impl Decode for Decoder<'_> {
 
 impl Frame {
     /// Reads the part of the frame before the first block.
-    fn start(input: &mut &[u8], expected: Lz4Checksum, room: Room) -> Result<Self, Fault> {
+    fn start(input: &mut &[u8], expected: Lz4Checksum, limits: DecodeLimits) -> Result<Self, Fault> {
         if take_array(input)? != MAGIC {
             return Err(damaged("this is not an lz4 frame"));
         }
@@ -216,7 +216,7 @@ impl Frame {
         if !matches!(block_size_code, 0x40 | 0x50 | 0x60 | 0x70) {
             return Err(damaged("the block size of the frame is unknown"));
         }
-        if content_left.is_some_and(|size| size > room.output as u64) {
+        if content_left.is_some_and(|size| size > limits.output as u64) {
             return Err(Fault::TooLarge);
         }
         Ok(Self {
@@ -229,7 +229,12 @@ impl Frame {
     }
 
     /// Reads the next block into `block`. Returns false at the end of the frame.
-    fn read_block(&mut self, input: &mut &[u8], room: Room, block: &mut Block<'_>) -> Result<bool, Fault> {
+    fn read_block(
+        &mut self,
+        input: &mut &[u8],
+        limits: DecodeLimits,
+        block: &mut Block<'_>,
+    ) -> Result<bool, Fault> {
         let length = u32::from_le_bytes(take_array(input)?);
         if length == 0 {
             self.end(input)?;
@@ -240,15 +245,15 @@ impl Frame {
             return Err(damaged("a block is larger than the frame allows"));
         }
         let written = take(input, size)?;
-        let room = room.output.min(room.memory.saturating_sub(self.window_size()));
+        let bytes_max = limits.output.min(limits.memory.saturating_sub(self.window_size()));
         if self.has(BLOCK_CHECKSUM_FLAG) {
             check_hash(input, XxHash32::oneshot(0, written), "the checksum of a block does not match")?;
         }
         let content = if length & STORED_FLAG != 0 {
-            store(written, room, block)?
+            store(written, bytes_max, block)?
         } else {
             let window = &self.window[self.window.len().saturating_sub(WINDOW)..];
-            decompress(written, self.block_size, room, window, block)?
+            decompress(written, self.block_size, bytes_max, window, block)?
         };
         self.count(content)?;
         Ok(true)
@@ -292,8 +297,8 @@ impl Frame {
     }
 }
 
-fn store<'b>(written: &[u8], room: usize, block: &'b mut Block<'_>) -> Result<&'b [u8], Fault> {
-    if written.len() > room {
+fn store<'b>(written: &[u8], bytes_max: usize, block: &'b mut Block<'_>) -> Result<&'b [u8], Fault> {
+    if written.len() > bytes_max {
         return Err(Fault::TooLarge);
     }
     block.fill(written.len(), |bytes| {
@@ -305,14 +310,14 @@ fn store<'b>(written: &[u8], room: usize, block: &'b mut Block<'_>) -> Result<&'
 fn decompress<'b>(
     written: &[u8],
     block_size: usize,
-    room: usize,
+    bytes_max: usize,
     window: &[u8],
     block: &'b mut Block<'_>,
 ) -> Result<&'b [u8], Fault> {
     let size_max = block_size.min(written.len().saturating_mul(EXPANSION_MAX));
-    block.fill(size_max.min(room), |bytes| decompress_into_with_dict(written, bytes, window)).map_err(
+    block.fill(size_max.min(bytes_max), |bytes| decompress_into_with_dict(written, bytes, window)).map_err(
         |error| match error {
-            DecompressError::OutputTooSmall { .. } if room < size_max => Fault::TooLarge,
+            DecompressError::OutputTooSmall { .. } if bytes_max < size_max => Fault::TooLarge,
             error => Fault::Damaged(error.to_string()),
         },
     )

@@ -83,8 +83,8 @@ impl From<OutOfMemory> for EncodeFault {
 /// The decoder of a codec, which reads the bytes that it was created with.
 trait Decode: Send {
     /// Writes the next bytes into `piece` and returns their number: 0 only after the last byte. `piece` has
-    /// at least one byte, and at most `room.output`.
-    fn decode(&mut self, piece: &mut [u8], room: Room) -> Result<usize, Fault>;
+    /// at least one byte, and at most `limits.output`.
+    fn decode(&mut self, piece: &mut [u8], limits: DecodeLimits) -> Result<usize, Fault>;
 
     /// The memory for its blocks and windows in bytes; 0 if they never exceed 32 KiB.
     fn allocated(&self) -> usize;
@@ -93,7 +93,7 @@ trait Decode: Send {
 /// The limits for a [`Decode`].
 #[derive(Clone, Copy, Debug)]
 #[allow(dead_code, reason = "not every codec needs it")]
-struct Room {
+struct DecodeLimits {
     /// The maximum number of bytes that it may still return.
     output: usize,
     /// The maximum memory for its blocks and windows, in bytes.

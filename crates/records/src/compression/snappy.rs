@@ -11,7 +11,7 @@ use snap::raw;
 
 use super::decompressor::Fault;
 use super::snappy_large::LargeBlock;
-use super::{Block, Decode, Encode, EncodeFault, Room, take, take_array};
+use super::{Block, Decode, DecodeLimits, Encode, EncodeFault, take, take_array};
 use crate::memory::Memory;
 
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
@@ -104,7 +104,7 @@ impl<'a> Decoder<'a> {
 }
 
 impl Decode for Decoder<'_> {
-    fn decode(&mut self, piece: &mut [u8], room: Room) -> Result<usize, Fault> {
+    fn decode(&mut self, piece: &mut [u8], limits: DecodeLimits) -> Result<usize, Fault> {
         if self.empty {
             return Err(Fault::CutOff);
         }
@@ -124,10 +124,10 @@ impl Decode for Decoder<'_> {
                 return Ok(0);
             }
             let block = self.next_block()?;
-            let size = decompressed_size(block, room.output)?;
-            if size > room.memory {
+            let size = decompressed_size(block, limits.output)?;
+            if size > limits.memory {
                 self.large =
-                    Some(LargeBlock::new(block, size, room.memory.saturating_sub(self.allocated()))?);
+                    Some(LargeBlock::new(block, size, limits.memory.saturating_sub(self.allocated()))?);
                 continue;
             }
             self.block.fill(size, |bytes| raw::Decoder::new().decompress(block, bytes)).map_err(fault)?;
@@ -140,7 +140,7 @@ impl Decode for Decoder<'_> {
 }
 
 /// The decompressed size of a block according to its header, if it is possible and within the limit.
-fn decompressed_size(block: &[u8], room: usize) -> Result<usize, Fault> {
+fn decompressed_size(block: &[u8], bytes_max: usize) -> Result<usize, Fault> {
     let size = raw::decompress_len(block).map_err(fault)?;
     if size > block.len().saturating_mul(EXPANSION_MAX) {
         return Err(Fault::Damaged(format!(
@@ -148,7 +148,7 @@ fn decompressed_size(block: &[u8], room: usize) -> Result<usize, Fault> {
             block.len()
         )));
     }
-    if size > room { Err(Fault::TooLarge) } else { Ok(size) }
+    if size > bytes_max { Err(Fault::TooLarge) } else { Ok(size) }
 }
 
 fn fault(error: snap::Error) -> Fault {

@@ -17,7 +17,7 @@ use zstd_safe::{
 
 use super::compressor::CompressError;
 use super::decompressor::Fault;
-use super::{Decode, Encode, EncodeFault, KEPT_MAX, Level, Room};
+use super::{Decode, DecodeLimits, Encode, EncodeFault, KEPT_MAX, Level};
 use crate::batch::Compression;
 use crate::memory::Memory;
 
@@ -31,7 +31,7 @@ const SINGLE_SEGMENT_FLAG: u8 = 1 << 5;
 /// The minimum window that a descriptor can specify is 2^10 bytes.
 const WINDOW_LOG_MIN: u32 = 10;
 /// The minimum space for compressed bytes if the records come in parts.
-const ROOM_MIN: usize = 1 << 10;
+const SPARE_BYTES_MIN: usize = 1 << 10;
 /// Windows are not reduced below 2^17 bytes. The window also limits the size of blocks, which can be that
 /// large.
 const WINDOW_LOG_KEPT: u32 = 17;
@@ -67,13 +67,13 @@ impl Tables {
     const SMALL: Self = Self { level_max: 12, window_log: 18, entries_log: Some(17), size: 2 << 20 };
     const LARGE: Self = Self { level_max: i32::MAX, window_log: 20, entries_log: Some(19), size: 7 << 20 };
 
-    /// The largest tables that fit into `room` bytes, or else the smallest.
-    pub(crate) fn within(level: Level, room: usize) -> Self {
+    /// The largest tables that fit into `bytes_max`, or else the smallest.
+    pub(crate) fn within(level: Level, bytes_max: usize) -> Self {
         if level.number().is_none_or(|number| number <= SMALL_LEVEL_MAX) {
             let large = Self { entries_log: None, size: 3 << 20, ..Self::LARGE };
-            return if large.size <= room { large } else { Self { entries_log: None, ..Self::SMALL } };
+            return if large.size <= bytes_max { large } else { Self { entries_log: None, ..Self::SMALL } };
         }
-        if Self::LARGE.size <= room { Self::LARGE } else { Self::SMALL }
+        if Self::LARGE.size <= bytes_max { Self::LARGE } else { Self::SMALL }
     }
 }
 
@@ -83,8 +83,8 @@ impl Encoder {
     }
 
     /// An encoder whose tables have the size of [`Tables::within`].
-    pub(super) fn within(level: Level, room: usize) -> Result<Self, CompressError> {
-        let Tables { level_max, window_log, entries_log, .. } = Tables::within(level, room);
+    pub(super) fn within(level: Level, bytes_max: usize) -> Result<Self, CompressError> {
+        let Tables { level_max, window_log, entries_log, .. } = Tables::within(level, bytes_max);
         let tables = entries_log.map(|log| [CParameter::HashLog(log), CParameter::ChainLog(log)]);
         let level = level.number().map(|number| CParameter::CompressionLevel(number.min(level_max)));
         let window = [CParameter::WindowLog(window_log)];
@@ -112,7 +112,7 @@ impl Encode for Encoder {
         self.in_parts = true;
         let mut input = InBuffer::around(part);
         while input.pos() < part.len() {
-            memory.reserve(out, ROOM_MIN)?;
+            memory.reserve(out, SPARE_BYTES_MIN)?;
             let end = out.len();
             self.context.compress_stream(&mut OutBuffer::around_pos(out, end), &mut input).map_err(failed)?;
         }
@@ -139,7 +139,7 @@ impl Encode for Encoder {
 impl Encoder {
     fn end_frame(&mut self, out: &mut Vec<u8>, memory: &Memory) -> Result<(), EncodeFault> {
         loop {
-            memory.reserve(out, ROOM_MIN)?;
+            memory.reserve(out, SPARE_BYTES_MIN)?;
             let end = out.len();
             let left = self.context.end_stream(&mut OutBuffer::around_pos(out, end)).map_err(failed)?;
             if left == 0 {
@@ -198,7 +198,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Reads the header of the next frame.
-    fn start_frame(&mut self, room: Room) -> Result<(), Fault> {
+    fn start_frame(&mut self, limits: DecodeLimits) -> Result<(), Fault> {
         // After a frame, the data may end. So anything that is not a frame is trailing data.
         let no_frame = |fault| match self.state {
             State::AfterFrame => Fault::Trailing(self.input.len()),
@@ -215,15 +215,15 @@ impl<'a> Decoder<'a> {
         self.content_left = get_frame_content_size(self.input).ok().flatten();
         // For a frame without a window, the context allocates the content size. A frame whose content exceeds
         // the limit is rejected here.
-        if self.content_left.is_some_and(|size| size > room.output as u64) {
+        if self.content_left.is_some_and(|size| size > limits.output as u64) {
             return Err(Fault::TooLarge);
         }
-        if magic == MAGIC { self.lower_window(room) } else { Ok(()) }
+        if magic == MAGIC { self.lower_window(limits) } else { Ok(()) }
     }
 
-    fn lower_window(&mut self, room: Room) -> Result<(), Fault> {
+    fn lower_window(&mut self, limits: DecodeLimits) -> Result<(), Fault> {
         let mut head = *self.input.first_chunk::<HEAD_SIZE>().ok_or(Fault::CutOff)?;
-        let fits = |window: u64| context_size(window) <= room.memory as u64;
+        let fits = |window: u64| context_size(window) <= limits.memory as u64;
         if head[4] & SINGLE_SEGMENT_FLAG != 0 {
             // The window is the whole content, and its size is always in the header.
             return if fits(self.content_left.unwrap_or_default()) { Ok(()) } else { Err(Fault::TooLarge) };
@@ -232,7 +232,7 @@ impl<'a> Decoder<'a> {
         // size.
         let asked_log = WINDOW_LOG_MIN + u32::from(head[5] >> 3);
         let asked = (8 + u64::from(head[5] & 7)) << (asked_log - 3);
-        let output = self.content_left.map_or(room.output as u64, |size| size.min(room.output as u64));
+        let output = self.content_left.map_or(limits.output as u64, |size| size.min(limits.output as u64));
         let useful_log = (u64::BITS - output.leading_zeros()).max(WINDOW_LOG_KEPT);
         if asked_log < useful_log && fits(asked) {
             return Ok(());
@@ -300,13 +300,13 @@ impl Drop for Decoder<'_> {
 }
 
 impl Decode for Decoder<'_> {
-    fn decode(&mut self, piece: &mut [u8], room: Room) -> Result<usize, Fault> {
+    fn decode(&mut self, piece: &mut [u8], limits: DecodeLimits) -> Result<usize, Fault> {
         loop {
             if self.state != State::InFrame {
                 if self.state == State::AfterFrame && self.input.is_empty() {
                     return Ok(0);
                 }
-                self.start_frame(room)?;
+                self.start_frame(limits)?;
             }
             let (produced, consumed) = self.run_within_window(piece)?;
             self.input = &self.input[consumed..];
@@ -351,9 +351,9 @@ mod tests {
         let mut content = Vec::new();
         let mut piece = [0; 1000];
         loop {
-            let room = Room { output: limit - content.len(), memory: usize::MAX };
-            let end = piece.len().min(room.output.max(1));
-            match decoder.decode(&mut piece[..end], room)? {
+            let limits = DecodeLimits { output: limit - content.len(), memory: usize::MAX };
+            let end = piece.len().min(limits.output.max(1));
+            match decoder.decode(&mut piece[..end], limits)? {
                 0 => return Ok(content),
                 count => content.extend_from_slice(&piece[..count]),
             }
@@ -384,7 +384,7 @@ mod tests {
             let mut read = Vec::new();
             let mut piece = vec![0; 50_000];
             let result = loop {
-                match decoder.decode(&mut piece, Room { output: usize::MAX, memory }) {
+                match decoder.decode(&mut piece, DecodeLimits { output: usize::MAX, memory }) {
                     Ok(0) => break Ok(()),
                     Ok(count) => read.extend_from_slice(&piece[..count]),
                     Err(fault) => break Err(fault),
@@ -418,15 +418,15 @@ mod tests {
         let part: Vec<u8> = (0..PART_SIZE as u32).map(|at| (at.wrapping_mul(at) >> 7) as u8).collect();
         for number in (-10..=22).chain([-131_072]) {
             let level = Level::new(Compression::Zstd, number).unwrap();
-            for room in [0, usize::MAX] {
-                let mut encoder = Encoder::within(level, room).unwrap();
+            for bytes_max in [0, usize::MAX] {
+                let mut encoder = Encoder::within(level, bytes_max).unwrap();
                 let (mut out, memory) = (Vec::new(), Memory::unlimited());
                 encoder.start(&mut out, &memory).unwrap();
                 for _ in 0..20 {
                     encoder.write(&part, &mut out, &memory).unwrap();
                 }
                 encoder.finish(&[], &mut out, &memory).unwrap();
-                let (size, counted) = (encoder.context.sizeof(), encoder_size(level, room));
+                let (size, counted) = (encoder.context.sizeof(), encoder_size(level, bytes_max));
                 assert!(size <= counted, "level {number}: {size} bytes, but {counted} were counted");
             }
         }

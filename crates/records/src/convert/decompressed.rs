@@ -107,6 +107,25 @@ impl<'a> DecompressedRecords<'a> {
             .pass(value_bytes)
     }
 
+    /// The offset delta and the size of the next record, if it is a large one.
+    #[inline]
+    pub(super) fn peek_large(&mut self) -> Result<Option<(i32, usize)>, ConvertError> {
+        self.input.skip(std::mem::take(&mut self.given));
+        let mut head = self.input.peek(BEFORE_KEY_MAX)?;
+        let size = record_size(head);
+        if size <= WHOLE_BYTES_MAX || self.index == self.count {
+            return Ok(None);
+        }
+        Ok(read_before_key(&mut head).map(|(_, offset_delta, _)| (offset_delta, size)))
+    }
+
+    /// Lets the record that [`peek_large`](Self::peek_large) has found pass in pieces.
+    pub(super) fn skip(&mut self, size: usize) -> Result<(), ConvertError> {
+        let index = self.index as u32;
+        self.index += 1;
+        RestReader { input: &mut self.input, left: size, index, sink: &mut |_| Ok(()) }.pass_bytes(size)
+    }
+
     fn large_start(&mut self) -> Result<(&[u8], Body<'_>), ConvertError> {
         let index = self.index as u32;
         let invalid = || BatchError::Record { index, fault: RecordFault::Layout };

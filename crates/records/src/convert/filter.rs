@@ -1,5 +1,7 @@
 //! Removes records from a batch, as compaction does: [`BatchFilter`].
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 
 use super::ConvertError;
@@ -14,6 +16,15 @@ use crate::ids::{Offset, TimestampMs};
 use crate::memory::Memory;
 use crate::varint;
 use crate::walk::{Base, Body, Record};
+
+/// A decoder may take this much memory, even if the largest record would then not fit. It holds a window of 8 MiB.
+const DECODER_BYTES_MIN: usize = 9 << 20;
+/// The buffer for a record is at most this much larger than the record.
+const BUFFER_SLACK_BYTES: usize = 64 << 10;
+
+/// Gets the offset and the size of a record, and the record itself unless it is skipped.
+type EachSized<'a> =
+    dyn FnMut(Offset, usize, Option<&Record<'_>>) -> Result<ControlFlow<()>, ConvertError> + 'a;
 
 /// The part of a record that decides whether compaction keeps it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +78,53 @@ impl BatchFilter {
         self.visit(batch, false, &mut |record| {
             each(&RecordKey { offset: record.offset, key: record.key, has_value: record.value.is_some() });
         })
+    }
+
+    /// Changes the limit for the following calls.
+    #[doc(hidden)]
+    pub fn set_memory_max(&mut self, memory_max: usize) {
+        self.memory_max = memory_max;
+    }
+
+    /// Calls `each` for every record, and leaves it memory for a copy. Skips a large record if it lies before `from` or
+    /// exceeds `record_bytes_max`. Does not check the offsets.
+    #[doc(hidden)]
+    pub fn for_each_up_to(
+        &mut self,
+        batch: &RecordBatch,
+        from: Offset,
+        record_bytes_max: usize,
+        each: &mut EachSized<'_>,
+    ) -> Result<(), ConvertError> {
+        let (header, base, memory) = (batch.header(), Base::of(batch.header()), Memory::new(self.memory_max));
+        let mut records =
+            DecompressedRecords::new(batch, header.compression()?, &mut self.decompressor, &memory)?;
+        // The first read chooses the decoder's window, which would otherwise take the memory of the record and its copy.
+        let for_records = record_bytes_max.saturating_add(BUFFER_SLACK_BYTES).saturating_mul(2);
+        let withheld = for_records.min(memory.left().saturating_sub(DECODER_BYTES_MIN));
+        memory.take(withheld)?;
+        records.peek_large()?;
+        memory.give_back(withheld);
+        loop {
+            if let Some((offset_delta, size)) = records.peek_large()? {
+                let offset = header.base_offset.plus(offset_delta.into());
+                if offset < from || size > record_bytes_max {
+                    if each(offset, size, None)?.is_break() {
+                        return Ok(());
+                    }
+                    records.skip(size)?;
+                    continue;
+                }
+            }
+            let Some((bytes, body)) = records.next_encoded()? else { return Ok(()) };
+            if bytes.len() > memory.left() {
+                return Err(ConvertError::Memory);
+            }
+            let record = base.record(body);
+            if each(record.offset, bytes.len(), Some(&record))?.is_break() {
+                return Ok(());
+            }
+        }
     }
 
     fn visit(

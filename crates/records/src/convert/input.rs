@@ -76,7 +76,7 @@ impl Decompressed<'_> {
         (self.start, self.end) = (0, self.end - self.start);
         while self.end < size && !self.at_end {
             if self.end == self.buffer.len() {
-                self.memory.reserve(&mut self.buffer, PIECE_SIZE)?;
+                self.memory.grow(&mut self.buffer, PIECE_SIZE, size)?;
                 let capacity = self.buffer.capacity();
                 resize_zeroed(&mut self.buffer, capacity);
             }

@@ -30,9 +30,9 @@ impl<'a> Output<'a> {
     ) -> Result<Self, ConvertError> {
         let level = level.into();
         let compression = level.compression();
-        let room = memory.left().saturating_sub(usual_memory(size));
-        memory.take(encoder_size(level, room))?;
-        let mut encoder = encoder_within(level, checksum, room)?;
+        let bytes_max = memory.left().saturating_sub(usual_memory(size));
+        memory.take(encoder_size(level, bytes_max))?;
+        let mut encoder = encoder_within(level, checksum, bytes_max)?;
         let mut bytes = Vec::new();
         memory.reserve(&mut bytes, head_size + size)?;
         bytes.resize(head_size, 0);

@@ -27,7 +27,8 @@ use std::{
 };
 
 use ottla_http::Front;
-use ottla_network::runtime::{RuntimeThread, block_thread_on};
+use ottla_lean::task::block_thread_on;
+use ottla_network::runtime::RuntimeThread;
 
 pub use self::faults::{FaultError, Faults};
 use self::site::{Addresses, Site};

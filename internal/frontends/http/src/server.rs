@@ -23,8 +23,9 @@ use tokio::{
 
 use crate::{
     bootstrap::Bootstrap,
-    connection::{self, Answering, Port, Shortage},
+    connection::{self, Answering, CertificateSource},
     guard::Access,
+    peer::{Port, Shortage},
     service::Service,
     services::Services,
 };
@@ -33,9 +34,6 @@ use crate::{
 const LAST_WORK_MAX: Duration = Duration::from_secs(3);
 /// How long it then waits for those threads to end.
 const THREADS_END_MAX: Duration = Duration::from_secs(1);
-
-/// Returns the current configuration of TLS.
-pub type CertificateSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
 pub struct HttpConfig {
     pub access: Access,
@@ -68,6 +66,7 @@ impl HttpServer {
         let listeners = adopted.collect::<io::Result<_>>()?;
         let (phases, changes) = mpsc::unbounded_channel();
         let thread = thread::Builder::new().name("http".into()).spawn(move || {
+            ottla_budget::forbid_codecs_on_this_thread();
             let idle = LocalSet::new().block_on(&runtime, run(listeners, config, changes));
             // The connections are closed now. Work on other threads may still need the timers of this runtime.
             if let Some(idle) = idle {
@@ -148,7 +147,7 @@ async fn run(
             // Changes of topics that requests have begun run on this thread.
             Phase::Stopping => {
                 if let Ok(services) = service.services.replace(Err("the broker is stopping")) {
-                    services.broker().finish_topic_changes().await;
+                    services.broker().controller().finish_topic_changes().await;
                 }
             }
         }

@@ -9,8 +9,8 @@ use ottla_records::TopicId;
 use tokio::sync::watch;
 
 use crate::{
-    conversion::Conversions, fetch_session::FetchSessions, memory::Memory, session::Session,
-    share_session::ShareSessions, throttle::Throttle,
+    fetch_session::FetchSessions, memory::Memory, session::Session, share_session::ShareSessions,
+    throttle::Throttle,
 };
 
 /// How this broker identifies itself to clients.
@@ -34,7 +34,6 @@ pub(crate) struct Context {
     pub(crate) sessions: Arc<FetchSessions>,
     pub(crate) share_sessions: Arc<ShareSessions>,
     pub(crate) memory: Memory,
-    pub(crate) conversions: Conversions,
     /// Becomes true when the broker stops.
     pub(crate) stopping: watch::Receiver<bool>,
     /// Enforces the quotas of the client.
@@ -52,7 +51,10 @@ impl Context {
 
     /// Catches up with other brokers if one of these topics is unknown.
     pub(crate) async fn look_for_topics<'a>(&self, mut names: impl Iterator<Item = &'a Str>) {
-        self.broker().look_for_topics(|topics| names.any(|name| topics.named(name).is_none())).await;
+        self.broker()
+            .controller()
+            .look_for_topics(|topics| names.any(|name| topics.named(name).is_none()))
+            .await;
     }
 
     /// The host and port under which clients reach this broker.

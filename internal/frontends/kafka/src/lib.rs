@@ -10,7 +10,6 @@
 mod audit;
 mod connection;
 mod context;
-mod conversion;
 mod dispatch;
 mod errors;
 mod fetch_session;

@@ -2,9 +2,11 @@
 //!
 //! Records are counted when they are read. If they do not fit, a response keeps only where to read them again.
 
+use std::sync::Arc;
+
+use ottla_budget::{Budget, MemoryPlan, Reservation};
 use ottla_engine::MemoryFor;
 use ottla_network::{FrameMemory, Spool};
-use ottla_storage::{Budget, Reservation};
 
 use crate::{
     context::Context,
@@ -28,10 +30,11 @@ pub(crate) struct Memory {
     pub(crate) responses: Budget,
     /// Only the response that holds this may be larger than its [reservation](Self::counted).
     pub(crate) oversized: Budget,
+    /// The part of `responses` that converted records may hold. They cannot be dropped and read again.
+    pub(crate) converted: Budget,
     /// For small responses without records, so that consumers cannot make them wait.
     pub(crate) small_responses: Budget,
-    /// The maximum size of the decoded array elements of one request, in bytes.
-    pub(crate) elements_max: usize,
+    pub(crate) plan: Arc<MemoryPlan>,
     /// The maximum size of a request, in bytes.
     pub(crate) request_bytes_max: usize,
     /// The maximum size of a batch, and of a request without records, in bytes.
@@ -41,17 +44,30 @@ pub(crate) struct Memory {
 impl Memory {
     /// Whether responses wait for memory, or will soon find none for their records.
     pub(crate) fn are_responses_short(&self) -> bool {
-        self.responses.free() < self.responses.total() / 8
+        self.responses.free() < self.plan.responses_low
+    }
+
+    /// Waits for the memory of converted records. The caller must hold no memory for responses. Records that exceed
+    /// `converted` take all of it, so only one response at a time has such records.
+    pub(crate) async fn reserve_converted(&self, bytes: usize) -> Option<[Reservation; 2]> {
+        let converted = self.converted.reserve(bytes.min(self.converted.total())).await?;
+        Some([converted, self.responses.reserve(self.counted(bytes)).await?])
+    }
+
+    /// Takes the memory of converted records, if it is free now.
+    pub(crate) fn try_reserve_converted(&self, bytes: usize) -> Option<[Reservation; 2]> {
+        let converted = self.converted.try_reserve(bytes.min(self.converted.total()))?;
+        Some([converted, self.responses.try_reserve(self.counted(bytes))?])
     }
 
     /// The memory that a response of this size takes. Groups may hold three quarters of the share, so a response could wait
     /// for ever for more than the rest.
     fn counted(&self, bytes: usize) -> usize {
-        bytes.min(self.responses.total() / 4)
+        bytes.min(self.plan.responses_headroom)
     }
 
     fn is_small(&self, bytes: usize) -> bool {
-        bytes <= self.small_responses.total() / 3 * 2
+        bytes <= self.plan.small_response_max
     }
 }
 
@@ -80,7 +96,7 @@ impl ResponseRoom {
                 shared = memory.responses.reserve(bytes) => Self { small: None, shared, oversized },
             }
         };
-        context.broker().wait_for_memory(MemoryFor::Responses, reserving).await
+        context.broker().env().wait_for_memory(MemoryFor::Responses, reserving).await
     }
 
     /// Grows to this size, if the memory is free now.

@@ -4,12 +4,13 @@
 use std::{fmt, future::Future, ops::RangeInclusive, pin::Pin, rc::Rc, sync::Arc};
 
 use bytes::{Buf, Bytes};
+use ottla_budget::Reservation;
 use ottla_protocol::{ApiKey, DecodeError, EncodeError, Encoder, Piece, Response, encode_response};
 
-use ottla_storage::{FileRange, Log, ReadError, ReadOrigin, Reservation};
+use ottla_storage::{FileRange, Log, ReadError, ReadOrigin};
 use thiserror::Error;
 
-use crate::{conversion::Room, memory::ResponseRoom, metrics};
+use crate::{memory::ResponseRoom, metrics};
 
 /// An error that closes the connection.
 #[derive(Debug, Error)]
@@ -29,9 +30,6 @@ pub(crate) enum RequestError {
     /// The client requested no response, so closing the connection is the only way to report the error.
     #[error("the request failed, and the client expects no response: {0}")]
     Unanswered(String),
-    /// A batch of an idempotent producer must be sent again, and the batches behind it must not overtake it.
-    #[error("too little memory is free to convert a batch, so the client must send it again (memory.budget)")]
-    ConversionBusy,
     /// A request that was appended in parts turned out to consist of copies.
     #[error(
         "a request whose batches keep their offsets must have one partition, or at most 4 MiB of batches"
@@ -67,7 +65,7 @@ pub(crate) enum Part {
     Converted {
         bytes: Bytes,
         /// The memory that they hold.
-        _room: Rc<Room>,
+        _memory: Box<[Reservation; 2]>,
     },
     /// Records in a file, and where to read them again.
     File(FileRange, Origin),

@@ -2,19 +2,18 @@
 
 use std::{io, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
+use ottla_budget::Budget;
 use ottla_engine::{
     groups::Groups,
     metrics::{AdapterMemory, Listed},
 };
 use ottla_lean::task::spawn_local;
 use ottla_network::{Accepted, Incoming, Network, NetworkThread, Threads};
-use ottla_storage::Budget;
 use tokio::sync::mpsc;
 
 use crate::{
     connection::{self, Limits, Patience},
     context::{Context, Identity},
-    conversion::Conversions,
     fetch_session::FetchSessions,
     memory::{Memory, OVERSIZED_TOKEN},
     metrics,
@@ -48,10 +47,10 @@ pub fn serve(
 ) -> io::Result<()> {
     let (broker, frames) = (network.broker(), network.frames().clone());
     let settings = broker.settings();
-    let shares = settings.memory_shares();
-    let small_responses = Budget::new(shares.small_responses);
+    let plan = settings.memory;
+    let small_responses = Budget::new(plan.small_responses);
     let sessions =
-        FetchSessions::new(broker.random().clone(), config.fetch_sessions_max, shares.session_partitions);
+        FetchSessions::new(broker.random().clone(), config.fetch_sessions_max, plan.session_partitions);
     let sessions = Arc::new(sessions);
     let limits = Limits {
         idle: config.connections_max_idle,
@@ -59,13 +58,13 @@ pub fn serve(
             frames: frames.clone(),
             spool: network.spool().clone(),
             responses: broker.memory().clone(),
+            converted: Budget::new(settings.memory.converted),
             oversized: Budget::new(OVERSIZED_TOKEN),
             small_responses: small_responses.clone(),
-            elements_max: shares.request_arrays,
+            plan: Arc::new(plan),
             request_bytes_max: settings.socket_request_max_bytes as usize,
             batch_bytes_max: settings.batch_bytes_max as usize,
         },
-        conversions: Conversions::new(broker.clone()),
         patience: config.patience,
     };
     let measured = sessions.clone();
@@ -140,7 +139,6 @@ impl KafkaThread {
             sessions: self.sessions.clone(),
             share_sessions: self.share_sessions.clone(),
             memory: self.limits.memory.clone(),
-            conversions: self.limits.conversions.clone(),
             stopping: network.stopping.clone(),
             throttle: Throttle::default(),
             local: *local,

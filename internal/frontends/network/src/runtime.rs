@@ -6,9 +6,7 @@
 use std::{
     io,
     pin::{Pin, pin},
-    sync::Arc,
-    task::{Context, Poll, Wake, Waker},
-    thread::{self, Thread},
+    thread,
     time::Duration,
 };
 
@@ -33,6 +31,7 @@ impl RuntimeThread {
             (Builder::new_current_thread().enable_all().build()?, oneshot::channel());
         let handle = runtime.handle().clone();
         let thread = thread::Builder::new().name(name.into()).spawn(move || {
+            ottla_budget::forbid_codecs_on_this_thread();
             let _ = block_on(&runtime, stopped);
             runtime.shutdown_timeout(BLOCKING_WORK_MAX);
         })?;
@@ -50,25 +49,6 @@ impl Drop for RuntimeThread {
             drop(stop);
             // A thread that panicked has already reported that.
             let _ = thread.join();
-        }
-    }
-}
-
-/// Blocks this thread until a future ends. The future must need no runtime. Unlike Tokio's functions, this also works inside one.
-pub fn block_thread_on<T>(future: impl Future<Output = T>) -> T {
-    struct Unpark(Thread);
-    impl Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-    // A task that has used up its share of Tokio's time would never see the result otherwise.
-    let mut future = pin!(tokio::task::coop::unconstrained(future));
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => thread::park(),
         }
     }
 }

@@ -5,7 +5,6 @@
 
 use std::{
     fmt, io,
-    pin::Pin,
     rc::Rc,
     sync::Arc,
     thread::{self, JoinHandle},
@@ -29,6 +28,7 @@ use crate::{
     passwords::Passwords,
     probation::Probations,
     spool::Spool,
+    thread::{NetworkThread, Task},
 };
 
 /// When the server stops, how long pending requests may take to be answered.
@@ -37,9 +37,6 @@ const LAST_ANSWERS: Duration = Duration::from_secs(3);
 /// The maximum number of network threads. A storage supports no more appenders, and would not wake fetches on
 /// further threads.
 const THREADS_MAX: usize = 62;
-
-/// For each this many bytes of the budget, one accepted connection of a protocol may wait. It takes about 1 KiB.
-const BUDGET_BYTES_PER_WAITING: u64 = 32 << 10;
 
 /// The limits of the network.
 #[derive(Clone, Copy, Debug)]
@@ -58,25 +55,6 @@ pub enum Threads {
     /// All its connections are on the last one.
     One,
 }
-
-/// The resources that a protocol gets on each of its threads.
-#[derive(Clone, Debug)]
-pub struct NetworkThread {
-    /// The thread's handle on the broker.
-    pub handle: Rc<BrokerHandle>,
-    /// The memory for the bytes that arrive.
-    pub frames: FrameMemory,
-    /// The file for frames that arrive slowly.
-    pub spool: Spool,
-    /// The connections whose clients have not authenticated yet.
-    pub probations: Probations,
-    /// Checks passwords.
-    pub passwords: Arc<Passwords>,
-    /// Becomes true when the server stops.
-    pub stopping: watch::Receiver<bool>,
-}
-
-pub(crate) type Task = Box<dyn FnOnce(NetworkThread) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// The tasks of one thread, which a shutdown waits for.
 struct Tasks {
@@ -108,13 +86,12 @@ impl Network {
     /// Prepares the threads of a broker.
     pub fn new(broker: &Arc<Broker>, config: NetworkConfig) -> Self {
         let idle = |_| Tasks { protocols: Vec::new() };
-        let data = broker.storage().data_dir().map(|dir| dir.path);
         Self {
-            spool: Spool::new(data.into_iter().chain([std::env::temp_dir()]).collect()),
+            spool: Spool::new(broker.env().temporary_dirs()),
             broker: broker.clone(),
             passwords: Passwords::new(broker.clone()),
             limits: ConnectionLimits::new(broker.clone(), config.sockets_max),
-            frames: FrameMemory::new(&broker.settings().memory_shares()),
+            frames: FrameMemory::new(broker.settings().memory),
             listeners: Vec::new(),
             threads: (0..config.threads.clamp(1, THREADS_MAX)).map(idle).collect(),
         }
@@ -167,8 +144,7 @@ impl Network {
                 Box::pin(serve(thread, incoming))
             }));
         }
-        let waiting_max = (self.broker.settings().memory_budget / BUDGET_BYTES_PER_WAITING).min(1 << 20);
-        let waiting = Arc::new(Semaphore::new(waiting_max as usize));
+        let waiting = Arc::new(Semaphore::new(self.broker.settings().memory.waiting_connections));
         let (broker, limits) = (self.broker.clone(), self.limits.clone());
         let acceptor = Arc::new(Acceptor { broker, threads: senders, limits, waiting });
         for listener in listeners {
@@ -185,8 +161,7 @@ impl Network {
         let (stop, stopping) = watch::channel(false);
         let (listening, closing) = oneshot::channel();
         let mut listeners = Some((self.listeners, closing, stop.clone()));
-        let shares = self.broker.settings().memory_shares();
-        let probations = Probations::new(shares.frames + shares.small_responses);
+        let probations = Probations::new(self.broker.settings().memory.unauthenticated);
         let passwords = self.passwords;
         let mut threads = Vec::new();
         for (number, tasks) in self.threads.into_iter().enumerate() {
@@ -196,10 +171,11 @@ impl Network {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let listeners = listeners.take();
             let run = move || {
+                ottla_budget::forbid_codecs_on_this_thread();
                 LocalSet::new().block_on(&runtime, async {
                     broker.metrics().network_threads.add_current();
                     if number == 0 {
-                        spawn_local(broker.clone().keep_transactions());
+                        spawn_local(broker.transactions().clone().keep_transactions());
                         spawn_local(broker.clone().follow_cluster());
                     }
                     let (handle, advances) = BrokerHandle::open(broker);
@@ -250,7 +226,7 @@ impl Tasks {
         let last = async {
             while protocols.join_next().await.is_some() {}
             // Topic changes that requests started run on this thread, even if their connection is closed.
-            thread.handle.broker().finish_topic_changes().await;
+            thread.handle.broker().controller().finish_topic_changes().await;
         };
         let _ = timeout(LAST_ANSWERS, last).await;
     }

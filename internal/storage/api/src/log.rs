@@ -1,4 +1,4 @@
-//! Partition logs: appends that return tickets, reads that return pieces, and the store that holds all logs.
+//! Partition logs: appends that return tickets, and reads that return pieces.
 //!
 //! Every implementation keeps these invariants:
 //! - The offsets of a log are dense, until compaction removes records.
@@ -11,9 +11,7 @@ use std::{
     any::Any,
     fmt,
     future::Future,
-    io,
     ops::Range,
-    path::PathBuf,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -28,11 +26,7 @@ use ottla_records::{
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{
-    AbortedSearch, Capabilities, CleanerPace, Cluster, Compaction, DamageReport, DiskFile, GroupStore,
-    LogMemory, LogTraffic, OpenTransaction, ProducerEntry, SchemaStore, SecurityStore, SettingStore,
-    StorageMetrics, TimeJudge, TopicStore, conditions::Conditions,
-};
+use crate::{AbortedSearch, Compaction, DiskFile, LogMemory, LogTraffic, OpenTransaction};
 
 /// The settings of a topic that its logs use.
 #[derive(Clone, Debug, PartialEq)]
@@ -350,6 +344,18 @@ pub struct Read {
 }
 
 impl Read {
+    /// Copies the bytes that it shares with the storage. Call this before a job queues behind writers, which may hold the
+    /// workers until the storage has memory for their batches.
+    pub fn release_arena(&mut self) {
+        for piece in &mut self.pieces {
+            if let ReadPiece::Memory(bytes) = piece
+                && !bytes.is_unique()
+            {
+                *bytes = Bytes::copy_from_slice(bytes);
+            }
+        }
+    }
+
     /// The length of all pieces together, in bytes.
     pub fn bytes(&self) -> usize {
         self.pieces.iter().map(ReadPiece::len).sum()
@@ -584,122 +590,4 @@ pub trait Appender: Send + Sync {
     fn append_anywhere(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
         self.append(log, batch)
     }
-}
-
-/// The reasons why an operation of the store failed.
-#[derive(Clone, Debug, Error)]
-pub enum StorageError {
-    #[error("the disk of the data directory is full")]
-    DiskFull,
-    #[error("storage has stopped: {0}")]
-    Failed(Arc<str>),
-}
-
-/// The directory in which a storage keeps its data.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct DataDir {
-    /// Its absolute path.
-    pub path: PathBuf,
-    /// The free bytes on its file system.
-    pub free_bytes: u64,
-    /// The size of its file system in bytes.
-    pub total_bytes: u64,
-}
-
-/// All logs of a broker, and the stores of topics and groups.
-#[async_trait]
-pub trait Storage: Any + Send + Sync {
-    /// The store of topics and their settings.
-    fn topics(&self) -> &dyn TopicStore;
-
-    /// The store of groups, their members and committed offsets, and of the transactions that commit offsets.
-    fn groups(&self) -> &dyn GroupStore;
-
-    /// The store of the settings of brokers and groups.
-    fn settings(&self) -> &dyn SettingStore;
-
-    /// The store of users, permissions and quotas.
-    fn security(&self) -> &dyn SecurityStore;
-
-    /// The store of the schema registry.
-    fn schemas(&self) -> &dyn SchemaStore;
-
-    /// The leader epoch of this run of the broker. In a cluster, each shard has its own instead.
-    fn leader_epoch(&self) -> LeaderEpoch;
-
-    fn capabilities(&self) -> &'static Capabilities {
-        &Capabilities::LOCAL
-    }
-
-    /// The table in which this storage raises its conditions. The broker adds its own to it.
-    fn conditions(&self) -> Option<Conditions> {
-        None
-    }
-
-    /// Updates the conditions that no work can raise, because it hangs. This does no I/O.
-    fn measure_conditions(&self) {}
-
-    /// The judge of the time, if this storage keeps the last known time.
-    fn time(&self) -> Option<Arc<TimeJudge>> {
-        None
-    }
-
-    /// The cluster, if several brokers can share this storage.
-    fn cluster(&self) -> Option<&dyn Cluster> {
-        None
-    }
-
-    /// The directory that contains the data.
-    ///
-    /// # Errors
-    /// If the file system does not tell its size.
-    fn data_dir(&self) -> io::Result<DataDir>;
-
-    /// The number of free inodes, and of all inodes, on the file system of the logs. `None` if it reports no such limit.
-    fn inodes(&self) -> Option<(u64, u64)> {
-        None
-    }
-
-    /// Its state and its counters. This does not wait for the disk.
-    fn metrics(&self) -> StorageMetrics;
-
-    /// The damage that it knows of. `None` if it does not look for any. This does not wait for the disk.
-    fn damage(&self) -> Option<DamageReport> {
-        None
-    }
-
-    /// Behaves as if its disk were full, for the faults of a temporary server. [`metrics`](Self::metrics) tells when that has ended.
-    /// A storage without a disk does nothing.
-    fn simulate_full_disk(&self, _is_full: bool) {}
-
-    /// Creates an appender for the calling thread, with the receiver of its results. There can be at most 63.
-    fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver);
-
-    /// Appends the marker of a transaction. It follows every batch that any appender has accepted before this call.
-    /// On a full disk, a log may skip a marker that ends nothing.
-    fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket;
-
-    /// Opens the log with this id: a recovered one, or a new empty one. Each id is opened only once.
-    fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<dyn Log>;
-
-    /// Deletes a log. Its topic must already be marked as deleted ([`TopicStore::mark_deleting`]), so that the
-    /// records stay deleted after a restart. Appends and reads fail from now on.
-    fn delete_log(&self, log: &Arc<dyn Log>) -> BoxFuture<Result<(), StorageError>>;
-
-    /// The idempotent producers that the log remembers, sorted by id.
-    fn producers(&self, log: &Arc<dyn Log>) -> BoxFuture<Vec<ProducerEntry>>;
-
-    /// Changes how long a log remembers an idempotent producer that has stopped writing.
-    fn set_producer_expiration(&self, age: Duration);
-
-    /// Sets how often and how fast compacted logs are cleaned. None is cleaned before the first call.
-    fn set_cleaner_pace(&self, pace: CleanerPace);
-
-    /// Deletes the records before `offset`, or all records if it is beyond the high watermark. Returns the new
-    /// log start, which is later if these records were deleted before. When this returns, the records are gone
-    /// even after a restart. Once it was called, the deletion completes even if the future is dropped.
-    fn delete_records(&self, log: &Arc<dyn Log>, offset: Offset) -> BoxFuture<Result<Offset, AppendError>>;
-
-    /// Makes all data durable, writes the data needed for a fast start, and stops. Appends fail from now on.
-    async fn close(&self) -> Result<(), StorageError>;
 }

@@ -9,11 +9,12 @@ use std::{
     time::Duration,
 };
 
+use ottla_budget::{Budget, ClusterPlan, RecordWorkers, Untaken};
 use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
-    AppendError, BucketMetrics, Budget, ClusterView, Copies, Histogram, LogSettings, LogTraffic, Producers,
-    SHARDS, Shard, Tenure, TimeJudge, conditions::Conditions,
+    AppendError, BucketMetrics, ClusterView, Copies, Histogram, LogSettings, LogTraffic,
+    PRODUCER_ENTRY_BYTES, Producers, SHARDS, Shard, Tenure, TimeJudge, conditions::Conditions,
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -24,12 +25,12 @@ use tokio::{
 use crate::{
     bucket::Bucket,
     cache::Cache,
-    content::{Content, Placed},
-    log::{follow::Follower, untaken::Untaken},
+    content::{Content, Placed, RUN_BYTES},
+    log::follow::Follower,
     membership::Wanted,
     meta::{Lost, Meta, ObjectRow, Roster, ShardSet},
     objects::{IncarnationId, ObjectId},
-    options::{Environment, Limits, Options},
+    options::{Environment, Options},
     peers::Peers,
     storage::StateStores,
     upkeep::{Cleaning, Suspects},
@@ -41,7 +42,8 @@ pub(crate) struct Shared {
     pub(crate) environment: Environment,
     pub(crate) stores: Box<dyn StateStores>,
     pub(crate) options: Options,
-    pub(crate) limits: Limits,
+    pub(crate) limits: ClusterPlan,
+    pub(crate) workers: RecordWorkers,
     pub(crate) conditions: Conditions,
     pub(crate) bucket: Bucket,
     /// It is also the clock of the environment.
@@ -49,7 +51,7 @@ pub(crate) struct Shared {
     pub(crate) cache: Cache,
     /// The memory of reads that keep some runs while they wait for others.
     pub(crate) collecting: Budget,
-    pub(crate) untaken: Untaken,
+    pub(crate) untaken: Arc<Untaken>,
     /// The memory that merges and compaction share.
     pub(crate) merging: Budget,
     pub(crate) cleaning: Cleaning,
@@ -196,7 +198,8 @@ pub(crate) struct StorageState {
 
 impl Shared {
     pub(crate) fn new(environment: Environment, stores: Box<dyn StateStores>, options: Options) -> Self {
-        let limits = options.limits();
+        let limits = ClusterPlan::of(options.memory_bytes, options.segment_bytes, RUN_BYTES);
+        let workers = RecordWorkers::new(options.workers);
         let conditions = Conditions::new(environment.clock.clone());
         let time = TimeJudge::new(environment.clock.clone(), conditions.clone());
         let environment = Environment { clock: time.clone(), ..environment };
@@ -209,7 +212,7 @@ impl Shared {
             objects: SortedMap::new(),
             runs: 0,
             changes: 0,
-            producers: Producers::new(limits.producers),
+            producers: Producers::new(limits.producers / PRODUCER_ENTRY_BYTES),
             producer_expiration: options.producer_expiration,
             deletion_delay: options.deletion_delay,
             forgotten_producers: 0,
@@ -224,7 +227,7 @@ impl Shared {
             bucket: Bucket::new(environment.objects.clone(), limits.loading).reporting_to(conditions.clone()),
             cache: Cache::new(limits.cache),
             collecting: Budget::new(limits.cache),
-            untaken: Untaken::default(),
+            untaken: Untaken::new(limits.loading),
             merging: Budget::new(limits.merging),
             cleaning: Cleaning::default(),
             suspects: Suspects::default(),
@@ -243,6 +246,7 @@ impl Shared {
             stores,
             options,
             limits,
+            workers,
             conditions,
         }
     }

@@ -9,6 +9,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use ottla_budget::RecordWorkers;
 use ottla_lean::boxed;
 use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
@@ -287,6 +288,10 @@ impl Storage for ClusterStorage {
 
     fn time(&self) -> Option<Arc<TimeJudge>> {
         Some(self.shared.time.clone())
+    }
+
+    fn workers(&self) -> Option<RecordWorkers> {
+        Some(self.shared.workers.clone())
     }
 
     fn conditions(&self) -> Option<Conditions> {

@@ -416,7 +416,12 @@ mod tests {
             at: 0,
             crc: 0,
         });
-        let readers = Arc::new(Readers::new(files.clone(), Arc::new(ManualClock::at(0)), Arc::default()));
+        let readers = Arc::new(Readers::new(
+            files.clone(),
+            Arc::new(ManualClock::at(0)),
+            Arc::default(),
+            Default::default(),
+        ));
         let log = Arc::new(LocalLog::new(id, view, LogSettings::default(), readers));
         let writer = SegmentWriter::new(files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
         (log, RunWriter { flush_queue: Arc::default(), files, writer, run_bytes: 1 })

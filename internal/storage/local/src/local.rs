@@ -26,6 +26,7 @@ use std::{
 };
 
 use async_trait::async_trait;
+use ottla_budget::RecordWorkers;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BoxFuture, CleanerPace, DamageReport, DataDir, DeliveryReceiver, GroupStore, Log,
@@ -44,21 +45,17 @@ use crate::{
     data_dir_parts::{DataDirParts, is_unused},
     dir_lock::DirLock,
     faults::{FaultHandler, Faults},
+    file_names::{LOCK_FILE, RESERVE_FILE, STATE_FILE},
     options::Options,
     recovery::{KnownLogs, RecoveryError},
     repair_swap,
-    space::{RESERVE_FILE, Space},
+    space::Space,
     state::{StateDb, StateError},
     store::{Environment, LogStore},
     system::mapped_pages::{AwaitRoom, guard_mapped_pages},
     topic_list::{ListingStores, check_database},
     watched_disk::WatchedDisk,
 };
-
-/// File name of the state database in a data directory.
-pub const STATE_FILE: &str = "state.db";
-/// Name of the file that the running process holds a lock on.
-pub const LOCK_FILE: &str = "lock";
 
 /// The storage of a data directory.
 pub struct LocalStorage {
@@ -288,6 +285,10 @@ impl Storage for LocalStorage {
 
     fn time(&self) -> Option<Arc<TimeJudge>> {
         Some(self.logs.time().clone())
+    }
+
+    fn workers(&self) -> Option<RecordWorkers> {
+        Some(self.logs.workers().clone())
     }
 
     fn conditions(&self) -> Option<Conditions> {

@@ -2,6 +2,7 @@
 
 use std::{num::NonZeroUsize, time::Duration};
 
+use ottla_budget::WorkerLimits;
 use ottla_storage::PRODUCER_BYTES;
 
 use crate::wal::ring::FILE_LEN;
@@ -56,6 +57,8 @@ pub struct Options {
     pub cleaners: usize,
     /// The largest batch that may be appended, in bytes.
     pub max_batch: usize,
+    /// The memory for opening batches, which the broker shares.
+    pub workers: WorkerLimits,
 }
 
 impl Default for Options {
@@ -71,6 +74,7 @@ impl Default for Options {
             is_buffered: false,
             full_disk_pause: Duration::from_secs(1),
             retention_interval: Duration::from_secs(300),
+            workers: WorkerLimits::default(),
             retention_disk_percent: None,
             scrub_interval: None,
             producer_expiration: Duration::from_secs(24 * 3600),

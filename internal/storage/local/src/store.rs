@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_budget::RecordWorkers;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BLOCK, CleanerPace, Clock, DamageReport, DeliveryReceiver, Disk, Log, LogSettings,
@@ -241,7 +242,8 @@ impl LogStore {
         let durable_end = DurableEnd::open(disk.clone(), root, wal.next_lsn)
             .map_err(|error| RecoveryError::Io { path: root.join(WAL_MARK), error })?;
         let (durable_end, scrub) = (Arc::new(durable_end), Arc::new(ScrubState::default()));
-        let readers = Arc::new(Readers::new(files.clone(), clock.clone(), scrub.damage.clone()));
+        let readers =
+            Arc::new(Readers::new(files.clone(), clock.clone(), scrub.damage.clone(), options.workers));
         let mut next = HashMap::with_capacity(logs.len());
         let mut opened = HashMap::with_capacity(logs.len());
         for (id, log) in logs {
@@ -488,6 +490,10 @@ impl LogStore {
 
     pub fn conditions(&self) -> &Conditions {
         &self.conditions
+    }
+
+    pub(crate) fn workers(&self) -> &RecordWorkers {
+        &self.readers.workers
     }
 
     /// The known damage in the logs.

@@ -1,6 +1,7 @@
 //! The log of a partition in memory: a list of batches.
 
 use std::{
+    convert::Infallible,
     fmt,
     sync::{
         Arc,
@@ -9,9 +10,8 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use ottla_records::{
-    BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, Outcome, RecordBatch, TimestampMs, find_by_time,
-};
+use ottla_budget::{RecordWorkers, Worker};
+use ottla_records::{BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, Outcome, RecordBatch, TimestampMs};
 use ottla_storage::{
     Aborted, AbortedSearch, AppendError, Appended, BoxFuture, Copies, EpochEnd, FoundRecord, Log, LogBounds,
     LogMemory, LogSettings, LogTraffic, OpenTransaction, OpenTransactions, Produced, ProducerEntry,
@@ -254,7 +254,7 @@ impl Content {
     }
 
     /// Looks at every record, so that the result is right without any index.
-    fn find_by_time(&self, wanted: TimeQuery) -> Result<Option<FoundRecord>, ReadError> {
+    fn find_by_time(&self, worker: &Worker, wanted: TimeQuery) -> Result<Option<FoundRecord>, ReadError> {
         self.check_readable()?;
         let mut found: Option<FoundRecord> = None;
         for batch in &self.batches {
@@ -268,7 +268,8 @@ impl Content {
                     (TimeQuery::Greatest, None) => TimestampMs(0),
                     (TimeQuery::Greatest, Some(found)) => TimestampMs(found.timestamp.0 + 1),
                 };
-                let next = find_by_time(&batch, from, at, usize::MAX)
+                let next = worker
+                    .find_by_time(&batch, from, at)
                     .map_err(|_| ReadError::Failed("a batch cannot be decompressed".into()))?;
                 let Some((offset, timestamp)) = next else { break };
                 found = Some(FoundRecord { offset, timestamp, leader_epoch: batch.header().leader_epoch });
@@ -354,7 +355,13 @@ impl Log for MemoryLog {
     }
 
     fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {
-        Box::pin(async move { self.content.lock().find_by_time(wanted) })
+        let search =
+            move |worker: &mut Worker| Ok::<_, Infallible>(self.content.lock().find_by_time(worker, wanted));
+        // This storage has no memory budget, so it shares no workers.
+        Box::pin(async move {
+            let Ok(found) = RecordWorkers::default().run(usize::MAX, search).await;
+            found
+        })
     }
 
     fn segments(self: Arc<Self>) -> BoxFuture<Result<Vec<(Offset, TimestampMs)>, ReadError>> {

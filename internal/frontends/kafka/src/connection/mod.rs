@@ -19,9 +19,9 @@ use std::{
     time::Duration,
 };
 
+use ottla_budget::as_own_holder;
 use ottla_network::{FrameBuffer, HandshakeError, Stream, Tls};
-use ottla_protocol::ApiKey;
-use ottla_storage::as_own_holder;
+use ottla_protocol::{ApiKey, DecodeErrorKind, RequestHeader};
 use tokio::{
     net::TcpStream,
     sync::Notify,
@@ -29,8 +29,15 @@ use tokio::{
 };
 
 use self::{queue::Queue, read::Requests, write::Answers};
-use crate::{context::Context, conversion::Conversions, memory::Memory, reply::Answer};
+use crate::{
+    context::Context,
+    memory::Memory,
+    metrics,
+    reply::{Answer, RequestError},
+};
 
+/// The maximum number of characters of a client id in the log.
+const CLIENT_ID_SHOWN: usize = 100;
 /// How long the remaining responses may take after the connection has stopped reading.
 const LAST_ANSWERS: Duration = Duration::from_secs(3);
 
@@ -61,8 +68,6 @@ pub(crate) struct Limits {
     pub(crate) idle: Option<Duration>,
     /// The memory for its buffers.
     pub(crate) memory: Memory,
-    /// The memory for converted records.
-    pub(crate) conversions: Conversions,
     /// How long to wait for a slow client.
     pub(crate) patience: Patience,
 }
@@ -206,4 +211,35 @@ impl From<io::Error> for Ended {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
     }
+}
+
+/// Counts a request, if the client may send it now.
+fn admit(context: &Context, header: &RequestHeader) -> Result<(), Ended> {
+    if let Err(why) = context.session.admit(header.api_key) {
+        let api = header.api_key.name().unwrap_or("an unknown API");
+        return Err(Ended::misbehaved(why, format!("the client sent {api}, but {why}")));
+    }
+    context.note_zone(header.client_id.as_deref());
+    metrics::request(&context.session.connection, header);
+    context.broker().metrics().note_activity();
+    Ok(())
+}
+
+/// Ends a connection whose request failed. The message is meant for the person who runs the client.
+fn refused(header: &RequestHeader, error: &RequestError) -> Ended {
+    let client: String = header.client_id.iter().flat_map(|id| id.chars()).take(CLIENT_ID_SHOWN).collect();
+    let api = header.api_key.name().unwrap_or("an unknown API");
+    let kind = match error {
+        RequestError::Unanswered(_) => "a request without an answer",
+        RequestError::OutOfTouch => OUT_OF_TOUCH,
+        _ => api,
+    };
+    let version = header.api_version;
+    let setting = match error {
+        RequestError::Decode(error) if matches!(error.kind(), DecodeErrorKind::TooManyElements { .. }) => {
+            " (memory.budget)"
+        }
+        _ => "",
+    };
+    Ended::misbehaved(kind, format!("client {client:?} sent {api} in version {version}: {error}{setting}"))
 }

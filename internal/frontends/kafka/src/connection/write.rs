@@ -16,9 +16,9 @@ use std::{
 };
 
 use bytes::{Buf, Bytes};
+use ottla_budget::Reservation;
 use ottla_engine::MemoryFor;
 use ottla_network::Writer;
-use ottla_storage::Reservation;
 use tokio::time::{Instant, timeout};
 
 use super::{Ended, Limits, queue::Queue};
@@ -222,7 +222,8 @@ impl<'a> Answers<'a> {
         if self.has_waited_in_vain || self.ready.iter().any(holds_memory) {
             return responses.try_reserve(bytes);
         }
-        let waiting = self.context.broker().wait_for_memory(MemoryFor::Responses, responses.reserve(bytes));
+        let waiting =
+            self.context.broker().env().wait_for_memory(MemoryFor::Responses, responses.reserve(bytes));
         let memory = timeout(REREAD_WAIT_MAX, waiting).await.ok().flatten();
         self.has_waited_in_vain = memory.is_none();
         memory
@@ -245,12 +246,12 @@ impl<'a> Answers<'a> {
     }
 
     fn are_records_wanted(&self) -> bool {
-        self.limits.memory.are_responses_short() || self.context.broker().is_storage_memory_short()
+        self.limits.memory.are_responses_short() || self.context.broker().env().is_storage_memory_short()
     }
 
     /// Ends the connection if its client has accepted nothing for `stalled`, and others need memory that it cannot give up.
     fn check_stall(&self, stalled: Duration) -> Result<(), Ended> {
-        let Limits { idle, memory, conversions, patience } = self.limits;
+        let Limits { idle, memory, patience } = self.limits;
         if idle.is_some_and(|idle| stalled >= idle) {
             return Err(Ended::Idle);
         }
@@ -258,7 +259,7 @@ impl<'a> Answers<'a> {
             || memory.oversized.is_short()
             || memory.responses.free() < UNCOUNTED_BYTES;
         let is_wanted = (are_responses_wanted && own_bytes(&self.ready) > KEPT_BYTES_MAX)
-            || ((are_responses_wanted || conversions.is_short())
+            || ((are_responses_wanted || memory.converted.is_short())
                 && self.ready.iter().any(Part::is_converted))
             || self.requests.holds_wanted_frames()
             || (self.requests.is_full() && memory.frames.is_short());

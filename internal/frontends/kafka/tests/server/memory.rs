@@ -29,7 +29,8 @@ use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually, request_
 use crate::support::{CREATED, Topic, create_with, partitions, produce, produce_request};
 
 const MIB: usize = 1 << 20;
-const SHORT: Patience = Patience { stalled: Duration::from_millis(300), records: Duration::from_millis(30) };
+pub const SHORT: Patience =
+    Patience { stalled: Duration::from_millis(300), records: Duration::from_millis(30) };
 
 pub fn large_batch(bytes: usize, fill: u8) -> Bytes {
     let value = vec![fill; bytes];

@@ -1,6 +1,8 @@
 //! Clients that are older than record batches: the broker stores their messages as batches, and converts
 //! batches to messages for them.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 use bytes::Bytes;
 use ottla_protocol::{
     ErrorCode, Records as Field,
@@ -16,10 +18,12 @@ use ottla_records::{
     convert::{MessageFormat, downgrade, upgrade},
 };
 use ottla_storage::{Produced, Stamp};
-use ottla_testing_internal::{TestBroker, TestClient};
+use ottla_storage_memory::{MemoryOptions, MemoryStorage};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
-use crate::support::{
-    CREATED, Topic, batch, builder, create, create_with, partitions, produce, produce_request,
+use crate::{
+    memory::SHORT,
+    support::{CREATED, Topic, batch, builder, create, create_with, partitions, produce, produce_request},
 };
 
 pub const ANY_SIZE: usize = 64 << 20;
@@ -250,6 +254,28 @@ fn a_response_converts_one_mebibyte_or_one_batch() {
         assert_eq!(ask(version, 0), 3, "no batch is truncated");
         assert_eq!(ask(version, 10), 1, "the first batch is returned completely, whatever its size");
     }
+}
+
+#[test]
+fn a_consumer_that_reads_nothing_holds_no_worker_and_loses_its_memory() {
+    let setup = Setup { settings: &["memory.budget=32MiB"], patience: SHORT, ..Setup::default() };
+    let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
+    let (mut client, mut stalled) = (broker.client(), broker.client());
+    let topic = create_with(&mut client, "a", 1, &[("max.message.bytes", "8388608")]);
+    let value = "x".repeat(8_300_000);
+    for codec in [Compression::None, Compression::Zstd] {
+        let batch = compressed(builder(&[&value]), codec);
+        assert_eq!(produce(&mut client, 13, &topic, 0, &batch).error_code, ErrorCode::NONE);
+    }
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() }];
+    let topics = vec![FetchTopic { topic: "a".into(), partitions, ..FetchTopic::default() }];
+    stalled.send(3, &FetchRequest { topics, ..FetchRequest::default() });
+    assert!(eventually(|| broker.broker().memory().used() >= 2 << 20));
+    // Both need the large pool. The result of the second is far larger than its batch.
+    for offset in [0, 1] {
+        assert!(values(&bytes(&fetch(&mut client, 3, &topic, offset))) == [value.as_str()]);
+    }
+    assert_eq!(broker.broker().workers().used(), 0);
 }
 
 /// Fetches all partitions repeatedly until each one was in a response. Returns the number of responses.

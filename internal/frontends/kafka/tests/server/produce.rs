@@ -1,5 +1,7 @@
 //! Produce, versions 3 to 13.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 use std::{ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;

@@ -1,6 +1,8 @@
 //! Topics with a `compression.type` of their own: the broker changes the codec of the batches that producers
 //! send.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 use bytes::Bytes;
 use ottla_protocol::{
     ErrorCode,

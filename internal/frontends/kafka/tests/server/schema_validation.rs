@@ -1,5 +1,7 @@
 //! Topics that take only records with registered schemas.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 use bytes::Bytes;
 use ottla_engine::registry::Digest;
 use ottla_protocol::{ErrorCode, messages::produce::ProduceRequest};

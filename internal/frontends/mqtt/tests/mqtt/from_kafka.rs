@@ -1,5 +1,7 @@
 //! Tests in which Kafka clients use the routed topics.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 use bytes::Bytes;
 use ottla_engine::TopicRequest;
 use ottla_protocol::{
@@ -130,6 +132,24 @@ fn compressed_batches_arrive_in_order() {
         assert_eq!(send(&broker, "mqtt", 0, None, batch), ErrorCode::NONE);
         values.iter().for_each(|value| client.expect(&[value]));
     }
+}
+
+#[test]
+fn only_a_record_above_the_limit_is_skipped() {
+    let (broker, clock) = start_with_clock(&["memory.budget=32MiB"]);
+    let mut client = subscriber(&broker, "s", "a", 1);
+    let limit = broker.broker().workers().record_bytes_max();
+    let [below, above] = [limit - 1024, 2 * limit].map(|bytes| "x".repeat(bytes));
+    let mut records = ["first", &below, &below, &above, "last"].map(|value| record("a", value));
+    let retain = [header("mqtt.retain", b"true")];
+    records[1].headers = &retain;
+    let batch = builder(&records).build_compressed(&mut Compressor::new(Compression::Lz4).unwrap());
+    assert_eq!(send(&broker, "mqtt", 0, None, batch.unwrap()), ErrorCode::NONE);
+    client.expect(&["first", &below, &below, "last"]);
+    assert_eq!(broker.broker().metrics().mqtt.skipped_records.get(), 1);
+    assert_eq!(broker.cases("unroutable-records"), [""; 0]);
+    broker.expect_case("skipped-records", "retaining offset 1 needs");
+    broker.expect_passing_case(&clock, "record-too-large", "mqtt-0: the record at offset 3 needs");
 }
 
 #[test]

@@ -1,32 +1,25 @@
-//! Reads and removes the records of batches. Few batches need much memory for that, so it is borrowed only when one does.
+//! Reads and removes the records of batches.
+//!
+//! A round has its own worker, so that it need not set up a codec for each small batch. A batch that needs more memory
+//! becomes a job of the broker's workers.
 
-use std::fmt;
+use ottla_budget::{RecordWorkers, UnreadableBatch, Worker};
+use ottla_records::{ConvertError, RecordBatch, TimestampMs, convert::RecordKey};
 
-use bytes::Bytes;
-use ottla_records::{
-    ConvertError, RecordBatch, TimestampMs,
-    convert::{BatchFilter, RecordKey},
-};
+/// The memory of such a job. It suffices for the default settings of all codecs.
+const JOB_BYTES: usize = 8 << 20;
 
-/// A [`BatchFilter`] whose memory counts against the budget.
+/// Opens the batches of one round. Its methods block.
+#[derive(Debug)]
 pub struct RecordFilter {
-    batches: BatchFilter,
-    borrow: Box<dyn Fn(usize) -> Box<dyn Send> + Send>,
-    usual_bytes: usize,
-    bytes_max: usize,
-    /// The memory beyond `usual_bytes`. It is kept, because the other batches of the log are probably alike.
-    loan: Option<Box<dyn Send>>,
+    own: Worker,
+    workers: RecordWorkers,
 }
 
 impl RecordFilter {
-    /// The caller has borrowed `usual_bytes` already. `borrow` takes more bytes, until its result is dropped.
-    pub fn new<L: Send + 'static>(
-        usual_bytes: usize,
-        bytes_max: usize,
-        borrow: impl Fn(usize) -> L + Send + 'static,
-    ) -> Self {
-        let borrow = Box::new(move |bytes| Box::new(borrow(bytes)) as Box<dyn Send>);
-        Self { batches: BatchFilter::new(usual_bytes), borrow, usual_bytes, bytes_max, loan: None }
+    /// The round has reserved `usual_bytes` already.
+    pub fn new(workers: &RecordWorkers, usual_bytes: usize) -> Self {
+        Self { own: workers.dedicated(usual_bytes), workers: workers.clone() }
     }
 
     /// Calls `each` once with the key of every record.
@@ -34,10 +27,10 @@ impl RecordFilter {
         &mut self,
         batch: &RecordBatch,
         each: &mut dyn FnMut(&RecordKey<'_>),
-    ) -> Result<(), ConvertError> {
+    ) -> Result<(), UnreadableBatch> {
         let mut last = None;
-        self.with_memory(|batches| {
-            batches.for_each_key(batch, &mut |record| {
+        self.open(batch, |worker| {
+            worker.for_each_key(batch, &mut |record| {
                 // A second attempt begins with the first record again.
                 if Some(record.offset) > last {
                     last = Some(record.offset);
@@ -47,65 +40,52 @@ impl RecordFilter {
         })
     }
 
-    /// See [`BatchFilter::retain`].
+    /// See [`Worker::retain`].
     pub(super) fn retain(
         &mut self,
         batch: &RecordBatch,
         kept: &[bool],
         horizon: Option<TimestampMs>,
-    ) -> Result<Bytes, ConvertError> {
-        self.with_memory(|batches| batches.retain(batch, kept, horizon))
+    ) -> Result<RecordBatch, UnreadableBatch> {
+        self.open(batch, |worker| Ok(RecordBatch::parse(worker.retain(batch, kept, horizon)?)?))
     }
 
-    /// Repeats `work` with the most memory if the usual amount is too small.
-    fn with_memory<T>(
+    fn open<T>(
         &mut self,
-        mut work: impl FnMut(&mut BatchFilter) -> Result<T, ConvertError>,
-    ) -> Result<T, ConvertError> {
-        match work(&mut self.batches) {
-            Err(ConvertError::Memory) if self.loan.is_none() => {
-                self.loan = Some((self.borrow)(self.bytes_max - self.usual_bytes));
-                self.batches = BatchFilter::new(self.bytes_max);
-                work(&mut self.batches)
-            }
+        batch: &RecordBatch,
+        mut job: impl FnMut(&mut Worker) -> Result<T, ConvertError>,
+    ) -> Result<T, UnreadableBatch> {
+        let done = match job(&mut self.own) {
+            Err(ConvertError::Memory) => self.workers.run_blocking(JOB_BYTES, job),
             done => done,
-        }
-    }
-}
-
-impl fmt::Debug for RecordFilter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RecordFilter").finish_non_exhaustive()
+        };
+        done.map_err(|error| self.workers.limits().unreadable(batch.header(), error))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ottla_records::{BatchBuilder, Compression, NewRecord, recompress};
+    use ottla_records::{BatchBuilder, Compression, NewRecord};
 
     use super::*;
-    use crate::Budget;
 
     #[test]
-    fn a_large_key_borrows_memory_and_no_record_is_seen_twice() {
-        let budget = Budget::new(16 << 20);
-        for (len, left) in [(1, 16 << 20), (2 << 20, 9 << 20)] {
+    fn a_large_key_becomes_a_job_and_no_record_is_seen_twice() {
+        let workers = RecordWorkers::default();
+        for (len, used) in [(1, 0), (2 << 20, JOB_BYTES)] {
             let mut builder = BatchBuilder::new();
             for key in [vec![1], vec![2; len], vec![3]] {
                 builder.push(&NewRecord { key: Some(&key), ..NewRecord::default() }).unwrap();
             }
             let plain = RecordBatch::parse(builder.build().unwrap()).unwrap();
-            let batch = RecordBatch::parse(recompress(&plain, Compression::Lz4, 16 << 20).unwrap()).unwrap();
-            let new = || {
-                let budget = budget.clone();
-                RecordFilter::new(1 << 20, 8 << 20, move |bytes| budget.try_reserve(bytes))
-            };
-            let (mut filter, mut seen) = (new(), Vec::new());
-            filter.for_each(&batch, &mut |record| seen.push(record.offset.0)).unwrap();
-            assert_eq!((seen, budget.free()), (vec![0, 1, 2], left));
-            drop(filter);
-            assert_eq!(budget.free(), 16 << 20);
-            let kept = RecordBatch::parse(new().retain(&batch, &[false, true, true], None).unwrap()).unwrap();
+            let batch = RecordBatch::parse(
+                workers.dedicated(16 << 20).recompress(&plain, Compression::Lz4.into()).unwrap(),
+            )
+            .unwrap();
+            let (mut filter, mut seen) = (RecordFilter::new(&workers, 1 << 20), Vec::new());
+            filter.for_each(&batch, &mut |record| seen.push((record.offset.0, workers.used()))).unwrap();
+            assert_eq!((seen, workers.used()), (vec![(0, 0), (1, used), (2, used)], 0));
+            let kept = filter.retain(&batch, &[false, true, true], None).unwrap();
             assert_eq!(kept.header().record_count, 2);
         }
     }

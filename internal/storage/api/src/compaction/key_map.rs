@@ -5,10 +5,11 @@
 
 use std::{fmt, hint::black_box, ops::Range};
 
+use ottla_budget::UnreadableBatch;
 use ottla_records::{Offset, RecordBatch};
 use siphasher::sip128::SipHasher13;
 
-use super::{RecordFilter, UnreadableBatch};
+use super::filter::RecordFilter;
 
 /// A hash, and the number of its last record. Numbers count offsets from 1, so 0 is a free slot.
 type Slot = [u32; 5];
@@ -75,12 +76,11 @@ impl KeyMap {
         if header.is_control() || !self.wants(header.base_offset..header.next_offset()) {
             return Ok(());
         }
-        let added = filter.for_each(batch, &mut |record| {
+        filter.for_each(batch, &mut |record| {
             if let Some(key) = record.key.filter(|_| record.offset >= self.start) {
                 self.insert(key, record.offset);
             }
-        });
-        added.map_err(|error| UnreadableBatch(header.base_offset, error))
+        })
     }
 
     /// Adds the next record. It counts after [`flush`](Self::flush).

@@ -17,8 +17,7 @@ mod visibility;
 
 use std::time::Duration;
 
-use ottla_records::{ConvertError, Offset, TimestampMs};
-use thiserror::Error;
+use ottla_records::TimestampMs;
 
 pub use self::{
     filter::RecordFilter,
@@ -90,14 +89,6 @@ impl CleanerPace {
         Duration::from_secs_f64(bytes as f64 / self.bytes_per_second.max(1.0))
     }
 }
-
-/// The records of the batch at this offset cannot be read or compressed.
-#[derive(Debug, Error)]
-#[error(
-    "the batch at offset {0} cannot be read: {1}{advice}",
-    advice = if *.1 == ConvertError::Memory { "; raise memory.budget" } else { "" }
-)]
-pub struct UnreadableBatch(Offset, ConvertError);
 
 /// A round joins only segments of the same period, because retention goes by the newest record of a segment.
 pub fn retention_period(newest: TimestampMs, retention: Duration) -> i64 {

@@ -7,9 +7,10 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use ottla_records::{ConvertError, Offset, ProducerId, RecordBatch, TimestampMs};
+use ottla_budget::UnreadableBatch;
+use ottla_records::{Offset, ProducerId, RecordBatch, TimestampMs};
 
-use super::{UnreadableBatch, filter::RecordFilter, key_map::KeyMap, millis};
+use super::{filter::RecordFilter, key_map::KeyMap, millis};
 use crate::WallTime;
 
 /// A marker stays at least this long. A fetch that has just listed an aborted transaction must still find its end.
@@ -54,10 +55,6 @@ impl CompactionRules {
 
     /// Compacts a batch that is not aborted. Returns `None` if no record stays.
     pub fn apply(&mut self, batch: &RecordBatch) -> Result<Option<KeptBatch>, UnreadableBatch> {
-        self.compact(batch).map_err(|error| UnreadableBatch(batch.header().base_offset, error))
-    }
-
-    fn compact(&mut self, batch: &RecordBatch) -> Result<Option<KeptBatch>, ConvertError> {
         let header = batch.header();
         let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
         // A mirrored batch can bring a horizon, although the earlier values of its keys are still here.
@@ -81,7 +78,7 @@ impl CompactionRules {
             .filter(|_| horizon.is_none() && is_mapped)
             .map(|retention| TimestampMs(self.now.latest.0.saturating_add(millis(retention))));
         let batch = if new_horizon.is_some() || self.kept.contains(&false) {
-            RecordBatch::parse(self.filter.retain(batch, &self.kept, new_horizon)?)?
+            self.filter.retain(batch, &self.kept, new_horizon)?
         } else {
             batch.clone()
         };
@@ -89,7 +86,7 @@ impl CompactionRules {
     }
 
     /// Fills `kept`. Returns whether a tombstone stays.
-    fn choose_records(&mut self, batch: &RecordBatch, is_expired: bool) -> Result<bool, ConvertError> {
+    fn choose_records(&mut self, batch: &RecordBatch, is_expired: bool) -> Result<bool, UnreadableBatch> {
         let (header, mut has_tombstone) = (batch.header(), false);
         // This saves decompressing most batches of a log with few keys.
         if (header.base_offset.0..header.next_offset().0)
@@ -129,7 +126,7 @@ mod tests {
     }
 
     fn filter() -> RecordFilter {
-        RecordFilter::new(1 << 20, 1 << 20, drop)
+        RecordFilter::new(&ottla_budget::RecordWorkers::default(), 1 << 20)
     }
 
     fn rules(mapped_end: i64, earliest: i64, latest: i64) -> CompactionRules {
@@ -143,6 +140,6 @@ mod tests {
         let mut builder = BatchBuilder::new().base_offset(Offset(5));
         builder.push(&NewRecord { key: Some(b"k"), ..NewRecord::default() }).unwrap();
         let batch = RecordBatch::parse(builder.build().unwrap()).unwrap();
-        RecordBatch::parse(filter().retain(&batch, &[true], horizon.map(TimestampMs)).unwrap()).unwrap()
+        filter().retain(&batch, &[true], horizon.map(TimestampMs)).unwrap()
     }
 }

@@ -8,11 +8,8 @@
 
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
-use ottla_lean::task::spawn_blocking;
-use ottla_records::{
-    Batches, ConvertError, Offset, RecordBatch, TimestampMs, find_by_time, greatest_timestamp,
-};
+use ottla_budget::{DECODER_BYTES, UnreadableBatch, Worker};
+use ottla_records::{Batches, ConvertError, Offset, RecordBatch, TimestampMs};
 use ottla_storage::{AbortedSearch, FoundRecord, Log, ReadError, TimeQuery};
 
 use super::ClusterLog;
@@ -180,11 +177,10 @@ impl ClusterLog {
         }
         for placed in runs {
             let time = if placed.run.base < start {
-                let in_run = move |batches: Vec<RecordBatch>, memory| {
-                    let mut times = batches.iter().map(|batch| greatest_timestamp(batch, start, memory));
-                    times.try_fold(TimestampMs::NONE, |greatest, time| Ok(greatest.max(time?)))
+                let later = move |worker: &Worker, batch: &RecordBatch, so_far: Option<TimestampMs>| {
+                    Ok(so_far.max(Some(worker.greatest_timestamp(batch, start)?)))
                 };
-                self.examine(incarnation, &placed, in_run).await?
+                self.search_run(incarnation, &placed, later).await?.unwrap_or(TimestampMs::NONE)
             } else {
                 placed.run.max_time
             };
@@ -203,40 +199,41 @@ impl ClusterLog {
     ) -> Result<Option<FoundRecord>, ReadError> {
         for placed in runs.iter().filter(|it| it.run.max_time >= time || it.run.base < timestamps_known_from)
         {
-            let in_run = move |batches: Vec<RecordBatch>, memory| {
-                for batch in &batches {
-                    if let Some((offset, timestamp)) = find_by_time(batch, start, time, memory)? {
-                        return Ok(Some(FoundRecord {
-                            offset,
-                            timestamp,
-                            leader_epoch: batch.header().leader_epoch,
-                        }));
-                    }
+            let first = move |worker: &Worker, batch: &RecordBatch, so_far: Option<FoundRecord>| {
+                if so_far.is_some() {
+                    return Ok(so_far);
                 }
-                Ok(None)
+                let (found, leader_epoch) =
+                    (worker.find_by_time(batch, start, time)?, batch.header().leader_epoch);
+                Ok(found.map(|(offset, timestamp)| FoundRecord { offset, timestamp, leader_epoch }))
             };
-            if let Some(found) = self.examine(incarnation, placed, in_run).await? {
+            if let Some(found) = self.search_run(incarnation, placed, first).await? {
                 return Ok(Some(found));
             }
         }
         Ok(None)
     }
 
-    /// Gives the batches of a run to a function that may decompress them, within the given memory. That can take long,
-    /// so it runs on another thread than the heartbeats.
-    async fn examine<T: Send + 'static>(
+    /// Calls `step` on a worker with each batch of a run, and with its result for the batch before.
+    async fn search_run<T: Send + 'static>(
         &self,
         incarnation: &Incarnation,
         placed: &Placed,
-        examine: impl FnOnce(Vec<RecordBatch>, usize) -> Result<T, ConvertError> + Send + 'static,
-    ) -> Result<T, ReadError> {
-        let bytes: Bytes =
-            self.fetch_moved(incarnation, placed).await.map_err(|error| error.at(placed.run.base))?;
-        let memory = self.shared.limits.pending;
-        let _alone = self.shared.bucket.reserve(memory).await;
-        let examined =
-            spawn_blocking(move || examine(Batches::new(bytes).collect::<Result<_, _>>()?, memory));
-        let failed = |why: String| ReadError::Failed(format!("a batch cannot be searched: {why}").into());
-        examined.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
+        step: impl Fn(&Worker, &RecordBatch, Option<T>) -> Result<Option<T>, ConvertError> + Send + 'static,
+    ) -> Result<Option<T>, ReadError> {
+        let (base, limits) = (placed.run.base, self.shared.workers.limits());
+        let bytes = self.fetch_moved(incarnation, placed).await.map_err(|error| error.at(base))?;
+        // The run counts as a download until the job starts, so that searches cannot pile up runs. A second attempt must not
+        // hold that memory: it may wait for a writer, which may wait for the downloads of a merge.
+        let mut download = Some(self.shared.bucket.reserve(bytes.len()).await);
+        let search = move |worker: &mut Worker| {
+            drop(download.take());
+            Batches::new(bytes.clone()).try_fold(None, |so_far, batch| {
+                let batch = batch.map_err(|error| UnreadableBatch::Invalid(base, error.into()))?;
+                step(worker, &batch, so_far).map_err(|error| limits.unreadable(batch.header(), error))
+            })
+        };
+        let found = self.shared.workers.run(DECODER_BYTES, search).await;
+        found.map_err(|error| ReadError::Failed(error.to_string().into()))
     }
 }

@@ -4,9 +4,10 @@ use std::{convert::Infallible, ops::Range, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
+use ottla_budget::{Reservation, as_own_holder};
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LogId, TimestampMs, crc::crc32c};
-use ottla_storage::{Reservation, Shard, as_own_holder};
+use ottla_storage::Shard;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -62,9 +63,7 @@ pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> 
             let now = shared.time.now_for_age(state.producer_expiration);
             state.producers.expire(now, age_max);
             let index_bytes = state.runs * RUN_BYTES + state.producers.bytes();
-            shared
-                .cache
-                .set_size(shared.limits.cache.saturating_sub(index_bytes + shared.cleaning.borrowed()));
+            shared.cache.set_size(shared.limits.cache.saturating_sub(index_bytes));
             let backlog = state.inline_backlog();
             state.intake.allowance.note_backlog(backlog);
             (planner.plan(shared, &state), state.runs > shared.limits.runs / 4)

@@ -10,10 +10,11 @@ use std::{
     sync::Arc,
 };
 
+use ottla_budget::UnreadableBatch;
 use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{
     Log, LogSettings, WallTime,
-    compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, UnreadableBatch, retention_period},
+    compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, retention_period},
 };
 
 use super::{
@@ -55,13 +56,7 @@ impl Cleaner {
         let mut keys = KeyMap::new(&dirty, share.map_bytes(), &self.random.next_16());
         share.keep(keys.bytes());
         let loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
-        let (arena, turn) = (self.arena.clone(), self.team.large_loan.clone());
-        // A producer's batch was checked within the same limit.
-        let mut filter =
-            RecordFilter::new(BUFFER_BYTES, self.team.map_bytes + 2 * BUFFER_BYTES, move |bytes| {
-                let turn = turn.clone().blocking_lock_owned();
-                (arena.loan(bytes), turn)
-            });
+        let mut filter = RecordFilter::new(&self.readers.workers, BUFFER_BYTES);
         for closed in &plan.segments {
             let (start, base) = (dirty.start, closed.segment.base());
             if keys.wants(base..closed.end)

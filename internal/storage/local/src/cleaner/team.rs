@@ -1,11 +1,10 @@
 //! Divides logs and memory among the cleaner threads, and remembers the logs whose compaction has failed.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, time::Duration};
 
 use ottla_records::LogId;
 use ottla_storage::conditions::Case;
 use parking_lot::{Condvar, Mutex};
-use tokio::sync;
 
 use super::round::BUFFER_BYTES;
 
@@ -14,9 +13,7 @@ pub(crate) struct CleanerTeam {
     /// How many there are.
     pub(crate) size: usize,
     /// The memory for the keys of all of them.
-    pub(super) map_bytes: usize,
-    /// Held by the one cleaner that has borrowed the memory for a batch with an unusually large codec window.
-    pub(super) large_loan: Arc<sync::Mutex<()>>,
+    map_bytes: usize,
     pub(super) failed: Mutex<HashMap<LogId, Failure>>,
     usage: Mutex<Usage>,
     returned: Condvar,
@@ -46,14 +43,7 @@ impl CleanerTeam {
     /// The team gets fewer threads than wanted if their buffers would take more than half of the memory.
     pub(crate) fn new(wanted: usize, map_bytes: usize) -> Self {
         let size = wanted.min(map_bytes / (2 * BUFFER_BYTES)).max(1);
-        Self {
-            size,
-            map_bytes,
-            large_loan: Arc::default(),
-            failed: Mutex::default(),
-            usage: Mutex::default(),
-            returned: Condvar::new(),
-        }
+        Self { size, map_bytes, failed: Mutex::default(), usage: Mutex::default(), returned: Condvar::new() }
     }
 
     /// The number of the one thread that cleans a log.

@@ -121,6 +121,7 @@ mod tests {
             sync.files.clone(),
             Arc::new(ottla_storage::ManualClock::at(0)),
             Arc::default(),
+            Default::default(),
         ));
         let written = Arc::new(LocalLog::new(log, LogView::empty(base), LogSettings::default(), readers));
         // Large enough that the writer waits for write-back.

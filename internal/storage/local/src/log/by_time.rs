@@ -18,7 +18,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_records::{BatchHeader, Offset, RecordBatch, TimestampMs, find_by_time, greatest_timestamp};
+use ottla_budget::{DECODER_BYTES, UnreadableBatch, Worker};
+use ottla_records::{BatchHeader, Compression, ConvertError, Offset, RecordBatch, TimestampMs};
 use ottla_storage::{DiskFile, FoundRecord, Log, ReadError, TimeQuery};
 
 use super::{
@@ -41,8 +42,6 @@ use crate::{
     },
 };
 
-/// The most memory for the decompressed part of a batch, in bytes.
-const DECOMPRESS_MAX: usize = 64 << 20;
 /// How often a search begins again because retention has removed the segments that it read.
 const ATTEMPTS: usize = 4;
 
@@ -127,11 +126,11 @@ impl Readers {
         let (search, mut has_young) = (Search::new(self, log, segment)?, false);
         let walked = search.each_batch(None, Offset::ZERO, &mut |at, header| {
             let is_young = match header.lacks_max_timestamp() {
-                true => {
-                    greatest_in_batch(read_at(&search.file, at, header)?, Offset::ZERO)
-                        .unwrap_or(header.base_timestamp)
-                        >= limit
-                }
+                true => match greatest_in_batch(log, &read_at(&search.file, at, header)?, Offset::ZERO) {
+                    Ok(greatest) => greatest >= limit,
+                    Err(UnreadableBatch::TooLarge(_)) => true,
+                    Err(UnreadableBatch::Invalid(..)) => header.base_timestamp >= limit,
+                },
                 // Compaction writes segments again, and empty batches, however old the records are.
                 false => {
                     header.max_timestamp == TimestampMs::NONE
@@ -201,7 +200,7 @@ impl Readers {
                 }
             }
             let Some(entry) = in_tail else { return Ok(None) };
-            if let Some(found) = find_in_batch(parse(tail::bytes_of(log, &entry)?)?, from, time)? {
+            if let Some(found) = find_in_batch(log, &copy_from_tail(log, &entry)?, from, time)? {
                 return Ok(Some(found));
             }
             // The header promised a timestamp that no record has, or only a deleted one.
@@ -239,7 +238,7 @@ impl Readers {
     ) -> io::Result<Option<FoundRecord>> {
         let (search, mut found) = (Search::new(self, log, segment)?, None);
         search.run(search.start_for(from, time), from, &mut |at, header| {
-            found = find_at(&search.file, (at, header), from, time)?;
+            found = find_at(&search, (at, header), from, time)?;
             Ok(found.is_some())
         })?;
         // The CRC does not cover the epoch.
@@ -261,7 +260,7 @@ impl Readers {
         });
         let mut greatest = tail.0.unwrap_or(TimestampMs::NONE);
         if let Some(entry) = tail.1 {
-            greatest = greatest.max(greatest_in_batch(parse(tail::bytes_of(log, &entry)?)?, from)?);
+            greatest = greatest.max(greatest_in_batch(log, &copy_from_tail(log, &entry)?, from)?);
         }
         for segment in &segments {
             let in_segment = if segment.base() < from {
@@ -281,7 +280,7 @@ impl Readers {
             if header.base_offset >= from {
                 greatest = greatest.max(header.max_timestamp);
             } else if header.last_offset() >= from {
-                greatest = greatest.max(greatest_in_batch(read_at(&search.file, at, header)?, from)?);
+                greatest = greatest.max(greatest_in_batch(log, &read_at(&search.file, at, header)?, from)?);
             }
             Ok(false)
         })?;
@@ -449,7 +448,7 @@ fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> io::Result<T>) -> Resul
 
 /// Searches the batch at a position of a segment, if its header allows a match.
 fn find_at(
-    file: &LogFile,
+    Search { log, file, .. }: &Search<'_>,
     (at, header): (u64, &BatchHeader),
     from: Offset,
     time: TimestampMs,
@@ -457,7 +456,7 @@ fn find_at(
     if header.last_offset() < from || (header.max_timestamp < time && !header.lacks_max_timestamp()) {
         return Ok(None);
     }
-    let Some(found) = find_in_batch(read_at(file, at, header)?, from, time)? else { return Ok(None) };
+    let Some(found) = find_in_batch(log, &read_at(file, at, header)?, from, time)? else { return Ok(None) };
     // The CRC does not cover the offset, and a damaged one looks like a gap in a cleaned segment.
     if ends_too_late(&file.segment, header, None, || header_at(file, at + header.length as u64))? {
         return Err(damaged(file));
@@ -465,14 +464,37 @@ fn find_at(
     Ok(Some(found))
 }
 
-fn find_in_batch(batch: RecordBatch, from: Offset, time: TimestampMs) -> io::Result<Option<FoundRecord>> {
-    let found = find_by_time(&batch, from, time, DECOMPRESS_MAX).map_err(io::Error::other)?;
+fn find_in_batch(
+    log: &LocalLog,
+    batch: &RecordBatch,
+    from: Offset,
+    time: TimestampMs,
+) -> io::Result<Option<FoundRecord>> {
+    let found = open(log, batch, |worker| worker.find_by_time(batch, from, time))?;
     let leader_epoch = batch.header().leader_epoch;
     Ok(found.map(|(offset, timestamp)| FoundRecord { offset, timestamp, leader_epoch }))
 }
 
-fn greatest_in_batch(batch: RecordBatch, from: Offset) -> io::Result<TimestampMs> {
-    greatest_timestamp(&batch, from, DECOMPRESS_MAX).map_err(io::Error::other)
+fn greatest_in_batch(
+    log: &LocalLog,
+    batch: &RecordBatch,
+    from: Offset,
+) -> Result<TimestampMs, UnreadableBatch> {
+    open(log, batch, |worker| worker.greatest_timestamp(batch, from))
+}
+
+/// Runs a search in a batch. Only a compressed batch needs memory, and may wait for it.
+fn open<T>(
+    log: &LocalLog,
+    batch: &RecordBatch,
+    mut search: impl FnMut(&mut Worker) -> Result<T, ConvertError>,
+) -> Result<T, UnreadableBatch> {
+    let (workers, header) = (&log.readers.workers, batch.header());
+    let found = match header.compression() {
+        Ok(Compression::None) => search(&mut workers.dedicated(0)),
+        _ => workers.run_blocking(DECODER_BYTES, search),
+    };
+    found.map_err(|error| workers.limits().unreadable(header, error))
 }
 
 /// Reads a batch that a walk has found intact.
@@ -481,6 +503,11 @@ fn read_at(file: &dyn DiskFile, at: u64, header: &BatchHeader) -> io::Result<Rec
     let read = file.read_at(&mut bytes, at)?;
     bytes.truncate(read);
     parse(bytes.into())
+}
+
+/// A search must not hold the arena while it waits for the workers, because writers hold them while they wait for the arena.
+fn copy_from_tail(log: &LocalLog, entry: &TailEntry) -> io::Result<RecordBatch> {
+    parse(Bytes::copy_from_slice(&tail::bytes_of(log, entry)?))
 }
 
 fn parse(bytes: Bytes) -> io::Result<RecordBatch> {

@@ -10,6 +10,7 @@
 use std::{collections::VecDeque, fmt, io, sync::Arc, thread::JoinHandle};
 
 use bytes::Bytes;
+use ottla_budget::{RecordWorkers, UNTAKEN_BYTES_PER_READER, Untaken, WorkerLimits};
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{
     Clock, DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece,
@@ -27,7 +28,6 @@ use crate::{
         reread::SegmentOrigin,
         seek::{FoundBatch, SCAN, Seek},
         tail,
-        untaken::Untaken,
         view::{LogView, Place},
     },
     scrub::KnownDamage,
@@ -50,7 +50,7 @@ const COPY_MAX: u64 = 1 << 20;
 const EMPTY_BATCHES_MAX: usize = 10_000;
 
 /// A read for somebody who waits for the answer.
-type Request = Box<dyn FnOnce(&Readers, &mut Untaken) + Send>;
+type Request = Box<dyn FnOnce(&Readers, &Arc<Untaken>) + Send>;
 
 /// Work for a reader thread.
 enum Job {
@@ -64,6 +64,7 @@ pub(crate) struct Readers {
     pub(super) files: Arc<SegmentFiles>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) damage: Arc<KnownDamage>,
+    pub(crate) workers: RecordWorkers,
     queue: Mutex<Queue>,
     wake: Condvar,
 }
@@ -80,8 +81,20 @@ struct Queue {
 
 impl Readers {
     /// Creates readers of these files. Starts no thread yet.
-    pub(crate) fn new(files: Arc<SegmentFiles>, clock: Arc<dyn Clock>, damage: Arc<KnownDamage>) -> Self {
-        Self { files, clock, damage, queue: Mutex::default(), wake: Condvar::new() }
+    pub(crate) fn new(
+        files: Arc<SegmentFiles>,
+        clock: Arc<dyn Clock>,
+        damage: Arc<KnownDamage>,
+        workers: WorkerLimits,
+    ) -> Self {
+        Self {
+            files,
+            clock,
+            damage,
+            workers: RecordWorkers::new(workers),
+            queue: Mutex::default(),
+            wake: Condvar::new(),
+        }
     }
 
     /// Starts a reader thread.
@@ -102,9 +115,9 @@ impl Readers {
     }
 
     fn run(&self) {
-        let mut untaken = Untaken::default();
+        let untaken = Untaken::new(UNTAKEN_BYTES_PER_READER);
         loop {
-            untaken.wait_for_room();
+            untaken.pause_thread();
             let job = {
                 let mut queue = self.queue.lock();
                 loop {
@@ -124,7 +137,7 @@ impl Readers {
                 }
             };
             match job {
-                Job::Answer(request) => request(self, &mut untaken),
+                Job::Answer(request) => request(self, &untaken),
                 Job::Ahead(segment, epochs) => self.read_ahead(segment, epochs),
                 Job::Rebuild(segment, settings) => self.rebuild(&segment, &settings),
             }
@@ -182,7 +195,7 @@ impl Readers {
         copied: fn(&T) -> usize,
     ) -> Result<T, ReadError> {
         let (answer, result) = oneshot::channel();
-        let request = move |readers: &Self, untaken: &mut Untaken| {
+        let request = move |readers: &Self, untaken: &Arc<Untaken>| {
             // Skip the read if nobody waits for it any more.
             if !answer.is_closed() {
                 let result = read(readers);

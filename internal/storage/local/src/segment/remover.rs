@@ -355,7 +355,12 @@ mod tests {
         let mut remover = remover_on(&disk);
         let (id, readers) = (
             LogId(1),
-            Arc::new(Readers::new(remover.files.clone(), Arc::new(ManualClock::at(0)), Arc::default())),
+            Arc::new(Readers::new(
+                remover.files.clone(),
+                Arc::new(ManualClock::at(0)),
+                Arc::default(),
+                Default::default(),
+            )),
         );
         let log = Arc::new(LocalLog::new(id, LogView::empty(Offset(0)), LogSettings::default(), readers));
         for dir in [remover.files.root(), &remover.files.dir(id)] {

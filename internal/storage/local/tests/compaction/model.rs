@@ -1,7 +1,10 @@
 //! A compacted log, and everything that was written to it.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 use std::{path::Path, sync::Arc, time::Duration};
 
+use ottla_conformance as conformance;
 use ottla_lean::SortedMap;
 use ottla_records::{
     BatchBuilder, BatchHeader, Batches, Compression, LogId, Marker, NewRecord, Offset, Outcome,
@@ -12,7 +15,6 @@ use ottla_storage::{
     ReadRequest, SeededRandom, Stamp,
 };
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
-use ottla_storage_memory::conformance;
 
 use super::harness::Store;
 

@@ -14,25 +14,21 @@
 //! converted records of all partitions together have a limit too. The client fetches the rest with its next
 //! request.
 
-use std::{rc::Rc, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_lean::resize_zeroed;
+use ottla_budget::{INLINE_BYTES, JobError, RecordTooLarge, UnreadableBatch, Worker, WorkerLimits};
+use ottla_engine::MemoryFor;
 use ottla_protocol::ErrorCode;
 use ottla_records::{
-    BatchHeader, Batches, Compression, Offset,
-    convert::{ConvertError, MessageFormat, downgrade, recompress, usual_memory},
+    BatchHeader, Batches, Compression, Offset, RecordBatch,
+    convert::{ConvertError, MessageFormat, usual_memory},
 };
-use ottla_storage::{FileRange, Log, ReadError, ReadPiece, ReadRequest};
+use ottla_storage::{FileRange, Log, Read, ReadError, ReadPiece, ReadRequest};
 use thiserror::Error;
 
 use super::{PartitionResult, Slot, failed};
-use crate::{
-    context::Context,
-    conversion::{ConversionPermit, Input, Room, Unconverted},
-    fetch_session::Fetching,
-    reply::Part,
-};
+use crate::{context::Context, fetch_session::Fetching, reply::Part};
 
 /// The maximum number of bytes to convert per partition and response, unless the first batch is larger.
 pub(super) const PARTITION_BYTES_MAX: usize = 1 << 20;
@@ -74,13 +70,18 @@ enum Failure {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error(transparent)]
-    Convert(#[from] Unconverted),
+    Convert(#[from] UnreadableBatch),
+}
+
+impl JobError for Failure {
+    fn needs_memory(&self) -> bool {
+        matches!(self, Self::Convert(error) if error.needs_memory())
+    }
 }
 
 /// Converts the records of partitions whose first batch the client cannot read.
 pub(super) async fn convert(context: &Context, readable: Readable, fetching: &Fetching, slots: &mut [Slot]) {
-    let mut permit = context.conversions.permit().await;
-    let mut room = context.conversions.answer_bytes_max();
+    let (mut bytes_left, mut may_wait) = (context.broker().settings().memory.converted_response, true);
     // Old clients list their partitions in the same order each time. Starting with a random one ensures that
     // each partition is served eventually.
     let first = context.broker().random().next_u64() as usize % slots.len();
@@ -94,12 +95,14 @@ pub(super) async fn convert(context: &Context, readable: Readable, fetching: &Fe
         let asked = &fetching.partitions[index].from;
         let offset = slot.skipped_to.unwrap_or(Offset(asked.fetch_offset));
         let partition_max = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
-        let bytes_max = partition_max.min(PARTITION_BYTES_MAX).min(room);
+        let bytes_max = partition_max.min(PARTITION_BYTES_MAX).min(bytes_left);
         let end = slot.result.aborted.as_ref().map_or(log.bounds().high_watermark, |list| list.end);
-        let converted = match room {
+        let converted = match bytes_left {
             0 => Ok(Found::Nothing),
             _ => {
-                Stored { log, readable, bytes_max, end }.convert(&mut permit, offset, slot.result.bytes).await
+                Stored { log, readable, bytes_max, end, may_wait }
+                    .convert(context, offset, slot.result.bytes)
+                    .await
             }
         };
         slot.result = match converted {
@@ -110,19 +113,17 @@ pub(super) async fn convert(context: &Context, readable: Readable, fetching: &Fe
                 PartitionResult { more: false, ..slot.result.converted(None) }
             }
             Err(Failure::Read(error)) => failed(context, log, &error),
-            Err(Failure::Convert(error @ Unconverted::Busy)) => {
-                // The client will retry. There would be no memory for the other partitions either.
-                room = 0;
-                context.broker().failed("converting records for an old consumer", &error);
-                slot.result.converted(None)
-            }
-            Err(Failure::Convert(Unconverted::Impossible(error))) => {
-                let why = format!("offset {offset}: {error}");
-                context.broker().failed_in(&log.name(), "converting records for an old consumer", &why);
+            Err(Failure::Convert(error)) => {
+                context.broker().failures().failed_in(
+                    &log.name(),
+                    "converting records for an old consumer",
+                    &error,
+                );
                 slot.result.refused(ErrorCode::CORRUPT_MESSAGE)
             }
         };
-        room = room.saturating_sub(slot.result.bytes);
+        may_wait &= slot.result.bytes == 0;
+        bytes_left = bytes_left.saturating_sub(slot.result.bytes);
     }
 }
 
@@ -142,6 +143,8 @@ struct Stored<'a> {
     bytes_max: usize,
     /// The client gets no record from here on.
     end: Offset,
+    /// False if the response holds memory already.
+    may_wait: bool,
 }
 
 impl Stored<'_> {
@@ -149,24 +152,47 @@ impl Stored<'_> {
     /// records for consumers.
     async fn convert(
         &self,
-        permit: &mut ConversionPermit,
+        context: &Context,
         mut offset: Offset,
         mut size: usize,
     ) -> Result<Found, Failure> {
+        let (memory, workers) = (&context.memory, context.broker().workers());
+        // This also covers the stored records, while they wait for a worker.
+        let mut expected = 2 * size;
         loop {
+            let mut held = match self.may_wait {
+                true => {
+                    context
+                        .broker()
+                        .env()
+                        .wait_for_memory(MemoryFor::Responses, memory.reserve_converted(expected))
+                        .await
+                }
+                false => memory.try_reserve_converted(expected),
+            };
+            if held.is_none() {
+                return Ok(Found::Nothing);
+            }
             let request = ReadRequest::new(offset, size.min(PARTITION_BYTES_MAX));
             let read = self.log.read_now_or_later(ReadRequest { end: self.end, ..request }).await?;
-            let (loaded, pieces) = (read.bytes(), Arc::new(read.pieces));
-            let codec_memory = may_be_compressed(&pieces).then(|| usual_memory(loaded));
-            let input = Input { size: loaded, codec_memory, loaded };
-            let (readable, bytes_max) = (self.readable, self.bytes_max);
-            let work = move |room| {
-                let records = load(&pieces)?;
-                convert_batches(&records, readable, offset, bytes_max, room)
+            let (loaded, readable, bytes_max) = (read.bytes(), self.readable, self.bytes_max);
+            let mut job = Conversion { read, readable, from: offset, bytes_max, limits: workers.limits() };
+            let Converted { bytes, next } = if loaded <= INLINE_BYTES && !may_be_compressed(&job.read.pieces)
+            {
+                job.run(&mut Worker::inline())?
+            } else {
+                job.read.release_arena();
+                workers.run(loaded + usual_memory(loaded), move |worker| job.run(worker)).await?
             };
-            let (Converted { bytes, next }, room) = permit.convert(input, work).await?;
+            if bytes.len() > expected {
+                drop(held);
+                (held, expected) = (memory.try_reserve_converted(bytes.len()), bytes.len());
+            }
+            // A result without memory is dropped, and made again when the memory is free.
+            let Some(mut held) = held else { continue };
             if !bytes.is_empty() {
-                return Ok(Found::Records(part(bytes, room)));
+                held.iter_mut().for_each(|it| it.shrink(bytes.len()));
+                return Ok(Found::Records(Part::Converted { bytes, _memory: Box::new(held) }));
             }
             if next == offset {
                 return Ok(Found::Nothing);
@@ -174,14 +200,9 @@ impl Stored<'_> {
             if next >= self.end {
                 return Ok(Found::End);
             }
-            (offset, size) = (next, PARTITION_BYTES_MAX);
+            (offset, size, expected) = (next, PARTITION_BYTES_MAX, 2 * PARTITION_BYTES_MAX);
         }
     }
-}
-
-fn part(bytes: Bytes, mut room: Room) -> Part {
-    room.shrink(bytes.len());
-    Part::Converted { bytes, _room: Rc::new(room) }
 }
 
 /// Converted records.
@@ -191,45 +212,58 @@ struct Converted {
     next: Offset,
 }
 
-/// Converts batches one by one, up to `bytes_max` bytes but at least one batch. The last batch in `records`
-/// may be truncated; it is then omitted.
-fn convert_batches(
-    records: &Bytes,
+/// The job that converts one read.
+struct Conversion {
+    read: Read,
     readable: Readable,
     from: Offset,
     bytes_max: usize,
-    room: usize,
-) -> Result<Converted, ConvertError> {
-    let (mut first, mut all, mut next) = (Bytes::new(), Vec::new(), from);
-    for batch in Batches::new(records.clone()).map_while(Result::ok) {
-        let used = first.len() + all.capacity();
-        let converted = match readable {
-            Readable::Messages(format) => downgrade(&batch, format, from, room.saturating_sub(used)),
+    limits: WorkerLimits,
+}
+
+impl Conversion {
+    /// Converts up to `bytes_max` bytes, but at least one batch. Omits a truncated last batch.
+    fn run(&self, worker: &mut Worker) -> Result<Converted, Failure> {
+        let (mut parts, mut size, mut next) = (Vec::new(), 0, self.from);
+        for batch in Batches::new(self.load(worker)?).map_while(Result::ok) {
+            let part = match self.convert(worker, &batch) {
+                Ok(part) if size == 0 => part,
+                Err(error) if size == 0 => return Err(self.limits.unreadable(batch.header(), error).into()),
+                // Joining the parts copies them.
+                Ok(part) if size + part.len() <= self.bytes_max.min(worker.bytes_left()) => part,
+                // The client will fetch this batch with its next request.
+                _ => break,
+            };
+            (size, next) = (size + part.len(), batch.header().next_offset());
+            parts.extend((!part.is_empty()).then_some(part));
+        }
+        Ok(Converted {
+            bytes: if let [only] = &parts[..] { only.clone() } else { parts.concat().into() },
+            next,
+        })
+    }
+
+    fn convert(&self, worker: &mut Worker, batch: &RecordBatch) -> Result<Bytes, ConvertError> {
+        match self.readable {
+            Readable::Messages(format) => worker.downgrade(batch, format, self.from),
             _ if batch.header().compression() == Ok(Compression::Zstd) => {
-                recompress(&batch, Compression::Gzip, room.saturating_sub(used))
+                worker.recompress(batch, Compression::Gzip.into())
             }
             _ => Ok(batch.bytes().clone()),
-        };
-        let converted = match converted {
-            Ok(converted) => converted,
-            Err(error) if first.is_empty() => return Err(error),
-            // The client will fetch this batch with its next request.
-            Err(_) => break,
-        };
-        let size = first.len().max(all.len()) + converted.len();
-        if first.is_empty() {
-            first = converted;
-        } else if size > bytes_max || used + 2 * size > room {
-            break;
-        } else {
-            if all.is_empty() {
-                all.extend_from_slice(&first);
-            }
-            all.extend_from_slice(&converted);
         }
-        next = batch.header().next_offset();
     }
-    Ok(Converted { bytes: if all.is_empty() { first } else { all.into() }, next })
+
+    /// Joins the bytes of all pieces.
+    fn load(&self, worker: &mut Worker) -> Result<Bytes, Failure> {
+        let size = self.read.bytes();
+        worker.take(size).map_err(|_| UnreadableBatch::TooLarge(RecordTooLarge::new(self.from, size)))?;
+        if let [ReadPiece::Memory(bytes)] = &self.read.pieces[..] {
+            return Ok(bytes.clone());
+        }
+        let mut loaded = vec![0; size];
+        ReadPiece::copy(&self.read.pieces, 0, &mut loaded)?;
+        Ok(loaded.into())
+    }
 }
 
 /// The number of bytes before the first zstd batch; `usize::MAX` if there is none.
@@ -276,24 +310,4 @@ fn may_be_compressed(pieces: &[ReadPiece]) -> bool {
         // Worker threads read files, so this does not look at their contents.
         ReadPiece::File(_) => true,
     })
-}
-
-/// Joins the bytes of all pieces.
-fn load(pieces: &[ReadPiece]) -> Result<Bytes, ConvertError> {
-    if let [ReadPiece::Memory(bytes)] = pieces {
-        return Ok(bytes.clone());
-    }
-    let mut loaded = Vec::with_capacity(pieces.iter().map(ReadPiece::len).sum());
-    for piece in pieces {
-        match piece {
-            ReadPiece::Memory(bytes) => loaded.extend_from_slice(bytes),
-            ReadPiece::File(range) => {
-                let at = loaded.len();
-                resize_zeroed(&mut loaded, at + range.len as usize);
-                let read = range.file.read_at(&mut loaded[at..], range.at).unwrap_or(0);
-                loaded.truncate(at + read);
-            }
-        }
-    }
-    Ok(loaded.into())
 }

@@ -24,11 +24,12 @@ use std::{
     time::Duration,
 };
 
+use ottla_budget::UnreadableBatch;
 use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     CleanerPace, Log, ReadError, StorageMetrics,
-    compaction::{CLEANER_PAUSE_MIN, UnreadableBatch},
+    compaction::CLEANER_PAUSE_MIN,
     conditions::{Case, causes::COMPACTION_FAILS},
 };
 use parking_lot::Mutex;
@@ -56,7 +57,6 @@ pub(crate) struct Cleaning {
     /// The cleaner waits until this is set.
     pace: watch::Sender<Option<CleanerPace>>,
     reserved: Arc<AtomicUsize>,
-    borrowed: Arc<AtomicUsize>,
     metrics: Mutex<StorageMetrics>,
 }
 
@@ -70,15 +70,10 @@ impl Cleaning {
         self.reserved.load(Ordering::Relaxed)
     }
 
-    /// The memory that the current round takes from the cache, to decompress large batches.
-    pub(super) fn borrowed(&self) -> usize {
-        self.borrowed.load(Ordering::Relaxed)
-    }
-
     /// Metrics in which only the fields of compaction are set.
     pub(crate) fn metrics(&self) -> StorageMetrics {
         let mut metrics = self.metrics.lock().clone();
-        metrics.memory.compaction = self.reserved() + self.borrowed();
+        metrics.memory.compaction = self.reserved();
         metrics
     }
 

@@ -5,10 +5,11 @@
 
 use std::{mem, ops::Range};
 
+use ottla_budget::{CompactionPlan, Reservation};
 use ottla_lean::task::spawn_blocking;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
-    CleanerPace, Log, LogSettings, Reservation,
+    CleanerPace, Log, LogSettings,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, retention_period},
 };
 use tokio::time::Instant;
@@ -21,44 +22,16 @@ use super::{
 };
 use crate::{
     meta::SegmentRow,
-    options::Limits,
     shared::{Incarnation, Shared},
     upkeep::save::{Addition, Snapshot, save},
 };
-
-/// Even with very little memory, a batch may take this much to be decompressed.
-const CODEC_BYTES_MIN: usize = 8 << 20;
-
-/// The memory of a round, in bytes. It leaves at least an eighth of the memory for merging to the merges.
-#[derive(Clone, Copy)]
-pub(super) struct Sizes {
-    keys: usize,
-    /// A new segment ends at this size. The rest of its last chunk goes into the next one.
-    output: usize,
-    /// One download, unless a run is larger.
-    pub(super) chunk: usize,
-    /// For decompression. A batch that needs more borrows it from the cache.
-    codecs: usize,
-}
-
-impl Sizes {
-    fn new(limits: &Limits) -> Self {
-        let part = limits.merging / 16;
-        Self { keys: 6 * part, output: limits.merged.min(4 * part), chunk: part, codecs: 2 * part }
-    }
-
-    /// All but the keys.
-    fn buffers(self) -> usize {
-        self.output + 2 * self.chunk + self.codecs
-    }
-}
 
 /// The state that the steps of a round share.
 pub(super) struct Round<'a> {
     pub(super) shared: &'a Shared,
     pub(super) incarnation: &'a Incarnation,
     pub(super) served: &'a Served,
-    pub(super) sizes: Sizes,
+    pub(super) sizes: CompactionPlan,
     /// When the last download or upload was allowed.
     allowed_at: Instant,
 }
@@ -88,8 +61,7 @@ pub(super) async fn clean(
     mut dirty: Range<Offset>,
 ) -> Result<bool, Stop> {
     let (shared, began) = (&*served.log.shared, Instant::now());
-    let mut round =
-        Round { shared, incarnation, served, sizes: Sizes::new(&shared.limits), allowed_at: began };
+    let mut round = Round { shared, incarnation, served, sizes: shared.limits.compaction, allowed_at: began };
     let mut failure = None;
     let Mapped { keys, filter, memory: _memory } = loop {
         match round.map_keys(plan.segments, &dirty).await {
@@ -153,13 +125,12 @@ impl Round<'_> {
         segments: &[SegmentRow],
         dirty: &Range<Offset>,
     ) -> Result<Mapped, (Offset, Stop)> {
-        let Shared { environment, cleaning, merging, limits, .. } = self.shared;
+        let Shared { environment, cleaning, merging, workers, .. } = self.shared;
         let keys = KeyMap::new(dirty, self.sizes.keys, &environment.random.next_16());
         // The budget rounds up. A merge that takes all the rest must not wait for that remainder.
-        let bytes = (keys.bytes() + self.sizes.buffers()).next_multiple_of(1024);
+        let bytes = (keys.bytes() + self.sizes.buffers).next_multiple_of(1024);
         let memory = (Counted::new(&cleaning.reserved, bytes), merging.reserve(bytes).await);
-        let (borrowed, most) = (cleaning.borrowed.clone(), limits.pending.max(CODEC_BYTES_MIN));
-        let filter = RecordFilter::new(self.sizes.codecs, most, move |bytes| Counted::new(&borrowed, bytes));
+        let filter = RecordFilter::new(workers, self.sizes.codecs);
         let mut mapped = Mapped { keys, filter, memory };
         for row in segments {
             if mapped.keys.wants(row.base..row.end) {

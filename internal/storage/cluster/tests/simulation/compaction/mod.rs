@@ -1,6 +1,8 @@
 //! Compaction: when it happens, and what readers see meanwhile. `model` tests it against a map, and
 //! `retention` together with the deletion of old records.
 
+#![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
+
 mod followers;
 mod model;
 mod retention;
