@@ -6,7 +6,9 @@
 
 use std::{ops::Range, sync::Arc};
 
+use bytes::Bytes;
 use ottla_records::{BatchError, BatchHeader, Batches, Offset, ProducerId, RecordBatch, batch::HEADER_SIZE};
+pub use ottla_settings::Isolation;
 use ottla_storage::{AbortedSearch, Log, LogBounds, Read, ReadError, ReadPiece, ReadRequest};
 
 /// [`read_stored`] lists at most one aborted transaction for this many requested bytes. Its records end before the next one.
@@ -15,23 +17,6 @@ const BYTES_PER_ABORTED: usize = 1024;
 const ABORTED_LIMITS: (usize, usize) = (16, 2048);
 /// The most aborted transactions in one call of [`read_visible`].
 const ABORTED_MAX: usize = 256;
-
-/// Whether a consumer sees the records of open and aborted transactions.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Isolation {
-    Uncommitted,
-    Committed,
-}
-
-impl Isolation {
-    /// The consumer sees no record from this offset on.
-    pub fn end(self, bounds: LogBounds) -> Offset {
-        match self {
-            Self::Uncommitted => bounds.high_watermark,
-            Self::Committed => bounds.last_stable,
-        }
-    }
-}
 
 /// The aborted transactions among the records of a read.
 #[derive(Clone, Debug)]
@@ -76,8 +61,8 @@ pub async fn read_stored(
         return Ok((log.read_now_or_later(request).await?, None));
     }
     let LogBounds { log_start, last_stable, .. } = log.bounds();
-    let has_room = request.at_least_one || request.max_bytes > 0;
-    let mut aborted = if has_room && (log_start..last_stable).contains(&request.offset) {
+    let wants_records = request.at_least_one || request.max_bytes > 0;
+    let mut aborted = if wants_records && (log_start..last_stable).contains(&request.offset) {
         let max = (request.max_bytes / BYTES_PER_ABORTED).clamp(ABORTED_LIMITS.0, ABORTED_LIMITS.1);
         AbortedList::find(log, request.offset..last_stable, max).await?
     } else {
@@ -118,76 +103,100 @@ pub async fn read_visible(
             Isolation::Committed => AbortedList::find(log, start..end, ABORTED_MAX).await?,
         };
         let read = log.read_now_or_later(ReadRequest::new(start, max_bytes)).await?;
-        Ok(VisibleRead { start, read: Some(read), aborted })
+        Ok(VisibleRead { start, stored: Some(read), aborted })
     };
     match reading.await {
         Err(ReadError::OutOfRange { bounds, .. }) if start < bounds.log_start => {
-            Ok(VisibleRead { start, read: None, aborted: AbortedList::empty(bounds.log_start.min(end)) })
+            Ok(VisibleRead { start, stored: None, aborted: AbortedList::empty(bounds.log_start.min(end)) })
         }
         read => read,
     }
 }
 
-/// The result of [`read_visible`]. Its bytes may still be in files.
+/// The result of [`read_visible`]. Its bytes may still be in files. A `RecordReader` opens them.
 #[derive(Debug)]
 pub struct VisibleRead {
     start: Offset,
     /// `None` if the offsets were deleted.
-    read: Option<Read>,
+    pub(crate) stored: Option<Read>,
     aborted: AbortedList,
 }
 
 impl VisibleRead {
     /// How many of the offsets were deleted from the start of the log.
     pub fn deleted(&self) -> u64 {
-        if self.read.is_some() { 0 } else { self.aborted.end.0.abs_diff(self.start.0) }
+        if self.stored.is_some() { 0 } else { self.aborted.end.0.abs_diff(self.start.0) }
     }
 
-    /// The memory that [`load`](Self::load) needs.
+    /// The stored size of its batches.
     pub fn bytes(&self) -> usize {
-        self.read.as_ref().map_or(0, Read::bytes)
+        self.stored.as_ref().map_or(0, Read::bytes)
     }
 
     /// Whether [`load`](Self::load) reads no file, and so does not block.
-    pub fn is_in_memory(&self) -> bool {
-        self.read.iter().flat_map(|read| &read.pieces).all(|piece| matches!(piece, ReadPiece::Memory(_)))
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.stored.iter().flat_map(|read| &read.pieces).all(|piece| matches!(piece, ReadPiece::Memory(_)))
     }
 
-    /// The requested offsets of the first batch, for a caller that has no memory to load it. They are empty if it lies after them.
-    pub fn first_offsets(&self) -> Result<Range<Offset>, ReadError> {
-        let bytes = self.read.as_ref().map(|read| read.load(HEADER_SIZE)).transpose()?.unwrap_or_default();
-        let header =
-            BatchHeader::parse(&bytes).map_err(|error| ReadError::Failed(error.to_string().into()))?;
-        let within = |offset: Offset| offset.max(self.start).min(self.aborted.end);
-        Ok(within(header.base_offset)..within(header.next_offset()))
+    /// The offsets that it can cover at most.
+    pub(crate) fn offsets(&self) -> Range<Offset> {
+        self.start..self.aborted.end
     }
 
-    pub fn load(&self) -> Result<VisibleBatches, ReadError> {
-        let bytes = self.read.as_ref().map(|read| read.load(usize::MAX)).transpose()?.unwrap_or_default();
+    /// Covers the first batch without loading it. Returns its header if the consumer would see it.
+    pub(crate) fn pass_first_batch(&self) -> Result<(Option<BatchHeader>, Covered), ReadError> {
+        let header = BatchHeader::parse(&self.first_bytes(HEADER_SIZE)?)
+            .map_err(|error| ReadError::Failed(error.to_string().into()))?;
+        let mut covered = Covered::without_batches(self.start..self.start);
+        let is_visible = covered.add(&header, self.aborted.end) && self.aborted.clone().is_visible(&header);
+        Ok((is_visible.then_some(header), covered))
+    }
+
+    pub(crate) fn load(&self) -> Result<VisibleBatches, ReadError> {
+        let bytes = self.first_bytes(usize::MAX)?;
         // Without a batch, retention or compaction has removed them all.
         let end = if bytes.is_empty() { self.aborted.end } else { self.start };
-        let (batches, aborted) = (Batches::new(bytes), self.aborted.clone());
-        Ok(VisibleBatches {
-            batches,
-            aborted,
-            covered: self.start..end,
-            stored_bytes: 0,
-            has_gaps: end > self.start,
-        })
+        let covered = Covered::without_batches(self.start..end);
+        Ok(VisibleBatches { batches: Batches::new(bytes), aborted: self.aborted.clone(), covered })
+    }
+
+    fn first_bytes(&self, max: usize) -> Result<Bytes, ReadError> {
+        self.stored.as_ref().map_or(Ok(Bytes::new()), |read| read.load(max))
+    }
+}
+
+/// The batches that a read has passed, including those that the consumer does not see.
+#[derive(Debug)]
+pub struct Covered {
+    /// They may start before the requested offsets, and end within them. The next read begins there.
+    pub offsets: Range<Offset>,
+    pub stored_bytes: usize,
+    /// Whether the log lacks some of these offsets. Markers and aborted records are no gaps.
+    pub has_gaps: bool,
+}
+
+impl Covered {
+    fn without_batches(offsets: Range<Offset>) -> Self {
+        Self { has_gaps: !offsets.is_empty(), offsets, stored_bytes: 0 }
+    }
+
+    /// Adds the next batch. Returns whether it begins before `end`.
+    fn add(&mut self, header: &BatchHeader, end: Offset) -> bool {
+        let is_within = header.base_offset < end;
+        self.has_gaps |= end.min(header.base_offset) > self.offsets.end
+            || (is_within && header.record_count <= header.last_offset_delta);
+        self.offsets = self.offsets.start.min(header.base_offset)..end.min(header.next_offset());
+        self.stored_bytes += if is_within { header.length } else { 0 };
+        is_within
     }
 }
 
 /// The batches that a consumer sees. The first and the last one may have records outside the requested offsets.
 #[derive(Debug)]
-pub struct VisibleBatches {
+pub(crate) struct VisibleBatches {
     batches: Batches,
     aborted: AbortedList,
-    /// The offsets of the batches so far, also of skipped ones. It ends within the requested offsets. The next read begins there.
-    pub covered: Range<Offset>,
-    /// The size of the same batches.
-    pub stored_bytes: usize,
-    /// Whether the log lacks some of these offsets. Markers and aborted records are no gaps.
-    pub has_gaps: bool,
+    pub(crate) covered: Covered,
 }
 
 impl Iterator for VisibleBatches {
@@ -201,15 +210,9 @@ impl Iterator for VisibleBatches {
                 Err(BatchError::Torn { .. }) if self.batches.position() > 0 => return None,
                 Err(error) => return Some(Err(error)),
             };
-            let (header, end) = (batch.header(), self.aborted.end);
-            self.has_gaps |= end.min(header.base_offset) > self.covered.end
-                || (header.base_offset < end && header.record_count <= header.last_offset_delta);
-            self.covered = self.covered.start.min(header.base_offset)..end.min(header.next_offset());
-            if header.base_offset >= end {
+            if !self.covered.add(batch.header(), self.aborted.end) {
                 return None;
-            }
-            self.stored_bytes += header.length;
-            if self.aborted.is_visible(header) {
+            } else if self.aborted.is_visible(batch.header()) {
                 return Some(Ok(batch));
             }
         }

@@ -2,13 +2,13 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `server`, `connection` | the thread, its listener and its connections |
+//! | `server`, `connection`, `peer` | the thread, its listener and its connections |
 //! | `service` | the way of a request: health, admission, endpoint or file |
 //! | `guard`, `login` | the checks of host, origin and password; the sessions of the console |
 //! | `endpoints` | the table of endpoints |
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `observe` | metrics, memory, history, findings and connections |
-//! | `api`, `lag` | topics, records, groups and settings; the lag of all groups |
+//! | `api`, `lag` | topics, records, groups and settings; snapshots of the engine's consumer lag |
 //! | `cluster` | the parts of an answer that other brokers have |
 //! | `registry` | the way to the schema registry |
 //! | `console`, `bootstrap` | the files of the console; the address in the commands that it suggests |
@@ -29,6 +29,7 @@ mod guard;
 mod lag;
 mod login;
 mod observe;
+mod peer;
 mod registry;
 mod reply;
 mod request;
@@ -39,10 +40,11 @@ mod socket;
 mod status;
 
 pub use bootstrap::Bootstrap;
-pub use connection::Port;
+pub use connection::CertificateSource;
 pub use front::{FaultCall, FaultRoutes, Front};
 pub use guard::{Access, RemoteAccess};
 #[cfg(feature = "fuzzing")]
 pub use login::fuzzing;
 pub use observe::{files_max, open_files};
-pub use server::{CertificateSource, HttpConfig, HttpServer};
+pub use peer::Port;
+pub use server::{HttpConfig, HttpServer};

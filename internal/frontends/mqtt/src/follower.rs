@@ -2,7 +2,12 @@
 
 use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
-use ottla_engine::read::Isolation;
+use ottla_budget::INLINE_BYTES;
+use ottla_engine::{
+    failures::SKIPPED_RECORDS,
+    read::Isolation,
+    records::{Page, PageRequest},
+};
 use ottla_lean::{SortedMap, SortedSet, map::Entry};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Log, ReadError, conditions::Case};
@@ -17,7 +22,6 @@ use crate::{
     hub::{Position, WorkSinceYield},
     memory::Use,
     outbox::Run,
-    page::{Page, PageRequest, read_page},
     record::{Message, Place},
     server::Server,
 };
@@ -45,7 +49,7 @@ pub(crate) enum Purpose {
 impl Server {
     /// Follows the routed topics for ever.
     pub(crate) async fn follow(&self) {
-        let (mut changes, mut adoptions) = (self.broker().topic_changes(), self.term.adoptions());
+        let (mut changes, mut adoptions) = (self.broker().catalog().topic_changes(), self.term.adoptions());
         loop {
             self.find_logs(|_| true);
             let watch = self.network.handle.watch(self.logs.borrow().values());
@@ -62,7 +66,11 @@ impl Server {
                     match self.advance(log, &mut work).await {
                         Ok(has_more) => due.extend(has_more.then_some(log)),
                         Err(error) => {
-                            self.broker().failed_in(&self.log_name(log), "reading records for MQTT", &error);
+                            self.broker().failures().failed_in(
+                                &self.log_name(log),
+                                "reading records for MQTT",
+                                &error,
+                            );
                             failed.insert(log);
                         }
                     }
@@ -171,14 +179,34 @@ impl Server {
     }
 
     async fn read_new(&self, id: LogId, offsets: Range<Offset>) -> Result<Page<Message>, ReadError> {
-        let page = self.read(id, offsets.clone(), Purpose::Following).await?;
-        self.broker().metrics().mqtt.skipped_records.add(page.skipped);
+        let mut page = self.read(id, offsets.clone(), Purpose::Following).await?;
+        let raise = |cause, why: String| {
+            self.broker().conditions().raise(cause, Case::of_log(&self.log_name(id), &why))
+        };
+        let unread = page.unreadable.as_ref().map_or(0, |it| it.offsets.end.0.abs_diff(it.offsets.start.0));
+        let skipped = page.rejected + unread;
+        self.broker().metrics().mqtt.skipped_records.add(skipped);
         self.hub.borrow().report_deleted(id, page.deleted);
-        if let Some(position) = self.hub.borrow_mut().positions.get_mut(&id).filter(|_| page.skipped > 0) {
+        if let Some(position) = self.hub.borrow_mut().positions.get_mut(&id).filter(|_| skipped > 0) {
             position.checked_from = position.checked_from.max(page.next);
-            let why =
-                format!("the last ones are between the offsets {} and {}", offsets.start, page.next.plus(-1));
-            self.broker().conditions().raise(&UNROUTABLE_RECORDS, Case::of_log(&self.log_name(id), &why));
+        }
+        if page.rejected > 0 {
+            let (first, last) = (offsets.start, page.next.plus(-1));
+            raise(&UNROUTABLE_RECORDS, format!("the last ones are between the offsets {first} and {last}"));
+        }
+        if let Some(invalid) = page.unreadable.as_ref().filter(|it| !it.is_too_large()) {
+            raise(&SKIPPED_RECORDS, format!("MQTT cannot read {invalid}"));
+        }
+        // A large message ends its page. The journal stores retained messages without compression.
+        if let Some(last) = page.items.last_mut()
+            && last.retain
+            && last.body.len() > self.broker().writer().batch_bytes_max(&self.journal)
+        {
+            last.retain = false;
+            raise(
+                &SKIPPED_RECORDS,
+                format!("retaining offset {} needs a larger memory.budget", last.place.offset),
+            );
         }
         Ok(page)
     }
@@ -199,7 +227,7 @@ impl Server {
         self.progress.notify_waiters();
     }
 
-    /// Reads messages from the start of these offsets.
+    /// Reads messages from the start of these offsets. It skips unreadable records, because all subscribers would wait behind them.
     pub(crate) async fn read(
         &self,
         id: LogId,
@@ -220,14 +248,18 @@ impl Server {
             } else {
                 Isolation::Committed
             },
-            bytes_max: self.memory_bytes / 32,
+            read_bytes: INLINE_BYTES,
+            items_max: usize::MAX,
+            bytes_max: self.memory.plan().page,
         };
         // Otherwise, a permission for one Kafka topic would reach the subscribers of another.
         let is_routed_here = move |message: &Message| {
             message.place.offset >= unchecked
                 || routes.at(message.place).any(|it| *it.topic_of(&message.topic) == topic)
         };
-        read_page(&log, request, move |record| Message::of(id, record).filter(&is_routed_here)).await
+        let reader = self.broker().reader();
+        let page = reader.read(&log, request, move |it| Message::of(id, it).filter(&is_routed_here)).await?;
+        Ok(Page { next: page.unreadable.as_ref().map_or(page.next, |it| it.offsets.end), ..page })
     }
 
     pub(crate) fn log_name(&self, id: LogId) -> Arc<str> {

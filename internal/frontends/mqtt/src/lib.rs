@@ -11,7 +11,7 @@
 //! | `validation` | checks payloads against their schemas |
 //! | `refused` | keeps the refused messages of MQTT 3 |
 //! | `outbox`, `commit` | gather the messages of all clients into batches, and report when those are durable |
-//! | `follower`, `refill`, `page` | read new records for everybody, and old ones for sessions that are behind |
+//! | `follower`, `refill` | read new records for everybody, and old ones for sessions that are behind |
 //! | `backlog` | positions and spans in the logs |
 //! | `hub` | sessions, subscriptions and queues in memory, without I/O |
 //! | `index`, `indexer` | a temporary database with the retained messages and the disconnected sessions |
@@ -41,7 +41,6 @@ mod journal;
 mod memory;
 mod operator;
 mod outbox;
-mod page;
 mod parking;
 mod record;
 mod refill;

@@ -3,6 +3,7 @@
 
 use std::{error::Error, time::Duration};
 
+use ottla_engine::records::Page;
 use ottla_records::Offset;
 use ottla_storage::ReadError;
 use tokio::{task::yield_now, time::sleep};
@@ -10,7 +11,6 @@ use tokio::{task::yield_now, time::sleep};
 use crate::{
     follower::Purpose,
     hub::{Need, Refill},
-    page::Page,
     record::{Message, Place},
     server::Server,
 };
@@ -32,7 +32,7 @@ impl Server {
                 continue;
             };
             if let Err(error) = self.serve_refill(&refill).await {
-                self.broker().failed("reading messages for an MQTT session", &error);
+                self.broker().failures().failed("reading messages for an MQTT session", &error);
                 self.hub.borrow_mut().postpone_refill(refill);
             }
             yield_now().await;
@@ -73,9 +73,7 @@ impl Server {
         let end = self.log(from.log).map_or(Offset::ZERO, |(_, next)| next).max(from.offset.plus(1));
         match self.read(from.log, from.offset..end, purpose).await {
             // A repair can shorten a log.
-            Err(ReadError::Deleted | ReadError::OutOfRange { .. }) => {
-                Ok(Page { items: Vec::new(), next: Offset(i64::MAX), skipped: 0, deleted: 0 })
-            }
+            Err(ReadError::Deleted | ReadError::OutOfRange { .. }) => Ok(Page::empty(Offset(i64::MAX))),
             page => page,
         }
     }

@@ -12,7 +12,7 @@ use ottla_records::LogId;
 use ottla_storage::{Log, ReadError, StateStoreError};
 use thiserror::Error;
 use tokio::{
-    sync::{Mutex, Notify, Semaphore, mpsc, oneshot},
+    sync::{Mutex, Notify, mpsc, oneshot},
     task::JoinSet,
     time::sleep,
 };
@@ -31,7 +31,6 @@ use crate::{
     routes::Routes,
     standby::{Handover, Standby},
     term::Term,
-    validation,
 };
 
 /// The interval of the hub's timed work.
@@ -135,7 +134,7 @@ impl Mqtt {
     /// Creates the missing topics. A single broker also checks the stored sessions.
     #[boxed]
     pub async fn open(broker: &Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
-        let stored = if broker.cluster().is_some() {
+        let stored = if broker.capabilities().moves_shards {
             // Otherwise this fault would show only when another broker has failed.
             Index::check_directory(broker).map_err(|error| StartError::Index(error.to_string()))?;
             create_topics(broker, &config).await?;
@@ -143,7 +142,7 @@ impl Mqtt {
         } else {
             Some(Stored::read(broker, &config).await?)
         };
-        let calls = Arc::new(Mutex::new(broker.receive_mqtt_calls(config.routes.to_string())));
+        let calls = Arc::new(Mutex::new(broker.operator().receive_mqtt_calls(config.routes.to_string())));
         Ok(Self { config, stored, calls })
     }
 
@@ -171,7 +170,7 @@ impl Stored {
     /// The result is valid only if the broker leads the logs, also those of the saved routes.
     pub(crate) async fn read(broker: &Arc<Broker>, config: &MqttConfig) -> Result<Self, StartError> {
         let journal = create_topics(broker, config).await?;
-        let (ids, saved_routes) = journal::check(&journal.partitions[0]).await?;
+        let (ids, saved_routes) = journal::check(broker.reader(), &journal.partitions[0]).await?;
         let routes = Arc::new(match saved_routes.clone() {
             Some(saved) => saved.continued_with(&config.routes, broker, &ids),
             None => RouteHistory::new((*config.routes).clone()),
@@ -188,18 +187,18 @@ impl Stored {
 /// Creates the missing topics, and returns the journal.
 async fn create_topics(broker: &Arc<Broker>, config: &MqttConfig) -> Result<Arc<Topic>, StartError> {
     // The former server may have known of newer partitions, permissions and schemas.
-    broker.catch_up().await?;
+    broker.controller().catch_up().await?;
     for name in config.topics(broker) {
         if broker.topics().named(&name).is_none() {
             create_topic(broker, &name).await.map_err(|error| StartError::Topic(name.clone(), error))?;
         }
     }
-    Ok(broker.own_topic(MQTT_STATE_TOPIC, &JOURNAL_SETTINGS).await?)
+    Ok(broker.controller().own_topic(MQTT_STATE_TOPIC, &JOURNAL_SETTINGS).await?)
 }
 
 /// Creates a topic of MQTT. With one partition, a session that is behind also gets all messages in their order.
 pub(crate) async fn create_topic(broker: &Arc<Broker>, name: &str) -> Result<Arc<Topic>, CreateError> {
-    broker.get_or_create_with(name, Some(1)).await
+    broker.controller().get_or_create_with(name, Some(1)).await
 }
 
 impl fmt::Debug for Mqtt {
@@ -221,8 +220,6 @@ pub(crate) struct Server {
     /// Signals that the index has taken changes from the hub.
     pub(crate) indexed: Notify,
     pub(crate) outbox: Outbox,
-    /// A permit for each worker that validates a message.
-    pub(crate) validating: Arc<Semaphore>,
     /// The partitions of the topics of the current and the former routes.
     pub(crate) logs: RefCell<SortedMap<LogId, Arc<dyn Log>>>,
     /// Signals that the follower has moved.
@@ -230,8 +227,6 @@ pub(crate) struct Server {
     pub(crate) filter_permissions: RefCell<FilterPermissions>,
     pub(crate) figures: RefCell<Figures>,
     pub(crate) memory: Memory,
-    /// MQTT's share of the budget.
-    pub(crate) memory_bytes: usize,
     /// The largest packet of a client.
     pub(crate) packet_bytes_max: usize,
     /// The longest life of a session without a connection, in seconds.
@@ -246,10 +241,9 @@ impl Server {
         term: Rc<Term>,
     ) -> Self {
         let (broker, settings) = (network.handle.broker(), network.handle.broker().settings());
-        let memory_bytes = settings.memory_shares().mqtt;
-        let memory = Memory::new(memory_bytes);
+        let memory = Memory::new(settings.memory.mqtt);
         let packet_bytes_max =
-            settings.mqtt.packet_bytes_max.min(settings.batch_bytes_max as usize).min(memory_bytes / 8);
+            settings.mqtt.packet_bytes_max.min(settings.batch_bytes_max as usize).min(memory.plan().packet);
         if packet_bytes_max < settings.mqtt.packet_bytes_max
             && settings.given("mqtt.max.packet.bytes").is_some()
         {
@@ -271,11 +265,9 @@ impl Server {
             outbox: Outbox::new(network.handle.clone(), ids.clone(), term.clone()),
             ids: ids.clone(),
             term,
-            validating: Arc::new(Semaphore::new(validation::WORKERS)),
             logs: RefCell::default(),
             progress: Notify::new(),
             memory,
-            memory_bytes,
             packet_bytes_max,
             expiry_max: u32::try_from(settings.mqtt.session_expiry_max.as_secs()).unwrap_or(u32::MAX),
             network,
@@ -306,7 +298,8 @@ impl Server {
     ) -> Result<(), Box<dyn error::Error>> {
         let mut tasks = JoinSet::new();
         self.spawn(&mut tasks, async |server| server.outbox.run().await);
-        let _cache = self.memory.charge(Use::Index, self.memory.sixteenth() / 2);
+        self.spawn(&mut tasks, async |server| server.outbox.compress().await);
+        let _cache = self.memory.charge(Use::Index, self.memory.plan().index_cache);
         let mut stopping = self.network.stopping.clone();
         let publishers = tokio::select! {
             biased;
@@ -414,7 +407,7 @@ impl Server {
 
     fn report_will_without_topic(&self, topic: &str, error: &dyn fmt::Display) {
         let why = format_args!("an MQTT will is dropped: {error}");
-        self.broker().report_refused(Refused::new(topic, RefusedFor::Topic, 1), &why);
+        self.broker().refused().report_refused(Refused::new(topic, RefusedFor::Topic, 1), &why);
     }
 
     fn may_publish_will(&self, will: &Will) -> bool {

@@ -89,32 +89,31 @@ fn hold_memory(web: &Web) -> [TcpStream; 2] {
 #[test]
 fn a_search_waits_for_memory_and_loses_no_match() {
     let web = Web::start(&["--memory", "32MiB"]);
-    create(&web, "t", 1, json!({"max.message.bytes": 3 << 20, "retention.ms": -1}));
-    append_values(&web, Compression::None, &[&"v".repeat(2_200_000), "v"]);
-    // The batch has room beside the uploads, but its line has none. Together they take more than half of the memory.
-    let held = hold_memory(&web);
+    create(&web, "t", 1, json!({"retention.ms": -1}));
+    append_values(&web, Compression::Lz4, &[&"v".repeat(8_000_000), "v"]);
+    // This client stops reading within its large line. That delays only other large lines.
+    let mut slow =
+        web.request("GET", &format!("{TOPICS}/t/records?format=jsonl"), &[], &[]).into_body().into_reader();
+    slow.read_exact(&mut [0]).unwrap();
+    assert_eq!(lines(&web, "t", "").filter(|it| it["type"] == "record").count(), 2);
     let mut answer = lines(&web, "t", "order=oldest&full=true");
     assert!(answer.by_ref().take(8).all(|it| it["type"] == "progress"));
-    drop(held);
+    drop(slow);
     let rest = Value::from_iter(answer.filter(|it| it["type"] != "progress"));
-    assert_eq!(column(&rest, "/value/size"), json!([2_200_000, 1, null]));
+    assert_eq!(column(&rest, "/value/size"), json!([8_000_000, 1, null]));
     assert_eq!(json!([rest[0]["value"]["cut"], rest[2]["reason"]]), json!([null, "complete"]));
 }
 
 #[test]
-fn an_analysis_that_waits_for_memory_counts_no_record_twice() {
+fn an_analysis_that_needs_more_memory_counts_no_record_twice() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({"retention.ms": -1}));
-    // Only the second record needs more memory than the uploads leave.
-    append_values(&web, Compression::Lz4, &["v", &"v".repeat(1_400_000)]);
-    let held = hold_memory(&web);
+    // Only the second record needs a large job.
+    append_values(&web, Compression::Lz4, &["v", &"v".repeat(3_000_000)]);
+    let _held = hold_memory(&web);
     let response = web.request("GET", &format!("{TOPICS}/t/analysis"), &[], &[]);
-    let mut answer = BufReader::new(response.into_body().into_reader())
-        .lines()
-        .map(|it| it.unwrap().parse::<Value>().unwrap());
-    assert!(answer.by_ref().take(6).all(|it| it["type"] == "progress"));
-    drop(held);
-    assert_eq!(answer.last().unwrap()["analysis"]["records"], 2);
+    let last = BufReader::new(response.into_body().into_reader()).lines().last().unwrap().unwrap();
+    assert_eq!(last.parse::<Value>().unwrap()["analysis"]["records"], 2);
 }
 
 #[test]

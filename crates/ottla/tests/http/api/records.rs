@@ -288,23 +288,24 @@ fn a_batch_that_is_too_large_to_decompress_is_skipped() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({"retention.ms": -1}));
     append(&web, 0, BatchBuilder::new(), None, &[1]);
-    let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; 5 << 20]);
+    let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; 9 << 20]);
     batch.push(&NewRecord { timestamp: TimestampMs(2), value: Some(&value), ..Default::default() }).unwrap();
     let mut zstd = ottla_records::Compressor::new(Compression::Zstd).unwrap();
     store(&web, 0, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
     append(&web, 0, BatchBuilder::new(), None, &[3]);
     let (found, end) = read(&web, "t", "");
     assert_eq!(column(&found, "/time"), json!([3, 1]));
-    assert!(end["warning"].as_str().unwrap().ends_with("offsets 1 to 1 of partition 0"), "{end}");
+    let error = "t-0: the record at offset 1 needs a memory.budget of at least 73 MiB";
+    assert_eq!(end["warning"], format!("some records were skipped, the first in {error}"));
 }
 
 #[test]
-fn records_that_are_too_large_for_the_budget_end_no_search() {
+fn a_line_that_is_too_long_is_cut_in_a_search_and_skipped_in_a_file() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({"retention.ms": -1, "max.message.bytes": 8 << 20}));
-    // The first can be loaded, but its line has no room beside it.
-    for (key, bytes) in [("a", 7 << 19), ("b", 6 << 20), ("c", 1)] {
-        let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; bytes]);
+    // Each byte of the first record has an escape of six bytes.
+    for (key, byte, bytes) in [("a", 0, 7 << 19), ("b", b'x', 6 << 20), ("c", b'x', 1)] {
+        let (mut batch, value) = (BatchBuilder::new(), vec![byte; bytes]);
         let (key, value) = (Some(key.as_bytes()), Some(&value[..]));
         batch.push(&NewRecord { timestamp: TimestampMs(1), key, value, ..Default::default() }).unwrap();
         store(&web, 0, Records::Bytes(batch.build().unwrap()), None);
@@ -312,25 +313,25 @@ fn records_that_are_too_large_for_the_budget_end_no_search() {
     let (found, end) = read(&web, "t", "full=true");
     assert_eq!(
         json!([column(&found, "/offset"), column(&found, "/value/cut")]),
-        json!([[2, 0], [null, true]])
+        json!([[2, 1, 0], [null, null, true]])
     );
-    assert!(end["warning"].as_str().unwrap().ends_with("offsets 1 to 1 of partition 0"), "{end}");
+    assert_eq!(end["warning"], Value::Null);
     let file = Value::from_iter(lines(&web, "t", "format=jsonl"));
-    assert_eq!(column(&file, "/key"), json!(["c", null]));
-    assert!(
-        file[1]["error"].as_str().unwrap().starts_with("the file is incomplete: some records were skipped")
-    );
+    assert_eq!(column(&file, "/key"), json!(["b", "c", null]));
+    let error = "the first in t-0: the line for offset 0 needs a larger memory.budget";
+    assert_eq!(file[2]["error"], format!("the file is incomplete: some records were skipped, {error}"));
 }
 
 #[test]
-fn a_record_whose_line_has_no_room_beside_its_codec_ends_no_download() {
+fn a_download_has_all_records_of_a_batch_up_to_the_limit() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({"retention.ms": -1}));
-    // Escapes double its size.
-    append_values(&web, Compression::Lz4, &[&"\\".repeat(1_400_000), "x"]);
+    let [below, above] = [8_000_000, 9_000_000].map(|bytes| "x".repeat(bytes));
+    append_values(&web, Compression::Lz4, &[&below, &above, &below, "x"]);
     let file = Value::from_iter(lines(&web, "t", "format=jsonl"));
-    assert_eq!(column(&file, "/offset"), json!([1, null]));
-    assert!(file[1]["error"].as_str().unwrap().ends_with("offsets 0 to 0 of partition 0"), "{file}");
+    assert_eq!(column(&file, "/offset"), json!([0, 2, 3, null]));
+    assert!(file[0]["value"] == below && file[1]["value"] == below);
+    assert!(file[3]["error"].as_str().unwrap().contains("the record at offset 1 needs"), "{}", file[3]);
 }
 
 #[test]

@@ -45,6 +45,17 @@ pub static SKIPPED_RECORDS: Cause = Cause {
     ends_after: AFTER_LOSS,
 };
 
+pub(crate) static RECORD_TOO_LARGE: Cause = Cause {
+    code: "record-too-large",
+    severity: Severity::Warning,
+    what: "A record is too large for the broker to open.",
+    why: "MQTT subscribers and searches skip it, its dead letter has no copy, and a schedule waits at it. Kafka consumers \
+          still get it.",
+    fix: "Raise memory.budget to the size that the details name, or produce smaller records.",
+    command: None,
+    ends_after: AFTER_LOSS,
+};
+
 pub static UNDELIVERED_RECORDS: Cause = Cause {
     code: "undelivered-records",
     severity: Severity::Note,

@@ -12,6 +12,7 @@ use ottla_storage::{
 };
 use parking_lot::Mutex;
 
+pub(crate) use self::causes::RECORD_TOO_LARGE;
 use self::causes::{REFUSED_REQUESTS, TASK_FAILED, WORK_FAILS};
 pub use self::causes::{SKIPPED_RECORDS, UNDELIVERED_RECORDS};
 pub(crate) use self::{

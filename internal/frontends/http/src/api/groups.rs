@@ -6,6 +6,7 @@ use ottla_engine::{
         consumer::{EmbeddedProtocol, NamedPartitions},
     },
     groups::{GroupDescription, GroupError},
+    lag::{GroupLag, Position, Reading, TopicLag, Total, UNKNOWN_STATE, by_topic, positions},
     rules::{Operation, ResourceKind},
 };
 use ottla_storage::GroupKind;
@@ -18,7 +19,7 @@ use super::{
     ranked,
 };
 use crate::{
-    lag::{GroupLag, LagSnapshot, Position, Reading, TopicLag, Total, UNKNOWN_STATE, by_topic, positions},
+    lag::{LagSnapshot, with_lag},
     reply::{Answer, Error},
     request::{CLUSTER, Query, Request},
 };
@@ -74,7 +75,7 @@ pub(super) async fn find(request: &Request) -> Result<(Option<GroupDescription>,
 
 fn check_coordinates(request: &Request, id: &str) -> Result<(), Error> {
     let broker = request.broker();
-    if broker.coordinates(id) { Ok(()) } else { Err(Peers::of(broker).not_coordinator(id)) }
+    if broker.ownership().coordinates(id) { Ok(()) } else { Err(Peers::of(broker).not_coordinator(id)) }
 }
 
 fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Result<Value, Error> {
@@ -194,7 +195,8 @@ impl Counts {
 
 fn item(id: &str, kind: GroupKind, state: &str, Counts { members, topics, total }: &Counts) -> Value {
     let members = (state != UNKNOWN_STATE).then_some(members);
-    total.add_to(
+    with_lag(
+        total,
         json!({ "id": id, "type": kind.name(), "state": state, "members": members, "topics": topics }),
     )
 }

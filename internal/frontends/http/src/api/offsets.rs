@@ -7,6 +7,7 @@ use ottla_engine::{
     Broker, Topic,
     coordinator::consumer::CommitVia,
     groups::{CommitClaim, GroupDescription, GroupError},
+    lag::{Position, Reading},
     rules::{Operation, ResourceKind},
 };
 use ottla_lean::LeanSort;
@@ -26,7 +27,6 @@ use crate::{
         Missing,
         leaders::{self, Detail, Led},
     },
-    lag::{Position, Reading},
     reply::{Answer, Error, Reply},
     request::{Query, Request, parse_json},
 };

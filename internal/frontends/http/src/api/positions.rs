@@ -1,6 +1,6 @@
 //! Adds to the positions of a group what only the leaders of their partitions know.
 
-use ottla_engine::Broker;
+use ottla_engine::{Broker, lag::Position};
 use ottla_records::Offset;
 
 use crate::{
@@ -8,7 +8,6 @@ use crate::{
         Missing,
         leaders::{self, Detail, Place},
     },
-    lag::Position,
     reply::Error,
 };
 

@@ -9,9 +9,9 @@ use std::{
 use hyper::StatusCode;
 use ottla_engine::{
     CreateError, Topic, TopicRequest,
+    lag::Total,
     rules::{Operation, ResourceKind},
-    settings::schedule_target,
-    settings::{TOPIC, describe_topic},
+    settings::{TOPIC, describe_topic, schedule_target},
 };
 use ottla_lean::LeanSort;
 use ottla_storage::Shard;
@@ -29,7 +29,7 @@ use crate::{
         leaders::{self, Detail, Extent},
         survey::{Others, Survey},
     },
-    lag::Total,
+    lag::with_lag,
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Request, parse_json},
 };
@@ -83,7 +83,8 @@ pub(crate) async fn create(request: Request) -> Answer {
     check_schedule(&request, &new.name, schedule_target(&new.settings))?;
     new.view_name().map_or(Ok(()), |view| check_create(&request, view))?;
     complete(Box::pin(async move {
-        let topic = request.broker().create(new).await.map_err(|error| not_created(&request, error))?;
+        let topic =
+            request.broker().controller().create(new).await.map_err(|error| not_created(&request, error))?;
         request.audit("created a topic", &topic.name);
         Ok(describe(&request, &topic, &Survey::of_new(&topic)).with_status(StatusCode::CREATED))
     }))
@@ -105,16 +106,16 @@ pub(crate) async fn change(request: Request) -> Answer {
         // An invalid number of partitions must leave the settings unchanged too.
         if let Some(count) = partitions {
             check_growth(find(&request, Operation::Alter, name)?.partitions.len(), count)?;
-            broker.add_partitions(name, count, true).await?;
+            broker.controller().add_partitions(name, count, true).await?;
         }
         if partitions.is_none() || !names.is_empty() {
             request.check(Operation::AlterConfigs, ResourceKind::Topic, name)?;
             check_schedule(&request, name, settings.changes()?.schedule_target())?;
-            broker.alter_topic(name, settings.changes()?, false).await?;
+            broker.controller().alter_topic(name, settings.changes()?, false).await?;
             request.audit("changed settings", &(format_args!("Topic({name:?})"), names));
         }
         if let Some(count) = partitions {
-            broker.add_partitions(name, count, false).await?;
+            broker.controller().add_partitions(name, count, false).await?;
             request.audit("added partitions to a topic", name);
         }
         done()
@@ -130,7 +131,7 @@ pub(crate) async fn delete(request: Request) -> Answer {
             request.check(Operation::Delete, ResourceKind::Topic, name)?;
         }
         let id = request.broker().topics().named(name).ok_or_else(|| unknown(name))?.id;
-        request.broker().delete(id).await?;
+        request.broker().controller().delete(id).await?;
         request.audit("deleted a topic", name);
         done()
     }))
@@ -279,7 +280,8 @@ impl<'a> Usage<'a> {
         // Running groups come first. An unknown lag ranks last.
         let mut groups = self.groups(topic).to_vec();
         groups.lean_sort_by_key(|(is_running, total, id)| (Reverse((*is_running, total.lag())), *id));
-        let shown = groups.iter().take(GROUPS_SHOWN).map(|(_, total, id)| total.add_to(json!({ "id": id })));
+        let shown =
+            groups.iter().take(GROUPS_SHOWN).map(|(_, total, id)| with_lag(total, json!({ "id": id })));
         let mut item = json!({
             "name": &*topic.name,
             "id": topic.id.to_string(),
@@ -300,7 +302,7 @@ impl<'a> Usage<'a> {
             item["led"] = json!({ "partitions": led.len() });
             Sums::of(&led, self.request.services.rates.of_topic(topic.id)).write(&mut item["led"]);
         }
-        self.total(topic).add_to(item)
+        with_lag(&self.total(topic), item)
     }
 
     fn groups(&self, topic: &Topic) -> &[GroupOfTopic<'a>] {

@@ -5,9 +5,13 @@
 //!
 //! Like a snapshot of the lag, a survey lasts longer the more it costs.
 
-use std::{cell::Cell, collections::HashMap, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::Cell, collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{Broker, Topic, groups::GroupOverview};
+use ottla_engine::{
+    Broker, Topic,
+    groups::GroupOverview,
+    lag::{GroupLag, PeerFigures, UNKNOWN_STATE, group_bytes},
+};
 use ottla_storage::{GroupKind, Log};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -22,7 +26,7 @@ use super::{
     other_nodes,
 };
 use crate::{
-    lag::{GroupLag, LIFETIME_IGNORED, Lag, LagSnapshot, UNKNOWN_STATE, group_bytes},
+    lag::{LIFETIME_IGNORED, Lag, LagSnapshot},
     services::Services,
 };
 
@@ -34,7 +38,6 @@ const STATES: [&str; 6] =
     ["Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "NotReady"];
 
 /// The latest survey.
-#[derive(Default)]
 pub(crate) struct Surveys {
     /// Locked while the brokers are asked.
     latest: Mutex<Option<Cached>>,
@@ -83,13 +86,17 @@ pub(super) struct Share {
 }
 
 impl Surveys {
+    pub(crate) fn new(lag: Lag) -> Self {
+        Self { latest: Mutex::default(), is_outdated: Cell::default(), lag }
+    }
+
     /// A recent survey. Callers that wait at the same time share one.
     pub(crate) async fn get(&self, services: &Services) -> Survey {
         let (broker, asked) = (services.broker(), Instant::now());
-        if broker.cluster().is_none() {
-            return Survey { others: Rc::default(), lag: services.lag.snapshot(services).await };
+        if !broker.capabilities().moves_shards {
+            return Survey { others: Rc::default(), lag: services.lag.snapshot().await };
         }
-        let (topic_changes, needs_new) = (*broker.topic_changes().borrow(), self.is_outdated.get());
+        let (topic_changes, needs_new) = (*broker.catalog().topic_changes().borrow(), self.is_outdated.get());
         let mut latest = self.latest.lock().await;
         let is_outdated = needs_new && self.is_outdated.take();
         let others = match &*latest {
@@ -98,13 +105,13 @@ impl Surveys {
             }
             _ => {
                 *latest = None;
-                let topic_changes = *broker.topic_changes().borrow();
+                let topic_changes = *broker.catalog().topic_changes().borrow();
                 let others = Rc::new(Others::ask(broker).await);
                 // Older ends would make the lag too small.
-                self.lag.renew_if_expired(services, others.clone());
+                self.lag.renew_if_expired(Some(others.clone()), others.missing.clone());
                 let items = others.logs.len() + others.groups.len();
-                let lifetime =
-                    LIFETIME_PER_BROKER * broker.view().nodes.len() as u32 + LIFETIME_PER_ITEM * items as u32;
+                let lifetime = LIFETIME_PER_BROKER * broker.ownership().view().nodes.len() as u32
+                    + LIFETIME_PER_ITEM * items as u32;
                 let expiry = Instant::now() + lifetime.saturating_sub(LIFETIME_IGNORED);
                 *latest = Some(Cached { others: others.clone(), expiry, topic_changes });
                 others
@@ -138,6 +145,20 @@ impl Survey {
     }
 }
 
+impl PeerFigures for Others {
+    fn groups(&self) -> &[GroupOverview] {
+        &self.groups
+    }
+
+    fn assigned(&self, group: &str) -> &[Arc<str>] {
+        self.assigned.get(group).map_or(&[], Vec::as_slice)
+    }
+
+    fn offsets(&self, broker: &Broker, log: &Arc<dyn Log>) -> Option<Range<i64>> {
+        self.extent(broker, log).map(|it| it.start..it.end)
+    }
+}
+
 impl Others {
     /// Of any partition, also one of this broker.
     pub(crate) fn extent(&self, broker: &Broker, log: &Arc<dyn Log>) -> Option<Extent> {
@@ -153,7 +174,7 @@ impl Others {
         let mut questions = other_nodes(broker).into_iter().map(|node| (node, Question::Survey));
         let (topics, answers) = (broker.topics(), ask_each::<Share>(broker, &mut questions, PATIENCE).await);
         let mut all = Self { missing: answers.missing, ..Self::default() };
-        let mut room = broker.settings().memory_shares().stored;
+        let mut room = broker.settings().memory.lag;
         for (_, Share { logs, rates, groups, assigned }) in answers.parts {
             all.logs.extend(logs);
             for (topic, bytes_in, bytes_out) in rates {
@@ -182,7 +203,7 @@ impl Share {
     pub(super) async fn of(services: &Services) -> Self {
         let (broker, mut share) = (services.broker(), Self::default());
         // Without a snapshot, the other figures still help.
-        let lag = timeout(PATIENCE / 2, services.lag.snapshot(services)).await.unwrap_or_default();
+        let lag = timeout(PATIENCE / 2, services.lag.snapshot()).await.unwrap_or_default();
         for GroupLag { overview: it, topics, .. } in
             lag.groups.iter().filter(|it| it.is_own && it.overview.members > 0)
         {

@@ -1,5 +1,6 @@
 //! Gives a page of old records to all sessions whose backlog continues in it.
 
+use ottla_engine::records::Page;
 use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::{Options, QoS};
 use ottla_records::Offset;
@@ -9,10 +10,7 @@ use super::{
     dispatch::{entry, merge_by_session},
     queue::WAITING_MAX,
 };
-use crate::{
-    page::Page,
-    record::{Message, Place},
-};
+use crate::record::{Message, Place};
 
 /// A session that catches up sends its messages when it has this many, or after this time. A page may hold only a few of
 /// them, and each write to a socket costs as much as reading dozens of records.

@@ -2,6 +2,7 @@
 
 use std::{collections::VecDeque, ops::Bound, rc::Rc};
 
+use ottla_engine::records::Page;
 use ottla_lean::SortedSet;
 use tokio::sync::Notify;
 
@@ -11,7 +12,6 @@ use super::{
 };
 use crate::{
     memory::Use,
-    page::Page,
     record::{Message, Place},
 };
 
@@ -112,7 +112,7 @@ impl Hub {
         let now = self.now();
         if now.0 - self.shed_at.0 >= SHED_INTERVAL_MS {
             self.shed_at = now;
-            let keeps_reserve = self.memory.has_room(Use::Reserve, self.memory.sixteenth() / 8);
+            let keeps_reserve = self.memory.has_room(Use::Reserve, self.memory.plan().small_messages / 2);
             for entry in
                 self.sessions.slots.iter_mut().flatten().flat_map(|session| &mut session.queue.entries)
             {

@@ -2,10 +2,14 @@
 
 use std::{error::Error, ops::Range, sync::Arc};
 
-use ottla_engine::read::Isolation;
+use ottla_budget::INLINE_BYTES;
+use ottla_engine::{
+    read::Isolation,
+    records::{PageRequest, RecordReader},
+};
 use ottla_lean::SortedMap;
 use ottla_records::{LogId, Offset, TimestampMs};
-use ottla_storage::{Log, TimeJudge};
+use ottla_storage::{Log, ReadError, TimeJudge};
 
 use super::{
     LogIds,
@@ -15,7 +19,6 @@ use crate::{
     hub::{SavedSession, Stage, deadline},
     index::{Database, ParkedSession, Row},
     memory::Memory,
-    page::{PageRequest, read_page},
     record::{Message, Place},
     route_history::RouteHistory,
     server::{Server, StartError},
@@ -51,10 +54,13 @@ enum Checked {
 }
 
 /// Checks that this version can read all records of the journal. Returns the ids that its places use, and its routes.
-pub(crate) async fn check(journal: &Arc<dyn Log>) -> Result<(LogIds, Option<RouteHistory>), StartError> {
+pub(crate) async fn check(
+    reader: &RecordReader,
+    journal: &Arc<dyn Log>,
+) -> Result<(LogIds, Option<RouteHistory>), StartError> {
     let (mut offsets, mut ids, mut routes) = (all_offsets(journal), LogIds::default(), None);
     while !offsets.is_empty() {
-        let page = read_page(journal, request(&offsets), |record| {
+        let page = reader.read(journal, request(&offsets), |record| {
             let key = str::from_utf8(record.key?).ok()?;
             Some(match record.value {
                 Some(value) if !format::is_valid(key, value) => Checked::Unknown(key.to_owned()),
@@ -66,7 +72,9 @@ pub(crate) async fn check(journal: &Arc<dyn Log>) -> Result<(LogIds, Option<Rout
             })
         });
         let page = page.await?;
-        if page.skipped > 0 {
+        if let Some(unreadable) = page.unreadable {
+            return Err(ReadError::Failed(unreadable.to_string().into()).into());
+        } else if page.rejected > 0 {
             return Err(StartError::Unreadable(format!("after offset {}", offsets.start)));
         }
         for item in page.items {
@@ -89,17 +97,18 @@ impl Server {
             (self.broker(), &self.journal.partitions[0], self.index.lock().await);
         index.create(broker).await?;
         // No client needs memory yet.
-        let cache_bytes = self.memory.sixteenth() / 2;
+        let cache_bytes = self.memory.plan().index_cache;
         index.run(move |db| db.set_cache_bytes(8 * cache_bytes)).await?;
         let (now, time) = (self.hub.borrow().now(), broker.time().clone());
         let mut loader =
             Loader { ends: ends.clone(), now, time, checkpoint: Vec::new(), moved: SortedMap::new() };
         let mut offsets = all_offsets(journal);
         while !offsets.is_empty() {
-            let page = read_page(journal, request(&offsets), |record| {
+            let page = broker.reader().read(journal, request(&offsets), |record| {
                 Some((str::from_utf8(record.key?).ok()?.to_owned(), record.value.map(<[u8]>::to_vec)))
             });
             let page = page.await?;
+            page.unreadable.map_or(Ok(()), Err)?;
             offsets.start = page.next;
             let load = move |db: &mut Database| {
                 page.items.into_iter().try_for_each(|row| loader.load(db, row)).map(|()| loader)
@@ -190,7 +199,13 @@ fn all_offsets(journal: &Arc<dyn Log>) -> Range<Offset> {
 }
 
 fn request(offsets: &Range<Offset>) -> PageRequest {
-    PageRequest { offsets: offsets.clone(), isolation: Isolation::Uncommitted, bytes_max: PAGE_BYTES }
+    PageRequest {
+        offsets: offsets.clone(),
+        isolation: Isolation::Uncommitted,
+        read_bytes: INLINE_BYTES,
+        bytes_max: PAGE_BYTES,
+        items_max: usize::MAX,
+    }
 }
 
 #[cfg(test)]

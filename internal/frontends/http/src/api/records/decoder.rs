@@ -3,11 +3,11 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_budget::{Budget, Reservation};
 use ottla_engine::settings::BrokerSettings;
 use ottla_records::Record;
 use ottla_schema::{Framed, Options, Part, SchemaName, SharedRegistry};
 use ottla_search::{Encoding, Host, Place};
-use ottla_storage::{Budget, Reservation};
 
 use super::own_schemas::OwnSchemas;
 use crate::{
@@ -17,17 +17,15 @@ use crate::{
 
 /// How long a search waits for schemas in total.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The JSON of a key or value may take this part of the memory for responses: 4 MiB by default.
-const JSON_SHARE: usize = 16;
-/// The work on one record may take this part of it.
-const WORK_SHARE: usize = 3;
-const LACKS_ROOM: &str = "this needs a larger memory.budget";
+const LACKS_MEMORY: &str = "this needs a larger memory.budget";
 
 /// The registry of `schema.registry.url`, which all searches share.
 #[derive(Clone)]
 pub(super) struct Schemas {
     registry: Result<Option<Arc<SharedRegistry>>, ottla_schema::Error>,
     json_bytes_max: usize,
+    /// The limit for decoding one record, and for matching it.
+    work_bytes_max: usize,
 }
 
 impl Schemas {
@@ -37,7 +35,8 @@ impl Schemas {
         Self {
             // No condition: only searches use this registry, and they show the error to their user.
             registry: registry.inspect_err(|error| tracing::warn!("schema.registry.url: {error}")),
-            json_bytes_max: settings.memory_shares().responses / JSON_SHARE,
+            json_bytes_max: settings.memory.search_json,
+            work_bytes_max: settings.memory.search_work,
         }
     }
 }
@@ -72,7 +71,7 @@ pub(super) struct Decoder {
     /// Why the search may have missed records.
     pub(super) failure: Option<String>,
     /// Whether a record has needed too much memory, or could not be parsed. The caller resets them.
-    pub(super) lacks_room: bool,
+    pub(super) lacks_memory: bool,
     pub(super) is_unparsed: bool,
 }
 
@@ -103,7 +102,7 @@ impl Decoder {
             for_decoding: WorkMemory::default(),
             for_matching: WorkMemory::default(),
             failure,
-            lacks_room: false,
+            lacks_memory: false,
             is_unparsed: false,
         }
     }
@@ -161,9 +160,11 @@ impl Decoder {
         }
         Some(match encoding {
             None | Some(Encoding::Raw) => return None,
-            Some(it) if !self.for_decoding.grow(it.memory(bytes), &self.memory) => {
-                self.lacks_room = true;
-                Err(LACKS_ROOM.into())
+            Some(it)
+                if !self.for_decoding.grow(it.memory(bytes), self.schemas.work_bytes_max, &self.memory) =>
+            {
+                self.lacks_memory = true;
+                Err(LACKS_MEMORY.into())
             }
             Some(it) => it.show(bytes).map(|(text, is_json)| Decoded { text, is_json, schema: None }),
         })
@@ -179,9 +180,9 @@ impl Decoder {
             return is_demanded
                 .then(|| Err(format!("the registry has no schema {} that this user may read", framed.name)));
         };
-        if !self.for_decoding.grow(self.schemas.json_bytes_max, &self.memory) {
-            self.lacks_room = true;
-            return Some(Err(LACKS_ROOM.into()));
+        if !self.for_decoding.grow(self.schemas.json_bytes_max, self.schemas.work_bytes_max, &self.memory) {
+            self.lacks_memory = true;
+            return Some(Err(LACKS_MEMORY.into()));
         }
         let definition = self.own.definition(part, id).map_err(|error| {
             if error.is_temporary() {
@@ -220,8 +221,8 @@ impl Host for Decoder {
     }
 
     fn has_room(&mut self, bytes: usize) -> bool {
-        let has_room = self.for_matching.grow(bytes, &self.memory);
-        self.lacks_room |= !has_room;
+        let has_room = self.for_matching.grow(bytes, self.schemas.work_bytes_max, &self.memory);
+        self.lacks_memory |= !has_room;
         has_room
     }
 
@@ -247,12 +248,12 @@ fn without_schema(error: &impl std::error::Error) -> String {
 
 impl WorkMemory {
     /// Makes a reservation at least this large, if it can.
-    fn grow(&mut self, bytes: usize, memory: &Budget) -> bool {
+    fn grow(&mut self, bytes: usize, bytes_max: usize, memory: &Budget) -> bool {
         if self.held.as_ref().is_some_and(|it| it.bytes() >= bytes) {
             return true;
         }
         self.held = None;
-        if bytes <= memory.total() / WORK_SHARE {
+        if bytes <= bytes_max {
             self.held =
                 if self.has_waited { try_reserve(memory, bytes) } else { reserve(memory, bytes) }.ok();
             self.has_waited |= self.held.is_none();
@@ -273,13 +274,13 @@ mod tests {
         let (taken, shared) = (memory.try_reserve(700_000), memory.clone());
         let first = spawn_blocking(move || {
             let mut work = WorkMemory::default();
-            assert!(!work.grow(200_000, &shared));
+            assert!(!work.grow(200_000, 300_000, &shared));
             work
         });
         let mut work = first.await.unwrap();
         // On the thread of the runtime, a wait would panic.
-        assert!(!work.grow(200_000, &memory));
+        assert!(!work.grow(200_000, 300_000, &memory));
         drop(taken);
-        assert!(work.grow(200_000, &memory));
+        assert!(work.grow(200_000, 300_000, &memory));
     }
 }

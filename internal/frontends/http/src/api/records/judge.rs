@@ -90,10 +90,10 @@ impl Judge {
         if self.unchecked_bytes > CHECK_BYTES {
             (self.unchecked_bytes, self.is_late) = (0, Instant::now() > self.deadline);
         }
-        (self.decoder.lacks_room, self.decoder.is_unparsed) = (false, false);
+        (self.decoder.lacks_memory, self.decoder.is_unparsed) = (false, false);
         self.decoder.begin(record);
         let matches = !self.is_late && self.query.matches(&view, &mut self.decoder);
-        if self.decoder.lacks_room {
+        if self.decoder.lacks_memory {
             self.too_large.get_or_insert((partition, view.offset));
         }
         match &mut self.analysis {

@@ -1,35 +1,44 @@
 //! A record as a line of the answer.
 
-use std::io::{self, ErrorKind, Write};
+use std::{
+    io::{self, ErrorKind, Write},
+    sync::Arc,
+};
 
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
-use bytes::Bytes;
+use ottla_budget::{Budget, Reservation};
 use ottla_records::Record;
 use ottla_schema::SchemaName;
 use ottla_search::{Place, export};
-use ottla_storage::{Budget, Reservation};
 
 use super::{
     decoder::UsedSchema,
     judge::{self, Judge},
     options::Format,
-    room::Room,
 };
-use crate::reply::Error;
+use crate::{
+    api::{short_of_memory, try_reserve},
+    reply::Error,
+};
 
 /// Longer data is cut, unless the client wants all of it.
 const DATA_BYTES_MAX: usize = 16 << 10;
 /// About the length of a line without its data.
 const FRAME_BYTES: usize = 256;
+/// Longer lines have their own pool, because a record can exceed the memory for responses.
+const LARGE_BYTES: usize = 1 << 20;
 
 /// A record to send.
 pub(super) struct Found<'a> {
     pub(super) topic: &'a str,
     pub(super) partition: usize,
     pub(super) record: &'a Record<'a>,
-    /// Why a consumer of committed records does not get it.
-    pub(super) transaction: Option<&'static str>,
-    pub(super) room: Room,
+}
+
+/// The pools for lines. Each line of a search has a reference to this until it is sent.
+pub(super) struct LineMemory {
+    pub(super) responses: Budget,
+    pub(super) large: Budget,
 }
 
 fn data_max(format: Format) -> usize {
@@ -50,8 +59,8 @@ pub(super) fn of(
     found: &Found<'_>,
     format: Format,
     judge: &mut Judge,
-    memory: &Budget,
-) -> Result<Option<Bytes>, Error> {
+    memory: &Arc<LineMemory>,
+) -> Result<Option<Line>, Error> {
     match in_format(found, format, judge, memory)? {
         None if format == (Format::Stream { full: true }) => {
             in_format(found, Format::Stream { full: false }, judge, memory)
@@ -64,14 +73,9 @@ fn in_format(
     found: &Found<'_>,
     format: Format,
     judge: &mut Judge,
-    memory: &Budget,
-) -> Result<Option<Bytes>, Error> {
-    let (room, data_max) = (found.room, data_max(format));
-    let Some(held) = room.reserve(memory, expected_len(found.record, format))? else {
-        return Ok(None);
-    };
-    let mut line =
-        Line { bytes: Vec::with_capacity(held.bytes()), held, memory: memory.clone(), room, data_max };
+    memory: &Arc<LineMemory>,
+) -> Result<Option<Line>, Error> {
+    let mut line = Line { bytes: Vec::new(), held: None, memory: memory.clone(), data_max: data_max(format) };
     let view = judge::view(found.partition, found.record);
     judge.decoder.begin(found.record);
     let mut decoded = |place, bytes: Option<&[u8]>| {
@@ -80,35 +84,53 @@ fn in_format(
     };
     let mut decoded =
         || export::Decoded { key: decoded(Place::Key, view.key), value: decoded(Place::Value, view.value) };
-    let written = match format {
-        Format::JsonLines => export::json(&mut line, found.topic, &view, &decoded()),
-        Format::Csv => export::csv(&mut line, &view, &decoded()),
-        Format::Stream { .. } => line.record(found, judge),
+    let written = match (line.grow(expected_len(found.record, format)), format) {
+        (Err(error), _) => Err(error),
+        (_, Format::JsonLines) => export::json(&mut line, found.topic, &view, &decoded()),
+        (_, Format::Csv) => export::csv(&mut line, &view, &decoded()),
+        (_, Format::Stream { .. }) => line.record(found, judge),
     };
     match written {
-        Ok(()) => Ok(Some(Bytes::from_owner(line))),
+        Ok(()) => Ok(Some(line)),
         Err(error) if error.kind() == ErrorKind::OutOfMemory => Ok(None),
         Err(error) => Err(Error::unavailable(error)),
     }
 }
 
-/// A buffer that takes memory from the budget before it grows.
-struct Line {
+/// A buffer that reserves memory before it grows. It never waits for memory, because it is written during a worker's job.
+pub(super) struct Line {
     bytes: Vec<u8>,
-    held: Reservation,
-    memory: Budget,
-    room: Room,
+    held: Option<Reservation>,
+    memory: Arc<LineMemory>,
     data_max: usize,
 }
 
 impl Line {
+    /// Adds to a finished line of a stream why a consumer of committed records does not get its record.
+    pub(super) fn mark_transaction(&mut self, word: &str) -> Result<(), Error> {
+        self.bytes.truncate(self.bytes.len() - "}\n".len());
+        writeln!(self, r#","transaction":"{word}"}}"#).map_err(Error::unavailable)
+    }
+
+    /// Fails with `OutOfMemory` if the line can never have this length.
+    fn grow(&mut self, len: usize) -> io::Result<()> {
+        let LineMemory { responses, large } = &*self.memory;
+        if len > large.total() {
+            return Err(ErrorKind::OutOfMemory.into());
+        }
+        let bytes = len.max(self.bytes.len() / 4 * 5).min(large.total());
+        self.held = None;
+        let held =
+            if bytes > LARGE_BYTES { large.try_reserve(bytes) } else { try_reserve(responses, bytes).ok() };
+        self.held = Some(held.ok_or_else(|| io::Error::other(short_of_memory().message))?);
+        self.bytes.reserve_exact(bytes - self.bytes.len());
+        Ok(())
+    }
+
     fn record(&mut self, found: &Found<'_>, judge: &mut Judge) -> io::Result<()> {
         let Found { partition, record, .. } = found;
         let (offset, time) = (record.offset.0, record.timestamp.0);
         write!(self, r#"{{"type":"record","partition":{partition},"offset":{offset},"time":{time}"#)?;
-        if let Some(word) = found.transaction {
-            self.text("transaction", word)?;
-        }
         self.data("key", Place::Key, record.key, judge)?;
         self.data("value", Place::Value, record.value, judge)?;
         write!(self, r#","headers":["#)?;
@@ -172,11 +194,8 @@ impl Line {
 
 impl Write for Line {
     fn write(&mut self, more: &[u8]) -> io::Result<usize> {
-        if self.bytes.len() + more.len() > self.held.bytes() {
-            let growth = more.len().max(self.bytes.len() / 4);
-            let added = self.room.beside(self.held.bytes()).reserve(&self.memory, growth);
-            self.held.merge(added.map_err(|it| io::Error::other(it.message))?.ok_or(ErrorKind::OutOfMemory)?);
-            self.bytes.reserve_exact(self.held.bytes() - self.bytes.len());
+        if self.bytes.len() + more.len() > self.bytes.capacity() {
+            self.grow(self.bytes.len() + more.len())?;
         }
         self.bytes.write(more)
     }

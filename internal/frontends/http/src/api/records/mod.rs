@@ -3,12 +3,11 @@
 //! | module | contents |
 //! |---|---|
 //! | `options` | the parameters, and the cursor |
-//! | `places` | how many searches run at a time |
+//! | `permits` | how many searches run at a time |
 //! | `source` | the topic, and the partitions of other brokers |
 //! | `search` | merges the matches of all partitions by time |
 //! | `scan` | finds the next matches in one partition, in either direction |
-//! | `reader` | the visible records in a range of offsets |
-//! | `room` | the memory for a large record |
+//! | `reader` | the reads of a step. The engine's `RecordReader` opens their records |
 //! | `judge`, `decoder`, `line` | whether a record matches, its decoding, and its line. The rules are in `ottla-search` |
 //! | `own_schemas` | the schema of a record in the broker's registry |
 //! | `sender` | the lines of progress, and the last line |
@@ -21,9 +20,8 @@ mod judge;
 mod line;
 mod options;
 mod own_schemas;
-mod places;
-pub(super) mod reader;
-pub(super) mod room;
+mod permits;
+mod reader;
 mod scan;
 mod search;
 mod sender;
@@ -32,10 +30,11 @@ mod source;
 use std::{panic::resume_unwind, sync::Arc, thread, time::Duration};
 
 use hyper::StatusCode;
-use ottla_engine::{Topic, rules::Operation, settings::BrokerSettings};
+use ottla_budget::Budget;
+use ottla_engine::{Broker, Topic, rules::Operation};
 use ottla_lean::task::spawn_blocking;
 use ottla_search::Analysis;
-use ottla_storage::{Budget, Shard};
+use ottla_storage::Shard;
 use serde_json::Value;
 use tokio::{
     runtime::Handle,
@@ -49,12 +48,12 @@ use self::{
     judge::Judge,
     options::{Format, Options, Purpose},
     own_schemas::OwnSchemas,
-    places::{Place, Places},
+    permits::{SearchPermit, SearchPermits},
     search::{Search, Status},
     sender::Sender,
     source::Source,
 };
-use super::{is_short_of_memory, topics};
+use super::{MEMORY_PAUSE, is_short_of_memory, topics};
 use crate::{
     cluster::forward,
     reply::{Answer, Error, Reply},
@@ -76,11 +75,12 @@ const NICENESS: i32 = 10;
 /// The state that all searches share.
 #[derive(Clone)]
 pub(crate) struct Searches {
-    places: Places,
+    permits: SearchPermits,
     /// Searches take turns, so that together they use one core and the buffers of one step.
     turn: Arc<Semaphore>,
     schemas: Schemas,
-    memory: Budget,
+    large_lines: Budget,
+    broker: Arc<Broker>,
 }
 
 pub(crate) async fn read(request: Request) -> Answer {
@@ -98,26 +98,26 @@ pub(crate) async fn analyze(request: Request) -> Answer {
 async fn answer(request: Request, purpose: Purpose) -> Answer {
     let topic = topics::find(&request, Operation::Read, &request.names[0])?;
     if let Some(log) = topic.partition(0) {
-        request.broker().refresh(log).await;
+        request.broker().offsets_topic().refresh(log).await;
     }
     let searches = request.services.searches.clone();
     let (mut options, query) = Options::parse(&request.query, &topic, purpose)?;
-    if let Some(log) = topic.partition(0).filter(|log| request.broker().needs_refresh(log))
+    if let Some(log) = topic.partition(0).filter(|log| request.broker().offsets_topic().needs_refresh(log))
         && let Some(leader) = forward::owner(&request, Shard::of_log(log.id()))
     {
         return search_at(&request, leader, &options).await;
     }
-    let place = searches.places.take(options.is_long()).await?;
+    let permit = searches.permits.take(options.is_long()).await?;
     let decoder = Decoder::new(
         searches.schemas.clone(),
         OwnSchemas::new(&request, &topic),
         options::encodings(&request.query)?,
-        searches.memory.clone(),
+        request.broker().memory().clone(),
     );
     let source = Source::open(request, &topic, &mut options, purpose).await?;
     let searched = source.partitions.iter().map(|it| *it as i32);
     let judge = Judge::new(query, decoder, (purpose == Purpose::Analysis).then(|| Analysis::new(searched)));
-    searches.start(options, &topic, judge, source, place)
+    searches.start(options, &topic, judge, source, permit)
 }
 
 /// For `__consumer_offsets`, whose records exist only in the memory of its leader.
@@ -151,13 +151,20 @@ fn with_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Erro
 }
 
 impl Searches {
-    pub(crate) fn new(settings: &BrokerSettings, memory: &Budget) -> Self {
-        let (places, turn) = (Places::new(memory), Arc::new(Semaphore::new(1)));
-        Self { places, turn, schemas: Schemas::new(settings), memory: memory.clone() }
+    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
+        let settings = broker.settings();
+        Self {
+            permits: SearchPermits::new(settings.memory.searches),
+            turn: Arc::new(Semaphore::new(1)),
+            schemas: Schemas::new(&settings),
+            large_lines: Budget::new(settings.memory.search_lines),
+            broker: broker.clone(),
+        }
     }
 
-    pub(crate) fn lack_places(&self) -> bool {
-        self.places.are_taken()
+    /// Whether another search may have to wait for a permit, or for the memory of a large line.
+    pub(crate) fn is_short(&self) -> bool {
+        self.permits.are_taken() || self.large_lines.free() < self.broker.workers().record_bytes_max()
     }
 
     /// Waits until no step of a search runs.
@@ -165,9 +172,23 @@ impl Searches {
         let _ = self.turn.acquire().await;
     }
 
-    fn start(self, options: Options, topic: &Topic, judge: Judge, source: Source, place: Place) -> Answer {
+    fn start(
+        self,
+        options: Options,
+        topic: &Topic,
+        judge: Judge,
+        source: Source,
+        permit: SearchPermit,
+    ) -> Answer {
         let format = options.format;
-        let search = Search::new(options, topic, judge, self.memory.clone(), source.reads_at_once())?;
+        let search = Search::new(
+            options,
+            topic,
+            judge,
+            self.broker.clone(),
+            self.large_lines.clone(),
+            source.reads_at_once(),
+        )?;
         let reply = Reply::lines(async move |lines| {
             let (sender, mut last) = (Sender { lines, format }, search.progress());
             sender.begin().await;
@@ -175,7 +196,7 @@ impl Searches {
                 (last["reason"], last["error"]) = ("error".into(), error.message.into());
             }
             last["type"] = "end".into();
-            drop(place);
+            drop(permit);
             sender.end(&last).await;
         });
         Ok(reply.with_type(content_type(format)))
@@ -227,8 +248,11 @@ impl Searches {
                 Ok(_) => short_since = None,
                 Err(_) if source.has_moved(&current) => continue,
                 Err(error) if is_short_of_memory(error) => {
-                    let is_patient = short_since.get_or_insert_with(Instant::now).elapsed() < MEMORY_PATIENCE;
-                    if is_patient || search.stop_waiting_for_large_records() {
+                    // The time that the client needs for its own lines does not count.
+                    while search.has_unsent_lines() {
+                        sleep(MEMORY_PAUSE).await;
+                    }
+                    if short_since.get_or_insert_with(Instant::now).elapsed() < MEMORY_PATIENCE {
                         sender.progress(progress).await;
                         sleep(MEMORY_RETRY_INTERVAL).await;
                         continue;

@@ -23,7 +23,7 @@ pub(super) struct OwnSchemas {
     topic: String,
     ids: HashMap<(Part, SchemaName), Option<i32>>,
     failures: HashMap<i32, Error>,
-    /// The last schema of keys and of values. The registry's cache may have no room for them.
+    /// The last schema of keys and of values. The registry's cache may be too small for them.
     last: [Option<(i32, Arc<Definition>)>; 2],
     has_caught_up: bool,
     /// Whether the cluster's database has failed. The search then does not wait for it again.

@@ -1,18 +1,21 @@
-//! Decodes the records that a consumer would see, within the memory budget. All calls block.
+//! Chooses the size of each read of a search, reads ahead, and notes the records that the search misses. All calls block.
 
-use std::{cell::Cell, ops::Range};
+use std::{
+    cell::Cell,
+    ops::{ControlFlow, Range},
+};
 
 use futures_util::future::join_all;
 use hyper::StatusCode;
+use ottla_budget::{Reservation, Worker, as_own_holder};
 use ottla_engine::{
-    Topic,
-    read::{Isolation, VisibleRead, is_aborted, read_visible},
+    Broker, Topic,
+    read::{Covered, Isolation, VisibleRead, is_aborted, read_visible},
 };
-use ottla_records::{BatchHeader, ConvertError, Offset, Record, RecordBatch, convert::BatchFilter};
-use ottla_storage::{Budget, ReadError, Reservation, as_own_holder};
+use ottla_records::{BatchHeader, Offset, Record, RecordBatch};
+use ottla_storage::ReadError;
 use tokio::runtime::Handle;
 
-use super::room::{Room, too_large};
 use crate::{
     api::{reserve, try_reserve},
     reply::Error,
@@ -22,23 +25,20 @@ use crate::{
 const READ_BYTES: (u64, u64) = (16 << 10, 1 << 20);
 /// The assumed size of a record until one has been read.
 const RECORD_BYTES: u64 = 1024;
-/// The memory that the codecs get at first. It doubles when a batch needs more.
-const CODEC_BYTES: usize = 1 << 20;
+/// The least and the most memory of a step's own worker. A slow filter or schema registry then delays no other job.
+const WORKER_BYTES: (usize, usize) = (2 << 20, 12 << 20);
 /// The most bytes that a read ahead asks for.
 const AHEAD_BYTES: usize = 128 << 10;
 
 /// Reads from the partitions of a topic.
-pub(crate) struct Reader<'a> {
+pub(super) struct Reader<'a> {
     topic: &'a Topic,
     isolation: Isolation,
-    memory: &'a Budget,
-    codecs: BatchFilter,
-    codec_memory: Reservation,
+    broker: &'a Broker,
+    worker: Worker,
+    _worker_memory: Reservation,
     /// The size of a record in the last read. Only its leader knows the size of a log.
     record_bytes: u64,
-    /// Whether a batch that gets no memory because of its size is skipped, instead of being an error.
-    pub(super) skips_large_batches: bool,
-    pub(super) room: Room,
     pub(super) missed: Missed,
     ahead: Vec<ReadAhead>,
 }
@@ -46,8 +46,8 @@ pub(crate) struct Reader<'a> {
 /// The records that reads have not found, or have left out.
 #[derive(Default)]
 pub(super) struct Missed {
-    /// The partition and the offsets of the first records that were too large.
-    pub(super) too_large: Option<(usize, Range<i64>)>,
+    /// The first record that was too large, in words.
+    pub(super) too_large: Option<String>,
     /// The first partition that has lost wanted offsets from its start.
     pub(super) deleted: Option<usize>,
     /// Whether a log lacked offsets, as it does after compaction.
@@ -61,36 +61,28 @@ struct ReadAhead {
     _held: Reservation,
 }
 
-/// The offsets and bytes that a read has covered.
-pub(crate) struct Covered {
-    /// It starts with the first batch, which may be before the wanted offsets. It ends within them, and after their start.
-    pub(crate) offsets: Range<i64>,
-    /// The stored size of the batches.
-    pub(crate) bytes: usize,
-}
-
 impl<'a> Reader<'a> {
-    pub(crate) fn new(topic: &'a Topic, isolation: Isolation, memory: &'a Budget) -> Result<Self, Error> {
+    pub(super) fn new(broker: &'a Broker, topic: &'a Topic, isolation: Isolation) -> Result<Self, Error> {
+        let bytes = (broker.memory().spare() / 4).clamp(WORKER_BYTES.0, WORKER_BYTES.1);
         Ok(Self {
             topic,
             isolation,
-            memory,
-            codecs: BatchFilter::new(CODEC_BYTES),
-            codec_memory: reserve(memory, CODEC_BYTES)?,
+            broker,
+            worker: broker.workers().dedicated(bytes),
+            _worker_memory: reserve(broker.memory(), bytes)?,
             record_bytes: RECORD_BYTES,
-            skips_large_batches: false,
-            room: Room::new(false),
             missed: Missed::default(),
             ahead: Vec::new(),
         })
     }
 
-    /// Reads some batches from the start of `wanted`, and calls `each` with all their records, their batches, and the room beside them.
-    pub(crate) fn read(
+    /// Reads some batches from the start of `wanted`. Calls `each` with their records in `useful`, which includes `wanted`.
+    pub(super) fn read(
         &mut self,
         partition: usize,
         wanted: Range<i64>,
-        each: &mut dyn FnMut(&Record<'_>, &RecordBatch, Room),
+        useful: Range<i64>,
+        each: &mut dyn FnMut(&Record<'_>, &RecordBatch),
     ) -> Result<Covered, Error> {
         let read = match self.ahead.iter().position(|it| it.wanted == (partition, wanted.clone())) {
             Some(at) => self.ahead.swap_remove(at).read,
@@ -99,29 +91,26 @@ impl<'a> Reader<'a> {
         if read.deleted() > 0 {
             self.missed.deleted.get_or_insert(partition);
         }
-        // This read may need the memory that the codecs have taken for an earlier one.
-        if read.bytes() as u64 > READ_BYTES.1 || self.has_largest_codecs() {
-            self.codecs = BatchFilter::new(CODEC_BYTES);
-            self.codec_memory.shrink(CODEC_BYTES);
-        }
-        let Some(held) = self.room_beside(0).reserve(self.memory, read.bytes())? else {
-            // Such a read has only one batch.
-            let first = read.first_offsets()?;
-            if !first.is_empty() {
-                self.skip(partition, first.start.0..first.end.0)?;
+        let (log, useful) = (&self.topic.partitions[partition], Offset(useful.start)..Offset(useful.end));
+        let (reader, mut invalid) = (self.broker.reader(), None);
+        let covered = reader.visit_blocking(&mut self.worker, log, read, useful, &mut |found| {
+            match found {
+                Ok((record, batch)) => each(record, batch),
+                Err(it) if it.is_too_large() => _ = self.missed.too_large.get_or_insert(it.to_string()),
+                Err(it) => {
+                    invalid = Some(it);
+                    return ControlFlow::Break(());
+                }
             }
-            self.missed.has_gaps |= first.start.0 > wanted.start;
-            return Ok(Covered { offsets: wanted.start..first.end.0, bytes: read.bytes() });
-        };
-        let mut batches = read.load()?;
-        while let Some(batch) = batches.next() {
-            let batch = batch.map_err(|error| unreadable(partition, batches.covered.end.0, &error.into()))?;
-            self.records(partition, &batch, held.bytes(), each)?;
+            ControlFlow::Continue(())
+        })?;
+        if let Some(invalid) = invalid {
+            return Err(Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot read {invalid}")));
         }
-        self.missed.has_gaps |= batches.has_gaps;
-        let offsets = batches.covered.start.0..batches.covered.end.0;
-        self.record_bytes = batches.stored_bytes as u64 / (offsets.end - offsets.start).max(1) as u64 + 1;
-        Ok(Covered { offsets, bytes: batches.stored_bytes })
+        self.missed.has_gaps |= covered.has_gaps;
+        let count = covered.offsets.end.0.abs_diff(covered.offsets.start.0);
+        self.record_bytes = covered.stored_bytes as u64 / count.max(1) + 1;
+        Ok(covered)
     }
 
     /// Makes the next reads at the same time, because each may wait for another broker and for the bucket. It keeps as many
@@ -131,12 +120,12 @@ impl<'a> Reader<'a> {
         if wanted.len() < 2 {
             return;
         }
-        let room = Cell::new(self.memory.total() / 8);
+        let bytes_left = Cell::new(self.broker.settings().memory.search_read_ahead);
         let read = async |wanted: (usize, Range<i64>)| {
             let read = self.fetch(wanted.0, &wanted.1, AHEAD_BYTES).await;
             let bytes = read.as_ref().map_or(0, VisibleRead::bytes);
-            room.set(room.get().checked_sub(bytes)?);
-            Some(ReadAhead { wanted, read, _held: try_reserve(self.memory, bytes).ok()? })
+            bytes_left.set(bytes_left.get().checked_sub(bytes)?);
+            Some(ReadAhead { wanted, read, _held: try_reserve(self.broker.memory(), bytes).ok()? })
         };
         let reads =
             Handle::current().block_on(join_all(wanted.into_iter().map(|it| as_own_holder(read(it)))));
@@ -166,54 +155,6 @@ impl<'a> Reader<'a> {
         )
         .await
     }
-
-    /// The room beside the codecs and the `loaded` bytes.
-    fn room_beside(&self, loaded: usize) -> Room {
-        self.room.beside(loaded + self.codec_memory.bytes())
-    }
-
-    fn has_largest_codecs(&self) -> bool {
-        self.codec_memory.bytes() > self.memory.total() / 4
-    }
-
-    /// Leaves out records that are too large, if the caller allows that.
-    fn skip(&mut self, partition: usize, offsets: Range<i64>) -> Result<(), Error> {
-        if !self.skips_large_batches {
-            return Err(too_large(self.topic, partition, offsets.start));
-        }
-        self.missed.too_large.get_or_insert((partition, offsets));
-        Ok(())
-    }
-
-    fn records(
-        &mut self,
-        partition: usize,
-        batch: &RecordBatch,
-        loaded: usize,
-        each: &mut dyn FnMut(&Record<'_>, &RecordBatch, Room),
-    ) -> Result<(), Error> {
-        let mut next = batch.header().base_offset.0;
-        loop {
-            let room = self.room_beside(loaded);
-            // Another attempt skips the records that the caller has seen.
-            let read = self.codecs.for_each(batch, &mut |record| {
-                if record.offset.0 >= next {
-                    next = record.offset.0 + 1;
-                    each(record, batch, room);
-                }
-            });
-            if read != Err(ConvertError::Memory) {
-                return read.map_err(|error| unreadable(partition, next, &error));
-            }
-            let bytes = self.codec_memory.bytes();
-            let more = if self.has_largest_codecs() { None } else { room.reserve(self.memory, bytes)? };
-            let Some(more) = more else {
-                return self.skip(partition, next..batch.header().next_offset().0);
-            };
-            self.codec_memory.merge(more);
-            self.codecs = BatchFilter::new(self.codec_memory.bytes());
-        }
-    }
 }
 
 impl Missed {
@@ -238,11 +179,4 @@ pub(super) fn transaction_mark(
     } else {
         Handle::current().block_on(is_aborted(log, batch))?.then_some("aborted")
     })
-}
-
-fn unreadable(partition: usize, offset: i64, error: &ConvertError) -> Error {
-    Error::new(
-        StatusCode::INTERNAL_SERVER_ERROR,
-        format!("cannot read offset {offset} of partition {partition}: {error}"),
-    )
 }

@@ -11,7 +11,7 @@ use super::{
     judge::{Judge, Verdict},
     line,
     options::Options,
-    reader::{Covered, Reader},
+    reader::Reader,
 };
 use crate::reply::Error;
 
@@ -163,7 +163,7 @@ impl Scan {
                 before.unparsed = window.counts.unparsed - before.unparsed;
             }
         }
-        // The next window finds the matches again that had no room.
+        // The next window finds the matches again that did not fit.
         let last = window.hits.back().filter(|_| window.overflows);
         let time = if options.newest_first {
             self.rest.end = last.map_or(window.offsets.start, |it| it.offset);
@@ -198,29 +198,27 @@ impl Scan {
             (Window { offsets: wanted.start..wanted.start, ..Window::default() }, start);
         judge.begin_window();
         loop {
-            let covered =
-                reader.read(self.partition, window.offsets.end..wanted.end, &mut |record, batch, _| {
-                    if record.offset.0 >= next && record.offset.0 < end {
-                        next = record.offset.0 + 1;
-                        let is_later = options.latest.is_some_and(|it| record.timestamp > it);
-                        let verdict = if is_later || judge.rules_out(record, batch) {
-                            Verdict::Skip
-                        } else {
-                            judge.verdict(self.partition, record)
-                        };
-                        window.add(record, verdict, options, hits_max);
-                    }
-                });
+            let unread = window.offsets.end..wanted.end;
+            let covered = reader.read(self.partition, unread, next..end, &mut |record, batch| {
+                next = record.offset.0 + 1;
+                let is_later = options.latest.is_some_and(|it| record.timestamp > it);
+                let verdict = if is_later || judge.rules_out(record, batch) {
+                    Verdict::Skip
+                } else {
+                    judge.verdict(self.partition, record)
+                };
+                window.add(record, verdict, options, hits_max);
+            });
             judge.check_time()?;
-            let covered = match covered {
+            let (covered, bytes) = match covered {
+                Ok(it) => (it.offsets.start.0..it.offsets.end.0, it.stored_bytes),
                 // An analysis has counted these records, so another attempt must begin after them.
-                Err(_) if !options.newest_first && next > start => Covered { offsets: start..next, bytes: 0 },
-                covered => covered?,
+                Err(_) if !options.newest_first && next > start => (start..next, 0),
+                Err(error) => return Err(error),
             };
             // The window grows to whole batches, so that none is decompressed twice.
-            window.offsets =
-                window.offsets.start.min(covered.offsets.start).max(start)..covered.offsets.end.max(next);
-            window.bytes += covered.bytes;
+            window.offsets = window.offsets.start.min(covered.start).max(start)..covered.end.max(next);
+            window.bytes += bytes;
             if !options.newest_first || window.offsets.end >= wanted.end || window.bytes > WINDOW_BYTES_MAX {
                 return Ok(window);
             }

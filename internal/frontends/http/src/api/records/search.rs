@@ -3,23 +3,23 @@
 //! A step first selects matches, of which it knows only offset and time, and then reads those records again. So its memory
 //! does not grow with the number of partitions times the size of a record.
 
-use std::{collections::BinaryHeap, mem, ops::Range, time::Duration};
+use std::{collections::BinaryHeap, mem, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_engine::{Topic, read::Isolation};
+use ottla_budget::{Budget, Reservation};
+use ottla_engine::{Broker, Topic, read::Isolation};
 use ottla_lean::LeanSort;
 use ottla_records::{Offset, TimestampMs};
-use ottla_storage::{Budget, Reservation, TimeQuery};
+use ottla_storage::TimeQuery;
 use serde_json::{Value, json};
 use tokio::{runtime::Handle, time::Instant};
 
 use super::{
     judge::Judge,
-    line::{self, Found},
+    line::{self, Found, LineMemory},
     options::{Options, Start},
     reader::{Missed, Reader, transaction_mark},
-    room::Room,
     scan::{Hit, RENEWALS_MAX, Scan},
 };
 use crate::{
@@ -31,9 +31,9 @@ use crate::{
 /// client keeps the lines.
 const STEP_TIME: Duration = Duration::from_millis(50);
 const STEP_BYTES: (usize, usize) = (16 << 10, 256 << 10);
-/// A step needs about this much memory for its reads and codecs.
+/// A step needs at least this much memory for its reads and codecs.
 const WORK_BYTES: usize = 3 << 20;
-/// In all partitions together, one match may wait for this many bytes of a step. Each partition has room for a few more.
+/// In all partitions together, one match may wait for this many bytes of a step. Each partition may have a few more.
 const BYTES_PER_HIT: usize = 64;
 const HITS_PER_PARTITION: usize = 4;
 
@@ -52,7 +52,7 @@ pub(super) struct Search {
     judge: Judge,
     scans: Vec<Scan>,
     /// The number of scans at the front that have yet to look up [`Start::Time`].
-    unplaced: usize,
+    time_lookups: usize,
     /// The number of offsets in the selected partitions.
     offsets: i64,
     /// The sum of their end offsets at the start, or at the last renewal.
@@ -60,7 +60,8 @@ pub(super) struct Search {
     sent: usize,
     /// The matches whose lines a step has failed to build. They count as sent.
     selected: Vec<Selected>,
-    memory: Budget,
+    broker: Arc<Broker>,
+    line_memory: Arc<LineMemory>,
     reads_at_once: usize,
     /// The offsets that open transactions hide, and the first partition that has some.
     hidden: (i64, usize),
@@ -69,14 +70,13 @@ pub(super) struct Search {
     renewals: u8,
     /// Whether compaction may have moved keys to offsets that it does not read.
     may_lack_keys: bool,
-    waits_for_large_records: bool,
     /// The size of the lines at which the current step ends.
     step_bytes: usize,
     /// For `scans` and `judge`.
     held: Option<Reservation>,
 }
 
-/// A match to send: its partition, its offset, and its place among the lines of the step.
+/// A match to send: its partition, its offset, and its index among the lines of the step.
 type Selected = (usize, i64, usize);
 
 impl Search {
@@ -84,7 +84,8 @@ impl Search {
         options: Options,
         topic: &Topic,
         judge: Judge,
-        memory: Budget,
+        broker: Arc<Broker>,
+        large_lines: Budget,
         reads_at_once: usize,
     ) -> Result<Self, Error> {
         let (mut scans, mut offsets, mut missed) = (Vec::new(), 0, Missed::default());
@@ -116,23 +117,23 @@ impl Search {
                 },
             ));
         }
-        let unplaced = if matches!(options.start, Start::Time(_)) { scans.len() } else { 0 };
+        let time_lookups = if matches!(options.start, Start::Time(_)) { scans.len() } else { 0 };
         let mut search = Self {
             options,
             judge,
             scans,
-            unplaced,
+            time_lookups,
             offsets,
             ends: 0,
             sent: 0,
             selected: Vec::new(),
-            memory,
+            line_memory: Arc::new(LineMemory { responses: broker.memory().clone(), large: large_lines }),
+            broker,
             reads_at_once,
             hidden: (0, 0),
             missed,
             renewals: 0,
             may_lack_keys: false,
-            waits_for_large_records: true,
             step_bytes: STEP_BYTES.0,
             held: None,
         };
@@ -141,9 +142,9 @@ impl Search {
         Ok(search)
     }
 
-    /// Lets the next steps skip large records that get no memory. Returns whether that is a change.
-    pub(super) fn stop_waiting_for_large_records(&mut self) -> bool {
-        mem::take(&mut self.waits_for_large_records)
+    /// Whether the client has yet to take some of its lines.
+    pub(super) fn has_unsent_lines(&self) -> bool {
+        Arc::strong_count(&self.line_memory) > 1
     }
 
     /// The partitions that remain for a lookup whose candidates lack the key. The topic may have grown since the key was written,
@@ -169,7 +170,7 @@ impl Search {
     /// [`progress`](Self::progress) counts. The inner one follows the lines. After either, another step can try again.
     pub(super) fn step(&mut self, topic: &Topic) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
         let deadline = Instant::now() + STEP_TIME;
-        if !self.place(topic, deadline)? {
+        if !self.seek(topic, deadline)? {
             return Ok((Vec::new(), Ok(Status::Searching)));
         }
         if self.options.follows {
@@ -181,11 +182,12 @@ impl Search {
                 return Ok((Vec::new(), Ok(Status::Waiting)));
             }
         }
-        let spare = self.memory.free().saturating_sub(self.memory.total() / 4 + WORK_BYTES);
+        let spare = self.broker.memory().spare().saturating_sub(WORK_BYTES);
         self.step_bytes = (spare / 16).clamp(STEP_BYTES.0, STEP_BYTES.1);
         // The lists of hits may have twice the capacity that they need.
         let had = self.held.as_ref().map_or(0, Reservation::bytes);
-        let mut held = reserve(&self.memory, self.state_bytes(2 * self.hits_max()).saturating_sub(had))?;
+        let mut held =
+            reserve(self.broker.memory(), self.state_bytes(2 * self.hits_max()).saturating_sub(had))?;
         if let Some(earlier) = self.held.take() {
             held.merge(earlier);
         }
@@ -204,10 +206,9 @@ impl Search {
         topic: &Topic,
         deadline: Instant,
     ) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
-        let memory = self.memory.clone();
+        let broker = self.broker.clone();
         let _decoding = self.judge.decoder.reserve()?;
-        let mut reader = Reader::new(topic, self.options.isolation, &memory)?;
-        (reader.skips_large_batches, reader.room) = (true, Room::new(self.waits_for_large_records));
+        let mut reader = Reader::new(&broker, topic, self.options.isolation)?;
         let mut selected = mem::take(&mut self.selected);
         let status = if selected.is_empty() {
             self.select(topic, &mut reader, deadline, &mut selected)
@@ -222,7 +223,7 @@ impl Search {
         self.missed.add(reader.missed);
         let wanted = selected.len();
         let lines = lines.inspect_err(|_| self.selected = selected)?;
-        // A match that was removed meanwhile leaves its place to the next one.
+        // A match that was removed meanwhile does not count towards the limit.
         let removed = wanted - lines.len();
         self.sent -= removed;
         let goes_on =
@@ -241,7 +242,7 @@ impl Search {
             "records": self.scans.iter().map(|it| it.passed().records).sum::<u64>(),
             "bytes": self.scans.iter().map(|it| it.passed().bytes).sum::<u64>(),
             "fraction": 1.0 - left as f64 / self.offsets.max(1) as f64,
-            "cursor": (self.unplaced == 0).then(|| self.options.cursor(&starts)),
+            "cursor": (self.time_lookups == 0).then(|| self.options.cursor(&starts)),
         });
         if self.hidden.0 > 0 {
             line["hidden"] = self.hidden.0.into();
@@ -281,10 +282,7 @@ impl Search {
                 };
                 format!("{cause}, so some keys may be missing")
             }),
-            self.missed.too_large.as_ref().map(|(partition, Range { start, end })| {
-                let place = format!("offsets {start} to {} of partition {partition}", end - 1);
-                format!("some records were skipped, {LARGER}, the first at {place}")
-            }),
+            self.missed.too_large.as_ref().map(|it| format!("some records were skipped, the first in {it}")),
             (unparsed > 0).then(|| ottla_search::unparsed_warning(unparsed)),
         ];
         Some(Vec::from_iter(warnings.into_iter().flatten()).join("; ")).filter(|it| !it.is_empty())
@@ -317,13 +315,13 @@ impl Search {
     }
 
     /// Looks up the start time in each partition. Returns whether that is complete.
-    fn place(&mut self, topic: &Topic, deadline: Instant) -> Result<bool, Error> {
+    fn seek(&mut self, topic: &Topic, deadline: Instant) -> Result<bool, Error> {
         while let Start::Time(time) = self.options.start
-            && self.unplaced > 0
+            && self.time_lookups > 0
             && Instant::now() < deadline
         {
-            let (first, options) = (self.unplaced.saturating_sub(self.reads_at_once), &self.options);
-            let place = async |scan: &mut Scan| {
+            let (first, options) = (self.time_lookups.saturating_sub(self.reads_at_once), &self.options);
+            let seek = async |scan: &mut Scan| {
                 let start = if options.newest_first {
                     start_of_later_segments(&topic.partitions[scan.partition].clone().segments().await?, time)
                 } else {
@@ -333,14 +331,14 @@ impl Search {
                 Ok(())
             };
             // The range of a partition that is left out is empty.
-            let scans = self.scans[first..self.unplaced].iter_mut().filter(|it| !it.rest.is_empty());
+            let scans = self.scans[first..self.time_lookups].iter_mut().filter(|it| !it.rest.is_empty());
             Handle::current()
-                .block_on(join_all(scans.map(&place)))
+                .block_on(join_all(scans.map(&seek)))
                 .into_iter()
                 .collect::<Result<(), Error>>()?;
-            self.unplaced = first;
+            self.time_lookups = first;
         }
-        Ok(self.unplaced == 0)
+        Ok(self.time_lookups == 0)
     }
 
     /// Adds the records and partitions that are new.
@@ -400,7 +398,7 @@ impl Search {
         ends.fold(0, |sum, it| sum.saturating_add(it.end))
     }
 
-    /// The memory of `scans` and `judge`, if each scan has room for at least this many hits.
+    /// The memory of `scans` and `judge`, if each scan can hold at least this many hits.
     fn state_bytes(&self, hits: usize) -> usize {
         let of_scan = |it: &Scan| size_of::<Scan>() + it.hits.capacity().max(hits) * size_of::<Hit>();
         self.judge.memory() + self.scans.iter().map(of_scan).sum::<usize>()
@@ -495,7 +493,7 @@ impl Search {
         reader: &mut Reader<'_>,
         selected: &mut [Selected],
     ) -> Result<Vec<Bytes>, Error> {
-        let mut lines = Ok(vec![None; selected.len()]);
+        let mut lines = Vec::from_iter(selected.iter().map(|_| None));
         selected.lean_sort();
         let partitions = Vec::from_iter(selected.chunk_by(|one, other| one.0 == other.0));
         for (at, mut rest) in partitions.iter().copied().enumerate() {
@@ -509,38 +507,37 @@ impl Search {
                 );
             }
             while let Some((partition, offsets)) = first_read(rest) {
-                let mut next = offsets.start;
-                let covered = reader.read(partition, offsets, &mut |record, batch, room| {
-                    next = record.offset.0 + 1;
-                    if let (Ok(all), Ok(at)) =
-                        (&mut lines, rest.binary_search_by_key(&record.offset.0, |it| it.1))
-                    {
-                        let mark = match self.options.isolation {
-                            Isolation::Uncommitted => transaction_mark(topic, partition, batch.header()),
-                            Isolation::Committed => Ok(None),
-                        };
-                        let found = mark.map(|transaction| Found {
-                            topic: &topic.name,
-                            partition,
-                            record,
-                            transaction,
-                            room,
-                        });
-                        match found
-                            .and_then(|it| line::of(&it, self.options.format, &mut self.judge, &self.memory))
-                        {
-                            Ok(Some(line)) => all[rest[at].2] = Some(line),
-                            Ok(None) => {
-                                self.missed.too_large.get_or_insert((partition, record.offset.0..next));
-                            }
-                            Err(error) => lines = Err(error),
+                let (mut next, mut failure) = (offsets.start, Ok(()));
+                let useful = next..rest.last().map_or(next, |it| it.1 + 1);
+                let covered = reader.read(partition, offsets, useful, &mut |record, batch| {
+                    let offset = record.offset.0;
+                    next = offset + 1;
+                    let (Ok(()), Ok(at)) = (&failure, rest.binary_search_by_key(&offset, |it| it.1)) else {
+                        return;
+                    };
+                    let found = Found { topic: &topic.name, partition, record };
+                    match line::of(&found, self.options.format, &mut self.judge, &self.line_memory) {
+                        Ok(Some(line)) => lines[rest[at].2] = Some((line, partition, *batch.header())),
+                        Ok(None) => {
+                            let why = format!("the line for offset {offset} needs a larger memory.budget");
+                            self.missed.too_large.get_or_insert(format!("{}-{partition}: {why}", topic.name));
                         }
+                        Err(error) => failure = Err(error),
                     }
                 })?;
-                rest = &rest[rest.partition_point(|it| it.1 < next.max(covered.offsets.end))..];
+                failure?;
+                rest = &rest[rest.partition_point(|it| it.1 < next.max(covered.offsets.end.0))..];
             }
         }
-        Ok(lines?.into_iter().flatten().collect())
+        // The marks come last, because a job must not wait for a log.
+        let has_marks = self.options.isolation == Isolation::Uncommitted && !self.options.format.is_file();
+        let finished = lines.into_iter().flatten().map(|(mut line, partition, batch)| {
+            if has_marks && let Some(word) = transaction_mark(topic, partition, &batch)? {
+                line.mark_transaction(word)?;
+            }
+            Ok(Bytes::from_owner(line))
+        });
+        finished.collect()
     }
 }
 

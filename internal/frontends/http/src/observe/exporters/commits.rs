@@ -4,12 +4,14 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-use ottla_storage::{GroupKind, Reservation};
+use ottla_budget::Reservation;
+use ottla_engine::lag::{GroupLag, Position, positions};
+use ottla_storage::GroupKind;
 use tokio::time::timeout;
 
 use crate::{
     api::{UNCOUNTED_BYTES, try_reserve},
-    lag::{GroupLag, LagSnapshot, Position, positions},
+    lag::LagSnapshot,
     observe::metrics::is_label,
     reply::Error,
     services::Services,
@@ -55,7 +57,7 @@ impl Commits {
 
     async fn read_all(services: &Services) -> Result<Self, Error> {
         let _turn = services.observed.exporters.reading_commits.lock().await;
-        let (broker, snapshot) = (services.broker(), services.lag.snapshot(services).await);
+        let (broker, snapshot) = (services.broker(), services.lag.snapshot().await);
         if let Some(error) = &snapshot.error {
             return Err(Error::unavailable(error));
         }

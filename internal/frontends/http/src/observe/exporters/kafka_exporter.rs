@@ -1,11 +1,12 @@
 //! The names of kafka_exporter: the offsets of partitions and of consumer groups.
 
+use ottla_engine::lag::GroupLag;
+
 use super::{
     commits::{Commit, Commits, TopicCommits},
     scrape::{PartitionGauge, Scrape},
 };
 use crate::{
-    lag::GroupLag,
     observe::exposition::CONTENT_TYPE,
     reply::{Answer, Reply},
     services::Services,
@@ -85,7 +86,7 @@ async fn groups(scrape: &mut Scrape, commits: Commits) {
     scrape.out.gauge("kafka_consumergroup_members", "The number of members.");
     for GroupLag { overview, is_own, .. } in commits.groups() {
         // The group may have moved since the snapshot.
-        if *is_own && scrape.broker.coordinates(&overview.id) {
+        if *is_own && scrape.broker.ownership().coordinates(&overview.id) {
             scrape.sample(&[("consumergroup", &overview.id)], &overview.members).await;
         }
     }

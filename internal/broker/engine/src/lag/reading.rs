@@ -5,7 +5,11 @@
 
 use std::sync::Arc;
 
-use ottla_engine::{
+use ottla_lean::{LeanSort, SortedSet};
+use ottla_records::Offset;
+
+use super::position::Position;
+use crate::{
     Broker,
     coordinator::{
         consumer::{self, EmbeddedProtocol},
@@ -13,20 +17,16 @@ use ottla_engine::{
     },
     groups::GroupDescription,
 };
-use ottla_lean::{LeanSort, SortedSet};
-use ottla_records::Offset;
-
-use super::Position;
 
 /// The topics that a group reads. Its members share all partitions of these.
-pub(crate) struct Reading {
+pub struct Reading {
     pub(super) assigned: SortedSet<Arc<str>>,
     /// Whether it has had members. If so, it also reads the topics of its commits, even while it is stopped or rebalances.
     pub(super) has_subscribed: bool,
 }
 
 impl Reading {
-    pub(crate) fn of(group: &GroupDescription, protocol: EmbeddedProtocol) -> Self {
+    pub fn of(group: &GroupDescription, protocol: EmbeddedProtocol) -> Self {
         match group {
             GroupDescription::Classic(group) => {
                 let protocol_type = group.protocol_type.as_deref().unwrap_or_default();
@@ -46,7 +46,7 @@ impl Reading {
     }
 
     /// Adds the partitions without a commit, with the offset -1.
-    pub(crate) fn complete(self, broker: &Broker, positions: &mut Vec<Position>) {
+    pub fn complete(self, broker: &Broker, positions: &mut Vec<Position>) {
         let (topics, mut open) = (broker.topics(), self.assigned);
         for committed in positions.chunk_by(|one, other| one.topic == other.topic) {
             let name = &committed[0].topic;

@@ -1,12 +1,11 @@
 //! Limits how many searches run at a time.
 //!
-//! Followers, downloads and analyses can run for hours. They get only a part of the places, so that short searches and lookups can
+//! Followers, downloads and analyses can run for hours. They get only a part of the permits, so that short searches and lookups can
 //! wait for one of the others.
 
 use std::{sync::Arc, time::Duration};
 
 use hyper::StatusCode;
-use ottla_storage::Budget;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
@@ -14,31 +13,27 @@ use tokio::{
 
 use crate::reply::Error;
 
-/// There is a place for this much of the memory for responses, within these bounds.
-const BYTES_PER_PLACE: usize = 1 << 20;
-const PLACES: (usize, usize) = (64, 1024);
-/// How long a search waits for a place. A client that does not read loses its place sooner.
+/// How long a search waits for a permit. A client that does not read loses its permit sooner.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub(super) struct Places {
+pub(super) struct SearchPermits {
     all: Arc<Semaphore>,
     long: Arc<Semaphore>,
 }
 
 /// A search holds it until it ends.
-pub(super) struct Place {
+pub(super) struct SearchPermit {
     _among_all: OwnedSemaphorePermit,
     _among_long: Option<OwnedSemaphorePermit>,
 }
 
-impl Places {
-    pub(super) fn new(memory: &Budget) -> Self {
-        let count = (memory.total() / BYTES_PER_PLACE).clamp(PLACES.0, PLACES.1);
+impl SearchPermits {
+    pub(super) fn new(count: usize) -> Self {
         Self { all: Arc::new(Semaphore::new(count)), long: Arc::new(Semaphore::new(count / 4 * 3)) }
     }
 
-    pub(super) async fn take(&self, is_long: bool) -> Result<Place, Error> {
+    pub(super) async fn take(&self, is_long: bool) -> Result<SearchPermit, Error> {
         let refusal = |what: &str| {
             Error::new(
                 StatusCode::TOO_MANY_REQUESTS,
@@ -48,7 +43,10 @@ impl Places {
         let among_long = is_long.then(|| self.long.clone().try_acquire_owned()).transpose();
         let among_long = among_long.map_err(|_| refusal("followers, downloads and analyses"))?;
         let among_all = timeout(PATIENCE, self.all.clone().acquire_owned()).await.ok().and_then(Result::ok);
-        Ok(Place { _among_all: among_all.ok_or_else(|| refusal("searches"))?, _among_long: among_long })
+        Ok(SearchPermit {
+            _among_all: among_all.ok_or_else(|| refusal("searches"))?,
+            _among_long: among_long,
+        })
     }
 
     /// Whether a further search could not start now.

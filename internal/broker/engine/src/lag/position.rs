@@ -1,0 +1,156 @@
+//! The position of a group in one partition.
+
+use std::sync::Arc;
+
+use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
+use ottla_storage::{Log, OffsetRow, ReadRequest};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use crate::{Broker, Topic, Topics, groups::GroupError, is_internal, queues::Progress};
+
+/// How many offsets are read from the store at a time.
+const PAGE: usize = 1000;
+
+/// A committed offset or the start of a share group, and the end of its partition.
+pub struct Position {
+    pub topic: Arc<str>,
+    pub partition: usize,
+    /// Negative without a commit.
+    pub offset: Offset,
+    /// The start of the log, once the end is known.
+    pub(super) start: Offset,
+    /// For another broker's partition, `None` until that broker has told it.
+    pub end: Option<Offset>,
+    /// Whether this broker leads the partition.
+    pub is_led: bool,
+    /// Only for a share group.
+    pub backlog: Option<Backlog>,
+}
+
+/// The unfinished records of a share group in a partition. See [`Progress`].
+#[derive(Clone, Copy, Deserialize, Serialize)]
+pub struct Backlog {
+    records: Option<i64>,
+    pub in_flight: Option<i64>,
+}
+
+impl Backlog {
+    pub fn of(progress: &Progress) -> Self {
+        Self { records: progress.lag, in_flight: progress.in_flight }
+    }
+}
+
+impl Position {
+    pub fn is_committed(&self) -> bool {
+        self.offset.0 >= 0
+    }
+
+    pub fn lag(&self) -> Option<i64> {
+        // Each leader of `__consumer_offsets` skips many offsets, which are no lag.
+        let from = if is_internal(&self.topic) { self.offset.max(self.start) } else { self.offset };
+        let behind = || self.end.filter(|_| self.is_committed()).map(|end| (end.0 - from.0).max(0));
+        self.backlog.map_or_else(behind, |it| it.records)
+    }
+
+    /// How many offsets the group has dealt with. A share group also finishes records after its start.
+    pub(super) fn done(&self) -> i64 {
+        let finished = self.backlog.and_then(|it| Some(self.end?.0 - it.records?));
+        finished.unwrap_or(self.offset.0)
+    }
+
+    /// `None` if the topic has no such partition.
+    pub fn new(broker: &Broker, topic: &Topic, partition: i32, offset: Offset) -> Option<Self> {
+        let log = topic.partition(partition)?;
+        let bounds =
+            Some(log.bounds()).filter(|it| it.high_watermark.0 >= 0 && broker.ownership().leads(log));
+        let (topic, partition, is_led) = (topic.name.clone(), partition as usize, bounds.is_some());
+        let mut position =
+            Self { topic, partition, offset, start: Offset::ZERO, end: None, is_led, backlog: None };
+        bounds.iter().for_each(|it| position.set_bounds(it.log_start.0, it.high_watermark.0));
+        Some(position)
+    }
+
+    pub fn set_bounds(&mut self, start: i64, end: i64) {
+        self.start = Offset(start);
+        self.end = Some(Offset(end));
+    }
+
+    fn of_queue(broker: &Broker, progress: &Progress) -> Option<Self> {
+        let position = Self::new(broker, &progress.topic, progress.partition, progress.start)?;
+        Some(Self { backlog: Some(Backlog::of(progress)), ..position })
+    }
+
+    /// A negative offset stands for none.
+    fn of(broker: &Broker, row: &OffsetRow, topics: &Topics) -> Option<Self> {
+        let topic = topics.with_id(row.key.topic).filter(|_| row.offset.0 >= 0)?;
+        Self::new(broker, topic, row.key.partition.0, row.offset)
+    }
+
+    pub(super) fn log<'a>(&self, topics: &'a Topics) -> Option<&'a Arc<dyn Log>> {
+        topics.named(&self.topic)?.partitions.get(self.partition)
+    }
+}
+
+/// The time of the next batch, from its header. A marker at the end is nothing that a group could read.
+/// The time is negative if there is none. `None` if the log cannot be read.
+pub async fn first_unread_time(log: &Arc<dyn Log>, offset: Offset) -> Option<TimestampMs> {
+    let mut offset = offset.max(log.bounds().log_start);
+    // Consumers of transactions usually commit the offset of a marker.
+    for _ in 0..2 {
+        if offset >= log.bounds().high_watermark {
+            break;
+        }
+        let read = log.read_now_or_later(ReadRequest::new(offset, HEADER_SIZE)).await.ok()?;
+        let Ok(header) = BatchHeader::parse(&read.load(HEADER_SIZE).ok()?) else { break };
+        if !header.is_control() && header.max_timestamp.0 >= 0 {
+            return Some(header.max_timestamp);
+        }
+        offset = header.next_offset();
+    }
+    Some(TimestampMs::NONE)
+}
+
+/// The current offsets of a group. Those of a topic follow each other.
+pub async fn positions(
+    broker: &Broker,
+    group: &str,
+    is_share_group: bool,
+) -> Result<Vec<Position>, GroupError> {
+    if is_share_group {
+        return Ok(broker
+            .queues()
+            .progress(group)
+            .await?
+            .iter()
+            .filter_map(|it| Position::of_queue(broker, it))
+            .collect());
+    }
+    let (mut positions, mut from) = (Vec::new(), None);
+    loop {
+        let page = broker.storage().groups().read_offset_page(group, from, PAGE).await?;
+        let topics = broker.topics();
+        positions.extend(page.rows.iter().filter_map(|row| Position::of(broker, row, &topics)));
+        from = page.next;
+        if from.is_none() {
+            return Ok(positions);
+        }
+    }
+}
+
+/// The age of the oldest unread record in milliseconds, or 0. `None` if it is unknown, or was not found by the deadline.
+pub async fn oldest_ms<'a>(
+    broker: &Broker,
+    positions: impl Iterator<Item = &'a Position>,
+    deadline: Instant,
+) -> Option<i64> {
+    let (topics, now, mut oldest) = (broker.topics(), broker.clock().wall(), 0);
+    for position in positions.filter(|it| it.lag() != Some(0)) {
+        let log = position.log(&topics).filter(|_| position.is_led && Instant::now() < deadline)?;
+        let time = timeout_at(deadline, first_unread_time(log, position.offset)).await.ok()??;
+        if time.0 >= 0 {
+            oldest = oldest.max(now.0.saturating_sub(time.0));
+        }
+    }
+    Some(oldest)
+}
