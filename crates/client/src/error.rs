@@ -4,8 +4,6 @@ use std::{error, fmt, sync::Arc};
 
 use ottla_protocol::ErrorCode;
 
-use crate::consumer::RunError;
-
 /// The kind of a failure.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 #[non_exhaustive]
@@ -280,6 +278,27 @@ impl error::Error for Error {
     fn source(&self) -> Option<&(dyn error::Error + 'static)> {
         self.inner.source.as_deref().map(|source| source as _)
     }
+}
+
+/// Why a [`Run`](crate::consumer::Run) has ended early.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RunError<E> {
+    /// A handler has failed.
+    #[error("handling offset {offset} of partition {partition} of topic {topic:?} failed: {error:#}")]
+    Handler {
+        /// The topic of the record.
+        topic: Arc<str>,
+        /// Its partition.
+        partition: i32,
+        /// Its offset.
+        offset: i64,
+        /// The handler's error.
+        error: E,
+    },
+    /// Receiving or the last commit has failed.
+    #[error(transparent)]
+    Consumer(#[from] Error),
 }
 
 #[cfg(test)]

@@ -75,7 +75,6 @@ pub mod producer;
 mod runtime;
 
 pub use admin::Admin;
-pub use blocking::block_on;
 pub use consumer::{Consumer, GroupConsumer, ShareConsumer};
 pub use kafka::{Kafka, KafkaBuilder};
 pub use metrics::Metrics;
@@ -85,8 +84,19 @@ pub use net::link;
 #[doc(hidden)]
 pub use net::tls::extension as tls_extension;
 pub use producer::{Producer, Record, TransactionalProducer};
+pub use runtime::block_on;
 
 pub use error::{Error, ErrorKind, Written};
+
+/// Private parsers, for the fuzz targets. Any release may change them.
+#[cfg(all(feature = "scram", feature = "tls"))]
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use crate::{
+        config::security::jaas,
+        net::{sasl::challenge, tls::pem},
+    };
+}
 
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

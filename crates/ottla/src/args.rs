@@ -16,7 +16,7 @@ use ottla_server::config::Flags;
 /// Event streaming that speaks the Kafka protocol, in one small binary.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", version, propagate_version = true)]
-#[command(mut_subcommand("cluster", crate::cluster::add_commands))]
+#[command(mut_subcommand("cluster", add_commands))]
 pub struct Args {
     /// The subcommand.
     #[command(subcommand)]
@@ -317,6 +317,38 @@ pub fn with_home_paths(command: clap::Command) -> clap::Command {
         false => arg,
     };
     command.mut_args(expanding).mut_subcommands(with_home_paths)
+}
+
+/// The subcommands of `ottla cluster` that use the database and the bucket. The others work with any Kafka cluster.
+#[derive(Clone, Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Check that every record that the database names is stored. Brokers may be running.
+    Check {
+        #[command(flatten)]
+        place: ClusterPlace,
+        /// Also download all records and check their CRCs
+        #[arg(long)]
+        records: bool,
+    },
+    /// Copy the data directory of a stopped broker into an empty cluster. The directory stays unchanged.
+    Import {
+        /// The data directory
+        dir: PathBuf,
+        #[command(flatten)]
+        place: ClusterPlace,
+    },
+    /// Move the records of a cluster from its database into a bucket. Run it while the brokers run, and again when they have stopped.
+    Move {
+        #[command(flatten)]
+        place: ClusterPlace,
+    },
+}
+
+/// Adds the [`ClusterCommand`]s to those of the command line's crate.
+pub fn add_commands(cluster: clap::Command) -> clap::Command {
+    let own = ClusterCommand::augment_subcommands(clap::Command::new("cluster"));
+    own.get_subcommands()
+        .fold(cluster, |cluster, command| cluster.subcommand(command.clone().display_order(100)))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub fn print(server: &Description, broker: &Broker) {
         say!("  listening on {address}{}", way_in(secured));
     }
     match &config.advertise[..] {
-        [] if broker.cluster().is_some() => {}
+        [] if broker.capabilities().moves_shards => {}
         [one] => say!("  advertised   {}", one.address),
         [_, ..] => config.advertise.iter().for_each(|advertise| say!("  advertised   {advertise}")),
         [] if config.image.as_ref().is_some_and(|image| !image.host_peers.is_empty()) => {
@@ -73,7 +73,7 @@ pub fn print(server: &Description, broker: &Broker) {
             say!("  durability   {} ({way})", config.settings.durability);
         }
         Kept::InCluster { database } => {
-            let brokers = broker.cluster().map_or(1, |cluster| cluster.view().nodes.len());
+            let brokers = broker.ownership().view().nodes.len();
             say!("  cluster      broker {}, one of {brokers}", config.settings.node_id);
             say!("  database     {database}");
             let bucket = config.settings.cluster.bucket.as_deref();
@@ -81,7 +81,9 @@ pub fn print(server: &Description, broker: &Broker) {
         }
         Kept::Given => {}
     }
-    say!("  memory       {} MiB ({})", config.settings.memory_budget >> 20, config.budget_origin());
+    let (budget, peak) = (config.settings.memory_budget >> 20, config.memory_peak().div_ceil(1 << 20));
+    let origin = config.budget_origin();
+    say!("  memory       {budget} MiB ({origin}); at most {peak} MiB in all, plus connections");
     let topics = broker.topics().all().count();
     say!("  topics       {topics}");
     if let Kept::OnDisk { replayed: replayed @ 1.., .. } = kept {
@@ -130,14 +132,14 @@ pub fn print(server: &Description, broker: &Broker) {
         say!("  note         clients have set {}, which overrides the configuration", changed.join(", "));
     }
     let open = listeners.iter().find(|(_, secured)| !secured.authenticates && secured.tls.is_none());
-    if let (0, false, Some((address, _))) = (topics, broker.checks_permissions(), open) {
+    if let (0, false, Some((address, _))) = (topics, broker.security().checks_permissions(), open) {
         let address = dialled(*address).to_string();
         let address = quoted(&address);
         say!("  to try it    ottla topic create greetings -b {address}");
         say!("               echo hello | ottla produce greetings -b {address}");
         say!("               ottla consume greetings --until end -b {address}");
     }
-    let device = mqtt.iter().find(|it| !it.has_tls && !broker.checks_permissions());
+    let device = mqtt.iter().find(|it| !it.has_tls && !broker.security().checks_permissions());
     if let Some((device, (kafka, _))) = device.zip(open).filter(|_| config.mqtt.declared.is_empty()) {
         let (device, kafka) = (dialled(device.address), dialled(*kafka).to_string());
         say!(
@@ -168,10 +170,10 @@ fn warnings(listeners: &[(SocketAddr, Secured)], broker: &Broker) -> impl Iterat
     let is_open = public().any(|secured| !secured.authenticates);
     let is_readable = |it: &SaslMechanism| matches!(it, SaslMechanism::Plain | SaslMechanism::OAuthBearer);
     let mut mechanisms = listeners.iter().flat_map(|(_, secured)| &secured.security.mechanisms);
-    let (checks, settings) = (broker.checks_permissions(), broker.settings());
+    let (checks, settings) = (broker.security().checks_permissions(), broker.settings());
     let all = [
         (
-            !checks && !broker.users().is_empty(),
+            !checks && !broker.security().users().is_empty(),
             "there are users, but no listener requires authentication, so permissions are not checked",
         ),
         (
@@ -190,7 +192,7 @@ fn warnings(listeners: &[(SocketAddr, Secured)], broker: &Broker) -> impl Iterat
             "passwords or tokens cross the network in clear text. Use SASL_SSL instead of SASL_PLAINTEXT",
         ),
         (
-            mechanisms.any(|it| *it != SaslMechanism::OAuthBearer) && broker.users().is_empty(),
+            mechanisms.any(|it| *it != SaslMechanism::OAuthBearer) && broker.security().users().is_empty(),
             "no user has a password yet. Set admin.password, or stop the broker and use ottla user add --data",
         ),
         (
@@ -206,15 +208,15 @@ fn mqtt_warnings(addresses: &[MqttAddress], broker: &Broker) -> impl Iterator<It
     let public = || addresses.iter().filter(|it| !it.address.ip().to_canonical().is_loopback());
     let all = [
         (
-            public().next().is_some() && !broker.checks_permissions(),
+            public().next().is_some() && !broker.security().checks_permissions(),
             "everyone who can reach this machine can publish and read all MQTT messages; see docs/use/mqtt.md",
         ),
         (
-            public().any(|it| !it.has_tls) && broker.checks_permissions(),
+            public().any(|it| !it.has_tls) && broker.security().checks_permissions(),
             "MQTT passwords cross the network in clear text. Use --mqtt SASL_SSL://HOST:PORT",
         ),
         (
-            addresses.iter().any(|it| it.requires_password) && broker.users().is_empty(),
+            addresses.iter().any(|it| it.requires_password) && broker.security().users().is_empty(),
             "MQTT clients need a password, but no user has one. Set admin.password",
         ),
     ];

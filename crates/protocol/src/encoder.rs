@@ -291,10 +291,20 @@ pub(crate) fn flatten(pieces: Pieces) -> Vec<u8> {
         .collect()
 }
 
+/// The encoded size of a length or count as an unsigned varint, in bytes.
+pub fn length_size(length: usize) -> usize {
+    let bits = usize::BITS - (length | 1).leading_zeros();
+    bits.div_ceil(7) as usize
+}
+
+/// The encoded size of a tagged field whose value has `size` bytes.
+pub fn tagged_size(tag: u32, size: usize) -> usize {
+    length_size(tag as usize) + length_size(size) + size
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire;
 
     #[test]
     fn large_byte_strings_are_referenced_and_small_ones_copied() {
@@ -365,7 +375,7 @@ mod tests {
         {
             let mut encoder = Encoder::new();
             encoder.put_unsigned_varint(number);
-            assert_eq!(encoder.len(), wire::length_size(number as usize), "{number}");
+            assert_eq!(encoder.len(), length_size(number as usize), "{number}");
             let bytes = Bytes::from(flatten(encoder.finish()));
             assert_eq!(crate::Reader::new(&bytes).unsigned_varint(), Ok(number));
         }

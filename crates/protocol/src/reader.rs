@@ -9,8 +9,10 @@ use std::str::Utf8Chunk;
 
 use bytes::Bytes;
 
-use crate::{DecodeError, Str, TaggedFields, error::DecodeErrorKind, wire::STRING_LENGTH_MAX};
+use crate::{DecodeError, Str, TaggedFields, error::DecodeErrorKind};
 
+/// The maximum length of a string in bytes, in every encoding. It is the same as in Kafka.
+pub(crate) const STRING_LENGTH_MAX: usize = i16::MAX as usize;
 /// The maximum memory for elements per byte of the message, by default.
 pub const ELEMENT_BYTES_PER_BYTE: usize = 8;
 

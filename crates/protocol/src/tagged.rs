@@ -6,7 +6,7 @@ use std::slice;
 
 use bytes::Bytes;
 
-use crate::{EncodeError, Encoder, error::EncodeErrorKind, wire};
+use crate::{EncodeError, Encoder, encoder, error::EncodeErrorKind};
 
 /// The unknown tagged fields of one struct. An empty value has eight bytes and needs no allocation.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -96,7 +96,7 @@ impl TaggedFields {
     /// The encoded size of all fields in bytes, without their count.
     #[inline]
     pub fn size(&self) -> usize {
-        self.iter().map(|(tag, value)| wire::tagged_size(tag, value.len())).sum()
+        self.iter().map(|(tag, value)| encoder::tagged_size(tag, value.len())).sum()
     }
 
     #[inline]

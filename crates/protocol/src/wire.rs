@@ -9,10 +9,11 @@
 
 use bytes::Bytes;
 
-use crate::{ApiKey, DecodeError, EncodeError, Encoder, ErrorCode, Reader, Records, Str, Uuid};
-
-/// The maximum length of a string in bytes, in every encoding. It is the same as in Kafka.
-pub(crate) const STRING_LENGTH_MAX: usize = i16::MAX as usize;
+pub use crate::encoder::{length_size, tagged_size};
+use crate::{
+    ApiKey, DecodeError, EncodeError, Encoder, ErrorCode, Reader, Records, Str, Uuid,
+    reader::STRING_LENGTH_MAX,
+};
 
 /// The version in which a message is encoded or decoded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -492,15 +493,4 @@ fn long_null_size(version: Version) -> usize {
 /// The encoded size of a length that is encoded plus one, because zero means null.
 fn compact_length_size(length: usize) -> usize {
     length_size(length + 1)
-}
-
-/// The encoded size of a length or count as an unsigned varint, in bytes.
-pub fn length_size(length: usize) -> usize {
-    let bits = usize::BITS - (length | 1).leading_zeros();
-    bits.div_ceil(7) as usize
-}
-
-/// The encoded size of a tagged field whose value has `size` bytes.
-pub fn tagged_size(tag: u32, size: usize) -> usize {
-    length_size(tag as usize) + length_size(size) + size
 }

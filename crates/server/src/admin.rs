@@ -2,42 +2,15 @@
 
 use std::sync::Arc;
 
-use ottla_engine::{
-    ADMIN, ADMIN_PASSWORD, Broker, SecurityError, UserChange, credentials,
-    rules::{Mechanism, check_password},
-    settings::{BrokerSettings, SettingError},
-};
-
-use crate::config::{Config, ConfigError};
-
-/// Checks the password, if there is one, and makes the user a super user.
-///
-/// # Errors
-/// [`ConfigError`] if clients could not send the password.
-pub fn configure(config: &mut Config) -> Result<(), ConfigError> {
-    let Some(password) = config.settings.given(ADMIN_PASSWORD).map(ToString::to_string) else {
-        return Ok(());
-    };
-    check_password(&password)
-        .map_err(|why| config.fault("", ADMIN_PASSWORD, format!("the password {why}")))?;
-    add_super_user(&mut config.settings).map_err(|error| config.fault("", "super.users", error))
-}
-
-fn add_super_user(settings: &mut BrokerSettings) -> Result<(), SettingError> {
-    let (mut users, admin) = (settings.super_users.clone(), format!("User:{ADMIN}"));
-    if !users.contains(&admin) {
-        users.push(admin);
-    }
-    settings.apply("super.users", &users.join(";"))
-}
+use ottla_engine::{ADMIN, ADMIN_PASSWORD, Broker, SecurityError, UserChange, credentials, rules::Mechanism};
 
 /// Creates the user with this password. An existing user stays as it is.
 ///
 /// # Errors
 /// If the broker cannot store the user.
 pub async fn create(broker: &Arc<Broker>, password: &str) -> Result<(), SecurityError> {
-    if Mechanism::ALL.into_iter().any(|mechanism| broker.has_password(ADMIN, mechanism)) {
-        if !broker.password_credential(ADMIN).has_password(password) {
+    if Mechanism::ALL.into_iter().any(|mechanism| broker.security().has_password(ADMIN, mechanism)) {
+        if !broker.security().password_credential(ADMIN).has_password(password) {
             // No condition: this is normal after a change of the password.
             tracing::warn!(
                 "{ADMIN} keeps its stored password, which differs from {ADMIN_PASSWORD}; `ottla user add {ADMIN}` changes it"
@@ -47,13 +20,14 @@ pub async fn create(broker: &Arc<Broker>, password: &str) -> Result<(), Security
     }
     let credentials = credentials(password, broker.random().as_ref());
     let changes = credentials.into_iter().map(|it| (ADMIN.into(), UserChange::Set(it))).collect();
-    broker.alter_users(changes).await?;
+    broker.controller().alter_users(changes).await?;
     tracing::info!("created the user {ADMIN}");
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use ottla_engine::settings::BrokerSettings;
     use ottla_storage::{ManualClock, SeededRandom};
     use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 
@@ -68,7 +42,9 @@ mod tests {
         );
         create(&broker, "first").await.unwrap();
         create(&broker, "second").await.unwrap();
-        assert_eq!(broker.users(), Mechanism::ALL.map(|it| (String::from("admin"), it, 4096)));
-        assert!(Mechanism::ALL.iter().all(|it| broker.credential("admin", *it).has_password("first")));
+        assert_eq!(broker.security().users(), Mechanism::ALL.map(|it| (String::from("admin"), it, 4096)));
+        assert!(
+            Mechanism::ALL.iter().all(|it| broker.security().credential("admin", *it).has_password("first"))
+        );
     }
 }

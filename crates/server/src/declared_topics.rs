@@ -44,8 +44,8 @@ pub async fn create(
         match create_missing(broker, declared, command_flags).await {
             // Another broker of the cluster has the same declarations, and was faster.
             Err(NotCreated { error: CreateError::Exists(name), .. })
-                if broker.catch_up().await.is_ok()
-                    && broker.cluster().is_some()
+                if broker.controller().catch_up().await.is_ok()
+                    && broker.ownership().may_lag()
                     && broker.topics().named(&name).is_some() => {}
             outcome => return outcome,
         }
@@ -84,11 +84,11 @@ async fn create_missing(
     let (views, missing): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|it| new_views.contains(&*it.name));
     let requests = missing.iter().map(|declared| declared.request()).collect();
-    broker.create_all(requests).await.map_err(|(index, error)| failed(missing[index], error))?;
+    broker.controller().create_all(requests).await.map_err(|(index, error)| failed(missing[index], error))?;
     for view in views {
         let set = |(name, value)| (name, SettingChange::Set(value));
         let changes = SettingChanges::Some(view.settings.to_stored().into_iter().map(set).collect());
-        broker.alter_topic(&view.name, changes, false).await.map_err(|error| match error {
+        broker.controller().alter_topic(&view.name, changes, false).await.map_err(|error| match error {
             AlterError::Store(error) => failed(view, error.into()),
             error => failed(view, CreateError::View(error.to_string())),
         })?;

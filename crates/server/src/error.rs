@@ -11,10 +11,8 @@ use ottla_storage_cluster::JoinError;
 use ottla_storage_local::{LocalStorageError, RealDisk};
 
 use crate::{
-    cluster,
     config::{self, ConfigError},
     declared_topics::NotCreated,
-    listen,
 };
 
 /// The reasons why a server does not start, or stops by itself.
@@ -25,7 +23,7 @@ pub enum Error {
     #[error("{0}")]
     Config(#[from] ConfigError),
     /// The broker cannot listen on an address.
-    #[error("cannot listen on {0}: {1}; {advice}", advice = listen::advice(.1))]
+    #[error("cannot listen on {0}: {1}; {advice}", advice = listen_advice(.1))]
     Listen(SocketAddr, io::Error),
     /// The same for an address of MQTT.
     #[error(
@@ -68,7 +66,7 @@ pub enum Error {
     )]
     NoInodes { dir: PathBuf, error: Box<Error> },
     /// The broker cannot join its cluster.
-    #[error("{0}{advice}", advice = cluster::advice(.0))]
+    #[error("{0}{advice}", advice = join_advice(.0))]
     Join(#[from] JoinError),
     /// The data was secured, and this start would serve it to everyone. The text says how to start with authentication.
     #[error(
@@ -118,7 +116,7 @@ impl Error {
             Self::Listen(_, error) | Self::ListenMqtt(_, error) | Self::ListenRegistry(_, error) => {
                 error.kind() != io::ErrorKind::PermissionDenied
             }
-            Self::Join(error) => cluster::may_pass(error),
+            Self::Join(error) => may_pass(error),
             Self::Start(StartError::Setting(..)) | Self::Mqtt(ottla_mqtt::StartError::Unreadable(_)) => false,
             // The database can go away again after the broker has joined.
             Self::Declared(error) => is_in_cluster && error.is_of_storage(),
@@ -167,9 +165,56 @@ fn data_advice(error: &io::Error) -> &'static str {
     }
 }
 
+/// Advice for the operator of a broker that cannot join.
+fn join_advice(error: &JoinError) -> &'static str {
+    match error {
+        JoinError::Database(lost)
+            if ["pooler", "former primary", "a backup", "is full"].iter().any(|it| lost.0.contains(it)) =>
+        {
+            ""
+        }
+        JoinError::Database(_) => {
+            "; check --cluster and PGPASSWORD. At the first start, the role needs CREATE on the database"
+        }
+        JoinError::Bucket(_) => "; check --bucket, the credentials, and an endpoint such as AWS_ENDPOINT_URL",
+        _ => "",
+    }
+}
+
+/// Whether a later attempt to join may succeed. In doubt it may: a bucket refuses good keys while the clock is wrong.
+fn may_pass(error: &JoinError) -> bool {
+    const REFUSALS: [&str; 5] = [
+        "password authentication failed",
+        "password missing",
+        "does not exist",
+        "permission denied for",
+        "Ottla needs",
+    ];
+    match error {
+        JoinError::Database(lost) => !REFUSALS.iter().any(|it| lost.0.contains(it)),
+        error => matches!(error, JoinError::Bucket(_)),
+    }
+}
+
+/// Advice for an address that cannot be bound.
+pub fn listen_advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => "stop the process that uses it, or use another port with --listen",
+        io::ErrorKind::AddrNotAvailable => {
+            "no network interface of this machine has that address: listen on 0.0.0.0 or [::], and set the address \
+             for clients with --advertise"
+        }
+        io::ErrorKind::PermissionDenied => {
+            "ports below 1024 need the capability CAP_NET_BIND_SERVICE: use a port from 1024 with --listen"
+        }
+        _ => "use another address with --listen",
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::listen;
 
     #[test]
     fn errors_at_startup_contain_advice() {

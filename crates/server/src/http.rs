@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
+    net::{SocketAddr, TcpListener},
     sync::Arc,
     time::Duration,
 };
@@ -11,19 +11,14 @@ use ottla_http::{Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, P
 use ottla_storage::conditions::{Case, Conditions};
 use tokio::time::sleep;
 
+pub use crate::config::http::{addresses, registry_addresses};
 use crate::{
     Error, Secured,
     causes::{HTTP_DEFAULT_PORT_TAKEN, HTTP_NOT_LISTENING},
-    config::{Config, ConfigError},
+    config::{Config, http::AUTO},
     listen::{bind_first, dialled},
 };
 
-pub(crate) const REGISTRY_LISTEN: &str = "registry.listen";
-/// The value of that setting that accepts another port than the usual one.
-const AUTO: &str = "auto";
-/// A listener takes one connection for so many bytes of the memory budget. Each client of the registry keeps one open.
-const BUDGET_PER_CONNECTION: u64 = 256 << 10;
-const CONNECTIONS_MAX: u64 = 4096;
 const BIND_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The HTTP side of a server.
@@ -38,42 +33,6 @@ pub struct Http {
     pub(crate) registry_address: Option<SocketAddr>,
     /// How many file descriptors it may use.
     pub(crate) files: usize,
-}
-
-/// The addresses to try for `http.listen`, in order. None if it is off.
-pub fn addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
-    parse_address(config, "http.listen", &config.settings.http.listen, 9080)
-}
-
-/// The same for `registry.listen`.
-pub fn registry_addresses(config: &Config) -> Result<Vec<SocketAddr>, ConfigError> {
-    match &*config.settings.http.registry_listen {
-        AUTO => Ok(vec![(Ipv4Addr::LOCALHOST, 8081).into()]),
-        text => parse_address(config, REGISTRY_LISTEN, text, 8081),
-    }
-}
-
-fn parse_address(
-    config: &Config,
-    name: &'static str,
-    text: &str,
-    usual_port: u16,
-) -> Result<Vec<SocketAddr>, ConfigError> {
-    let invalid = || {
-        config.fault(
-            "",
-            name,
-            format!("write an IP address and a port, such as 127.0.0.1:{usual_port}, or off"),
-        )
-    };
-    Ok(match text.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>())) {
-        None if text == "off" => Vec::new(),
-        Some(("", Ok(port))) => {
-            vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()]
-        }
-        Some(("localhost", Ok(port))) => vec![(Ipv4Addr::LOCALHOST, port).into()],
-        _ => vec![text.parse().map_err(|_| invalid())?],
-    })
 }
 
 /// Starts the server. `authenticates` tells whether any listener does. `files` is the process's limit of open files.
@@ -144,8 +103,7 @@ pub(crate) fn start(
         .min_by_key(|it| it.authenticates && it.security.mechanisms.is_empty());
     let tls =
         secured.and_then(|it| it.tls.clone()).map(|tls| Arc::new(move || tls.config()) as CertificateSource);
-    let by_memory = (config.settings.memory_budget / BUDGET_PER_CONNECTION).min(CONNECTIONS_MAX);
-    let connections_max = (files / 32).min(by_memory as usize).max(8);
+    let connections_max = (files / 32).min(config.settings.memory.http_connections).max(8);
     http.files = connections_max * (bound.len() + usize::from(is_late));
     let config = HttpConfig { access, bootstrap: bootstrap(config, listeners), tls, connections_max };
     let server = HttpServer::start(bound, config).map_err(Error::System)?;

@@ -7,6 +7,7 @@ use std::{
 
 use rustix::net::{AddressFamily, SocketType, bind as bind_socket, listen as listen_on, socket, sockopt};
 
+pub use crate::error::listen_advice as advice;
 use crate::{Error, config::Listener};
 
 /// The number of connections that wait until the broker accepts them, as in the standard library.
@@ -66,21 +67,6 @@ pub fn dialled(mut address: SocketAddr) -> SocketAddr {
         });
     }
     address
-}
-
-/// Advice for an address that cannot be bound.
-pub fn advice(error: &io::Error) -> &'static str {
-    match error.kind() {
-        io::ErrorKind::AddrInUse => "stop the process that uses it, or use another port with --listen",
-        io::ErrorKind::AddrNotAvailable => {
-            "no network interface of this machine has that address: listen on 0.0.0.0 or [::], and set the address \
-             for clients with --advertise"
-        }
-        io::ErrorKind::PermissionDenied => {
-            "ports below 1024 need the capability CAP_NET_BIND_SERVICE: use a port from 1024 with --listen"
-        }
-        _ => "use another address with --listen",
-    }
 }
 
 #[cfg(test)]

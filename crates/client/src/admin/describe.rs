@@ -6,7 +6,7 @@ use ottla_protocol::messages::metadata::{
 };
 
 use super::{Admin, TopicListing};
-use crate::{error::Error, kafka::Whom, metadata::EMPTY_IS_NONE_FROM};
+use crate::{error::Error, kafka::Whom, net::versions::EMPTY_IS_NONE_FROM};
 
 /// A cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use super::block_on;
 use crate::{
     consumer::{Event, Record, Records, StartAt},
     error::Error,
+    runtime::block_on,
 };
 
 /// Reads partitions from synchronous code. Create it with [`into_blocking`](crate::Consumer::into_blocking).

@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
-use super::block_on;
 use crate::{
     consumer::{Event, Record, Records},
     error::Error,
+    runtime::block_on,
 };
 
 /// A member of a group for synchronous code. Create it with [`into_blocking`](crate::GroupConsumer::into_blocking).

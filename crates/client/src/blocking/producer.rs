@@ -2,10 +2,10 @@
 
 use std::{ops::Deref, time::Duration};
 
-use super::block_on;
 use crate::{
     error::Error,
     producer::{CloseReport, Delivery, Record, RecordMetadata, Rejected, SendError},
+    runtime::block_on,
 };
 
 /// Sends records from synchronous code. Create it with [`into_blocking`](crate::Producer::into_blocking).

@@ -9,7 +9,3 @@
 pub(crate) mod cluster;
 mod round;
 pub(crate) mod task;
-
-/// The first version of Metadata in which an empty list of topics means no topics. A missing list means all
-/// topics.
-pub(crate) const EMPTY_IS_NONE_FROM: i16 = 1;

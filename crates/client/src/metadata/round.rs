@@ -9,10 +9,13 @@ use futures_util::{
 use ottla_protocol::messages::metadata::MetadataRequest;
 use tokio::time::{Instant, sleep_until};
 
-use super::{EMPTY_IS_NONE_FROM, cluster::Cluster};
+use super::cluster::Cluster;
 use crate::{
     error::{Error, ErrorKind},
-    net::pool::{Peer, Pool, Purpose},
+    net::{
+        pool::{Peer, Pool, Purpose},
+        versions::EMPTY_IS_NONE_FROM,
+    },
 };
 
 /// After this time without a response, the next peer is asked as well.

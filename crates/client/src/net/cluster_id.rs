@@ -4,8 +4,11 @@ use std::sync::OnceLock;
 
 use ottla_protocol::{ErrorCode, messages::metadata::MetadataRequest};
 
-use super::{versions::Versions, wire::Wire};
-use crate::{Error, ErrorKind, metadata::EMPTY_IS_NONE_FROM};
+use super::{
+    versions::{EMPTY_IS_NONE_FROM, Versions},
+    wire::Wire,
+};
+use crate::{Error, ErrorKind};
 
 /// The id in the first metadata.
 #[derive(Debug, Default)]

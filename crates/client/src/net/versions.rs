@@ -6,6 +6,10 @@ use ottla_protocol::{ApiKey, Request, messages::api_versions::ApiVersion};
 
 use crate::error::{Error, ErrorKind};
 
+/// The first version of Metadata in which an empty list of topics means no topics. A missing list means all
+/// topics.
+pub(crate) const EMPTY_IS_NONE_FROM: i16 = 1;
+
 /// The API versions of a broker, as it reported them (KIP-35).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Versions {

@@ -5,9 +5,9 @@ mod doctor;
 mod import;
 mod moving;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::process::ExitCode;
 
-use clap::{ArgMatches, FromArgMatches, Subcommand};
+use clap::{ArgMatches, FromArgMatches};
 use ottla_server::{
     Error as ServeError,
     cluster::{BUCKET, DATABASE, bucket, database, is_configured},
@@ -15,39 +15,7 @@ use ottla_server::{
 };
 
 pub use self::doctor::examine;
-use crate::args::ClusterPlace;
-
-/// The subcommands of `ottla cluster` that use the database and the bucket. The others work with any Kafka cluster.
-#[derive(Clone, Debug, Subcommand)]
-pub enum ClusterCommand {
-    /// Check that every record that the database names is stored. Brokers may be running.
-    Check {
-        #[command(flatten)]
-        place: ClusterPlace,
-        /// Also download all records and check their CRCs
-        #[arg(long)]
-        records: bool,
-    },
-    /// Copy the data directory of a stopped broker into an empty cluster. The directory stays unchanged.
-    Import {
-        /// The data directory
-        dir: PathBuf,
-        #[command(flatten)]
-        place: ClusterPlace,
-    },
-    /// Move the records of a cluster from its database into a bucket. Run it while the brokers run, and again when they have stopped.
-    Move {
-        #[command(flatten)]
-        place: ClusterPlace,
-    },
-}
-
-/// Adds the [`ClusterCommand`]s to those of the command line's crate.
-pub fn add_commands(cluster: clap::Command) -> clap::Command {
-    let own = ClusterCommand::augment_subcommands(clap::Command::new("cluster"));
-    own.get_subcommands()
-        .fold(cluster, |cluster, command| cluster.subcommand(command.clone().display_order(100)))
-}
+use crate::args::{ClusterCommand, ClusterPlace};
 
 /// The [`ClusterCommand`] of a command line, if it has one.
 pub fn find_command(matches: &ArgMatches) -> Option<ClusterCommand> {

@@ -60,7 +60,7 @@ impl Site {
     pub fn rejoin_slowly(&self, member: &Member) -> Runtime {
         // Changes of topics take turns, and nothing runs this one.
         let idle = new_runtime();
-        drop(idle.block_on(member.kafka.broker().begin_creating(Vec::new())));
+        drop(idle.block_on(member.kafka.broker().controller().begin_creating(Vec::new())));
         let incarnation = member.cluster().view().versions.incarnation;
         self.cluster.fail_over();
         until(|| member.cluster().view().versions.incarnation != incarnation);
@@ -71,7 +71,7 @@ impl Site {
 
 impl Member {
     pub fn cluster(&self) -> &dyn Cluster {
-        self.kafka.broker().cluster().unwrap()
+        self.kafka.broker().ownership().peers()
     }
 
     pub fn shards(&self) -> usize {

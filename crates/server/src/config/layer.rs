@@ -7,7 +7,7 @@ use std::{fmt, path::PathBuf};
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, SettingError, nearest};
 
 use super::{
-    ConfigError, Flags, Place,
+    ConfigError, Flags, Place, http,
     mqtt::{self, DeclaredRoute},
     references::Reference,
     topics::DeclaredTopic,
@@ -68,7 +68,7 @@ pub fn of_flags(args: &Flags) -> Result<Layer, ConfigError> {
     let mqtt = (!args.mqtt.is_empty()).then(|| args.mqtt.join(","));
     for (flag, name, value) in [
         ("--mqtt", mqtt::LISTEN, &mqtt),
-        ("--registry", crate::http::REGISTRY_LISTEN, &args.registry),
+        ("--registry", http::REGISTRY_LISTEN, &args.registry),
         ("--memory", "memory", &args.memory),
         ("--cluster", "cluster.database", &args.cluster),
         ("--bucket", "cluster.bucket", &args.bucket),

@@ -6,7 +6,10 @@
 //! for the addresses of host names. Every error names the place of the invalid value.
 
 mod address;
+mod admin;
+pub(crate) mod cluster;
 mod file;
+pub(crate) mod http;
 mod image;
 mod kafka;
 mod layer;
@@ -46,7 +49,6 @@ pub use show::show;
 pub use topics::DeclaredTopic;
 pub use values::apply;
 
-use crate::admin;
 use layer::{Layer, Placed};
 use listeners::{advertised, default_listeners, listeners};
 use memory::{COST_PER_BYTE, HostMemory, file_cost};
@@ -178,7 +180,7 @@ impl Config {
     /// Notes for the user: values that were reduced, settings without an effect, and
     /// notes about the file.
     pub fn notes(&self) -> impl Iterator<Item = String> {
-        let storage_limit = crate::cluster::batch_bytes_max(&self.settings);
+        let storage_limit = cluster::batch_bytes_max(&self.settings);
         let reduced = self.settings.reduced(storage_limit).into_iter().map(|reduced| reduced.to_string());
         let without_effect = BROKER.iter().filter(|setting| !setting.acts).filter_map(|setting| {
             let value = self.settings.given(setting.name)?;
@@ -398,9 +400,9 @@ impl Layered {
                 overrides.entry(listener).or_default().push((name, given));
             }
         }
-        crate::cluster::apply_defaults(&mut settings);
+        cluster::apply_defaults(&mut settings);
         let memory = HostMemory::fit(&mut settings, machine.memory_limits());
-        if crate::cluster::database_url(&settings).is_some() {
+        if cluster::database_url(&settings).is_some() {
             notes.extend(places.get("data").filter(|place| !Image::is_default(place)).map(|place| {
                 format!(
                     "{place}: data has no effect, because a cluster has no data directory; `ottla cluster import` copies one into it"

@@ -1,7 +1,6 @@
 //! The configuration of a temporary server. Many of them run side by side, and none may touch real data.
 
-use super::{Config, ConfigError, Flags, Layer, Layered, Machine, Place, mqtt, read};
-use crate::{admin, http};
+use super::{Config, ConfigError, Flags, Layer, Layered, Machine, Place, admin, http, mqtt, read};
 
 /// A free port on the loopback interface.
 pub(crate) const FREE_PORT: &str = "127.0.0.1:0";

@@ -163,18 +163,19 @@ impl Site {
 }
 
 fn is_settled(brokers: &[Arc<Broker>]) -> bool {
-    let leaders = |broker: &Broker| Vec::from_iter(broker.view().leaders.iter().map(|leader| leader.node));
+    let leaders =
+        |broker: &Broker| Vec::from_iter(broker.ownership().view().leaders.iter().map(|leader| leader.node));
     let Some(first) = brokers.first().map(|broker| leaders(broker)) else { return true };
     let share = |broker: &Arc<Broker>| {
         let id = Some(broker.settings().node_id);
         first.iter().filter(|node| **node == id).count()
     };
     let is_ready = |broker: &Arc<Broker>| {
-        broker.is_in_touch()
-            && !broker.is_loading()
-            && broker.view().nodes.len() == brokers.len()
+        broker.ownership().is_in_touch()
+            && !broker.ownership().is_loading()
+            && broker.ownership().view().nodes.len() == brokers.len()
             && leaders(broker) == first
-            && broker.cluster().is_some_and(|cluster| cluster.has_its_shards())
+            && broker.ownership().peers().has_its_shards()
     };
     brokers.iter().all(is_ready) && brokers.iter().map(share).sum::<usize>() == SHARDS
 }

@@ -1,20 +1,11 @@
 //! Estimates how many bytes the data of groups takes.
 
-use crate::classic::Protocol;
-
 /// The reference counts that are stored with each shared value.
 pub(crate) const COUNTS_BYTES: usize = 16;
 
 /// The size of a shared string.
 pub(crate) fn shared_bytes(text: &str) -> usize {
     COUNTS_BYTES + text.len().next_multiple_of(8)
-}
-
-/// The size of a member's protocols. Their names are counted for each member, although the members share
-/// them.
-pub(crate) fn protocols_bytes(protocols: &[Protocol]) -> usize {
-    let protocol = |own: &Protocol| size_of::<Protocol>() + shared_bytes(&own.name) + own.metadata.len();
-    protocols.iter().map(protocol).sum()
 }
 
 /// A `SortedMap` with this many entries, without the data they point to.

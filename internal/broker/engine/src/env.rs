@@ -1,9 +1,12 @@
 //! The services that all parts of the engine use. They know no topics, users, groups or queues.
 
-use std::sync::Arc;
+use std::{path::PathBuf, sync::Arc};
 
+use ottla_budget::Budget;
 use ottla_records::TimestampMs;
-use ottla_storage::{Budget, Clock, Random, Storage, TimeJudge, conditions::Conditions};
+use ottla_storage::{
+    Clock, DamageReport, Random, Storage, StorageMetrics, TimeJudge, conditions::Conditions,
+};
 
 use crate::{
     LiveSettings, Notices, Ownership, failures::Failures, metrics::Metrics, settings::BrokerSettings,
@@ -27,6 +30,24 @@ pub struct Env {
 }
 
 impl Env {
+    pub fn storage_metrics(&self) -> StorageMetrics {
+        self.storage.metrics()
+    }
+
+    /// The damage that the storage knows of. `None` if it does not look for any.
+    pub fn damage(&self) -> Option<DamageReport> {
+        self.storage.damage()
+    }
+
+    pub fn data_dir(&self) -> Option<PathBuf> {
+        self.storage.data_dir().ok().map(|dir| dir.path)
+    }
+
+    /// The directories for temporary files, in the order in which to try them.
+    pub fn temporary_dirs(&self) -> Vec<PathBuf> {
+        self.data_dir().into_iter().chain([std::env::temp_dir()]).collect()
+    }
+
     pub(crate) fn settings(&self) -> Arc<BrokerSettings> {
         self.live_settings.broker()
     }
@@ -35,7 +56,7 @@ impl Env {
     ///
     /// Each start loads this state into memory. Only growth is refused, so a broker starts with a smaller budget too.
     pub(crate) fn check_growth(&self, kind: &str, before: usize, after: usize) -> Result<(), String> {
-        let most = self.settings().memory_shares().stored;
+        let most = self.settings().memory.stored;
         if after > before && after > most {
             return Err(format!(
                 "all {kind} may take at most {most} bytes: remove some, or raise memory.budget"
@@ -44,5 +65,3 @@ impl Env {
         Ok(())
     }
 }
-/// How many bytes an entry counts in addition to its texts.
-pub(crate) const ENTRY_BYTES: usize = 256;

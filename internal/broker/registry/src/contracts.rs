@@ -4,7 +4,6 @@ use serde_json::Value;
 
 use crate::{index::Index, rows::Schema};
 
-pub(crate) const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
 /// The property in which Confluent's tools repeat the number of a version. Their deserializers trust it.
 const VERSION_PROPERTY: &str = "confluent:version";
 /// The most bytes of JSON in metadata, in rules, and in the configuration of a subject.

@@ -1,26 +1,19 @@
 //! Decides when two schemas are the same. The store keeps these hashes, so their inputs must never change.
 
-use std::{fmt, str::FromStr};
-
 use aws_lc_rs::digest::{Context, SHA256};
 use md5::{Digest as _, Md5};
 use ottla_lean::LeanSort;
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use serde_json::Value;
 
 use crate::{
-    contracts::RULE_LISTS,
-    rows::{Identity, Reference, Schema, to_json},
+    digest::Digest,
+    rows::{Identity, RULE_LISTS, Reference, Schema, to_json},
 };
 
 /// The fields that a GUID covers, in the order in which Confluent's registry hashes them.
 const METADATA_FIELDS: [&str; 3] = ["tags", "properties", "sensitive"];
 const RULE_FIELDS: [&str; 11] =
     ["name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure", "disabled"];
-
-/// A GUID or a fingerprint. Its text is that of a UUID.
-#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
-pub struct Digest(pub [u8; 16]);
 
 impl Schema {
     /// Takes the canonical forms of the schema as it is, and after normalisation.
@@ -76,33 +69,5 @@ fn add_texts(hash: &mut Md5, value: &Value) {
             hash.update(name);
             add_texts(hash, value);
         }),
-    }
-}
-
-impl fmt::Display for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        ottla_schema::SchemaName::Guid(self.0).fmt(f)
-    }
-}
-
-impl FromStr for Digest {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let hex = text.replace('-', "");
-        let number = u128::from_str_radix(&hex, 16).ok().filter(|_| hex.len() == 32);
-        number.map(|it| Self(it.to_be_bytes())).ok_or("a GUID has 32 hexadecimal digits")
-    }
-}
-
-impl Serialize for Digest {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for Digest {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(D::Error::custom)
     }
 }

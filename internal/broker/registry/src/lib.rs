@@ -9,6 +9,7 @@ mod cache;
 mod compatibility;
 mod contracts;
 mod deletion;
+mod digest;
 mod error;
 mod identity;
 mod index;
@@ -21,8 +22,8 @@ pub mod rows;
 mod tests;
 mod weight;
 
+pub use digest::Digest;
 pub use error::Error;
-pub use identity::Digest;
 pub use ottla_schema::{Definition, Format, Framed, Part, SchemaName};
 pub use registry::{Registry, RegistrySize};
 pub use routes::{Action, Call, Caller};

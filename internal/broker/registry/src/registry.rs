@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_budget::RegistryPlan;
 use ottla_lean::{boxed, task::spawn};
 use ottla_schema::Definition;
 use ottla_storage::{BoxFuture, SchemaChange, SchemaRow, StateStoreError, Storage};
@@ -22,9 +23,10 @@ use crate::{
     error::Code,
     index::{Index, JSON_GROWTH},
     rows::Schema,
-    weight::BODIES_WEIGHT_MAX,
 };
 
+/// The weight of all bodies that are in work at once. A heavier body runs alone.
+pub(crate) const BODIES_WEIGHT_MAX: usize = 8 << 20;
 /// How many rows are read and applied in one step.
 const ROWS_PER_STEP: usize = 500;
 /// How long a reader waits for the changes of other brokers.
@@ -66,13 +68,14 @@ pub struct RegistrySize {
 impl Registry {
     /// An empty registry that may grow to `memory_bytes`. [`follow`](Self::follow) loads it.
     pub fn new(storage: Arc<dyn Storage>, memory_bytes: usize) -> Arc<Self> {
+        let plan = RegistryPlan::of(memory_bytes);
         Arc::new(Self {
             storage,
             index: RwLock::default(),
-            index_bytes_max: memory_bytes / 16 * 13,
-            list_bytes_max: memory_bytes / 2,
-            texts: Cache::new(memory_bytes / 16),
-            definitions: Cache::new(memory_bytes / 8),
+            index_bytes_max: plan.index,
+            list_bytes_max: plan.list,
+            texts: Cache::new(plan.texts),
+            definitions: Cache::new(plan.definitions),
             following: Mutex::default(),
             changing: Mutex::default(),
             listing: Mutex::default(),

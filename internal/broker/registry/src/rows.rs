@@ -8,6 +8,8 @@ use serde_json::{Map, Value};
 
 use crate::Digest;
 
+pub(crate) const RULE_LISTS: [&str; 3] = ["migrationRules", "domainRules", "encodingRules"];
+
 /// The body of a [`SchemaKey::Schema`]. The names are those of the REST API.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -4,19 +4,15 @@ use std::sync::atomic::Ordering;
 
 use tokio::sync::SemaphorePermit;
 
-use crate::Registry;
+use crate::{Registry, registry::BODIES_WEIGHT_MAX};
 
-/// The weight of all bodies that are in work at once. A heavier body runs alone.
-pub(crate) const BODIES_WEIGHT_MAX: usize = 8 << 20;
 /// A body of up to this weight never waits.
 const LIGHT_WEIGHT_MAX: usize = 128 << 10;
-/// A schema of up to this weight is parsed on any host. It has about 8,000 fields of Protobuf.
-const PARSING_LIMIT_MIN: usize = 16 << 20;
 
 impl Registry {
     /// Refuses new schemas that need more memory than this while they are parsed.
     pub fn limit_parsing(&self, bytes: usize) {
-        self.parsing_bytes_max.store(bytes.max(PARSING_LIMIT_MIN), Ordering::Relaxed);
+        self.parsing_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn check_weight(&self, schema: &str) -> Result<(), String> {

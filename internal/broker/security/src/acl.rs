@@ -19,15 +19,12 @@ use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
 use crate::{
     Flaw, Network,
-    resource::{CLUSTER, Operation, Pattern, ResourceKind},
+    resource::{CLUSTER, MQTT_FILTER_PREFIX, Operation, Pattern, ResourceKind},
 };
 
 /// Stands for all names, all users after `User:`, or all hosts.
 const ANY: &str = "*";
 const ANY_USER: &str = "User:*";
-/// In the name of a topic, this comes before an MQTT filter. A prefix of it that names Kafka topics is also a prefix of
-/// `mqtt:`, so no permission for Kafka topics gains anything through these names.
-pub const MQTT_FILTER_PREFIX: &str = "mqtt+:";
 
 /// Whether an [`Acl`] permits or prohibits.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -28,7 +28,7 @@ mod resource;
 mod scram;
 mod subject;
 
-pub use acl::{Acl, AclFilter, Acls, Client, MQTT_FILTER_PREFIX, NameFilter, Permission, Policy, Reason};
+pub use acl::{Acl, AclFilter, Acls, Client, NameFilter, Permission, Policy, Reason};
 pub use certificate_name::{InvalidRules, NameRules, distinguished_name};
 pub use flaw::Flaw;
 pub use network::Network;
@@ -36,7 +36,7 @@ pub use password::{PASSWORD_BYTES_MAX, check_password};
 pub use plain::{InvalidPlain, PlainMessage};
 pub use quota::{QuotaChange, QuotaEntity, QuotaKind, Quotas};
 pub use quota_usage::{Bucket, QuotaUsage};
-pub use resource::{CLUSTER, Operation, Pattern, ResourceKind};
+pub use resource::{CLUSTER, MQTT_FILTER_PREFIX, Operation, Pattern, ResourceKind};
 pub use scram::{
     ClientFirst, Credential, Exchange, ITERATIONS_DEFAULT, ITERATIONS_MAX, ITERATIONS_MIN, Mechanism,
     ScramError, text_salt,

@@ -1,5 +1,8 @@
 //! The operations, resources and patterns of names that permissions refer to.
 
+/// In the name of a topic, this comes before an MQTT filter. A prefix of it that names Kafka topics is also a prefix of
+/// `mqtt:`, so no permission for Kafka topics gains anything through these names.
+pub const MQTT_FILTER_PREFIX: &str = "mqtt+:";
 /// The name of the cluster in permissions.
 pub const CLUSTER: &str = "kafka-cluster";
 

@@ -1,6 +1,6 @@
 //! Accepts connections, and speaks HTTP/1.1 on them. One port serves clients with TLS and without.
 
-use std::{cell::Cell, convert::Infallible, io, net::SocketAddr, pin::Pin, rc::Rc, time::Duration};
+use std::{convert::Infallible, io, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -9,13 +9,13 @@ use ottla_network::next_connection;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    time::{Instant, timeout},
+    time::timeout,
 };
 use tokio_rustls::TlsAcceptor;
 
 use crate::{
+    peer::{Peer, Port, Shortage},
     reply::{Answer, Reply},
-    server::CertificateSource,
     socket::Socket,
 };
 
@@ -29,49 +29,6 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// Answers a request.
 pub(crate) type Answering =
     Rc<dyn Fn(hyper::Request<Incoming>, Rc<Peer>) -> Pin<Box<dyn Future<Output = Answer>>>>;
-
-/// Tells whether others may need what a client holds that does not read.
-pub(crate) type Shortage = Rc<dyn Fn() -> bool>;
-
-/// The purpose of a listener.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Port {
-    /// `http.listen`.
-    Main,
-    /// `registry.listen`.
-    Registry,
-}
-
-/// The client of a connection.
-pub(crate) struct Peer {
-    pub(crate) address: SocketAddr,
-    /// Whether it has connected to `registry.listen`, which serves only the registry and the health checks.
-    pub(crate) is_on_registry_port: bool,
-    pub(crate) has_tls: Cell<bool>,
-    /// Whether one of its requests has passed authentication.
-    pub(crate) is_admitted: Cell<bool>,
-    /// The password of its last login, if that has succeeded.
-    pub(crate) proven: Cell<Option<ottla_network::PasswordHash>>,
-    last_active: Cell<Instant>,
-}
-
-impl Peer {
-    pub(crate) fn new(address: SocketAddr, port: Port) -> Self {
-        Self {
-            proven: Cell::new(None),
-            address,
-            is_on_registry_port: port == Port::Registry,
-            has_tls: false.into(),
-            is_admitted: false.into(),
-            last_active: Instant::now().into(),
-        }
-    }
-
-    /// Notes a request, or a part of a response.
-    pub(crate) fn mark_active(&self) {
-        self.last_active.set(Instant::now());
-    }
-}
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -146,3 +103,6 @@ async fn handshake(
     peer.has_tls.set(true);
     Ok(Box::new(TlsAcceptor::from(certificates()).accept(stream).await?))
 }
+
+/// Returns the current configuration of TLS.
+pub type CertificateSource = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;

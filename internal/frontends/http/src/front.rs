@@ -20,8 +20,9 @@ use serde_json::Value;
 use tokio::{net::TcpStream, sync::oneshot, task::LocalSet, time::timeout};
 
 use crate::{
-    connection::{self, Answering, Peer, Port},
+    connection::{self, Answering},
     guard::{Access, RemoteAccess},
+    peer::{Peer, Port},
     reply::{Answer, Error, Reply},
     request::parse_json,
     server::{adopt, new_runtime},

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     api::{UNCOUNTED_BYTES, complete, try_reserve},
-    connection::Peer,
+    peer::Peer,
     reply::{Answer, Error, Reply},
     request::Caller,
     services::Services,
@@ -33,7 +33,7 @@ pub(crate) fn target<'a>(head: &'a Parts, peer: &Peer) -> Option<&'a str> {
 /// Waits for the end of a failover of the database, because many serializers do not repeat a request.
 pub(crate) async fn await_cluster(services: &Services) -> Result<(), Error> {
     let deadline = Instant::now() + CLUSTER_WAIT_MAX;
-    while !services.broker().is_in_touch() && Instant::now() < deadline {
+    while !services.broker().ownership().is_in_touch() && Instant::now() < deadline {
         sleep(CLUSTER_PAUSE).await;
     }
     status::check_cluster(services)
@@ -48,7 +48,7 @@ pub(crate) async fn answer(services: &Services, caller: &Caller, call: Call) -> 
         if let Err(error) = &answer
             && error.is_temporary()
         {
-            reporter.failed("serving the schema registry", error);
+            reporter.failures().failed("serving the schema registry", error);
         }
         answer.map_or_else(|error| refusal(&error), |json| Reply::text(CONTENT_TYPE, json))
     };

@@ -8,18 +8,17 @@ use ottla_engine::{
     registry::Call,
     rules::{Operation, ResourceKind},
 };
-use ottla_storage::Budget;
 use tokio::time::timeout;
 
 use crate::{
     api::{UNCOUNTED_BYTES, body::read, produce::Reporter, try_reserve},
     bootstrap::Bootstrap,
     cluster::forward,
-    connection::Peer,
     console,
     endpoints::Endpoint,
     guard::{Access, header},
     login::{self, User},
+    peer::Peer,
     registry,
     reply::{Answer, Error, Reply, holding},
     request::{Caller, Query, Request, Scope},
@@ -31,10 +30,6 @@ use crate::{
 const SMALL_BODY_BYTES: usize = 64 << 10;
 /// The longest body from a client that has not authenticated. It holds the longest name and password, in escapes.
 const LOGIN_BODY_BYTES: usize = 16 << 10;
-/// A body with records may take this part of the memory for responses: 4 MiB by default.
-const BODY_SHARE: usize = 16;
-/// With a small budget, it may still hold a record of the default size, in Base64.
-const BODY_BYTES_MIN: usize = 1536 << 10;
 /// How long a request waits to learn of a topic that another broker may have created.
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a change waits for a place among the running ones. Hundreds of producers may send at the same moment.
@@ -66,7 +61,11 @@ impl Service {
             ("/healthz", Err(_)) => return Ok(ok()),
             ("/readyz/mqtt", _) => {
                 let services = services?;
-                services.broker().check_mqtt().map_err(|why| Error::unavailable(why.to_string()))?;
+                services
+                    .broker()
+                    .operator()
+                    .check_mqtt()
+                    .map_err(|why| Error::unavailable(why.to_string()))?;
                 return status::check_network(&services).await.map(|()| ok());
             }
             ("/readyz", _) => {
@@ -102,9 +101,8 @@ impl Service {
         peer.is_admitted.set(true);
         let name = user.as_ref().map(|user| user.name.clone());
         let caller = Caller::new(name, user.as_ref().is_some_and(User::has_session), peer.address);
-        let memory = services.broker().memory().clone();
         if let Some(target) = registry::target(head, peer) {
-            let body = read(body, body_bytes_max(&memory), Some(&services.bodies)).await?;
+            let body = read(body, services.bodies.ordinary_bytes, Some(&services.bodies)).await?;
             registry::await_cluster(&services).await?;
             check_not_revoked(user.as_ref())?;
             return registry::answer(
@@ -120,7 +118,7 @@ impl Service {
         if method != "GET" && head.uri.query().is_some_and(|query| !query.is_empty()) {
             return Err(Error::invalid(format!("{method} takes no parameters in the URL")));
         }
-        let most = if endpoint.takes_records() { body_bytes_max(&memory) } else { SMALL_BODY_BYTES };
+        let most = if endpoint.takes_records() { services.bodies.large_bytes } else { SMALL_BODY_BYTES };
         let content_type = header(&head.headers, "content-type")
             .and_then(|it| it.split(';').next())
             .unwrap_or_default()
@@ -159,7 +157,7 @@ impl Service {
         }
         // Behind a load balancer, a client may have created the topic through another broker a moment ago.
         if endpoint.names_topic() && request.broker().topics().named(&request.names[0]).is_none() {
-            let _ = timeout(NEW_TOPIC_WAIT_MAX, request.broker().catch_up()).await;
+            let _ = timeout(NEW_TOPIC_WAIT_MAX, request.broker().controller().catch_up()).await;
         }
         let reply = run(request).await?;
         Ok(match user {
@@ -191,9 +189,4 @@ fn check_not_revoked(user: Option<&User>) -> Result<(), Error> {
         return Err(Error::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected"));
     }
     Ok(())
-}
-
-/// The maximum size of a body with records or a schema. Its copies must fit into the memory for responses.
-fn body_bytes_max(memory: &Budget) -> usize {
-    (memory.total() / BODY_SHARE).max(BODY_BYTES_MIN.min(memory.total() / 5))
 }

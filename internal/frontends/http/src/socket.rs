@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, Sleep, sleep},
 };
 
-use crate::connection::{Peer, Shortage};
+use crate::peer::{Peer, Shortage};
 
 /// How long a client may read nothing during a [`Shortage`], and otherwise.
 const SHORTAGE_STALL_MAX: Duration = Duration::from_secs(15);
@@ -103,7 +103,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::connection::Port;
+    use crate::peer::Port;
 
     async fn write(socket: &mut Socket) -> io::Result<usize> {
         let bytes = vec![0; 64 << 10];

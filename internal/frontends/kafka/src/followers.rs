@@ -8,7 +8,7 @@ use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::Shard;
 
-use crate::{placement::Reachable, zone::shown_leader};
+use crate::zone::{Reachable, shown_leader};
 
 #[derive(Default)]
 pub(crate) struct Followers {
@@ -19,7 +19,8 @@ pub(crate) struct Followers {
 
 impl Followers {
     pub(crate) fn among(broker: &Broker, brokers: &[Reachable]) -> Self {
-        let zones = broker.reading_zones(brokers.iter().map(|it| (it.node_id, it.rack.as_deref())));
+        let zones =
+            broker.ownership().reading_zones(brokers.iter().map(|it| (it.node_id, it.rack.as_deref())));
         let (by_zone, least_replicas) = zones.unwrap_or_default();
         Self { by_zone, least_replicas }
     }

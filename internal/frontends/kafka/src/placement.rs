@@ -11,18 +11,11 @@ use ottla_protocol::{ErrorCode, Str};
 use ottla_records::LeaderEpoch;
 use ottla_storage::{ClusterView, Leader, Log, Node, Shard};
 
-use crate::{context::Context, followers::Followers, zone::shown_leader};
-
-/// A broker, as the clients of one listener reach it.
-#[derive(Clone, Debug)]
-pub(crate) struct Reachable {
-    pub(crate) node_id: i32,
-    pub(crate) host: Str,
-    pub(crate) port: i32,
-    pub(crate) rack: Option<Str>,
-    /// The replicas for the partitions that it leads. A partition shows as many as its replication factor.
-    replicas: Vec<i32>,
-}
+use crate::{
+    context::Context,
+    followers::Followers,
+    zone::{Reachable, shown_leader},
+};
 
 /// The place of a partition.
 pub(crate) struct Place {
@@ -45,7 +38,7 @@ pub(crate) struct Placement {
 
 impl Context {
     pub(crate) fn placement(&self) -> Placement {
-        let view = self.broker().view();
+        let view = self.broker().ownership().view();
         let mut brokers = Vec::from_iter(view.nodes.iter().filter_map(|node| self.reachable(node)));
         for at in 0..brokers.len() {
             brokers[at].replicas = replicas(&brokers, at);

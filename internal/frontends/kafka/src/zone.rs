@@ -8,7 +8,7 @@ use std::{rc::Rc, sync::Arc};
 use ottla_protocol::{ErrorCode, Str};
 use ottla_storage::{ClusterView, Log, Shard};
 
-use crate::{context::Context, placement::Reachable};
+use crate::context::Context;
 
 /// The keys for a zone in a client id: those of Bufstream, WarpStream, AutoMQ and Aiven.
 const KEYS: [&str; 5] = ["zone", "ws_az", "warpstream_az", "automq_az", "diskless_az"];
@@ -18,16 +18,12 @@ const NEEDS_LEADER: &str = "this client needs the true leaders of partitions, bu
     use a client.id that ends in ,zone=none";
 
 impl Context {
-    /// Notes the zone of a request's client. Without a bucket, all records cross zones on their way to the database anyway.
+    /// Notes the zone of a request's client.
     pub(crate) fn note_zone(&self, client_id: Option<&str>) {
-        if self.broker().cluster().is_none() {
-            return;
-        }
-        let settings = self.broker().settings();
+        let Some(settings) = self.broker().ownership().zone_settings() else { return };
         let of_network = settings.cluster.zone_networks.zone_of(self.peer.ip());
         let counts = settings.cluster.reads_zones_in_client_ids || of_network.is_some();
         let named = client_id.filter(|_| counts).and_then(named_zone).or(of_network);
-        let named = named.filter(|_| settings.cluster.bucket.is_some());
         // Such a client would wait for a stand-in that has left.
         let named = named.filter(|_| !self.needs_epoch_for_new_leader());
         let mut known = self.session.named_zone.borrow_mut();
@@ -49,7 +45,7 @@ impl Context {
 
     /// Whether the client may take this broker for the leader of a log that it does not lead.
     pub(crate) fn stands_in(&self, log: &Arc<dyn Log>) -> bool {
-        self.zone().is_some() && !self.broker().leads(log)
+        self.zone().is_some() && !self.broker().ownership().leads(log)
     }
 
     /// Refuses a request that only the true leader can serve, if Metadata would send the client here again and again.
@@ -66,16 +62,16 @@ impl Context {
     }
 
     fn refuse_zone(&self) -> (ErrorCode, Option<Str>) {
-        self.broker().refused_request("serving a client with a zone", &NEEDS_LEADER);
+        self.broker().failures().refused_request("serving a client with a zone", &NEEDS_LEADER);
         (ErrorCode::INVALID_REQUEST, Some(NEEDS_LEADER.into()))
     }
 
     /// The brokers that can stand in for leaders in the client's zone.
     pub(crate) fn stand_ins(&self, view: &ClusterView, brokers: &[Reachable]) -> Vec<i32> {
         let named = self.session.named_zone.borrow();
-        let Some((named, cluster)) = named.as_deref().zip(self.broker().cluster()) else { return Vec::new() };
+        let Some(named) = named.as_deref() else { return Vec::new() };
         // A broker of 0.2.0 would name other leaders, so the client would change back and forth.
-        if !view.nodes.iter().all(|node| node.id == self.identity.node_id || cluster.answers_calls(node.id)) {
+        if self.broker().ownership().older_brokers(view).iter().any(|node| *node != self.identity.node_id) {
             return Vec::new();
         }
         let zones = brokers.iter().filter_map(|broker| broker.rack.as_deref());
@@ -107,6 +103,17 @@ pub(crate) fn named_zone(client_id: &str) -> Option<&str> {
 /// Whether a client means this zone. Kafka Streams and Spring add a hyphen and more to the client id that they were given.
 fn names(named: &str, zone: &str) -> bool {
     named.strip_prefix(zone).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
+}
+
+/// A broker, as the clients of one listener reach it.
+#[derive(Clone, Debug)]
+pub(crate) struct Reachable {
+    pub(crate) node_id: i32,
+    pub(crate) host: Str,
+    pub(crate) port: i32,
+    pub(crate) rack: Option<Str>,
+    /// The replicas for the partitions that it leads. A partition shows as many as its replication factor.
+    pub(crate) replicas: Vec<i32>,
 }
 
 #[cfg(test)]

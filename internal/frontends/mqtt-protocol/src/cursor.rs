@@ -1,8 +1,8 @@
-//! Reads the numbers and strings of a packet.
+//! Reads and writes the numbers and strings of a packet.
 
 use thiserror::Error;
 
-use crate::{encode::varint_len, names::is_text, types::Reason};
+use crate::{names::is_text, types::Reason};
 
 /// A packet breaks the rules. The server must close the connection.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
@@ -92,4 +92,23 @@ impl<'a> Cursor<'a> {
     pub(crate) fn end(&self) -> Result<(), DecodeError> {
         if self.is_empty() { Ok(()) } else { Err(malformed("the packet has bytes after its end")) }
     }
+}
+
+pub(crate) fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
+    debug_assert!(bytes.len() <= usize::from(u16::MAX));
+    out.extend_from_slice(&(bytes.len() as u16).to_be_bytes());
+    out.extend_from_slice(bytes);
+}
+
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: usize) {
+    debug_assert!(number < 1 << 28);
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+pub(crate) fn varint_len(number: usize) -> usize {
+    1 + number.max(1).ilog2() as usize / 7
 }

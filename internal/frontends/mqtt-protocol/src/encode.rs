@@ -1,6 +1,7 @@
 //! Appends the packets that servers send. Before MQTT 5, properties and most reasons are left out.
 
 use crate::{
+    cursor::{put_binary, put_varint, varint_len},
     properties::Property,
     types::{Ack, QoS, Reason, Version},
 };
@@ -128,23 +129,4 @@ fn property_list(version: Version, properties: &[Property<'_>]) -> Vec<u8> {
         list.append(&mut encoded);
     }
     list
-}
-
-pub(crate) fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
-    debug_assert!(bytes.len() <= usize::from(u16::MAX));
-    out.extend_from_slice(&(bytes.len() as u16).to_be_bytes());
-    out.extend_from_slice(bytes);
-}
-
-pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: usize) {
-    debug_assert!(number < 1 << 28);
-    while number >= 0x80 {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-pub(crate) fn varint_len(number: usize) -> usize {
-    1 + number.max(1).ilog2() as usize / 7
 }

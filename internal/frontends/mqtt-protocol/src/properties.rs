@@ -1,8 +1,7 @@
 //! The properties of MQTT 5.
 
 use crate::{
-    cursor::{Cursor, DecodeError, forbidden, malformed},
-    encode::{put_binary, put_varint},
+    cursor::{Cursor, DecodeError, forbidden, malformed, put_binary, put_varint},
     names::is_name,
 };
 

@@ -58,7 +58,7 @@ impl Standby {
     /// Returns when the network stops, or if a task of the server has panicked.
     pub(crate) async fn run(self, mut incoming: Incoming<ListenerSecurity>) {
         let (broker, mut stopping) = (self.broker().clone(), self.network.stopping.clone());
-        let Some(cluster) = broker.cluster() else { return };
+        let cluster = broker.ownership().peers();
         loop {
             let (term, mut appends) = tokio::select! {
                 biased;
@@ -77,7 +77,7 @@ impl Standby {
                 Ok(End::Leaving) => break,
                 Ok(End::Panicked) => return cluster.offer_together(&[]),
                 Err(error) => {
-                    broker.failed("taking over MQTT", &error);
+                    broker.failures().failed("taking over MQTT", &error);
                     cluster.offer_together(&[]);
                     let refusing = async { while incoming.next().await.is_some() {} };
                     tokio::select! {
@@ -152,7 +152,7 @@ impl Standby {
         tracing::info!("this broker no longer serves MQTT");
         term.end();
         stop.send_replace(true);
-        server.outbox.flush();
+        server.outbox.close();
         server.hub.borrow().dismiss_all(Reason::SERVER_SHUTTING_DOWN, "the MQTT server moves; connect again");
         Ok(end)
     }
@@ -162,7 +162,7 @@ impl Standby {
         shards.extend(self.logs().into_iter().map(Shard::of_log).chain([Shard::ANCHOR]));
         cluster.offer_together(&Vec::from_iter(shards.iter().copied()));
         let is_chosen = cluster.owner_of_together() == Some(self.broker().settings().node_id);
-        (is_chosen && self.broker().is_in_touch()).then_some(shards)
+        (is_chosen && self.broker().ownership().is_in_touch()).then_some(shards)
     }
 
     /// The topics that the server reads or writes.
@@ -179,7 +179,7 @@ impl Standby {
 
     /// Calls `find` after each change of the cluster or the topics, until it has a result.
     async fn until<T>(&self, cluster: &dyn Cluster, find: impl Fn() -> Option<T>) -> T {
-        let (mut views, mut topics) = (cluster.changes(), self.broker().topic_changes());
+        let (mut views, mut topics) = (cluster.changes(), self.broker().catalog().topic_changes());
         loop {
             if let Some(found) = find() {
                 return found;

@@ -16,7 +16,7 @@ use crate::{
     connection_limits::{ConnectionLimits, OpenConnection},
     gate::Gate,
     sockets::next_connection,
-    threads::Task,
+    thread::Task,
     tls::Tls,
 };
 
@@ -112,7 +112,8 @@ impl<A: Send + Sync + 'static> Acceptor<A> {
         let broker = self.broker.clone();
         let accept = async move |listener: &TcpListener| self.accept(listener, tls.as_ref(), &security).await;
         if let Some(gate) = gate {
-            let (gated, report) = (gate.add(socket)?, move |why: &str| broker.failed("listening", &why));
+            let (gated, report) =
+                (gate.add(socket)?, move |why: &str| broker.failures().failed("listening", &why));
             return Ok(Box::new(|_| Box::pin(gated.run(accept, report))));
         }
         socket.set_nonblocking(true)?;
@@ -120,7 +121,7 @@ impl<A: Send + Sync + 'static> Acceptor<A> {
             Box::pin(async move {
                 match TcpListener::from_std(socket) {
                     Ok(listener) => accept(&listener).await,
-                    Err(error) => broker.task_failed("opening a listener", &error),
+                    Err(error) => broker.failures().task_failed("opening a listener", &error),
                 }
             })
         }))
@@ -130,7 +131,7 @@ impl<A: Send + Sync + 'static> Acceptor<A> {
         let Self { broker, threads, limits, waiting } = self;
         let mut turn = 0;
         while let Ok(waiting) = waiting.clone().acquire_owned().await {
-            let report = |error: &io::Error| broker.failed("accepting a connection", error);
+            let report = |error: &io::Error| broker.failures().failed("accepting a connection", error);
             let (socket, peer) = next_connection(listener, report).await;
             let Ok(socket) = socket.into_std().inspect_err(report) else { continue };
             let Some((socket, open)) = limits.admit(socket, peer).await else { continue };

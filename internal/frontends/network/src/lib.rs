@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `threads` | [`Network`]: starts the threads, and runs each protocol on them |
+//! | `thread` | [`NetworkThread`]: the services that a protocol gets on its thread |
 //! | `accept`, `sockets`, `connection_limits` | accept connections, within the limits |
 //! | `gate` | listeners that refuse connections for a while |
 //! | `stream`, `tls` | a connection's bytes, with or without TLS |
@@ -26,6 +27,7 @@ mod sockets;
 mod spare_buffers;
 mod spool;
 mod stream;
+mod thread;
 mod threads;
 mod tls;
 
@@ -41,5 +43,6 @@ pub use read_size::ReadSize;
 pub use sockets::next_connection;
 pub use spool::{SPOOL_AFTER, SPOOL_PIECE_BYTES, Spool, Spooled, Unspooled};
 pub use stream::{Reader, Stream, Writer};
-pub use threads::{Network, NetworkConfig, NetworkThread, Server, Threads};
+pub use thread::NetworkThread;
+pub use threads::{Network, NetworkConfig, Server, Threads};
 pub use tls::{HandshakeError, Tls};

@@ -6,14 +6,15 @@ use std::{
     io::{self, IoSlice},
     pin::{Pin, pin},
     rc::Rc,
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use ottla_storage::FileRange;
 use rustix::buffer::spare_capacity;
 use tokio::{
-    io::{AsyncBufRead, AsyncReadExt, AsyncWrite, Interest},
+    io::{AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, Interest, ReadBuf},
     net::{
         TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
@@ -21,8 +22,10 @@ use tokio::{
 };
 use tokio_rustls::server::TlsStream;
 
-use crate::tls::TlsSocket;
+use crate::probation::Probation;
 
+/// How much is read from the socket at a time. By itself, rustls makes a system call for every 4 KiB.
+const READ_BYTES: usize = 64 << 10;
 /// How much is encrypted and sent at a time. With the overhead of TLS, it fills two of the largest TCP segments.
 const TLS_BYTES: usize = 126 << 10;
 
@@ -246,5 +249,68 @@ impl Writer {
         if let Half::Tls(stream) = &self.0 {
             let _ = poll_fn(|context| Pin::new(&mut **stream.borrow_mut()).poll_shutdown(context)).await;
         }
+    }
+}
+
+/// The socket under TLS. It charges received bytes to the probation, because rustls keeps those of a handshake.
+#[derive(Debug)]
+pub(crate) struct TlsSocket {
+    pub(crate) stream: TcpStream,
+    pub(crate) probation: Arc<Probation>,
+    /// Received bytes that rustls has not taken yet. An idle connection has no buffer.
+    pub(crate) ahead: BytesMut,
+}
+
+impl AsyncRead for TlsSocket {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { stream, probation, ahead } = &mut *self;
+        if ahead.is_empty() {
+            ready!(stream.poll_read_ready(context))?;
+            let size = if probation.has_passed() { READ_BYTES } else { buffer.remaining() };
+            let mut received = BytesMut::with_capacity(size);
+            probation.charge(ready!(pin!(stream.read_buf(&mut received)).poll(context))?);
+            *ahead = received;
+        }
+        let len = ahead.len().min(buffer.remaining());
+        buffer.put_slice(&ahead[..len]);
+        ahead.advance(len);
+        if ahead.is_empty() {
+            *ahead = BytesMut::new();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for TlsSocket {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -1,14 +1,8 @@
 //! TLS on a listener.
 
-use std::{
-    fmt,
-    io::{self, IoSlice},
-    pin::{Pin, pin},
-    sync::Arc,
-    task::{Context, Poll, ready},
-};
+use std::{fmt, io, sync::Arc};
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use ottla_engine::{
     metrics::ListenerCertificate,
     rules::{NameRules, distinguished_name},
@@ -16,16 +10,13 @@ use ottla_engine::{
 use ottla_lean::boxed;
 use parking_lot::RwLock;
 use rustls::ServerConfig;
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
-    net::TcpStream,
-};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use crate::{probation::Probation, stream::Stream};
-
-/// How much is read from the socket at a time. By itself, rustls makes a system call for every 4 KiB.
-const READ_BYTES: usize = 64 << 10;
+use crate::{
+    probation::Probation,
+    stream::{Stream, TlsSocket},
+};
 
 /// The TLS of a listener. Its configuration can be replaced while clients are connected; new connections use it.
 pub struct Tls {
@@ -112,68 +103,5 @@ impl From<io::Error> for HandshakeError {
 impl fmt::Debug for Tls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tls").field("names", &self.names).finish_non_exhaustive()
-    }
-}
-
-/// The socket under TLS. It charges received bytes to the probation, because rustls keeps those of a handshake.
-#[derive(Debug)]
-pub(crate) struct TlsSocket {
-    pub(crate) stream: TcpStream,
-    probation: Arc<Probation>,
-    /// Received bytes that rustls has not taken yet. An idle connection has no buffer.
-    ahead: BytesMut,
-}
-
-impl AsyncRead for TlsSocket {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let Self { stream, probation, ahead } = &mut *self;
-        if ahead.is_empty() {
-            ready!(stream.poll_read_ready(context))?;
-            let size = if probation.has_passed() { READ_BYTES } else { buffer.remaining() };
-            let mut received = BytesMut::with_capacity(size);
-            probation.charge(ready!(pin!(stream.read_buf(&mut received)).poll(context))?);
-            *ahead = received;
-        }
-        let len = ahead.len().min(buffer.remaining());
-        buffer.put_slice(&ahead[..len]);
-        ahead.advance(len);
-        if ahead.is_empty() {
-            *ahead = BytesMut::new();
-        }
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for TlsSocket {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

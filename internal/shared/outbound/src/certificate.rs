@@ -2,6 +2,7 @@
 //!
 //! The fields stay in DER, because names are compared and signatures are checked byte by byte.
 
+use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};
 use x509_cert::{
     der::{Decode, Reader, SliceReader, asn1::AnyRef},
     name::Name,
@@ -206,4 +207,8 @@ fn children(element: &[u8]) -> Option<Vec<&[u8]>> {
         children.push(reader.tlv_bytes().ok()?);
     }
     Some(children)
+}
+
+pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
+    aws_lc_rs::default_provider().signature_verification_algorithms
 }

@@ -6,10 +6,7 @@ use std::cmp::Reverse;
 
 use rustls::pki_types::UnixTime;
 
-use crate::{
-    certificate::{CHAIN_MAX, Certificate},
-    verify::algorithms,
-};
+use crate::certificate::{CHAIN_MAX, Certificate, algorithms};
 
 /// The most issuers of one name that are compared. Each costs the check of a signature.
 const NAMESAKES_MAX: usize = 16;

@@ -17,7 +17,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::{tls::tls_builder, verify::algorithms};
+use crate::{certificate::algorithms, tls::tls_builder};
 
 const REFUSED: Error = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 

@@ -1,12 +1,13 @@
 //! Remembers schemas and unusable ids. The least recently used entry leaves first.
 
 use std::{
-    collections::HashMap,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use crate::{Error, Schema, SchemaName};
+use hashlink::LruCache;
+
+use crate::{Error, SchemaName, fetched::Schema};
 
 const ENTRIES_MAX: usize = 1000;
 /// The limit for the text of all schemas. Their parsed form grows with it.
@@ -14,14 +15,18 @@ const BYTES_MAX: usize = 16 << 20;
 /// How long an id counts as unusable. Its schema may be imported or replicated later.
 const FAILURE_LIFETIME: Duration = Duration::from_secs(30);
 
-#[derive(Default)]
-pub(crate) struct Cache(HashMap<SchemaName, Entry>);
+pub(crate) struct Cache(LruCache<SchemaName, Entry>);
 
 struct Entry {
     schema: Result<Arc<Schema>, Error>,
     bytes: usize,
     loaded: Instant,
-    used: Instant,
+}
+
+impl Default for Cache {
+    fn default() -> Self {
+        Self(LruCache::new(ENTRIES_MAX))
+    }
 }
 
 impl Cache {
@@ -41,35 +46,28 @@ impl Cache {
             Err(error) => return Err(error),
         };
         self.0.remove(&id);
-        self.make_room();
-        self.0.insert(id, Entry { schema: schema.clone(), bytes, loaded: now, used: now });
+        while self.0.iter().map(|(_, it)| it.bytes).sum::<usize>() >= BYTES_MAX {
+            self.0.remove_lru();
+        }
+        self.0.insert(id, Entry { schema: schema.clone(), bytes, loaded: now });
         schema
     }
 
     /// `None` if the schema must be loaded.
     pub fn known(&mut self, id: SchemaName, now: Instant) -> Option<Result<Arc<Schema>, Error>> {
-        let entry =
-            self.0.get_mut(&id).filter(|it| it.schema.is_ok() || now - it.loaded < FAILURE_LIFETIME)?;
-        entry.used = now;
+        let entry = self.0.get(&id).filter(|it| it.schema.is_ok() || now - it.loaded < FAILURE_LIFETIME)?;
         Some(entry.schema.clone())
-    }
-
-    fn make_room(&mut self) {
-        while (self.0.len() >= ENTRIES_MAX || self.0.values().map(|it| it.bytes).sum::<usize>() >= BYTES_MAX)
-            && let Some((&id, _)) = self.0.iter().min_by_key(|(_, it)| it.used)
-        {
-            self.0.remove(&id);
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{SchemaName::Id, *};
+    use crate::http;
 
     #[test]
     fn an_unknown_id_is_asked_for_again_later() {
-        let (mut cache, now) = (Cache::default(), crate::now());
+        let (mut cache, now) = (Cache::default(), http::now());
         assert!(cache.get(Id(1), now, || Err(Error::record("unknown"))).is_err());
         assert!(cache.get(Id(1), now + FAILURE_LIFETIME / 2, || Ok((Schema::Json, 0))).is_err());
         assert!(cache.get(Id(1), now + FAILURE_LIFETIME, || Ok((Schema::Json, 0))).is_ok());
@@ -78,9 +76,8 @@ mod tests {
     #[test]
     fn the_size_is_bounded_and_a_schema_in_use_stays() {
         for (bytes, entries) in [(1, ENTRIES_MAX), (BYTES_MAX / 4, 4)] {
-            let (mut cache, start) = (Cache::default(), crate::now());
+            let (mut cache, now) = (Cache::default(), http::now());
             for id in 0..1100_u16 {
-                let now = start + Duration::from_secs(id.into());
                 cache.get(Id(id.into()), now, || Ok((Schema::Json, bytes))).unwrap();
                 cache.get(Id(0), now, || panic!("evicted")).unwrap();
             }

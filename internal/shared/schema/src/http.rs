@@ -1,12 +1,17 @@
 //! Requests to the registry, with advice for each failure.
 
-use std::{thread, time::Duration};
+use std::{
+    fmt,
+    path::PathBuf,
+    thread,
+    time::{Duration, Instant},
+};
 
 use ottla_outbound::{HttpClient, HttpError, Response, RootCertStore, Uri, trusted_with_password};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde::{Deserialize, de::DeserializeOwned};
 
-use crate::{Error, Options};
+use crate::Error;
 
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -149,4 +154,29 @@ fn split_url(url: &str) -> Option<(String, Option<Vec<u8>>)> {
     let is_port_valid = authority.port().is_some() || authority.as_str() == authority.host();
     (is_port_valid && !authority.host().is_empty() && !rest.contains(['?', '#', ',']))
         .then(|| (url, user_info.map(|it| percent_decode_str(it).collect())))
+}
+
+/// How to connect to a registry.
+#[derive(Clone, Default)]
+pub struct Options {
+    /// `user:password` for basic authentication. It takes precedence over a user in the URL.
+    pub user_info: Option<String>,
+    /// A file with the certificate authorities to trust instead of the system's: PEM, JKS or PKCS #12.
+    pub ca_file: Option<PathBuf>,
+    /// The password of that file.
+    pub ca_password: Option<String>,
+}
+
+impl fmt::Debug for Options {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Options").field("ca_file", &self.ca_file).finish_non_exhaustive()
+    }
+}
+
+#[allow(
+    clippy::disallowed_methods,
+    reason = "sockets wait in real time; the cache takes the time as an argument"
+)]
+pub(crate) fn now() -> Instant {
+    Instant::now()
 }

@@ -23,6 +23,8 @@ mod avro;
 mod cache;
 mod definition;
 mod error;
+mod fetched;
+mod format;
 mod framing;
 mod http;
 mod input;
@@ -35,30 +37,19 @@ mod references;
 mod shared;
 mod sources;
 
-use std::{fmt, path::PathBuf, time::Instant};
+use std::fmt;
 
-pub use definition::{
-    Definition, Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import, SCHEMA_BYTES_MAX,
-    Steps, TooCostly,
-};
+pub use definition::Definition;
 pub use error::Error;
+pub use format::{
+    Difference, Direction, Format, IMPORTS_BYTES_MAX, IMPORTS_MAX, Import, SCHEMA_BYTES_MAX, Steps, TooCostly,
+};
 pub use framing::{Framed, Part, SchemaName, with_id};
-pub use http::{Http, path_segment};
+pub use http::{Http, Options, path_segment};
 pub use references::{Reference, ReferenceWalk};
 pub use shared::{Decoded, SharedRegistry};
 
-use crate::{cache::Cache, error::Invalid, json::Json, sources::Sources};
-
-/// How to connect to a registry.
-#[derive(Clone, Default)]
-pub struct Options {
-    /// `user:password` for basic authentication. It takes precedence over a user in the URL.
-    pub user_info: Option<String>,
-    /// A file with the certificate authorities to trust instead of the system's: PEM, JKS or PKCS #12.
-    pub ca_file: Option<PathBuf>,
-    /// The password of that file.
-    pub ca_password: Option<String>,
-}
+use crate::{cache::Cache, fetched::Schema, http::now};
 
 /// A client of one schema registry, with a cache of its schemas.
 pub struct Registry {
@@ -94,78 +85,8 @@ impl Registry {
     }
 }
 
-impl fmt::Debug for Options {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options").field("ca_file", &self.ca_file).finish_non_exhaustive()
-    }
-}
-
 impl fmt::Debug for Registry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Registry").field("url", &self.http.url).finish_non_exhaustive()
     }
-}
-
-/// The maximum length of a type's full name. Every type repeats its namespace, which multiplies the memory used.
-const NAME_BYTES_MAX: usize = 512;
-
-enum Schema {
-    Avro(avro::Schema),
-    Protobuf(protobuf::Schema),
-    Json,
-}
-
-impl Schema {
-    fn parse(sources: &Sources) -> Result<Self, Invalid> {
-        match sources.format.as_str() {
-            "AVRO" => avro::Schema::parse(&sources.root, &sources.references).map(Self::Avro),
-            "PROTOBUF" => protobuf::Schema::parse(&sources.root, &sources.references).map(Self::Protobuf),
-            "JSON" => Ok(Self::Json),
-            other => Err(format!("its type is {other}, not AVRO, PROTOBUF or JSON").into()),
-        }
-    }
-
-    /// Also returns the size of the schema's text.
-    fn fetch(http: &Http, id: SchemaName) -> Result<(Self, usize), Error> {
-        let sources = Sources::fetch(http, id)?;
-        Ok((Self::parse(&sources).map_err(|why| Error::schema(id, why))?, sources.bytes))
-    }
-
-    fn format(&self) -> &'static str {
-        match self {
-            Self::Avro(_) => "AVRO",
-            Self::Protobuf(_) => "PROTOBUF",
-            Self::Json => "JSON",
-        }
-    }
-
-    fn decode(&self, id: SchemaName, payload: &[u8], bytes_max: usize) -> Result<String, Error> {
-        let mut json = Json::for_payload(payload, bytes_max);
-        let decoded = match self {
-            Self::Avro(schema) => avro::decode(schema, payload, &mut json),
-            Self::Protobuf(schema) => protobuf::decode(schema, payload, &mut json),
-            Self::Json => json.document(payload),
-        };
-        decoded.map(|()| json.finish()).map_err(|why| {
-            Error::record(format!(
-                "cannot decode the record with schema {id}: {why}; check that its producer uses this registry"
-            ))
-        })
-    }
-}
-
-/// Joins a namespace, which may be empty, and a name.
-fn full_name(namespace: &str, name: &str) -> Result<String, Invalid> {
-    if namespace.len() + name.len() > NAME_BYTES_MAX {
-        return Err(format!("a name has more than {NAME_BYTES_MAX} bytes").into());
-    }
-    Ok(if namespace.is_empty() { name.into() } else { format!("{namespace}.{name}") })
-}
-
-#[allow(
-    clippy::disallowed_methods,
-    reason = "sockets wait in real time; the cache takes the time as an argument"
-)]
-fn now() -> Instant {
-    Instant::now()
 }

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Error, Framed, Http, Options, Schema, SchemaName, cache::Cache, now};
+use crate::{Error, Framed, Http, Options, SchemaName, cache::Cache, fetched::Schema, http::now};
 
 /// Nobody waits for a request that is older than this.
 const WAIT_MAX: Duration = Duration::from_secs(1);

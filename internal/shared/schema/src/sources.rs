@@ -4,7 +4,7 @@ use std::{collections::HashSet, time::Duration};
 
 use serde::Deserialize;
 
-use crate::{Error, Http, SchemaName, now, path_segment};
+use crate::{Error, Http, SchemaName, http::now, path_segment};
 
 /// Counts indirect references too, so it also limits their depth.
 const REFERENCES_MAX: usize = 256;

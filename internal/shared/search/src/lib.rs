@@ -26,7 +26,7 @@ mod tests;
 mod transcode;
 mod unescaped;
 
-use std::borrow::Cow;
+use std::{borrow::Cow, str::FromStr};
 
 pub use self::{
     analysis::{Analysis, Report},
@@ -34,7 +34,7 @@ pub use self::{
     filter::Filter,
     key::Key,
     pattern::{Case, Pattern},
-    query::{Place, Query},
+    query::Query,
 };
 
 /// A record, wherever it was read.
@@ -88,4 +88,32 @@ fn without_mark(bytes: &[u8]) -> &[u8] {
 fn choose<T: Copy>(choices: &[(&str, T)], word: &str) -> Result<T, String> {
     let found = choices.iter().find(|(name, _)| *name == word).map(|(_, choice)| *choice);
     found.ok_or_else(|| format!("write one of: {}", Vec::from_iter(choices.iter().map(|it| it.0)).join(", ")))
+}
+
+/// The part of a record in which a pattern is sought.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Place {
+    #[default]
+    Any,
+    Key,
+    Value,
+    /// The names and the values of the headers.
+    Header,
+}
+
+impl Place {
+    fn includes(self, other: Self) -> bool {
+        self == Self::Any || self == other
+    }
+}
+
+impl FromStr for Place {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Self, String> {
+        choose(
+            &[("any", Self::Any), ("key", Self::Key), ("value", Self::Value), ("header", Self::Header)],
+            word,
+        )
+    }
 }

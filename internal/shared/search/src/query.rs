@@ -1,21 +1,10 @@
 //! Decides whether a record matches. This is the inner loop of a search.
 
-use std::{ops::Range, str::FromStr};
+use std::ops::Range;
 
 use ottla_lean::LeanSort;
 
-use crate::{Filter, Headers, Host, Key, Pattern, Record, choose};
-
-/// The part of a record in which a pattern is sought.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub enum Place {
-    #[default]
-    Any,
-    Key,
-    Value,
-    /// The names and the values of the headers.
-    Header,
-}
+use crate::{Filter, Headers, Host, Key, Pattern, Place, Record};
 
 /// The conditions that a record must all meet.
 #[derive(Debug, Default)]
@@ -87,21 +76,4 @@ fn is_in_record<'a>(
         && record.headers.clone().any(|(name, value)| {
             pattern.is_in(name.as_bytes(), host) || value.is_some_and(|it| pattern.is_in(it, host))
         })
-}
-
-impl Place {
-    fn includes(self, other: Self) -> bool {
-        self == Self::Any || self == other
-    }
-}
-
-impl FromStr for Place {
-    type Err = String;
-
-    fn from_str(word: &str) -> Result<Self, String> {
-        choose(
-            &[("any", Self::Any), ("key", Self::Key), ("value", Self::Value), ("header", Self::Header)],
-            word,
-        )
-    }
 }

@@ -431,7 +431,7 @@ pub trait Log: Any + fmt::Debug + Send + Sync {
     /// Its topic and partition, for messages. Before its topic is opened, it is named by its id.
     fn name(&self) -> Arc<str>;
 
-    /// Its current bounds. All offsets are -1 if this broker neither leads nor [follows](Cluster::follow) it.
+    /// Its current bounds. All offsets are -1 if this broker neither leads nor [follows](crate::Cluster::follow) it.
     fn bounds(&self) -> LogBounds;
 
     /// The length of its records in bytes.

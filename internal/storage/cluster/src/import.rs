@@ -17,7 +17,6 @@ use ottla_records::{
     BatchHeader, LeaderEpoch, LogId, Marker, Offset, Outcome, ProducerInstance, TimestampMs,
 };
 use ottla_storage::{OpenTransactions, ProducerEntry, Random, StateStoreError};
-use thiserror::Error;
 
 use crate::{
     bucket::Bucket,
@@ -26,7 +25,10 @@ use crate::{
     membership::{JoinError, check_bucket},
     meta::{Change, Database, LogRow, Lost, Meta, SegmentRow},
     objects::{IncarnationId, ObjectId, Objects},
-    postgres::Postgres,
+    postgres::{
+        Postgres,
+        import::{Identity, ImportError, NODE_ID},
+    },
 };
 
 /// The length at which a segment ends.
@@ -36,41 +38,6 @@ const PENDING_MAX: usize = 32;
 const PENDING_BYTES_MAX: usize = 4 * SEGMENT_BYTES;
 /// How often an upload is tried.
 const ATTEMPTS: usize = 10;
-
-/// The reasons why an import fails.
-#[derive(Clone, Debug, Error)]
-pub enum ImportError {
-    /// The cluster is in use. Nothing was changed.
-    #[error("{0}")]
-    Refused(String),
-    /// The database or the bucket does not work.
-    #[error(transparent)]
-    Cluster(#[from] JoinError),
-}
-
-impl From<Lost> for ImportError {
-    fn from(lost: Lost) -> Self {
-        Self::Cluster(lost.into())
-    }
-}
-
-impl From<StateStoreError> for ImportError {
-    fn from(error: StateStoreError) -> Self {
-        Lost(error.to_string().into()).into()
-    }
-}
-
-/// The values that a cluster takes over from a broker, besides the rows of its stores.
-#[derive(Clone, Debug)]
-pub struct Identity {
-    pub cluster_id: Option<String>,
-    /// See [`SecurityStore::decoy_secret`](ottla_storage::SecurityStore::decoy_secret).
-    pub decoy_secret: Option<Vec<u8>>,
-    /// No producer has this id or a greater one.
-    pub next_producer_id: i64,
-    /// The leader epoch of the broker. All leaders get a greater one.
-    pub epoch: LeaderEpoch,
-}
 
 /// A running import. It needs a runtime that runs tasks between its calls.
 pub struct Import {
@@ -104,7 +71,7 @@ pub struct ImportedLog {
 
 impl Import {
     /// The node id for the [`Postgres`] of an import. No broker has it.
-    pub const NODE_ID: i32 = -1;
+    pub const NODE_ID: i32 = NODE_ID;
 
     /// Closes the cluster to brokers, and removes what an interrupted import has left.
     pub async fn begin(

@@ -49,10 +49,13 @@ mod write;
 
 pub use check::{CheckReport, check};
 pub use examine::{BucketFacts, examine_bucket};
-pub use import::{Identity, Import, ImportError, ImportedLog};
+pub use import::{Import, ImportedLog};
 pub use log::ClusterLog;
 pub use membership::JoinError;
 pub use options::{Environment, Options, Spawn};
-pub use postgres::{Blobs, Move, Postgres, PostgresUrlError, ServerFacts};
+pub use postgres::{
+    Blobs, Move, Postgres, PostgresUrlError, ServerFacts,
+    import::{Identity, ImportError},
+};
 pub use s3::{S3, S3Error, S3Options, open_bucket};
 pub use storage::{ClusterAppender, ClusterStorage, StateStores};

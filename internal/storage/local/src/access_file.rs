@@ -8,7 +8,7 @@ use std::{
 
 use ottla_storage::{Access, AccessMark, Disk, FileKind, IfMarked};
 
-use crate::topic_list::replace_file;
+use crate::disk::replace_file;
 
 pub const ACCESS_FILE: &str = "access.state";
 /// A longer file is damaged.

@@ -13,7 +13,7 @@ use ottla_records::TimestampMs;
 use ottla_storage::{Access, Clock, Disk, FileKind, STORED_TIME_BYTES, TimeJudge};
 
 use crate::{
-    local::LOCK_FILE,
+    file_names::LOCK_FILE,
     watermark::{open_or_create, unless_full},
 };
 

@@ -7,7 +7,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, IoSlice},
+    io::{self, ErrorKind, IoSlice},
     os::{
         fd::{AsFd, BorrowedFd},
         unix::fs::{FileExt, OpenOptionsExt},
@@ -27,10 +27,13 @@ use parking_lot::Mutex;
 use crate::{
     arena::Piece,
     descriptors::with_descriptor,
+    file_names::RESERVE_FILE,
     full_disk::{is_full, lacks_inodes},
-    space::RESERVE_FILE,
     system::{FileRequest, system},
 };
+
+/// How many zeros to write at a time when preparing a file.
+const ZEROS: usize = 1 << 20;
 
 /// The host's file systems.
 #[derive(Debug)]
@@ -340,6 +343,33 @@ fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
             other => return other,
         }
     }
+}
+
+/// Writes `len` zeros at position `at`. Both must be multiples of [`BLOCK`].
+pub(crate) fn write_zeros(file: &dyn DiskFile, mut at: u64, len: u64) -> io::Result<()> {
+    let zeros = Piece::standalone(usize::try_from(len).unwrap_or(ZEROS).min(ZEROS));
+    let end = at + len;
+    while at < end {
+        let part = usize::try_from(end - at).unwrap_or(ZEROS).min(zeros.len());
+        file.write_all_at(&[IoSlice::new(&zeros.as_slice()[..part])], at)?;
+        at += part as u64;
+    }
+    Ok(())
+}
+
+/// Durably replaces a file in one step, through `NAME.new`.
+pub(crate) fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io::Result<()> {
+    let new = dir.join(name).with_added_extension("new");
+    match disk.remove_file(&new) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        removed => removed?,
+    }
+    let file = disk.open(&new, Access::CreateNew, FileKind::Cached)?;
+    // The remains of a failed write must not hold space on a full disk.
+    file.write_all_at(&[IoSlice::new(text.as_bytes())], 0).inspect_err(|_| drop(disk.remove_file(&new)))?;
+    file.sync()?;
+    disk.rename(&new, &dir.join(name))?;
+    Ok(disk.sync_dir(dir)?)
 }
 
 #[cfg(test)]

@@ -23,8 +23,8 @@ pub mod directory {
         bad_blocks::read_around_bad_blocks,
         data_dir_parts::{DataDirParts, is_unused},
         dir_lock::DirLock,
-        local::{LOCK_FILE, lock, state_file},
-        space::RESERVE_FILE,
+        file_names::{LOCK_FILE, RESERVE_FILE},
+        local::{lock, state_file},
         system::mount_id,
     };
 }
@@ -73,8 +73,9 @@ pub mod segment {
 
     /// The files of a swap that compaction has not finished.
     pub mod swap {
-        pub use crate::segment::swap::{
-            SegmentPaths, committed_base, is_temporary, names, paths_after, recover,
+        pub use crate::segment::{
+            files::{committed_base, is_temporary},
+            swap::{SegmentPaths, names, paths_after, recover},
         };
     }
 }
@@ -86,6 +87,15 @@ pub mod state {
         adoption::{AdoptedState, AdoptingDb, GroupOffsets, PLACEHOLDER},
         edit,
         salvage::{FoundLogs, Salvage},
+    };
+}
+
+/// The pages of the state database and the frames of its journal, for the fuzz target `files`.
+#[doc(hidden)]
+pub mod state_pages {
+    pub use crate::state::pages::{
+        journal::{FRAME, FRAME_HEADER, HEADER, number},
+        seal::{PAGE, Seal, checksum},
     };
 }
 

@@ -27,12 +27,13 @@ pub use self::{error::RecoveryError, log::RecoveringLog};
 use crate::{
     causes::{DISK_UNRELIABLE, UNSYNCED_LOST},
     checkpoint::{Checkpoint, Checkpoints},
+    disk::write_zeros,
     options::Options,
     rewrite_range::rewrite_range,
     segment::files::{Part, SegmentFiles, parse_dir_name},
     wal::{
         replay::{Scan, WalError, scan},
-        ring::{path, write_zeros},
+        ring::path,
     },
 };
 

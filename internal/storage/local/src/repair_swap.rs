@@ -19,7 +19,7 @@ use std::{
 use ottla_lean::SortedSet;
 use ottla_storage::{Access, Disk, FileKind};
 
-use crate::local::STATE_FILE;
+use crate::file_names::STATE_FILE;
 
 /// Where new files are written.
 const UNFINISHED: &str = "repair.new";

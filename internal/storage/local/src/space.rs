@@ -30,13 +30,12 @@ use tokio::sync::Notify;
 
 use crate::{
     causes::{DISK_FULL, NO_INODES},
+    disk::write_zeros,
+    file_names::RESERVE_FILE,
     full_disk::{is_full, lacks_inodes},
     system::system,
-    wal::ring::write_zeros,
 };
 
-/// File name of the reserve in a data directory.
-pub const RESERVE_FILE: &str = "state.db-reserve";
 /// Created and removed to test whether there is room.
 const TRIAL_FILE: &str = "state.db-reserve.trial";
 /// Empty files that hold the inodes for the two files that SQLite creates at a start.

@@ -29,8 +29,8 @@ use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, FileWrite, SyncErro
 use parking_lot::Mutex;
 
 use crate::{
+    file_names::STATE_FILE,
     full_disk::is_full,
-    local::STATE_FILE,
     pending_writes::PendingWrites,
     space::{Purpose, Space},
 };
@@ -340,7 +340,7 @@ mod tests {
     use ottla_testing_internal::{FailingDisk, Failure};
 
     use super::*;
-    use crate::{disk::RealDisk, wal::ring::write_zeros};
+    use crate::disk::{RealDisk, write_zeros};
 
     const WAL_FILE_BYTES: u64 = 4 * BLOCK as u64;
 

@@ -6,7 +6,9 @@ use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config, tls_extension};
 use ottla_lean::{SortedMap, boxed};
 use tokio::net::TcpStream;
 
+pub use crate::client_properties::{Pair, pair};
 use crate::{
+    client_properties::ClientProperties,
     failure::{Exit, Failure, Result},
     home,
     jaas::{self, JAAS},
@@ -24,9 +26,6 @@ const TIMEOUT: &str = "default.api.timeout.ms";
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 /// How long a broker may refuse connections because it is still starting.
 const START_TIME: Duration = Duration::from_secs(1);
-
-/// A setting with its value.
-pub type Pair = (String, String);
 
 /// The options that all commands have.
 #[derive(Debug, clap::Args)]
@@ -68,8 +67,7 @@ pub struct Context {
     current_profile: Option<String>,
     /// Whether the command ignores that profile only because the user gave an address.
     has_only_address: bool,
-    /// The user's properties by source. Later sources win.
-    layers: Vec<SortedMap<String, String>>,
+    given: ClientProperties,
     exit: Cell<Exit>,
 }
 
@@ -114,21 +112,14 @@ impl Context {
             cluster_flags,
             current_profile,
             has_only_address,
-            layers,
+            given: ClientProperties { layers },
             exit: Cell::new(Exit::Success),
         })
     }
 
     /// The value that the user gave a property under this name.
     pub fn property(&self, name: &str) -> Option<&str> {
-        self.layers.iter().rev().find_map(|layer| layer.get(name)).map(String::as_str)
-    }
-
-    /// The same for a setting with several names. An empty value counts as missing.
-    pub(crate) fn any_property(&self, names: &[&str]) -> Option<&str> {
-        let mut values =
-            self.layers.iter().rev().flat_map(|layer| names.iter().filter_map(|name| layer.get(*name)));
-        values.find(|it| !it.is_empty()).map(String::as_str)
+        self.given.property(name)
     }
 
     /// The name with which the client logs in.
@@ -152,14 +143,14 @@ impl Context {
 
     /// All properties that the user gave, with the addresses first.
     pub fn properties(&self) -> Vec<Pair> {
-        let mut all = SortedMap::from_iter(self.layers.iter().flat_map(SortedMap::clone));
+        let mut all = SortedMap::from_iter(self.given.layers.iter().flat_map(SortedMap::clone));
         all.retain(|name, _| name != BOOTSTRAP && name != BROKER_LIST);
         [(BOOTSTRAP.to_owned(), self.seeds.join(","))].into_iter().chain(all).collect()
     }
 
     /// Adds properties that override the others.
     pub fn set_properties(&mut self, properties: impl IntoIterator<Item = Pair>) {
-        self.layers.push(properties.into_iter().collect());
+        self.given.layers.push(properties.into_iter().collect());
     }
 
     /// The time limit of one call.
@@ -181,10 +172,10 @@ impl Context {
     pub fn config(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Config> {
         let (seeds, timeout) = (self.seeds.join(","), self.timeout().as_millis().to_string());
         let ours = [("client.id", "ottla"), (TIMEOUT, &timeout)];
-        let users = self.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
+        let users = self.given.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
         let users = users.filter(|(name, _)| !properties_file::is_for_other_program(name));
         let users = users.filter(|(name, _)| !OF_STORES.contains(name));
-        let login = oauth::login(self)?;
+        let login = oauth::login(&self.given)?;
         if login.is_some() {
             users.clone().try_for_each(|(name, value)| oauth::check(name, value))?;
         }
@@ -192,7 +183,7 @@ impl Context {
         let all = ours.into_iter().chain(defaults.iter().copied()).chain(users);
         let config = Config::from_overrides(all.chain([(BOOTSTRAP, &*seeds)]).chain(flags.iter().copied()))?;
         let config = login.into_iter().fold(config, Config::with_sasl);
-        Ok(tls_extension::extend(config, Arc::new(Stores::of(self))))
+        Ok(tls_extension::extend(config, Arc::new(Stores::of(&self.given))))
     }
 
     /// Like [`Context::client`], and waits for a broker. It fails early if nothing listens, unless the user has set a
@@ -297,12 +288,6 @@ impl Options {
         });
         flags.chain(properties).collect()
     }
-}
-
-/// Parses `NAME=VALUE`.
-pub fn pair(text: &str) -> Result<Pair, &'static str> {
-    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
-    Ok((name.trim().into(), value.into()))
 }
 
 /// Parses `NAME=VALUE` for a setting of a cluster. A value with a unit becomes a plain number, which Apache Kafka takes too.

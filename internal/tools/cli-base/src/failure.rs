@@ -1,10 +1,10 @@
 //! Why a command failed, what to try, and the exit code.
 
-use std::{fmt::Display, io};
+use std::{fmt::Display, io, sync::Mutex};
 
 use ottla_client::ErrorKind;
 
-use crate::{properties_file, terminal};
+use crate::terminal;
 
 /// The result of a command, or of one of its steps.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
@@ -83,7 +83,7 @@ impl Failure {
             terminal::note(&format!("  {hint}"));
         }
         if self.is_refused_login() || ["password", "sasl."].iter().any(|word| self.message.contains(word)) {
-            properties_file::note_backslashes();
+            note_backslashes();
         }
         self.exit
     }
@@ -151,5 +151,16 @@ impl From<ottla_client::Error> for Failure {
             _ => return Self::other(error),
         };
         Self::new(exit, in_words(&error)).hint(hint)
+    }
+}
+
+/// A hint for each credential that had a backslash in its file. A command can read two files, and a refused login does not
+/// tell which of them it came from, so the hints belong to the process.
+pub(crate) static BACKSLASH_HINTS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Prints the hints about backslashes. Call it after a failure that a wrong password can cause.
+pub fn note_backslashes() {
+    if let Ok(mut hints) = BACKSLASH_HINTS.lock() {
+        hints.drain(..).for_each(|hint| terminal::note(&format!("  {hint}")));
     }
 }

@@ -7,12 +7,14 @@
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
 pub mod acl_warnings;
+mod client_properties;
 pub mod consume;
 pub mod context;
 mod escapes;
 pub mod failure;
 pub mod interrupt;
-mod jaas;
+#[doc(hidden)]
+pub mod jaas;
 mod json_record;
 pub mod lookup;
 mod oauth;

@@ -14,7 +14,7 @@ use ottla_outbound::{HttpClient, RootCertStore, read_file, trusted_with_password
 use serde_json::Value;
 
 use crate::{
-    context::Context,
+    client_properties::{ClientProperties, pair},
     failure::{Failure, Result},
     home,
     jaas::{self, JAAS},
@@ -45,16 +45,17 @@ const TIMEOUT: Duration = Duration::from_secs(8);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The login, if the user has chosen OAUTHBEARER.
-pub(crate) fn login(context: &Context) -> Result<Option<Sasl>> {
-    let word = |names: &[&str]| context.any_property(names).unwrap_or_default().trim().to_ascii_uppercase();
+pub(crate) fn login(properties: &ClientProperties) -> Result<Option<Sasl>> {
+    let word =
+        |names: &[&str]| properties.any_property(names).unwrap_or_default().trim().to_ascii_uppercase();
     if word(&["sasl.mechanism", "sasl.mechanisms"]) != "OAUTHBEARER"
         || !word(&["security.protocol"]).starts_with("SASL")
     {
         return Ok(None);
     }
-    let options = jaas::options(context.property(JAAS).unwrap_or_default())
+    let options = jaas::options(properties.property(JAAS).unwrap_or_default())
         .ok_or_else(|| Failure::usage(format!("{JAAS} has a quote that is not closed")))?;
-    let shared = Arc::new((Source::of(context, &options)?, extensions(context, &options)?));
+    let shared = Arc::new((Source::of(properties, &options)?, extensions(properties, &options)?));
     Ok(Some(Sasl::oauth_bearer(move || {
         let shared = shared.clone();
         async move {
@@ -103,11 +104,12 @@ enum Source {
 }
 
 impl Source {
-    fn of(context: &Context, options: &SortedMap<String, String>) -> Result<Self> {
-        let url = context.property(URL).unwrap_or_default().trim();
+    fn of(properties: &ClientProperties, options: &SortedMap<String, String>) -> Result<Self> {
+        let url = properties.property(URL).unwrap_or_default().trim();
         let option = |name: &str| options.get(name).map(String::as_str);
-        let given =
-            |names: &[&str], name: &str| context.any_property(names).or_else(|| option(name)).map(str::trim);
+        let given = |names: &[&str], name: &str| {
+            properties.any_property(names).or_else(|| option(name)).map(str::trim)
+        };
         let roots = match url.split_once(':') {
             Some(("file", path)) => {
                 return Ok(Self::File(home::expand(path.strip_prefix("//").unwrap_or(path))));
@@ -127,11 +129,13 @@ impl Source {
         let (id, secret) = given(&ID, "clientId").zip(given(&SECRET, "clientSecret")).ok_or_else(|| {
             Failure::usage(format!("the identity provider needs {} and {}", ID[0], SECRET[0]))
         })?;
-        let login =
-            match context.property(ENCODE_LOGIN).is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
-                true => format!("{}:{}", encoded(id), encoded(secret)),
-                false => format!("{id}:{secret}"),
-            };
+        let login = match properties
+            .property(ENCODE_LOGIN)
+            .is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+        {
+            true => format!("{}:{}", encoded(id), encoded(secret)),
+            false => format!("{id}:{secret}"),
+        };
         let scope = given(&[SCOPE], "scope").map(|it| format!("&scope={}", encoded(it))).unwrap_or_default();
         let client = HttpClient::new(roots, TIMEOUT, RESPONSE_BYTES_MAX);
         Ok(Self::Provider {
@@ -179,19 +183,20 @@ fn issued(status: u16, body: &[u8]) -> Result<Token, String> {
     Ok(Token::new(token).expires_in(Duration::from_secs(seconds.unwrap_or(0))))
 }
 
-fn extensions(context: &Context, options: &SortedMap<String, String>) -> Result<Vec<(String, String)>> {
+fn extensions(
+    properties: &ClientProperties,
+    options: &SortedMap<String, String>,
+) -> Result<Vec<(String, String)>> {
     let of_java = options
         .iter()
         .filter_map(|(name, value)| Some((name.strip_prefix("extension_")?.to_owned(), value.clone())));
-    let listed = context
+    let listed = properties
         .property(EXTENSIONS)
         .unwrap_or_default()
         .split(',')
         .map(str::trim)
         .filter(|it| !it.is_empty());
-    let pair = |text| {
-        crate::context::pair(text).map_err(|_| Failure::usage(format!("{EXTENSIONS} needs NAME=VALUE,...")))
-    };
+    let pair = |text| pair(text).map_err(|_| Failure::usage(format!("{EXTENSIONS} needs NAME=VALUE,...")));
     of_java.map(Ok).chain(listed.map(pair)).collect()
 }
 

@@ -2,18 +2,15 @@
 //!
 //! No error repeats a value, because it may be a password.
 
-use std::{
-    env,
-    path::{Path, PathBuf},
-};
+use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
 use crate::{
-    context::Pair,
+    client_properties::Pair,
     failure::{Failure, Result},
-    home, lookup, profile_file,
-    text::{self, Fallback},
+    home, lookup,
+    profile_file::{self, parse, read},
 };
 
 /// The properties of a profile.
@@ -39,27 +36,6 @@ pub fn named(name: &str) -> Result<Vec<Pair>> {
         *value = home::at_home(Path::new(value)).unwrap_or(beside).display().to_string();
     }
     Ok(pairs)
-}
-
-/// The text of a file of profiles.
-pub fn read(path: &Path) -> Result<String> {
-    text::read_file(path, Fallback::Refuse)
-}
-
-/// Parses that text.
-pub fn parse<'a>(path: &Path, text: &'a str) -> Result<DeTable<'a>> {
-    let profiles = DeTable::parse(text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        Failure::usage(format!("{}:{}: {}", path.display(), text::line_at_end(before), error.message()))
-    })?;
-    Ok(profiles.into_inner())
-}
-
-/// The file of profiles of the user with this home directory.
-pub fn path(home: Option<PathBuf>) -> Option<PathBuf> {
-    let variable = |name| env::var_os(name).filter(|it| !it.is_empty()).map(home::expand);
-    let configuration = || variable("XDG_CONFIG_HOME").or_else(|| Some(home?.join(".config")));
-    variable("OTTLA_PROFILES").or_else(|| Some(configuration()?.join("ottla/profiles.toml")))
 }
 
 /// Joins the names of nested tables, which is how TOML reads `sasl.username`. The error is the name of a bad value.

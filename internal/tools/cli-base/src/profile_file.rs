@@ -19,9 +19,10 @@ use toml::{
 };
 
 use crate::{
-    context::Pair,
+    client_properties::Pair,
     failure::{Exit, Failure, Result},
-    lookup, profile,
+    home, lookup,
+    text::{self, Fallback},
 };
 
 /// The key, above all sections, with the name of the profile that commands use by default.
@@ -40,12 +41,12 @@ pub fn path() -> Result<PathBuf> {
 
 /// The same for a user with another home directory.
 pub fn path_at_home(home: Option<PathBuf>) -> Result<PathBuf> {
-    profile::path(home).ok_or_else(|| Failure::usage("set OTTLA_PROFILES to the file of profiles"))
+    find_path(home).ok_or_else(|| Failure::usage("set OTTLA_PROFILES to the file of profiles"))
 }
 
 /// The profile that commands use by default. A fault in the file counts only if the file names such a profile.
 pub fn current() -> Result<Option<String>> {
-    let file = path().ok().and_then(|path| Some(ProfileFile { text: profile::read(&path).ok()?, path }));
+    let file = path().ok().and_then(|path| Some(ProfileFile { text: read(&path).ok()?, path }));
     file.filter(|file| file.text.contains(CURRENT)).map_or(Ok(None), |file| file.current())
 }
 
@@ -59,7 +60,7 @@ impl ProfileFile {
     /// Reads a file. A missing file has no profiles.
     pub fn read(path: &Path) -> Result<Self> {
         let is_missing = matches!(path.try_exists(), Ok(false));
-        let text = if is_missing { String::new() } else { profile::read(path)? };
+        let text = if is_missing { String::new() } else { read(path)? };
         let file = Self { path: path.into(), text };
         file.parse()?;
         Ok(file)
@@ -158,7 +159,7 @@ impl ProfileFile {
     }
 
     fn parse(&self) -> Result<DeTable<'_>> {
-        profile::parse(&self.path, &self.text)
+        parse(&self.path, &self.text)
     }
 
     fn line_end(&self) -> &'static str {
@@ -203,4 +204,25 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     }
     let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
     written.and_then(|()| fs::rename(&staged, path)).inspect_err(|_| drop(fs::remove_file(&staged)))
+}
+
+/// The text of a file of profiles.
+pub(crate) fn read(path: &Path) -> Result<String> {
+    text::read_file(path, Fallback::Refuse)
+}
+
+/// Parses that text.
+pub(crate) fn parse<'a>(path: &Path, text: &'a str) -> Result<DeTable<'a>> {
+    let profiles = DeTable::parse(text).map_err(|error| {
+        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        Failure::usage(format!("{}:{}: {}", path.display(), text::line_at_end(before), error.message()))
+    })?;
+    Ok(profiles.into_inner())
+}
+
+/// The file of profiles of the user with this home directory.
+fn find_path(home: Option<PathBuf>) -> Option<PathBuf> {
+    let variable = |name| env::var_os(name).filter(|it| !it.is_empty()).map(home::expand);
+    let configuration = || variable("XDG_CONFIG_HOME").or_else(|| Some(home?.join(".config")));
+    variable("OTTLA_PROFILES").or_else(|| Some(configuration()?.join("ottla/profiles.toml")))
 }

@@ -2,13 +2,13 @@
 //!
 //! No message repeats a value, because it may be a password.
 
-use std::{path::Path, sync::Mutex};
+use std::path::Path;
 
 use ottla_client::config::Config;
 
 use crate::{
-    context::Pair,
-    failure::{Failure, Result},
+    client_properties::Pair,
+    failure::{BACKSLASH_HINTS, Failure, Result},
     properties::{self, Property},
     terminal,
     text::{self, Fallback},
@@ -44,10 +44,6 @@ const CIPHER_SUITES: &str = "ssl.cipher.suites";
 /// The most unknown names in one note.
 const NAMES_MAX: usize = 10;
 
-/// A hint for each credential that had a backslash in its file. A command can read two files, and a refused login does not
-/// tell which of them it came from, so the hints belong to the process.
-static BACKSLASH_HINTS: Mutex<Vec<String>> = Mutex::new(Vec::new());
-
 /// The properties in a file. Like Java's client, it skips those that it does not know, and says so.
 pub fn read(path: &Path) -> Result<Vec<Pair>> {
     let file = path.display();
@@ -81,13 +77,6 @@ pub fn read(path: &Path) -> Result<Vec<Pair>> {
         terminal::note(&format!("{file} has properties that ottla ignores: {}{more}.", names.join(", ")));
     }
     Ok(known.into_iter().map(|it| (it.name, it.value)).collect())
-}
-
-/// Prints the hints about backslashes. Call it after a failure that a wrong password can cause.
-pub fn note_backslashes() {
-    if let Ok(mut hints) = BACKSLASH_HINTS.lock() {
-        hints.drain(..).for_each(|hint| terminal::note(&format!("  {hint}")));
-    }
 }
 
 /// Whether a property is not for a Kafka client, although it often stands in the same file.

@@ -16,7 +16,7 @@ use rustls::{
     sign::SigningKey,
 };
 
-use crate::{context::Context, terminal};
+use crate::{client_properties::ClientProperties, terminal};
 
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
@@ -32,10 +32,10 @@ pub(crate) struct Stores {
 }
 
 impl Stores {
-    pub(crate) fn of(context: &Context) -> Self {
+    pub(crate) fn of(given: &ClientProperties) -> Self {
         // Java removes the spaces around these passwords too.
         let password =
-            |name| context.property(name).map(str::trim).filter(|it| !it.is_empty()).map(String::from);
+            |name| given.property(name).map(str::trim).filter(|it| !it.is_empty()).map(String::from);
         Self {
             keystore_password: password(KEYSTORE_PASSWORD),
             truststore_password: password(TRUSTSTORE_PASSWORD),

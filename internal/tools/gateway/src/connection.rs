@@ -14,7 +14,7 @@ use crate::{
     error::{Error, Result},
     memory::{Frame, hurry},
     peer::{Head, Peer, Socket},
-    server::Shared,
+    shared::Shared,
     translation::Translation,
 };
 

@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `server` | the configuration, and accepting clients |
+//! | `shared` | the state that all connections share |
 //! | `connection` | a client with its broker, and the steps that all APIs share |
 //! | `apis` | what happens to each API and version |
 //! | `peer` | frames on a socket |
@@ -20,9 +21,12 @@ mod error;
 mod memory;
 mod notices;
 mod peer;
-mod ports;
+#[doc(hidden)]
+pub mod ports;
 mod server;
+mod shared;
 mod translation;
 
 pub use ottla_client::link::Links;
-pub use server::{Config, Gateway, TlsSource};
+pub use server::{Config, Gateway};
+pub use shared::TlsSource;

@@ -1,10 +1,9 @@
 //! The configuration of a gateway, and the tasks that accept its clients.
 
-use std::{fmt, io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{fmt, io, path::PathBuf, sync::Arc, time::Duration};
 
 use ottla_client::{ErrorKind, link::Links};
 use ottla_lean::{boxed, task::spawn};
-use rustls::ServerConfig;
 use tokio::{
     net::TcpListener,
     time::{sleep, timeout},
@@ -14,16 +13,14 @@ use crate::{
     cluster::Cluster,
     connection,
     error::Error,
-    memory::{CONNECTION_BYTES, Memory},
+    memory::Memory,
     notices::Notices,
+    shared::{Shared, TlsSource},
     translation::Translator,
 };
 
 /// The pause after the system has refused a connection, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Returns the TLS configuration for a new connection, so that certificates can change.
-pub type TlsSource = Box<dyn Fn() -> Arc<ServerConfig> + Send + Sync>;
 
 /// The configuration of a gateway.
 pub struct Config {
@@ -50,18 +47,6 @@ pub struct Config {
 pub struct Gateway {
     listeners: Vec<TcpListener>,
     shared: Arc<Shared>,
-}
-
-/// The parts of a gateway that all connections use.
-pub(crate) struct Shared {
-    /// The address of each port.
-    pub(crate) addresses: Vec<SocketAddr>,
-    pub(crate) advertise: Option<(String, u16)>,
-    pub(crate) tls: Option<TlsSource>,
-    pub(crate) cluster: Cluster,
-    pub(crate) memory: Memory,
-    pub(crate) translator: Translator,
-    pub(crate) notices: Arc<Notices>,
 }
 
 impl Gateway {
@@ -141,12 +126,6 @@ impl fmt::Display for Gateway {
             "  connections   at most {}",
             memory.connections.budget.total() / self.shared.connection_bytes()
         )
-    }
-}
-
-impl Shared {
-    fn connection_bytes(&self) -> usize {
-        CONNECTION_BYTES * (1 + usize::from(self.tls.is_some()) + usize::from(self.cluster.links.encrypts))
     }
 }
 

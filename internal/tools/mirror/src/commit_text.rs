@@ -2,7 +2,7 @@
 //!
 //! The 1 is the version of the format, and the map an [`OffsetMap`].
 
-use super::offset_map::OffsetMap;
+use crate::offset_map::OffsetMap;
 
 /// The words after the id of the source's topic.
 #[derive(Debug, PartialEq)]

@@ -9,9 +9,9 @@ use ottla_cli_base::{failure::Result, lookup::Partition};
 use ottla_client::consumer::Record;
 use ottla_lean::SortedMap;
 
-use super::{
-    Mirror, in_source, in_target,
-    progress::{Progress, Progresses, SOURCE_HAS_LOST},
+use crate::{
+    mirror::{Mirror, in_source, in_target},
+    partition::{Progress, Progresses, SOURCE_HAS_LOST},
     read::{self, Edge},
 };
 

@@ -5,10 +5,11 @@ use std::{rc::Rc, sync::Arc};
 use ottla_cli_base::failure::Result;
 use ottla_lean::SortedMap;
 
-use super::{
-    Mirror,
-    progress::{self, Progresses},
-    topics::{Topic, Topics},
+use crate::{
+    mirror::Mirror,
+    partition::Progresses,
+    progress,
+    topic::{Topic, Topics},
 };
 
 /// The topics with a conflict, each with its message. It lasts until one side is created again, because retention can

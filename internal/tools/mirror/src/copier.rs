@@ -27,12 +27,13 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use super::{
-    Mirror, OBJECTS_PER_REQUEST, in_source, in_target,
+use crate::{
+    mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
     pack::{self, REQUEST_BYTES, Write},
-    progress::{OWN_GROUP, Progresses, SOURCE_HAS_LOST},
+    partition::{Progresses, SOURCE_HAS_LOST},
     read,
-    topics::Topics,
+    selection::OWN_GROUP,
+    topic::Topics,
 };
 
 /// After a crash, a target that does not keep offsets gets the records of this time again.

@@ -6,7 +6,10 @@ use ottla_client::{
     admin::{ConfigDescription, ConfigEntry, ConfigResource, ConfigSource},
 };
 
-use super::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target, settings};
+use crate::{
+    mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
+    settings,
+};
 
 /// Fails only if the target cannot be reached.
 pub async fn copy(mirror: &Mirror, groups: &[&str]) -> Result {

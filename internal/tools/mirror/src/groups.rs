@@ -14,7 +14,11 @@ use ottla_client::{Error, ErrorKind, admin::Commit};
 use ottla_lean::SortedMap;
 use tokio::sync::Mutex;
 
-use super::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target, progress::Progresses, read};
+use crate::{
+    mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
+    partition::Progresses,
+    read,
+};
 
 /// How many groups one call reads.
 const GROUPS_PER_READ: usize = 2000;

@@ -7,7 +7,7 @@ use ottla_cli_base::{
 };
 use ottla_client::admin::ConfigDescription;
 
-use super::{Mirror, settings::SCHEDULE_TARGET};
+use crate::{mirror::Mirror, topic::SCHEDULE_TARGET};
 
 /// With these, the target would refuse all producers until its registry has their schemas.
 const VALIDATION: [&str; 2] = ["confluent.key.schema.validation", "confluent.value.schema.validation"];

@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `run`, `switch` | the commands |
+//! | `mirror`, `topic`, `partition` | the types that the other modules share |
 //! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
 //! | `progress`, `offset_map`, `compare`, `conflicts` | how far a partition is copied, and whether it is a copy |
 //! | `copier`, `pack` | the records |
@@ -14,16 +15,20 @@
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
-mod commit_text;
+#[doc(hidden)]
+pub mod commit_text;
 mod compare;
 mod conflicts;
 mod copier;
 mod group_settings;
 mod groups;
 mod left_behind;
+mod mirror;
 mod notes;
-mod offset_map;
+#[doc(hidden)]
+pub mod offset_map;
 mod pack;
+mod partition;
 mod permissions;
 mod progress;
 mod read;
@@ -32,6 +37,7 @@ mod run;
 mod selection;
 mod settings;
 mod switch;
+mod topic;
 mod topics;
 mod transactions;
 
@@ -48,9 +54,7 @@ use ottla_client::{Admin, Kafka};
 use ottla_lean::boxed;
 
 use self::{notes::Notes, selection::Selection};
-
-/// The most objects in one request. The settings of a topic, or an offset with its metadata, take up to 4 KiB.
-const OBJECTS_PER_REQUEST: usize = 200;
+use crate::mirror::{Mirror, in_source, in_target};
 
 /// The flags of `ottla mirror`.
 #[derive(Debug, clap::Args)]
@@ -113,20 +117,6 @@ struct Clusters {
     /// The form of the output
     #[arg(long, short, global = true, value_name = "FORMAT", default_value = "table")]
     output: Format,
-}
-
-/// The clients and settings that all parts of a mirror share.
-struct Mirror {
-    source: Kafka,
-    target: Kafka,
-    /// Whether the target is Ottla.
-    keeps_offsets: bool,
-    /// Whether source and target are the same cluster.
-    is_one_cluster: bool,
-    selection: Selection,
-    notes: Notes,
-    /// The time limit of one call.
-    timeout: Duration,
 }
 
 impl Flags {
@@ -205,12 +195,4 @@ async fn are_one_cluster(source: &Admin, target: &Admin) -> Result<bool> {
     let described = [source.describe_topics(first.clone()).await?, target.describe_topics(first).await?];
     let [id, other_id] = described.map(|mut it| it.pop()?.1.ok()?.id);
     Ok((id.is_some() && id == other_id) || from.brokers.iter().any(|it| to.brokers.contains(it)))
-}
-
-fn in_source(error: impl Into<Failure>) -> Failure {
-    error.into().within("source")
-}
-
-fn in_target(error: impl Into<Failure>) -> Failure {
-    error.into().within("target")
 }

@@ -13,7 +13,10 @@ use ottla_client::{
 };
 use ottla_lean::{SortedMap, SortedSet};
 
-use super::{Mirror, in_source, in_target, topics::Topics};
+use crate::{
+    mirror::{Mirror, in_source, in_target},
+    topic::Topics,
+};
 
 const UNCHECKED: &str = "the source has ACLs, but the target checks no permissions";
 

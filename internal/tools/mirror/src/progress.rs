@@ -3,125 +3,25 @@
 //! The mirror commits its progress in the target, as the metadata of its own group; `commit_text.rs` has the format. If the
 //! target keeps offsets, the end of its partition replaces the committed [`OffsetMap`].
 
-use std::{ops::Range, rc::Rc};
+use std::ops::Range;
 
 use ottla_cli_base::{
     failure::Result,
     lookup::{ORDER_TOPIC, ORDER_VIEW, Partition},
 };
-use ottla_client::admin::{Commit, ConfigResource};
+use ottla_client::admin::ConfigResource;
 use ottla_lean::{SortedMap, SortedSet};
 
-use super::{
-    Mirror, OBJECTS_PER_REQUEST,
-    commit_text::{self, Outcome},
-    compare, in_source, in_target,
+use crate::{
+    compare,
+    mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
     offset_map::OffsetMap,
+    partition::{Progress, Progresses},
     read::{self, Edge},
-    settings::{SCHEDULE_TARGET, is_set},
-    topics::{Topic, Topics},
+    selection::OWN_GROUP,
+    settings::is_set,
+    topic::{SCHEDULE_TARGET, Topics},
 };
-
-/// The group in which the mirror commits.
-pub const OWN_GROUP: &str = "ottla-mirror";
-
-/// The conflict after a truncation of the source.
-pub const SOURCE_HAS_LOST: &str = "the source has lost records";
-
-/// The progress of each partition of the source.
-pub type Progresses = SortedMap<Partition, Progress>;
-
-/// How far a partition is copied.
-#[derive(Clone)]
-pub struct Progress {
-    pub topic: Rc<Topic>,
-    pub map: OffsetMap,
-    /// The offsets that the source had when this was found.
-    pub source: Range<i64>,
-    /// The same for the target.
-    pub target: Range<i64>,
-    /// How many offsets the source deleted before they were copied.
-    pub missed: i64,
-    /// Whether a mirror has committed for this partition before.
-    pub is_resumed: bool,
-    /// The end of the target according to the commit, or 0. A mirror has copied or compared the offsets before it.
-    pub saved_end: i64,
-    /// Why the target is no copy of the source. The mirror does not write to such a partition.
-    pub conflict: Option<String>,
-}
-
-impl Progress {
-    /// The next offset to copy.
-    pub fn position(&self) -> i64 {
-        self.map.end().source
-    }
-
-    /// The number of offsets to copy if the source ends at `end`. It is 0 only if nothing is left to write.
-    pub fn lag(&self, end: i64) -> i64 {
-        if self.position() >= end { 0 } else { (end - self.position().max(self.source.start)).max(1) }
-    }
-
-    /// The conflict as a message.
-    pub fn explain_conflict(&self, partition: &Partition) -> Option<String> {
-        Some(format!(
-            "{} is not copied, because {}. If topic {} is in use in the target, use --exclude or --rename. Otherwise delete it there",
-            read::name(partition),
-            self.conflict.as_ref()?,
-            self.topic.target.name
-        ))
-    }
-
-    /// Warns if the copy lacks records for good.
-    pub fn warn_of_missed(&self, mirror: &Mirror, partition: &Partition) {
-        if self.missed > 0 {
-            mirror.notes.warn(format!(
-                "{}: the source deleted {} offsets before they were copied",
-                read::name(partition),
-                self.missed
-            ));
-        }
-    }
-
-    /// The commit that stores it.
-    pub fn to_commit(&self) -> Commit {
-        let outcome = match &self.conflict {
-            Some(conflict) => Outcome::Conflict(conflict),
-            None => Outcome::Copied { missed: self.missed, map: self.map.clone() },
-        };
-        let metadata = commit_text::write(&source_id(&self.topic), &outcome);
-        Commit { offset: self.map.end().target, metadata }
-    }
-
-    /// Takes the progress from a commit. The error is a conflict.
-    fn restore<'a>(&mut self, commit: Option<&'a Commit>, keeps_offsets: bool) -> Result<(), &'a str> {
-        // An upgrade to Kafka 2.8 gives a topic its id.
-        let is_other = |id| id != "0" && id != source_id(&self.topic);
-        match commit.map(|it| commit_text::parse(&it.metadata)) {
-            None if keeps_offsets || self.target.is_empty() => {}
-            None => return Err("the target has records, but no progress of a mirror"),
-            Some(Some((id, _))) if is_other(id) && self.target.end == 0 => {}
-            Some(Some((id, _))) if is_other(id) => return Err("the target has the copy of another topic"),
-            Some(Some((_, Some(Outcome::Conflict(conflict))))) => return Err(conflict),
-            Some(Some((_, Some(Outcome::Copied { missed, map })))) => {
-                (self.missed, self.map) = (missed, map);
-                (self.is_resumed, self.saved_end) = (true, self.map.end().target);
-            }
-            Some(_) => return Err("this version cannot read the mirror's commit in the target"),
-        }
-        // The records of further partitions would never be compared.
-        if !self.is_resumed && self.topic.target.partitions > self.topic.source.partitions {
-            return Err("the topic has more partitions in the target");
-        }
-        if keeps_offsets {
-            self.map = OffsetMap::identity(self.target.end);
-        }
-        match self.map.end() {
-            end if end.source > self.source.end => Err("the target has records that the source lacks"),
-            end if end.target > self.target.end => Err("the target has lost records"),
-            _ => Ok(()),
-        }
-    }
-}
 
 /// Finds the progress of partitions of `topics`. Those that fail are reported and left out.
 pub async fn find(mirror: &Mirror, topics: &Topics, partitions: &[Partition]) -> Result<Progresses> {
@@ -201,8 +101,4 @@ async fn bounds(kafka: &ottla_client::Kafka, partitions: &[Partition]) -> Result
     let starts = read::offsets(kafka, partitions, Edge::Start).await?;
     let ends = read::offsets(kafka, partitions, Edge::End).await?;
     Ok(starts.into_iter().zip(ends).map(|(start, end)| Ok(start?..end?)).collect())
-}
-
-fn source_id(topic: &Topic) -> String {
-    format!("{:x}", u128::from_be_bytes(topic.source.id.unwrap_or_default()))
 }

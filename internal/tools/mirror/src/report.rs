@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use ottla_cli_base::{failure::Result, lookup::Partition, table::Format, terminal};
 use serde_json::json;
 
-use super::copier::Copied;
+use crate::copier::Copied;
 
 /// How often a log gets a line while records flow. A terminal also shows every round.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);

@@ -15,19 +15,20 @@ use tokio::{
     time::sleep,
 };
 
-use super::{
-    Mirror,
+use crate::{
     conflicts::Conflicts,
     copier::{self, Assignment, Copied},
     groups::{self, CopiedOffsets, Occasion},
-    in_source, left_behind,
+    left_behind,
+    mirror::{Mirror, in_source},
+    partition::Progresses,
     permissions::{self, CopiedAcls},
-    progress::{self, Progresses},
+    progress,
     read::{self, Edge},
     report::{Reporter, Summary},
     settings, switch,
-    topics::{self, Topic, Topics},
-    transactions,
+    topic::{Topic, Topics},
+    topics, transactions,
 };
 
 /// The pause between rounds is this many times as long as a round, so that large clusters are asked less often.

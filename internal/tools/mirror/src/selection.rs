@@ -2,8 +2,8 @@
 
 use regex_lite::Regex;
 
-use super::progress::OWN_GROUP;
-
+/// The group in which the mirror commits.
+pub const OWN_GROUP: &str = "ottla-mirror";
 /// Topics with these prefixes belong to the brokers, although not all brokers mark them as internal.
 const OF_BROKERS: [&str; 7] = [
     "__consumer_offsets",

@@ -8,11 +8,12 @@ use ottla_client::{
     Error,
     admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource},
 };
-use ottla_lean::{SortedMap, SortedSet};
+use ottla_lean::SortedSet;
 
-use super::{
-    Mirror, OBJECTS_PER_REQUEST, in_source, in_target, left_behind,
-    topics::{Topic, Topics},
+use crate::{
+    left_behind,
+    mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
+    topic::{SCHEDULE_TARGET, Settings, Topic, Topics},
 };
 
 /// These decide which records a topic takes and keeps. So they are copied even if the topic inherits them from its broker.
@@ -41,8 +42,6 @@ const OF_CLUSTER: [&str; 11] = [
     "local.retention.",
     "message.format.version",
 ];
-/// With it, the target would deliver the records again that it also gets as copies.
-pub const SCHEDULE_TARGET: &str = "schedule.target";
 /// Kafka would refuse or replace old timestamps. So until the switch, it gets these values.
 const WHILE_COPYING: [(&str, &str); 4] = [
     ("message.timestamp.after.max.ms", UNLIMITED),
@@ -56,28 +55,6 @@ const UNLIMITED: &str = "9223372036854775807";
 
 /// A setting with its new value, or `None` to remove it.
 type Change<'a> = (&'a str, Option<&'a str>);
-
-/// The settings of a topic of the source.
-#[derive(Eq, Ord, PartialEq, PartialOrd)]
-pub struct Settings {
-    /// The settings to copy, each with its value and whether the topic sets it itself.
-    copied: SortedMap<String, (String, bool)>,
-    pub has_schedule: bool,
-}
-
-impl Settings {
-    pub fn cleanup_policy(&self) -> &str {
-        self.copied.get("cleanup.policy").map_or("delete", |(value, _)| value)
-    }
-
-    pub fn is_compacted(&self) -> bool {
-        self.cleanup_policy().contains("compact")
-    }
-
-    pub fn batch_bytes_max(&self) -> usize {
-        self.copied.get("max.message.bytes").and_then(|(value, _)| value.parse().ok()).unwrap_or(1_000_000)
-    }
-}
 
 /// Reads settings from the source. Topics with equal settings share their memory.
 #[derive(Default)]

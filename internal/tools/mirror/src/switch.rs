@@ -13,15 +13,17 @@ use ottla_cli_base::{
 use ottla_lean::SortedMap;
 use tokio::time::sleep;
 
-use super::{
-    Mirror, group_settings,
+use crate::{
+    group_settings,
     groups::{self, Commits, CopiedOffsets, Occasion},
-    in_source, left_behind, permissions,
-    progress::{self, Progresses},
+    left_behind,
+    mirror::{Mirror, in_source},
+    partition::Progresses,
+    permissions, progress,
     read::{self, Edge},
     settings,
-    topics::{self, Topics},
-    transactions,
+    topic::Topics,
+    topics, transactions,
 };
 
 /// The message if nothing is selected.

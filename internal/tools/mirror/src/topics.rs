@@ -1,63 +1,20 @@
 //! Finds the selected topics in both clusters, and creates the topics and partitions that the target lacks.
 
-use std::{rc::Rc, sync::Arc};
+use std::rc::Rc;
 
-use ottla_cli_base::{
-    failure::{Failure, Result},
-    lookup::Partition,
-};
+use ottla_cli_base::failure::{Failure, Result};
 use ottla_client::{
     ErrorKind,
     admin::{NewPartitions, NewTopic, TopicDescription},
 };
 use ottla_lean::SortedMap;
 
-use super::{
-    Mirror, OBJECTS_PER_REQUEST, in_source, in_target, left_behind,
-    settings::{self, Settings},
+use crate::{
+    left_behind,
+    mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
+    settings,
+    topic::{Side, Topic, Topics},
 };
-
-/// The selected topics by their names in the source.
-pub type Topics = SortedMap<Arc<str>, Rc<Topic>>;
-
-/// A topic of the source, and its copy.
-pub struct Topic {
-    pub source: Side,
-    pub target: Side,
-    /// The settings that the copy should have.
-    pub settings: Rc<Settings>,
-}
-
-/// A topic in one cluster.
-pub struct Side {
-    pub name: Arc<str>,
-    /// `None` before Kafka 2.8.
-    pub id: Option<[u8; 16]>,
-    /// 0 if the topic is missing.
-    pub partitions: i32,
-}
-
-impl Topic {
-    /// The partitions of the source.
-    pub fn partitions(&self) -> impl Iterator<Item = Partition> {
-        (0..self.source.partitions).map(|number| (self.source.name.clone(), number))
-    }
-
-    /// The partition with this number in the target.
-    pub fn copy_of(&self, number: i32) -> Partition {
-        (self.target.name.clone(), number)
-    }
-
-    /// Whether the target has all partitions.
-    pub fn is_created(&self) -> bool {
-        self.target.partitions >= self.source.partitions
-    }
-
-    /// Whether neither side was created again since `earlier`.
-    pub fn is_same(&self, earlier: &Self) -> bool {
-        (self.source.id, self.target.id) == (earlier.source.id, earlier.target.id)
-    }
-}
 
 /// Describes the selected topics. Those that fail are reported and left out.
 pub async fn find(mirror: &Mirror) -> Result<Topics> {

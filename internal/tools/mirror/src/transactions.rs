@@ -8,7 +8,11 @@ use ottla_cli_base::{
     terminal,
 };
 
-use super::{Mirror, in_source, in_target, progress::OWN_GROUP, read};
+use crate::{
+    mirror::{Mirror, in_source, in_target},
+    read,
+    selection::OWN_GROUP,
+};
 
 /// How many ids share the time limit of one call. Flink leaves an id behind for each checkpoint.
 const IDS_PER_CALL: usize = 1000;

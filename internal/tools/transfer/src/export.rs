@@ -3,8 +3,8 @@
 //! `meta.properties` comes last. Kafka does not start without it, so it never uses an interrupted export.
 
 use std::{
-    fs::{self, File, Permissions},
-    io::{self, Write},
+    fs::{self, Permissions},
+    io,
     os::unix::fs::PermissionsExt,
     path::Path,
 };
@@ -30,7 +30,7 @@ use crate::{
     },
     queues,
     registry::StoredRegistry,
-    settings,
+    settings, write_file,
 };
 
 /// Writes Kafka's files into `target`, which must be missing or empty, for the node with this id.
@@ -274,11 +274,6 @@ fn write_partition_files(dir: &Path, id: TopicId, log: &WrittenLog) -> Result<()
         write_file(&dir.join("leader-epoch-checkpoint"), &checkpoint_text(&epochs))?;
     }
     Ok(sync_dir(dir)?)
-}
-
-pub(crate) fn write_file(path: &Path, text: &str) -> Result<()> {
-    let mut file = File::create_new(path).map_err(failed(path))?;
-    Ok(file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed(path))?)
 }
 
 fn server_properties(dir: &Path, node_id: i32, configured: Option<&StoredSettings>) -> String {

@@ -5,24 +5,25 @@
 //! partitions, committed offsets and versions of schemas, but not with the records. No content of a file becomes a path without a check.
 
 mod copied;
+mod error;
 mod export;
 mod import;
-mod kafka;
+#[doc(hidden)]
+pub mod kafka;
 mod queues;
 mod registry;
 mod settings;
 
-use std::{
-    fmt,
-    path::{Path, PathBuf},
-};
+use std::{fmt, fs::File, io::Write, path::Path};
 
 use ottla_records::TimestampMs;
 use ottla_storage::Random;
-use ottla_storage_tools::offline::OfflineError;
-use thiserror::Error;
+use ottla_storage_tools::offline::failed;
+
+use crate::error::Result;
 
 pub use self::{export::export, import::import};
+pub use crate::error::TransferError;
 
 const WITHOUT_MQTT: &str = "MQTT's sessions and retained messages stay behind";
 
@@ -53,36 +54,6 @@ pub struct Summary {
     pub passwords: u64,
     /// The number of ACLs.
     pub acls: u64,
-}
-
-/// Why nothing was copied.
-#[derive(Debug, Error)]
-pub enum TransferError {
-    /// The directories or topics do not allow it. The text says what to do.
-    #[error("{0}")]
-    Refused(String),
-    /// Records are damaged or missing in Kafka's directories.
-    #[error("{0}. Nothing was imported; --accept-loss imports what is left")]
-    Loss(String),
-    /// One of Kafka's files cannot be understood.
-    #[error("{} is damaged, or from an unknown version of Kafka: {what}", path.display())]
-    Invalid {
-        /// The file or its directory.
-        path: PathBuf,
-        /// The problem.
-        what: String,
-    },
-    /// A disk has failed, or the data directory cannot be used.
-    #[error(transparent)]
-    Storage(#[from] OfflineError),
-}
-
-type Result<T, E = TransferError> = std::result::Result<T, E>;
-
-impl TransferError {
-    fn invalid(path: &Path, what: &str) -> Self {
-        Self::Invalid { path: path.into(), what: what.into() }
-    }
 }
 
 impl Job<'_> {
@@ -133,4 +104,9 @@ fn check_outside(target: &Path, source: &Path) -> Result<()> {
         )));
     }
     Ok(())
+}
+
+fn write_file(path: &Path, text: &str) -> Result<()> {
+    let mut file = File::create_new(path).map_err(failed(path))?;
+    Ok(file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed(path))?)
 }

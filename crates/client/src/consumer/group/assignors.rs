@@ -4,7 +4,7 @@ use std::{iter, sync::Arc};
 
 use ottla_lean::{LeanSort, SortedMap, SortedSet};
 
-use super::racks::{Racks, reorder};
+use super::racks::{Racks, Subscriber, reorder};
 use crate::{config::Assignor, consumer::partition::Key};
 
 /// How many partitions of a member are compared by their racks when it must give one up.
@@ -12,17 +12,6 @@ const CANDIDATES_MAX: usize = 512;
 
 /// The number of partitions of each topic.
 pub(super) type TopicSizes = SortedMap<Arc<str>, i32>;
-
-/// A member, as the leader sees it.
-#[derive(Clone, Debug)]
-pub(super) struct Subscriber {
-    pub(super) topics: SortedSet<Arc<str>>,
-    /// The partitions that it is still reading.
-    pub(super) owned: Vec<Key>,
-    /// The generation in which it got them.
-    pub(super) generation: i32,
-    pub(super) rack: Option<Arc<str>>,
-}
 
 /// The partitions of each member.
 pub(super) fn assign(

@@ -35,9 +35,9 @@ use tokio::{
 };
 
 use super::{
-    assignors::{Subscriber, TopicSizes, assign},
+    assignors::{TopicSizes, assign},
     member::{Member, Retries, millis},
-    racks::Racks,
+    racks::{Racks, Subscriber},
 };
 use crate::{
     config::Assignor,

@@ -31,7 +31,8 @@ mod run;
 mod subscription;
 mod watchdog;
 
+pub use crate::error::RunError;
 pub use metadata::GroupMetadata;
 pub use reader::GroupConsumer;
-pub use run::{OnError, Run, RunError};
+pub use run::{OnError, Run};
 pub(super) use subscription::topic_names;

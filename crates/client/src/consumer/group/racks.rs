@@ -5,7 +5,6 @@ use std::{collections::VecDeque, sync::Arc};
 use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_protocol::messages::metadata::MetadataResponse;
 
-use super::assignors::Subscriber;
 use crate::consumer::partition::Key;
 
 /// The racks in which each partition has a replica.
@@ -69,4 +68,15 @@ pub(super) fn reorder(owners: &mut Vec<usize>, wants: &[SortedSet<&str>], member
         let mut rest = free.into_values().flatten();
         *owners = chosen.into_iter().filter_map(|owner| owner.or_else(|| rest.next())).collect();
     }
+}
+
+/// A member, as the leader sees it.
+#[derive(Clone, Debug)]
+pub(super) struct Subscriber {
+    pub(super) topics: SortedSet<Arc<str>>,
+    /// The partitions that it is still reading.
+    pub(super) owned: Vec<Key>,
+    /// The generation in which it got them.
+    pub(super) generation: i32,
+    pub(super) rack: Option<Arc<str>>,
 }

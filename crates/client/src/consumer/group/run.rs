@@ -23,7 +23,7 @@ use tokio::time::{Instant, Sleep};
 use super::reader::GroupConsumer;
 use crate::{
     consumer::{Event, Rebalance, Record, partition::Key, progress::Acks, record::Open},
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, RunError},
 };
 
 /// After this many steps, the run lets other tasks of its executor work.
@@ -43,27 +43,6 @@ pub enum OnError {
     Retry(Duration),
     /// Acknowledge the record, and continue.
     Skip,
-}
-
-/// Why a [`Run`] has ended early.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum RunError<E> {
-    /// A handler has failed.
-    #[error("handling offset {offset} of partition {partition} of topic {topic:?} failed: {error:#}")]
-    Handler {
-        /// The topic of the record.
-        topic: Arc<str>,
-        /// Its partition.
-        partition: i32,
-        /// Its offset.
-        offset: i64,
-        /// The handler's error.
-        error: E,
-    },
-    /// Receiving or the last commit has failed.
-    #[error(transparent)]
-    Consumer(#[from] Error),
 }
 
 type Policy<'a, E> = Box<dyn FnMut(&Record, &E, u32) -> OnError + Send + 'a>;

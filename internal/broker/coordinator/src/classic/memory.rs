@@ -1,9 +1,9 @@
 //! Estimates how much memory a classic group holds.
 
-use super::{ClassicGroup, Joining, Syncing, member::Member, members::Members, sessions::Expiry};
+use super::{ClassicGroup, Joining, Protocol, Syncing, member::Member, members::Members, sessions::Expiry};
 use crate::{
     InstanceId, MemberId,
-    memory::{COUNTS_BYTES, protocols_bytes, shared_bytes, sorted_bytes},
+    memory::{COUNTS_BYTES, shared_bytes, sorted_bytes},
 };
 
 impl ClassicGroup {
@@ -60,4 +60,11 @@ impl Member {
             + protocols_bytes(&self.protocols)
             + self.assignment.len()
     }
+}
+
+/// The size of a member's protocols. Their names are counted for each member, although the members share
+/// them.
+pub(crate) fn protocols_bytes(protocols: &[Protocol]) -> usize {
+    let protocol = |own: &Protocol| size_of::<Protocol>() + shared_bytes(&own.name) + own.metadata.len();
+    protocols.iter().map(protocol).sum()
 }

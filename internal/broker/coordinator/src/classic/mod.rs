@@ -56,7 +56,7 @@ mod joining;
 mod leaving;
 mod member;
 mod members;
-mod memory;
+pub(crate) mod memory;
 mod rebalance;
 mod refusal;
 mod requests;

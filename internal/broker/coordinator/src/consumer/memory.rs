@@ -10,8 +10,8 @@ use super::{
 use crate::{
     InstanceId, MemberEpoch, MemberId,
     assignor::TopicPartition,
-    classic::Joining,
-    memory::{protocols_bytes, shared_bytes, sorted_bytes, table_bytes},
+    classic::{Joining, memory::protocols_bytes},
+    memory::{shared_bytes, sorted_bytes, table_bytes},
 };
 
 impl ConsumerGroup {

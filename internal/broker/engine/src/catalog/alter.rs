@@ -90,7 +90,7 @@ impl Catalog {
         }
         let logs = self.env.storage.topics().add_partitions(topic.id, count).await?;
         let logs = logs.ok_or(AddPartitionsError::Unknown)?;
-        if self.env.ownership.cluster().is_some() {
+        if !self.env.ownership.owns_all_shards() {
             return Ok(());
         }
         let mut partitions = topic.partitions.clone();

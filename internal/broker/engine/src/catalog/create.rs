@@ -213,7 +213,7 @@ impl Catalog {
         tracing::debug!(topic = &*topic.name, partitions = topic.partitions.len(), "created a topic");
         self.env.notices.without_effect(&topic.name, &topic.given);
         let wanted = self.replication_wanted(request);
-        if wanted > 1 && self.env.ownership.cluster().is_none() {
+        if wanted > 1 && self.env.ownership.owns_all_shards() {
             self.env.notices.fewer_replicas(&topic.name, wanted);
         }
         Ok((topic, view))

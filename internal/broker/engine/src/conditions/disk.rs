@@ -1,69 +1,46 @@
 //! Measures the free bytes and inodes of a single broker's disk.
 
-use std::{io, sync::Arc};
+use std::io;
 
 use ottla_lean::task::spawn_blocking;
 use ottla_storage::{
     DataDir,
     conditions::{Case, CommandKind, Named},
 };
-use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::{
-    PATIENCE,
+    DiskUse, Monitor, PATIENCE,
     causes::{DISK_ALMOST_FULL, FEW_INODES},
 };
-use crate::Broker;
 
-/// The file system of the data directory.
-#[derive(Clone, Debug)]
-pub struct DiskUse {
-    pub dir: DataDir,
-    /// The free inodes, and all. `None` if it has no fixed number.
-    pub inodes: Option<(u64, u64)>,
-}
-
-#[derive(Default)]
-pub(super) struct DiskGauge {
-    /// The thread that asks the disk holds this, so a disk that hangs blocks only one thread.
-    turn: Arc<tokio::sync::Mutex<()>>,
-    last: Mutex<Option<DiskUse>>,
-}
-
-impl Broker {
-    /// The result of the last [`measure`](Self::measure). `None` in a cluster, or if the disk has not answered.
-    pub fn disk_use(&self) -> Option<DiskUse> {
-        self.measurements.disk.last.lock().clone()
-    }
-}
-
-pub(super) async fn measure(broker: &Broker) {
-    if broker.cluster().is_some() {
+pub(super) async fn measure(monitor: &Monitor) {
+    if !monitor.env.ownership.owns_all_shards() {
         return;
     }
-    let answer = timeout(PATIENCE, ask(broker)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let answer =
+        timeout(PATIENCE, ask(monitor)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     match &answer {
         Ok(disk) => {
             // The storage has its own conditions for a full disk.
-            let disk = Some(disk).filter(|_| !broker.storage().metrics().is_disk_full);
-            broker.set_case(&DISK_ALMOST_FULL, disk.and_then(|it| few_bytes(broker, &it.dir)));
-            broker.set_case(&FEW_INODES, disk.and_then(few_inodes));
+            let disk = Some(disk).filter(|_| !monitor.env.storage.metrics().is_disk_full);
+            monitor.set_case(&DISK_ALMOST_FULL, disk.and_then(|it| few_bytes(monitor, &it.dir)));
+            monitor.set_case(&FEW_INODES, disk.and_then(few_inodes));
         }
         Err(error) => {
             for cause in [&DISK_ALMOST_FULL, &FEW_INODES] {
-                broker
-                    .conditions()
+                monitor
+                    .env
+                    .conditions
                     .set_unknown(cause, &format_args!("cannot read the disk's free space: {error}"));
             }
         }
     }
-    *broker.measurements.disk.last.lock() = answer.ok();
+    *monitor.disk_use.lock() = answer.ok();
 }
 
-async fn ask(broker: &Broker) -> io::Result<DiskUse> {
-    let (turn, storage) =
-        (broker.measurements.disk.turn.clone().lock_owned().await, broker.env.storage.clone());
+async fn ask(monitor: &Monitor) -> io::Result<DiskUse> {
+    let (turn, storage) = (monitor.disk_turn.clone().lock_owned().await, monitor.env.storage.clone());
     let read = move || {
         let _turn = turn;
         Ok(DiskUse { dir: storage.data_dir()?, inodes: storage.inodes() })
@@ -71,11 +48,11 @@ async fn ask(broker: &Broker) -> io::Result<DiskUse> {
     spawn_blocking(read).await?
 }
 
-fn few_bytes(broker: &Broker, &DataDir { ref path, free_bytes, total_bytes }: &DataDir) -> Option<Case> {
+fn few_bytes(monitor: &Monitor, &DataDir { ref path, free_bytes, total_bytes }: &DataDir) -> Option<Case> {
     if free_bytes >= total_bytes / 10 {
         return None;
     }
-    let topics = broker.topics();
+    let topics = monitor.catalog.topics();
     // Internal topics must keep their records.
     let sizes = || {
         let ordinary = topics.all().filter(|it| !it.name.starts_with('_'));

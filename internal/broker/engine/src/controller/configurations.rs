@@ -73,13 +73,15 @@ impl Controller {
 
     /// A broker whose stored configuration must change, with the new one.
     fn next_configuration(&self, gone: &[i32]) -> Option<(i32, StoredSettings)> {
-        let (cluster, configured) = (self.env.ownership.cluster()?, &self.env.live_settings.configured);
-        let (me, own, view) = (configured.node_id, configured.to_share(), cluster.view());
-        let mut old = Vec::from_iter(view.nodes.iter().map(|node| node.id));
-        old.retain(|node| *node != me && !cluster.answers_calls(*node));
+        let (ownership, configured) = (&self.env.ownership, &self.env.live_settings.configured);
+        if ownership.owns_all_shards() {
+            return None;
+        }
+        let (me, own, view) = (configured.node_id, configured.to_share(), ownership.view());
+        let old = ownership.older_brokers(&view);
         let stored = self.env.live_settings.configurations.read();
         // This comes first, because the broker's new configuration may permit deletions.
-        if let Some(node) = old.into_iter().find(|node| !stored.contains_key(node)) {
+        if let Some(node) = old.into_iter().find(|node| *node != me && !stored.contains_key(node)) {
             return Some((node, unknown_configuration()));
         }
         if stored.get(&me) != Some(&own) {

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_lean::boxed;
-use ottla_storage::{Cluster, StateStoreError, TopicRow, TopicState};
+use ottla_storage::{StateStoreError, TopicRow, TopicState};
 use tokio::time::timeout;
 
 use super::{
@@ -21,7 +21,7 @@ const NEW_TOPICS_WAIT_MAX: Duration = Duration::from_secs(1);
 impl Controller {
     /// Whether `lacks` misses a topic or a partition that another broker may have just created.
     pub fn may_lack_topics(&self, lacks: impl FnOnce(&Topics) -> bool) -> bool {
-        self.env.ownership.cluster().is_some() && lacks(&self.catalog.topics())
+        self.env.ownership.may_lag() && lacks(&self.catalog.topics())
     }
 
     /// Catches up if the broker [may lack topics](Self::may_lack_topics), but does not wait long. A producer's batches must wait
@@ -40,8 +40,7 @@ impl Controller {
     /// Adopts all changes that other brokers have completed before this call.
     #[boxed]
     pub async fn catch_up(self: &Arc<Self>) -> Result<(), StateStoreError> {
-        let Some(cluster) = self.env.ownership.cluster() else { return Ok(()) };
-        let current = cluster.versions().await?;
+        let current = self.env.ownership.peers().versions().await?;
         if current == *self.env.ownership.followed.lock() {
             return Ok(());
         }
@@ -55,11 +54,8 @@ impl Controller {
         // This never ends outside a cluster.
         watch.changed().await;
         loop {
-            let is_behind =
-                |cluster: &dyn Cluster| cluster.view().versions != *self.env.ownership.followed.lock();
-            if self.env.ownership.cluster().is_some_and(is_behind)
-                && let Err(error) = self.catch_up().await
-            {
+            let is_behind = self.env.ownership.view().versions != *self.env.ownership.followed.lock();
+            if is_behind && let Err(error) = self.catch_up().await {
                 self.env.failures.failed("reading the changes of other brokers", &error);
             }
             configurations.check(self).await;
@@ -69,7 +65,7 @@ impl Controller {
 
     /// Reads the changes of other brokers. The caller must hold [`changing`](Self::changing).
     pub(crate) async fn follow(&self) -> Result<(), StateStoreError> {
-        let Some(cluster) = self.env.ownership.cluster() else { return Ok(()) };
+        let cluster = self.env.ownership.peers();
         let (current, seen) = (cluster.versions().await?, *self.env.ownership.followed.lock());
         let is_new_incarnation = current.incarnation != seen.incarnation;
         if is_new_incarnation || current.settings != seen.settings {

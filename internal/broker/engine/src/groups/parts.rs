@@ -16,7 +16,7 @@ pub struct GroupParts {
 impl GroupParts {
     /// The lowest generation or epoch that a group may begin. A restored backup may have epochs that were already used.
     pub(super) fn lowest_group_epoch(&self) -> i32 {
-        if self.env.ownership.cluster().is_some() {
+        if !self.env.ownership.owns_all_shards() {
             lowest_epoch(self.env.started_at)
         } else {
             self.env.ownership.leader_epoch().0

@@ -14,7 +14,7 @@ use ottla_lean::task::spawn_blocking;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
-    OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Shard, Storage, TimeQuery,
+    OpenTransaction, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Shard, TimeQuery,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::time::Instant;
@@ -23,13 +23,13 @@ use super::{
     extent::Extent,
     published::{CACHE_BYTES, FileError, Published, Selection},
 };
-use crate::internal::OFFSETS_LOG;
+use crate::{Env, internal::OFFSETS_LOG};
 
 /// A read builds its batches before its caller counts their memory, so it must be small.
 const READ_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) struct OffsetsLog {
-    storage: Weak<dyn Storage>,
+    env: Weak<Env>,
     extent: Mutex<Option<Extent>>,
     /// Only blocking threads use the records.
     published: Arc<tokio::sync::Mutex<Option<Published>>>,
@@ -41,9 +41,9 @@ pub(crate) struct OffsetsLog {
 }
 
 impl OffsetsLog {
-    pub(crate) fn new(storage: &Arc<dyn Storage>) -> Self {
+    pub(crate) fn new(env: &Arc<Env>) -> Self {
         Self {
-            storage: Arc::downgrade(storage),
+            env: Arc::downgrade(env),
             extent: Mutex::default(),
             published: Arc::default(),
             next_scan: Arc::default(),
@@ -54,10 +54,7 @@ impl OffsetsLog {
 
     /// The offsets of the current epoch, if this broker leads the log.
     pub(super) fn extent(&self) -> Result<MappedMutexGuard<'_, Extent>, ReadError> {
-        let epoch = self.storage.upgrade().and_then(|storage| match storage.cluster() {
-            Some(cluster) => cluster.epoch(Shard::of_log(OFFSETS_LOG)),
-            None => Some(storage.leader_epoch()),
-        });
+        let epoch = self.env.upgrade().and_then(|env| env.ownership.epoch(Shard::of_log(OFFSETS_LOG)));
         // The records stay without an epoch, because a late lease may be renewed in the same one.
         let epoch = epoch.ok_or(ReadError::Moved)?;
         let mut extent = self.extent.lock();
@@ -101,8 +98,8 @@ impl OffsetsLog {
         // One process can run several brokers.
         let name =
             format!("ottla-offsets-{}-{:x}-{}", process::id(), ptr::from_ref(self).addr(), extent.epoch.0);
-        let data_dir = self.storage.upgrade().and_then(|it| it.data_dir().ok());
-        let created = data_dir.and_then(|dir| Published::create(&dir.path.join(&name), extent).ok());
+        let data_dir = self.env.upgrade().and_then(|env| env.data_dir());
+        let created = data_dir.and_then(|dir| Published::create(&dir.join(&name), extent).ok());
         created.map_or_else(|| Published::create(&env::temp_dir().join(name), extent), Ok)
     }
 

@@ -82,9 +82,9 @@ impl Transactions {
         let requires = OffsetKey { topic: OFFSETS_PARTITION.topic, partition: OFFSETS_PARTITION.partition };
         let store = move |_: &dyn GroupStore, group: &str, rows| {
             let offsets = PendingOffsets { transaction, sender, requires, group: group.into(), rows };
-            coordinator.env.ownership.cluster().map(|cluster| cluster.add_pending_offsets(offsets))
+            coordinator.env.ownership.peers().add_pending_offsets(offsets)
         };
-        let stored = groups.begin_commit(&group, claim, rows, store).await?.ok_or(TransactionError::Moved)?;
+        let stored = groups.begin_commit(&group, claim, rows, store).await?;
         Ok(admitted(stored.await?)?)
     }
 }
@@ -93,9 +93,7 @@ impl TransactionLock {
     /// Waits a while for the leaders to write the markers. The next transaction must not begin before that: a leader
     /// would take its batches for those of the last one.
     pub(super) async fn await_markers(&mut self) {
-        let (Some(cluster), began) = (self.coordinator.env.ownership.cluster(), Instant::now()) else {
-            return;
-        };
+        let (cluster, began) = (self.coordinator.env.ownership.peers(), Instant::now());
         while self.slot.awaits_markers && !self.slot.tenure.is_over() && began.elapsed() < MARKERS_WAIT_MAX {
             match cluster.has_pending_markers(&self.id).await {
                 Ok(true) => sleep((began.elapsed() / 4).clamp(MARKERS_PAUSE.0, MARKERS_PAUSE.1)).await,

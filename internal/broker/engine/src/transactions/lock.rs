@@ -85,7 +85,7 @@ impl TransactionLock {
         if lock.slot.transaction.is_none() {
             lock.slot.transaction =
                 rows::restore(lock.coordinator.env.storage.groups(), &lock.id, now).await?;
-            lock.slot.awaits_markers = lock.coordinator.env.ownership.cluster().is_some();
+            lock.slot.awaits_markers = !lock.coordinator.env.ownership.owns_all_shards();
         }
         lock.write_markers().await;
         if lock.slot.awaits_markers {
@@ -174,7 +174,7 @@ impl TransactionLock {
 
     /// Writes the missing markers. The next holder of the lock repeats those that fail; the decision holds anyway.
     async fn write_markers(&mut self) {
-        if self.coordinator.env.ownership.cluster().is_some() {
+        if !self.coordinator.env.ownership.owns_all_shards() {
             if let Some(transaction) = self.slot.transaction.as_mut().filter(|it| !it.markers().is_empty()) {
                 transaction.markers_left(Vec::new());
                 (self.slot.awaits_markers, self.slot.partitions) = (true, PartitionMemory::default());

@@ -98,7 +98,7 @@ impl Transactions {
         producers: &HashSet<ProducerId>,
     ) -> Result<Owners, TransactionError> {
         let (mut owners, mut pages) = (Owners::new(), Pages::default());
-        while self.env.ownership.cluster().is_some() && owners.len() < producers.len() {
+        while !self.env.ownership.owns_all_shards() && owners.len() < producers.len() {
             let Some(page) = pages.next(self.env.storage.groups()).await? else { break };
             for (id, record) in page {
                 let known = record.previous.map(|it| it.producer.id).into_iter().chain([record.producer.id]);

@@ -31,10 +31,7 @@ pub(crate) async fn topic(request: Request) -> Answer {
         // Begin all deletions before waiting for one, so that they share a commit.
         let (broker, all, mut begun) = (request.broker(), found.len(), Vec::<BoxFuture<_>>::new());
         for (log, end) in topic.partitions.iter().zip(found.iter().map(|it| Offset(it.extent.end))) {
-            begun.push(match broker.cluster().filter(|_| !broker.leads(log)) {
-                Some(cluster) => cluster.delete_records_at_leader(log.id(), Some(end)),
-                None => broker.storage().delete_records(log, end),
-            });
+            begun.push(broker.ownership().delete_records(log, end));
         }
         let (mut emptied, mut failure) = (0, None);
         for deletion in begun {
@@ -45,7 +42,7 @@ pub(crate) async fn topic(request: Request) -> Answer {
         }
         request.services.surveys.outdate();
         // A leader that has not answered may have deleted its records.
-        if emptied > 0 || !broker.leads_all(&topic) {
+        if emptied > 0 || !broker.ownership().leads_all(&topic) {
             request.audit("deleted records of a topic", &topic.name);
         }
         let Some(Error { status, message }) = failure else { return done() };

@@ -24,10 +24,9 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn of(broker: &Broker) -> Self {
-        let view = broker.view();
-        let is_older = |id: &i32| broker.cluster().is_some_and(|it| !it.answers_calls(*id));
+        let view = broker.ownership().view();
         Self {
-            older: view.nodes.iter().map(|it| it.id).filter(is_older).collect(),
+            older: broker.ownership().older_brokers(&view),
             view,
             me: broker.settings().node_id,
             shows_leaders: broker.capabilities().moves_shards,

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use hyper::StatusCode;
+use ottla_budget::Reservation;
 use ottla_engine::Broker;
-use ottla_storage::{BoxFuture, PeerError, PeerService, Reservation};
+use ottla_storage::{BoxFuture, PeerError, PeerService};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
@@ -44,7 +45,7 @@ pub(crate) struct Answers<T> {
 /// The node ids of all other brokers.
 pub(crate) fn other_nodes(broker: &Broker) -> Vec<i32> {
     let me = broker.settings().node_id;
-    broker.view().nodes.iter().map(|node| node.id).filter(|id| *id != me).collect()
+    broker.ownership().view().nodes.iter().map(|node| node.id).filter(|id| *id != me).collect()
 }
 
 /// Sends a question at once. The error says why there is no answer.
@@ -55,15 +56,17 @@ pub(super) fn ask(
     patience: Duration,
 ) -> BoxFuture<Result<(StatusCode, Bytes), Error>> {
     let failure = move |what: &str| Error::unavailable(format!("broker {node} {what}"));
-    let call = match broker.cluster().filter(|_| broker.is_in_touch()) {
-        None => Err(failure("cannot be asked, because this broker is out of touch with its cluster")),
-        Some(cluster) if cluster.view().node(node).is_none() => Err(failure("has left the cluster")),
-        Some(cluster) if !cluster.answers_calls(node) => {
-            Err(failure("runs an older version, which shares no figures"))
-        }
-        Some(cluster) => serde_json::to_vec(question)
+    let cluster = broker.ownership().peers();
+    let call = if !broker.ownership().is_in_touch() {
+        Err(failure("cannot be asked, because this broker is out of touch with its cluster"))
+    } else if cluster.view().node(node).is_none() {
+        Err(failure("has left the cluster"))
+    } else if !cluster.answers_calls(node) {
+        Err(failure("runs an older version, which shares no figures"))
+    } else {
+        serde_json::to_vec(question)
             .map(|body| cluster.ask(node, PeerService::Http, body.into(), patience))
-            .map_err(Error::invalid),
+            .map_err(Error::invalid)
     };
     let deadline = Instant::now() + patience;
     Box::pin(async move {

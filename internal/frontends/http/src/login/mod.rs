@@ -28,8 +28,8 @@ use tokio::time::sleep;
 use self::sessions::Session;
 pub(crate) use self::sessions::Sessions;
 use crate::{
-    connection::Peer,
     guard::header,
+    peer::Peer,
     reply::{Answer, Error, Reply},
     request::parse_json,
     services::Services,
@@ -109,7 +109,7 @@ pub(crate) async fn sign_in(services: &Services, head: &Parts, body: &[u8], peer
     let listed = list(broker, peer);
     listed.claim(&user);
     // The key is read first, so that a change of the password during the check ends the session.
-    let key = broker.password_credential(&user).stored_key;
+    let key = broker.security().password_credential(&user).stored_key;
     check_password(services, &user, &password, peer).await?;
     peer.is_admitted.set(true);
     cookie::tokens(head).for_each(|token| services.sessions.end(token));
@@ -143,7 +143,7 @@ fn list(broker: &Broker, peer: &Peer) -> Listed {
 
 fn is_valid(broker: &Broker, session: &Session) -> bool {
     session.lasts(broker.clock().monotonic())
-        && broker.password_credential(&session.user).stored_key == session.key
+        && broker.security().password_credential(&session.user).stored_key == session.key
 }
 
 /// A password that has already succeeded on this connection needs no turn, so the failures of other clients behind the same

@@ -9,7 +9,7 @@ use ottla_storage::{Clock, Histogram};
 use super::{
     facts::Gauges,
     memory,
-    plots::{Plots, rounded},
+    plots::{LEVELS, Plots, QUANTILES, rounded},
     process,
     rates::Traffic,
     tracks::Span,
@@ -28,14 +28,10 @@ const RATES: [&str; 9] = [
     "forgotten_producers",
     "long_memory_waits",
 ];
-/// The series that show the greatest value in a step.
-pub(super) const LEVELS: [&str; 5] = ["lag", "connections", "resident", "memory_used", "stored_bytes"];
 /// The place of `stored_bytes` in a point.
 const STORED: usize = RATES.len() + LEVELS.len() - 1;
 /// The growth of the topics is unknown until it has been measured for this many seconds. One burst would dominate a shorter time.
 const GROWTH_SECONDS_MIN: u64 = 3600;
-/// The series of the time for a produce request.
-pub(super) const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
 
 /// The values of these series, in this order. NaN means unknown.
 type Point = [f64; RATES.len() + LEVELS.len() + QUANTILES.len()];

@@ -66,7 +66,7 @@ pub(super) fn write(
             scrubber(&mut out, facts);
         }
     }
-    conditions(&mut out, &facts.broker.health(&|_, _| true));
+    conditions(&mut out, &facts.broker.monitor().health(&|_, _| true));
     compaction(&mut out, facts);
     out.counter(
         "ottla_producers_forgotten_total",
@@ -172,7 +172,7 @@ fn topics(out: &mut Exposition, facts: &Facts<'_>, rates: &Rates) {
         "ottla_refused_records_total",
         "The records that producers could not write. Each attempt counts.",
     );
-    for (topic, reason, count) in facts.broker.refused_records() {
+    for (topic, reason, count) in facts.broker.refused().refused_records() {
         out.sample(&[("topic", &topic), ("cause", reason.name())], &count);
     }
     out.gauge("ottla_topic_size_bytes", "The length of the stored batches.");
@@ -254,7 +254,7 @@ fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {
 }
 
 fn disk(out: &mut Exposition, facts: &Facts<'_>) {
-    let (storage, measured) = (&facts.gauges.storage, facts.broker.disk_use());
+    let (storage, measured) = (&facts.gauges.storage, facts.broker.monitor().disk_use());
     let disk = measured.as_ref().map(|it| &it.dir);
     out.gauge("ottla_disk_size_bytes", "The size of the data directory's file system.")
         .known(disk.map(|it| it.total_bytes));
@@ -279,7 +279,7 @@ fn disk(out: &mut Exposition, facts: &Facts<'_>) {
 }
 
 fn scrubber(out: &mut Exposition, facts: &Facts<'_>) {
-    let report = facts.broker.storage().damage();
+    let report = facts.broker.env().damage();
     let report = report.as_ref();
     out.counter("ottla_scrub_bytes_total", "The bytes that the scrubber has read to find damage.")
         .known(report.map(|it| it.scrubbed_bytes));

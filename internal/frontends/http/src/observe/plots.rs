@@ -9,9 +9,12 @@ use ottla_storage::ClusterView;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::history::{LEVELS, QUANTILES};
 use crate::services::Services;
 
+/// The series that show the greatest value in a step.
+pub(super) const LEVELS: [&str; 5] = ["lag", "connections", "resident", "memory_used", "stored_bytes"];
+/// The series of the time for a produce request.
+pub(super) const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
 /// About the most points of a series that all brokers send together. A larger cluster gets longer steps.
 const POINTS_MAX: usize = 7200;
 

@@ -41,7 +41,7 @@ pub(crate) async fn sample(services: Weak<Services>) {
 /// Waits until a client does something. Batches that another broker relays pass only through the storage, which wakes nobody.
 async fn activity(broker: &Broker) {
     let relayed = async {
-        let commits = || broker.storage().metrics().wal_commits.counts;
+        let commits = || broker.env().storage_metrics().wal_commits.counts;
         let before = commits();
         while commits() == before {
             sleep(Duration::from_secs(1)).await;
@@ -50,7 +50,7 @@ async fn activity(broker: &Broker) {
     tokio::select! {
         biased;
         () = broker.metrics().activity() => {}
-        () = relayed, if broker.cluster().is_some() => {}
+        () = relayed, if broker.capabilities().moves_shards => {}
     }
 }
 
@@ -61,8 +61,8 @@ async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
     let (gauges, now) = (Gauges::of(&services), services.broker().clock().monotonic());
     let is_busy = services.rates.advance((now - *last).as_secs_f64(), &gauges.connections);
     *last = now;
-    let (topics, room) = (services.broker().topics(), services.broker().settings().memory_shares().stored);
-    services.observed.trends.borrow_mut().record(now, room, &topics, &services.rates, lag.as_deref());
+    let (topics, plan) = (services.broker().topics(), services.broker().settings().memory);
+    services.observed.trends.borrow_mut().record(now, &plan, &topics, &services.rates, lag.as_deref());
     let stored = topics.all().flat_map(|topic| &topic.partitions).map(|log| log.size()).sum();
     let sample = Sample::of(&gauges, services.rates.total(), lag.as_deref(), stored);
     services.observed.history.borrow_mut().record(now.as_secs(), sample, !is_busy);

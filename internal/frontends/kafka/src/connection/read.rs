@@ -3,21 +3,19 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_engine::{Refused, RefusedFor};
 use ottla_network::{Content, Reader, TINY_BYTES};
-use ottla_protocol::{
-    ApiKey, DecodeErrorKind, ELEMENT_BYTES_MIN, ELEMENT_BYTES_PER_BYTE, RequestFrame, RequestHeader,
-};
+use ottla_protocol::{ApiKey, ELEMENT_BYTES_MIN, ELEMENT_BYTES_PER_BYTE, RequestFrame, RequestHeader};
 use tokio::{task::yield_now, time::Instant};
 
 use super::{
-    Ended, Limits, OUT_OF_TOUCH, Pending,
+    Ended, Limits, Pending, admit,
     input::{Input, TURN_BYTES},
     queue::Queue,
+    refused,
     wide_produce::{self, WHOLE_BYTES_MAX},
 };
 use crate::{
     context::Context,
     dispatch::dispatch,
-    metrics,
     reply::{Part, Reply, RequestError},
 };
 
@@ -27,9 +25,6 @@ const TURN_FRAMES: usize = 64;
 const LENGTH_BYTES: usize = 4;
 /// The memory of a fetch that waits, for each byte of its request.
 const FETCH_BYTES_PER_BYTE: usize = 12;
-
-/// The maximum number of characters of a client id in the log.
-const CLIENT_ID_SHOWN: usize = 100;
 
 /// The requests of a connection.
 pub(super) struct Requests<'a> {
@@ -105,7 +100,10 @@ impl<'a> Requests<'a> {
                     && connection.usage.requests.get() > 0
                 {
                     let why = format_args!("{}: {what}", connection.describe());
-                    self.context.broker().report_refused(Refused::new("", RefusedFor::Size, 1), &why);
+                    self.context
+                        .broker()
+                        .refused()
+                        .report_refused(Refused::new("", RefusedFor::Size, 1), &why);
                 }
                 Err(Ended::misbehaved("a frame's length", what))
             }
@@ -153,7 +151,7 @@ impl<'a> Requests<'a> {
 
     /// The most memory that a request of `len` bytes needs besides its frame, until it is answered.
     fn work(&self, key: Option<ApiKey>, len: usize) -> usize {
-        let elements_max = self.limits.memory.elements_max;
+        let elements_max = self.limits.memory.plan.request_arrays;
         match key {
             Some(ApiKey::FETCH) => (FETCH_BYTES_PER_BYTE * len).min(2 * elements_max),
             Some(_) => (ELEMENT_BYTES_PER_BYTE * len).min(elements_max),
@@ -172,13 +170,17 @@ impl<'a> Requests<'a> {
                 let what = format!("the client sent an invalid request: {error}. Is it a Kafka client?");
                 Ended::misbehaved("an unknown request", what)
             })?
-            .with_element_limit(if session.is_valid() { memory.elements_max } else { ELEMENT_BYTES_MIN });
+            .with_element_limit(if session.is_valid() {
+                memory.plan.request_arrays
+            } else {
+                ELEMENT_BYTES_MIN
+            });
         let arrived = Instant::now();
         admit(self.context, &request.header)?;
         let key = request.header.api_key;
         if key == ApiKey::PRODUCE {
             // Only produce requests need room for records. Other requests proceed without it.
-            self.context.broker_handle.ready(frame.len()).await;
+            self.context.broker_handle.appender().ready(frame.len()).await;
         }
         let reply = dispatch(self.context, &request);
         let work = if key == ApiKey::FETCH { usize::MAX } else { request.element_bytes() };
@@ -221,35 +223,4 @@ impl<'a> Requests<'a> {
         let frame = vec![Part::Bytes(answer.freeze())];
         Ok(Some(Pending { answer: Box::pin(std::future::ready(Ok(frame))), arrived: None, request: None }))
     }
-}
-
-/// Counts a request, if the client may send it now.
-pub(super) fn admit(context: &Context, header: &RequestHeader) -> Result<(), Ended> {
-    if let Err(why) = context.session.admit(header.api_key) {
-        let api = header.api_key.name().unwrap_or("an unknown API");
-        return Err(Ended::misbehaved(why, format!("the client sent {api}, but {why}")));
-    }
-    context.note_zone(header.client_id.as_deref());
-    metrics::request(&context.session.connection, header);
-    context.broker().metrics().note_activity();
-    Ok(())
-}
-
-/// Ends a connection whose request failed. The message is meant for the person who runs the client.
-pub(super) fn refused(header: &RequestHeader, error: &RequestError) -> Ended {
-    let client: String = header.client_id.iter().flat_map(|id| id.chars()).take(CLIENT_ID_SHOWN).collect();
-    let api = header.api_key.name().unwrap_or("an unknown API");
-    let kind = match error {
-        RequestError::Unanswered(_) => "a request without an answer",
-        RequestError::OutOfTouch => OUT_OF_TOUCH,
-        _ => api,
-    };
-    let version = header.api_version;
-    let setting = match error {
-        RequestError::Decode(error) if matches!(error.kind(), DecodeErrorKind::TooManyElements { .. }) => {
-            " (memory.budget)"
-        }
-        _ => "",
-    };
-    Ended::misbehaved(kind, format!("client {client:?} sent {api} in version {version}: {error}{setting}"))
 }

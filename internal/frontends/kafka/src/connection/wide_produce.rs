@@ -14,11 +14,7 @@ use ottla_protocol::{
 };
 use ottla_records::batch::HEADER_SIZE;
 
-use super::{
-    Ended,
-    input::Input,
-    read::{admit, refused},
-};
+use super::{Ended, admit, input::Input, refused};
 use crate::{
     context::{Call, Context},
     dispatch::find_api,
@@ -39,8 +35,13 @@ pub(super) async fn read(
     context: &Context,
     len: usize,
 ) -> Result<(RequestHeader, Reply), Ended> {
-    let mut fields =
-        Fields { input, left: len, is_flexible: false, memory: 0, memory_max: context.memory.elements_max };
+    let mut fields = Fields {
+        input,
+        left: len,
+        is_flexible: false,
+        memory: 0,
+        memory_max: context.memory.plan.request_arrays,
+    };
     let header = fields.header().await?;
     admit(context, &header)?;
     find_api(context, &header).map_err(|error| refused(&header, &error))?;
@@ -168,7 +169,7 @@ impl Wide<'_, '_> {
     }
 
     async fn wait_for_storage(&mut self) -> Result<(), RequestError> {
-        self.context.broker_handle.ready(mem::take(&mut self.bytes)).await;
+        self.context.broker_handle.appender().ready(mem::take(&mut self.bytes)).await;
         // A broker can lose its cluster while a request arrives.
         find_api(self.context, self.header).map(drop)
     }

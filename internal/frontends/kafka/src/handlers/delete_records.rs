@@ -90,15 +90,17 @@ fn begin(
         TrimError::OnlyCompacted => ErrorCode::POLICY_VIOLATION,
     })?;
     let broker = context.broker();
-    if let Some(cluster) = broker.cluster().filter(|_| context.stands_in(log)) {
+    if context.stands_in(log) {
         let before = (asked.offset != HIGH_WATERMARK).then_some(Offset(asked.offset));
-        return Ok(cluster.delete_records_at_leader(log.id(), before));
+        return Ok(broker.ownership().peers().delete_records_at_leader(log.id(), before));
     }
     let high_watermark = log.bounds().high_watermark;
     match asked.offset {
-        _ if high_watermark < Offset::ZERO || !broker.leads(log) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-        HIGH_WATERMARK => Ok(broker.storage().delete_records(log, high_watermark)),
+        _ if high_watermark < Offset::ZERO || !broker.ownership().leads(log) => {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        }
+        HIGH_WATERMARK => Ok(broker.ownership().delete_records(log, high_watermark)),
         offset if offset < 0 || offset > high_watermark.0 => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
-        offset => Ok(broker.storage().delete_records(log, Offset(offset))),
+        offset => Ok(broker.ownership().delete_records(log, Offset(offset))),
     }
 }

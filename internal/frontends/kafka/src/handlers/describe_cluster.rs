@@ -17,8 +17,8 @@ use ottla_protocol::{
 
 use crate::{
     context::{Call, Context},
-    placement::Reachable,
     reply::{Reply, RequestError, frame},
+    zone::Reachable,
 };
 
 /// Kafka's numbers for the kinds of endpoint (KIP-919).
@@ -84,11 +84,11 @@ async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
             change.iter().for_each(|(change, name)| context.audit_change(change, name));
             match call {
                 OperatorCall::Conditions => {
-                    context.broker().measure().await;
+                    context.broker().monitor().measure().await;
                     let sees = |kind, name: &str| context.allows_silently(Operation::Describe, kind, name);
-                    Ok(serde_json::json!(context.broker().health(&sees)))
+                    Ok(serde_json::json!(context.broker().monitor().health(&sees)))
                 }
-                call => context.broker().operate(call).await,
+                call => context.broker().operator().operate(call).await,
             }
         }
         Err(_) => {
@@ -105,8 +105,9 @@ fn registry_call(field: &Bytes) -> Option<registry::Call> {
 }
 
 async fn ask_registry(context: &Context, call: registry::Call) -> String {
-    let user =
-        context.session.with_client(|client| RegistryUser::new(context.broker(), client, context.peer));
+    let user = context
+        .session
+        .with_client(|client| RegistryUser::new(context.broker().security(), client, context.peer));
     let answer = match call.body.len() {
         ..=REGISTRY_CALL_BYTES_MAX => context.broker().registry().answer(call, user).await,
         _ => Err(registry::Error::new(

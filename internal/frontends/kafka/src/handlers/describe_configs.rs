@@ -176,9 +176,11 @@ fn look_up(
             entries(&mut all.into_iter())
         }
         ConfigResource::Broker(Brokers::All) => entries(&mut describe_all_brokers(&settings)),
-        ConfigResource::Group(id) => entries(&mut describe_group(&broker.group_settings(id), &settings)),
+        ConfigResource::Group(id) => {
+            entries(&mut describe_group(&broker.live_settings().group_settings(id), &settings))
+        }
         ConfigResource::ClientMetrics(name) => {
-            entries(&mut describe_client_metrics(&broker.client_metrics(name)))
+            entries(&mut describe_client_metrics(&broker.live_settings().client_metrics(name)))
         }
         ConfigResource::LogLevels => {
             let levels = broker.log_levels().map(|log| log.levels()).unwrap_or_default();
@@ -201,7 +203,7 @@ fn describe_location(context: &Context) -> [Described; 4] {
     };
     let (host, port) = context.advertised();
     let local = listener(&context.local.ip().to_canonical().to_string(), context.local.port().into());
-    let dir = context.broker().storage().data_dir().ok().map(|dir| dir.path.display().to_string());
+    let dir = context.broker().env().data_dir().map(|dir| dir.display().to_string());
     let rows = [
         (
             "advertised.listeners",

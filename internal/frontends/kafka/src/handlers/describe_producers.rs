@@ -69,12 +69,11 @@ async fn answer(
 
 /// `None` if the client must look for the leader again.
 async fn producers(context: &Context, log: &Arc<dyn Log>) -> Option<Vec<ProducerState>> {
-    let broker = context.broker();
-    let (known, open) = if broker.leads(log) {
-        (broker.storage().producers(log).await, log.open_transactions())
-    } else {
-        context.zone().and(broker.cluster())?.producers_at_leader(log.id()).await.ok()?
-    };
+    let ownership = context.broker().ownership();
+    if !ownership.leads(log) && context.zone().is_none() {
+        return None;
+    }
+    let (known, open) = ownership.producers(log).await.ok()?;
     let mut states =
         SortedMap::from_iter(known.iter().map(|producer| (producer.producer_id, state(producer))));
     for OpenTransaction { producer, first } in open {
@@ -86,7 +85,7 @@ async fn producers(context: &Context, log: &Arc<dyn Log>) -> Option<Vec<Producer
         };
         let state = states.entry(producer.id).or_insert(forgotten);
         (state.current_txn_start_offset, state.coordinator_epoch) =
-            (first.0, context.broker().leader_epoch().0);
+            (first.0, context.broker().ownership().leader_epoch().0);
     }
     Some(states.into_values().collect())
 }

@@ -14,8 +14,8 @@ use ottla_protocol::{
 use crate::{
     context::{Call, Context},
     permissions::DENIED,
-    placement::Reachable,
     reply::{Reply, RequestError, frame},
+    zone::Reachable,
 };
 
 /// The topic of Kafka's metadata log, which has one partition.
@@ -80,7 +80,7 @@ fn quorum(context: &Context, controller: i32) -> PartitionResponse {
     PartitionResponse {
         error_message: None,
         leader_id: controller,
-        leader_epoch: broker.leader_epoch().0,
+        leader_epoch: broker.ownership().leader_epoch().0,
         current_voters: vec![voter],
         ..PartitionResponse::default()
     }

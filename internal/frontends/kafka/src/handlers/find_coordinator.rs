@@ -13,8 +13,9 @@ use super::groups::each_once;
 use crate::{
     context::{Call, Context},
     permissions::DENIED,
-    placement::{Placement, Reachable},
+    placement::Placement,
     reply::{Reply, RequestError, frame},
+    zone::Reachable,
 };
 
 /// The first version with several keys.

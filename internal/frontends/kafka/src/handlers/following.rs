@@ -36,9 +36,9 @@ impl FollowedLogs {
         context: &Context,
         logs: impl Iterator<Item = (&'a Arc<dyn Log>, Option<Offset>)>,
     ) -> Self {
-        let Some(cluster) = context.broker().cluster() else { return Self::default() };
+        let cluster = context.broker().ownership().peers();
         let (mut followed, mut unknown) = (Vec::new(), SortedSet::new());
-        for (log, needed) in logs.filter(|(log, _)| !context.broker().leads(log)) {
+        for (log, needed) in logs.filter(|(log, _)| !context.broker().ownership().leads(log)) {
             match cluster.following(log.id()) {
                 Some(it) if needed.is_some_and(|end| end <= log.bounds().high_watermark) => {
                     followed.push((log.id(), it))
@@ -84,7 +84,7 @@ impl FollowedLogs {
             let at = self.0.binary_search_by_key(&log.id(), |(log, _)| *log).ok()?;
             Some(Role::Follower(self.0[at].1.clone()))
         };
-        let role = context.broker().leader_epoch_of(log).map(Role::Leader).or_else(follower);
+        let role = context.broker().ownership().leader_epoch_of(log).map(Role::Leader).or_else(follower);
         let role = role.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         match claimed {
             -1 => Ok(role),
@@ -105,7 +105,7 @@ impl Role {
 
     /// Checks that this broker has had the role ever since. If not, what the log has said meanwhile is wrong.
     pub(super) fn check(&self, context: &Context, log: &Arc<dyn Log>) -> Result<(), ErrorCode> {
-        match (self, context.broker().leader_epoch_of(log)) {
+        match (self, context.broker().ownership().leader_epoch_of(log)) {
             (Self::Leader(epoch), Some(current)) if *epoch == current => Ok(()),
             (Self::Follower(following), None) if !following.is_over() => Ok(()),
             _ => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
@@ -117,7 +117,13 @@ impl Role {
     pub(super) fn shown_error(&self, context: &Context, error: ErrorCode) -> ErrorCode {
         let has_withdrawn = error == ErrorCode::KAFKA_STORAGE_ERROR
             && matches!(self, Self::Follower(_))
-            && context.broker().view().leaders.iter().all(|it| it.node != Some(context.identity.node_id));
+            && context
+                .broker()
+                .ownership()
+                .view()
+                .leaders
+                .iter()
+                .all(|it| it.node != Some(context.identity.node_id));
         if has_withdrawn { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { error }
     }
 
@@ -126,7 +132,7 @@ impl Role {
     pub(super) fn way_back(&self, context: &Context, log: &Arc<dyn Log>, error: ErrorCode) -> Option<i32> {
         let has_failed = matches!(error, ErrorCode::KAFKA_STORAGE_ERROR | ErrorCode::CORRUPT_MESSAGE);
         let goes_back = has_failed && matches!(self, Self::Follower(_)) && context.zone().is_none();
-        goes_back.then(|| context.broker().view().leader(Shard::of_log(log.id())).node)?
+        goes_back.then(|| context.broker().ownership().view().leader(Shard::of_log(log.id())).node)?
     }
 }
 
@@ -142,8 +148,10 @@ pub(super) async fn preferred_replicas(
     rack: &str,
     logs: impl Iterator<Item = Option<(LogId, Option<i16>)>>,
 ) -> Vec<Option<i32>> {
-    let Some(cluster) = context.broker().cluster() else { return Vec::new() };
-    let placement = context.placement();
+    if !context.broker().ownership().has_followers() {
+        return Vec::new();
+    }
+    let (cluster, placement) = (context.broker().ownership().peers(), context.placement());
     let followers = Vec::from_iter(logs.map(|log| {
         let (log, replicas) = log?;
         placement

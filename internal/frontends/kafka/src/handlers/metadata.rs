@@ -23,8 +23,9 @@ use crate::{
     errors,
     memory::ResponseRoom,
     permissions::{CLUSTER, OPERATIONS_UNKNOWN},
-    placement::{Place, Placement, Reachable},
+    placement::{Place, Placement},
     reply::{Frame, Reply, frame},
+    zone::Reachable,
 };
 
 /// The first version in which topics can be requested by id.
@@ -47,6 +48,7 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
     };
     context
         .broker()
+        .controller()
         .look_for_topics(|topics| request.topics.iter().flatten().any(|it| is_unknown(topics, it)))
         .await;
     let mut found_topics = Vec::new();
@@ -136,7 +138,7 @@ async fn find(
     if !context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER) {
         context.check(Operation::Create, ResourceKind::Topic, name)?;
     }
-    let created = broker.get_or_create(name).await;
+    let created = broker.controller().get_or_create(name).await;
     if let Ok(topic) = &created {
         context.audit_change("created a topic by asking for it", name);
         // The client may have to wait, but is not refused.
@@ -158,11 +160,11 @@ fn report_not_created(broker: &Broker, name: &str, error: &CreateError) {
     let (what, mut names) = ("creating a topic on request", vec![Named::Topic(name.into())]);
     match error {
         CreateError::Name(_) | CreateError::Exists(_) => return,
-        CreateError::Store(_) => return broker.failed(what, error),
+        CreateError::Store(_) => return broker.failures().failed(what, error),
         CreateError::Collision(_, other) => names.push(Named::Topic(other.clone())),
         _ => {}
     }
-    broker.refused_request_for(names, what, &format_args!("{name}: {error}"));
+    broker.failures().refused_request_for(names, what, &format_args!("{name}: {error}"));
 }
 
 /// Describes a topic, with what the client may do with it if `operations` is set.

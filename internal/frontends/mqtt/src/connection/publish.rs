@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_engine::{Refused, RefusedFor, metrics::ClientNames, schemas::without_record};
+use ottla_engine::{Refused, RefusedFor, metrics::ClientNames, without_record};
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
 use ottla_storage::conditions::{Case, CommandKind, Named};
 
@@ -120,12 +120,20 @@ impl Client {
         let message = &Publish { topic, ..*received };
         let (server, kind) =
             (&self.server, if message.qos == QoS::ExactlyOnce { Ack::PubRec } else { Ack::PubAck });
-        let has_topic = || server.broker().topics().named(server.config.routes.topic_of(topic)).is_some();
-        if message.retain && !self.has_paused && !server.memory.has_room(Use::Unindexed, 0) && has_topic() {
+        let stored_in = || server.broker().topics().named(server.config.routes.topic_of(topic)).cloned();
+        if message.retain
+            && !self.has_paused
+            && !server.memory.has_room(Use::Unindexed, 0)
+            && stored_in().is_some()
+        {
             let server = server.clone();
             return Ok(Flow::Wait(Box::pin(async move {
                 drop(timeout(INDEX_WAIT_MAX, server.indexed.notified()).await)
             })));
+        }
+        if server.outbox.is_congested() && stored_in().is_some_and(|it| it.settings.compression.is_some()) {
+            let server = server.clone();
+            return Ok(Flow::Wait(Box::pin(async move { server.outbox.uncongested().await })));
         }
         let mut answer = Answer { after: None, kind, id: message.id, reason: Reason::SUCCESS };
         let receipt = (kind == Ack::PubRec)
@@ -222,7 +230,7 @@ impl Client {
             }
             Treatment::SetAside => match server.set_aside(&self.identity, message, &why) {
                 Ok(commit) => {
-                    server.broker().count_refused(refused);
+                    server.broker().refused().count_refused(refused);
                     server.broker().conditions().raise(&REFUSED_MESSAGES, self.case(refused.topic, &why));
                     answer.after = Some(commit);
                 }
@@ -245,7 +253,7 @@ impl Client {
         } else {
             let command = format!("ottla config get --topic={}", refused.topic);
             let case = self.case(refused.topic, &why).with_command(CommandKind::Client, command);
-            self.server.broker().count_refused(refused);
+            self.server.broker().refused().count_refused(refused);
             self.server.broker().conditions().raise(&STUCK_DEVICE, case);
         }
         Ending::Refused(reason, why.into())
@@ -271,7 +279,10 @@ impl Client {
     }
 
     fn report(&self, refused: Refused<'_>, why: &str) {
-        self.server.broker().report_refused(refused, &format_args!("MQTT {}: {why}", self.listed.describe()));
+        self.server
+            .broker()
+            .refused()
+            .report_refused(refused, &format_args!("MQTT {}: {why}", self.listed.describe()));
     }
 
     /// A case about this device and a Kafka topic.
@@ -325,7 +336,7 @@ impl Client {
             .check_writable()
             .map_err(|error| (RefusedFor::Topic, (Reason::NOT_AUTHORIZED, format!("{name}: {error}"))))?;
         if verdict.is_none()
-            && let Some(validator) = server.broker().validator(topic).filter(|it| it.reads_schemas())
+            && let Some(validator) = server.broker().writer().validator(topic).filter(|it| it.reads_schemas())
         {
             return Ok(Stored::NeedsVerdict(Box::pin(server.validate(validator, &key, message))));
         }
@@ -333,19 +344,19 @@ impl Client {
         let origin =
             Origin { session: (packet.is_some() || self.has_no_local).then_some(session.token), packet };
         // Another broker may have just registered the schema. A worker asks the database.
-        let may_be_new = verdict.is_none() && server.broker().cluster().is_some();
+        let may_be_new = verdict.is_none() && server.broker().ownership().may_lag();
         let published =
             verdict.unwrap_or(Ok(())).and_then(|()| server.outbox.publish(topic, &key, message, origin));
         if may_be_new
             && matches!(published, Err(Unfit::Schema(_)))
-            && let Some(validator) = server.broker().validator(topic)
+            && let Some(validator) = server.broker().writer().validator(topic)
         {
             return Ok(Stored::NeedsVerdict(Box::pin(server.validate(validator, &key, message))));
         }
         let commit = published.map_err(|error| {
             let why = match error {
                 Unfit::Schema(_) => error.why(&format!("a message to {:?}", message.topic)),
-                Unfit::TooLarge(_) => error.why("a message"),
+                Unfit::TooLarge(_) | Unfit::Undeliverable(_) => error.why("a message"),
             };
             (error.refused_for(), (error.reason(), why))
         })?;
@@ -384,7 +395,7 @@ impl Client {
                 && !self.server.memory.has_room(Use::Clients, message.topic.len())
             {
                 let why = "there is no memory for another topic alias; raise memory.budget";
-                self.server.broker().refused_request("adding an MQTT topic alias", &why);
+                self.server.broker().failures().refused_request("adding an MQTT topic alias", &why);
                 return Err(Ending::Refused(Reason::QUOTA_EXCEEDED, why.into()));
             }
             self.aliases.resize(self.aliases.len().max(at + 1), Box::default());

@@ -123,8 +123,7 @@ impl IndexGuard<'_> {
 
 /// A function that creates a database in the data directory, or else in the temporary one.
 fn creator(broker: &Arc<Broker>) -> impl FnOnce() -> Result<Database, IndexError> + use<> {
-    let data = broker.storage().data_dir().map(|dir| dir.path);
-    let dirs = Vec::from_iter(data.into_iter().chain([std::env::temp_dir()]));
+    let dirs = broker.env().temporary_dirs();
     // Several brokers of one process can have the same seed.
     let (process, now) = (std::process::id(), broker.clock().wall().0);
     let name = format!("ottla-mqtt-index-{process}-{:x}-{now:x}", Arc::as_ptr(broker).addr());

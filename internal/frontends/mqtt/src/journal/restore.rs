@@ -35,10 +35,11 @@ impl Server {
         loop {
             match self.try_restore(ends).await {
                 Ok(publishers) => return Ok(publishers),
-                Err(error) if self.broker().cluster().is_some() => return Err(error),
-                Err(error) => {
-                    self.broker().failed("starting MQTT", &format_args!("{error}; clients must wait"))
-                }
+                Err(error) if self.broker().capabilities().moves_shards => return Err(error),
+                Err(error) => self
+                    .broker()
+                    .failures()
+                    .failed("starting MQTT", &format_args!("{error}; clients must wait")),
             }
             self.hub.replace(Self::new_hub(self.broker(), &self.memory));
             sleep(LOAD_PAUSE).await;
@@ -61,7 +62,7 @@ impl Server {
             };
             while let Err(error) = replay().await {
                 // Unlike a disk, a bucket fails for a while and then works again.
-                if self.broker().cluster().is_none()
+                if !self.broker().capabilities().moves_shards
                     || !matches!(error, ReadError::Failed(_) | ReadError::Moved)
                 {
                     let why = format!(
@@ -72,7 +73,7 @@ impl Server {
                         .raise(&SKIPPED_RECORDS, Case::of_log(&self.log_name(log), &why));
                     break;
                 }
-                self.broker().failed("starting MQTT", &format_args!("{error}; clients must wait"));
+                self.broker().failures().failed("starting MQTT", &format_args!("{error}; clients must wait"));
                 sleep(LOAD_PAUSE).await;
             }
         }
@@ -96,16 +97,19 @@ impl Server {
         let Some(former) = saved.map(|saved| &saved.current).filter(|former| *former != current) else {
             return;
         };
-        let advice = self
-            .broker()
-            .cluster()
-            .map_or("", |_| " All brokers need the same routes; `ottla doctor` compares them.");
+        let advice = if self.broker().capabilities().moves_shards {
+            " All brokers need the same routes; `ottla doctor` compares them."
+        } else {
+            ""
+        };
         // No condition: the operator has changed the routes, and no message is lost.
         tracing::warn!(
             "the MQTT routes change. Until now: {former}. From now on: {current}. Sessions keep their messages.{advice}"
         );
         while self.hub.borrow().unsaved_routes.is_some() {
-            self.broker().failed("starting MQTT", &"the new routes cannot be saved; clients must wait");
+            self.broker()
+                .failures()
+                .failed("starting MQTT", &"the new routes cannot be saved; clients must wait");
             sleep(LOAD_PAUSE).await;
             self.checkpoint().await;
         }

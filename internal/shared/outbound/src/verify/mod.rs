@@ -16,14 +16,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime},
     server::danger::{ClientCertVerified, ClientCertVerifier},
 };
 use webpki::{EndEntityCert, KeyUsage};
 
 use self::restated::{AsSigned, Restated};
-use crate::certificate::{Certificate, linked};
+use crate::certificate::{Certificate, algorithms, linked};
 
 // The object identifiers of the two purposes, in DER.
 const SERVER_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
@@ -74,10 +74,6 @@ impl ClientVerifier {
     pub fn on_expiry(self, report: fn(&str)) -> Self {
         Self { report_expiry: report, ..self }
     }
-}
-
-pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
-    aws_lc_rs::default_provider().signature_verification_algorithms
 }
 
 /// The owner of a certificate.

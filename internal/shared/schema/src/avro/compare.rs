@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::schema::{Schema, Type, split_name};
-use crate::{Difference, Direction, Steps, TooCostly, definition::DIFFERENCES_MAX, mismatch::Path};
+use crate::{Difference, Direction, Steps, TooCostly, format::DIFFERENCES_MAX, mismatch::Path};
 
 /// The price of a stored pair or condition. It lets the steps limit the memory too.
 const STORING_STEPS: u64 = 12;

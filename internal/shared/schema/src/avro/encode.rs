@@ -9,6 +9,7 @@ use ottla_lean::LeanSort;
 
 use super::{
     logical::Logical,
+    put_bytes, put_long,
     schema::{Field, Names, Schema, Type, split_name},
 };
 use crate::{SCHEMA_BYTES_MAX, input::deeper, json::node::Node, mismatch::Mismatch};
@@ -29,15 +30,6 @@ pub(super) fn encode(schema: &Schema, json: &str) -> Result<Vec<u8>, Mismatch> {
     // The broker would refuse a payload with too many values that have no size.
     super::decode::validate(schema, &encoder.output)?;
     Ok(encoder.output)
-}
-
-pub(super) fn put_long(output: &mut Vec<u8>, value: i64) {
-    prost::encoding::encode_varint(((value << 1) ^ (value >> 63)) as u64, output);
-}
-
-pub(super) fn put_bytes(output: &mut Vec<u8>, bytes: &[u8]) {
-    put_long(output, bytes.len() as i64);
-    output.extend(bytes);
 }
 
 struct Encoder<'a> {

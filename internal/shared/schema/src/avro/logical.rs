@@ -3,7 +3,7 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use num_bigint::BigInt;
 
-use super::encode::{put_bytes, put_long};
+use super::{put_bytes, put_long};
 use crate::{error::Invalid, input::Input, json::Json, json::node::Node, readable};
 
 const DAY_SECONDS: i64 = 86_400;

@@ -16,8 +16,8 @@ pub(crate) use schema::Schema;
 
 use crate::{
     Difference, Direction, Import, Steps, TooCostly,
-    definition::heap,
     error::printable,
+    format::heap,
     json::{Json, compact, node},
 };
 
@@ -94,4 +94,13 @@ impl Definition {
             + self.inlined.as_deref().map_or(0, str::len)
             + self.normalized.len()
     }
+}
+
+fn put_long(output: &mut Vec<u8>, value: i64) {
+    prost::encoding::encode_varint(((value << 1) ^ (value >> 63)) as u64, output);
+}
+
+fn put_bytes(output: &mut Vec<u8>, bytes: &[u8]) {
+    put_long(output, bytes.len() as i64);
+    output.extend(bytes);
 }

@@ -13,9 +13,9 @@ use super::{
     schema::{Field, Named, Names, Schema, Type, split_name},
 };
 use crate::{
-    Import, NAME_BYTES_MAX,
+    Import,
     error::Invalid,
-    full_name,
+    format::{NAME_BYTES_MAX, full_name},
     json::node::{Node, without_comments},
     mismatch::Mismatch,
 };

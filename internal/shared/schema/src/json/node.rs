@@ -4,7 +4,7 @@ use std::ops::Index;
 
 use serde::de::IgnoredAny;
 
-use crate::{definition::heap, error::Invalid, input::deeper};
+use crate::{error::Invalid, format::heap, input::deeper};
 
 #[derive(Clone, PartialEq)]
 pub(crate) enum Node {

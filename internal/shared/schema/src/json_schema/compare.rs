@@ -14,7 +14,7 @@ use super::node::{
     ALL, ANYTHING, ARRAY, Choice, Count, Graph, INTEGER, Id, NOTHING, NUMBER, Node, OBJECT, STRING, Types,
     is_multiple, type_names,
 };
-use crate::{Difference, Direction, Steps, TooCostly, definition::DIFFERENCES_MAX};
+use crate::{Difference, Direction, Steps, TooCostly, format::DIFFERENCES_MAX};
 
 /// Protects the stack. A level of nesting takes two, and a `$ref` on both sides two more.
 const DEPTH_MAX: usize = 500;

@@ -13,7 +13,7 @@ use super::{
     options::{flag, written},
     schema::{EDITIONS, Named, Schema, camel_case, is_map_entry, resolve},
 };
-use crate::{error::Invalid, full_name};
+use crate::{error::Invalid, format::full_name};
 
 pub(super) const NUMBER_MAX: i32 = (1 << 29) - 1;
 

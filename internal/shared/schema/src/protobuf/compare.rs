@@ -10,7 +10,7 @@ use super::{
     Definition,
     schema::{Field, Kind, Message, Named, Schema},
 };
-use crate::{Difference, Direction, Steps, TooCostly, definition::DIFFERENCES_MAX};
+use crate::{Difference, Direction, Steps, TooCostly, format::DIFFERENCES_MAX};
 
 pub(super) fn differences(
     new: &Definition,

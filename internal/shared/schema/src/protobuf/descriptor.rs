@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     error::Invalid,
-    full_name,
+    format::full_name,
     input::{deeper, utf8},
 };
 

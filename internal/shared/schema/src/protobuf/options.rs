@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     error::Invalid,
+    format,
     input::{Input, deeper},
     json::Json,
 };
@@ -95,7 +96,7 @@ impl Options<'_> {
     }
 
     fn field<'a>(&'a self, message: &'a Message, name: &str, is_extension: bool) -> Option<&'a Field> {
-        if name.len() > crate::NAME_BYTES_MAX {
+        if name.len() > format::NAME_BYTES_MAX {
             return None;
         }
         if is_extension {

@@ -19,7 +19,7 @@ use super::{
     options::{Options, Place, quote, written},
     schema::{Schema, camel_case, is_map_entry, keyword, oneof_index},
 };
-use crate::{SCHEMA_BYTES_MAX, error::Invalid, full_name};
+use crate::{SCHEMA_BYTES_MAX, error::Invalid, format::full_name};
 
 /// Full names make the text longer than its source.
 const BYTES_MAX: usize = 4 * SCHEMA_BYTES_MAX;

@@ -22,7 +22,7 @@ use super::{
     wire::Value,
     zero,
 };
-use crate::{error::Invalid, full_name};
+use crate::{error::Invalid, format::full_name};
 
 #[derive(Default)]
 pub(crate) struct Schema {

@@ -4,7 +4,6 @@
 
 mod causes;
 mod format;
-mod kernel;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -20,19 +19,9 @@ use std::{
 
 use ottla_records::TimestampMs;
 
-pub(crate) use self::kernel::is_synchronized;
 use self::timeline::{Doubts, Timeline};
 pub use self::{format::STORED_TIME_BYTES, timeline::IMPLAUSIBLE_JUMP};
-use crate::{Clock, Compaction, conditions::Conditions};
-
-/// The times for a round of compaction. They differ after a jump of the clock.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct WallTime {
-    /// Decides whether something is old.
-    pub earliest: TimestampMs,
-    /// The time from which a new deadline counts.
-    pub latest: TimestampMs,
-}
+use crate::{Clock, Compaction, clock::WallTime, conditions::Conditions};
 
 /// Watches a clock for jumps. As a [`Clock`], it shows the same time, unless that was far behind at the start.
 pub struct TimeJudge {

@@ -2,89 +2,27 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use ottla_storage::{BucketCall, Random};
-use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Previous, clock,
+    error::JoinError,
     heartbeats::DEAD_AFTER,
     mark::{Mark, Standing},
     restore::{await_other_takeover, take_over},
     server::{Chosen, choose},
+    token::check_no_bucket,
 };
 use crate::{
-    bucket::Bucket,
     meta::{Condition, Lost, Meta},
-    objects::{IncarnationId, NO_BUCKET_TOKEN, ObjectError, new_token},
+    objects::{IncarnationId, ObjectError},
     shared::{Incarnation, Shared},
 };
 
-/// The key of the object that ties a bucket to its database.
-pub(crate) const TOKEN_KEY: &str = "cluster";
 /// The time for one attempt. It includes the wait for a frozen predecessor.
 const JOIN_MAX: Duration = Duration::from_secs(15);
 /// A broker that starts, or has lost records, stops after this many failed attempts to fence the clients.
 const TAKEOVER_ATTEMPTS: usize = 3;
-
-/// The reasons why a broker cannot join its cluster.
-#[derive(Clone, Debug, Error)]
-pub enum JoinError {
-    /// The database does not work.
-    #[error("cannot use the cluster's database: {0}")]
-    Database(#[from] Lost),
-    /// The bucket does not work.
-    #[error("cannot use the cluster's bucket: {0}")]
-    Bucket(#[from] ObjectError),
-    /// The database has had another bucket so far.
-    #[error("this database belongs to another bucket or prefix; give all brokers the same --bucket")]
-    OtherBucket,
-    /// The cluster has a bucket, but none was given.
-    #[error("this cluster keeps its records in a bucket; name it with --bucket")]
-    NeedsBucket,
-    /// The cluster has no bucket, but one was given.
-    #[error(
-        "this cluster keeps its records in its database; leave out --bucket, or finish `ottla cluster move` first"
-    )]
-    HasNoBucket,
-    /// Two moves to a bucket cannot run at once.
-    #[error("another `ottla cluster move` is running")]
-    OtherMove,
-    /// The cluster has no bucket, whose mark would tell the primaries apart.
-    #[error(
-        "several hosts of the database take writes, which would split the cluster; stop the former primary, or remove it from --cluster"
-    )]
-    SeveralPrimaries,
-    /// The bucket has had another database so far.
-    #[error("this bucket and prefix belong to another database; give each cluster a prefix of its own")]
-    OtherDatabase,
-    /// Brokers of another copy of the database renew the mark.
-    #[error(
-        "running brokers use this bucket with another copy of the database, and two copies would delete each other's records. \
-         Stop the brokers of one copy. To test a backup, give it a copy of the bucket"
-    )]
-    OtherCopy,
-    #[error("a running broker has the node id {0}; give each broker its own with --node-id")]
-    NodeId(i32),
-    /// The database has lost rows.
-    #[error(
-        "the database has lost records that this broker acknowledged: it has failed over to a standby that was behind, or was \
-         restored. A restart continues without these records"
-    )]
-    Rollback,
-}
-
-impl JoinError {
-    /// The same error for a cluster whose objects are in its database.
-    #[must_use]
-    pub fn without_bucket(self) -> Self {
-        match self {
-            Self::Bucket(error) => Lost(error.to_string().into()).into(),
-            other => other,
-        }
-    }
-}
 
 /// Joins with a new incarnation. At the start of the process, there is no previous one. `server` is the one to try first.
 pub(super) async fn join(
@@ -218,43 +156,4 @@ async fn take_node_id(
         }
     }
     Ok(())
-}
-
-/// Checks that the bucket and the database have the same token. With different buckets, brokers would write records that
-/// the others cannot read.
-pub(crate) async fn check_bucket(
-    bucket: &Bucket,
-    random: &dyn Random,
-    meta: &dyn Meta,
-) -> Result<(), JoinError> {
-    if bucket.is_database() {
-        return check_no_bucket(meta).await;
-    }
-    let (token, is_confirmed) = meta.bucket_token(&new_token(random)).await?;
-    if token == NO_BUCKET_TOKEN {
-        return Err(JoinError::HasNoBucket);
-    }
-    let objects = &bucket.objects;
-    match bucket.call(BucketCall::Get, 0, 2, || objects.get(TOKEN_KEY, 0..64)).await {
-        Ok(stored) if stored == token => {}
-        Ok(_) if !is_confirmed => return Err(JoinError::OtherDatabase),
-        Ok(_) | Err(ObjectError::Missing(_)) if is_confirmed => return Err(JoinError::OtherBucket),
-        Ok(_) | Err(ObjectError::Missing(_)) => {
-            bucket.try_put(TOKEN_KEY, &[Bytes::from(token.clone())], 2).await?;
-        }
-        Err(error) => return Err(error.into()),
-    }
-    if !is_confirmed {
-        meta.confirm_bucket().await?;
-    }
-    Ok(())
-}
-
-/// Checks that the cluster keeps its objects in its database. The first broker decides that.
-async fn check_no_bucket(meta: &dyn Meta) -> Result<(), JoinError> {
-    match meta.bucket_token(NO_BUCKET_TOKEN).await? {
-        (token, _) if token != NO_BUCKET_TOKEN => Err(JoinError::NeedsBucket),
-        (_, false) => Ok(meta.confirm_bucket().await?),
-        (_, true) => Ok(()),
-    }
 }

@@ -2,7 +2,8 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `join` | becoming a member: the node id, and the identity of the bucket |
+//! | `join`, `error` | becoming a member, with a node id |
+//! | `token` | the identity of the bucket |
 //! | `server` | which server of the database to join |
 //! | `mark` | the object that tells copies of the database apart |
 //! | `restore` | taking over after a restore |
@@ -21,6 +22,7 @@ mod assignment;
 mod balance;
 mod busy;
 mod clock;
+mod error;
 mod health;
 mod heartbeats;
 mod join;
@@ -31,6 +33,7 @@ mod server;
 mod shards;
 mod space;
 mod together;
+mod token;
 
 use std::{
     convert::Infallible,
@@ -44,9 +47,9 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
+pub use self::error::JoinError;
 use self::health::Health;
-pub use self::join::JoinError;
-pub(crate) use self::join::{TOKEN_KEY, check_bucket};
+pub(crate) use self::token::{TOKEN_KEY, check_bucket};
 pub(crate) use self::{
     assignment::log_shards,
     balance::{Targets, Wanted},

@@ -6,9 +6,9 @@ use tokio::time::timeout;
 
 use super::{
     JoinError, Previous,
-    join::check_bucket,
     mark::{INTERVAL, Mark, Standing},
     restore::may_be_backup,
+    token::check_bucket,
 };
 use crate::{
     meta::{Lost, Meta},

@@ -2,7 +2,9 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_records::LeaderEpoch;
 use ottla_storage::StateStoreError;
+use thiserror::Error;
 use tokio::time::timeout;
 
 use super::{
@@ -11,11 +13,13 @@ use super::{
     session::too_slow,
 };
 use crate::{
-    import::{Identity, Import, ImportError},
+    membership::JoinError,
     meta::{Lost, Meta},
     objects::IncarnationId,
 };
 
+/// The node id of an import. No broker has it.
+pub(crate) const NODE_ID: i32 = -1;
 /// The time for the first change. It may have to delete millions of rows.
 const BEGIN_MAX: Duration = Duration::from_secs(600);
 /// The error code of a refusal.
@@ -28,7 +32,7 @@ impl Postgres {
         incarnation: IncarnationId,
     ) -> Result<Arc<dyn Meta>, ImportError> {
         let session = self.open_first_primary(incarnation).await?;
-        let (me, node) = (incarnation.0, Import::NODE_ID);
+        let (me, node) = (incarnation.0, NODE_ID);
         // The lock makes a joining broker wait until it can see the fact. An incarnation without connections is over.
         let begin = format!(
             "DO $$ DECLARE other int; content text; BEGIN
@@ -104,4 +108,39 @@ impl Postgres {
         ])
         .await
     }
+}
+
+/// The reasons why an import fails.
+#[derive(Clone, Debug, Error)]
+pub enum ImportError {
+    /// The cluster is in use. Nothing was changed.
+    #[error("{0}")]
+    Refused(String),
+    /// The database or the bucket does not work.
+    #[error(transparent)]
+    Cluster(#[from] JoinError),
+}
+
+impl From<Lost> for ImportError {
+    fn from(lost: Lost) -> Self {
+        Self::Cluster(lost.into())
+    }
+}
+
+impl From<StateStoreError> for ImportError {
+    fn from(error: StateStoreError) -> Self {
+        Lost(error.to_string().into()).into()
+    }
+}
+
+/// The values that a cluster takes over from a broker, besides the rows of its stores.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub cluster_id: Option<String>,
+    /// See [`SecurityStore::decoy_secret`](ottla_storage::SecurityStore::decoy_secret).
+    pub decoy_secret: Option<Vec<u8>>,
+    /// No producer has this id or a greater one.
+    pub next_producer_id: i64,
+    /// The leader epoch of the broker. All leaders get a greater one.
+    pub epoch: LeaderEpoch,
 }

@@ -5,7 +5,12 @@ use std::{io, sync::Arc};
 use ottla_records::Offset;
 use ottla_storage::{DiskFile, Log};
 
-use super::{Cleaner, output::Output, plan::Closed, source::Source};
+use super::{
+    Cleaner,
+    output::Output,
+    plan::Closed,
+    source::{Cut, Source},
+};
 use crate::{
     log::LocalLog,
     segment::{
@@ -16,13 +21,6 @@ use crate::{
         index::{OFFSET_ENTRY, entries_before, read_offset_entry},
     },
 };
-
-/// The first batch that stays.
-#[derive(Clone, Copy)]
-pub(crate) struct Cut {
-    pub(super) at: u64,
-    pub(crate) offset: Offset,
-}
 
 impl Cleaner {
     /// Finds the cut that keeps at most this many bytes, or else the last batch.

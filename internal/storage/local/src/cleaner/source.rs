@@ -9,7 +9,7 @@ use bytes::BytesMut;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, RecordBatch, batch::HEADER_SIZE};
 use ottla_storage::{AbortedSearch, DiskFile, Log, ReadError, compaction::BatchVisibility};
 
-use super::{Cleaner, plan::Closed, shorten::Cut};
+use super::{Cleaner, plan::Closed};
 use crate::{
     arena::Loan,
     log::{LocalLog, LogFile},
@@ -163,4 +163,11 @@ impl<'a> Source<'a> {
             format!("{name} of log {log} is damaged at position {at}: {what}; run `ottla storage check`"),
         )
     }
+}
+
+/// The first batch that stays.
+#[derive(Clone, Copy)]
+pub(crate) struct Cut {
+    pub(super) at: u64,
+    pub(crate) offset: Offset,
 }

@@ -16,7 +16,7 @@ use crate::{
     segment::{
         Segment,
         cleaned::Cleaned,
-        files::{Part, SegmentFiles, parse_name},
+        files::{self, Part, SegmentFiles, parse_name},
         index::{OFFSET_ENTRY, TIME_ENTRY},
         rebuild::{extend_indexes, rebuild},
         swap,
@@ -158,7 +158,7 @@ impl RecoveringLog {
         } else {
             Vec::new()
         };
-        if names.iter().any(|name| swap::is_temporary(name)) {
+        if names.iter().any(|name| files::is_temporary(name)) {
             names = swap::recover(files, id, &names)
                 .and_then(|()| files.disk().list(&dir))
                 .map_err(fail(dir.clone()))?;

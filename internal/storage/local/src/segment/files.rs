@@ -2,18 +2,19 @@
 
 use std::{
     collections::HashMap,
+    hash::Hash,
     io,
     num::NonZeroUsize,
     path::{Path, PathBuf},
     sync::{Arc, Weak},
 };
 
-use lru::LruCache;
+use hashlink::LruCache;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 use parking_lot::Mutex;
 
-use crate::segment::{Segment, swap, writeback::Writeback};
+use crate::segment::{Segment, writeback::Writeback};
 
 /// One of the files of a segment.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -90,7 +91,7 @@ impl OpenFiles {
     /// lock.
     fn keep(&mut self, key: Key, file: Arc<dyn DiskFile>) -> Option<Arc<dyn DiskFile>> {
         self.in_use.remove(&key);
-        let (old, evicted) = self.kept.push(key, file)?;
+        let (old, evicted) = push(&mut self.kept, key, file)?;
         if old != key && Arc::strong_count(&evicted) > 1 {
             if self.in_use.len() >= self.in_use_limit {
                 self.in_use.retain(|_, file| file.strong_count() > 0);
@@ -104,7 +105,7 @@ impl OpenFiles {
     /// Drops a removed file from the cache, and returns it if it is open.
     fn take(&mut self, key: &Key) -> Option<Arc<dyn DiskFile>> {
         let in_use = self.in_use.remove(key);
-        self.kept.pop(key).or_else(|| in_use?.upgrade())
+        self.kept.remove(key).or_else(|| in_use?.upgrade())
     }
 }
 
@@ -112,9 +113,8 @@ impl SegmentFiles {
     /// Creates a cache for the files below `root` that keeps at most `max_open` of them open.
     pub fn new(disk: Arc<dyn Disk>, root: PathBuf, max_open: NonZeroUsize) -> Self {
         let direct_max = (max_open.get() / 8).min(DIRECT_FILES_MAX);
-        let at_least_one = |count| NonZeroUsize::new(count).unwrap_or(NonZeroUsize::MIN);
         let open = OpenFiles {
-            kept: LruCache::new(at_least_one(max_open.get() - direct_max)),
+            kept: LruCache::new(max_open.get() - direct_max),
             in_use: HashMap::new(),
             in_use_limit: 64,
             removals: 0,
@@ -123,7 +123,7 @@ impl SegmentFiles {
             disk,
             root,
             open: Mutex::new(open),
-            direct: Mutex::new(LruCache::new(at_least_one(direct_max))),
+            direct: Mutex::new(LruCache::new(direct_max.max(1))),
             writeback: Writeback::default(),
         }
     }
@@ -187,12 +187,12 @@ impl SegmentFiles {
 
     /// How many files one thread may use at a time. The cache cannot close those, so they must be a small part of it.
     pub(crate) fn at_once_max(&self) -> usize {
-        self.open.lock().kept.cap().get().div_ceil(8).min(AT_ONCE_MAX)
+        self.open.lock().kept.capacity().div_ceil(8).min(AT_ONCE_MAX)
     }
 
     /// How many files stay open for writing past the page cache.
     pub(crate) fn direct_max(&self) -> usize {
-        self.direct.lock().cap().get()
+        self.direct.lock().capacity()
     }
 
     /// Opens the `.log` file of a segment for writing past the page cache.
@@ -201,7 +201,7 @@ impl SegmentFiles {
             return Ok(file.clone());
         }
         let file = self.disk.open(&self.path(log, base, Part::Log), Access::Write, FileKind::Direct)?;
-        let evicted = self.direct.lock().push((log, base), file.clone());
+        let evicted = push(&mut self.direct.lock(), (log, base), file.clone());
         drop(evicted);
         Ok(file)
     }
@@ -275,7 +275,7 @@ impl SegmentFiles {
 
     /// Drops files from the cache after their names were removed or replaced. Returns those that were open.
     pub(crate) fn close(&self, log: LogId, base: Offset, parts: &[Part]) -> Vec<Arc<dyn DiskFile>> {
-        let direct = self.direct.lock().pop(&(log, base));
+        let direct = self.direct.lock().remove(&(log, base));
         drop(direct);
         let mut open = self.open.lock();
         open.removals += 1;
@@ -303,7 +303,7 @@ impl SegmentFiles {
             names => names?,
         };
         for name in names {
-            if swap::is_temporary(&name) {
+            if is_temporary(&name) {
                 self.disk.remove_file(&doomed.join(&name))?;
             }
             let Some((base, part)) = parse_name(&name) else { continue };
@@ -339,7 +339,7 @@ impl SegmentFiles {
     fn close_direct(&self, log: LogId) {
         let mut direct = self.direct.lock();
         let of_log: Vec<_> = direct.iter().map(|(key, _)| *key).filter(|key| key.0 == log).collect();
-        let closed: Vec<_> = of_log.iter().map(|key| direct.pop(key)).collect();
+        let closed: Vec<_> = of_log.iter().map(|key| direct.remove(key)).collect();
         drop((direct, closed));
     }
 
@@ -352,6 +352,13 @@ impl SegmentFiles {
     pub fn disk(&self) -> &Arc<dyn Disk> {
         &self.disk
     }
+}
+
+/// Inserts an entry, and returns the one that it replaces or evicts. `insert` alone would close an evicted file under the lock.
+fn push<K: Copy + Eq + Hash, V>(cache: &mut LruCache<K, V>, key: K, value: V) -> Option<(K, V)> {
+    let must_evict = cache.len() == cache.capacity() && !cache.contains_key(&key);
+    let evicted = if must_evict { cache.remove_lru() } else { None };
+    cache.insert(key, value).map(|replaced| (key, replaced)).or(evicted)
 }
 
 /// Parses the name of a log's directory. Other spellings of a number, such as `+7` or `007`, are not log ids.
@@ -371,6 +378,18 @@ pub fn parse_name(name: &Path) -> Option<(Offset, Part)> {
     let part = Part::ALL.into_iter().find(|part| part.suffix() == suffix)?;
     let digits = base.len() == 20 && base.bytes().all(|byte| byte.is_ascii_digit());
     digits.then(|| Some((Offset(base.parse().ok()?), part)))?
+}
+
+/// Whether a file in a log's directory belongs to an unfinished swap.
+pub fn is_temporary(name: &Path) -> bool {
+    committed_base(name).is_some()
+        || (name.extension().is_some_and(|it| it == "new") && parse_name(&name.with_extension("")).is_some())
+}
+
+/// The base offset in the name of a `.swap` file.
+pub fn committed_base(name: &Path) -> Option<Offset> {
+    name.extension().filter(|it| *it == "swap")?;
+    Some(parse_name(&name.with_extension(Part::Cleaned.suffix()))?.0)
 }
 
 #[cfg(test)]

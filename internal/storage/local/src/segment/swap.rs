@@ -19,7 +19,7 @@ use ottla_storage::{Access, Disk, FileKind};
 
 use super::{
     cleaned::Cleaned,
-    files::{Part, SegmentFiles, file_name, parse_name},
+    files::{Part, SegmentFiles, committed_base, file_name, is_temporary, parse_name},
     walk::{Found, Walk},
 };
 
@@ -29,18 +29,6 @@ pub type SegmentPaths = SortedMap<Offset, HashMap<Part, PathBuf>>;
 /// The path of a file before it gets its name.
 pub(crate) fn new_path(files: &SegmentFiles, log: LogId, base: Offset, part: Part) -> PathBuf {
     files.path(log, base, part).with_added_extension("new")
-}
-
-/// Whether a file in a log's directory belongs to an unfinished swap.
-pub fn is_temporary(name: &Path) -> bool {
-    committed_base(name).is_some()
-        || (name.extension().is_some_and(|it| it == "new") && parse_name(&name.with_extension("")).is_some())
-}
-
-/// The base offset in the name of a `.swap` file.
-pub fn committed_base(name: &Path) -> Option<Offset> {
-    name.extension().filter(|it| *it == "swap")?;
-    Some(parse_name(&name.with_extension(Part::Cleaned.suffix()))?.0)
 }
 
 /// Decides that the new files count.

@@ -14,7 +14,7 @@ use std::{
 use super::{error::StateError, files::copy_owner};
 use crate::{
     disk::RealDisk,
-    local::STATE_FILE,
+    file_names::STATE_FILE,
     watermark::{STATE_MARK, Watermark, unless_full},
 };
 

@@ -8,7 +8,7 @@ mod stores;
 mod writer;
 
 use std::{
-    io::{self, ErrorKind, IoSlice},
+    io::{self, ErrorKind},
     path::Path,
 };
 
@@ -22,8 +22,8 @@ pub(crate) use self::{
 };
 use crate::{
     bad_blocks::read_around_bad_blocks,
-    disk::RealDisk,
-    local::STATE_FILE,
+    disk::{RealDisk, replace_file},
+    file_names::STATE_FILE,
     state::{StateDb, StateError},
 };
 
@@ -74,21 +74,6 @@ fn read(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; file.len()?.min(BYTES_MAX) as usize];
     read_around_bad_blocks(file.as_ref(), &mut bytes, 0)?;
     Ok(bytes)
-}
-
-/// Durably replaces a file in one step, through `NAME.new`.
-pub(crate) fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) -> io::Result<()> {
-    let new = dir.join(name).with_added_extension("new");
-    match disk.remove_file(&new) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {}
-        removed => removed?,
-    }
-    let file = disk.open(&new, Access::CreateNew, FileKind::Cached)?;
-    // The remains of a failed write must not hold space on a full disk.
-    file.write_all_at(&[IoSlice::new(text.as_bytes())], 0).inspect_err(|_| drop(disk.remove_file(&new)))?;
-    file.sync()?;
-    disk.rename(&new, &dir.join(name))?;
-    Ok(disk.sync_dir(dir)?)
 }
 
 fn unusable(dir: &Path, error: io::Error) -> StateError {

@@ -17,10 +17,10 @@ use ottla_storage::{
 };
 use tokio::sync::oneshot;
 
-use super::{Facts, TOPIC_LIST, TopicList, read, replace_file};
+use super::{Facts, TOPIC_LIST, TopicList, read};
 use crate::{
-    access_file::write_access, causes::DISK_UNRELIABLE, faults::Faults, full_disk::is_full, space::Space,
-    state::StateDb,
+    access_file::write_access, causes::DISK_UNRELIABLE, disk::replace_file, faults::Faults,
+    full_disk::is_full, space::Space, state::StateDb,
 };
 
 /// A file of up to this many bytes is never written again only to drop deleted topics.

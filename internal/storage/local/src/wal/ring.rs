@@ -19,6 +19,7 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
     arena::Piece,
+    disk::write_zeros,
     full_disk::is_full,
     wal::{
         doorbell::Doorbell,
@@ -31,9 +32,6 @@ pub(crate) const FILE_LEN: u64 = 8 << 20;
 
 /// How long the keeper waits before it looks again for a file that the WAL thread needs.
 const WANTED_WAIT: Duration = Duration::from_millis(1);
-
-/// How many zeros to write at a time when preparing a file.
-const ZEROS: usize = 1 << 20;
 
 /// The lengths of the files and of the whole ring.
 #[derive(Clone, Copy, Debug)]
@@ -477,18 +475,6 @@ pub fn path(dir: &Path, number: u64) -> PathBuf {
 pub fn number_of(name: &Path) -> Option<u64> {
     let name = name.to_str()?.strip_suffix(".wal")?;
     (name.len() == 10).then(|| name.parse().ok())?
-}
-
-/// Writes `len` zeros at position `at`. Both must be multiples of [`BLOCK`].
-pub(crate) fn write_zeros(file: &dyn DiskFile, mut at: u64, len: u64) -> io::Result<()> {
-    let zeros = Piece::standalone(usize::try_from(len).unwrap_or(ZEROS).min(ZEROS));
-    let end = at + len;
-    while at < end {
-        let part = usize::try_from(end - at).unwrap_or(ZEROS).min(zeros.len());
-        file.write_all_at(&[IoSlice::new(&zeros.as_slice()[..part])], at)?;
-        at += part as u64;
-    }
-    Ok(())
 }
 
 /// The length of a record with this many entries and `data` bytes of batches, which are padded to whole

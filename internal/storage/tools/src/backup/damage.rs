@@ -5,7 +5,6 @@
 //! damage stops several attempts in the same state.
 
 use std::{
-    fmt,
     hash::{BuildHasher, Hash},
     path::{Path, PathBuf},
 };
@@ -14,48 +13,16 @@ use ottla_storage_local::{
     CheckpointError, RecoveryError, STATE_FILE, StateError, WalError, formats::backup_marks::UNFINISHED_STATE,
 };
 
-use super::{Backup, BackupError};
+use super::{
+    Backup, BackupError,
+    error::{Finding, Findings},
+};
 use crate::inspect::{InspectError, check_with_state};
 
 /// So many attempts must meet the same obstacle. A healthy broker can cause two: when it creates a file, and when it removes it.
 const REPEATS: u32 = 3;
 /// The most findings that an error lists.
 const FINDINGS_MAX: usize = 10;
-
-/// A damaged or missing file.
-#[derive(Debug, Hash)]
-pub struct Finding {
-    pub path: PathBuf,
-    /// The byte at which the damage begins.
-    pub at: Option<u64>,
-    pub what: String,
-}
-
-impl Finding {
-    pub(super) fn new(path: &Path, at: Option<u64>, what: &str) -> Self {
-        Self { path: path.into(), at, what: what.into() }
-    }
-}
-
-/// The first findings, and the number of the others.
-#[derive(Debug, Default)]
-pub struct Findings {
-    pub first: Vec<Finding>,
-    pub more: u64,
-}
-
-impl fmt::Display for Findings {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for Finding { path, at, what } in &self.first {
-            let at = at.map(|at| format!(" at byte {at}")).unwrap_or_default();
-            write!(f, "\n  {}{at}: {what}", path.display())?;
-        }
-        if self.more > 0 {
-            write!(f, "\n  and {} more", self.more)?;
-        }
-        Ok(())
-    }
-}
 
 impl From<Finding> for BackupError {
     fn from(finding: Finding) -> Self {

@@ -1,7 +1,7 @@
 //! Why a backup failed.
 
 use std::{
-    io,
+    fmt, io,
     path::{Path, PathBuf},
 };
 
@@ -11,7 +11,6 @@ use ottla_storage_local::{
 };
 use thiserror::Error;
 
-use super::damage::Findings;
 use crate::inspect::InspectError;
 
 /// Why a data directory could not be copied.
@@ -65,4 +64,39 @@ pub enum BackupError {
 pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> BackupError {
     let path = path.to_path_buf();
     move |error| BackupError::Io { path, error }
+}
+
+/// A damaged or missing file.
+#[derive(Debug, Hash)]
+pub struct Finding {
+    pub path: PathBuf,
+    /// The byte at which the damage begins.
+    pub at: Option<u64>,
+    pub what: String,
+}
+
+impl Finding {
+    pub(super) fn new(path: &Path, at: Option<u64>, what: &str) -> Self {
+        Self { path: path.into(), at, what: what.into() }
+    }
+}
+
+/// The first findings, and the number of the others.
+#[derive(Debug, Default)]
+pub struct Findings {
+    pub first: Vec<Finding>,
+    pub more: u64,
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for Finding { path, at, what } in &self.first {
+            let at = at.map(|at| format!(" at byte {at}")).unwrap_or_default();
+            write!(f, "\n  {}{at}: {what}", path.display())?;
+        }
+        if self.more > 0 {
+            write!(f, "\n  and {} more", self.more)?;
+        }
+        Ok(())
+    }
 }

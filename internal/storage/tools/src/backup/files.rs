@@ -6,10 +6,7 @@ use std::{
     path::Path,
 };
 
-use super::{
-    damage::Finding,
-    error::{BackupError, failed},
-};
+use super::error::{BackupError, Finding, failed};
 use crate::SEGMENT_BYTES_DONE;
 
 /// How much is copied between two reports of progress.

@@ -54,8 +54,8 @@ use ottla_storage_local::{
 
 pub use self::error::BackupError;
 use self::{
-    damage::{Finding, finding_of},
-    error::failed,
+    damage::finding_of,
+    error::{Finding, failed},
     files::remove_all_files,
     pinned::{OpenFiles, Version},
 };

@@ -29,7 +29,12 @@ use ottla_storage_local::{
     },
 };
 
-use super::{Backup, BackupError, damage::Finding, error::failed, files::remove_all_files, names};
+use super::{
+    Backup, BackupError,
+    error::{Finding, failed},
+    files::remove_all_files,
+    names,
+};
 
 /// How many snapshots one attempt may discard because of transactions.
 const SNAPSHOTS: u32 = 5000;

@@ -15,7 +15,7 @@ use crate::{
     connection::{Call, Connection},
     error::{Error, Result},
     memory::Frame,
-    server::Shared,
+    shared::Shared,
     translation::Room,
 };
 

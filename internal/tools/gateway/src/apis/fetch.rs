@@ -6,12 +6,12 @@
 use std::{collections::HashMap, hash::BuildHasher, mem, sync::Arc};
 
 use bytes::Bytes;
+use ottla_budget::{Budget, Reservation};
 use ottla_protocol::{
     ErrorCode, Records,
     messages::fetch::{FetchRequest, FetchResponse},
 };
 use ottla_records::{ConvertError, MessageFormat, Offset};
-use ottla_storage::{Budget, Reservation};
 use parking_lot::Mutex;
 
 use super::{NEWEST_OLD_ERROR, fetched_records::Wanted, known_error, partition_map::PartitionMap};
@@ -20,7 +20,7 @@ use crate::{
     error::{Error, Result},
     memory::{Frame, hurry},
     peer::Head,
-    server::Shared,
+    shared::Shared,
     translation::Room,
 };
 
@@ -182,7 +182,7 @@ impl Attempt {
     }
 
     fn bytes_max(&self) -> usize {
-        RESPONSE_BYTES_MAX.min(self.shared.memory.responses.budget.total() / 8)
+        RESPONSE_BYTES_MAX.min(self.shared.memory.fetch_bytes_max)
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{Result, TransferError};
 const GAP_MAX: i64 = 1 << 40;
 
 /// The segments of a log.
-pub(crate) struct KafkaLog {
+pub struct KafkaLog {
     pub(crate) dir: PathBuf,
     /// The first offset to read.
     pub(crate) start: Offset,
@@ -28,7 +28,7 @@ pub(crate) struct KafkaLog {
 }
 
 /// The contents that a reader of a log finds.
-pub(crate) enum Event<'a> {
+pub enum Event<'a> {
     /// A segment with this base offset begins.
     Segment(Offset),
     /// An intact batch that ends after the log start.
@@ -41,7 +41,7 @@ pub(crate) enum Event<'a> {
 
 impl KafkaLog {
     /// Finds the segments. An interrupted compaction counts if all its files have gone from `.cleaned` to `.swap`.
-    pub(crate) fn open(dir: &Path) -> Result<Self> {
+    pub fn open(dir: &Path) -> Result<Self> {
         let names = names(dir)?;
         let with = |suffix: &'static str| {
             names
@@ -66,7 +66,7 @@ impl KafkaLog {
         Ok(Self { dir: dir.into(), start, recovery_point: Offset::ZERO, cleaned_end: Offset::ZERO, segments })
     }
 
-    pub(crate) fn read(&self, each: &mut dyn FnMut(Event<'_>) -> Result<()>) -> Result<()> {
+    pub fn read(&self, each: &mut dyn FnMut(Event<'_>) -> Result<()>) -> Result<()> {
         self.read_from(self.start, each)
     }
 
@@ -122,7 +122,7 @@ impl KafkaLog {
 }
 
 /// Calls `each` with the records of a batch from `path`. It returns `None` for a record that it cannot read.
-pub(crate) fn records(
+pub fn records(
     path: &Path,
     batch: &RecordBatch,
     each: &mut dyn FnMut(&Record<'_>) -> Option<()>,

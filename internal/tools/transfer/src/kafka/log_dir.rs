@@ -19,20 +19,20 @@ use super::NUMBER_MAX;
 use crate::{Result, TransferError};
 
 /// The file with the ids of the cluster, the broker and the directory.
-pub(crate) const META: &str = "meta.properties";
+pub const META: &str = "meta.properties";
 /// The file with the log start offsets that lie within a segment.
-pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
+pub const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// The file with the offsets before which the logs are durable.
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 /// The file with the offsets before which Kafka has compacted the logs.
 const CLEANED_ENDS: &str = "cleaner-offset-checkpoint";
 /// The file with the topic id, in the directory of a partition.
-pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
+pub const PARTITION_METADATA: &str = "partition.metadata";
 /// The most bytes of a text file that are read.
 const TEXT_MAX: u64 = 64 << 20;
 
 /// A directory of a stopped Kafka.
-pub(crate) struct LogDir {
+pub struct LogDir {
     pub(crate) path: PathBuf,
     pub(crate) cluster_id: Option<String>,
     pub(crate) broker: i32,
@@ -48,7 +48,7 @@ pub(crate) struct LogDir {
 }
 
 impl LogDir {
-    pub(crate) fn open(path: &Path) -> Result<Self> {
+    pub fn open(path: &Path) -> Result<Self> {
         fs::read_dir(path).map_err(failed(path))?;
         let meta = read_text(&path.join(META))?;
         let broker = value(&meta, "node.id").or(value(&meta, "broker.id")).and_then(|id| id.parse().ok());
@@ -99,7 +99,7 @@ pub(crate) fn lock(dir: &Path) -> Result<Option<File>> {
 }
 
 /// The topic id in the directory of a partition. Kafka has written it since 2.8, before the first record.
-pub(crate) fn topic_id(partition: &Path) -> Result<Option<TopicId>> {
+pub fn topic_id(partition: &Path) -> Result<Option<TopicId>> {
     let text = read_text(&partition.join(PARTITION_METADATA))?;
     Ok(value(&text, "topic_id").and_then(|id| id.parse().ok()).filter(|id| *id != TopicId::ZERO))
 }

@@ -19,7 +19,7 @@ pub(crate) const DIR: &str = "__cluster_metadata-0";
 const FOOTER: ControlRecord = ControlRecord::Other { type_id: 4 };
 
 /// Returns the state, and the epoch and offset that it has reached.
-pub(crate) fn read(dir: &Path) -> Result<(Metadata, (LeaderEpoch, Offset))> {
+pub fn read(dir: &Path) -> Result<(Metadata, (LeaderEpoch, Offset))> {
     let (mut metadata, mut epoch, mut next) = (Metadata::default(), LeaderEpoch(0), Offset::ZERO);
     let snapshot = |name: &String| {
         let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;

@@ -21,7 +21,7 @@ pub(crate) const PARTITIONS: usize = 50;
 type Commits = SortedMap<(String, String, i32), Commit>;
 
 /// A committed offset.
-pub(crate) struct Commit {
+pub struct Commit {
     pub(crate) offset: Offset,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) metadata: String,
@@ -33,14 +33,14 @@ pub(crate) struct Commit {
 
 /// The state of one partition of the topic.
 #[derive(Default)]
-pub(crate) struct Offsets {
-    pub(crate) committed: Commits,
+pub struct Offsets {
+    pub committed: Commits,
     pending: SortedMap<ProducerId, Commits>,
 }
 
 impl Offsets {
     /// Applies the next batch of the log in `dir`.
-    pub(crate) fn apply(&mut self, dir: &Path, batch: &RecordBatch) -> Result<()> {
+    pub fn apply(&mut self, dir: &Path, batch: &RecordBatch) -> Result<()> {
         let header = batch.header();
         if !header.is_control() {
             let transaction = header.is_transactional().then_some(header.producer_id);

@@ -138,7 +138,8 @@ fn controller(scrape: &mut Scrape) {
 }
 
 fn server(Scrape { out, broker, topics, view, .. }: &mut Scrape) {
-    let led = topics.all().flat_map(|topic| &topic.partitions).filter(|log| broker.leads(log)).count();
+    let led =
+        topics.all().flat_map(|topic| &topic.partitions).filter(|log| broker.ownership().leads(log)).count();
     for name in ["kafka_server_replicamanager_leadercount", "kafka_server_replicamanager_partitioncount"] {
         out.gauge(name, "The partitions that this broker leads.").value(&led);
     }
@@ -152,12 +153,12 @@ fn server(Scrape { out, broker, topics, view, .. }: &mut Scrape) {
         begin(out, name, "Always 0.").value(&0);
     }
     out.gauge("kafka_server_kafkaserver_brokerstate", "3 while the broker serves clients.")
-        .known(broker.is_in_touch().then_some(RUNNING));
+        .known(broker.ownership().is_in_touch().then_some(RUNNING));
     out.gauge(
         "kafka_log_logcleanermanager_uncleanable_partitions_count",
         "Partitions whose latest compaction failed.",
     )
-    .value(&broker.storage().metrics().compaction_failing);
+    .value(&broker.env().storage_metrics().compaction_failing);
     let (read, written) = process::disk_bytes().unzip();
     out.gauge(
         "kafka_server_kafkaserver_linux_disk_read_bytes",
@@ -200,7 +201,7 @@ async fn topics(scrape: &mut Scrape, totals: &[u64]) {
         scrape.out.counter(name, help).known(totals.get(at).copied());
         for topic in topics.all() {
             let count = counter(topic);
-            if count > 0 || topic.partitions.iter().any(|log| scrape.broker.leads(log)) {
+            if count > 0 || topic.partitions.iter().any(|log| scrape.broker.ownership().leads(log)) {
                 scrape.sample(&[("topic", &topic.name)], &count).await;
             }
         }

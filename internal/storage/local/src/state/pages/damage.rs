@@ -3,7 +3,7 @@
 use ottla_lean::SortedSet;
 use ottla_storage::Damage;
 
-use crate::local::STATE_FILE;
+use crate::file_names::STATE_FILE;
 
 /// The most bad pages that are remembered.
 const PAGES_MAX: usize = 1000;

@@ -4,13 +4,13 @@ use std::io;
 
 use ottla_lean::SortedMap;
 
-use super::seal::{PAGE, Seal};
+use super::seal::{PAGE, Seal, checksum};
 
 /// Length of the file's header in bytes.
-pub(in crate::state) const HEADER: usize = 32;
+pub const HEADER: usize = 32;
 /// Length of the header before each page, in bytes.
-pub(in crate::state) const FRAME_HEADER: usize = 24;
-pub(super) const FRAME: usize = FRAME_HEADER + PAGE;
+pub const FRAME_HEADER: usize = 24;
+pub const FRAME: usize = FRAME_HEADER + PAGE;
 /// The magic number of a journal whose checksums are little-endian.
 const MAGIC: u32 = 0x377f_0682;
 /// How many frames are read at a time.
@@ -86,16 +86,6 @@ pub(super) fn size_at_commit(frame: &[u8]) -> Option<u32> {
 }
 
 /// The number at a position of one of SQLite's headers.
-pub(super) fn number(header: &[u8], at: usize) -> u32 {
+pub fn number(header: &[u8], at: usize) -> u32 {
     u32::from_be_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]])
-}
-
-/// Continues SQLite's checksum of the journal.
-pub(super) fn checksum([mut first, mut second]: [u32; 2], bytes: &[u8]) -> [u32; 2] {
-    for words in bytes.as_chunks().0 {
-        let words = u64::from_le_bytes(*words);
-        first = first.wrapping_add(words as u32).wrapping_add(second);
-        second = second.wrapping_add((words >> 32) as u32).wrapping_add(first);
-    }
-    [first, second]
 }

@@ -3,10 +3,8 @@
 //! SQLite computes the checksum of a journal frame before the VFS can seal its page. That checksum is linear, so the last
 //! eight bytes of a seal cancel the others out. To SQLite, each seal then counts like zeros.
 
-use super::journal::checksum;
-
 /// Length of a page in bytes.
-pub(in crate::state) const PAGE: usize = 4096;
+pub const PAGE: usize = 4096;
 /// SQLite never writes this page.
 pub(in crate::state) const LOCK_PAGE: u32 = (1 << 30) / PAGE as u32 + 1;
 /// Length of a seal in bytes. SQLite reserves them at the end of each page.
@@ -19,7 +17,7 @@ pub(in crate::state) const SEALED_VERSION: usize = 8;
 pub(super) const BUILT: u64 = 1;
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(in crate::state) struct Seal {
+pub struct Seal {
     /// The number of the commit that wrote the page. Each commit writes page 1.
     pub(in crate::state) commit: u64,
     /// In page 1, the wrapping sum of the [`term`] of each page. Otherwise 0.
@@ -34,13 +32,13 @@ impl Seal {
         (seal.commit >= BUILT && seal.encode(page, number) == page[PAGE - SEAL..]).then_some(seal)
     }
 
-    pub(super) fn unverified(page: &[u8; PAGE]) -> Self {
+    pub fn unverified(page: &[u8; PAGE]) -> Self {
         let (fields, _) = page[PAGE - SEAL..].as_chunks();
         Self { commit: u64::from_le_bytes(fields[0]), sum: u64::from_le_bytes(fields[1]) }
     }
 
     /// A copy of the page with this seal.
-    pub(super) fn put_on(self, page: &[u8; PAGE], number: u32) -> [u8; PAGE] {
+    pub fn put_on(self, page: &[u8; PAGE], number: u32) -> [u8; PAGE] {
         let mut sealed = *page;
         sealed[PAGE - SEAL..].copy_from_slice(&self.encode(page, number));
         sealed
@@ -80,4 +78,14 @@ pub(in crate::state) fn promises_seals(header: &[u8]) -> bool {
     let (reserved, is_ours) = (usize::from(header[20]), header[68..] == APPLICATION_ID.to_be_bytes());
     let version = u32::from_be_bytes([header[60], header[61], header[62], header[63]]) as usize;
     reserved == SEAL || (is_ours && (reserved > 0 || version >= SEALED_VERSION))
+}
+
+/// Continues SQLite's checksum of the journal.
+pub fn checksum([mut first, mut second]: [u32; 2], bytes: &[u8]) -> [u32; 2] {
+    for words in bytes.as_chunks().0 {
+        let words = u64::from_le_bytes(*words);
+        first = first.wrapping_add(words as u32).wrapping_add(second);
+        second = second.wrapping_add((words >> 32) as u32).wrapping_add(first);
+    }
+    [first, second]
 }

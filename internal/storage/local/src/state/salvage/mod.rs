@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     disk::RealDisk,
-    local::STATE_FILE,
+    file_names::STATE_FILE,
     topic_list::{self, TopicList, write_topic_list},
     watermark::{STATE_MARK, Watermark},
 };

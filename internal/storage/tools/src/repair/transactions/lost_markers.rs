@@ -4,34 +4,16 @@
 
 use std::collections::{HashMap, HashSet};
 
-use bytes::Bytes;
 use ottla_lean::SortedMap;
-use ottla_records::{
-    BatchHeader, LeaderEpoch, Offset, Outcome, ProducerInstance, TimestampMs,
-    control::{abort_batch, commit_batch},
-};
+use ottla_records::{BatchHeader, Offset, Outcome, ProducerInstance};
 use ottla_storage_local::formats::segment::SegmentFiles;
 
 use super::{
-    TransactionEpochs, batches,
+    TransactionEpochs,
+    batches::{self, RestoredMarker},
     recorded::{Recorded, RecordedTransactions},
 };
 use crate::repair::{error::RepairError, log::LogPlan};
-
-/// A marker that takes the place of a lost one.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::repair) struct RestoredMarker {
-    producer: ProducerInstance,
-    outcome: Outcome,
-    timestamp: TimestampMs,
-}
-
-impl RestoredMarker {
-    pub(in crate::repair) fn to_batch(self, offset: Offset, epoch: LeaderEpoch) -> Bytes {
-        let batch = if self.outcome == Outcome::Commit { commit_batch } else { abort_batch };
-        batch(offset, epoch, self.timestamp, (self.producer.id, self.producer.epoch), epoch.0)
-    }
-}
 
 /// A transaction whose commit or abort marker was lost.
 #[derive(Clone, Copy, Debug)]

@@ -17,7 +17,8 @@ use ottla_storage_local::formats::{recovery::LogTransactions, segment::SegmentFi
 
 pub(crate) use self::undecided::aborted_row;
 pub(super) use self::{
-    lost_markers::{Guess, RestoredMarker, UnknownOutcome},
+    batches::RestoredMarker,
+    lost_markers::{Guess, UnknownOutcome},
     undecided::abort_undecided,
     without_id::end_without_id,
 };

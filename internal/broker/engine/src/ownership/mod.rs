@@ -1,18 +1,23 @@
 //! Tells which broker serves each log, group and transaction.
 //!
-//! A broker that runs alone is a cluster of one, and owns all shards. So protocol adapters use these functions for both.
+//! A broker that runs alone is a cluster of one: see `alone.rs`. So the protocols use the same calls for both. The functions that
+//! run for each request return early on such a broker, so they take no lock.
+
+mod alone;
 
 use std::{io, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use ottla_lean::SortedMap;
-use ottla_records::LeaderEpoch;
+use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{
-    Cluster, ClusterView, Leader, Log, Node, PeerService, SHARDS, Shard, Storage, Tenure, Versions,
+    AppendError, BoxFuture, Cluster, ClusterView, Log, LogProducers, Node, PeerService, Shard, Storage,
+    Tenure, Versions,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use self::alone::Alone;
 use crate::{LiveSettings, Topic, settings::BrokerSettings};
 
 /// How long the deletion of a topic waits for the other brokers. One of them may be frozen.
@@ -34,24 +39,53 @@ pub struct Ownership {
     settings: Arc<LiveSettings>,
     /// In a cluster, the versions of the stored state that the broker has adopted.
     pub(crate) followed: Mutex<Versions>,
-    /// The view while there is no cluster.
-    view_of_one: Arc<ClusterView>,
+    /// Stands in for the cluster if the storage has none.
+    alone: Alone,
+    is_alone: bool,
 }
 
 impl Ownership {
     pub(crate) fn new(storage: Arc<dyn Storage>, settings: Arc<LiveSettings>, followed: Versions) -> Self {
-        let view_of_one = Arc::new(view_of_one(&settings.broker(), storage.leader_epoch()));
-        Self { storage, settings, followed: Mutex::new(followed), view_of_one }
+        let own = settings.broker();
+        let alone = Alone::new(own.node_id, own.cluster.zone.clone(), storage.leader_epoch());
+        Self {
+            is_alone: storage.cluster().is_none(),
+            alone,
+            storage,
+            settings,
+            followed: Mutex::new(followed),
+        }
     }
 
-    /// The cluster, unless this broker runs alone.
-    pub fn cluster(&self) -> Option<&dyn Cluster> {
-        self.storage.cluster()
+    /// The calls to the cluster and its other brokers.
+    pub fn peers(&self) -> &dyn Cluster {
+        self.storage.cluster().unwrap_or(&self.alone)
     }
 
     /// The brokers, and the leader of each shard.
     pub fn view(&self) -> Arc<ClusterView> {
-        self.cluster().map_or_else(|| self.view_of_one.clone(), Cluster::view)
+        self.peers().view()
+    }
+
+    /// The brokers of version 0.2.0, which answer no calls. While this broker is no member, it lists all brokers.
+    pub fn older_brokers(&self, view: &ClusterView) -> Vec<i32> {
+        view.nodes.iter().map(|node| node.id).filter(|id| !self.peers().answers_calls(*id)).collect()
+    }
+
+    /// Whether another broker may have just created a topic or a schema that this one does not know yet.
+    pub fn may_lag(&self) -> bool {
+        !self.is_alone
+    }
+
+    /// Whether brokers may serve the readers of logs that they do not lead.
+    pub fn has_followers(&self) -> bool {
+        !self.is_alone && self.settings.broker().cluster.reads_in_zone
+    }
+
+    /// The settings, if brokers stand in for the leaders in other zones. Without a bucket, all records cross zones on their way
+    /// to the database anyway.
+    pub fn zone_settings(&self) -> Option<Arc<BrokerSettings>> {
+        (!self.is_alone).then(|| self.settings.broker()).filter(|it| it.cluster.bucket.is_some())
     }
 
     /// Groups the brokers that may serve readers by zone, from their ids and zones. Also returns how many replicas each partition
@@ -61,7 +95,7 @@ impl Ownership {
         brokers: impl Iterator<Item = (i32, Option<&'a str>)>,
     ) -> Option<(SortedMap<String, Vec<i32>>, usize)> {
         let (mut by_zone, settings) = (SortedMap::<String, Vec<i32>>::new(), self.settings.broker());
-        let cluster = self.cluster().filter(|_| settings.cluster.reads_in_zone)?;
+        let cluster = self.has_followers().then(|| self.peers())?;
         for (node, zone) in brokers {
             if node != settings.node_id && !cluster.answers_calls(node) {
                 return None;
@@ -74,25 +108,25 @@ impl Ownership {
         (by_zone.len() > 1).then_some((by_zone, least_replicas))
     }
 
-    /// The place of the records.
+    /// The directory or the bucket that holds the records.
     ///
     /// # Errors
     /// If the file system does not tell its size.
     pub fn log_dir(&self) -> io::Result<LogDir> {
-        if self.cluster().is_some() {
+        if !self.is_alone {
             let name = self.settings.broker().cluster.bucket.as_deref().unwrap_or("database").into();
             return Ok(LogDir { name, total_bytes: None, free_bytes: None });
         }
         let dir = self.storage.data_dir()?;
         let name = dir.path.to_string_lossy().into();
-        // A quota or the storage's reserve can refuse records although the file system reports room.
+        // A quota or the storage's reserve can refuse records although the file system reports free space.
         let free_bytes = if self.storage.metrics().is_disk_full { 0 } else { dir.free_bytes };
         Ok(LogDir { name, total_bytes: Some(dir.total_bytes), free_bytes: Some(free_bytes) })
     }
 
     /// The leader epoch of a shard, if this broker serves it.
     pub fn epoch(&self, shard: Shard) -> Option<LeaderEpoch> {
-        self.cluster().map_or_else(|| Some(self.leader_epoch()), |cluster| cluster.epoch(shard))
+        self.peers().epoch(shard)
     }
 
     /// Whether clients take this broker for the leader of shards that it does not serve yet.
@@ -109,15 +143,12 @@ impl Ownership {
 
     /// The leader epoch. It rises with each start. In a cluster, only [`leader_epoch_of`](Self::leader_epoch_of) has a meaning.
     pub fn leader_epoch(&self) -> LeaderEpoch {
-        self.storage.leader_epoch()
+        self.alone.epoch
     }
 
     /// The leader epoch of a log, if this broker leads it.
     pub fn leader_epoch_of(&self, log: &Arc<dyn Log>) -> Option<LeaderEpoch> {
-        match self.cluster() {
-            Some(cluster) => cluster.epoch(Shard::of_log(log.id())),
-            None => Some(self.leader_epoch()),
-        }
+        if self.is_alone { Some(self.alone.epoch) } else { self.epoch(Shard::of_log(log.id())) }
     }
 
     /// Whether this broker leads a log. It knows the offsets and the size of no other.
@@ -127,7 +158,29 @@ impl Ownership {
 
     /// Whether this broker leads all partitions of a topic.
     pub fn leads_all(&self, topic: &Topic) -> bool {
-        self.cluster().is_none() || topic.partitions.iter().all(|log| self.leads(log))
+        self.is_alone || topic.partitions.iter().all(|log| self.leads(log))
+    }
+
+    /// Has the leader of a log delete its records before an offset. Returns the new log start.
+    pub fn delete_records(
+        &self,
+        log: &Arc<dyn Log>,
+        before: Offset,
+    ) -> BoxFuture<Result<Offset, AppendError>> {
+        if self.leads(log) {
+            self.storage.delete_records(log, before)
+        } else {
+            self.peers().delete_records_at_leader(log.id(), Some(before))
+        }
+    }
+
+    /// The idempotent producers and the open transactions of a log, as its leader knows them.
+    pub async fn producers(&self, log: &Arc<dyn Log>) -> Result<LogProducers, AppendError> {
+        if self.leads(log) {
+            Ok((self.storage.producers(log).await, log.open_transactions()))
+        } else {
+            self.peers().producers_at_leader(log.id()).await
+        }
     }
 
     /// Whether this broker coordinates the group or the transactional id with this name.
@@ -137,31 +190,30 @@ impl Ownership {
 
     /// Whether the broker owns all shards from its start to its end.
     pub(crate) fn owns_all_shards(&self) -> bool {
-        self.cluster().is_none()
+        self.is_alone
     }
 
     /// The right to coordinate a group or a transactional id, if this broker has it.
     pub(crate) fn tenure(&self, name: &str) -> Option<Tenure> {
-        match self.cluster() {
-            Some(cluster) => cluster.tenure(Shard::of_name(name)).filter(|_| self.is_in_step(cluster)),
-            None => Some(Tenure::default()),
+        if self.is_alone {
+            return Some(Tenure::default());
         }
+        self.peers().tenure(Shard::of_name(name)).filter(|_| self.is_in_step())
     }
 
     /// Whether the broker knows the current leaders, topics and permissions. Otherwise it must not answer clients.
     pub fn is_in_touch(&self) -> bool {
-        self.cluster().is_none_or(|cluster| !cluster.view().is_outdated && self.is_in_step(cluster))
+        self.is_alone || (!self.view().is_outdated && self.is_in_step())
     }
 
     /// Whether the broker has read all topics since it last joined. Until then, it could deny offsets that a group has.
-    fn is_in_step(&self, cluster: &dyn Cluster) -> bool {
-        self.followed.lock().incarnation == cluster.view().versions.incarnation
+    fn is_in_step(&self) -> bool {
+        self.followed.lock().incarnation == self.view().versions.incarnation
     }
 
     /// Waits until the other brokers have caught up, but does not wait long.
     pub(crate) async fn let_others_catch_up(&self) {
-        let Some(cluster) = self.cluster() else { return };
-        let (view, own) = (cluster.view(), self.settings.broker().node_id);
+        let (cluster, view, own) = (self.peers(), self.view(), self.settings.broker().node_id);
         let ask =
             |node: &Node| cluster.ask(node.id, PeerService::Engine, CATCH_UP.into(), OTHER_BROKERS_WAIT_MAX);
         let calls = Vec::from_iter(view.nodes.iter().filter(|node| node.id != own).map(ask));
@@ -170,7 +222,7 @@ impl Ownership {
 
     /// The broker that the cluster has chosen for MQTT.
     pub(crate) fn mqtt_node(&self) -> Option<i32> {
-        self.cluster()?.owner_of_together()
+        self.peers().owner_of_together()
     }
 }
 
@@ -183,7 +235,7 @@ pub(crate) struct ShardWatch {
 
 impl ShardWatch {
     pub(crate) fn new(ownership: &Ownership) -> Self {
-        let mut changes = ownership.cluster().map(Cluster::changes);
+        let mut changes = (!ownership.is_alone).then(|| ownership.peers().changes());
         changes.iter_mut().for_each(watch::Receiver::mark_changed);
         Self { changes, epochs: Vec::new() }
     }
@@ -200,7 +252,7 @@ impl ShardWatch {
 
     /// If the broker has gained shards since the last call, returns a test for the names in them.
     pub(crate) fn gained(&mut self, ownership: &Ownership) -> Option<impl Fn(&str) -> bool + use<>> {
-        let cluster = ownership.cluster().filter(|cluster| ownership.is_in_step(*cluster))?;
+        let cluster = (!ownership.is_alone && ownership.is_in_step()).then(|| ownership.peers())?;
         let before =
             std::mem::replace(&mut self.epochs, Shard::all().map(|shard| cluster.epoch(shard)).collect());
         let is_new =
@@ -208,11 +260,4 @@ impl ShardWatch {
         let gained = Vec::from_iter(self.epochs.iter().enumerate().map(is_new));
         gained.contains(&true).then_some(move |name: &str| gained[Shard::of_name(name).index()])
     }
-}
-
-/// The view of a broker that runs alone.
-fn view_of_one(settings: &BrokerSettings, epoch: LeaderEpoch) -> ClusterView {
-    let node = Node { id: settings.node_id, zone: settings.cluster.zone.clone(), endpoints: Vec::new() };
-    let leaders = vec![Leader { node: Some(node.id), epoch }; SHARDS];
-    ClusterView { nodes: vec![node], leaders, ..ClusterView::default() }
 }

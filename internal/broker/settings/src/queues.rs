@@ -1,0 +1,45 @@
+//! The broker's limits for share groups, dead letters and schedules.
+
+use std::sync::Arc;
+
+use crate::value::{Value, Values};
+
+/// The topic setting that lets a topic take dead letters.
+pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
+/// The group setting that names the topic for its dead letters.
+pub const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The topic setting that makes a topic pass its records on when they are due.
+pub const SCHEDULE_TARGET: &str = "schedule.target";
+
+/// The broker's settings for all queues.
+#[derive(Clone, Debug, PartialEq)]
+pub struct QueueLimits {
+    pub sessions_max: usize,
+    pub waiting_bytes_max: u64,
+    pub dead_letter_prefix: Arc<str>,
+    pub creates_dead_letter_topics: bool,
+}
+
+impl QueueLimits {
+    pub(crate) fn of(values: &impl Values) -> Self {
+        Self {
+            sessions_max: values.number("group.share.max.share.sessions"),
+            waiting_bytes_max: values.number("queue.waiting.bytes"),
+            dead_letter_prefix: text(values, "errors.deadletterqueue.topic.name.prefix").unwrap_or_default(),
+            creates_dead_letter_topics: values.boolean("errors.deadletterqueue.auto.create.topics.enable"),
+        }
+    }
+
+    /// Whether the operator gets a warning. `waiting_bytes` is the total of all scheduled records and dead letters.
+    pub fn is_space_almost_full(&self, waiting_bytes: u64) -> bool {
+        waiting_bytes > self.waiting_bytes_max / 10 * 9
+    }
+}
+
+/// `None` if it is empty.
+pub(crate) fn text(values: &impl Values, name: &'static str) -> Option<Arc<str>> {
+    match values.value(name) {
+        Some(Value::Text(text)) if !text.is_empty() => Some(text.into()),
+        _ => None,
+    }
+}

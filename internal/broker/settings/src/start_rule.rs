@@ -1,0 +1,62 @@
+//! The value of `share.auto.offset.reset`.
+
+use std::time::Duration;
+
+/// Where a share group starts in a partition that it has not read before.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum StartRule {
+    Latest,
+    Earliest,
+    Ago(Duration),
+}
+
+impl StartRule {
+    /// Reads `latest`, `earliest`, or `by_duration:` with a duration of ISO 8601, such as `P1DT2H`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let Some(duration) = text.strip_prefix("by_duration:") else {
+            return [("latest", Self::Latest), ("earliest", Self::Earliest)]
+                .iter()
+                .find(|it| it.0 == text)
+                .map(|it| it.1);
+        };
+        let duration = duration.to_ascii_uppercase();
+        let rest = duration.strip_prefix('P')?;
+        let (days, time) = rest.split_once('T').unwrap_or((rest, ""));
+        let mut seconds = None;
+        for (mut part, units) in
+            [(days, &[('D', 86_400.0)][..]), (time, &[('H', 3600.0), ('M', 60.0), ('S', 1.0)])]
+        {
+            for (letter, unit) in units {
+                if let Some((number, after)) = part.split_once(*letter) {
+                    (seconds, part) =
+                        (Some(seconds.unwrap_or(0.0) + number.parse::<f64>().ok()? * unit), after);
+                }
+            }
+            part.is_empty().then_some(())?;
+        }
+        Duration::try_from_secs_f64(seconds?).ok().map(Self::Ago)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_is_a_word_or_a_duration() {
+        assert_eq!(
+            StartRule::parse("by_duration:P1DT2H0.5S"),
+            Some(StartRule::Ago(Duration::from_millis(93_600_500)))
+        );
+        for wrong in [
+            "none",
+            "by_duration:",
+            "by_duration:P",
+            "by_duration:P1M",
+            "by_duration:PT-1S",
+            "by_duration:1H",
+        ] {
+            assert_eq!(StartRule::parse(wrong), None, "{wrong}");
+        }
+    }
+}

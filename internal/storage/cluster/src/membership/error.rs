@@ -1,0 +1,63 @@
+//! The errors of joining a cluster.
+
+use thiserror::Error;
+
+use crate::{meta::Lost, objects::ObjectError};
+
+/// The reasons why a broker cannot join its cluster.
+#[derive(Clone, Debug, Error)]
+pub enum JoinError {
+    /// The database does not work.
+    #[error("cannot use the cluster's database: {0}")]
+    Database(#[from] Lost),
+    /// The bucket does not work.
+    #[error("cannot use the cluster's bucket: {0}")]
+    Bucket(#[from] ObjectError),
+    /// The database has had another bucket so far.
+    #[error("this database belongs to another bucket or prefix; give all brokers the same --bucket")]
+    OtherBucket,
+    /// The cluster has a bucket, but none was given.
+    #[error("this cluster keeps its records in a bucket; name it with --bucket")]
+    NeedsBucket,
+    /// The cluster has no bucket, but one was given.
+    #[error(
+        "this cluster keeps its records in its database; leave out --bucket, or finish `ottla cluster move` first"
+    )]
+    HasNoBucket,
+    /// Two moves to a bucket cannot run at once.
+    #[error("another `ottla cluster move` is running")]
+    OtherMove,
+    /// The cluster has no bucket, whose mark would tell the primaries apart.
+    #[error(
+        "several hosts of the database take writes, which would split the cluster; stop the former primary, or remove it from --cluster"
+    )]
+    SeveralPrimaries,
+    /// The bucket has had another database so far.
+    #[error("this bucket and prefix belong to another database; give each cluster a prefix of its own")]
+    OtherDatabase,
+    /// Brokers of another copy of the database renew the mark.
+    #[error(
+        "running brokers use this bucket with another copy of the database, and two copies would delete each other's records. \
+         Stop the brokers of one copy. To test a backup, give it a copy of the bucket"
+    )]
+    OtherCopy,
+    #[error("a running broker has the node id {0}; give each broker its own with --node-id")]
+    NodeId(i32),
+    /// The database has lost rows.
+    #[error(
+        "the database has lost records that this broker acknowledged: it has failed over to a standby that was behind, or was \
+         restored. A restart continues without these records"
+    )]
+    Rollback,
+}
+
+impl JoinError {
+    /// The same error for a cluster whose objects are in its database.
+    #[must_use]
+    pub fn without_bucket(self) -> Self {
+        match self {
+            Self::Bucket(error) => Lost(error.to_string().into()).into(),
+            other => other,
+        }
+    }
+}

@@ -1,0 +1,33 @@
+//! The clients and settings that all parts of a mirror share.
+
+use std::time::Duration;
+
+use ottla_cli_base::failure::Failure;
+use ottla_client::Kafka;
+
+use crate::{notes::Notes, selection::Selection};
+
+/// The most objects in one request. The settings of a topic, or an offset with its metadata, take up to 4 KiB.
+pub(crate) const OBJECTS_PER_REQUEST: usize = 200;
+
+/// The clients and settings that all parts of a mirror share.
+pub(crate) struct Mirror {
+    pub(crate) source: Kafka,
+    pub(crate) target: Kafka,
+    /// Whether the target is Ottla.
+    pub(crate) keeps_offsets: bool,
+    /// Whether source and target are the same cluster.
+    pub(crate) is_one_cluster: bool,
+    pub(crate) selection: Selection,
+    pub(crate) notes: Notes,
+    /// The time limit of one call.
+    pub(crate) timeout: Duration,
+}
+
+pub(crate) fn in_source(error: impl Into<Failure>) -> Failure {
+    error.into().within("source")
+}
+
+pub(crate) fn in_target(error: impl Into<Failure>) -> Failure {
+    error.into().within("target")
+}

@@ -1,0 +1,73 @@
+//! A copied topic, as the source and the target have it.
+
+use std::{rc::Rc, sync::Arc};
+
+use ottla_cli_base::lookup::Partition;
+use ottla_lean::SortedMap;
+
+/// With it, the target would deliver the records again that it also gets as copies.
+pub const SCHEDULE_TARGET: &str = "schedule.target";
+
+/// The settings of a topic of the source.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+pub struct Settings {
+    /// The settings to copy, each with its value and whether the topic sets it itself.
+    pub(crate) copied: SortedMap<String, (String, bool)>,
+    pub has_schedule: bool,
+}
+
+impl Settings {
+    pub fn cleanup_policy(&self) -> &str {
+        self.copied.get("cleanup.policy").map_or("delete", |(value, _)| value)
+    }
+
+    pub fn is_compacted(&self) -> bool {
+        self.cleanup_policy().contains("compact")
+    }
+
+    pub fn batch_bytes_max(&self) -> usize {
+        self.copied.get("max.message.bytes").and_then(|(value, _)| value.parse().ok()).unwrap_or(1_000_000)
+    }
+}
+
+/// The selected topics by their names in the source.
+pub type Topics = SortedMap<Arc<str>, Rc<Topic>>;
+
+/// A topic of the source, and its copy.
+pub struct Topic {
+    pub source: Side,
+    pub target: Side,
+    /// The settings that the copy should have.
+    pub settings: Rc<Settings>,
+}
+
+/// A topic in one cluster.
+pub struct Side {
+    pub name: Arc<str>,
+    /// `None` before Kafka 2.8.
+    pub id: Option<[u8; 16]>,
+    /// 0 if the topic is missing.
+    pub partitions: i32,
+}
+
+impl Topic {
+    /// The partitions of the source.
+    pub fn partitions(&self) -> impl Iterator<Item = Partition> {
+        (0..self.source.partitions).map(|number| (self.source.name.clone(), number))
+    }
+
+    /// The partition with this number in the target.
+    pub fn copy_of(&self, number: i32) -> Partition {
+        (self.target.name.clone(), number)
+    }
+
+    /// Whether the target has all partitions.
+    pub fn is_created(&self) -> bool {
+        self.target.partitions >= self.source.partitions
+    }
+
+    /// Whether neither side was created again since `earlier`.
+    pub fn is_same(&self, earlier: &Self) -> bool {
+        (self.source.id, self.target.id) == (earlier.source.id, earlier.target.id)
+    }
+}
