@@ -10,7 +10,6 @@ import os
 import socket
 import statistics
 import struct
-import subprocess
 import sys
 import tempfile
 import time
@@ -18,8 +17,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parent / "http"))
-from wire import crc32c  # noqa: E402
+sys.path.append(str(Path(__file__).resolve().parents[1] / "compat/suites"))
+from launcher import Process, free_port, ottla_command
+from wire import crc32c
 
+PORT = free_port()
 PARTITIONS = range(16)
 LARGE_BATCHES = 1000
 
@@ -50,19 +52,10 @@ class Broker:
     """A running broker, and a connection to it."""
 
     def __init__(self, binary: str, data: str) -> None:
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
-        command = [binary, "serve", "--data", data, "--listen", f"127.0.0.1:{port}"]
-        command += ["--set", "num.partitions=16", "--set", "http.listen=127.0.0.1:0"]
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        while self.process.poll() is None:
-            try:
-                self.socket = socket.create_connection(("127.0.0.1", port), 60)
-                break
-            except ConnectionRefusedError:
-                time.sleep(0.001)
-        else:
-            sys.exit(f"{binary} did not start")
+        command = ottla_command(f"--data={data}/data", f"--listen=127.0.0.1:{PORT}", settings=["num.partitions=16"], http="127.0.0.1:0", program=[binary])
+        self.process = Process(Path(data, "broker"), command)
+        self.process.wait_for_listener(f"127.0.0.1:{PORT}", pause_seconds=0.001)
+        self.socket = socket.create_connection(("127.0.0.1", PORT), 60)
         self.answers = self.socket.makefile("rb")
 
     def __enter__(self) -> "Broker":
@@ -71,12 +64,11 @@ class Broker:
 
     def __exit__(self, *_: object) -> None:
         self.socket.shutdown(socket.SHUT_RDWR)
-        self.process.terminate()
-        self.process.wait()
+        self.process.stop_in_order()
 
     def cpu_micros(self) -> float:
         # This is the id of a process's CPU clock, which includes threads that have ended.
-        return time.clock_gettime(~self.process.pid << 3 | 2) * 1e6
+        return time.clock_gettime(~self.process.child.pid << 3 | 2) * 1e6
 
     def call(self, api: int, version: int, body: bytes) -> bytes:
         request = pack("hhi", api, version, 1) + string(b"costs") + body
@@ -125,7 +117,7 @@ def run(binary: str, data: str, batches: list[bytes]) -> dict[str, tuple[float, 
         measure("produce 250 kB", LARGE_BATCHES, lambda _: broker.produce(b"c", [0], large))
         time.sleep(2)
         for name in ("cold fetch of 1 MB, first read", "cold fetch of 1 MB, read before"):
-            evict(data)
+            evict(f"{data}/data")
             measure(name, LARGE_BATCHES // 4 - 2, fetch_large)
         measure("hot fetch of 1 MB", 3000, fetch_large)
         measure("hot fetch of 16 kB", 20000, lambda number: broker.fetch(b"b", number % 200, len(medium)))

@@ -40,7 +40,7 @@ start_postgres() {  # DIRECTORY PORT PASSWORD OPTION…: its user is ottla. Leav
 
 start_servers() {  # SUITE: an empty database and an empty bucket
   local log=$logs/$1.servers database_port bucket_port password=$RANDOM$RANDOM$RANDOM$RANDOM
-  read -r database_port bucket_port < <(python3 "$here/free_ports.py" 2)
+  read -r database_port bucket_port < <(free_ports 2)
   servers_data=$(mktemp -d); mkdir -p "$servers_data/s3/ottla"
   : >"$log"
   start_postgres "$servers_data" "$database_port" "$password" >>"$log" 2>&1

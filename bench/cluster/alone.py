@@ -10,36 +10,28 @@ import glob
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Producer
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
+import launcher
+from launcher import free_address, ottla_command
+
 POSTGRES = os.environ.get("POSTGRES_BIN") or max(glob.glob("/usr/lib/postgresql/*/bin"), default="/usr/bin")
 POSTGRES_USER = "postgres" if os.getuid() == 0 else None
 # The settings that docs/run/postgres-alone.md recommends.
 SETTINGS = {"shared_buffers": "256MB", "max_wal_size": "4GB", "autovacuum_naptime": "15s", "unix_socket_directories": ""}
-
-
-def free_addresses(count: int) -> list[str]:
-    with ExitStack() as stack:
-        return [f"127.0.0.1:{stack.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}" for _ in range(count)]
-
-
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 240
-    while not condition():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.5)
+until = partial(launcher.until, seconds=240, pause_seconds=0.5)
 
 
 def sql(address: str, text: str) -> str:
@@ -64,8 +56,8 @@ class Machine:
         return self.children[-1]
 
     def start_broker(self, node: int, address: str, databases: list[str]) -> None:
-        command = [self.options.ottla, "serve", "--cluster", f"postgres://ottla@{','.join(databases)}/postgres", "--node-id", str(node)]
-        self.start([*command, "--listen", address, "--set", "http.listen=off"], None)
+        flags = ["--cluster", f"postgres://ottla@{','.join(databases)}/postgres", "--node-id", str(node)]
+        self.start(ottla_command(*flags, "--listen", address, program=[self.options.ottla]), None)
         until("a broker", lambda: subprocess.run([self.options.ottla, "topic", "list", "-b", address], capture_output=True).returncode == 0)
 
     def processes(self) -> list[int]:
@@ -148,7 +140,7 @@ def ottla(options: argparse.Namespace, *arguments: str) -> str:
 
 def sustained(stack: ExitStack, options: argparse.Namespace) -> None:
     postgres, broker = Machine(stack, options), Machine(stack, options)
-    database, address = free_addresses(2)
+    database, address = [free_address() for _ in range(2)]
     postgres.start([f"{POSTGRES}/initdb", "-N", "-U", "ottla", "-A", "trust", "data"]).wait()
     settings = [f"--{name}={value}" for name, value in SETTINGS.items()] + [f"--{setting}" for setting in options.set]
     postgres.start([f"{POSTGRES}/postgres", "-D", "data", "-h", "127.0.0.1", "-p", database.split(":")[1], *settings])
@@ -180,7 +172,7 @@ def sustained(stack: ExitStack, options: argparse.Namespace) -> None:
 
 
 def patroni(stack: ExitStack, options: argparse.Namespace) -> None:
-    machines, addresses = [Machine(stack, options) for _ in range(3)], free_addresses(15)
+    machines, addresses = [Machine(stack, options) for _ in range(3)], [free_address() for _ in range(15)]
     peers, etcds, apis, databases, brokers = (addresses[at::5] for at in range(5))
 
     def start_database(node: int) -> None:

@@ -10,31 +10,23 @@ import glob
 import os
 import re
 import signal
-import socket
 import subprocess
+import sys
 import tempfile
 import threading
 import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
+from launcher import free_address, free_port, ottla_command, until
 
 Process = subprocess.Popen[bytes]
 POSTGRES = max(glob.glob("/usr/lib/postgresql/*/bin"), default="/usr/bin")
 POSTGRES_USER = "postgres" if os.getuid() == 0 else None
 BUCKET_DELAY = 0.1
 KEYS = {"AWS_ACCESS_KEY_ID": "benchmark", "AWS_SECRET_ACCESS_KEY": "benchmark"}
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return int(server.getsockname()[1])
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, "a server did not start"
-        time.sleep(0.1)
 
 
 def succeeds(*command: str) -> bool:
@@ -88,9 +80,9 @@ class Cluster:
         os.makedirs(f"{self.directory}/s3/bucket")
         login = {"MINIO_ROOT_USER": "benchmark", "MINIO_ROOT_PASSWORD": "benchmark", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
         self.start([options.minio, "server", "s3", "--address", f"127.0.0.1:{minio}"], login)
-        until(lambda: succeeds("curl", "-sf", f"http://127.0.0.1:{minio}/minio/health/cluster"))
+        until("MinIO", lambda: succeeds("curl", "-sf", f"http://127.0.0.1:{minio}/minio/health/cluster"))
         threading.Thread(target=asyncio.run, args=[relay(self.bucket_port, minio)], daemon=True).start()
-        self.addresses = [f"127.0.0.1:{free_port()}" for _ in range(3)]
+        self.addresses = [free_address() for _ in range(3)]
         self.brokers: dict[int, Process] = {}
 
     def start(self, command: list[str], variables: dict[str, str], user: str | None = None) -> Process:
@@ -113,14 +105,14 @@ class Cluster:
     def start_postgres(self, server: int) -> Process:
         command = [f"{POSTGRES}/postgres", "-D", str(server), "-p", str(self.ports[server]), "-h", "127.0.0.1", "-k", ""]
         process = self.start(command, {}, POSTGRES_USER)
-        until(lambda: self.sql(server, "SELECT 1"))
+        until("Postgres", lambda: self.sql(server, "SELECT 1"))
         return process
 
     def start_broker(self, node: int, binary: str) -> None:
-        command = [binary, "serve", "--cluster", self.url(self.ports), "--bucket", "s3://bucket/p", "--node-id", str(node)]
-        command += ["--listen", self.addresses[node], "--set", "http.listen=off"]
+        flags = ["--cluster", self.url(self.ports), "--bucket", "s3://bucket/p", "--node-id", str(node)]
+        command = ottla_command(*flags, "--listen", self.addresses[node], program=[binary])
         self.brokers[node] = self.start(command, {**KEYS, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.bucket_port}"})
-        until(lambda: succeeds(self.options.ottla, "topic", "list", "-b", self.addresses[node]))
+        until("a broker", lambda: succeeds(self.options.ottla, "topic", "list", "-b", self.addresses[node]))
 
     def produce(self, partitions: int, per_second: int, seconds: int, meanwhile: Callable[[], object] = lambda: None) -> str:
         """Sends records of 1 KB to a new topic, and checks their number. With a negative rate, sends as fast as it can."""

@@ -1,7 +1,5 @@
 """A broker in a temporary directory, and its figures from /proc."""
 
-import socket
-import subprocess
 import sys
 import tempfile
 import time
@@ -12,11 +10,14 @@ from http.client import HTTPResponse
 from pathlib import Path
 from typing import NamedTuple
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
+from launcher import Process, free_port, ottla_command, until
+
 WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class Broker(NamedTuple):
-    pid: int
+    process: Process
     port: int
     http_port: int
 
@@ -29,33 +30,29 @@ class Broker(NamedTuple):
 
     def cpu_seconds(self) -> float:
         """Reads the CPU clock of the process. Its id is the one that clock_getcpuclockid returns on Linux."""
-        return time.clock_gettime(~self.pid << 3 | 2)
+        return time.clock_gettime(~self.process.child.pid << 3 | 2)
 
     def resident_mib(self) -> float:
-        return self._status_mib("VmRSS")
+        return self.status_mib("VmRSS")
 
     def peak_mib(self) -> float:
-        return self._status_mib("VmHWM")
+        return self.status_mib("VmHWM")
 
-    def _status_mib(self, field: str) -> float:
-        return int(Path(f"/proc/{self.pid}/status").read_text().split(f"{field}:")[1].split()[0]) / 1024
+    def status_mib(self, field: str) -> float:
+        return int(Path(f"/proc/{self.process.child.pid}/status").read_text().split(f"{field}:")[1].split()[0]) / 1024
 
 
 @contextmanager
-def start(binary: str, parent: str | None, settings: list[str]) -> Iterator[Broker]:
-    """Yields a broker that listens. Ends it and deletes its data afterwards."""
-    with socket.create_server(("127.0.0.1", 0)) as kafka, socket.create_server(("127.0.0.1", 0)) as http:
-        port, http_port = kafka.getsockname()[1], http.getsockname()[1]
-    with tempfile.TemporaryDirectory(dir=parent) as directory, open(f"{directory}/log", "w") as log:
-        command = [binary, "serve", "--data", f"{directory}/data", "--listen", f"127.0.0.1:{port}"]
-        command += [f"--set={setting}" for setting in [f"http.listen=127.0.0.1:{http_port}", *settings]]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True) as process:
+def start(binary: str, parent: str | None, settings: list[str], data: str | None = None) -> Iterator[Broker]:
+    """Yields a broker that listens, and kills it afterwards. Without `data`, it has a temporary directory in `parent`."""
+    port, http_port = free_port(), free_port()
+    with tempfile.TemporaryDirectory(dir=parent) as directory:
+        command = ottla_command("--data", data or f"{directory}/data", f"--listen=127.0.0.1:{port}", settings=settings,
+                                http=f"127.0.0.1:{http_port}", program=[binary])
+        with Process(Path(directory, "broker"), command) as process:
             try:
-                if not any("listening on" in line for line in process.stdout or []):
-                    raise RuntimeError("the broker did not start")
-                yield Broker(process.pid, port, http_port)
+                until("the broker to start", lambda: "listening on" in process.output(), pause_seconds=0.001)
+                yield Broker(process, port, http_port)
             except Exception:
-                print(Path(log.name).read_text()[-2000:], file=sys.stderr)
+                print(process.log.read_text()[-2000:], file=sys.stderr)
                 raise
-            finally:
-                process.kill()

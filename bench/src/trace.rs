@@ -10,8 +10,9 @@ use std::{
 };
 
 use ottla_bench_harness::{
-    broker::{Broker, die_with_parent},
+    broker::Broker,
     failure::{Doing, Result},
+    launcher::die_with_parent,
 };
 
 /// System calls that only apply to files, so that responses to clients are not counted.

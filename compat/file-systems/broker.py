@@ -2,15 +2,14 @@
 from __future__ import annotations
 
 import os
-import random
 import re
 import signal
-import socket
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from launcher import free_address, ottla_command
 from mounts import Unavailable
 from processes import Children, Failure
 
@@ -22,8 +21,7 @@ BROKER_SECONDS_MAX = 60
 class Broker:
     def __init__(self, name: str, data: Path, address: str, settings: tuple[str, ...], children: Children) -> None:
         self.address, self.children = address, children
-        options = [f"--set={it}" for it in ("http.listen=off", f"wal.max={WAL_MAX_BYTES}", *settings)]
-        self.child = children.start(name, [os.environ["OTTLA"], "serve", "--data", str(data), "--listen", address, *options])
+        self.child = children.start(name, ottla_command(f"--data={data}", "--listen", address, settings=[f"wal.max={WAL_MAX_BYTES}", *settings]))
         self.wait_for("the broker to start", lambda: "listening on" in self.child.output.read_text() + self.child.log.read_text())
 
     def wait_for(self, what: str, happened: Callable[[], object]) -> None:
@@ -70,7 +68,6 @@ class Launcher:
                 if re.search("WARN|ERROR|panicked at", line)]
 
     def free_address(self) -> str:
-        for port in random.sample(self.ports, len(self.ports)):
-            with suppress(OSError), socket.create_server(("127.0.0.1", port)):
-                return f"127.0.0.1:{port}"
+        with suppress(OSError):
+            return free_address(self.ports)
         raise Unavailable("no port is free")

@@ -10,6 +10,7 @@ from pathlib import Path
 import clusters
 import wire
 from cases import Case
+from launcher import ottla_command
 from processes import Child, Children
 
 CLUSTER_SIZE = 3
@@ -19,17 +20,17 @@ class Brokers:
     def __init__(self, case: Case, work: Path, children: Children) -> None:
         self.children = children
         self.authority = str(work / "ca.crt") if case.tls else ""
-        options = ["--memory", f"{case.budget_mib}MiB", "--set=http.listen=off", "--listen", ("SSL://" if case.tls else "") + "127.0.0.1:0"]
+        options = ["--memory", f"{case.budget_mib}MiB", "--listen", ("SSL://" if case.tls else "") + "127.0.0.1:0"]
         if case.tls:
             options += ["--set=ssl.keystore.type=PEM", f"--set=ssl.keystore.location={work}/broker.pem"]
         if case.cluster:
             ottla = clusters.ottla_in_new_cluster()
             prefix = ottla[-2].rpartition("/")[2]
             children.callback(shutil.rmtree, Path(os.environ["BUCKET_DIRECTORY"], prefix), ignore_errors=True)
-            commands = [[*ottla, "serve", *options, "--node-id", str(it + 1)] for it in range(CLUSTER_SIZE)]
+            commands = [ottla_command(*options, f"--node-id={it + 1}", program=ottla) for it in range(CLUSTER_SIZE)]
         else:
             data = children.enter_context(tempfile.TemporaryDirectory(dir=work))
-            commands = [[*clusters.SINGLE_OTTLA, "serve", *options, "--data", f"{data}/ottla"]]
+            commands = [ottla_command(*options, f"--data={data}/ottla", program=clusters.SINGLE_OTTLA)]
         self.processes = [children.start(f"broker-{number}", it) for number, it in enumerate(commands, 1)]
         children.wait_for("the brokers to start", lambda: all(map(address_of, self.processes)))
         self.addresses = [address_of(it) for it in self.processes]

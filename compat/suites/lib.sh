@@ -3,6 +3,7 @@
 # BROKER_DATA the broker's data directory (may be empty); BROKER_COUNT the number of brokers. With --cluster, the variables
 # OTTLA_SET_CLUSTER_* make each broker that a suite starts a member of an empty cluster; clusters.py makes further ones.
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+. "$here/launcher.sh"
 addr=${1:?broker address}
 CACHE=${CACHE:-$here/../.cache}; mkdir -p "$CACHE"; CACHE=$(cd "$CACHE" && pwd)
 # Maven and javac run for seconds, which is too short to gain from Java's optimising compiler.

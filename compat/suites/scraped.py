@@ -1,10 +1,12 @@
 """The brokers and the load of the suites that read /metrics."""
 import json
 import os
-import re
 import subprocess
 from contextlib import ExitStack
+from pathlib import Path
 from typing import NamedTuple
+
+from launcher import Process, free_address, ottla_command, until
 
 OTTLA = os.environ["OTTLA"]
 # Enough that each broker of a cluster leads some.
@@ -12,21 +14,17 @@ PARTITIONS = 30
 
 
 class Broker(NamedTuple):
-    process: "subprocess.Popen[str]"
+    process: Process
     address: str
     url: str
 
 
-def start(running: ExitStack, *command: str) -> "subprocess.Popen[str]":
-    process = running.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
-    running.callback(process.terminate)
-    return process
-
-
 def start_broker(running: ExitStack, node: int) -> Broker:
-    process = start(running, OTTLA, "serve", "--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0", "--set", f"node.id={node}")
-    found = (match[1] for line in process.stdout or [] if (match := re.match(r" *(?:listening on|console) +(\S+)", line)))
-    return Broker(process, *sorted([next(found), next(found)]))
+    address, http = free_address(), free_address()
+    command = ottla_command("--listen", address, settings=[f"node.id={node}"], http=http)
+    process = running.enter_context(Process(Path(f"broker-{node}"), command))
+    until("the broker to start", lambda: "listening on" in process.output())
+    return Broker(process, address, f"http://{http}")
 
 
 def use(address: str, group: str) -> None:

@@ -12,8 +12,8 @@ use std::{
 };
 
 use ottla_bench_harness::{
-    broker::die_with_parent,
     failure::{Doing, Failure, Result},
+    launcher::die_with_parent,
 };
 
 /// A child process with its standard input and output.

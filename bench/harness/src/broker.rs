@@ -4,12 +4,10 @@
 //! if the benchmark itself is killed. A borrowed [`Broker`] never sends a signal.
 
 use std::{
-    fs::{self, File},
-    io,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
-    os::unix::process::CommandExt,
+    fs,
+    net::SocketAddr,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -17,6 +15,7 @@ use crate::{
     disk,
     failure::{Doing, Result},
     kafka::Kafka,
+    launcher::{Launched, free_port},
     ottla::Ottla,
     process::{self, Memory, Sampler},
     threads::Threads,
@@ -24,8 +23,6 @@ use crate::{
 
 /// The file in a broker's directory that contains its key and certificate.
 pub const KEYSTORE: &str = "keystore.pem";
-/// How long a broker may take to end after SIGTERM.
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The broker to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,18 +88,12 @@ pub struct Broker {
     tls: Option<TlsListener>,
     uses_tls: bool,
     /// `None` if the process is borrowed.
-    owned: Option<Owned>,
+    owned: Option<Launched>,
     pid: u32,
     /// The start of the names of topics, groups and transactions. Empty unless the process is borrowed.
     prefix: String,
     sampler: Sampler,
     started: Instant,
-}
-
-/// A process, and the command that starts it again.
-struct Owned {
-    command: Command,
-    child: Child,
 }
 
 impl Prepared {
@@ -170,12 +161,12 @@ impl Prepared {
     }
 
     /// Starts the process, without waiting until the broker responds.
-    pub fn start(mut self) -> Result<Broker> {
+    pub fn start(self) -> Result<Broker> {
         let started = Instant::now();
-        let child = spawn(&mut self.command, &self.dir).doing(format_args!("start {}", self.kind.name()))?;
-        let sampler = Sampler::start(child.id());
         let Prepared { kind, dir, addr, tls, command } = self;
-        let (pid, uses_tls, owned) = (child.id(), tls.is_some(), Some(Owned { command, child }));
+        let process = Launched::start(command, dir.join("log"))?;
+        let (pid, uses_tls, owned) = (process.pid(), tls.is_some(), Some(process));
+        let sampler = Sampler::start(pid);
         Ok(Broker { kind, dir, addr, tls, uses_tls, owned, pid, prefix: String::new(), sampler, started })
     }
 }
@@ -265,7 +256,7 @@ impl Broker {
     /// Fails if the process has ended by itself. The error contains the end of the broker's log.
     pub fn check_alive(&mut self) -> Result<()> {
         let status = match &mut self.owned {
-            Some(owned) => owned.child.try_wait().doing("wait for the broker")?.map(|it| it.to_string()),
+            Some(owned) => owned.exit_status()?.map(|it| it.to_string()),
             None => process::memory(self.pid).err().map(|error| error.to_string()),
         };
         let Some(status) = status else { return Ok(()) };
@@ -275,36 +266,21 @@ impl Broker {
 
     /// Kills the process with SIGKILL, and keeps its data.
     pub fn kill(&mut self) -> Result<()> {
-        self.owned()?.child.kill().doing("kill the broker")?;
-        self.owned()?.child.wait().doing("wait for the killed broker")?;
-        Ok(())
+        self.owned()?.kill()
     }
 
     /// Sends SIGTERM, waits until the process has ended, and keeps its data.
     pub fn terminate(&mut self) -> Result<()> {
-        let pid = rustix::process::Pid::from_child(&self.owned()?.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).doing("stop the broker")?;
-        let deadline = Instant::now() + STOP_TIMEOUT;
-        while self.owned()?.child.try_wait().doing("wait for the broker")?.is_none() {
-            if Instant::now() >= deadline {
-                let (name, log) = (self.kind.name(), self.log_end());
-                let seconds = STOP_TIMEOUT.as_secs();
-                return Err(
-                    format!("{name} still runs {seconds} s after SIGTERM; its log ends:\n{log}").into()
-                );
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let ended = self.owned()?.terminate();
+        ended.map_err(|error| format!("{}: {error}; its log ends:\n{}", self.kind.name(), self.log_end()))?;
         Ok(())
     }
 
     /// Starts the process again with the same data and port, after [`Broker::kill`] or [`Broker::terminate`].
     pub fn restart(&mut self) -> Result<()> {
         self.started = Instant::now();
-        let (dir, name) = (self.dir.clone(), self.kind.name());
-        let owned = self.owned()?;
-        owned.child = spawn(&mut owned.command, &dir).doing(format_args!("restart {name}"))?;
-        self.pid = owned.child.id();
+        self.owned()?.start_again()?;
+        self.pid = self.owned()?.pid();
         self.sampler = Sampler::start(self.pid);
         Ok(())
     }
@@ -319,42 +295,11 @@ impl Broker {
         lines[lines.len().saturating_sub(15)..].join("\n")
     }
 
-    fn owned(&mut self) -> Result<&mut Owned> {
+    fn owned(&mut self) -> Result<&mut Launched> {
         let name = self.kind.name();
         Ok(self
             .owned
             .as_mut()
             .ok_or_else(|| format!("this row has not started {name}, and may not stop it"))?)
     }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        if let Some(owned) = &mut self.owned {
-            let _ = owned.child.kill();
-            let _ = owned.child.wait();
-        }
-    }
-}
-
-fn spawn(command: &mut Command, dir: &Path) -> io::Result<Child> {
-    let log = File::options().create(true).append(true).open(dir.join("log"))?;
-    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    die_with_parent(command).spawn()
-}
-
-/// Makes the kernel kill the process when the thread that started it ends. That is the main thread of the
-/// benchmark.
-pub fn die_with_parent(command: &mut Command) -> &mut Command {
-    let request =
-        || Ok(rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?);
-    // SAFETY: between fork and exec, the closure only makes one prctl system call. It neither allocates nor
-    // locks.
-    unsafe { command.pre_exec(request) }
-}
-
-/// A loopback address whose port was free a moment ago.
-fn free_port() -> Result<SocketAddr> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).doing("find a free port")?;
-    listener.local_addr().doing("find a free port")
 }

@@ -4,6 +4,7 @@ pub mod broker;
 pub mod disk;
 pub mod failure;
 pub mod kafka;
+pub mod launcher;
 pub mod machine;
 pub mod ottla;
 pub mod process;

@@ -9,6 +9,7 @@ use std::{
 use crate::{
     broker::KEYSTORE,
     failure::{Doing, Result},
+    launcher::ottla_command,
 };
 
 /// An Ottla binary, with its memory budget and additional settings.
@@ -47,9 +48,8 @@ impl Ottla {
 
     /// The command that starts the broker at `addr`, and with TLS at `tls`. Its data is in `dir`/data.
     pub fn prepare(&self, dir: &Path, addr: SocketAddr, tls: Option<SocketAddr>) -> Command {
-        let mut command = Command::new(&self.binary);
-        command.arg("serve").arg("--data").arg(dir.join("data"));
-        command.arg("--listen").arg(addr.to_string()).arg("--memory").arg(&self.memory);
+        let mut command = ottla_command(&self.binary, dir, &addr.to_string());
+        command.arg("--memory").arg(&self.memory);
         if let Some(tls) = tls {
             command.arg("--listen").arg(format!("SSL://{tls}"));
             command.arg("--set").arg(format!("ssl.keystore.location={}", dir.join(KEYSTORE).display()));

@@ -1,13 +1,15 @@
 //! Starts a broker on loopback with fresh data, and reads its counters. Dropping it removes process and data.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use ottla_bench_harness::launcher::{free_port, ottla_command};
+use ottla_bench_harness::process::memory;
 
 use crate::clients::{self, Session};
 use crate::generator::PAYLOAD_BYTES;
@@ -45,15 +47,14 @@ impl Broker {
         match product {
             Product::Ottla => {
                 let binary = options.ottla.clone().ok_or("give Ottla's binary with --ottla PATH")?;
-                let mut command = Command::new(&binary);
-                command.args(["serve", "--mqtt", "127.0.0.1:0", "--listen", "127.0.0.1:0"]);
-                command.args(["--set", "http.listen=off", "--data"]).arg(directory.0.join("data"));
+                let mut command = ottla_command(&binary, &directory.0, "127.0.0.1:0");
+                command.args(["--mqtt", "127.0.0.1:0", "--set", "http.listen=off"]);
                 let mut process = Process::start(command, directory)?;
                 let (kafka, address) = addresses(&mut process)?;
                 Ok(Self { process, address, ottla: Some((binary, kafka.to_string())), storage })
             }
             Product::Mosquitto => {
-                let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+                let address = free_port()?;
                 let file = directory.0.join("mosquitto.conf");
                 fs::write(&file, mosquitto_config(address.port(), storage, &directory.0))?;
                 let mut command = Command::new(&options.mosquitto);
@@ -80,25 +81,25 @@ impl Broker {
 
     /// Runs `work`, and samples the broker's resident anonymous memory meanwhile. Returns the peak in MiB.
     pub fn peak_memory_during(&self, work: impl FnOnce() -> Result<()>) -> Result<f64> {
-        let (pid, (done, wait)) = (self.process.child.id(), mpsc::channel::<()>());
+        let (pid, (done, wait)) = (self.process.launched.pid(), mpsc::channel::<()>());
         let sampler = std::thread::spawn(move || {
-            let mut peak = system::anonymous_kib(pid)?;
+            let mut peak = memory(pid)?.anonymous;
             while wait.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {
-                peak = peak.max(system::anonymous_kib(pid)?);
+                peak = peak.max(memory(pid)?.anonymous);
             }
             Ok::<_, std::io::Error>(peak)
         });
         work()?;
         drop(done);
-        Ok(sampler.join().map_err(|_| "the sampler of memory panicked")?? as f64 / 1024.0)
+        Ok(sampler.join().map_err(|_| "the sampler of memory panicked")?? as f64 / (1024.0 * 1024.0))
     }
 
     pub fn cpu_time(&self) -> Result<Duration> {
-        Ok(system::cpu_time(self.process.child.id())?)
+        Ok(system::cpu_time(self.process.launched.pid())?)
     }
 
     pub fn resident_kib(&self) -> Result<f64> {
-        let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", self.process.child.id()))?;
+        let text = fs::read_to_string(format!("/proc/{}/smaps_rollup", self.process.launched.pid()))?;
         let value = text.lines().find_map(|line| line.strip_prefix("Rss:")?.split_whitespace().next());
         Ok(value.ok_or("smaps_rollup has no Rss")?.parse()?)
     }

@@ -3,8 +3,10 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
+
+use ottla_bench_harness::launcher::Launched;
 
 use crate::{PATIENCE, Result, system};
 
@@ -17,39 +19,29 @@ pub enum Stop {
 }
 
 pub struct Process {
-    command: Command,
-    pub child: Child,
+    pub launched: Launched,
     pub directory: Directory,
 }
 
 impl Process {
-    pub fn start(mut command: Command, directory: Directory) -> Result<Self> {
-        let child = spawn(&mut command, &directory)?;
-        Ok(Self { command, child, directory })
+    pub fn start(command: Command, directory: Directory) -> Result<Self> {
+        Ok(Self { launched: Launched::start(command, directory.0.join("output"))?, directory })
     }
 
     pub fn stop(&mut self, stop: Stop) -> Result<()> {
         match stop {
-            Stop::InOrder => system::terminate(self.child.id())?,
-            Stop::Kill => self.child.kill()?,
+            Stop::InOrder => match self.launched.terminate()? {
+                status if status.success() => Ok(()),
+                status => Err(format!("the broker ended with {status}").into()),
+            },
+            Stop::Kill => Ok(self.launched.kill()?),
         }
-        let start = Instant::now();
-        while start.elapsed() < PATIENCE {
-            match (self.child.try_wait()?, stop) {
-                (None, _) => std::thread::sleep(Duration::from_millis(10)),
-                (Some(status), Stop::InOrder) if !status.success() => {
-                    return Err(format!("the broker ended with {status}").into());
-                }
-                (Some(_), _) => return Ok(()),
-            }
-        }
-        Err(format!("the broker did not stop within {PATIENCE:?}").into())
     }
 
-    /// Call `stop` first.
+    /// Discards the earlier output. Call `stop` first.
     pub fn start_again(&mut self) -> Result<()> {
-        self.child = spawn(&mut self.command, &self.directory)?;
-        Ok(())
+        fs::remove_file(self.directory.0.join("output"))?;
+        Ok(self.launched.start_again()?)
     }
 
     pub fn output(&self) -> String {
@@ -60,7 +52,7 @@ impl Process {
         let start = Instant::now();
         while start.elapsed() < PATIENCE {
             system::check_interrupt()?;
-            if let Some(status) = self.child.try_wait()? {
+            if let Some(status) = self.launched.exit_status()? {
                 return Err(format!("the broker ended with {status}\n{}", self.output()).into());
             }
             if let Some(value) = probe(self)? {
@@ -81,18 +73,11 @@ impl Process {
             let [_, local, _, LISTEN, _, _, _, _, _, inode, ..] = fields[..] else { break };
             if local.ends_with(&format!(":{port:04X}")) {
                 let socket = PathBuf::from(format!("socket:[{inode}]"));
-                let mut files = fs::read_dir(format!("/proc/{}/fd", self.child.id()))?.flatten();
+                let mut files = fs::read_dir(format!("/proc/{}/fd", self.launched.pid()))?.flatten();
                 return Ok(files.any(|file| fs::read_link(file.path()).is_ok_and(|target| target == socket)));
             }
         }
         Ok(false)
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -110,11 +95,4 @@ impl Drop for Directory {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
-}
-
-/// Replaces the file with the output of an earlier start.
-fn spawn(command: &mut Command, directory: &Directory) -> Result<Child> {
-    let output = File::create(directory.0.join("output"))?;
-    let child = command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn();
-    Ok(child.map_err(|error| format!("cannot run {}: {error}", command.get_program().display()))?)
 }

@@ -44,20 +44,6 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
-/// The process's `RssAnon`: its resident memory without mapped files.
-pub fn anonymous_kib(pid: u32) -> io::Result<u64> {
-    let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let value =
-        text.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse().ok());
-    value.ok_or_else(|| io::Error::other("the process has no RssAnon"))
-}
-
-/// Sends SIGTERM.
-pub fn terminate(pid: u32) -> io::Result<()> {
-    // SAFETY: the call takes no pointers.
-    check(unsafe { libc::kill(pid as libc::pid_t, libc::SIGTERM) })
-}
-
 /// Makes the socket skip TIME_WAIT. Otherwise, a few rounds with 10,000 clients would use up the ports.
 pub fn reset_on_close(socket: &impl AsRawFd) -> io::Result<()> {
     let linger = libc::linger { l_onoff: 1, l_linger: 0 };

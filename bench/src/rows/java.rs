@@ -10,8 +10,9 @@ use std::{
 };
 
 use ottla_bench_harness::{
-    broker::{Broker, Kind, die_with_parent},
+    broker::{Broker, Kind},
     failure::{Doing, Result},
+    launcher::die_with_parent,
     process,
 };
 

@@ -27,7 +27,7 @@ const WELL: Duration = Duration::from_secs(10);
 /// Runs the program. Returns `true` if all requirements are met.
 pub fn run(ottla: &Path, gone: Duration) -> Outcome<bool> {
     let directory = tempfile::tempdir()?;
-    let mut broker = Broker::start(ottla, &directory.path().join("data"))?;
+    let mut broker = Broker::start(ottla, directory.path())?;
     let fallback = directory.path().join("fallback.log");
     let before = resident()?;
     let (sink, guard) = Sink::builder([broker.address()], TOPIC)
@@ -104,7 +104,7 @@ fn watch(broker: &mut Broker, gone: Duration, peak: &mut usize, sink: &Sink) -> 
         Ok(())
     };
     look(WELL)?;
-    broker.kill();
+    broker.kill()?;
     look(WELL + gone)?;
     broker.start_again()?;
     look(WELL + gone + WELL)

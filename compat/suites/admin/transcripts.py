@@ -47,7 +47,7 @@ PROGRAMS = {
     "kafka-topics": TOOLS + "TopicCommand",
     "kafka-transactions": TOOLS + "TransactionsCommand",
     "kafka-verifiable-share-consumer": TOOLS + "VerifiableShareConsumer",
-    "share": "queues.Share",  # queues.sh compiles it into the working directory
+    "share": "queues.Share",  # queues/run compiles it into the working directory
 }
 # Text that differs from run to run, and its replacement.
 VARIABLE = [

@@ -7,7 +7,6 @@ import json
 import os
 import signal
 import socket
-import subprocess
 import sys
 import time
 from contextlib import ExitStack, suppress
@@ -17,10 +16,10 @@ from urllib.request import urlopen
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
+from launcher import Process, free_port, ottla_command
 
 BROKERS = int(os.environ.get("BROKER_COUNT", 1))
-FREE_PORTS = [sys.executable, str(Path(__file__).parent / "../../free_ports.py"), str(BROKERS + 2)]
-HTTP_PORT, ZOOKEEPER_PORT, *PORTS = map(int, subprocess.check_output(FREE_PORTS).split())
+HTTP_PORT, ZOOKEEPER_PORT, *PORTS = (free_port() for _ in range(BROKERS + 2))
 ADDRESSES = [f"127.0.0.1:{port}" for port in PORTS]
 CLIENT = {"bootstrap.servers": ",".join(ADDRESSES), "log_level": 0, "reconnect.backoff.max.ms": 200}
 JAVA = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
@@ -29,12 +28,8 @@ PATIENCE_SECONDS = 90
 cleanup = ExitStack()
 
 
-def start(name: str, *command: str) -> "subprocess.Popen[bytes]":
-    with open(f"{name}.log", "a") as log:
-        child = subprocess.Popen(command, stdout=log, stderr=log)
-    cleanup.callback(child.wait)
-    cleanup.callback(child.kill)
-    return child
+def start(name: str, *command: str) -> Process:
+    return cleanup.enter_context(Process(Path(f"{name}.log"), command))
 
 
 def expect(what: str, look: Callable[[], object], expected: object) -> None:
@@ -51,9 +46,8 @@ def expect(what: str, look: Callable[[], object], expected: object) -> None:
         time.sleep(0.3)
 
 
-def start_broker(port: int) -> "subprocess.Popen[bytes]":
-    place = ["--node-id", str(port)] if BROKERS > 1 else ["--data", "data"]
-    return start("broker", os.environ["OTTLA"], "serve", *place, "--listen", f"127.0.0.1:{port}", "--set", "http.listen=off")
+def start_broker(port: int) -> Process:
+    return start("broker", *ottla_command(f"--node-id={port}" if BROKERS > 1 else "--data=data", f"--listen=127.0.0.1:{port}"))
 
 
 def start_burrow(program: str, jars: str) -> None:
@@ -192,7 +186,6 @@ def main(program: str, zookeeper_jars: str, kafka_jars: str) -> None:
     leader = metadata.brokers[metadata.topics[OFFSETS].partitions[0].leader].port
     commit(billing, 500)
     brokers[leader].kill()
-    brokers[leader].wait()
     if BROKERS == 1:
         start_broker(leader)
     expect_offset("billing", 500)

@@ -9,7 +9,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from clusters import BROKER_COUNT, IS_CLUSTER
-from scraped import PARTITIONS, start, start_broker, use
+from launcher import Process
+from scraped import PARTITIONS, start_broker, use
 
 PROMETHEUS, PORT = sys.argv[1:]
 PODS = 'namespace="kafka",strimzi_io_cluster="ottla",kubernetes_pod_name=~"ottla-.*"'
@@ -64,8 +65,8 @@ def main() -> None:
         targets = [urllib.parse.urlsplit(it.url).netloc for it in brokers]
         before, after = Path("manual.yaml").read_text().split('["127.0.0.1:9080"]')
         Path("prometheus.yaml").write_text("global: { scrape_interval: 2s }\n" + before + json.dumps(targets) + after)
-        start(running, PROMETHEUS, "--config.file=prometheus.yaml", "--storage.tsdb.path=series", "--log.level=error",
-              f"--web.listen-address=127.0.0.1:{PORT}")
+        command = [PROMETHEUS, "--config.file=prometheus.yaml", "--storage.tsdb.path=series", f"--web.listen-address=127.0.0.1:{PORT}"]
+        running.enter_context(Process(Path("scraper"), command)).wait_for_listener(f"127.0.0.1:{PORT}")
         use(brokers[-1].address, "g")
         expect({
             **gauges(BROKER_COUNT),

@@ -13,13 +13,14 @@ from typing import Any, Optional
 from urllib.request import ProxyHandler, Request, build_opener
 
 from applications import JAVA, PARTITIONS, contents, kill_each_broker, repeating, wait_for_open_transaction
-from processes import Process, Side, free_ports, until
+from launcher import free_port
+from processes import Process, Side, until
 from topics import partitions
 
 JARS, PLUGINS, LOG_SETTINGS = sys.argv[1:]
 TOPIC = "shop.public.stock"
 SNAPSHOT_ROWS = 500
-PORT = free_ports()
+PORT = free_port()
 CONNECTOR = {
     "connector.class": "io.debezium.connector.postgresql.PostgresConnector", "plugin.name": "pgoutput", "topic.prefix": "shop",
     "database.hostname": os.environ["PGHOST"], "database.port": os.environ["PGPORT"], "database.dbname": os.environ["PGDATABASE"],

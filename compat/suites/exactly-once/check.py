@@ -7,10 +7,8 @@ order. Data and logs go to the working directory.
 The joined programs have two instances, and only one is killed. joined-streams needs the jars of Kafka's tools in $TOOLS.
 """
 import os
-import random
 import re
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -20,6 +18,7 @@ from pathlib import Path
 from typing import Callable
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from launcher import Process, free_port, ottla_command
 
 HERE = Path(__file__).parent
 BROKERS = int(os.environ.get("BROKER_COUNT", 1))
@@ -32,26 +31,6 @@ JAVA = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Dj
 STREAMS_SETTINGS = [f"group.streams.{it}" for it in ("num.standby.replicas=1", "session.timeout.ms=10000", "min.session.timeout.ms=10000",
                                                      "heartbeat.interval.ms=1000", "min.heartbeat.interval.ms=1000")]
 Values = dict[str, list[str]]  # by key
-
-
-class Process:
-    """A process that can be killed and started again."""
-
-    def __init__(self, name: str, command: list[str]) -> None:
-        self.command, self.log, self.starts = command, Path(f"{name}.log"), 0
-        self.start()
-
-    def start(self) -> None:
-        with self.log.open("a") as log:
-            self.child = subprocess.Popen(self.command, stdout=log, stderr=log)
-        self.starts += 1
-
-    def kill(self) -> None:
-        self.child.kill()
-        self.child.wait()
-
-    def ended(self) -> bool:
-        return self.child.poll() is not None
 
 
 class Topics:
@@ -175,18 +154,9 @@ def check_streams_group(address: str, instances: list[Process]) -> None:
     assert GROUP not in tool("--list").split()
 
 
-def free_port() -> int:
-    """A port below those of outgoing connections. The next one is free too, for Apache Kafka's controller."""
-    for port in random.sample(range(20_000, 30_000), 100):
-        with suppress(OSError), socket.create_server(("127.0.0.1", port)), socket.create_server(("127.0.0.1", port + 1)):
-            return port
-    raise AssertionError("no free port")
-
-
 def broker_command(port: int, settings: list[str]) -> list[str]:
-    if ottla := os.environ.get("OTTLA"):
-        place = ["--node-id", str(port)] if BROKERS > 1 else ["--data", "data"]
-        return [ottla, "serve", *place, "--listen", f"127.0.0.1:{port}", *(f"--set={it}" for it in settings)]
+    if os.environ.get("OTTLA"):
+        return ottla_command(f"--node-id={port}" if BROKERS > 1 else "--data=data", f"--listen=127.0.0.1:{port}", settings=settings)
     libs = f"LIBS={os.environ['CACHE']}/kafka/libs-{os.environ['KAFKA_VERSION']}"
     return ["env", "STAY=1", libs, str(HERE / "../../kafka/start.sh"), "data", str(port), *settings]
 
@@ -247,9 +217,7 @@ def disturb(brokers: list[Process], instances: list[Process], topics: Topics, ou
 
 
 def main(name: str, jars: str) -> None:
-    ports: set[int] = set()
-    while len(ports) < BROKERS:
-        ports.add(free_port())
+    ports = [free_port(2) for _ in range(BROKERS)]  # The next port is for Apache Kafka's controller.
     address = ",".join(f"127.0.0.1:{port}" for port in ports)
     # All lines differ, because the two moduli are coprime and their product exceeds RECORDS.
     lines = {str(key): [f"a{n % 101} b{n % 127}" for n in range(key, RECORDS, PARTITIONS)] for key in range(PARTITIONS)}
@@ -259,12 +227,12 @@ def main(name: str, jars: str) -> None:
         commands = [[str(HERE / "JoinedCount.java"), *arguments[1:], name.removeprefix("joined-"), instance] for instance in "12"]
     settings = [f"num.partitions={PARTITIONS}", *(STREAMS_SETTINGS if name == "joined-streams" else [])]
     with ExitStack() as cleanup:
-        brokers = [Process("broker", broker_command(port, settings)) for port in ports]  # They share one log.
+        brokers = [Process(Path("broker.log"), broker_command(port, settings)) for port in ports]  # They share one log.
         for broker in brokers:
             cleanup.callback(broker.kill)
         topics = Topics(address)
         topics.fill(lines)
-        instances = [Process("program", [*JAVA, "-cp", f"{jars}/*", *it]) for it in commands]
+        instances = [Process(Path("program.log"), [*JAVA, "-cp", f"{jars}/*", *it]) for it in commands]
         for instance in instances:
             cleanup.callback(instance.kill)
         disturb(brokers, instances, topics, size(expected))

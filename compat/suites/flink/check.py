@@ -9,7 +9,8 @@ from typing import Iterator
 
 from applications import JAVA, PARTITIONS, contents, kill_each_broker, repeating
 from confluent_kafka import Producer
-from processes import OTTLA, PATIENCE_SECONDS, Process, Side, free_ports, until
+from launcher import free_port
+from processes import OTTLA, PATIENCE_SECONDS, Process, Side, until
 from topics import create
 
 WORDS = 10
@@ -20,7 +21,7 @@ def start_job(side: Side, sink_uid: str, *settings: str) -> Process:
     return Process(f"job-in-{side.name}", [
         *JAVA, "-Xmx900m",
         *(f"--add-opens=java.base/java.{it}=ALL-UNNAMED" for it in ("util", "lang")), "-cp", sys.argv[3], "Job", side.address, sink_uid,
-        *(f"{it}=127.0.0.1" for it in HOSTS), f"rest.bind-port={free_ports()}", "security.delegation.tokens.enabled=false",
+        *(f"{it}=127.0.0.1" for it in HOSTS), f"rest.bind-port={free_port()}", "security.delegation.tokens.enabled=false",
         "execution.checkpointing.interval=3s", f"execution.checkpointing.dir={Path.cwd().as_uri()}/checkpoints", *settings])
 
 

@@ -1,7 +1,7 @@
 # Three brokers with ids far apart. In the last check, a broker and the gateway restart under a client of Kafka 0.9.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 own_processes; install_kcat "gateway: cluster"
-port=$(free_ports 8)
+read -r port _ < <(free_ports 8)
 
 join() {  # ID PORT: a broker without a controller. Its directory exists, so start.sh does not format it.
   mkdir -p "run-$2/data"

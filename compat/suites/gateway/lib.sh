@@ -9,15 +9,6 @@ own_processes() {
   trap 'exit 130' INT TERM
 }
 
-free_ports() {  # COUNT: prints the first of so many in a row, below the ports that the system assigns
-  local first
-  for _ in $(seq 100); do
-    first=$((20000 + RANDOM % 10000))
-    python3 -c "import socket; [socket.create_server(('127.0.0.1', $first + i)) for i in range($1)]" 2>/dev/null && break
-  done
-  echo "$first"
-}
-
 await() {  # PROCESS LOG COMMAND…: repeats the command until it succeeds, unless the process ends
   for _ in $(seq 600); do
     "${@:3}" >/dev/null 2>&1 && return
@@ -38,10 +29,8 @@ start_kafka() {  # PORT SETTING…: leaves its process in $kafka
 start_gateway() {  # NAME FLAG…: leaves its process in $gateway and its address in $addr. LISTEN sets the address.
   local log=$CACHE/logs/gateway-$1.log
   : > "$log"
-  "$OTTLA" gateway --listen "${LISTEN:-127.0.0.1:0}" --broker-ports 3 "${@:2}" >> "$log" 2>&1 &
-  gateway=$!
-  await "$gateway" "$log" grep 'listening on' "$log"
-  addr=$(awk '/listening on/ { print $3 }' "$log")
+  launch "$log" gateway --listen "${LISTEN:-127.0.0.1:0}" --broker-ports 3 "${@:2}" || { tail -5 "$log"; exit 1; }
+  gateway=$launched
 }
 
 stop_gateway() {  # NAME
@@ -51,5 +40,5 @@ stop_gateway() {  # NAME
 }
 
 through() {  # PREFIX SUITE [ONLY]: runs a suite against the last gateway, and puts the prefix before the names of its checks
-  { ONLY=${3:-} OTTLA='' bash "$here/$2.sh" "$addr" || result FAIL 0 "$2 ended with code $?"; } | sed -uE "s/^(PASS|FAIL|SKIP|MISS) +[0-9.]+ /&$1/"
+  { ONLY=${3:-} OTTLA='' bash "$here/$2/run" "$addr" || result FAIL 0 "$2 ended with code $?"; } | sed -uE "s/^(PASS|FAIL|SKIP|MISS) +[0-9.]+ /&$1/"
 }

@@ -1,7 +1,7 @@
 # A gateway with the smallest budget serves busy clients of Kafka 0.9, while 100 others stall. Needs Linux.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 own_processes; install_kcat "gateway: memory"
-port=$(free_ports 2)
+read -r port _ < <(free_ports 2)
 start_kafka "$port"; start_gateway memory -b "127.0.0.1:$port" --memory 32MiB
 old=(timeout 200 kcat -E -q -b "$addr" -t m -X api.version.request=false -X broker.version.fallback=0.9.0)
 "$OTTLA" topic create m --partitions 1 -b "$addr" > /dev/null

@@ -24,7 +24,7 @@ replace MTLS "${tls[@]}" -X "ssl.certificate.location=$SECURED_CERTIFICATE" -X "
   --set ssl.client.auth=required --set "ssl.truststore.location=$SECURED_CA"
 # These checks put a relay before one port, which must be the one in the metadata. So they get the port of the broker.
 for listener in SASL_PLAINTEXT REAUTH; do
-  port=$(free_ports 4)
+  read -r port _ < <(free_ports 4)
   LISTEN=127.0.0.1:$port replace $listener
   "$OTTLA" topic list -b "$addr" -F login -X security.protocol=SASL_PLAINTEXT > /dev/null
   export SECURED_{,ALL_}"$listener=127.0.0.1:$((port + 1))"

@@ -1,21 +1,18 @@
 """Brokers and mirrors that can be killed and started again. Data goes to the working directory, and output to LOGS."""
-import atexit
 import os
-import random
 import signal
-import socket
 import subprocess
-import time
-from contextlib import suppress
+from functools import partial
 from pathlib import Path
-from typing import Any, Callable, Sequence
+from typing import Any, Sequence
 
+import launcher
 from clusters import BROKER_COUNT, IS_CLUSTER, ottla_in_new_cluster
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
+from launcher import PATIENCE_SECONDS, free_port, ottla_command
 
 OTTLA = os.environ["OTTLA"]
-PATIENCE_SECONDS = 180
 SETTINGS = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
             "auto.create.topics.enable=false", "log.cleaner.backoff.ms=500"]
 KAFKA_SETTINGS = ["offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "log.cleaner.dedupe.buffer.size=4000000",
@@ -25,17 +22,8 @@ KAFKA_SETTINGS = ["offsets.topic.num.partitions=1", "transaction.state.log.num.p
                   # Otherwise, SIGKILL brings deleted records back.
                   "log.flush.start.offset.checkpoint.interval.ms=500", "log.initial.task.delay.ms=0"]
 signal.signal(signal.SIGTERM, signal.default_int_handler)
-
-
-def until(what: str, reached: Callable[[], Any], seconds: float = PATIENCE_SECONDS) -> Any:
-    """The first result that is true. An error of the client counts as false: the broker may still be starting."""
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        with suppress(KafkaException):
-            if result := reached():
-                return result
-        time.sleep(0.2)
-    raise AssertionError(f"timed out waiting for {what}")
+# The client fails while a broker starts.
+until = partial(launcher.until, ignoring=(KafkaException,))
 
 
 def ottla(*arguments: str, program: Sequence[str] = (OTTLA,)) -> None:
@@ -44,28 +32,11 @@ def ottla(*arguments: str, program: Sequence[str] = (OTTLA,)) -> None:
     assert done.returncode == 0, f"{done.stdout}{done.stderr}ottla {' '.join(arguments[:2])} ended with {done.returncode}"
 
 
-class Process:
-    """A process that ends with this program at the latest."""
+class Process(launcher.Process):
+    """A process whose log is in LOGS."""
 
     def __init__(self, name: str, command: list[str]) -> None:
-        self.name, self.command, self.log = name, command, Path(os.environ["LOGS"], name)
-        self.start()
-        atexit.register(lambda: self.child.kill())
-
-    def start(self) -> None:
-        with self.log.open("a") as log:
-            self.child = subprocess.Popen(self.command, stdout=log, stderr=log)
-
-    def output(self) -> str:
-        """All that it has printed. It must still be running."""
-        text = self.log.read_text(errors="replace")
-        assert self.child.poll() is None and "panicked at" not in text, f"the {self.name} has failed: {text[-300:]}"
-        return text
-
-    def end(self, how: signal.Signals) -> int:
-        self.output()
-        self.child.send_signal(how)
-        return self.child.wait(PATIENCE_SECONDS)
+        super().__init__(Path(os.environ["LOGS"], name), command)
 
 
 class Side:
@@ -79,11 +50,11 @@ class Side:
         self.addresses: list[str] = []
         self.brokers: list[Process] = []
         for node in range(1, BROKER_COUNT + 1) if self.is_cluster else [1]:
-            port = free_ports()
+            port = free_port(2)
             self.addresses.append(f"127.0.0.1:{port}")
             if self.is_ottla:
-                command = [*self.program, "serve", f"--node-id={node}" if self.is_cluster else f"--data={name}", "--listen", self.addresses[-1],
-                           f"--set=http.listen={f'127.0.0.1:{port + 1}' if http else 'off'}", *(f"--set={it}" for it in [*SETTINGS, *settings])]
+                command = ottla_command(f"--node-id={node}" if self.is_cluster else f"--data={name}", "--listen", self.addresses[-1],
+                                        settings=[*SETTINGS, *settings], http=f"127.0.0.1:{port + 1}" if http else "off", program=self.program)
             else:
                 version = product.split()[1]
                 command = ["env", "STAY=1", "HEAP=256M", "JAVA_TOOL_OPTIONS=-XX:TieredStopAtLevel=1", f"KAFKA_VERSION={version}",
@@ -105,13 +76,5 @@ class Side:
     def stop_and_check(self) -> None:
         """Ottla must stop in order, and find no damage in its data."""
         for broker in self.brokers:
-            assert broker.end(signal.SIGTERM) == 0, f"the {broker.name} does not stop in order"
+            broker.stop_in_order()
         ottla(*(["cluster", "check", "--records"] if self.is_cluster else ["storage", "check", self.name]), program=self.program)
-
-
-def free_ports() -> int:
-    """The first of two free ports. They are below those that Linux assigns, so no connection takes them during a restart."""
-    while True:
-        port = random.SystemRandom().randrange(20_000, 32_000)
-        with suppress(OSError), socket.create_server(("127.0.0.1", port)), socket.create_server(("127.0.0.1", port + 1)):
-            return port

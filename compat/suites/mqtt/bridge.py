@@ -8,8 +8,8 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from brokers import free_ports, start_listening
 from case import Case, numbers
+from launcher import Process, free_port
 
 VERSION_OPTIONS = {3: ["bridge_protocol_version mqttv31"], 4: [], 5: ["bridge_protocol_version mqttv50"]}
 
@@ -72,17 +72,17 @@ def outage(case: Case) -> None:
     case.expect("state", ["0"])
     case.publish("t", *numbers(200))
     # The centre pauses until the new edge has a subscriber. Otherwise, the edge would discard the messages.
-    case.broker.process.send_signal(signal.SIGSTOP)
+    case.broker.process.child.send_signal(signal.SIGSTOP)
     try:
         with edge(case) as port:
             case.connect("sub", "t", port=port)
-            case.broker.process.send_signal(signal.SIGCONT)
+            case.broker.process.child.send_signal(signal.SIGCONT)
             case.expect("state", ["1"])
             case.expect("sub", numbers(200))
             case.publish("t", "end")
             case.expect("sub", ["end"])
     finally:
-        case.broker.process.send_signal(signal.SIGCONT)
+        case.broker.process.child.send_signal(signal.SIGCONT)
 
 
 def state_topic(case: Case) -> str:
@@ -103,17 +103,14 @@ def bridged(case: Case) -> Iterator[dict[str, int]]:
 @contextmanager
 def edge(case: Case) -> Iterator[int]:
     """Runs a Mosquitto without stored data, and yields its port. It ends by SIGKILL."""
-    [port], settings = free_ports(1), case.broker.directory / "edge.conf"
+    port, settings = free_port(), case.broker.directory / "edge.conf"
     lines = [
         f"user {getpass.getuser()}", f"listener {port} 127.0.0.1", "allow_anonymous true",
         f"connection {case.prefix}", f"address 127.0.0.1:{case.ports.open}", "topic # both 1", *VERSION_OPTIONS[case.version],
     ]
     settings.write_text("\n".join(lines) + "\n")
-    process = start_listening(["mosquitto", "-c", str(settings)], case.broker.directory / "edge.log", port)
-    try:
+    with Process(case.broker.directory / "edge", ["mosquitto", "-c", str(settings)]) as process:
+        process.wait_for_listener(f"127.0.0.1:{port}")
         yield port
         for name in [name for name, used in case.connected.items() if used == port]:
             case.disconnect(name)
-    finally:
-        process.kill()
-        process.wait()

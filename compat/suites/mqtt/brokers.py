@@ -4,12 +4,11 @@ Ottla serves WebSocket on the same ports. Mosquitto needs three more.
 """
 import getpass
 import os
-import socket
 import subprocess
-import sys
-import time
 from pathlib import Path
 from typing import NamedTuple
+
+from launcher import Process, free_port, ottla_command
 
 USER, PASSWORD = "sensor", "sensor-secret"
 LISTED_ORIGIN = "http://listed.test"
@@ -21,25 +20,6 @@ def run(*command: str, stdin: str = "") -> str:
     return done.stdout
 
 
-def free_ports(count: int) -> list[int]:
-    return [int(port) for port in run(sys.executable, str(Path(__file__).resolve().parents[2] / "free_ports.py"), str(count)).split()]
-
-
-def start_listening(command: list[str], log: Path, port: int) -> "subprocess.Popen[bytes]":
-    """Starts a broker, and waits until it listens on the port."""
-    with log.open("a") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output)
-    deadline = time.monotonic() + 30
-    while process.poll() is None and time.monotonic() < deadline:
-        with socket.socket() as probe:
-            if probe.connect_ex(("127.0.0.1", port)) == 0:
-                return process
-        time.sleep(0.02)
-    process.kill()
-    process.wait()
-    raise AssertionError(f"the broker did not start: {log.read_text()[-300:]}")
-
-
 class Ports(NamedTuple):
     open: int
     password: int
@@ -48,11 +28,11 @@ class Ports(NamedTuple):
 
 class Broker:
     def __init__(self, kind: str, directory: Path) -> None:
-        kafka_port, *ports = free_ports(7)
+        kafka_port, *ports = (free_port() for _ in range(7))
         self.ports = Ports(*ports[:3])
         self.websocket_ports = self.ports if kind == "ottla" else Ports(*ports[3:])
         self.kafka = f"127.0.0.1:{kafka_port}"
-        self.directory, self.log = directory, directory / "log"
+        self.directory = directory
         self.ca, self.certificate, self.key = (str(directory / name) for name in ("ca.crt", "broker.crt", "broker.key"))
         request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2".split()
         run(*request, "-subj", "/CN=authority", "-keyout", f"{directory}/ca.key", "-out", self.ca)
@@ -63,14 +43,13 @@ class Broker:
     def configure_ottla(self) -> list[str]:
         ottla, data = os.environ["OTTLA"], f"{self.directory}/data"
         run(ottla, "user", "add", USER, "--data", data, stdin=PASSWORD + "\n")
-        return [
-            ottla, "serve", "--data", data, "--listen", self.kafka, "--set", "http.listen=off",
+        return ottla_command(
+            "--data", data, "--listen", self.kafka,
             "--mqtt", f"127.0.0.1:{self.ports.open}",
             "--mqtt", f"SASL_PLAINTEXT://127.0.0.1:{self.ports.password}",
             "--mqtt", f"SASL_SSL://127.0.0.1:{self.ports.tls}",
-            "--set", f"ssl.keystore.location={self.certificate}", "--set", f"ssl.key.location={self.key}",
-            "--set", f"super.users=User:ANONYMOUS;User:{USER}", "--set", f"mqtt.websocket.origins={LISTED_ORIGIN}",
-        ]
+            settings=[f"ssl.keystore.location={self.certificate}", f"ssl.key.location={self.key}",
+                      f"super.users=User:ANONYMOUS;User:{USER}", f"mqtt.websocket.origins={LISTED_ORIGIN}"])
 
     def configure_mosquitto(self) -> list[str]:
         passwords, settings = self.directory / "passwords", self.directory / "mosquitto.conf"
@@ -91,16 +70,14 @@ class Broker:
         return ["mosquitto", "-c", str(settings)]
 
     def start(self) -> None:
-        self.process = start_listening(self.command, self.log, self.websocket_ports.tls)
+        self.process = Process(self.directory / "broker", self.command)
+        self.process.wait_for_listener(f"127.0.0.1:{self.websocket_ports.tls}")
 
     def kill(self) -> None:
         self.process.kill()
-        self.process.wait()
 
     def stop(self) -> None:
-        self.process.terminate()
-        code, log = self.process.wait(30), self.log.read_text()
-        assert code == 0 and "panicked at" not in log, f"code {code}: {log[-300:]}"
+        self.process.stop_in_order()
 
     def records(self, key: str, form: str) -> list[str]:
         """The records of an MQTT topic, as kcat prints them."""

@@ -83,8 +83,7 @@ class View:
             time.sleep(0.5)
             self.compare(level, printed(), shows_markers)
         finally:
-            reader.child.kill()
-            reader.child.wait()
+            reader.kill()
             with suppress(KafkaException):  # Some drivers commit offsets in a group with the level's name.
                 results(self.side.admin.delete_consumer_groups([level]))
 

@@ -6,7 +6,8 @@ from typing import Any
 
 from confluent_kafka.admin import AdminClient
 from karapace_server import karapace
-from processes import KAFKA_SETTINGS, Process, free_ports, ottla, until
+from launcher import free_port
+from processes import KAFKA_SETTINGS, Process, ottla, until
 from rest import Registry, record, schema
 from steps import PART, brokers, check
 
@@ -57,7 +58,7 @@ def compare(source: dict[str, Any], target: dict[str, Any]) -> None:
 
 
 def start_kafka(directory: str) -> str:
-    port = free_ports()
+    port = free_port(2)
     address, controller = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
     file = Path(directory, "server.properties")
     file.write_text("\n".join([file.read_text().replace("127.0.0.1:9092", address).replace("127.0.0.1:9093", controller), *KAFKA_SETTINGS[1:]]))

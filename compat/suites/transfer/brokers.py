@@ -2,14 +2,11 @@
 from __future__ import annotations
 
 import os
-import random
-import socket
 import subprocess
-import time
 from pathlib import Path
-from typing import Callable
 
 from clusters import BROKER_COUNT, IS_CLUSTER, SINGLE_OTTLA, ottla_in_new_cluster
+from launcher import Process, free_address, ottla_command
 
 CACHE = Path(os.environ["CACHE"])
 LOG4J = Path("log4j2.properties").resolve()
@@ -19,27 +16,7 @@ SMALL = [
     "offsets.topic.replication.factor=1", "transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1",
     "transaction.state.log.num.partitions=2",
 ]
-# Below the range of outgoing connections, which could take a port before a slow broker does.
-PORTS = iter(random.sample(range(20000, 30000), 1000))
 started: list[Server] = []
-
-
-def free_port() -> int:
-    for port in PORTS:
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-                return port
-            except OSError:
-                pass
-    raise OSError("no free port")
-
-
-def wait_for(what: str, is_done: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 120
-    while not is_done():
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.2)
 
 
 def java(version: str, *arguments: str) -> list[str]:
@@ -60,31 +37,22 @@ def storage(*arguments: str, code: int = 0) -> str:
 class Server:
     """A process that listens on `address`. Brokers also have SCRAM on `sasl`."""
 
-    process: subprocess.Popen[bytes]
-
     def __init__(self, name: str) -> None:
-        self.port = free_port()
-        self.address, self.sasl, self.controller = (f"127.0.0.1:{it}" for it in (self.port, free_port(), free_port()))
+        self.address, self.sasl, self.controller = (free_address() for _ in range(3))
+        self.port = int(self.address.partition(":")[2])
         self.log = CACHE / "logs" / f"transfer-{Path.cwd().name}-{name}.broker"
         self.log.write_text("")
         self.command: list[str] = []
         self.brokers_expected = 1
 
     def start(self) -> Server:
-        with self.log.open("a") as log:
-            self.process = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *self.command], stdout=log, stderr=log)
+        self.process = Process(self.log, ["setpriv", "--pdeathsig", "KILL", *self.command])
         started.append(self)
-        wait_for(self.log.name, self.listens)
+        self.process.wait_for_listener(self.address)
         return self
 
-    def listens(self) -> bool:
-        assert self.process.poll() is None, f"see {self.log.name}"
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.port)) == 0
-
     def stop(self, kill: bool = False) -> None:
-        (self.process.kill if kill else self.process.terminate)()
-        self.process.wait(120)
+        (self.process.kill if kill else self.process.end)()
 
     def configure(self, version: str, lines: list[str]) -> str:
         file = Path(f"{self.port}.properties")
@@ -143,7 +111,6 @@ def ottla(in_cluster: bool = IS_CLUSTER) -> Server:
 
 def serve(name: str, program: list[str], *own: str) -> Server:
     server = Server(name)
-    settings = [*AUTHORIZER, "log.cleaner.backoff.ms=200", "http.listen=127.0.0.1:0", *own]
-    server.command = [*program, "serve", "--listen", server.address, "--listen", f"SASL_PLAINTEXT://{server.sasl}",
-                      *(f"--set={it}" for it in settings)]
+    server.command = ottla_command("--listen", server.address, "--listen", f"SASL_PLAINTEXT://{server.sasl}", http="127.0.0.1:0",
+                                   settings=[*AUTHORIZER, "log.cleaner.backoff.ms=200", *own], program=program)
     return server.start()

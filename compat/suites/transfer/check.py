@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import Callable
 
 import brokers
-from brokers import storage, wait_for
+from brokers import storage
 from clusters import IS_CLUSTER
 from confluent_kafka import TopicPartition
 from content import Client, State, drain, fill, send
+from launcher import until
 
 
 class Checks:
@@ -52,7 +53,7 @@ class Checks:
         producer.begin_transaction()
         [offset] = send(producer, topic, 1)
         producer.commit_transaction(60)
-        wait_for("the commit", lambda: client.read(topic)[-1][0] == offset)
+        until("the commit", lambda: client.read(topic)[-1][0] == offset)
         ids = [int.from_bytes(it[43:51], "big", signed=True) for batches in before["bytes of batches"].values() for it in batches]
         new_id = int.from_bytes(client.batches(topic, 0, offset, offset + 1)[0][43:51], "big")
         self.equal("a transaction commits, with a new producer id", new_id > max(ids), True)
@@ -62,7 +63,7 @@ class Checks:
         send(client.producer(), topic, 1, keys="last")
         last = sorted({it[1]: it for it in client.read(topic)}.values())
         client.set(topic, "min.compaction.lag.ms", "0")
-        wait_for("compaction", lambda: len(client.read(topic, 0, "read_uncommitted")) <= len(last))
+        until("compaction", lambda: len(client.read(topic, 0, "read_uncommitted")) <= len(last))
         self.equal("compaction continues", client.read(topic), last)
 
 
@@ -134,7 +135,7 @@ def two_brokers() -> None:
     client = Client(first)
     client.wait_for_coordinator("readers")
     second = brokers.new_kafka("4.4.0", ["log.dirs=second"], first)
-    wait_for("the second broker", lambda: len(client.admin.list_topics(timeout=60).brokers) == 2)
+    until("the second broker", lambda: len(client.admin.list_topics(timeout=60).brokers) == 2)
     client.create("spread", {}, 2)
     client.create("replicated", {}, 2, 2)
     for topic in ["spread", "replicated"]:

@@ -9,8 +9,9 @@ import struct
 import time
 from typing import Any
 
-from brokers import Server, wait_for
+from brokers import Server
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicCollection, TopicPartition, admin
+from launcher import until
 
 Record = tuple[Any, ...]
 State = dict[str, dict[Any, Any]]
@@ -29,7 +30,7 @@ class Client:
         self.server = server
         self.common = {"bootstrap.servers": server.address, "logger": QUIET}
         self.admin = admin.AdminClient(self.common)
-        wait_for("leaders", self.has_leaders)
+        until("leaders", self.has_leaders)
 
     def has_leaders(self) -> bool:
         cluster = self.admin.list_topics(timeout=90)
@@ -38,7 +39,7 @@ class Client:
 
     def create(self, topic: str, settings: dict[str, str], partitions: int = 1, replicas: int = 1) -> None:
         results(self.admin.create_topics([admin.NewTopic(topic, partitions, replicas, config=settings)]))
-        wait_for(topic, lambda: topic in self.admin.list_topics(timeout=60).topics)
+        until(topic, lambda: topic in self.admin.list_topics(timeout=60).topics)
 
     def set(self, topic: str, name: str, value: str) -> None:
         entry = admin.ConfigEntry(name, value, incremental_operation=admin.AlterConfigOpType.SET)
@@ -209,7 +210,7 @@ def fill_in_transactions(client: Client, name: str) -> None:
         send(producer, compacted, 2, keys=f"only-{turn}-")
         (producer.abort_transaction if turn % 3 == 2 else producer.commit_transaction)(60)
         time.sleep(0.15)
-    wait_for("compaction", lambda: len(client.read(compacted)) < 150)
+    until("compaction", lambda: len(client.read(compacted)) < 150)
     # From here on, no broker changes the topic between two comparisons.
     client.set(compacted, "min.compaction.lag.ms", "86400000")
     begin(producers[0], 4000)

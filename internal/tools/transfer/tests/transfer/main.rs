@@ -1,4 +1,4 @@
-//! Imports from directories that the tests build byte by byte, and round trips. `compat/suites/transfer.sh` uses real ones.
+//! Imports from directories that the tests build byte by byte, and round trips. `compat/suites/transfer/run` uses real ones.
 
 mod export;
 mod kafka;

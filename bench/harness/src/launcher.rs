@@ -1,0 +1,103 @@
+//! Starts, stops and restarts the process of a broker, for all benchmarks in Rust.
+
+use std::{
+    fs::File,
+    io,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, ExitStatus, Stdio},
+    time::{Duration, Instant},
+};
+
+use crate::failure::{Doing, Result};
+
+/// How long a broker may take to end after SIGTERM.
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A process that appends its output to a log. Dropping it kills the process.
+pub struct Launched {
+    command: Command,
+    log: PathBuf,
+    child: Child,
+}
+
+impl Launched {
+    /// Starts the process, without waiting until it responds.
+    pub fn start(mut command: Command, log: PathBuf) -> Result<Self> {
+        let child = spawn(die_with_parent(&mut command), &log)
+            .doing(format_args!("run {}", command.get_program().display()))?;
+        Ok(Self { command, log, child })
+    }
+
+    /// Starts the same command after the process has ended.
+    pub fn start_again(&mut self) -> Result<()> {
+        self.child = spawn(&mut self.command, &self.log).doing("restart the broker")?;
+        Ok(())
+    }
+
+    /// The process id.
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// `None` while the process runs.
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>> {
+        self.child.try_wait().doing("wait for the broker")
+    }
+
+    /// Sends SIGKILL, and waits until the process has ended.
+    pub fn kill(&mut self) -> Result<()> {
+        self.child.kill().doing("kill the broker")?;
+        self.child.wait().doing("wait for the killed broker")?;
+        Ok(())
+    }
+
+    /// Sends SIGTERM, and waits until the process has ended.
+    pub fn terminate(&mut self) -> Result<ExitStatus> {
+        let pid = rustix::process::Pid::from_child(&self.child);
+        rustix::process::kill_process(pid, rustix::process::Signal::TERM).doing("stop the broker")?;
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        while Instant::now() < deadline {
+            if let Some(status) = self.exit_status()? {
+                return Ok(status);
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        Err(format!("the broker still runs {STOP_TIMEOUT:?} after SIGTERM").into())
+    }
+}
+
+impl Drop for Launched {
+    fn drop(&mut self) {
+        let _ = self.kill();
+    }
+}
+
+/// The command that runs Ottla with its data in `dir`/data.
+pub fn ottla_command(binary: &Path, dir: &Path, address: &str) -> Command {
+    let mut command = Command::new(binary);
+    command.args(["serve", "--listen", address, "--data"]).arg(dir.join("data"));
+    command
+}
+
+/// Makes the kernel kill the process when the thread that started it ends. That is the main thread of the
+/// benchmark.
+pub fn die_with_parent(command: &mut Command) -> &mut Command {
+    let request =
+        || Ok(rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?);
+    // SAFETY: between fork and exec, the closure only makes one prctl system call. It neither allocates nor
+    // locks.
+    unsafe { command.pre_exec(request) }
+}
+
+/// A loopback address whose port was free a moment ago.
+pub fn free_port() -> Result<SocketAddr> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).doing("find a free port")?;
+    listener.local_addr().doing("find a free port")
+}
+
+fn spawn(command: &mut Command, log: &Path) -> io::Result<Child> {
+    let log = File::options().create(true).append(true).open(log)?;
+    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()
+}
