@@ -1,27 +1,16 @@
 //! Stored state, and the messages between the brokers of a cluster.
 
 #![no_main]
-#![allow(dead_code, reason = "the included files have more than their parsers")]
-
-#[path = "../../internal/tools/mirror/src/commit_text.rs"]
-mod commit_text;
-#[path = "../../internal/storage/cluster/src/peers/message.rs"]
-mod message;
-#[path = "../../internal/storage/cluster/src/postgres/notice.rs"]
-mod notice;
-#[path = "../../internal/tools/mirror/src/offset_map.rs"]
-mod offset_map;
-#[path = "../../internal/tools/gateway/src/ports.rs"]
-mod ports;
-#[path = "../../internal/broker/engine/src/queues/rows.rs"]
-mod rows;
 
 use std::time::Duration;
 
+use ottla_engine::share_rows;
 use ottla_fuzz_checks::{
     allocations,
     parsers::{self, Parser, keeps_bytes, keeps_own_bytes, parts, texts},
 };
+use ottla_gateway::ports;
+use ottla_mirror::{commit_text, offset_map};
 use ottla_mqtt::fuzzing as mqtt;
 use ottla_records::{
     BatchBuilder, NewHeader, NewRecord, Offset, PartitionIndex, RecordBatch, TopicId, crc::crc32c,
@@ -57,7 +46,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("gateway-ports", gateway_ports),
     Parser::new("mirror-commit", |it| keeps_own_bytes(mirror_commit, it)),
     Parser::new("bucket-mark", |it| keeps_own_bytes(cluster::bucket_mark, it)),
-    Parser::new("notice", |it| notice::Notice::parse(1, &String::from_utf8_lossy(it)).is_some()),
+    Parser::new("notice", |it| cluster::Notice::parse(1, &String::from_utf8_lossy(it)).is_some()),
 ];
 
 #[global_allocator]
@@ -83,7 +72,7 @@ fn log_state(input: &[u8]) -> Option<Vec<u8>> {
 
 fn parcel(mut input: &[u8]) -> Option<Vec<u8>> {
     let mut written = Vec::new();
-    while let Some(message) = message::Message::decode(&mut input) {
+    while let Some(message) = cluster::Message::decode(&mut input) {
         message.encode(&mut written);
     }
     (!written.is_empty()).then_some(written)
@@ -113,12 +102,15 @@ fn queue(input: &[u8]) -> bool {
     let (clock, wait_max) = (ManualClock::at(1 << 40), Duration::from_secs(3600));
     let partition = OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
     let key = ShareKey { group: "group".into(), partition };
-    let mut row = rows::start_at(key, Offset(i64::from_be_bytes(*start)), 1, &SeededRandom::new(1));
+    let mut row = share_rows::start_at(key, Offset(i64::from_be_bytes(*start)), 1, &SeededRandom::new(1));
     row.state = state.to_vec().into();
-    let Some(window) = rows::decode(&row, wait_max, &clock) else { return false };
-    let origin = rows::origin_of(&row).unwrap();
-    (row.start, row.state) = (Offset(window.start()), rows::encode(&window, origin, &clock).into());
-    assert_eq!(rows::encode(&rows::decode(&row, wait_max, &clock).unwrap(), origin, &clock), row.state);
+    let Some(window) = share_rows::decode(&row, wait_max, &clock) else { return false };
+    let origin = share_rows::origin_of(&row).unwrap();
+    (row.start, row.state) = (Offset(window.start()), share_rows::encode(&window, origin, &clock).into());
+    assert_eq!(
+        share_rows::encode(&share_rows::decode(&row, wait_max, &clock).unwrap(), origin, &clock),
+        row.state
+    );
     true
 }
 

@@ -83,3 +83,13 @@ pub use running::Description;
 pub use server::Server;
 pub use storage::Kept;
 pub use temporary::{FaultError, Faults, Temporary, TemporaryBuilder};
+
+#[cfg(feature = "fuzzing")]
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use crate::tokens::{
+        issuer::Issuer,
+        keys::Keys,
+        rules::{Rules, check},
+    };
+}

@@ -1,41 +1,21 @@
 //! The files and records that an import reads in Kafka's log directories.
 
-use std::{fs, iter, path::Path};
+use std::{fs, iter};
 
 use ottla_fuzz_checks::parsers::parts;
 use ottla_records::{BatchBuilder, NewRecord, Offset, RecordBatch};
-use ottla_storage_tools::offline::OfflineError;
+use ottla_transfer::kafka::{
+    log::{Event, KafkaLog, records},
+    log_dir::{self, LogDir},
+    metadata_log,
+    offsets::Offsets,
+    transactions::TransactionalIds,
+};
 use tempfile::TempDir;
 
-use crate::{
-    kafka::{
-        log::{Event, KafkaLog, records},
-        log_dir::{self, LogDir},
-        metadata_log,
-        offsets::Offsets,
-        transactions::TransactionalIds,
-    },
-    with_batch_crcs,
-};
+use crate::with_batch_crcs;
 
 const SEGMENT: &str = "00000000000000000000.log";
-
-pub type Result<T, E = TransferError> = std::result::Result<T, E>;
-
-/// The included files need this error of their crate, whose constructor is private there.
-#[derive(Debug, thiserror::Error)]
-pub enum TransferError {
-    #[error("{0}")]
-    Refused(String),
-    #[error(transparent)]
-    Storage(#[from] OfflineError),
-}
-
-impl TransferError {
-    pub fn invalid(_: &Path, what: &str) -> Self {
-        Self::Refused(what.into())
-    }
-}
 
 /// Reads the input as a segment of committed offsets, and as a snapshot of the metadata.
 pub fn segment(input: &[u8]) -> bool {

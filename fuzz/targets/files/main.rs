@@ -3,9 +3,6 @@
 #![no_main]
 
 mod data_directory;
-#[allow(dead_code, reason = "these files have more than their parsers")]
-#[path = "../../../internal/tools/transfer/src/kafka/mod.rs"]
-mod kafka;
 mod kafka_directory;
 mod state;
 
@@ -14,8 +11,6 @@ use ottla_fuzz_checks::{
     parsers::{self, Parser},
 };
 use ottla_records::{BatchHeader, batch::ATTRIBUTES_AT, crc::crc32c};
-
-use self::kafka_directory::{Result, TransferError};
 
 const PARSERS: &[Parser] = &[
     Parser::new("wal-header", data_directory::wal_header),

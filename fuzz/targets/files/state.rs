@@ -1,12 +1,5 @@
 //! The pages of the state database and of its journal, for their verification and for a salvage.
 
-#[allow(dead_code, reason = "only the checksum is needed")]
-#[path = "../../../internal/storage/local/src/state/pages/journal.rs"]
-mod journal;
-#[allow(dead_code, reason = "only the encoder is needed")]
-#[path = "../../../internal/storage/local/src/state/pages/seal.rs"]
-mod seal;
-
 use std::{
     fs,
     sync::{Arc, LazyLock},
@@ -17,12 +10,10 @@ use ottla_records::{ProducerId, TimestampMs};
 use ottla_storage::TopicStore;
 use ottla_storage_local::{
     STATE_FILE, StateDb,
-    formats::state::{FoundLogs, Salvage},
-};
-
-use self::{
-    journal::{FRAME, FRAME_HEADER, HEADER},
-    seal::{PAGE, Seal},
+    formats::{
+        state::{FoundLogs, Salvage},
+        state_pages::{FRAME, FRAME_HEADER, HEADER, PAGE, Seal, checksum, number},
+    },
 };
 
 const JOURNAL_FILE: &str = "state.db-wal";
@@ -50,12 +41,12 @@ pub fn sealed(input: &[u8]) -> bool {
     let (database, frames) = both.split_at_mut(SEALED[0].len());
     if input.len().is_multiple_of(2) {
         database.as_chunks_mut().0.iter_mut().zip(1..).for_each(|(page, number)| reseal(page, number));
-        let mut sums = journal::checksum([0; 2], &frames[..24]);
+        let mut sums = checksum([0; 2], &frames[..24]);
         frames[24..HEADER].copy_from_slice(sums.map(u32::to_be_bytes).as_flattened());
         for frame in frames[HEADER..].as_chunks_mut::<FRAME>().0 {
             let (header, page) = frame.split_last_chunk_mut().unwrap();
-            reseal(page, journal::number(header, 0));
-            sums = journal::checksum(journal::checksum(sums, &header[..8]), page);
+            reseal(page, number(header, 0));
+            sums = checksum(checksum(sums, &header[..8]), page);
             header[16..FRAME_HEADER].copy_from_slice(sums.map(u32::to_be_bytes).as_flattened());
         }
     }

@@ -1,11 +1,9 @@
 //! The arguments and the input of commands. Each argument is a line. No command runs.
 
-#[path = "../../../internal/tools/cli/src/group/offsets_file.rs"]
-mod offsets_file;
-
 use std::io::Write;
 
 use clap::{Args, Command};
+use ottla_cli::offsets_file;
 use ottla_cli_base::{consume, produce, profile_file::ProfileFile};
 use ottla_fuzz_checks::parsers::{parts, texts};
 use tempfile::NamedTempFile;

@@ -1,16 +1,14 @@
 //! Settings and their files. No check opens a file or resolves a name that its input gives.
 
-#[path = "../../../internal/storage/cluster/src/postgres/password_file.rs"]
-mod password_file;
-#[path = "../../../internal/broker/engine/src/groups/pattern_syntax.rs"]
-mod pattern_syntax;
-
 use std::{ffi::OsString, io, net::SocketAddr, path::Path};
 
-use ottla_engine::settings::{BROKER, BrokerSettings, CLIENT_METRICS, GROUP, Setting, TOPIC, TopicSettings};
+use ottla_engine::{
+    groups::pattern_syntax,
+    settings::{BROKER, BrokerSettings, CLIENT_METRICS, GROUP, Setting, TOPIC, TopicSettings},
+};
 use ottla_fuzz_checks::parsers::{parts, texts};
 use ottla_server::config::{self, Flags, Host, HostPort};
-use ottla_storage_cluster::Postgres;
+use ottla_storage_cluster::{Postgres, fuzzing::find_password};
 use ottla_text::{Fallback, properties, units};
 
 pub fn properties(input: &[u8]) -> bool {
@@ -57,7 +55,7 @@ pub fn postgres_url(input: &[u8]) -> bool {
 }
 
 pub fn password_file(input: &[u8]) -> bool {
-    password_file::find(&String::from_utf8_lossy(input), ["db", "5432", "ottla", "ann"]).is_some()
+    find_password(&String::from_utf8_lossy(input), ["db", "5432", "ottla", "ann"]).is_some()
 }
 
 pub fn topic_pattern(input: &[u8]) -> bool {

@@ -1,30 +1,14 @@
 //! The messages and credentials of logins, in the broker and in the client.
 
-#[path = "../../../crates/client/src/net/sasl/challenge.rs"]
-mod challenge;
-#[path = "../../../crates/client/src/config/security/jaas.rs"]
-mod client_jaas;
-#[path = "../../../internal/tools/cli-base/src/jaas.rs"]
-mod command_jaas;
-#[path = "../../../crates/server/src/tokens/issuer.rs"]
-mod issuer;
-#[path = "../../../crates/server/src/tokens/keys.rs"]
-mod keys;
-#[path = "../../../crates/client/src/net/tls/pem.rs"]
-mod pem;
-#[path = "../../../crates/server/src/tokens/rules.rs"]
-mod rules;
-#[path = "../../../internal/frontends/mqtt/src/connection/upgrade.rs"]
-mod upgrade;
-
 use std::sync::LazyLock;
 
+use ottla_client::fuzzing::{challenge, jaas, pem};
 use ottla_engine::rules::{
     ClientFirst, Credential, Exchange, Mechanism, NameRules, PlainMessage, ScramError,
 };
 use ottla_fuzz_checks::parsers::{parts, texts};
-
-use self::{issuer::Issuer, keys::Keys, rules::Rules};
+use ottla_mqtt::fuzzing::upgrade;
+use ottla_server::fuzzing::{Issuer, Keys, Rules, check};
 
 static ISSUER: LazyLock<(Issuer, Keys)> = LazyLock::new(|| {
     let issuer = Issuer::new("key");
@@ -68,7 +52,7 @@ pub fn token_keys(input: &[u8]) -> bool {
 
 pub fn jaas(input: &[u8]) -> bool {
     let [text] = texts(input);
-    client_jaas::parse(&text).is_ok() & command_jaas::options(&text).is_some()
+    jaas::parse(&text).is_ok() & ottla_cli_base::jaas::options(&text).is_some()
 }
 
 /// There is no password, because the key decides how long decrypting takes.
@@ -82,7 +66,7 @@ pub fn principal_rules(input: &[u8]) -> bool {
 }
 
 pub fn websocket_upgrade(input: &[u8]) -> bool {
-    let Ok(Some(upgrade)) = upgrade::upgrade(input, &["https://shop.example".into()]) else { return false };
+    let Ok(Some(upgrade)) = upgrade(input, &["https://shop.example".into()]) else { return false };
     assert!(upgrade.request_len <= input.len() && upgrade.response.lines().count() <= 6);
     true
 }
@@ -95,5 +79,5 @@ fn accepts(token: &str, keys: &Keys) -> bool {
         scope_claim: "scope".into(),
         ..Rules::default()
     };
-    rules::check(token, keys, &rules, 1_000_000).is_ok()
+    check(token, keys, &rules, 1_000_000).is_ok()
 }

@@ -1,16 +1,15 @@
 //! Logins, configuration, and the arguments and input of commands.
 
 #![no_main]
-#![allow(dead_code, reason = "the included files have more than their parsers")]
 
 mod commands;
 mod configuration;
+// The crate `ottla` has no library that could export this parser.
+#[expect(dead_code, reason = "only the faults are needed")]
 #[path = "../../../crates/ottla/src/log_variable.rs"]
 mod log_variable;
 mod logins;
 
-// An included file imports these from its crate.
-use ottla_cli_base::{failure, text};
 use ottla_fuzz_checks::{
     allocations,
     parsers::{self, Parser, parts},

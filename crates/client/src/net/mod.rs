@@ -24,7 +24,7 @@ pub(crate) mod connector;
 pub(crate) mod handshake;
 pub mod link;
 pub(crate) mod pool;
-mod sasl;
+pub(crate) mod sasl;
 pub(crate) mod stream;
 #[cfg(test)]
 mod tests;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use ottla_client::block_on;
+use ottla_conformance::schema;
 use ottla_storage::{SchemaChange, SchemaStore};
 use ottla_storage_local::{STATE_FILE, StateDb};
-use ottla_storage_memory::conformance::schema;
 
 use super::site::Site;
 use crate::serve::process::dir;

@@ -2,10 +2,10 @@
 
 use std::{sync::mpsc, thread, time::Duration};
 
+use ottla_conformance::topic;
 use ottla_simulator::simulate;
 use ottla_storage::TopicStore;
 use ottla_storage_cluster::Options;
-use ottla_storage_memory::conformance::topic;
 use serde_json::{Value, json};
 
 use super::site::{Member, Site, until};

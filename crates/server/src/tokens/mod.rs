@@ -9,10 +9,10 @@
 //! A thread reads the keys again from time to time, and when a token names an unknown one. No network thread waits for
 //! it: the client is refused, and can try again.
 
-#[cfg(test)]
-mod issuer;
-mod keys;
-mod rules;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod issuer;
+pub mod keys;
+pub mod rules;
 mod source;
 
 use std::{

@@ -2,6 +2,7 @@
 
 use ottla_records::{LogId, Record};
 
+pub use crate::connection::upgrade::upgrade;
 use crate::{journal::format, memory::Memory, record::Message};
 
 pub fn session(bytes: &[u8]) -> Option<Vec<u8>> {

@@ -1,8 +1,7 @@
-//! The private formats, for the fuzz target `state`. Each function decodes a value and encodes it again.
+//! The private formats, for the fuzz targets. Each function below decodes a value and encodes it again.
 
 use bytes::Bytes;
 
-pub use crate::log::follow::fuzzing::{follower_answer, follower_request, follower_updates};
 use crate::{
     format::{
         plan::{Plan, decode_traffic, encode_traffic},
@@ -10,6 +9,11 @@ use crate::{
     },
     membership::mark,
     objects::ObjectId,
+};
+pub use crate::{
+    log::follow::fuzzing::{follower_answer, follower_request, follower_updates},
+    peers::message::Message,
+    postgres::{notice::Notice, password_file::find as find_password},
 };
 
 pub fn plan(bytes: &[u8]) -> Option<Vec<u8>> {

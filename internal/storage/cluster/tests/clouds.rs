@@ -4,6 +4,7 @@ use std::{env, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use ottla_conformance as conformance;
 use ottla_lean::task::spawn;
 use ottla_storage::{Node, SystemClock, SystemRandom};
 use ottla_storage_cluster::{
@@ -11,7 +12,6 @@ use ottla_storage_cluster::{
     objects::{ObjectError, Objects},
     open_bucket,
 };
-use ottla_storage_memory::conformance;
 use ottla_testing::{Direction, Proxy};
 use ottla_testing_internal::servers::PostgresServer;
 

@@ -12,6 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_conformance as conformance;
 use ottla_records::{
     BatchBuilder, Batches, LeaderEpoch, NewRecord, Offset, Outcome, PartitionIndex, ProducerId,
     ProducerInstance, TimestampMs, TopicId,
@@ -21,7 +22,6 @@ use ottla_storage::{
     SystemRandom, TopicRow, clock_numbers::lowest_epoch,
 };
 use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RealDisk};
-use ottla_storage_memory::conformance;
 use ottla_storage_tools::{BackupError, backup, inspect, repair::Repair, restore};
 
 use crate::fixture::{self, Writer, transactions};

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, sync::Arc, time::Duration};
 
+use ottla_conformance::topic;
 use ottla_records::BatchHeader;
 use ottla_storage::{
     Clock, Disk, ManualClock, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock,
@@ -11,7 +12,6 @@ use ottla_storage_local::{
     Environment, KnownLogs, LocalStorage, Options, RealDisk,
     formats::watermark::{WAL_MARK, Watermark},
 };
-use ottla_storage_memory::conformance::topic;
 use ottla_testing_internal::{SimDisk, eventually};
 use tempfile::tempdir;
 

@@ -12,45 +12,46 @@ use ottla_storage::{Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, Options};
 use ottla_testing_internal::{PATIENCE, SimDisk, within};
 
-use crate::harness::{Store, batch};
+use crate::harness::{Store, batch, settle, simulated};
 
 const ROOT: &str = "/data";
 
 /// The directory must not be removed while the flusher writes to it. Otherwise the flusher finds a missing
 /// file, which stops the store, or creates the directory again, and nothing removes it.
-#[tokio::test]
-async fn a_log_that_is_deleted_while_it_is_flushed_leaves_nothing() {
-    let disk = SimDisk::recording(Path::new(ROOT));
-    let known = KnownLogs { live: [LogId(1)].into(), deleting: HashSet::new(), next: None };
-    let options = Options {
-        arena_bytes: 16 << 20,
-        wal_file_bytes: 64 << 10,
-        run_bytes: 16 << 10,
-        direct_min_bytes: 8 << 10,
-        wal_max: Some(4 << 20),
-        checkpoint_interval: Duration::ZERO,
-        ..Options::default()
-    };
-    let mut store = Store::on(Arc::new(disk.clone()), Path::new(ROOT), &known, &options).unwrap();
-    let settings = LogSettings { segment_bytes: 16 << 10, index_interval_bytes: 1, ..LogSettings::default() };
-    let log = store.store.open_log(LogId(1), settings);
-    let logs = Path::new(ROOT).join("logs");
-    disk.hold_writes(&logs);
-    let value = "v".repeat(3000);
-    for _ in 0..60 {
-        store.append(&log, batch(&value, 1)).await.unwrap();
-    }
-    assert!(within(PATIENCE, async || disk.holds_a_write()).await);
-    store.delete(&log).await;
-    // The remover must wait for the write. Only the absence of a removal can show this.
-    for _ in 0..30 {
+#[test]
+fn a_log_that_is_deleted_while_it_is_flushed_leaves_nothing() {
+    simulated(async || {
+        let disk = SimDisk::recording(Path::new(ROOT));
+        let known = KnownLogs { live: [LogId(1)].into(), deleting: HashSet::new(), next: None };
+        let options = Options {
+            arena_bytes: 16 << 20,
+            wal_file_bytes: 64 << 10,
+            run_bytes: 16 << 10,
+            direct_min_bytes: 8 << 10,
+            wal_max: Some(4 << 20),
+            checkpoint_interval: Duration::ZERO,
+            ..Options::default()
+        };
+        let mut store = Store::on(Arc::new(disk.clone()), Path::new(ROOT), &known, &options).unwrap();
+        let settings =
+            LogSettings { segment_bytes: 16 << 10, index_interval_bytes: 1, ..LogSettings::default() };
+        let log = store.store.open_log(LogId(1), settings);
+        let logs = Path::new(ROOT).join("logs");
+        disk.hold_writes(&logs);
+        let value = "v".repeat(3000);
+        for _ in 0..60 {
+            store.append(&log, batch(&value, 1)).await.unwrap();
+        }
+        assert!(within(PATIENCE, async || disk.holds_a_write()).await);
+        store.delete(&log).await;
+        // The remover must wait for the write. Only the absence of a removal can show this.
+        settle().await;
         assert_eq!(disk.list(&logs).unwrap(), [Path::new("1")], "the log was removed under the flusher");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
-    disk.release_writes();
-    assert!(within(PATIENCE, async || disk.list(&logs).unwrap().is_empty()).await);
-    store.close();
-    assert!(disk.list(&logs).unwrap().is_empty());
+        disk.release_writes();
+        assert!(within(PATIENCE, async || disk.list(&logs).unwrap().is_empty()).await);
+        store.close();
+        assert!(disk.list(&logs).unwrap().is_empty());
+    });
 }
 
 /// Deleting the files of a topic must not block the thread that frees WAL files. Otherwise producers wait
@@ -98,11 +99,13 @@ async fn appends_go_round_the_ring_while_a_slow_disk_deletes_logs() {
 /// If a log is deleted while retention waits for a new log start, that log start must not be written. The
 /// log's row in the state database may be gone before the WAL file is, and a start refuses a WAL entry of a
 /// log without a row.
-#[tokio::test]
-async fn a_log_start_is_not_written_for_a_log_that_was_deleted_meanwhile() {
-    for is_deleted in [false, true] {
-        assert_eq!(names_log_start(is_deleted).await, !is_deleted, "deleted: {is_deleted}");
-    }
+#[test]
+fn a_log_start_is_not_written_for_a_log_that_was_deleted_meanwhile() {
+    simulated(async || {
+        for is_deleted in [false, true] {
+            assert_eq!(names_log_start(is_deleted).await, !is_deleted, "deleted: {is_deleted}");
+        }
+    });
 }
 
 /// Returns whether the write-ahead log contains a log start from retention. The log is deleted before the log
@@ -140,7 +143,7 @@ async fn names_log_start(is_deleted: bool) -> bool {
     assert!(within(PATIENCE, async || disk.holds_a_write()).await);
     clock.advance(retention);
     // The keeper requests the log start in one of its next rounds. Nothing shows this from outside.
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    settle().await;
     let deleted = is_deleted.then(|| store.store.delete_log(&log));
     disk.release_writes();
     store.finish(under_way).await.unwrap();

@@ -11,10 +11,10 @@ use std::{
     time::Duration,
 };
 
+use ottla_conformance as conformance;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Log, ManualClock, Read, ReadError, ReadPiece, ReadRequest, TimeQuery};
 use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
-use ottla_storage_memory::conformance;
 use ottla_testing_internal::{PATIENCE, within};
 use rustix::{
     fs::{Advice, fadvise},

@@ -12,10 +12,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_conformance as conformance;
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{Disk, Log, LogSettings, Random, ReadError, ReadRequest, SeededRandom};
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
-use ottla_storage_memory::conformance;
 use ottla_testing_internal::{Image, SimDisk};
 
 use crate::harness::{Store, batch};

@@ -4,19 +4,20 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_conformance as conformance;
 use ottla_records::{
-    BatchBuilder, BatchHeader, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
+    BatchBuilder, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
 };
 use ottla_storage::{
-    Appended, Appender, DeliveryReceiver, Log, LogSettings, ManualClock, NewTopic, Produced, SeededRandom,
-    Stamp, Storage, SystemClock, TopicRow, TopicState,
+    LogSettings, ManualClock, NewTopic, SeededRandom, Storage, SystemClock, TopicRow, TopicState,
 };
 use ottla_storage_local::{
     Environment, LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE, StateDb,
 };
-use ottla_storage_memory::conformance;
 use ottla_storage_tools::inspect::{self, Impact};
 use tokio::time::{sleep, timeout};
+
+use crate::fixture::Writer;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -56,42 +57,7 @@ async fn states(store: &LocalStorage) -> Vec<(TopicId, TopicState)> {
     store.topics().load().await.unwrap().iter().map(|row| (row.id, row.state)).collect()
 }
 
-/// Appends batches of 100 kB.
-struct Writer {
-    appender: Box<dyn Appender>,
-    deliveries: DeliveryReceiver,
-}
-
-impl Writer {
-    fn new(store: &LocalStorage) -> Self {
-        let (appender, deliveries) = store.appender();
-        Self { appender, deliveries }
-    }
-
-    async fn write(&mut self, log: &Arc<dyn Log>) -> Appended {
-        self.append(log, batch()).await
-    }
-
-    async fn append(&mut self, log: &Arc<dyn Log>, bytes: Bytes) -> Appended {
-        self.appender.ready(bytes.len()).await;
-        let header = BatchHeader::parse(&bytes).unwrap();
-        let mut ticket = self
-            .appender
-            .append(log.clone(), Produced { bytes, header, stamp: Stamp::Keep, order_view: None });
-        loop {
-            tokio::select! {
-                biased;
-                answer = &mut ticket => return answer.unwrap(),
-                delivery = self.deliveries.recv() => {
-                    for (sender, answer) in delivery.unwrap().answers {
-                        let _ = sender.send(answer);
-                    }
-                }
-            }
-        }
-    }
-}
-
+/// A batch of 100 kB.
 fn batch() -> Bytes {
     let mut builder = BatchBuilder::new();
     let value = vec![b'x'; 100_000];
@@ -161,7 +127,7 @@ async fn the_row_of_a_deleted_topic_goes_after_its_last_log() {
     let mut writer = Writer::new(&store);
     let logs: Vec<_> = doomed.logs.iter().map(|id| store.open_log(*id, LogSettings::default())).collect();
     for log in &logs {
-        writer.write(log).await;
+        writer.write(log, batch()).await;
     }
     assert!(store.topics().mark_deleting(doomed.id).await.unwrap());
     for log in &logs {
@@ -175,7 +141,7 @@ async fn the_row_of_a_deleted_topic_goes_after_its_last_log() {
     let log = store.open_log(other.logs[0], LogSettings::default());
     let gone = async {
         while states(&store).await.len() == 2 {
-            writer.write(&log).await;
+            writer.write(&log, batch()).await;
         }
     };
     timeout(PATIENCE, gone).await.unwrap();
@@ -195,7 +161,7 @@ async fn a_deletion_that_a_stop_broke_off_is_finished_by_the_next_start() {
     let (doomed, other) = (create(&store, 1, 2).await, create(&store, 2, 1).await);
     let mut writer = Writer::new(&store);
     for id in &doomed.logs {
-        writer.write(&store.open_log(*id, LogSettings::default())).await;
+        writer.write(&store.open_log(*id, LogSettings::default()), batch()).await;
     }
     assert!(store.topics().mark_deleting(doomed.id).await.unwrap());
     store.close().await.unwrap();
@@ -209,7 +175,7 @@ async fn a_deletion_that_a_stop_broke_off_is_finished_by_the_next_start() {
     let log = store.open_log(other.logs[0], LogSettings::default());
     let gone = async {
         while states(&store).await.len() == 2 {
-            writer.write(&log).await;
+            writer.write(&log, batch()).await;
         }
     };
     timeout(PATIENCE, gone).await.unwrap();
@@ -223,7 +189,7 @@ async fn a_lost_state_database_is_not_taken_for_an_empty_one() {
     let store = open(dir.path());
     let row = create(&store, 1, 1).await;
     let log = store.open_log(row.logs[0], LogSettings::default());
-    assert_eq!(Writer::new(&store).write(&log).await.base_offset, Offset(0));
+    assert_eq!(Writer::new(&store).write(&log, batch()).await, Offset(0));
     store.close().await.unwrap();
     std::fs::remove_file(dir.path().join(STATE_FILE)).unwrap();
     let refused = try_open(dir.path()).unwrap_err();
@@ -248,7 +214,7 @@ async fn a_state_database_that_is_older_than_the_logs_is_refused() {
     let log = store.open_log(row.logs[0], LogSettings::default());
     let (mut writer, files) = (Writer::new(&store), dir.path().join("logs/1"));
     while !files.exists() {
-        writer.write(&log).await;
+        writer.write(&log, batch()).await;
     }
     store.close().await.unwrap();
     let end = log.bounds().high_watermark;
@@ -327,7 +293,7 @@ async fn a_state_database_behind_a_link_keeps_topics_and_records_after_a_kill() 
     let store = open(dir.path());
     let row = create(&store, 1, 1).await;
     let log = store.open_log(row.logs[0], LogSettings::default());
-    Writer::new(&store).write(&log).await;
+    Writer::new(&store).write(&log, batch()).await;
     // The state after a kill: the topic is only in the -wal file.
     let wal = target.path().join("moved.db-wal");
     let (left_file, left_wal) = (std::fs::read(&file).unwrap(), std::fs::read(&wal).unwrap());
@@ -350,7 +316,7 @@ async fn a_name_is_free_at_once() {
     let old = create(&store, 1, 1).await;
     let log = store.open_log(old.logs[0], LogSettings::default());
     let mut writer = Writer::new(&store);
-    writer.write(&log).await;
+    writer.write(&log, batch()).await;
     assert!(store.topics().mark_deleting(old.id).await.unwrap());
     store.delete_log(&log).await.unwrap();
     let new = NewTopic { id: TopicId([99; 16]), ..conformance::topic(1, 1) };
@@ -358,7 +324,7 @@ async fn a_name_is_free_at_once() {
     assert_eq!(new.name, old.name);
     let log = store.open_log(new.logs[0], LogSettings::default());
     assert_eq!(log.bounds().high_watermark, Offset(0));
-    assert_eq!(writer.write(&log).await.base_offset, Offset(0));
+    assert_eq!(writer.write(&log, batch()).await, Offset(0));
     store.close().await.unwrap();
 }
 
@@ -376,7 +342,7 @@ async fn no_producer_expires_before_the_broker_sets_the_time() {
     let log = store.open_log(create(&store, 1, 1).await.logs[0], LogSettings::default());
     let mut builder = BatchBuilder::new().producer(ProducerId(1), ProducerEpoch(0), Sequence(0));
     builder.push(&NewRecord::default()).unwrap();
-    Writer::new(&store).append(&log, builder.build().unwrap()).await;
+    Writer::new(&store).write(&log, builder.build().unwrap()).await;
     let expires_within = async |rounds| {
         for _ in 0..rounds {
             clock.advance(options().producer_expiration);

@@ -5,10 +5,10 @@
 use std::{collections::HashSet, path::Path, sync::Arc};
 
 use bytes::Bytes;
+use ottla_conformance as conformance;
 use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{Log, LogSettings, ReadRequest};
 use ottla_storage_local::{KnownLogs, Options};
-use ottla_storage_memory::conformance;
 use ottla_testing_internal::{Image, SimDisk};
 
 use crate::harness::Store;

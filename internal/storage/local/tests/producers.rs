@@ -3,12 +3,12 @@
 use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_conformance::topic;
 use ottla_records::{
     BatchBuilder, BatchHeader, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
 use ottla_storage::{LogSettings, PRODUCER_BYTES, Produced, SeededRandom, Stamp, Storage, SystemClock};
 use ottla_storage_local::{Environment, KnownLogs, LocalLog, LocalStorage, Options, RealDisk};
-use ottla_storage_memory::conformance::topic;
 use ottla_storage_tools::offline::StoredData;
 
 use crate::harness::Store;

@@ -3,16 +3,15 @@
 use std::{
     sync::Arc,
     task::{Context, Waker},
-    time::Duration,
 };
 
 use ottla_records::Offset;
 use ottla_storage::{BoxFuture, Log, Read, ReadError, ReadRequest};
 use ottla_storage_local::LocalLog;
 use ottla_testing_internal::PATIENCE;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::harness::{Store, batch};
+use crate::harness::{Store, batch, settle, simulated};
 
 const BATCH_BYTES: usize = 60_000;
 
@@ -29,22 +28,24 @@ async fn begin_reads(
     reads
 }
 
-#[tokio::test]
-async fn reader_threads_wait_for_busy_callers() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut store = Store::open(dir.path(), &[1]);
-    let log = store.log(1);
-    let reads = begin_reads(&mut store, &log, 10_000).await;
-    sleep(Duration::from_millis(300)).await;
-    // Only reads that have already got their records succeed after this.
-    store.delete(&log).await;
-    let mut early = 0;
-    for read in reads {
-        early += usize::from(read.await.is_ok());
-    }
-    // Two threads read 70 batches, and as many again in each second.
-    assert!(early < 2000, "{early}");
-    store.close();
+#[test]
+fn reader_threads_wait_for_busy_callers() {
+    simulated(async || {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = Store::open(dir.path(), &[1]);
+        let log = store.log(1);
+        let reads = begin_reads(&mut store, &log, 10_000).await;
+        settle().await;
+        // Only reads that have already got their records succeed after this.
+        store.delete(&log).await;
+        let mut early = 0;
+        for read in reads {
+            early += usize::from(read.await.is_ok());
+        }
+        // Two threads read 70 batches, and as many again in each second.
+        assert!(early < 2000, "{early}");
+        store.close();
+    });
 }
 
 #[tokio::test]

@@ -2,10 +2,10 @@
 
 use std::{collections::HashMap, fs, path::Path, time::Duration};
 
+use ottla_conformance as conformance;
 use ottla_records::{BatchHeader, Outcome, ProducerInstance};
 use ottla_storage::{LogSettings, Storage};
 use ottla_storage_local::{LocalStorage, Options};
-use ottla_storage_memory::conformance;
 use ottla_storage_tools::{inspect, repair::Repair};
 use tempfile::TempDir;
 

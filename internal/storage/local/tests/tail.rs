@@ -2,10 +2,10 @@
 
 use std::{path::Path, sync::Arc};
 
+use ottla_conformance as conformance;
 use ottla_records::{Batches, LogId, Offset};
 use ottla_storage::{Log, ReadRequest};
 use ottla_storage_local::{KnownLogs, Options};
-use ottla_storage_memory::conformance;
 use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
 
 use crate::harness::{Store, batch};

@@ -4,6 +4,7 @@ use crate::fixture;
 
 use std::{fs, sync::Arc, time::Duration};
 
+use ottla_conformance as conformance;
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{
     BatchBuilder, BatchHeader, Batches, LogId, Marker, NewRecord, Offset, Outcome, ProducerId,
@@ -14,7 +15,6 @@ use ottla_storage::{
     Stamp,
 };
 use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
-use ottla_storage_memory::conformance;
 use ottla_testing_internal::{PATIENCE, within};
 
 use crate::harness::Store;

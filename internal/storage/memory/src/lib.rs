@@ -1,5 +1,5 @@
-//! A complete implementation of the storage traits in memory, and the `conformance` suite for all
-//! implementations. Tests and temporary clusters use this crate: the data is lost when the process ends.
+//! A complete implementation of the storage traits in memory. Tests and temporary clusters use this crate:
+//! the data is lost when the process ends.
 //!
 //! Tests of the layers above use [`MemoryStorage`], and other storage implementations are compared with it.
 //! By default each append is committed at once. With [`Commits::Manual`], appends are committed when the test
@@ -8,8 +8,6 @@
 //! Invariant: the offsets of a log follow the order in which
 //! [`Appender::append`](ottla_storage::Appender::append) was called.
 
-#[cfg(any(test, feature = "conformance"))]
-pub mod conformance;
 mod groups;
 mod log;
 mod schemas;

@@ -6,7 +6,7 @@ use regex_lite::Regex;
 pub(crate) const JAAS: &str = "sasl.jaas.config";
 
 /// Reads all options in turn, so that no part of a password counts as one. `None` if a quote is not closed.
-pub(crate) fn options(text: &str) -> Option<SortedMap<String, String>> {
+pub fn options(text: &str) -> Option<SortedMap<String, String>> {
     let option =
         Regex::new(r#"([^\s=]+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|([^\s;]+))"#).ok()?;
     let escape = Regex::new(r"\\(.)").ok()?;

@@ -37,6 +37,8 @@ pub use context::Context;
 use context::Options;
 use failure::Result;
 pub use failure::{Exit, Failure};
+#[doc(hidden)]
+pub use group::offsets_file;
 pub use table::Format;
 
 /// The commands.

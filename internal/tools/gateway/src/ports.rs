@@ -7,7 +7,7 @@ const FIRST_LINE: &str = "ottla gateway ports 1";
 const UNKNOWN: &str = "-";
 
 /// The brokers, in the order of their ports.
-pub(crate) struct Ports {
+pub struct Ports {
     brokers: Vec<Broker>,
     count: usize,
     /// How many complete lists of brokers the cluster has sent.
@@ -27,7 +27,7 @@ impl Ports {
     /// Reads the text of a file, which may be empty. `None` if it is no file of ports.
     ///
     /// The addresses only count if the file has the same `seeds`, because they could belong to another cluster.
-    pub(crate) fn parse(text: &str, seeds: &str, count: usize) -> Option<Self> {
+    pub fn parse(text: &str, seeds: &str, count: usize) -> Option<Self> {
         let mut lines = text.lines();
         if lines.next().is_some_and(|line| line != FIRST_LINE) {
             return None;
@@ -47,7 +47,7 @@ impl Ports {
     }
 
     /// The text of the file.
-    pub(crate) fn text(&self, seeds: &str) -> String {
+    pub fn text(&self, seeds: &str) -> String {
         let line =
             |it: &Broker| format!("{} {}\n", it.id, it.address.as_deref().unwrap_or(UNKNOWN).escape_debug());
         format!("{FIRST_LINE}\n{seeds}\n{}", self.brokers.iter().map(line).collect::<String>())

@@ -12,7 +12,7 @@ enum Symbol {
 }
 
 /// Returns the user and the password, or `None` for the module of OAUTHBEARER.
-pub(super) fn parse(text: &str) -> Result<Option<(String, String)>, &'static str> {
+pub fn parse(text: &str) -> Result<Option<(String, String)>, &'static str> {
     let symbols = symbols(text).ok_or(SYNTAX)?;
     let symbols = symbols.strip_suffix(&[Symbol::End]).unwrap_or(&symbols);
     let [Symbol::Text(module), Symbol::Text(_flag), options @ ..] = symbols else { return Err(SYNTAX) };

@@ -2,7 +2,8 @@
 //! callbacks.
 
 mod dialer;
-mod jaas;
+#[doc(hidden)]
+pub mod jaas;
 pub(super) mod properties;
 pub(crate) mod sasl;
 pub(crate) mod tls;

@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-pub(super) struct Challenge<'a> {
+pub struct Challenge<'a> {
     pub(super) text: &'a str,
     pub(super) nonce: &'a str,
     pub(super) salt: Vec<u8>,
@@ -10,7 +10,7 @@ pub(super) struct Challenge<'a> {
 }
 
 impl<'a> Challenge<'a> {
-    pub(super) fn parse(message: &'a [u8], own_nonce: &str) -> Option<Self> {
+    pub fn parse(message: &'a [u8], own_nonce: &str) -> Option<Self> {
         let text = std::str::from_utf8(message).ok()?;
         let mut fields = text.split(',');
         let mut field = |name| fields.next()?.strip_prefix(name);

@@ -1,7 +1,8 @@
 //! SASL: gets the credentials, and exchanges the messages of a mechanism with a broker.
 
 #[cfg(feature = "scram")]
-mod challenge;
+#[doc(hidden)]
+pub mod challenge;
 mod oauth;
 #[cfg(feature = "scram")]
 mod scram;

@@ -2,7 +2,8 @@
 
 pub mod extension;
 mod files;
-mod pem;
+#[doc(hidden)]
+pub mod pem;
 mod verifier;
 
 use std::{fmt, io, sync::Arc};

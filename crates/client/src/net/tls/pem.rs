@@ -9,16 +9,13 @@ const OLD_ENCRYPTION: &str =
     "has a key with an outdated encryption: convert it with `openssl pkcs8 -topk8 -v2 aes256`";
 
 /// All certificates, and at least one.
-pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, &'static str> {
+pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, &'static str> {
     let found = sections(bytes, "CERTIFICATE")?;
     if found.is_empty() { Err("has no certificate") } else { Ok(found.into_iter().map(Into::into).collect()) }
 }
 
 /// The first private key.
-pub(super) fn private_key(
-    bytes: &[u8],
-    password: Option<&str>,
-) -> Result<PrivateKeyDer<'static>, &'static str> {
+pub fn private_key(bytes: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, &'static str> {
     let mut der = sections(bytes, "PRIVATE KEY")?.into_iter().next().ok_or("has no private key")?;
     if let Ok(encrypted) = EncryptedPrivateKeyInfo::try_from(&der[..]) {
         encrypted.encryption_algorithm.pbes2().ok_or(OLD_ENCRYPTION)?;

@@ -46,7 +46,8 @@ mod memory;
 mod offsets;
 mod owner;
 mod parts;
-mod pattern_syntax;
+#[doc(hidden)]
+pub mod pattern_syntax;
 mod patterns;
 mod scheduler;
 mod settings;

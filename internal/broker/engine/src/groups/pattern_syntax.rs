@@ -15,7 +15,7 @@ const INVALID_CODE: &str = "invalid character code";
 ///
 /// # Errors
 /// A message for the author of the expression if a character class or an escape sequence is invalid.
-pub(super) fn translate(text: &str) -> Result<String, &'static str> {
+pub fn translate(text: &str) -> Result<String, &'static str> {
     let last_name_end = text.rfind(":]").map_or(usize::MAX, |at| text.len() - at);
     let mut translator = Translator { rest: text, last_name_end, to: String::with_capacity(text.len()) };
     translator.expression()?;

@@ -14,7 +14,7 @@ mod output;
 mod publish;
 mod subscribe;
 mod throttle;
-mod upgrade;
+pub(crate) mod upgrade;
 
 use std::{
     collections::VecDeque,
@@ -398,9 +398,9 @@ impl Client {
 
     /// Pauses until the storage has room for these bytes.
     fn wait_for_storage(&mut self, context: &mut Context<'_>, bytes: usize) {
-        if pin!(self.server.network.handle.ready(bytes)).poll(context).is_pending() {
+        if pin!(self.server.network.handle.appender().ready(bytes)).poll(context).is_pending() {
             let handle = self.server.network.handle.clone();
-            self.pause = Some(Box::pin(async move { handle.ready(bytes).await }));
+            self.pause = Some(Box::pin(async move { handle.appender().ready(bytes).await }));
         }
     }
 

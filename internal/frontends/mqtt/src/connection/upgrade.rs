@@ -17,19 +17,19 @@ const ACCEPT_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 
 /// An accepted request.
-pub(super) struct Upgrade {
-    pub(super) request_len: usize,
-    pub(super) response: String,
+pub struct Upgrade {
+    pub request_len: usize,
+    pub response: String,
     /// The site of the page, if the client must have a password because of it.
     pub(super) foreign_origin: Option<String>,
 }
 
 /// Why a request is refused.
 #[derive(Debug)]
-pub(super) struct Refusal(pub(super) &'static str);
+pub struct Refusal(pub(super) &'static str);
 
 impl Refusal {
-    pub(super) fn response(&self) -> String {
+    pub fn response(&self) -> String {
         format!(
             "HTTP/1.1 426 Upgrade Required\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nConnection: Upgrade, close\r\n\
              Content-Type: text/plain\r\nContent-Length: {}\r\n\r\n{}\n",
@@ -40,7 +40,7 @@ impl Refusal {
 }
 
 /// Answers the request at the start of these bytes. `None` if it is incomplete.
-pub(super) fn upgrade(bytes: &[u8], origins: &[String]) -> Result<Option<Upgrade>, Refusal> {
+pub fn upgrade(bytes: &[u8], origins: &[String]) -> Result<Option<Upgrade>, Refusal> {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = Request::new(&mut headers);
     let parsed =

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path};
 
+use ottla_fuzz_checks::{corpus, keystores::check_keystore};
 use ottla_outbound::{Expiry, Keystore, KeystoreError, Passwords, trusted_with_password};
 use rustls::pki_types::CertificateDer;
 
@@ -116,14 +117,14 @@ fn a_damaged_store_is_an_error() {
 
 #[test]
 fn the_files_of_the_corpus_are_handled() {
-    assert!(crate::corpus::replay("keystores", crate::checks::check_keystore) >= 10, "the corpus is missing");
+    assert!(corpus::replay("keystores", check_keystore) >= 10, "the corpus is missing");
 }
 
 #[test]
 fn seeds_exist_for_every_format() {
     let stores = ["keystore.jks", "truststore.jks", "keytool-java8.p12", "openssl-open.p12"];
     for name in stores.into_iter().chain(["key-aes256.pem", "key-pkcs8.pem", "short-issuer.crt"]) {
-        crate::corpus::check_seed("keystores", name, &file(name));
+        corpus::check_seed("keystores", name, &file(name));
     }
 }
 

@@ -17,7 +17,7 @@ pub(super) enum MessageKind {
 }
 
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Message {
+pub struct Message {
     pub(super) kind: MessageKind,
     /// The number that the caller has given to the call.
     pub(super) number: u64,
@@ -29,7 +29,7 @@ impl Message {
         MESSAGE_BYTES + self.body.len()
     }
 
-    pub(super) fn encode(&self, parcel: &mut Vec<u8>) {
+    pub fn encode(&self, parcel: &mut Vec<u8>) {
         parcel.put_slice(&match self.kind {
             MessageKind::Call(service) => [0, service],
             MessageKind::Answer => [1, 0],
@@ -42,7 +42,7 @@ impl Message {
     }
 
     /// Takes the next complete message of a known kind. The body is a copy, so that it does not keep the parcel in memory.
-    pub(super) fn decode(parcel: &mut &[u8]) -> Option<Self> {
+    pub fn decode(parcel: &mut &[u8]) -> Option<Self> {
         loop {
             let [kind, service] = parcel.try_get_u16().ok()?.to_be_bytes();
             let (number, len) = (parcel.try_get_u64().ok()?, parcel.try_get_u32().ok()?);

@@ -4,7 +4,7 @@
 //! Nothing is sent twice, and one statement sends at a time, which keeps the order. Receiving never waits for a service.
 
 mod memory;
-mod message;
+pub(crate) mod message;
 
 use std::{collections::VecDeque, convert::Infallible, future::ready, pin::pin, sync::Arc, time::Duration};
 

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 
-pub(super) struct Notice {
+pub struct Notice {
     pub(super) sender: i64,
     pub(super) backend: i32,
     pub(super) number: i64,
@@ -13,7 +13,7 @@ pub(super) struct Notice {
 
 impl Notice {
     /// Reads the payload that the process `backend` of Postgres has sent.
-    pub(super) fn parse(backend: i32, payload: &str) -> Option<Self> {
+    pub fn parse(backend: i32, payload: &str) -> Option<Self> {
         let mut words = payload.splitn(4, ' ');
         Some(Self {
             backend,

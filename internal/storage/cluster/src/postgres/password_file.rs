@@ -1,7 +1,7 @@
 //! The file of passwords: in the format of libpq's `.pgpass`, or with only a password.
 
 /// The password for a host, a port, a database and a user.
-pub(super) fn find(text: &str, login: [&str; 4]) -> Option<String> {
+pub fn find(text: &str, login: [&str; 4]) -> Option<String> {
     let lines = Vec::from_iter(text.lines().filter(|line| !line.is_empty()));
     if let [line] = lines[..]
         && fields(line).len() < 5

@@ -1,9 +1,9 @@
 //! The statements for plans and traffic, and the shards of new logs.
 
+use ottla_conformance::topic;
 use ottla_records::LogId;
 use ottla_storage::{NewTopic, Shard, TopicStore};
 use ottla_storage_cluster::meta::StoredPlan;
-use ottla_storage_memory::conformance::topic;
 
 use super::site::Site;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use ottla_conformance::topic;
 use ottla_records::{LeaderEpoch, Offset};
 use ottla_storage::{Log, LogSettings, Shard, Storage};
 use ottla_storage_cluster::{ClusterStorage, JoinError, Postgres, check, objects::Objects};
-use ottla_storage_memory::conformance::topic;
 use ottla_testing_internal::{PATIENCE, servers::PostgresServer, within};
 
 use super::site::{Site, append, options, served, tiny, values};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use ottla_conformance::{bytes, read, topic};
 use ottla_records::{Batches, NewRecord, Offset};
 use ottla_storage::{CleanerPace, Compaction, LogSettings, ReadRequest, Storage};
 use ottla_storage_cluster::{Options, Postgres, check, objects::Objects};
-use ottla_storage_memory::conformance::{bytes, read, topic};
 use ottla_testing_internal::{PATIENCE, within};
 
 use super::site::{Site, append_record, tiny};

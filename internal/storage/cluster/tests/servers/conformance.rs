@@ -1,8 +1,8 @@
 //! The conformance suite.
 
+use ottla_conformance as conformance;
 use ottla_storage::Storage;
 use ottla_storage_cluster::{Postgres, check};
-use ottla_storage_memory::conformance;
 
 use super::site::{Site, in_time, options, tiny};
 

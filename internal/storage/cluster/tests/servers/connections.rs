@@ -2,9 +2,9 @@
 
 use std::{net::TcpListener, time::Duration};
 
+use ottla_conformance::topic;
 use ottla_storage::{SettingStore, SettingsOwner, TopicStore};
 use ottla_storage_cluster::{Postgres, meta::Database, objects::IncarnationId};
-use ottla_storage_memory::conformance::topic;
 use ottla_testing::{Direction, Proxy};
 use ottla_testing_internal::servers::PostgresServer;
 

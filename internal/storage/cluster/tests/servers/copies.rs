@@ -1,9 +1,9 @@
 //! Real copies of the database, and a real former primary. `simulation::copies` has the rarer cases.
 
 use futures_util::future::join_all;
+use ottla_conformance::topic;
 use ottla_storage::{LogSettings, Storage};
 use ottla_storage_cluster::{JoinError, Postgres, meta::Database, objects::IncarnationId};
-use ottla_storage_memory::conformance::topic;
 use ottla_testing_internal::{PATIENCE, servers::PostgresServer, within};
 
 use super::site::{Member, Site, append, served, tiny, values};

@@ -1,8 +1,8 @@
 //! The store of the schema registry.
 
 use futures_util::future::join_all;
+use ottla_conformance::{self as conformance, schema};
 use ottla_storage::{SchemaKey, SchemaStore};
-use ottla_storage_memory::conformance::{self, schema};
 
 use super::site::{Member, Site, in_time};
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_conformance::topic;
 use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
@@ -13,7 +14,6 @@ use ottla_storage_cluster::{
     meta::{BrokerRow, Change, Condition, Database, LogRow, ObjectRow, SegmentQuery, SegmentRow, ShardSet},
     objects::{IncarnationId, ObjectId},
 };
-use ottla_storage_memory::conformance::topic;
 use ottla_testing_internal::{PATIENCE, within};
 
 use super::site::{Member, Site, all, in_time, shards};

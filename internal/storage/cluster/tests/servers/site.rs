@@ -6,6 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_conformance::{bytes, read};
 use ottla_lean::task::spawn;
 use ottla_records::{BatchBuilder, BatchHeader, Batches, LogId, NewRecord, Offset, TimestampMs};
 use ottla_storage::{
@@ -16,7 +17,6 @@ use ottla_storage_cluster::{
     meta::{Condition, Database, Meta, ObjectRow, ShardSet},
     objects::{IncarnationId, ObjectId},
 };
-use ottla_storage_memory::conformance::{bytes, read};
 use ottla_testing_internal::{
     Authority, PATIENCE,
     servers::{PostgresServer, S3Server},

@@ -1,5 +1,6 @@
 //! Markers, admissions, and pending offsets between two brokers.
 
+use ottla_conformance::{create_ordered, topic};
 use ottla_records::{
     LeaderEpoch, Marker, Offset, Outcome, PartitionIndex, ProducerEpoch, ProducerInstance, TimestampMs,
     TopicId,
@@ -8,7 +9,6 @@ use ottla_storage::{
     Admission, CreateTopicError, GroupChange, GroupKind, GroupRow, GroupStore, OffsetKey, OffsetRow,
     OffsetStore, PendingOffsets, Shard, TopicStore, TransactionChange, TransactionRow, TransactionStore,
 };
-use ottla_storage_memory::conformance::{create_ordered, topic};
 
 use super::site::{Member, Site, all, shards};
 

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use ottla_conformance::{bytes, read, topic};
 use ottla_lean::SortedMap;
 use ottla_records::{
     BatchBuilder, BatchHeader, Batches, LeaderEpoch, LogId, NewRecord, Offset, Outcome, PartitionIndex,
@@ -13,7 +14,6 @@ use ottla_storage::{
     TransactionStore,
 };
 use ottla_storage_cluster::{ClusterStorage, Environment, JoinError, Options};
-use ottla_storage_memory::conformance::{bytes, read, topic};
 use ottla_storage_sim::{SimCluster, SimHost};
 use ottla_testing_internal::within;
 

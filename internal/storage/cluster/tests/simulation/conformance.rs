@@ -1,8 +1,8 @@
 //! The conformance suite, with the default sizes and with tiny ones.
 
+use ottla_conformance as conformance;
 use ottla_storage::Storage;
 use ottla_storage_cluster::Options;
-use ottla_storage_memory::conformance;
 use ottla_storage_sim::SimCluster;
 use tokio::time::timeout;
 

@@ -1,10 +1,10 @@
 //! Copies of the database and former primaries, which share the bucket with the living cluster.
 
 use futures_util::future::join_all;
+use ottla_conformance::schema;
 use ottla_records::{Offset, Outcome, ProducerInstance};
 use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, SchemaRow, Storage, TopicRow, TransactionStore};
 use ottla_storage_cluster::JoinError;
-use ottla_storage_memory::conformance::schema;
 use ottla_storage_sim::{SimCluster, SimHost};
 use ottla_testing_internal::within;
 use tokio::time::{sleep, timeout};

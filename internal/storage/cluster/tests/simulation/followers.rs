@@ -1,10 +1,10 @@
 //! A broker reads the logs of another one. `random` does that under faults, and `compaction` while records are removed.
 
 use futures_util::future::join_all;
+use ottla_conformance::bytes;
 use ottla_records::{LogId, Offset, Outcome, ProducerInstance};
 use ottla_storage::{AbortedSearch, ReadError, ReadRequest, SHARDS, Storage, TimeQuery, TopicRow};
 use ottla_storage_cluster::Options;
-use ottla_storage_memory::conformance::bytes;
 use ottla_storage_sim::SimCluster;
 use ottla_testing_internal::within;
 use tokio::time::{Instant, sleep, timeout};

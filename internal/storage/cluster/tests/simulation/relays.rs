@@ -1,13 +1,13 @@
 //! Appends through a broker that does not own the log.
 
 use futures_util::future::join_all;
+use ottla_conformance::topic;
 use ottla_lean::LeanSort;
 use ottla_records::{LogId, Offset, ProducerInstance, TimestampMs};
 use ottla_storage::{
     AppendError, Appended, Produced, SHARDS, Shard, Stamp, Storage, Ticket, TopicRow, TopicStore,
 };
 use ottla_storage_cluster::Options;
-use ottla_storage_memory::conformance::topic;
 use ottla_storage_sim::SimCluster;
 use ottla_testing_internal::within;
 use tokio::time::{Instant, sleep};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_conformance::topic;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{LogSettings, Shard, Storage, TopicRow, TopicStore};
-use ottla_storage_memory::conformance::topic;
 use ottla_storage_sim::{DatabaseWork, Faults, SimCluster};
 use tokio::time::{Instant, sleep};
 

@@ -1,10 +1,10 @@
 //! A cluster whose database keeps the objects.
 
 use futures_util::future::join_all;
+use ottla_conformance::schema;
 use ottla_records::{Offset, Outcome, ProducerInstance};
 use ottla_storage::{SCHEMA_IDS_SKIPPED, SHARDS, SchemaKey, Storage, TopicRow, TransactionStore};
 use ottla_storage_cluster::JoinError;
-use ottla_storage_memory::conformance::schema;
 use ottla_storage_sim::{Faults, SimCluster};
 use ottla_testing_internal::within;
 use tokio::time::{Instant, sleep};

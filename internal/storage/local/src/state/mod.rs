@@ -20,7 +20,7 @@ mod listing;
 mod mark;
 mod offsets;
 mod open;
-mod pages;
+pub(crate) mod pages;
 mod queues;
 mod read_only;
 mod reader;

@@ -1,16 +1,16 @@
 //! Compaction against a map of the last values, with transactions, all codecs, power cuts and failing disks.
 //! `OTTLA_COMPACTION_SEEDS` sets the number of random logs.
 
-use crate::harness;
+use crate::harness::{self, settle, simulated};
 mod model;
 mod tools;
 
 use std::{env, ops::Range, path::Path, sync::Arc, time::Duration};
 
 use model::{EAGER, HOUR, Model, ROOT, Running, last, values};
+use ottla_conformance as conformance;
 use ottla_records::Offset;
 use ottla_storage::{Compaction, Disk, Log, LogSettings, ManualClock, ReadRequest, TimeQuery};
-use ottla_storage_memory::conformance;
 use ottla_testing_internal::{FailingDisk, Failure, NOTHING, PATIENCE, PowerCut, SimDisk, within};
 use tokio::time::sleep;
 
@@ -45,11 +45,6 @@ async fn expire(it: &Running, model: &mut Model) {
         sleep(Duration::from_millis(5)).await;
     }
     panic!("tombstones stay");
-}
-
-/// Gives the cleaner time for a mistake.
-async fn linger() {
-    sleep(Duration::from_millis(200)).await;
 }
 
 #[tokio::test]
@@ -188,39 +183,43 @@ async fn a_slow_reader_finishes_on_the_old_segment() {
     it.store.close();
 }
 
-#[tokio::test]
-async fn the_lag_the_ratio_and_the_free_space_hold_the_cleaner_back() {
-    let (disk, it, model) = written(3, 60).await;
-    let is_untouched = async || {
-        linger().await;
-        it.read().await.0 == model.committed
-    };
-    let lazy = Compaction { dirty_ratio: 1.0, max_lag: Some(HOUR), ..EAGER };
-    for compaction in [Compaction { min_lag: HOUR, max_lag: None, ..EAGER }, lazy] {
-        it.compact(compaction);
+#[test]
+fn the_lag_the_ratio_and_the_free_space_hold_the_cleaner_back() {
+    simulated(async || {
+        let (disk, it, model) = written(3, 60).await;
+        let is_untouched = async || {
+            settle().await;
+            it.read().await.0 == model.committed
+        };
+        let lazy = Compaction { dirty_ratio: 1.0, max_lag: Some(HOUR), ..EAGER };
+        for compaction in [Compaction { min_lag: HOUR, max_lag: None, ..EAGER }, lazy] {
+            it.compact(compaction);
+            assert!(is_untouched().await);
+        }
+        disk.report_free(1000);
+        it.clock.advance(HOUR);
         assert!(is_untouched().await);
-    }
-    disk.report_free(1000);
-    it.clock.advance(HOUR);
-    assert!(is_untouched().await);
-    disk.report_free(1 << 30);
-    linger().await;
-    it.clock.advance(Duration::from_secs(1));
-    it.reach(&model, &last(&model.committed)).await;
-    it.store.close();
+        disk.report_free(1 << 30);
+        settle().await;
+        it.clock.advance(Duration::from_secs(1));
+        it.reach(&model, &last(&model.committed)).await;
+        it.store.close();
+    });
 }
 
-#[tokio::test]
-async fn an_open_transaction_replaces_nothing() {
-    let (disk, mut it, mut model) = written(4, 30).await;
-    for _ in 0..40 {
-        model.append(&mut it, 0).await;
-    }
-    it.compact(EAGER);
-    assert!(within(PATIENCE, async || files(&disk, "cleaned") > 0).await);
-    linger().await;
-    model.check(&it.read().await.0);
-    it.store.close();
+#[test]
+fn an_open_transaction_replaces_nothing() {
+    simulated(async || {
+        let (disk, mut it, mut model) = written(4, 30).await;
+        for _ in 0..40 {
+            model.append(&mut it, 0).await;
+        }
+        it.compact(EAGER);
+        assert!(within(PATIENCE, async || files(&disk, "cleaned") > 0).await);
+        settle().await;
+        model.check(&it.read().await.0);
+        it.store.close();
+    });
 }
 
 #[tokio::test]
@@ -279,27 +278,29 @@ async fn segments_are_merged_under_retention_too() {
     it.store.close();
 }
 
-#[tokio::test]
-async fn the_end_of_the_log_stays_without_keeping_the_cleaner_busy() {
-    let (disk, it, mut model) = written(9, 0).await;
-    it.compact(EAGER);
-    while it.read().await.1 > 1 {
-        expire(&it, &mut model).await;
-        linger().await;
-    }
-    assert!(within(PATIENCE, async || files(&disk, "swap") == 0).await);
-    let renames = || {
-        disk.record()
+#[test]
+fn the_end_of_the_log_stays_without_keeping_the_cleaner_busy() {
+    simulated(async || {
+        let (disk, it, mut model) = written(9, 0).await;
+        it.compact(EAGER);
+        while it.read().await.1 > 1 {
+            expire(&it, &mut model).await;
+            settle().await;
+        }
+        assert!(within(PATIENCE, async || files(&disk, "swap") == 0).await);
+        let renames = || {
+            disk.record()
             .ops()
             .iter()
             .filter(
                 |op| matches!(op, ottla_testing_internal::Op::Rename(_, to) if to.starts_with("/data/logs")),
             )
             .count()
-    };
-    let before = renames();
-    it.clock.advance(HOUR);
-    linger().await;
-    assert_eq!((it.read().await.1, renames()), (1, before));
-    it.store.close();
+        };
+        let before = renames();
+        it.clock.advance(HOUR);
+        settle().await;
+        assert_eq!((it.read().await.1, renames()), (1, before));
+        it.store.close();
+    });
 }

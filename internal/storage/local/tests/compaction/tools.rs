@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_conformance as conformance;
 use ottla_lean::LeanSort;
 use ottla_records::{BatchHeader, Batches, Offset};
 use ottla_storage::{
@@ -18,7 +19,6 @@ use ottla_storage_local::{
     KnownLogs, Options, RealDisk,
     formats::segment::{Cleaned, Seal},
 };
-use ottla_storage_memory::conformance;
 use ottla_storage_tools::{
     backup,
     inspect::{self, Impact},

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use ottla_conformance as conformance;
 use ottla_records::{BatchBuilder, BatchHeader, Batches, LogId, NewRecord, TimestampMs};
 use ottla_storage::{
     AppendError, Appended, Appender, Clock, DeliveryReceiver, Disk, Log, LogSettings, Produced, ReadRequest,
@@ -16,7 +17,6 @@ use ottla_storage::{
 use ottla_storage_local::{
     Environment, GoneHandler, KnownLogs, LocalAppender, LocalLog, LogStore, OpenError, Options, RealDisk,
 };
-use ottla_storage_memory::conformance;
 
 pub struct Store {
     pub store: LogStore,
@@ -39,6 +39,34 @@ pub fn batch(value: &str, records: usize) -> Bytes {
 
 pub fn expected((offset, value, records): (i64, &str, usize)) -> (i64, String, usize) {
     (offset, value.to_owned(), records)
+}
+
+/// Runs a test with simulated threads and time, so that it can call [`settle`].
+pub fn simulated(test: impl AsyncFn() + Sync) {
+    ottla_simulator::simulate(2, |_| {
+        tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(test());
+    });
+}
+
+/// Lets the store's threads do all the work that they can. In a [`simulated`] test, work takes no time, so a busy machine
+/// cannot cut it short.
+pub async fn settle() {
+    tokio::time::sleep(Duration::from_millis(300)).await;
+}
+
+/// Passes on the deliveries until the ticket has its response.
+pub async fn finish(deliveries: &mut DeliveryReceiver, mut ticket: Ticket) -> Result<Appended, AppendError> {
+    loop {
+        tokio::select! {
+            biased;
+            answer = &mut ticket => return answer,
+            delivery = deliveries.recv() => {
+                for (sender, answer) in delivery.expect("the store lives").answers {
+                    let _ = sender.send(answer);
+                }
+            }
+        }
+    }
 }
 
 impl Store {
@@ -104,18 +132,8 @@ impl Store {
     }
 
     /// Waits for the response.
-    pub async fn finish(&mut self, mut ticket: Ticket) -> Result<Appended, AppendError> {
-        loop {
-            tokio::select! {
-                biased;
-                answer = &mut ticket => return answer,
-                delivery = self.deliveries.recv() => {
-                    for (sender, answer) in delivery.expect("the store lives").answers {
-                        let _ = sender.send(answer);
-                    }
-                }
-            }
-        }
+    pub async fn finish(&mut self, ticket: Ticket) -> Result<Appended, AppendError> {
+        finish(&mut self.deliveries, ticket).await
     }
 
     pub async fn append(&mut self, log: &Arc<LocalLog>, bytes: Bytes) -> Result<Appended, AppendError> {

@@ -2,13 +2,13 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use ottla_conformance as conformance;
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Appended, Clock as _, Log as _, LogSettings, ManualClock, ReadError, ReadRequest, Ticket,
     TimeQuery,
 };
 use ottla_storage_local::{KnownLogs, LocalLog, Options};
-use ottla_storage_memory::conformance;
 use ottla_testing_internal::{NOTHING, PowerCut, SimDisk};
 
 use super::{

@@ -2,11 +2,11 @@
 
 use std::{cell::RefCell, sync::Arc};
 
+use ottla_conformance as conformance;
 use ottla_records::{BatchBuilder, BatchHeader, NewRecord, Offset, TimestampMs};
 use ottla_storage::{Read, ReadError, ReadRequest, Stamp, TopicStore};
 
 use super::*;
-use crate::conformance;
 
 fn run(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(test);

@@ -1,7 +1,7 @@
 //! `ottla group`: its flags, and the commands that remove groups, offsets and members.
 
 pub mod lag;
-mod offsets_file;
+pub mod offsets_file;
 mod portions;
 mod reset;
 mod show;

@@ -41,7 +41,7 @@ const METADATA_VERSION: i16 = 21;
 
 /// The metadata of a cluster that an import needs.
 #[derive(Default)]
-pub(crate) struct Metadata {
+pub struct Metadata {
     pub(crate) topics: SortedMap<TopicId, Topic>,
     /// By the topic's name.
     pub(crate) topic_settings: SortedMap<String, StoredSettings>,

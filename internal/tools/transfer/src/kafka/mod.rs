@@ -9,14 +9,14 @@
 //! | `fields` | the encoding of all these records |
 
 mod fields;
-pub(crate) mod log;
-pub(crate) mod log_dir;
+pub mod log;
+pub mod log_dir;
 pub(crate) mod metadata;
-pub(crate) mod metadata_log;
-pub(crate) mod offsets;
+pub mod metadata_log;
+pub mod offsets;
 mod security;
 mod segment;
-pub(crate) mod transactions;
+pub mod transactions;
 
 /// Greater offsets and producer ids count as damage. The rest of the range leaves room to go on counting.
 const NUMBER_MAX: i64 = 1 << 62;

@@ -15,16 +15,16 @@ const COMPLETE_COMMIT: i8 = 4;
 const DEAD: i8 = 6;
 
 #[derive(Default)]
-pub(crate) struct TransactionalIds {
+pub struct TransactionalIds {
     /// Their states after the import, which aborts open transactions.
-    pub(crate) all: SortedMap<String, Imported>,
+    pub all: SortedMap<String, Imported>,
     /// The producers whose commits Kafka would complete at its next start.
     committing: SortedMap<String, ProducerId>,
 }
 
 impl TransactionalIds {
     /// Applies the next record. `None` if it is invalid.
-    pub(crate) fn apply(&mut self, record: &Record<'_>) -> Option<()> {
+    pub fn apply(&mut self, record: &Record<'_>) -> Option<()> {
         let mut key = Fields(record.key?);
         if key.i16()? != 0 {
             return Some(());

@@ -1,10 +1,10 @@
 //! A compacted log against a map, while its owner is killed or replaced at random moments.
 
+use ottla_conformance::topic;
 use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, Compression, Offset, Outcome, ProducerInstance};
 use ottla_storage::{Compaction, Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
-use ottla_storage_memory::conformance::topic;
 use ottla_storage_sim::{Faults, SimCluster};
 use ottla_testing_internal::within;
 use tokio::time::sleep;

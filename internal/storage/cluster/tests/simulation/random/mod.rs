@@ -20,10 +20,10 @@ use std::{
     time::Duration,
 };
 
+use ottla_conformance::topic;
 use ottla_lean::SortedSet;
 use ottla_storage::{Random, SeededRandom, Storage, TopicRow, TopicStore};
 use ottla_storage_cluster::Options;
-use ottla_storage_memory::conformance::topic;
 use ottla_storage_sim::{Faults, Flaw, RowCounts, SimCluster};
 use ottla_testing_internal::within;
 use parking_lot::Mutex;

@@ -14,10 +14,10 @@
 
 mod damage;
 mod guard;
-pub(super) mod journal;
+pub(crate) mod journal;
 mod ledger;
 mod scrub;
-pub(super) mod seal;
+pub(crate) mod seal;
 mod verify;
 pub(super) mod vfs;
 

@@ -3,13 +3,14 @@
 
 use std::pin::Pin;
 
+use ottla_conformance::group_snapshot;
 use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs};
 use ottla_storage::{
     Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, OffsetKey,
     OffsetRow, OffsetStore,
 };
-use ottla_storage_memory::{MemoryGroups, conformance::group_snapshot};
+use ottla_storage_memory::MemoryGroups;
 use proptest::{collection::vec, option, prelude::*};
 
 use super::*;

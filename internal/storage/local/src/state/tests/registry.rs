@@ -1,7 +1,7 @@
 //! The table of the schema registry.
 
+use ottla_conformance::schema;
 use ottla_storage::{SCHEMA_IDS_SKIPPED, SchemaKey, SchemaStore};
-use ottla_storage_memory::conformance::schema;
 
 use super::*;
 use crate::state::adoption::AdoptingDb;

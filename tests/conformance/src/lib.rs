@@ -5,8 +5,6 @@
 //! [`OffsetStore`], [`SettingStore`], [`SecurityStore`], [`SchemaStore`], [`Storage`], [`Log`] or [`Appender`]. The functions wait without a limit for events that
 //! must happen, so callers should set a timeout.
 //!
-//! Architecture invariant: only tests call these functions.
-//!
 //! [`TopicStore`]: ottla_storage::TopicStore
 //! [`GroupStore`]: ottla_storage::GroupStore
 //! [`OffsetStore`]: ottla_storage::OffsetStore

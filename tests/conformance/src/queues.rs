@@ -1,0 +1,108 @@
+//! The requirements for a store of queues.
+
+use ottla_records::{Offset, PartitionIndex, TimestampMs, TopicId};
+use ottla_storage::{
+    Destination, GroupChange, GroupKind, GroupRow, GroupStore, OffsetKey, PendingRecord, QueueChange, Route,
+    RouteSummary, ShareKey, ShareRow, StateStoreError,
+};
+
+fn row(group: &str, topic: u8, version: i64) -> ShareRow {
+    let partition = OffsetKey { topic: TopicId([topic; 16]), partition: PartitionIndex(3) };
+    let (key, log) = (ShareKey { group: group.into(), partition }, (Offset(1), Offset(9)));
+    ShareRow { key, version, start: Offset(version), finished: 2, log, state: vec![0, 255].into() }
+}
+
+/// Checks an empty store.
+///
+/// # Panics
+/// If the store violates a requirement.
+pub async fn queues(store: &dyn GroupStore) {
+    shares(store).await;
+    routes(store).await;
+}
+
+async fn shares(store: &dyn GroupStore) {
+    let claim =
+        async |new: ShareRow, version| store.claim_share(new.key.clone(), version, Some(new)).await.unwrap();
+    assert_eq!(claim(row("q", 1, 5), 5).await, None, "only a share group gets rows");
+    assert_eq!(claim(row("", 2, 5), 5).await, Some(row("", 2, 5)));
+    let (kind, state) = (GroupKind::Share, "{}".into());
+    let group =
+        GroupRow { id: "q".into(), kind, epoch: 1, protocol_type: "share".into(), state, empty_since: None };
+    drop(store.change_groups(vec![GroupChange::PutGroup(group.clone())]));
+    assert_eq!(store.claim_share(row("q", 1, 5).key, 5, None).await.unwrap(), None);
+    assert_eq!(claim(row("q", 1, 5), 5).await, Some(row("q", 1, 5)));
+    assert_eq!(store.load_group("q").await.unwrap().map(|it| it.row), Some(group));
+    assert_eq!(store.list_groups(None, 9).await.unwrap()[0].kind, Some(kind));
+
+    drop(store.change_queues(vec![QueueChange::Advance(row("q", 1, 6))]));
+    assert_eq!(claim(row("q", 1, 0), 20).await, Some(ShareRow { version: 20, ..row("q", 1, 6) }));
+    let fenced = vec![QueueChange::Reset(row("q", 3, 1)), QueueChange::Advance(row("q", 1, 7))];
+    assert!(matches!(store.change_queues(fenced).await, Err(StateStoreError::Refused(_))));
+    let (noted, log) = (row("q", 2, 1), (Offset(4), Offset(12)));
+    let changes = [
+        QueueChange::Advance(row("q", 1, 21)),
+        QueueChange::Reset(noted.clone()),
+        QueueChange::NoteLog(noted.key.partition, log),
+    ];
+    store.change_queues(changes.into()).await.unwrap();
+    let noted = ShareRow { log, ..noted };
+    assert_eq!(store.shares("q", None).await.unwrap(), [row("q", 1, 21), noted.clone()]);
+    assert_eq!(store.shares("q", Some(noted.key.partition)).await.unwrap(), [noted]);
+
+    let [one, two] = [1, 2].map(|it| TopicId([it; 16]));
+    for (group, topic, left) in
+        [(Some("q"), Some(two), &[one, two][..]), (Some("q"), None, &[two]), (None, Some(two), &[])]
+    {
+        store.change_queues(vec![QueueChange::Forget { group: group.map(Into::into), topic }]).await.unwrap();
+        assert_eq!(store.shared_topics().await.unwrap(), left);
+    }
+}
+
+async fn routes(store: &dyn GroupStore) {
+    let [late, dead] = [
+        Destination::Unpartitioned { topic: "t".into() },
+        Destination::DeadLetters { topic: "t".into(), partition: 0 },
+    ]
+    .map(|destination| Route { source: "s".into(), destination });
+    let record =
+        |(due, batch): (i64, &'static str)| PendingRecord { due: TimestampMs(due), batch: batch.into() };
+    let records = [(30, "last"), (10, "one"), (10, "two"), (20, "three")].map(record);
+    let added = [(&late, &records[..]), (&dead, &records[..1])]
+        .map(|(route, it)| QueueChange::Add(route.clone(), it.into()));
+    store.change_queues(added.into()).await.unwrap();
+    let summary = |route: &Route, records, bytes, due| RouteSummary {
+        route: route.clone(),
+        records,
+        bytes,
+        first_due: TimestampMs(due),
+    };
+    assert_eq!(store.routes().await.unwrap(), [summary(&late, 4, 15, 10), summary(&dead, 1, 4, 30)]);
+
+    let due = async |route, time, bytes| -> (Vec<_>, Vec<_>) {
+        store.pending_records(route, TimestampMs(time), bytes).await.unwrap().into_iter().unzip()
+    };
+    assert_eq!(due(&late, 30, 5).await.1, records[1..3]);
+    let (numbers, found) = due(&late, 29, 100).await;
+    assert_eq!(found, records[1..]);
+    let letters = QueueChange::Remove(dead.clone(), due(&dead, 30, 0).await.0);
+    let twice = QueueChange::Remove(late.clone(), numbers);
+    store.change_queues(vec![twice.clone(), twice, letters.clone(), letters]).await.unwrap();
+    assert_eq!(store.routes().await.unwrap(), [summary(&late, 1, 4, 30)]);
+
+    let [other, renamed] = ["x\0", "y"].map(|it| Route { source: it.into(), ..late.clone() });
+    let (numbers, add) = (due(&late, 30, 0).await.0, QueueChange::Add(other.clone(), records[1..2].into()));
+    let changes = vec![
+        add.clone(),
+        QueueChange::Rename(late.clone(), renamed.clone()),
+        QueueChange::Remove(other.clone(), numbers.clone()),
+    ];
+    store.change_queues(changes).await.unwrap();
+    let move_from = |route: &Route| {
+        store.change_queues(vec![QueueChange::Take(route.clone(), numbers.clone()), add.clone()])
+    };
+    assert!(matches!(move_from(&late).await, Err(StateStoreError::Refused(_))));
+    assert_eq!(store.routes().await.unwrap(), [summary(&other, 1, 3, 10), summary(&renamed, 1, 4, 30)]);
+    move_from(&renamed).await.unwrap();
+    assert_eq!(store.routes().await.unwrap(), [summary(&other, 2, 6, 10)]);
+}
