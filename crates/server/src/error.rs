@@ -214,7 +214,6 @@ pub fn listen_advice(error: &io::Error) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::listen;
 
     #[test]
     fn errors_at_startup_contain_advice() {
