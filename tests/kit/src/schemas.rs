@@ -22,7 +22,7 @@ impl TestBroker {
     pub fn call_registry(&self, method: &str, target: &str, body: String) -> String {
         let call = Call { method: method.into(), target: target.into(), body: body.into() };
         let user = RegistryUser::new(
-            self.broker(),
+            self.broker().security(),
             Client { principal: "User:ANONYMOUS", host: "127.0.0.1" },
             self.address(),
         );

@@ -108,7 +108,6 @@ forward! { security:
     fn has_quotas(&Self) -> bool;
     fn use_quota(&Self, kind: QuotaKind, user: &str, client_id: &str, amount: f64) -> Duration;
     fn use_free_quota(&Self, kind: QuotaKind, user: &str, client_id: &str, amount: f64) -> Result<(), Duration>;
-    fn quota_room(&Self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64>;
     fn use_connection_quota(&Self, ip: IpAddr) -> Result<(), Duration>;
     fn pace_connection(&Self) -> Duration;
 }
@@ -212,6 +211,11 @@ impl Broker {
     #[deprecated = "call it on `transactions()`"]
     pub async fn keep_transactions(self: Arc<Self>) {
         self.transactions().clone().keep_transactions().await
+    }
+
+    #[deprecated = "use security().quota_burst"]
+    pub fn quota_room(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64> {
+        self.security().quota_burst(kind, user, client_id)
     }
 
     #[deprecated = "use queues().memory"]

@@ -35,7 +35,7 @@ impl Caller {
     }
 
     pub(crate) fn for_registry(&self, broker: &Arc<Broker>) -> Arc<RegistryUser> {
-        RegistryUser::new(broker, self.client(), self.peer)
+        RegistryUser::new(broker.security(), self.client(), self.peer)
     }
 
     pub(crate) fn client(&self) -> Client<'_> {
@@ -89,7 +89,7 @@ impl Request {
 
     /// Whether the user may do this. For lists, which leave out the rest.
     pub(crate) fn allows(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
-        self.broker().allows(self.caller.client(), operation, kind, name)
+        self.broker().security().allows(self.caller.client(), operation, kind, name)
     }
 
     /// Checks that the user may do this. Call it before looking anything up.
@@ -97,7 +97,8 @@ impl Request {
         if self.allows(operation, kind, name) {
             return Ok(());
         }
-        let other = self.broker().also_affected(operation, kind, name).filter(|_| self.sees(kind, name));
+        let other =
+            self.broker().catalog().also_affected(operation, kind, name).filter(|_| self.sees(kind, name));
         let or_other = other.map(|other| format!(" or on {other:?}; it needs both")).unwrap_or_default();
         let (Caller { principal: user, peer, .. }, operation, resource) =
             (&self.caller, operation.name(), kind.name());

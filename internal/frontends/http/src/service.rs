@@ -32,7 +32,7 @@ const SMALL_BODY_BYTES: usize = 64 << 10;
 const LOGIN_BODY_BYTES: usize = 16 << 10;
 /// How long a request waits to learn of a topic that another broker may have created.
 const NEW_TOPIC_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long a change waits for a place among the running ones. Hundreds of producers may send at the same moment.
+/// How long a change waits for a slot among the running ones. Hundreds of producers may send at the same moment.
 const CHANGE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Answers requests.
@@ -171,10 +171,10 @@ impl Service {
 pub(crate) async fn run(mut request: Request) -> Answer {
     if request.endpoint.method != "GET" {
         // All work that goes on after its client has left keeps the body.
-        let place = timeout(CHANGE_WAIT_MAX, request.services.changes.clone().acquire_owned()).await;
-        let place = place.ok().and_then(Result::ok);
-        let place = place.ok_or_else(|| Error::unavailable("too many changes are running; try again"))?;
-        request.body = holding(request.body, place);
+        let slot = timeout(CHANGE_WAIT_MAX, request.services.changes.clone().acquire_owned()).await;
+        let slot = slot.ok().and_then(Result::ok);
+        let slot = slot.ok_or_else(|| Error::unavailable("too many changes are running; try again"))?;
+        request.body = holding(request.body, slot);
         // The client must learn of a change that has happened. So handlers count a long response before they make the change.
         return forward::dispatch(request).await;
     }

@@ -88,7 +88,7 @@ impl Services {
         }
     }
 
-    /// Whether others may need the memory or the place that a response holds.
+    /// Whether others may need the memory or the slot that a response holds.
     pub(crate) fn is_short(&self) -> bool {
         let (memory, low) = (self.broker().memory(), self.broker().settings().memory.http_responses_low);
         memory.is_short() || memory.free() < low || self.searches.is_short()

@@ -13,18 +13,22 @@ use ottla_records::{
 };
 use ottla_storage::{AppendError, ReadError, StateStoreError};
 
-use crate::conversion::Unconverted;
-
 pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
     match error {
         ProduceError::Internal
         | ProduceError::View(_)
         | ProduceError::ViewMissing
         | ProduceError::CopyToOrdered => ErrorCode::INVALID_TOPIC_EXCEPTION,
-        ProduceError::TooLargeForTwin { .. } => ErrorCode::MESSAGE_TOO_LARGE,
+        ProduceError::TooLargeForBudget { .. }
+        | ProduceError::TooLargeForTarget { .. }
+        | ProduceError::TooLargeToOpen { .. }
+        | ProduceError::NoMemory => ErrorCode::MESSAGE_TOO_LARGE,
         ProduceError::UnknownPartition(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ProduceError::SchedulesFull => ErrorCode::POLICY_VIOLATION,
-        ProduceError::Unvalidated => ErrorCode::INVALID_RECORD,
+        ProduceError::InvalidRecords(_) => ErrorCode::INVALID_RECORD,
+        // Clients send the batch again.
+        ProduceError::CannotValidate(_) | ProduceError::NeedsWorker => ErrorCode::REQUEST_TIMED_OUT,
+        ProduceError::Convert(error) => unconverted(error),
         ProduceError::Batch(error) => batch(error),
         ProduceError::Transaction(refusal) => transaction(&(*refusal).into()),
     }
@@ -67,19 +71,12 @@ fn record(fault: &RecordFault) -> ErrorCode {
 }
 
 /// The error for records from a producer that could not be converted.
-pub(crate) fn unconverted(error: &Unconverted) -> ErrorCode {
+fn unconverted(error: &ConvertError) -> ErrorCode {
     match error {
-        // Clients send the messages again.
-        Unconverted::Busy => ErrorCode::REQUEST_TIMED_OUT,
-        Unconverted::Impossible(
-            ConvertError::Memory | ConvertError::TooLarge | ConvertError::Decompressed { .. },
-        ) => ErrorCode::MESSAGE_TOO_LARGE,
-        Unconverted::Impossible(ConvertError::Batch(error)) => batch(error),
-        Unconverted::Impossible(
-            ConvertError::Message { fault: MessageFault::Crc { .. }, .. }
-            | ConvertError::Wrapper { fault: MessageFault::Crc { .. } },
-        ) => ErrorCode::CORRUPT_MESSAGE,
-        Unconverted::Impossible(_) => ErrorCode::INVALID_RECORD,
+        ConvertError::TooLarge | ConvertError::Decompressed { .. } => ErrorCode::MESSAGE_TOO_LARGE,
+        ConvertError::Message { fault: MessageFault::Crc { .. }, .. }
+        | ConvertError::Wrapper { fault: MessageFault::Crc { .. } } => ErrorCode::CORRUPT_MESSAGE,
+        _ => ErrorCode::INVALID_RECORD,
     }
 }
 

@@ -10,7 +10,7 @@ use ottla_protocol::{ApiKey, DecodeError, EncodeError, Encoder, Piece, Response,
 use ottla_storage::{FileRange, Log, ReadError, ReadOrigin};
 use thiserror::Error;
 
-use crate::{memory::ResponseRoom, metrics};
+use crate::{memory::ResponseMemory, metrics};
 
 /// An error that closes the connection.
 #[derive(Debug, Error)]
@@ -77,7 +77,7 @@ pub(crate) enum Part {
         len: usize,
     },
     /// No bytes. It keeps the memory of the response that ends here.
-    Counted(Box<ResponseRoom>),
+    Counted(Box<ResponseMemory>),
 }
 
 impl Part {

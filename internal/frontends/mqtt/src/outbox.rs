@@ -1,38 +1,42 @@
 //! Gathers the messages of all clients into one batch for each partition. The batches are appended as soon as the tasks
 //! that are ready have had their turn.
 //!
+//! A batch that needs its topic's codec waits in a queue for a worker. The later batches of its log wait behind it.
+//!
 //! With several logs, the outbox also remembers the order of the messages, so that the follower can keep it.
 
 use std::{
     cell::{Cell, RefCell},
     collections::VecDeque,
-    error::Error,
     rc::Rc,
     sync::Arc,
     task::{Context, Waker},
 };
 
+use bytes::Bytes;
 use ottla_engine::{
-    Broker, BrokerHandle, Refused, RefusedFor, Topic, compressed_if_possible, partition_for,
+    Broker, BrokerHandle, ProduceError, Reach, Refused, RefusedFor, Topic, partition_for,
+    records::{self, PreparedBatch},
     schemas::ValidationError,
 };
 use ottla_lean::{SortedMap, task::spawn_local};
 use ottla_mqtt_protocol::{Publish, Reason};
-use ottla_records::{BatchBuilder, Compression, LogId, NewRecord};
-use ottla_storage::Ticket;
+use ottla_records::{BatchBuilder, LogId, NewRecord};
 use tokio::{sync::Notify, task::coop::unconstrained};
 
 use crate::{
     commit::Commit,
     journal::LogIds,
     record::{Origin, with_record},
-    term::{Appending, Term},
+    term::Term,
 };
 
 /// When the open batches have this many bytes together, they are appended at once.
 const OPEN_BYTES_MAX: usize = 256 << 10;
 /// A batch takes further messages up to this size.
 const BATCH_BYTES: usize = 64 << 10;
+/// When the queued batches have this many bytes, messages for topics with a codec wait in their connections.
+const QUEUED_BYTES_MAX: usize = 256 << 10;
 /// The most runs that wait for the follower. Further messages keep their order only within each log.
 const RUNS_MAX: usize = 1 << 15;
 
@@ -43,7 +47,12 @@ pub(crate) struct Outbox {
     term: Rc<Term>,
     open: RefCell<SortedMap<LogId, OpenBatch>>,
     open_bytes: Cell<usize>,
-    /// The commits of open and appended batches, the oldest first.
+    /// The batches that wait for a worker. The first one stays here while it is compressed.
+    queued: RefCell<VecDeque<SealedBatch>>,
+    queued_bytes: Cell<usize>,
+    enqueued: Notify,
+    dequeued: Notify,
+    /// The commits of open, queued and appended batches, the oldest first.
     pending: RefCell<VecDeque<Commit>>,
     filled: Notify,
     /// How many batches have failed.
@@ -76,10 +85,27 @@ struct OpenBatch {
     commit: Commit,
 }
 
+#[derive(Clone)]
+struct SealedBatch {
+    topic: Arc<Topic>,
+    partition: usize,
+    bytes: Bytes,
+    records: i64,
+    commit: Commit,
+}
+
+impl SealedBatch {
+    fn log(&self) -> LogId {
+        self.topic.partitions[self.partition].id()
+    }
+}
+
 /// Why a topic does not take a message.
 pub(crate) enum Unfit {
     /// It is larger than the `max.message.bytes` of this topic.
     TooLarge(Arc<str>),
+    /// It is too large for the target of the topic's schedule.
+    Undeliverable(Box<ProduceError>),
     Schema(ValidationError),
 }
 
@@ -88,20 +114,20 @@ impl Unfit {
         match self {
             Self::Schema(ValidationError::Invalid(_)) => Reason::PAYLOAD_FORMAT_INVALID,
             Self::Schema(ValidationError::Unavailable(_)) => Reason::SERVER_BUSY,
-            Self::TooLarge(_) => Reason::QUOTA_EXCEEDED,
+            Self::TooLarge(_) | Self::Undeliverable(_) => Reason::QUOTA_EXCEEDED,
         }
     }
 
     pub(crate) fn refused_for(&self) -> RefusedFor {
         match self {
-            Self::TooLarge(_) => RefusedFor::Size,
-            Self::Schema(error) => RefusedFor::of_validation(error),
+            Self::TooLarge(_) | Self::Undeliverable(_) => RefusedFor::Size,
+            Self::Schema(error) => error.refused_for(),
         }
     }
 
     /// Reports the refusal of a will or an event, which `subject` names.
     pub(crate) fn report(&self, broker: &Broker, topic: &str, subject: &str) {
-        broker.report_refused(Refused::new(topic, self.refused_for(), 1), &self.why(subject));
+        broker.refused().report_refused(Refused::new(topic, self.refused_for(), 1), &self.why(subject));
     }
 
     /// The reason in words. `subject` names the message.
@@ -110,6 +136,7 @@ impl Unfit {
             Self::TooLarge(topic) => {
                 format!("{subject} is larger than the max.message.bytes of the topic {topic}")
             }
+            Self::Undeliverable(error) => format!("{subject} is not accepted, because {error}"),
             Self::Schema(error) => format!("{subject} is not accepted, because {error}"),
         }
     }
@@ -118,7 +145,23 @@ impl Unfit {
 impl Outbox {
     pub(crate) fn new(handle: Rc<BrokerHandle>, ids: LogIds, term: Rc<Term>) -> Self {
         let (open, open_bytes, pending, filled, failures, order, finished) = Default::default();
-        Self { handle, ids, term, open, open_bytes, pending, filled, failures, order, finished }
+        let (queued, queued_bytes, enqueued, dequeued) = Default::default();
+        Self {
+            handle,
+            ids,
+            term,
+            open,
+            open_bytes,
+            queued,
+            queued_bytes,
+            enqueued,
+            dequeued,
+            pending,
+            filled,
+            failures,
+            order,
+            finished,
+        }
     }
 
     /// Adds a message. Messages with the same key keep their order.
@@ -141,7 +184,7 @@ impl Outbox {
 
     /// Adds a record to the partition of its key. This checks its schema ids, so that it cannot make its batch fail.
     pub(crate) fn push(&self, topic: &Arc<Topic>, record: &NewRecord<'_>) -> Result<Run, Unfit> {
-        if let Some(mut validator) = self.handle.broker().validator(topic) {
+        if let Some(mut validator) = self.handle.broker().writer().validator(topic) {
             validator.check_ids(record).map_err(Unfit::Schema)?;
         }
         let partition = partition_for(record.key.unwrap_or_default(), self.term.partitions(topic).len());
@@ -185,8 +228,70 @@ impl Outbox {
     pub(crate) async fn run(&self) {
         loop {
             self.filled.notified().await;
-            self.flush();
+            if self.queued.borrow().is_empty() {
+                self.flush();
+                continue;
+            }
+            // Batches that would wait anyway take more messages, so the worker gets fewer and larger ones.
+            for (log, batch) in self.open.take() {
+                match batch.topic.settings.compression {
+                    Some(_) => drop(self.open.borrow_mut().insert(log, batch)),
+                    None => self.append(batch),
+                }
+            }
         }
+    }
+
+    /// Compresses and appends the queued batches in their order. Never returns.
+    pub(crate) async fn compress(&self) {
+        loop {
+            let Some(batch) = self.queued.borrow().front().cloned() else {
+                self.filled.notify_one();
+                self.enqueued.notified().await;
+                continue;
+            };
+            let prepared = self
+                .handle
+                .broker()
+                .writer()
+                .prepare(&batch.topic, batch.partition as i32, &batch.bytes, records::Origin::Messages)
+                .await;
+            self.submit(&batch, prepared);
+            self.queued.borrow_mut().pop_front();
+            self.queued_bytes.update(|bytes| bytes.saturating_sub(batch.bytes.len()));
+            // The clients will send the refused messages again, and their later ones must not overtake them.
+            if batch.commit.outcome() == Some(false) {
+                self.fail_waiting(&|log| log == self.ids.of(batch.log()));
+            }
+            if !self.is_congested() {
+                self.dequeued.notify_waiters();
+            }
+        }
+    }
+
+    /// Whether messages for topics with a codec must wait.
+    pub(crate) fn is_congested(&self) -> bool {
+        self.queued_bytes.get() >= QUEUED_BYTES_MAX
+    }
+
+    pub(crate) async fn uncongested(&self) {
+        while self.is_congested() {
+            self.dequeued.notified().await;
+        }
+    }
+
+    /// Fails all batches that have not reached the storage, because the term has ended.
+    pub(crate) fn close(&self) {
+        self.fail_waiting(&|_| true);
+        self.dequeued.notify_waiters();
+    }
+
+    /// Fails the open and queued batches of some logs.
+    fn fail_waiting(&self, is_affected: &dyn Fn(LogId) -> bool) {
+        let stays = |log, commit: &Commit| is_affected(log).then(|| commit.finish(false)).is_none();
+        self.open.borrow_mut().retain(|log, batch| stays(*log, &batch.commit));
+        self.queued.borrow_mut().retain(|batch| stays(self.ids.of(batch.log()), &batch.commit));
+        self.queued_bytes.set(self.queued.borrow().iter().map(|batch| batch.bytes.len()).sum());
     }
 
     /// Checks that a topic takes a message of this size.
@@ -197,6 +302,11 @@ impl Outbox {
 
     fn check_record(&self, topic: &Topic, record: &NewRecord<'_>) -> Result<(), Unfit> {
         let size = BatchBuilder::new().would_be_size(record);
+        self.handle
+            .broker()
+            .writer()
+            .check_deliverable(topic, size)
+            .map_err(|error| Unfit::Undeliverable(error.into()))?;
         let fits = size <= topic.settings.max_message_bytes as usize || size <= self.batch_bytes_max(topic);
         if fits { Ok(()) } else { Err(Unfit::TooLarge(topic.name.clone())) }
     }
@@ -210,7 +320,7 @@ impl Outbox {
         if is_limited {
             topic.settings.max_message_bytes as usize
         } else {
-            self.handle.broker().batch_bytes_max(topic)
+            self.handle.broker().writer().batch_bytes_max(topic)
         }
     }
 
@@ -222,34 +332,57 @@ impl Outbox {
         OpenBatch { topic: topic.clone(), partition, builder: BatchBuilder::new(), commit }
     }
 
-    pub(crate) fn flush(&self) {
+    fn flush(&self) {
         self.open_bytes.set(0);
         self.open.take().into_values().for_each(|batch| self.append(batch));
     }
 
     fn append(&self, OpenBatch { topic, partition, builder, commit }: OpenBatch) {
-        let (records, finished) =
-            (builder.record_count() as i64, self.order.borrow().is_needed.then(|| self.finished.clone()));
-        let (ticket, broker) = (self.submit(&topic, partition, builder), self.handle.broker().clone());
-        let failures = self.failures.clone();
+        // Only a batch without records cannot be built. The writer refuses its empty bytes.
+        let (records, bytes) = (builder.record_count() as i64, builder.build().unwrap_or_default());
+        let batch = SealedBatch { topic, partition, bytes, records, commit };
+        // The topic may have lost its codec since an earlier batch was queued.
+        if !self.queued.borrow().iter().any(|earlier| earlier.topic.id == batch.topic.id) {
+            match self.handle.broker().writer().try_prepare(
+                &batch.topic,
+                partition as i32,
+                &batch.bytes,
+                records::Origin::Messages,
+            ) {
+                Err(ProduceError::NeedsWorker) => {}
+                prepared => return self.submit(&batch, prepared),
+            }
+        }
+        self.queued_bytes.update(|bytes| bytes + batch.bytes.len());
+        self.queued.borrow_mut().push_back(batch);
+        self.enqueued.notify_one();
+    }
+
+    /// Hands a batch to the storage, and finishes its commit when the outcome is known.
+    fn submit(&self, batch: &SealedBatch, prepared: Result<PreparedBatch<'_>, ProduceError>) {
+        let started = self.term.permit(batch.log()).map(|permit| {
+            (permit, prepared.and_then(|it| self.handle.appender().append(it, None, Reach::Led)))
+        });
+        let (topic, records, commit) = (batch.topic.name.clone(), batch.records, batch.commit.clone());
+        let (broker, failures) = (self.handle.broker().clone(), self.failures.clone());
+        let finished = self.order.borrow().is_needed.then(|| self.finished.clone());
         let mut finishing = Box::pin(unconstrained(async move {
             let appending = async {
-                let (_permit, ticket) = ticket?;
-                Ok::<_, Box<dyn Error>>(ticket.await?.base_offset)
+                let of_storage = |error| (RefusedFor::of_append(&error), error.to_string());
+                let (_permit, ticket) = started.map_err(of_storage)?;
+                ticket
+                    .map_err(|error| (Some(error.refused_for()), error.to_string()))?
+                    .await
+                    .map_err(of_storage)
             };
             match appending.await {
-                Ok(first) => commit.finish_at(first..first.plus(records)),
-                Err(error) => {
-                    let reason = match error.downcast_ref() {
-                        Some(error) => RefusedFor::of_append(error),
-                        None => {
-                            Some(error.downcast_ref().map_or(RefusedFor::Invalid, RefusedFor::of_produce))
-                        }
-                    };
+                Ok(appended) => commit.finish_at(appended.base_offset..appended.base_offset.plus(records)),
+                Err((reason, why)) => {
                     if let Some(reason) = reason {
-                        let refused = Refused::new(&topic.name, reason, records.unsigned_abs());
+                        let refused = Refused::new(&topic, reason, records.unsigned_abs());
                         broker
-                            .report_refused(refused, &format_args!("storing MQTT messages failed: {error}"));
+                            .refused()
+                            .report_refused(refused, &format_args!("storing MQTT messages failed: {why}"));
                     }
                     failures.update(|count| count.wrapping_add(1));
                     commit.finish(false);
@@ -261,20 +394,5 @@ impl Outbox {
         if finishing.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             spawn_local(finishing);
         }
-    }
-
-    fn submit(
-        &self,
-        topic: &Topic,
-        partition: usize,
-        builder: BatchBuilder,
-    ) -> Result<(Appending, Ticket), Box<dyn Error>> {
-        let (mut batch, mut limits) = (builder.build()?, self.handle.limits(topic));
-        limits.size_max = limits.size_max.max(batch.len());
-        if let Some(level) = topic.settings.compression.filter(|it| it.compression() != Compression::None) {
-            batch = compressed_if_possible(batch, level, &limits);
-        }
-        let permit = self.term.permit(topic.partitions[partition].id())?;
-        Ok((permit, self.handle.append_validated(topic, i32::try_from(partition)?, &batch, &limits, None)?))
     }
 }

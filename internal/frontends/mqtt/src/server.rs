@@ -386,7 +386,7 @@ impl Server {
                 self.broker().notices().failed("publishing a will", &"its client has lost the permission");
                 continue;
             }
-            let (name, key) = self.config.routes.place(&will.topic);
+            let (name, key) = self.config.routes.topic_and_key(&will.topic);
             let Some(topic) = self.broker().topics().named(name).cloned() else {
                 hub.due_wills.extend(will.is_promised().then_some(will));
                 continue;

@@ -65,6 +65,19 @@ fn every_codec_is_written_and_searched() {
 }
 
 #[test]
+fn a_large_record_passes_unless_its_schedule_could_not_deliver_it() {
+    let web = Web::start(&["--memory", "32MiB"]);
+    create(&web, "t", 1, json!({"max.message.bytes": 8_000_000}));
+    create(&web, "later", 1, json!({"max.message.bytes": 8_000_000, "schedule.target": "ordered"}));
+    create(&web, "ordered", 1, json!({"order.view": "all"}));
+    let records = json!([{"value": "x".repeat(5 << 20)}, {"value": "small"}]);
+    assert_eq!(column(&send(&web, "t", records.clone()), "/offset"), json!([0, 1]));
+    let sent = send(&web, "later", records);
+    assert!(sent[0]["error"].as_str().unwrap().contains("the schedule's target to 4194304 bytes"), "{sent}");
+    assert_eq!(sent[1]["offset"], 0);
+}
+
+#[test]
 fn confluents_format() {
     let web = Web::start(&[]);
     let post = |format: &str, records: &str| {

@@ -1,10 +1,8 @@
 //! Sorts refusals by their remedy.
 
-use ottla_records::BatchError;
 use ottla_storage::{AppendError, conditions::Cause};
 
 use super::causes;
-use crate::{ProduceError, schemas::ValidationError};
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum RefusedFor {
@@ -41,28 +39,6 @@ impl RefusedFor {
             AppendError::DiskFull | AppendError::Unavailable | AppendError::Failed(_) => Some(Self::Storage),
             AppendError::TooLarge { .. } => Some(Self::Size),
             _ => None,
-        }
-    }
-
-    /// The reason for a batch that the broker has built.
-    pub fn of_produce(error: &ProduceError) -> Self {
-        match error {
-            ProduceError::Batch(BatchError::TooLarge { .. }) | ProduceError::TooLargeForTwin { .. } => {
-                Self::Size
-            }
-            ProduceError::Internal
-            | ProduceError::View(_)
-            | ProduceError::ViewMissing
-            | ProduceError::UnknownPartition(_) => Self::Topic,
-            ProduceError::SchedulesFull => Self::Storage,
-            _ => Self::Invalid,
-        }
-    }
-
-    pub fn of_validation(error: &ValidationError) -> Self {
-        match error {
-            ValidationError::Invalid(_) => Self::Schema,
-            ValidationError::Unavailable(_) => Self::Storage,
         }
     }
 

@@ -1,9 +1,11 @@
 //! Connects the schema registry with the broker's users and topics.
 
+mod due_time;
 mod reference;
 mod user;
 mod validator;
 
+pub(crate) use due_time::due_time;
 pub use reference::RecordParts;
 pub use user::RegistryUser;
-pub use validator::{ValidationError, Validator, without_record};
+pub use validator::{ValidationError, Validator};

@@ -6,21 +6,20 @@ use std::{net::SocketAddr, sync::Arc};
 use ottla_registry::{Action, Caller};
 use ottla_security::{CLUSTER, Client, Operation, ResourceKind};
 
-use crate::{AUDIT, Broker};
+use crate::{AUDIT, Security};
 
 /// A client of any protocol that calls the registry.
-#[derive(Debug)]
 pub struct RegistryUser {
-    broker: Arc<Broker>,
+    security: Arc<Security>,
     principal: String,
     host: String,
     peer: SocketAddr,
 }
 
 impl RegistryUser {
-    pub fn new(broker: &Arc<Broker>, client: Client<'_>, peer: SocketAddr) -> Arc<Self> {
+    pub fn new(security: &Arc<Security>, client: Client<'_>, peer: SocketAddr) -> Arc<Self> {
         Arc::new(Self {
-            broker: broker.clone(),
+            security: security.clone(),
             principal: client.principal.into(),
             host: client.host.into(),
             peer,
@@ -28,10 +27,16 @@ impl RegistryUser {
     }
 }
 
+impl std::fmt::Debug for RegistryUser {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("RegistryUser").field(&self.principal).finish()
+    }
+}
+
 impl Caller for RegistryUser {
     fn may(&self, action: Action, subject: &str) -> bool {
         let (operation, kind, name) = permission(action, subject);
-        self.broker.allows(Client { principal: &self.principal, host: &self.host }, operation, kind, name)
+        self.security.allows(Client { principal: &self.principal, host: &self.host }, operation, kind, name)
     }
 
     fn refuse(&self, action: Action, subject: &str) -> String {

@@ -1,40 +1,32 @@
 //! Decides whether a record has the schemas that its topic demands, and a readable due time if the topic has a schedule.
-//!
-//! [`append`](crate::BrokerHandle::append) accepts known ids in uncompressed batches by itself. For all other records of such a
-//! topic, a protocol calls [`Validator::check`] on a worker, and then [`append_validated`](crate::BrokerHandle::append_validated).
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
-use ottla_lean::{SortedSet, task::spawn};
-use ottla_records::Record;
+use ottla_budget::{JobError, RecordWorkers};
+use ottla_lean::{SortedSet, boxed, task::spawn};
+use ottla_records::{Record, RecordBatch};
 use ottla_registry::{Definition, Digest, Format, Framed, Part, Registry, SchemaName};
-use ottla_storage::Reservation;
 use thiserror::Error;
-use tokio::{
-    runtime::Handle,
-    time::{sleep, timeout},
-};
+use tokio::{runtime::Handle, time::timeout};
 
-use super::reference::{RecordParts, Unnamed, reference};
-use crate::{Broker, Topic, queues::due_time, settings::SubjectStrategy};
+use super::{
+    due_time::due_time,
+    reference::{RecordParts, Unnamed, reference},
+};
+use crate::{Env, RefusedFor, Topic, refused::MISFIT, settings::SubjectStrategy};
 
 /// How many accepted schemas a rule remembers. A batch with more goes to a worker.
 const KNOWN_MAX: usize = 32;
 /// How many parsed schemas a rule holds.
 const PARSED_MAX: usize = 8;
-/// How long a worker waits for a schema or for memory.
+/// How long a worker waits for a schema.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-const MEMORY_PAUSE: Duration = Duration::from_millis(10);
 /// How long the payloads of one batch may take.
 const TIME_MAX: Duration = Duration::from_secs(30);
 /// About how many times larger JSON is after parsing.
 const JSON_GROWTH: usize = 16;
-/// A worker uses this much for a payload without a reservation.
-const UNCOUNTED_BYTES: usize = 256 << 10;
 /// A reason may quote the record, so it is cut after this many characters.
 const REASON_CHARS_MAX: usize = 400;
-/// Only the reason behind these words and a schema id can quote a key or a value.
-const MISFIT: &str = "it does not fit schema";
 
 /// Why a record is refused.
 #[derive(Clone, Debug, Error)]
@@ -47,9 +39,25 @@ pub enum ValidationError {
     Unavailable(String),
 }
 
+impl ValidationError {
+    pub fn refused_for(&self) -> RefusedFor {
+        match self {
+            Self::Invalid(_) => RefusedFor::Schema,
+            Self::Unavailable(_) => RefusedFor::Storage,
+        }
+    }
+}
+
+impl JobError for ValidationError {
+    fn needs_memory(&self) -> bool {
+        false
+    }
+}
+
 /// Checks the records of one batch or request. It remembers schemas, so it must not live longer.
 pub struct Validator {
-    broker: Arc<Broker>,
+    env: Arc<Env>,
+    registry: Arc<Registry>,
     rules: Vec<Rule>,
     /// The name of the topic, if it has a schedule.
     scheduled: Option<Arc<str>>,
@@ -76,24 +84,19 @@ struct Rule {
     parsed: Vec<(i32, Arc<Definition>)>,
 }
 
-impl Broker {
-    /// `None` if the topic takes any record.
-    #[inline]
-    pub fn validator(self: &Arc<Self>, topic: &Topic) -> Option<Validator> {
-        let may_validate = topic.settings.validation.is_some() || topic.settings.schedule_target.is_some();
-        if may_validate { Validator::new(self, topic) } else { None }
-    }
-}
-
 impl Validator {
     /// A scheduled record must also suit its target, because nobody could be told of a refusal when it is due.
-    fn new(broker: &Arc<Broker>, topic: &Topic) -> Option<Self> {
-        let target =
-            topic.settings.schedule_target.as_ref().and_then(|it| broker.topics().named(it).cloned());
-        let rules = Vec::from_iter([topic].into_iter().chain(target.as_deref()).flat_map(Rule::all));
+    pub(crate) fn new(
+        env: &Arc<Env>,
+        registry: &Arc<Registry>,
+        topic: &Topic,
+        target: Option<&Topic>,
+    ) -> Option<Self> {
+        let rules = Vec::from_iter([topic].into_iter().chain(target).flat_map(Rule::all));
         let scheduled = topic.settings.schedule_target.as_ref().map(|_| topic.name.clone());
         (!rules.is_empty() || scheduled.is_some()).then(|| Self {
-            broker: broker.clone(),
+            env: env.clone(),
+            registry: registry.clone(),
             checks: Part::ALL.map(|part| rules.iter().any(|it| it.part == part)),
             last_ids: None,
             rules,
@@ -112,25 +115,45 @@ impl Validator {
         self.rules.iter().any(|rule| rule.reads_payloads)
     }
 
-    /// Checks a record completely. This blocks, so it must run on a worker of a runtime.
+    /// About the most memory that [`check`](Self::check) takes for a record of this size.
+    pub fn memory_for(&self, bytes: usize) -> usize {
+        if self.reads_payloads() { bytes.saturating_mul(JSON_GROWTH) } else { 0 }
+    }
+
+    /// Checks the records of an uncompressed batch completely, on a worker.
+    #[boxed]
+    pub async fn check_batch(
+        mut self,
+        batch: RecordBatch,
+        workers: &RecordWorkers,
+    ) -> Result<(), ValidationError> {
+        let bytes = self.memory_for(batch.bytes().len());
+        workers
+            .run(bytes, move |_| {
+                batch.records().map_err(unavailable)?.flatten().try_for_each(|it| self.check(&it))
+            })
+            .await
+    }
+
+    /// Checks a record completely. This blocks, so it must run on a worker.
     pub fn check(&mut self, record: &impl RecordParts) -> Result<(), ValidationError> {
         self.check_due_time(record)?;
-        let Self { broker, rules, has_caught_up, deadline, .. } = self;
+        let Self { env, registry, rules, has_caught_up, deadline, .. } = self;
         for rule in rules {
             let Some(reference) = rule.reference(record)? else { continue };
-            let mut id = rule.named_id(broker.registry(), reference.name)?;
-            if id.is_none() && !*has_caught_up && broker.cluster().is_some() {
-                let registry = broker.registry().clone();
-                wait("the registry", async move { registry.catch_up().await })?.map_err(unavailable)?;
-                (*has_caught_up, id) = (true, rule.named_id(broker.registry(), reference.name)?);
+            let mut id = rule.named_id(registry, reference.name)?;
+            if id.is_none() && !*has_caught_up && env.ownership.may_lag() {
+                let shared = registry.clone();
+                wait(async move { shared.catch_up().await })?.map_err(unavailable)?;
+                (*has_caught_up, id) = (true, rule.named_id(registry, reference.name)?);
             }
             let id = id.ok_or_else(|| rule.unknown(reference.name))?;
             if rule.reads_payloads {
-                let now = broker.clock().monotonic();
+                let now = env.clock.monotonic();
                 if now > *deadline.get_or_insert(now + TIME_MAX) {
                     return Err(rule.refuse(&"its batch takes too long to validate; send smaller batches"));
                 }
-                rule.check_payload(broker, id, &reference)?;
+                rule.check_payload(registry, id, &reference)?;
             }
         }
         Ok(())
@@ -141,7 +164,7 @@ impl Validator {
         self.check_due_time(record)?;
         for rule in &mut self.rules {
             if let Some(Framed { name: schema, .. }) = rule.reference(record)? {
-                rule.id(self.broker.registry(), schema).ok_or_else(|| rule.unknown(schema))?;
+                rule.id(&self.registry, schema).ok_or_else(|| rule.unknown(schema))?;
             }
         }
         Ok(())
@@ -172,7 +195,7 @@ impl Validator {
         for rule in &mut self.rules {
             match reference(record, rule.part) {
                 Ok(None) => {}
-                Ok(Some(it)) if rule.knows(self.broker.registry(), it.name) => {}
+                Ok(Some(it)) if rule.knows(&self.registry, it.name) => {}
                 _ => return false,
             }
         }
@@ -291,28 +314,20 @@ impl Rule {
 
     fn check_payload(
         &mut self,
-        broker: &Broker,
+        registry: &Arc<Registry>,
         id: i32,
         reference: &Framed<'_>,
     ) -> Result<(), ValidationError> {
         let definition = match self.parsed.iter().position(|it| it.0 == id) {
             Some(at) => self.parsed.swap_remove(at).1,
-            None => self.load(broker.registry(), id)?,
+            None => self.load(registry, id)?,
         };
-        let payload = reference.data;
         let verdict = match (definition.format(), reference.indexes) {
             (Format::Protobuf, Some([])) => {
                 Err(format!("the header {} lacks the message indexes", self.part.header()))
             }
-            (Format::Protobuf, Some(indexes)) => {
-                let _memory = reserve(broker, indexes.len() + payload.len())?;
-                definition.validate(&reference.payload())
-            }
-            (Format::Json, _) => {
-                let _memory = reserve(broker, payload.len().saturating_mul(JSON_GROWTH))?;
-                definition.validate(payload)
-            }
-            _ => definition.validate(payload),
+            (Format::Protobuf, Some(_)) => definition.validate(&reference.payload()),
+            _ => definition.validate(reference.data),
         };
         self.parsed.truncate(PARSED_MAX - 1);
         self.parsed.push((id, definition));
@@ -323,7 +338,7 @@ impl Rule {
         if let Some(definition) = registry.cached_definition(id) {
             return Ok(definition);
         }
-        wait("the registry", registry.definition(id))?
+        wait(registry.definition(id))?
             .map_err(|error| if error.is_temporary() { unavailable(error) } else { self.refuse(&error) })
     }
 
@@ -347,40 +362,10 @@ impl Rule {
     }
 }
 
-/// Cuts a text with a [`ValidationError`] before it quotes the record. The rest suits users who may not read the topic.
-pub fn without_record(text: &str) -> &str {
-    let end = text.find(MISFIT).and_then(|at| Some(at + text[at..].find(':')?));
-    &text[..end.unwrap_or(text.len())]
-}
-
-/// The caller may hold a part of this budget, so it must not queue for more.
-fn reserve(broker: &Broker, bytes: usize) -> Result<Option<Reservation>, ValidationError> {
-    if bytes <= UNCOUNTED_BYTES {
-        return Ok(None);
-    }
-    let memory = broker.memory().clone();
-    // Groups and conversions can hold the rest for long.
-    let bytes = bytes.min(memory.total() / 8);
-    if let Some(held) = memory.try_reserve(bytes) {
-        return Ok(Some(held));
-    }
-    wait("memory (memory.budget)", async move {
-        loop {
-            sleep(MEMORY_PAUSE).await;
-            if let Some(held) = memory.try_reserve(bytes) {
-                return Some(held);
-            }
-        }
-    })
-}
-
 /// Blocks a worker. The future runs as a task, so that the wait ends if the runtime stops.
-fn wait<T: Send + 'static>(
-    what: &str,
-    future: impl Future<Output = T> + Send + 'static,
-) -> Result<T, ValidationError> {
+fn wait<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> Result<T, ValidationError> {
     let outcome = Handle::current().block_on(spawn(async move { timeout(WAIT_MAX, future).await }));
-    outcome.map_err(unavailable)?.map_err(|_| unavailable(format!("it has waited too long for {what}")))
+    outcome.map_err(unavailable)?.map_err(|_| unavailable("it has waited too long for the registry"))
 }
 
 fn unavailable(why: impl Display) -> ValidationError {

@@ -40,7 +40,7 @@ impl From<TransactionError> for BatchesError {
 }
 
 impl Transactions {
-    /// Prepares the transactional batches of a request. Pass the result to [`append`](crate::BrokerHandle::append).
+    /// Prepares the transactional batches of a request. Pass the result to [`append`](crate::records::BatchAppender::append).
     ///
     /// `batches` lists the topic, the partition and the header of each. With `joins`, their partitions join the transaction
     /// by themselves (KIP-890).

@@ -1,13 +1,13 @@
 //! Reads the body of a request within the memory budget.
 //!
-//! A large body waits once, for all its memory. If bodies took memory as their bytes arrive, many could be stuck halfway.
+//! A body waits once, for all its memory. If bodies took memory as their bytes arrive, many could be stuck halfway.
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::{StatusCode, body::Body};
-use ottla_storage::{Budget, Reservation};
+use ottla_budget::{Budget, MemoryPlan, Reservation};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout},
@@ -30,33 +30,51 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// A body of unknown length waits for the memory of this many bytes. It gets more only if that is free.
 const ASSUMED_BYTES: usize = 1 << 20;
-/// Bodies leave this much for the outcomes and the compression of their records.
-const WORK_BYTES: usize = 3 << 20;
 
 /// The memory for bodies, which they get in the order of their arrival.
 pub(crate) struct BodyMemory {
+    /// Bodies up to this size count against the budget.
+    pub(crate) ordinary_bytes: usize,
+    /// One body at a time may have up to this size, which holds the largest record in Base64.
+    pub(crate) large_bytes: usize,
     budget: Budget,
     /// A permit for each byte that bodies may take together.
-    room: Arc<Semaphore>,
-    room_bytes: usize,
+    permits: Arc<Semaphore>,
+    permit_count: usize,
+    large_permit: Arc<Semaphore>,
     /// Each body that waits holds a clone.
     waiters: Arc<()>,
 }
 
 impl BodyMemory {
-    pub(crate) fn new(budget: Budget) -> Self {
-        let room_bytes = (budget.total() / 4 * 3).saturating_sub(WORK_BYTES).clamp(1, u32::MAX as usize);
-        Self { budget, room: Arc::new(Semaphore::new(room_bytes)), room_bytes, waiters: Arc::new(()) }
+    pub(crate) fn new(budget: Budget, plan: &MemoryPlan) -> Self {
+        Self {
+            ordinary_bytes: plan.http_body,
+            large_bytes: plan.http_large_body,
+            budget,
+            permits: Arc::new(Semaphore::new(plan.http_bodies)),
+            permit_count: plan.http_bodies,
+            large_permit: Arc::new(Semaphore::new(1)),
+            waiters: Arc::new(()),
+        }
     }
 
     fn is_short(&self) -> bool {
         Arc::strong_count(&self.waiters) > 1 || self.budget.is_short()
     }
 
+    /// The wait outlasts a slow holder, which loses the permit after [`PAUSE_MAX`].
+    async fn reserve_large(&self) -> Result<OwnedSemaphorePermit, Error> {
+        let _waiter = self.waiters.clone();
+        let permit = timeout(PAUSE_MAX + MEMORY_WAIT_MAX, self.large_permit.clone().acquire_owned()).await;
+        permit.ok().and_then(Result::ok).ok_or_else(short_of_memory)
+    }
+
     async fn reserve(&self, bytes: usize) -> Result<(Reservation, OwnedSemaphorePermit), Error> {
         let _waiter = self.waiters.clone();
         let waiting = async {
-            let turn = self.room.clone().acquire_many_owned(bytes.min(self.room_bytes) as u32).await.ok()?;
+            let turn =
+                self.permits.clone().acquire_many_owned(bytes.min(self.permit_count) as u32).await.ok()?;
             // In the budget's own queue, a body would delay Kafka clients.
             loop {
                 if let Ok(held) = try_reserve(&self.budget, bytes) {
@@ -75,10 +93,10 @@ pub(crate) async fn read(
     most: usize,
     memory: Option<&BodyMemory>,
 ) -> Result<Bytes, Error> {
-    let start = Instant::now();
+    let mut start = Instant::now();
     let expected = body.size_hint().exact().map_or(ASSUMED_BYTES, |it| it as usize).min(most);
     let counted = |length: usize| (COPIES * length).saturating_sub(UNCOUNTED_BYTES);
-    let (mut bytes, mut received, mut held) = (Vec::new(), 0, None);
+    let (mut bytes, mut received, mut held, mut large) = (Vec::new(), 0, None, None);
     loop {
         if body.size_hint().lower().saturating_add(received as u64) > most as u64 {
             return Err(Error::new(
@@ -90,17 +108,27 @@ pub(crate) async fn read(
         }
         let last = Instant::now();
         let frame = loop {
-            check_pace(start, last, held.is_some() && memory.is_some_and(BodyMemory::is_short))?;
+            check_pace(
+                start,
+                last,
+                (held.is_some() || large.is_some()) && memory.is_some_and(BodyMemory::is_short),
+            )?;
             if let Ok(frame) = timeout(CHECK_INTERVAL, body.frame()).await {
                 break frame;
             }
         };
-        let Some(frame) = frame else { return Ok(holding(bytes.into(), held)) };
+        let Some(frame) = frame else { return Ok(holding(bytes.into(), (held, large))) };
         let data = frame.map_err(Error::invalid)?.into_data().unwrap_or_default();
         received += data.len();
         let Some(memory) = memory.filter(|_| received <= most) else { continue };
-        if held.is_none() && counted(received) > 0 {
-            held = Some(memory.reserve(counted(expected)).await?);
+        if large.is_none() && counted(received) > 0 {
+            if received.max(expected) > memory.ordinary_bytes {
+                large = Some(memory.reserve_large().await?);
+                (held, start) = (None, Instant::now());
+                bytes.reserve_exact(if expected < received { most } else { expected } - bytes.len());
+            } else if held.is_none() {
+                held = Some(memory.reserve(counted(expected)).await?);
+            }
         }
         if let Some((held, _)) = &mut held {
             held.merge(try_reserve(&memory.budget, counted(received).saturating_sub(held.bytes()))?);
@@ -135,6 +163,11 @@ mod tests {
 
     const PIECE_BYTES: usize = 100_000;
 
+    fn memory_of(budget: u64) -> BodyMemory {
+        let plan = MemoryPlan::of(budget, false);
+        BodyMemory::new(Budget::new(plan.responses), &plan)
+    }
+
     /// Sends pieces with a pause before each. Returns the length of the body or the status of its error, and the seconds.
     async fn upload(memory: &BodyMemory, pieces: usize, pause_s: u64) -> (Result<usize, u16>, u64) {
         let frames = stream::iter(0..pieces).then(|_| async {
@@ -148,10 +181,10 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_body_arrives_unless_it_stops_or_others_need_its_memory() {
-        let memory = BodyMemory::new(Budget::new(8 << 20));
+        let memory = memory_of(32 << 20);
         assert_eq!(upload(&memory, 10, 20).await, (Ok(10 * PIECE_BYTES), 200));
         assert_eq!(upload(&memory, 10, 40).await, (Err(408), 30));
-        assert_eq!(upload(&BodyMemory::new(Budget::new(64 << 20)), 40, 29).await, (Err(408), 600));
+        assert_eq!(upload(&memory_of(256 << 20), 40, 29).await, (Err(408), 600));
 
         let other = async {
             sleep(Duration::from_secs(50)).await;
@@ -159,5 +192,17 @@ mod tests {
         };
         let ((slow, _), (quick, _)) = tokio::join!(upload(&memory, 10, 20), other);
         assert_eq!((slow, quick), (Err(408), Ok(10 * PIECE_BYTES)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_bodies_arrive_one_at_a_time_and_let_ordinary_ones_pass() {
+        let memory = memory_of(32 << 20);
+        let later = async {
+            sleep(Duration::from_secs(20)).await;
+            [upload(&memory, 10, 0).await, upload(&memory, 30, 0).await]
+        };
+        let (first, later) = tokio::join!(upload(&memory, 30, 1), later);
+        assert_eq!(first, (Ok(30 * PIECE_BYTES), 30));
+        assert_eq!(later, [(Ok(10 * PIECE_BYTES), 0), (Ok(30 * PIECE_BYTES), 10)]);
     }
 }

@@ -24,9 +24,9 @@ pub(crate) mod waiting;
 
 use std::{pin::Pin, time::Duration};
 
+use ottla_budget::{Budget, Reservation};
 use ottla_engine::rules::ResourceKind;
 use ottla_lean::LeanSort;
-use ottla_storage::{Budget, Reservation};
 use serde_json::{Value, json};
 use tokio::{
     runtime::Handle,
@@ -76,8 +76,7 @@ fn ranked(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Value
 
 /// Takes memory from the budget, but leaves a quarter to Kafka clients.
 pub(crate) fn try_reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
-    let has_room = bytes == 0 || memory.free().saturating_sub(bytes) >= memory.total() / 4;
-    has_room.then(|| memory.try_reserve(bytes)).flatten().ok_or_else(short_of_memory)
+    (bytes <= memory.spare()).then(|| memory.try_reserve(bytes)).flatten().ok_or_else(short_of_memory)
 }
 
 pub(crate) fn short_of_memory() -> Error {
@@ -90,16 +89,11 @@ fn is_short_of_memory(error: &Error) -> bool {
 
 /// Like [`try_reserve`], but it blocks for a while if memory is short. So the HTTP thread must not call it.
 fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
-    await_memory(&|| try_reserve(memory, bytes).ok())
-}
-
-/// Blocks until an attempt gets memory, or the attempts are spent.
-fn await_memory(attempt: &dyn Fn() -> Option<Reservation>) -> Result<Reservation, Error> {
     for _ in 1..MEMORY_ATTEMPTS {
-        if let Some(held) = attempt() {
+        if let Ok(held) = try_reserve(memory, bytes) {
             return Ok(held);
         }
         Handle::current().block_on(sleep(MEMORY_PAUSE));
     }
-    attempt().ok_or_else(short_of_memory)
+    try_reserve(memory, bytes)
 }

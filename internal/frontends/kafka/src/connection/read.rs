@@ -179,7 +179,7 @@ impl<'a> Requests<'a> {
         admit(self.context, &request.header)?;
         let key = request.header.api_key;
         if key == ApiKey::PRODUCE {
-            // Only produce requests need room for records. Other requests proceed without it.
+            // Only produce requests need space for records. Other requests proceed without it.
             self.context.broker_handle.appender().ready(frame.len()).await;
         }
         let reply = dispatch(self.context, &request);

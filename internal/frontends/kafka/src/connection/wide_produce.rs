@@ -109,7 +109,7 @@ impl Wide<'_, '_> {
         let len = self.fields.length().await?;
         // Only a buffer with a single batch can move to the spool.
         let input = &self.fields.input;
-        if self.skipped.is_some() || input.is_slow() || len.is_some_and(|len| len > input.room()) {
+        if self.skipped.is_some() || input.is_slow() || len.is_some_and(|len| len > input.space()) {
             self.append_part().await.map_err(|error| refused(self.header, &error))?;
         }
         let records = match len {
@@ -137,7 +137,7 @@ impl Wide<'_, '_> {
             self.skipped = Some(len);
             return Ok(header);
         }
-        if len > input.room() {
+        if len > input.space() {
             let further = if input.is_slow() { 0 } else { *left };
             input.reserve(len.max(ORDINARY_BYTES.min(len + further)), input.records()).await;
         }

@@ -6,20 +6,19 @@
 //! the connection.
 //!
 //! The path of a batch: `handle`, `start_all`, `Producing::start`, and then the engine's
-//! [`append`](ottla_engine::BrokerHandle::append). `answer` waits for its result.
+//! [`records`](ottla_engine::records). `answer` waits for its result.
 
-mod convert;
 mod copy;
 mod parts;
 mod report;
 mod transaction;
-mod validate;
 
 use std::{iter, sync::Arc, vec};
 
 use bytes::Bytes;
 use ottla_engine::{
-    BrokerHandle, ProduceError, Reach, RefusedFor, Topic, Topics, holds_back_later_batches,
+    ProduceError, Reach, RefusedFor, Topic, Topics,
+    records::Origin,
     rules::{Operation, ResourceKind},
     transactions::TransactionLock,
 };
@@ -31,17 +30,16 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{
-    BatchError, BatchHeader, Compression, ProduceLimits, RecordBatch, RecordFault, TopicId,
-    convert::ConvertError, invalid_records,
+    BatchError, BatchHeader, Compression, RecordBatch, RecordFault, TopicId, convert::ConvertError,
+    invalid_records,
 };
 use ottla_storage::{AppendError, Appended, Ticket};
 
 pub(crate) use self::parts::Parts;
-use self::{convert::Conversion, report::Offered};
+use self::report::Offered;
 use super::storage_error_known_from;
 use crate::{
     context::{Call, Context, lacks_partitions},
-    conversion::Unconverted,
     errors, metrics,
     permissions::DENIED,
     reply::{Frame, Reply, RequestError, frame},
@@ -87,12 +85,12 @@ struct Started {
 }
 
 pub(crate) fn handle(context: &Context, call: Call, request: ProduceRequest) -> Result<Reply, RequestError> {
-    if !context.broker().may_lack_topics(|topics| has_unknown(topics, call, &request)) {
+    if !context.broker().controller().may_lack_topics(|topics| has_unknown(topics, call, &request)) {
         return handle_known(context, call, request);
     }
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
-        context.broker().look_for_topics(|topics| has_unknown(topics, call, &request)).await;
+        context.broker().controller().look_for_topics(|topics| has_unknown(topics, call, &request)).await;
         match handle_known(&context, call, request)? {
             Reply::First(reply) => reply.await,
             reply => Ok(reply),
@@ -161,9 +159,7 @@ fn start_all(
     let mut started = Vec::with_capacity(request.topic_data.len());
     let mut rest = request.topic_data.into_iter();
     while let Some(data) = rest.as_slice().first() {
-        let topic = (call.version >= BATCHES_FROM)
-            .then(|| find(context, &topics, call, data))
-            .filter(|topic| !topic.is_ok_and(|topic| needs_conversion(call, topic, data)));
+        let topic = (call.version >= BATCHES_FROM).then(|| find(context, &topics, call, data));
         let start = |partition: &PartitionProduceData| {
             Some((Offered::of(partition), producing.start(context, topic?, partition)?))
         };
@@ -172,7 +168,7 @@ fn start_all(
         if outcomes.len() < data.partition_data.len() {
             let context = context.clone();
             return Ok(Reply::First(Box::pin(async move {
-                convert_and_append(&context, &mut producing, &mut started, outcomes, rest).await?;
+                start_rest(&context, &mut producing, &mut started, outcomes, rest).await?;
                 reply(&context, call, producing.acks, started)
             })));
         }
@@ -198,14 +194,9 @@ fn find<'a>(
     topics.named(&data.name).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }
 
-/// Whether any of the batches must be decompressed or compressed.
-fn needs_conversion(call: Call, topic: &Topic, data: &TopicProduceData) -> bool {
-    data.partition_data.iter().any(|partition| Conversion::needed(call, topic, partition).is_some())
-}
-
-/// Appends the `rest` of a request, and converts the records that need it first. Only one partition is
-/// converted at a time, so the others need no memory yet. `outcomes` belong to the first partitions of `rest`, which have started already.
-async fn convert_and_append(
+/// Appends the `rest` of a request, which may need workers. It prepares one partition at a time, and the connection's later
+/// requests wait. `outcomes` belong to the first partitions of `rest`, which have started already.
+async fn start_rest(
     context: &Context,
     producing: &mut Producing,
     started: &mut Vec<Started>,
@@ -220,25 +211,15 @@ async fn convert_and_append(
         outcomes.reserve_exact(data.partition_data.len() - outcomes.len());
         for partition in &mut data.partition_data[outcomes.len()..] {
             let offered = Offered::of(partition);
-            let conversion = topic.ok().and_then(|topic| Conversion::needed(call, topic, partition));
-            let outcome = match (&partition.records, conversion) {
-                // Kafka treats a partition without messages as a success.
-                (Records::Bytes(messages), _)
-                    if call.version < BATCHES_FROM && messages.is_empty() && !is_denied =>
-                {
-                    Ok(Ticket::nothing_appended())
-                }
-                (_, None) if let Some(outcome) = producing.start(context, topic, partition) => outcome,
-                (_, conversion) => {
-                    let conversion = conversion.unwrap_or(Conversion::Validate);
-                    let outcome = producing
-                        .convert_and_start(context, topic, partition, conversion)
-                        .await
-                        .inspect_err(|why| {
-                            report::resend(context, &data.name, data.topic_id, offered, why)
-                        })?;
-                    outcome.inspect_err(|_| producing.note_refused(context, topic, partition))
-                }
+            let is_empty = matches!(&partition.records, Records::Bytes(messages) if messages.is_empty());
+            // Kafka treats a partition without messages as a success.
+            let outcome = if call.version < BATCHES_FROM && is_empty && !is_denied {
+                Ok(Ticket::nothing_appended())
+            } else {
+                let outcome = producing.prepare_and_start(context, topic, partition).await;
+                outcome
+                    .inspect_err(|why| report::resend(context, &data.name, data.topic_id, offered, why))?
+                    .inspect_err(|_| producing.note_refused(context, topic, partition))
             };
             partition.records = Records::default();
             outcomes.push((offered, outcome));
@@ -262,7 +243,7 @@ struct Producing {
 }
 
 impl Producing {
-    /// Starts to append the batch of a partition. `None` if a worker must validate it first.
+    /// Starts to append the batch of a partition. `None` if it needs a worker.
     fn start(
         &mut self,
         context: &Context,
@@ -271,18 +252,21 @@ impl Producing {
     ) -> Option<Outcome> {
         let outcome = match self.check(context, topic, partition) {
             Ok((topic, batch)) => {
-                let (handle, limits) = (&context.broker_handle, context.broker_handle.limits(topic));
-                match handle.append(
+                let appended = match context.broker().writer().try_prepare(
                     topic,
                     partition.index,
                     batch,
-                    &limits,
-                    self.lock(),
-                    reach(context, topic, partition.index),
+                    Origin::Producer,
                 ) {
-                    Err(ProduceError::Unvalidated) => return None,
-                    appended => appended.map_err(|error| self.refuse(batch, &limits, &error)),
-                }
+                    Ok(prepared) => context.broker_handle.appender().append(
+                        prepared,
+                        self.lock(),
+                        reach(context, topic, partition.index),
+                    ),
+                    Err(ProduceError::NeedsWorker) => return None,
+                    Err(error) => Err(error),
+                };
+                appended.map_err(|error| self.refuse(context, topic, partition.index, batch, error))
             }
             Err(refusal) => Err(refusal),
         };
@@ -297,7 +281,7 @@ impl Producing {
         partition: &PartitionProduceData,
     ) {
         if let (Ok(topic), Records::Bytes(records)) = (topic, &partition.records) {
-            context.broker_handle.note_refused(topic, partition.index, records, self.lock());
+            context.broker_handle.appender().note_refused(topic, partition.index, records, self.lock());
         }
     }
 
@@ -305,53 +289,35 @@ impl Producing {
         self.lock.as_mut().ok()?.as_mut()
     }
 
-    /// Like [`start`](Self::start), for records that must be converted or validated first. An error closes the connection.
-    async fn convert_and_start(
+    /// Like [`start`](Self::start), but it can wait for a worker. An error closes the connection.
+    async fn prepare_and_start(
         &mut self,
         context: &Context,
         topic: Result<&Arc<Topic>, ErrorCode>,
         partition: &PartitionProduceData,
-        conversion: Conversion,
     ) -> Result<Outcome, RequestError> {
         let (topic, records) = match self.check(context, topic, partition) {
             Ok(checked) => checked,
             Err(refusal) => return Ok(Err(refusal)),
         };
-        let limits = context.broker_handle.limits(topic);
-        let (batch, verdicts, _memory) = match conversion.run(context, topic, records, &limits).await {
-            Ok(converted) => converted,
-            Err(Unconverted::Impossible(ConvertError::Batch(error))) => {
-                return Ok(Err(self.refuse(records, &limits, &error.into())));
+        let origin = if self.call.version < BATCHES_FROM { Origin::OldProducer } else { Origin::Producer };
+        let batch = match context.broker().writer().prepare(topic, partition.index, records, origin).await {
+            Ok(batch) => batch,
+            // The later batches of an idempotent producer must not overtake this one.
+            Err(ProduceError::CannotValidate(why))
+                if BatchHeader::parse(records).is_ok_and(|it| it.has_producer_id()) =>
+            {
+                return Err(RequestError::Resend(why));
             }
-            Err(Unconverted::Impossible(ConvertError::Records(faults))) => {
-                return Ok(Err(self.refuse_records(|| faults.iter().copied())));
-            }
-            Err(Unconverted::Busy) if holds_back_later_batches(records) => {
-                return Err(RequestError::ConversionBusy);
-            }
-            Err(error @ Unconverted::Impossible(ConvertError::Memory)) => {
-                let why = format!(
-                    "a batch of {} bytes for topic {} needs more memory to be checked or converted than memory.budget allows",
-                    records.len(),
-                    topic.name
-                );
-                return Ok(Err(Refusal::new(errors::unconverted(&error), why)));
-            }
-            Err(error) => return Ok(Err(Refusal::new(errors::unconverted(&error), error.to_string()))),
+            Err(error) => return Ok(Err(self.refuse(context, topic, partition.index, records, error))),
         };
-        if let Some(refusal) = self.refuse_schemas(context, partition.index, &batch, &verdicts)? {
-            return Ok(Err(refusal));
+        let appender = context.broker_handle.appender();
+        // The connection has waited only for the size of the records as they arrived.
+        if batch.size() > records.len() {
+            appender.ready(batch.size()).await;
         }
-        // The connection has only waited for room for the records as they arrived.
-        if batch.len() > records.len() {
-            context.broker_handle.ready(batch.len()).await;
-        }
-        let append = match reach(context, topic, partition.index) {
-            Reach::Led => BrokerHandle::append_validated,
-            Reach::Anywhere => BrokerHandle::append_anywhere,
-        };
-        let appended = append(&context.broker_handle, topic, partition.index, &batch, &limits, self.lock());
-        Ok(appended.map_err(|error| self.refuse(&batch, &limits, &error)))
+        let appended = appender.append(batch, self.lock(), reach(context, topic, partition.index));
+        Ok(appended.map_err(|error| self.refuse(context, topic, partition.index, records, error)))
     }
 
     /// Checks what does not depend on the records themselves.
@@ -384,20 +350,40 @@ impl Producing {
         Ok((topic, records))
     }
 
-    fn refuse(&mut self, batch: &Bytes, limits: &ProduceLimits, error: &ProduceError) -> Refusal {
-        if let ProduceError::Transaction(refused) = *error {
-            return transaction::refusal(self.call, refused.into());
-        }
-        let ProduceError::Batch(BatchError::Record { index, fault }) = *error else { return refusal(error) };
-        let batch = RecordBatch::parse(batch.clone()).ok();
-        self.refuse_records(|| {
-            let others = batch.iter().flat_map(|batch| invalid_records(batch, limits));
-            iter::once((index, fault)).chain(others.filter(move |(other, _)| *other > index))
-        })
-    }
-
-    fn refuse_records<I: Iterator<Item = (u32, RecordFault)>>(&mut self, all: impl Fn() -> I) -> Refusal {
-        let refusal = invalid(all, self.to_name);
+    #[cold]
+    fn refuse(
+        &mut self,
+        context: &Context,
+        topic: &Topic,
+        partition: i32,
+        batch: &Bytes,
+        error: ProduceError,
+    ) -> Refusal {
+        let refusal = match error {
+            ProduceError::Transaction(refused) => transaction::refusal(self.call, refused.into()),
+            ProduceError::Batch(BatchError::Record { index, fault }) => {
+                let (batch, limits) =
+                    (RecordBatch::parse(batch.clone()).ok(), context.broker().writer().limits(topic));
+                let all = || {
+                    let others = batch.iter().flat_map(|batch| invalid_records(batch, &limits));
+                    iter::once((index, fault)).chain(others.filter(move |(other, _)| *other > index))
+                };
+                invalid(all, self.to_name)
+            }
+            ProduceError::Convert(ref error) if let ConvertError::Records(faults) = &**error => {
+                invalid(|| faults.iter().copied(), self.to_name)
+            }
+            ProduceError::InvalidRecords(ref records) if let Some((index, why)) = records.first() => {
+                let why = format!("record {index} of a batch for partition {partition}: {why}");
+                let connection = &context.session.connection;
+                let client = connection.names.lock().client_id.clone().unwrap_or_default();
+                // The condition leaves out the part of the reason that quotes the record.
+                context.broker().notices().of_client("a record's schema", &client, connection.peer, &why);
+                let records = records.iter().take(self.to_name).cloned().collect();
+                Refusal { code: ErrorCode::INVALID_RECORD, reason: Some(RefusedFor::Schema), why, records }
+            }
+            error => refusal(&error),
+        };
         self.to_name -= refusal.records.len();
         refusal
     }
@@ -407,7 +393,7 @@ impl Producing {
 ///
 /// A client whose zone has just lost its brokers comes to the leader, but must not overtake its relayed batches either.
 fn reach(context: &Context, topic: &Topic, partition: i32) -> Reach {
-    let leads = || topic.partition(partition).is_some_and(|log| context.broker().leads(log));
+    let leads = || topic.partition(partition).is_some_and(|log| context.broker().ownership().leads(log));
     if context.zone().is_some() || (context.has_zone() && leads()) { Reach::Anywhere } else { Reach::Led }
 }
 

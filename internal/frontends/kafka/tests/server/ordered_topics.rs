@@ -162,7 +162,7 @@ fn a_view_follows_its_topic_only_to_keep_more() {
 }
 
 #[test]
-fn a_batch_shares_the_memory_for_batches_with_its_twin() {
+fn a_batch_shares_the_memory_for_batches_with_its_view_batch() {
     let broker = TestBroker::start(&["memory.budget=32MiB"]);
     let (client, settings) =
         (&mut broker.client(), [("order.view", "all"), ("max.message.bytes", "30000000")]);
@@ -171,10 +171,7 @@ fn a_batch_shares_the_memory_for_batches_with_its_twin() {
     let refused = produce(client, 9, topic, 0, &batch(&[&"x".repeat(4_200_000)]));
     assert_eq!(refused.error_code, Code::MESSAGE_TOO_LARGE);
     assert!(
-        refused
-            .error_message
-            .unwrap()
-            .contains("memory.budget limits the batches of an ordered topic to 4194304")
+        refused.error_message.unwrap().contains("memory.budget limits the batches of this topic to 4194304")
     );
 }
 
@@ -295,7 +292,7 @@ fn an_abort_in_the_view_ends_the_transaction_in_its_partitions() {
     assert_eq!([mark(orphan, true), mark(live, true)], [Code::INVALID_TXN_STATE; 2]);
     assert_eq!(view_ends(&broker), (0, 3));
     assert_eq!([mark(orphan, false), mark(live, false)], [Code::NONE; 2]);
-    assert_eq!(view_ends(&broker), (6, 6), "each of three markers has a twin");
+    assert_eq!(view_ends(&broker), (6, 6), "each of three markers has a view batch");
     assert!((0..3).all(|partition| log(&broker, "orders", partition).open_transactions().is_empty()));
 }
 
@@ -309,4 +306,22 @@ fn a_start_ends_a_transaction_that_is_open_only_in_the_view() {
     assert_eq!(view_ends(&broker), (2, 3));
     let next = TestBroker::over(broker.memory_storage().restart(), &Setup::default());
     assert!(eventually(|| view_ends(&next) == (4, 4)));
+}
+
+#[test]
+fn a_schedule_refuses_a_record_that_its_ordered_target_cannot_take() {
+    let broker = TestBroker::start(&["memory.budget=32MiB", "message.max.bytes=8000000"]);
+    let mut client = broker.client();
+    let later = create_with(&mut client, "later", 1, &[("schedule.target", "now")]);
+    create_with(&mut client, "now", 1, &[("order.view", "all")]);
+    let largest = "x".repeat((4 << 20) - 74);
+    let too_large = largest.clone() + "x";
+    let refused = produce(&mut client, 9, &later, 0, &batch(&["small", &too_large]));
+    assert_eq!(refused.error_code, Code::MESSAGE_TOO_LARGE);
+    assert!(refused.error_message.unwrap().contains(&format!("takes {} bytes", batch(&[&too_large]).len())));
+    for fitting in [batch(&["small", &largest]), crate::schedules::zstd(&too_large)] {
+        assert_eq!(produce(&mut client, 9, &later, 0, &fitting).error_code, Code::NONE);
+    }
+    let view = broker.broker().topics().named("all").unwrap().partitions[0].clone();
+    assert!(eventually(|| view.bounds().high_watermark.0 == 3));
 }

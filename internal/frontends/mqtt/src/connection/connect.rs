@@ -89,7 +89,7 @@ async fn handshake(
         validate_will(server, &mut connect, &named, &listed).await?;
         server.hurry_predecessor(&named).await;
         if let Err(error) = server.fetch_session(&named.key).await {
-            server.broker().failed("reading an MQTT session", &error);
+            server.broker().failures().failed("reading an MQTT session", &error);
             return Err(Ending::Refused(Reason::SERVER_BUSY, error.to_string().into()));
         }
         let bytes = CONNECTION_BYTES + if tls.is_some() { TLS_BYTES } else { 0 };
@@ -201,8 +201,8 @@ async fn authenticate(
         return refused(Reason::BAD_AUTHENTICATION_METHOD, "enhanced authentication is not supported");
     }
     // Many devices always send a name. It means nothing to a broker without permissions, or beside a certificate.
-    let is_checked =
-        listener.requires_password || (server.broker().checks_permissions() && certified.is_none());
+    let is_checked = listener.requires_password
+        || (server.broker().security().checks_permissions() && certified.is_none());
     let claimed = connect.user.filter(|user| is_checked && !user.is_empty());
     claimed.into_iter().for_each(|user| listed.claim(user));
     match claimed {
@@ -238,8 +238,8 @@ async fn validate_will(
     let Some(will) = connect.will.map(|it| it.message).filter(|it| is_allowed(it.topic)) else {
         return Ok(());
     };
-    let (broker, (name, key)) = (server.broker(), server.config.routes.place(will.topic));
-    let Some(validator) = broker.topics().named(name).and_then(|it| broker.validator(it)) else {
+    let (broker, (name, key)) = (server.broker(), server.config.routes.topic_and_key(will.topic));
+    let Some(validator) = broker.topics().named(name).and_then(|it| broker.writer().validator(it)) else {
         return Ok(());
     };
     let Err(error) = Box::pin(server.validate(validator, &key, &will)).await else { return Ok(()) };
@@ -287,10 +287,10 @@ fn admit(
     let will = connect.will.map(|will| {
         let ottla_mqtt_protocol::Publish { topic, qos, retain, payload, .. } = will.message;
         check_name(topic)?;
-        let (name, key) = server.config.routes.place(topic);
+        let (name, key) = server.config.routes.topic_and_key(topic);
         server.check_publish(&identity, topic).map_err(|(reason, why)| {
             let detail = format_args!("the will of the MQTT {}: {why}", listed.describe());
-            server.broker().report_refused(Refused::new(name, RefusedFor::Permission, 1), &detail);
+            server.broker().refused().report_refused(Refused::new(name, RefusedFor::Permission, 1), &detail);
             Ending::Refused(reason, format!("its will: {why}").into())
         })?;
         if let Some(topic) = server.broker().topics().named(name)
@@ -354,7 +354,7 @@ fn admit(
         Arrival { key: key.clone(), token, clean_start, expiry, will: will.transpose()?, link: link.clone() };
     let full = || {
         let why = "there is no memory for another client; raise memory.budget";
-        server.broker().refused_request("connecting an MQTT client", &why);
+        server.broker().failures().refused_request("connecting an MQTT client", &why);
         Ending::Refused(Reason::QUOTA_EXCEEDED, why.into())
     };
     let (session, existed, saved) = {

@@ -215,7 +215,7 @@ impl Connection {
         let mut written = 0;
         let is_written = self.output.poll_write(context, &mut written)?.is_ready();
         self.writing.add(written, now);
-        if (has_more && is_written) || (is_held_up && self.has_room()) {
+        if (has_more && is_written) || (is_held_up && self.has_space()) {
             context.waker().wake_by_ref();
         }
         let usage = &self.client.listed.usage;
@@ -235,7 +235,7 @@ impl Connection {
                 ready!(pause.as_mut().poll(context));
                 self.client.pause = None;
             }
-            if !self.has_room() {
+            if !self.has_space() {
                 return Poll::Ready(Ok(()));
             }
             if self.client.poll_quota(context, self.input.bytes(), &mut self.output).is_pending() {
@@ -274,8 +274,8 @@ impl Connection {
         self.input.waits_for_memory() || self.client.answers.len() >= ANSWERS_MAX
     }
 
-    /// Whether the answers to further packets have room.
-    fn has_room(&self) -> bool {
+    /// Whether the answers to further packets have space.
+    fn has_space(&self) -> bool {
         let limit = if self.client.server.memory.is_short() { 4 << 10 } else { OUTPUT_BYTES_MAX };
         self.client.answers.len() < ANSWERS_MAX
             && (self.output.len() < limit || self.output.own_bytes() < limit)
@@ -396,7 +396,7 @@ impl Client {
         );
     }
 
-    /// Pauses until the storage has room for these bytes.
+    /// Pauses until the storage has space for these bytes.
     fn wait_for_storage(&mut self, context: &mut Context<'_>, bytes: usize) {
         if pin!(self.server.network.handle.appender().ready(bytes)).poll(context).is_pending() {
             let handle = self.server.network.handle.clone();

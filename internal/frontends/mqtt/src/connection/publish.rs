@@ -123,7 +123,7 @@ impl Client {
         let stored_in = || server.broker().topics().named(server.config.routes.topic_of(topic)).cloned();
         if message.retain
             && !self.has_paused
-            && !server.memory.has_room(Use::Unindexed, 0)
+            && !server.memory.has_space(Use::Unindexed, 0)
             && stored_in().is_some()
         {
             let server = server.clone();
@@ -317,12 +317,12 @@ impl Client {
         let (session, has_receipt) = (&mut hub.sessions[self.session], message.qos == QoS::ExactlyOnce);
         if has_receipt
             && session.receipts.open.len() >= RECEIPTS_MIN
-            && !server.memory.has_room(Use::Clients, 0)
+            && !server.memory.has_space(Use::Clients, 0)
         {
             let why = "there is no memory for more unreleased messages; raise memory.budget";
             return Err((RefusedFor::Storage, (self.shortage(), why.into())));
         }
-        let (name, key) = server.config.routes.place(message.topic);
+        let (name, key) = server.config.routes.topic_and_key(message.topic);
         let topics = server.broker().topics();
         let Some(topic) = topics.named(name) else {
             let why = format!("the topic {name} was deleted, and cannot be created again");
@@ -392,7 +392,7 @@ impl Client {
         if message.topic != known {
             check_name(message.topic)?;
             if message.topic.len() > known.len()
-                && !self.server.memory.has_room(Use::Clients, message.topic.len())
+                && !self.server.memory.has_space(Use::Clients, message.topic.len())
             {
                 let why = "there is no memory for another topic alias; raise memory.budget";
                 self.server.broker().failures().refused_request("adding an MQTT topic alias", &why);

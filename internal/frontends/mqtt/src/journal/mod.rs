@@ -11,7 +11,7 @@ mod restore;
 
 use std::{collections::VecDeque, error::Error, mem};
 
-use ottla_engine::CreateError;
+use ottla_engine::{CreateError, Reach, records::Origin};
 use ottla_lean::{SortedSet, task::spawn_local};
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
@@ -29,7 +29,7 @@ use crate::{
     commit::Commit,
     hub::{Hub, SessionId, Subscription, Will, deadline},
     index::{IndexError, ParkedSession, Row},
-    record::Place,
+    record::Location,
     server::Server,
 };
 
@@ -87,7 +87,7 @@ impl Server {
     pub(crate) async fn checkpoint(&self) {
         let mut unfinished = None;
         if let Err(error) = self.write_checkpoint(&mut unfinished).await {
-            self.broker().failed("saving the state of MQTT", &error);
+            self.broker().failures().failed("saving the state of MQTT", &error);
             self.hub.borrow_mut().abandon(unfinished);
         }
     }
@@ -124,7 +124,7 @@ impl Server {
             let mut batch = self.hub.borrow_mut().next_batch(&mut urgent, unfinished);
             let appended = self.append(&mut batch, published).await;
             if let Err(error) = appended {
-                self.broker().failed("saving MQTT sessions", &error);
+                self.broker().failures().failed("saving MQTT sessions", &error);
                 batch.sessions.extend(urgent.into_iter().map(|id| (id, 0)));
                 self.hub.borrow_mut().save_again(batch, unfinished.take());
                 return commit.finish(false);
@@ -154,9 +154,11 @@ impl Server {
         }
         if batch.builder.record_count() > 0 {
             let bytes = mem::take(&mut batch.builder).build()?;
-            self.network.handle.ready(bytes.len()).await;
+            let appender = self.network.handle.appender();
+            appender.ready(bytes.len()).await;
+            let prepared = self.broker().writer().try_prepare(&self.journal, 0, &bytes, Origin::Journal)?;
             let permit = self.term.permit(self.journal.partitions[0].id())?;
-            let ticket = self.network.handle.append_own(&self.journal, bytes)?;
+            let ticket = appender.append(prepared, None, Reach::Led)?;
             // The end of the term cancels this task, but not the append.
             let appending = spawn_local(async move {
                 let _permit = permit;
@@ -187,7 +189,7 @@ impl Hub {
     fn begin_checkpoint(&mut self) -> Unfinished {
         let positions = self.positions.iter().map(|(log, it)| Followed {
             topic: it.topic.clone(),
-            next: Place { log: *log, offset: it.next },
+            next: Location { log: *log, offset: it.next },
             checked_from: it.checked_from,
         });
         let sessions = mem::take(&mut self.changes.dirty);

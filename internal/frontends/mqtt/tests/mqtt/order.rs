@@ -1,9 +1,12 @@
 //! The order of messages across partitions, backlogs and retained messages.
 
-use ottla_testing_internal::TestBroker;
+use std::convert::Infallible;
+
+use ottla_testing_internal::{TestBroker, eventually};
 
 use crate::{
     client::{Client, Hello, Message, PUBACK, property},
+    schemas::validate,
     support::{
         add_partitions, block_on, connect, publish, records, settle, setup, start, start_with_clock,
         subscriber,
@@ -40,6 +43,37 @@ fn a_devices_messages_keep_their_order_across_partitions_and_routes() {
         .publish_all((0..900).map(|number| Message::new(&topic(number), number.to_string(), 1)));
     (0..900).for_each(|number| host.expect(&[&number.to_string()]));
     assert_eq!(records(&broker, "machines").len(), 129);
+}
+
+#[test]
+fn compressed_messages_keep_their_order() {
+    let broker = start(&setup(&["memory.budget=32MiB", "compression.type=zstd"]));
+    add_partitions(&broker, 3);
+    let mut host = subscriber(&broker, "host", "a", 1);
+    let payload = |number: usize| format!("{number:2000}");
+    connect(&broker, "edge")
+        .publish_all((0..900).map(|number| Message::new(["a", "b", "c"][number % 3], payload(number), 1)));
+    (0..900).step_by(3).for_each(|number| host.expect(&[&payload(number)]));
+    let bytes: u64 =
+        broker.broker().topics().named("mqtt").unwrap().partitions.iter().map(|log| log.size()).sum();
+    assert!(bytes < 180_000, "{bytes}");
+}
+
+#[test]
+fn a_message_that_waits_for_a_worker_holds_back_only_its_topic() {
+    let broker = start(&setup(&[]));
+    validate(&broker, &[("compression.type", "lz4")]);
+    let (workers, mut host) = (broker.broker().workers(), subscriber(&broker, "host", "a", 1));
+    let occupied = block_on(workers.run_and_keep(workers.limits().ordinary, |_| Ok::<_, Infallible>(())));
+    let (mut edge, large) = (connect(&broker, "edge"), "x".repeat(300_000));
+    edge.send_message(&Message::new("a", &large, 0));
+    assert!(eventually(|| workers.is_short()));
+    validate(&broker, &[]);
+    edge.send_message(&Message::new("a", "needs no worker", 0));
+    edge.publish(&Message::new("plants/ulm/machines/7", "passes", 1));
+    assert_eq!(records(&broker, "mqtt"), []);
+    drop(occupied);
+    host.expect(&[&large, "needs no worker"]);
 }
 
 #[test]

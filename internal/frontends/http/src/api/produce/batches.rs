@@ -1,25 +1,23 @@
 //! Does the work of a Kafka producer: chooses partitions, and builds batches that the topic accepts.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
+use ottla_budget::Reservation;
 use ottla_engine::{
-    Broker, RefusedFor,
+    Broker, RefusedFor, Topic,
     schemas::{ValidationError, Validator},
 };
 use ottla_lean::task::{JoinHandle, spawn_blocking};
-use ottla_records::{
-    BatchBuilder, Compression, Level, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs,
-    convert::usual_recompression_memory, recompress_produced,
-};
-use ottla_storage::Reservation;
+use ottla_records::{BatchBuilder, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs};
+use serde_json::value::RawValue;
 
 use super::{
-    Outcome, Reporter,
     input::{self, Input, Parser},
+    report::Reporter,
 };
 use crate::{
-    api::{UNCOUNTED_BYTES, await_memory, reserve},
+    api::{UNCOUNTED_BYTES, reserve},
     reply::Error,
 };
 
@@ -28,27 +26,30 @@ const OUTCOME_BYTES: usize = 256;
 /// About how much the reason for a refused schema adds.
 const REASON_BYTES: usize = 256;
 
+/// The partition and the offset of a record, or why it was not appended.
+pub(super) type Outcome = Result<(usize, Offset), Error>;
+
 /// The rules for building the batches of a request.
 pub(super) struct Rules {
-    pub(super) partitions: usize,
+    pub(super) topic: Arc<Topic>,
     /// Records without a key go to the partitions in turn. This one had the last turn.
     pub(super) keyless: usize,
     /// If this broker reaches only some of the partitions, records without a key go to these.
     pub(super) reachable: Vec<usize>,
     pub(super) limits: ProduceLimits,
-    pub(super) codec: Option<Level>,
+    pub(super) ordinary_body_bytes: usize,
     pub(super) now: TimestampMs,
     pub(super) broker: Arc<Broker>,
     pub(super) validator: Option<Validator>,
     pub(super) reporter: Reporter,
 }
 
-/// A batch to append.
+/// An uncompressed batch.
 pub(super) struct Batch {
     pub(super) partition: usize,
     pub(super) bytes: Bytes,
-    /// The places of its records in the request.
-    pub(super) places: Vec<usize>,
+    /// The indexes of its records in the request.
+    pub(super) indexes: Vec<usize>,
 }
 
 /// The batches, an outcome for each record, and the memory for the outcomes and the response. [`Batch::report`] completes the
@@ -58,9 +59,9 @@ type Prepared = (Vec<Batch>, Vec<Outcome>, Reservation);
 impl Batch {
     /// Sets the outcomes of its records, from the offset of the first.
     pub(super) fn report(&self, base: &Result<Offset, Error>, outcomes: &mut [Outcome]) {
-        for (index, place) in (0..).zip(&self.places) {
-            outcomes[*place] = match base {
-                Ok(base) => Ok((self.partition, base.plus(index))),
+        for (delta, index) in (0..).zip(&self.indexes) {
+            outcomes[*index] = match base {
+                Ok(base) => Ok((self.partition, base.plus(delta))),
                 Err(error) => Err(Error::new(error.status, &error.message)),
             };
         }
@@ -70,44 +71,53 @@ impl Batch {
 impl Rules {
     /// Turns a body into batches, on another thread.
     pub(super) fn prepare(mut self, body: Bytes, parser: Parser) -> JoinHandle<Result<Prepared, Error>> {
-        spawn_blocking(move || self.build(&body, parser))
+        spawn_blocking(move || self.parse(&body, parser))
     }
 
-    fn build(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
-        let (mut outcomes, mut by_partition) = (Vec::new(), HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new());
-        let records = input::records(body)?;
+    fn parse(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
+        let (records, broker) = (input::records(body)?, self.broker.clone());
         let outcome_bytes = OUTCOME_BYTES + if self.validator.is_some() { REASON_BYTES } else { 0 };
-        let held =
-            reserve(self.broker.memory(), (records.len() * outcome_bytes).saturating_sub(UNCOUNTED_BYTES))?;
-        for (place, json) in records.into_iter().enumerate() {
+        let held = reserve(broker.memory(), (records.len() * outcome_bytes).saturating_sub(UNCOUNTED_BYTES))?;
+        let largest = records.iter().map(|it| it.get().len()).max().unwrap_or(0);
+        // An ordinary body has reserved the memory for its decoded records.
+        let for_decoding = if largest > self.ordinary_body_bytes { 2 * largest } else { 0 };
+        let bytes = for_decoding + self.validator.as_ref().map_or(0, |it| it.memory_for(largest));
+        let mut build = || Ok::<_, Infallible>(self.build(&records, parser));
+        let Ok(built) = if bytes == 0 { build() } else { broker.workers().run_blocking(bytes, |_| build()) };
+        built.map(|(batches, outcomes)| (batches, outcomes, held))
+    }
+
+    fn build(&mut self, records: &[&RawValue], parser: Parser) -> Result<(Vec<Batch>, Vec<Outcome>), Error> {
+        let (mut outcomes, mut by_partition) = (Vec::new(), HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new());
+        for (index, json) in records.iter().enumerate() {
             let input =
-                parser(json).map_err(|it| Error::invalid(format!("records[{place}]: {}", it.message)))?;
+                parser(json).map_err(|it| Error::invalid(format!("records[{index}]: {}", it.message)))?;
             let headers = Vec::from_iter(
                 input.headers.iter().map(|(key, value)| NewHeader { key, value: value.as_deref() }),
             );
             let (key, value) = (input.key.as_deref(), input.value.as_deref());
             let record = NewRecord { timestamp: self.now, key, value, headers: &headers };
             let checked = match self.check(&record) {
-                Ok(()) => self.validate(place, &record)?,
+                Ok(()) => self.validate(index, &record)?,
                 refused => refused,
             };
             outcomes.push(checked.and_then(|()| self.partition(&input)).and_then(|partition| {
                 let batches = by_partition.entry(partition).or_default();
                 let last =
                     batches.pop_if(|(builder, _)| builder.would_be_size(&record) <= self.batch_bytes());
-                let (builder, places) = batches.push_mut(last.unwrap_or_default());
+                let (builder, indexes) = batches.push_mut(last.unwrap_or_default());
                 builder.push(&record).map_err(Error::invalid)?;
-                places.push(place);
+                indexes.push(index);
                 Ok((partition, Offset(-1)))
             }));
         }
         let mut batches = Vec::new();
         for (partition, builders) in by_partition {
-            for (builder, places) in builders {
-                batches.push(Batch { partition, bytes: self.finish(builder)?, places });
+            for (builder, indexes) in builders {
+                batches.push(Batch { partition, bytes: builder.build().map_err(Error::invalid)?, indexes });
             }
         }
-        Ok((batches, outcomes, held))
+        Ok((batches, outcomes))
     }
 
     /// The size up to which records share a batch. Compression can make a batch a little larger.
@@ -126,13 +136,14 @@ impl Rules {
             let why = "the record has no key, which a compacted topic requires";
             return Err(self.reporter.record(RefusedFor::Invalid, Error::invalid(why)));
         }
-        Ok(())
+        let deliverable = self.broker.writer().check_deliverable(&self.topic, size);
+        deliverable.map_err(|error| self.reporter.record(RefusedFor::Size, Error::invalid(error)))
     }
 
     /// The outer error refuses the whole request, so that the client can send it again.
-    fn validate(&mut self, place: usize, record: &NewRecord<'_>) -> Result<Result<(), Error>, Error> {
+    fn validate(&mut self, index: usize, record: &NewRecord<'_>) -> Result<Result<(), Error>, Error> {
         let Some(Err(error)) = self.validator.as_mut().map(|it| it.check(record)) else { return Ok(Ok(())) };
-        let why = format!("records[{place}]: {error}");
+        let why = format!("records[{index}]: {error}");
         // The condition leaves out the part of the reason that quotes the record.
         self.broker.notices().failed("accepting a record over HTTP", &why);
         match error {
@@ -145,31 +156,20 @@ impl Rules {
 
     fn partition(&mut self, input: &Input) -> Result<usize, Error> {
         match (input.partition, &input.key) {
-            (Some(index), _) if index < self.partitions => Ok(index),
+            (Some(index), _) if index < self.topic.partitions.len() => Ok(index),
             (Some(index), _) => {
                 let error = Error::not_found(format!("the topic has no partition {index}"));
                 Err(self.reporter.record(RefusedFor::Topic, error))
             }
-            (None, Some(key)) => Ok(ottla_engine::partition_for(key, self.partitions)),
+            (None, Some(key)) => Ok(ottla_engine::partition_for(key, self.topic.partitions.len())),
             (None, None) if !self.reachable.is_empty() => {
                 self.keyless = (self.keyless + 1) % self.reachable.len();
                 Ok(self.reachable[self.keyless])
             }
             (None, None) => {
-                self.keyless = (self.keyless + 1) % self.partitions;
+                self.keyless = (self.keyless + 1) % self.topic.partitions.len();
                 Ok(self.keyless)
             }
         }
-    }
-
-    fn finish(&self, builder: BatchBuilder) -> Result<Bytes, Error> {
-        let batch = builder.build().map_err(Error::invalid)?;
-        let Some(level) = self.codec.filter(|it| it.compression() != Compression::None) else {
-            return Ok(batch);
-        };
-        let room = usual_recompression_memory(level, batch.len()).min(self.broker.memory().total() / 2);
-        // This is brief, so it may take from the quarter for Kafka clients. Bodies can hold the rest.
-        let _held = await_memory(&|| self.broker.memory().try_reserve(room))?;
-        recompress_produced(&batch, level, &self.limits, room).map_err(Error::invalid)
     }
 }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{json, value::RawValue};
 
 use super::{
-    Outcome,
+    batches::Outcome,
     input::{Input, Parser, from_base64},
 };
 use crate::{

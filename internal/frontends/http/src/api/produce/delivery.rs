@@ -2,12 +2,14 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use ottla_engine::{Broker, RefusedFor, Topic};
-use ottla_records::ProduceLimits;
+use ottla_engine::{Broker, Reach, RefusedFor, Topic, records::Origin};
 use ottla_storage::{AppendError, Shard, Ticket};
 use tokio::time::{Instant, sleep};
 
-use super::{Outcome, Reporter, batches::Batch};
+use super::{
+    batches::{Batch, Outcome},
+    report::Reporter,
+};
 use crate::{
     api::peers::{Peers, TAKEOVER_PATIENCE},
     reply::Error,
@@ -20,35 +22,35 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Whether this broker leads a partition, or can pass batches to its leader.
 pub(super) fn is_reachable(broker: &Broker, peers: &Peers, topic: &Topic, partition: usize) -> bool {
     let log = &topic.partitions[partition];
-    broker.leads(log) || peers.callable_leader(Shard::of_log(log.id())).is_some()
+    broker.ownership().leads(log) || peers.callable_leader(Shard::of_log(log.id())).is_some()
 }
 
 /// Appends batches, and sets the outcomes of their records.
 pub(super) async fn deliver(
     request: &Request,
     topic: &Topic,
-    limits: &ProduceLimits,
     mut batches: Vec<Batch>,
     outcomes: &mut [Outcome],
 ) {
-    let (handle, broker) = (&request.services.handle, request.broker());
+    let (appender, broker) = (request.services.handle.appender(), request.broker());
     let deadline = Instant::now() + TAKEOVER_PATIENCE;
     loop {
-        handle.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
-        let peers = Peers::of(broker);
-        let start = |Batch { partition, bytes, places }: &Batch| {
-            if is_reachable(broker, &peers, topic, *partition) {
-                handle.append_anywhere(topic, *partition as i32, bytes, limits, None).map_err(|error| {
-                    Reporter::of(request).records(RefusedFor::of_produce(&error), places.len(), &error);
+        appender.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
+        let (peers, mut tickets) = (Peers::of(broker), Vec::with_capacity(batches.len()));
+        for Batch { partition, bytes, indexes } in &batches {
+            tickets.push(if is_reachable(broker, &peers, topic, *partition) {
+                let prepared =
+                    broker.writer().prepare(topic, *partition as i32, bytes, Origin::Messages).await;
+                prepared.and_then(|batch| appender.append(batch, None, Reach::Anywhere)).map_err(|error| {
+                    Reporter::of(request).records(error.refused_for(), indexes.len(), &error);
                     Error::invalid(error)
                 })
             } else if peers.has_older_leader(Shard::of_log(topic.partitions[*partition].id())) {
                 Err(peers.not_leader(topic, *partition))
             } else {
                 Ok(Ticket::done(Err(AppendError::NotLeader)))
-            }
-        };
-        let tickets = Vec::from_iter(batches.iter().map(start));
+            });
+        }
         // A repeated batch must not follow a later one of its partition, so the last batches are examined first.
         let (mut refused, mut finished) = (Vec::new(), HashSet::new());
         for (ticket, batch) in tickets.into_iter().zip(batches).rev() {
@@ -68,7 +70,7 @@ pub(super) async fn deliver(
                     ))),
                     Err(error) => {
                         if let Some(reason) = RefusedFor::of_append(&error) {
-                            Reporter::of(request).records(reason, batch.places.len(), &error);
+                            Reporter::of(request).records(reason, batch.indexes.len(), &error);
                         }
                         Err(error.into())
                     }

@@ -15,15 +15,16 @@ mod input;
 mod native;
 mod report;
 
+use std::sync::Arc;
+
 use ottla_engine::{
     Topic,
     rules::{Operation, ResourceKind},
 };
-use ottla_records::Offset;
 
 pub(crate) use self::report::Reporter;
 use self::{
-    batches::Rules,
+    batches::{Outcome, Rules},
     delivery::{deliver, is_reachable},
     input::Parser,
 };
@@ -32,9 +33,6 @@ use crate::{
     reply::{Answer, Error, Reply},
     request::Request,
 };
-
-/// The partition and the offset of a record, or why it was not appended.
-type Outcome = Result<(usize, Offset), Error>;
 
 pub(crate) async fn native(request: Request) -> Answer {
     let report = |error: &Error| Reporter::of(&request).request(error);
@@ -51,7 +49,11 @@ pub(crate) async fn confluent(request: Request) -> Answer {
         // Confluent's proxy is a Kafka producer, so it creates topics like one.
         if broker.settings().auto_create_topics && broker.topics().named(name).is_none() {
             topics::check_create(&request, name)?;
-            broker.get_or_create(name).await.map_err(|error| topics::not_created(&request, error))?;
+            broker
+                .controller()
+                .get_or_create(name)
+                .await
+                .map_err(|error| topics::not_created(&request, error))?;
             request.audit("created a topic by asking for it", name);
         }
         let topic = topics::find(&request, Operation::Write, name)?;
@@ -60,25 +62,28 @@ pub(crate) async fn confluent(request: Request) -> Answer {
     Ok(answer.await?.inspect_err(|error| reporter.request(error)).unwrap_or_else(confluent::refusal))
 }
 
-async fn append(request: &Request, topic: &Topic, parser: Parser, answer: fn(&[Outcome]) -> Reply) -> Answer {
-    let (handle, broker) = (&request.services.handle, request.broker());
-    let now = broker.clock().wall();
-    let limits = handle.limits(topic);
+async fn append(
+    request: &Request,
+    topic: &Arc<Topic>,
+    parser: Parser,
+    answer: fn(&[Outcome]) -> Reply,
+) -> Answer {
+    let broker = request.broker();
     let (peers, all) = (Peers::of(broker), 0..topic.partitions.len());
     let is_reachable = |partition: &usize| is_reachable(broker, &peers, topic, *partition);
-    let reaches_all = broker.leads_all(topic) || all.clone().all(|it| is_reachable(&it));
+    let reaches_all = broker.ownership().leads_all(topic) || all.clone().all(|it| is_reachable(&it));
     let rules = Rules {
-        partitions: topic.partitions.len(),
+        topic: topic.clone(),
         keyless: broker.random().next_u64() as usize % topic.partitions.len(),
         reachable: if reaches_all { Vec::new() } else { all.filter(is_reachable).collect() },
-        limits,
-        codec: topic.settings.compression,
-        now: now.max(limits.earliest),
+        limits: broker.writer().limits(topic),
+        ordinary_body_bytes: request.services.bodies.ordinary_bytes,
+        now: broker.clock().wall(),
         broker: broker.clone(),
-        validator: broker.validator(topic),
+        validator: broker.writer().validator(topic),
         reporter: Reporter::of(request),
     };
     let (batches, mut outcomes, held) = rules.prepare(request.body.clone(), parser).await??;
-    deliver(request, topic, &limits, batches, &mut outcomes).await;
+    deliver(request, topic, batches, &mut outcomes).await;
     Ok(answer(&outcomes).holding(held))
 }

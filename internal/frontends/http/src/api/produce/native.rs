@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{json, value::RawValue};
 
 use super::{
-    Outcome,
+    batches::Outcome,
     input::{Input, bounded, from_base64},
 };
 use crate::{

@@ -2,7 +2,8 @@
 //! any number of batches, which must continue its log without a gap.
 
 use ottla_engine::{
-    ProduceError,
+    ProduceError, Topic,
+    records::Origin,
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
@@ -36,10 +37,7 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
         let mut start = |partition: &PartitionProduceData| {
             let (topic, records) = producing.check(context, topic, partition)?;
             let batches = split(Batches::new(records.clone()), &mut batches_left)?;
-            context
-                .broker_handle
-                .append_copies(topic, partition.index, batches, reach(context, topic, partition.index))
-                .map_err(|error| refusal(&error))
+            append(context, topic, partition.index, &batches).map_err(|error| refusal(&error))
         };
         let tickets: Vec<_> = data.partition_data.iter().map(|it| (Offered::of(it), start(it))).collect();
         pending.push((
@@ -59,6 +57,24 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
         report::refusals(&context, acks, &started);
         answer(call, started).await
     })))
+}
+
+/// Appends nothing unless all batches pass.
+fn append(
+    context: &Context,
+    topic: &Topic,
+    partition: i32,
+    batches: &[RecordBatch],
+) -> Result<Vec<Ticket>, ProduceError> {
+    // A request without batches must learn of a wrong partition too.
+    topic.writable_log(partition, Origin::Mirror { is_first: true })?;
+    let mut prepared = Vec::with_capacity(batches.len());
+    for batch in batches {
+        let origin = Origin::Mirror { is_first: prepared.is_empty() };
+        prepared.push(context.broker().writer().try_prepare(topic, partition, batch.bytes(), origin)?);
+    }
+    let reach = reach(context, topic, partition);
+    prepared.into_iter().map(|batch| context.broker_handle.appender().append(batch, None, reach)).collect()
 }
 
 fn split(batches: Batches, batches_left: &mut usize) -> Result<Vec<RecordBatch>, Refusal> {

@@ -4,7 +4,7 @@ use ottla_engine::Topic;
 use ottla_protocol::{ErrorCode, messages::produce::ProduceRequest};
 
 use super::{
-    NAMED_RECORDS_MAX, Producing, Refusal, Started, convert_and_append, copy, has_unknown, reply, transaction,
+    NAMED_RECORDS_MAX, Producing, Refusal, Started, copy, has_unknown, reply, start_rest, transaction,
 };
 use crate::{
     context::{Call, Context},
@@ -31,15 +31,14 @@ impl Parts {
         skipped: Option<usize>,
     ) -> Result<(), RequestError> {
         let Self { call, to_name, .. } = *self;
-        context.broker().look_for_topics(|topics| has_unknown(topics, call, &part)).await;
+        context.broker().controller().look_for_topics(|topics| has_unknown(topics, call, &part)).await;
         let lock = match transaction::first_sender(&part) {
             Some(sender) => transaction::lock(context, call, &part, sender).await?,
             None => Ok(None),
         };
         let (mut producing, mut started) =
             (Producing { call, acks: part.acks, lock, to_name, unread: skipped }, Vec::new());
-        convert_and_append(context, &mut producing, &mut started, Vec::new(), part.topic_data.into_iter())
-            .await?;
+        start_rest(context, &mut producing, &mut started, Vec::new(), part.topic_data.into_iter()).await?;
         self.to_name = producing.to_name;
         let mut started = started.into_iter();
         if let Some(last) = self.started.last_mut() {
@@ -66,7 +65,7 @@ impl Parts {
 pub(super) fn too_large(context: &Context, topic: &Topic, bytes: usize) -> Refusal {
     let why = format!(
         "the batch has {bytes} bytes, but memory.budget limits batches to {} bytes; the topic's max.message.bytes must allow it too",
-        context.broker().batch_bytes_max(topic)
+        context.broker().writer().batch_bytes_max(topic)
     );
     Refusal::new(ErrorCode::MESSAGE_TOO_LARGE, why)
 }
