@@ -68,6 +68,8 @@ impl Running {
         parts: Parts,
         faults: Arc<dyn Fn(&str) + Send + Sync>,
     ) -> Result<(Arc<Broker>, Groups, Description), Error> {
+        // A program may have assigned `memory_budget` after loading the configuration.
+        config.settings.memory = config.settings.memory_shares();
         let clock = parts.clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let random: Arc<dyn Random> = match parts.random {
             Some(random) => random,

@@ -2,6 +2,7 @@
 
 use std::{fs, thread};
 
+use ottla_engine::settings::BrokerSettings;
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -35,13 +36,17 @@ fn create(broker: &Ottla, names: &[String], num_partitions: i32) -> ErrorCode {
 
 #[test]
 fn a_budget_that_does_not_fit_is_reported_and_the_default_fits() {
-    for (args, origin, is_raised) in [
-        (&["--memory", "65MiB"][..], "65 MiB (--memory)", true),
-        (&[], "64 MiB (default, because the address space is limited to 256 MiB by ulimit -v)", false),
+    for (args, mib, origin, is_raised) in [
+        (&["--memory", "65MiB"][..], 65, "--memory", true),
+        (&[], 64, "default, because the address space is limited to 256 MiB by ulimit -v", false),
     ] {
         let dir = dir();
         let broker = Ottla::start_limited(dir.path(), LIMIT, &[args, &ONE_THREAD].concat());
-        assert_eq!(broker.line("memory"), Some(origin));
+        let mut settings = BrokerSettings::default();
+        settings.apply("memory.budget", &format!("{mib}MiB")).unwrap();
+        let peak = settings.memory.on_host((128 - mib) << 20).peak().div_ceil(1 << 20);
+        let line = format!("{mib} MiB ({origin}); at most {peak} MiB in all, plus connections");
+        assert_eq!(broker.line("memory"), Some(&*line));
         broker.stop(Signal::TERM);
         let log = fs::read_to_string(dir.path().join("log")).unwrap();
         assert_eq!(log.contains("budget-too-large"), is_raised, "{log}");

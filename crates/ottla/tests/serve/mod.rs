@@ -127,7 +127,7 @@ fn the_startup_output_shows_addresses_and_settings() {
     assert_eq!(broker.block.lines().next(), Some(concat!("ottla ", env!("CARGO_PKG_VERSION"))));
     assert_eq!(broker.line("data"), Some("here"));
     assert!(broker.line("durability").unwrap().starts_with("fsync"), "{}", broker.block);
-    assert_eq!(broker.line("memory"), Some("64 MiB (--memory)"));
+    assert!(broker.line("memory").unwrap().starts_with("64 MiB (--memory); at most "));
     assert_eq!(broker.line("topics"), Some("0"));
     let container = ["/.dockerenv", "/run/.containerenv"].iter().any(|mark| Path::new(mark).exists());
     assert_eq!(broker.block.contains("--advertise HOST:PORT"), container, "{}", broker.block);
@@ -199,7 +199,7 @@ fn the_limit_of_open_files_is_raised() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_limit_of_the_address_space_is_enough_if_it_has_room_for_the_budget() {
+fn a_limit_of_the_address_space_is_enough_if_it_has_space_for_the_budget() {
     let dir = dir();
     let args =
         ["--memory", "128MiB", "--set", "num.network.threads=8", "--set", "message.max.bytes=30000000"];

@@ -8,12 +8,9 @@ use std::{
     task::Poll,
 };
 
+use ottla_budget::{LONG_WAIT, Waiter, report_long_wait};
 use ottla_lean::LeanSort;
-use ottla_storage::{
-    LONG_WAIT, Waiter,
-    conditions::{Case, CommandKind, causes::MEMORY_WAITS},
-    report_long_wait,
-};
+use ottla_storage::conditions::{Case, CommandKind, causes::MEMORY_WAITS};
 
 use crate::{Env, metrics::ConnectionUsage};
 

@@ -203,7 +203,7 @@ impl Registry {
         committing.await?
     }
 
-    pub(crate) fn check_room(&self, index: &Index) -> Result<(), Error> {
+    pub(crate) fn check_space(&self, index: &Index) -> Result<(), Error> {
         if index.bytes >= self.index_bytes_max {
             return Err(Code::NotPermitted.because(
                 "the registry has used up its memory; raise memory.budget, or delete subjects permanently",

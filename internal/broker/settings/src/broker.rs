@@ -377,10 +377,10 @@ impl BrokerSettings {
         }
     }
 
-    /// How the memory budget is divided.
-    #[deprecated(note = "use the field `memory`")]
+    /// Computes `memory` again from the other fields, which a program may have assigned.
     pub fn memory_shares(&self) -> MemoryPlan {
-        self.memory
+        MemoryPlan::of(self.memory_budget, !self.mqtt.listen.is_empty())
+            .with_disk_threads(self.disk_threads.readers, self.disk_threads.writers)
     }
 
     fn of(given: Layers) -> Self {

@@ -12,7 +12,7 @@ use hyper::{
     body::{Frame, Incoming, SizeHint},
     header::{self, HeaderName, HeaderValue},
 };
-use ottla_storage::Reservation;
+use ottla_budget::Reservation;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;

@@ -73,20 +73,20 @@ impl Memory {
 
 /// The memory of one response, apart from its records.
 #[derive(Debug, Default)]
-pub(crate) struct ResponseRoom {
+pub(crate) struct ResponseMemory {
     small: Option<Reservation>,
     shared: Option<Reservation>,
     oversized: Option<Reservation>,
 }
 
-impl ResponseRoom {
+impl ResponseMemory {
     /// Waits for the memory of a response of this size. The caller must hold no memory for responses.
     pub(crate) async fn wait(context: &Context, bytes: usize) -> Self {
-        let (mut room, memory) = (Self::default(), &context.memory);
-        if room.try_grow(memory, bytes) {
-            return room;
+        let (mut space, memory) = (Self::default(), &context.memory);
+        if space.try_grow(memory, bytes) {
+            return space;
         }
-        drop(room);
+        drop(space);
         let (is_oversized, bytes) = (memory.counted(bytes) < bytes, memory.counted(bytes));
         let reserving = async {
             let oversized = if is_oversized { memory.oversized.reserve(OVERSIZED_TOKEN).await } else { None };

@@ -22,7 +22,7 @@ use crate::{
     hub::{Position, WorkSinceYield},
     memory::Use,
     outbox::Run,
-    record::{Message, Place},
+    record::{Location, Message},
     server::Server,
 };
 
@@ -133,7 +133,10 @@ impl Server {
             return Ok(false);
         };
         if let Some(position) = self.hub.borrow_mut().positions.get_mut(&id)
-            && !self.route_history.at(Place { log: id, offset: next }).any(|it| it.has_topic(&position.topic))
+            && !self
+                .route_history
+                .at(Location { log: id, offset: next })
+                .any(|it| it.has_topic(&position.topic))
         {
             // The topic has lost its route, so its newer records are not for devices.
             position.next = log.bounds().last_stable;
@@ -170,7 +173,7 @@ impl Server {
                     let Ok(page) = self.read_new(id, next..batch.end.min(stable)).await else { break };
                     (*messages, *read_to) = (page.items.into(), page.next);
                 }
-                while let Some(message) = messages.pop_front_if(|message| message.place.offset < end) {
+                while let Some(message) = messages.pop_front_if(|message| message.location.offset < end) {
                     self.dispatch(message, work).await;
                 }
                 self.move_to(id, end.min(*read_to));
@@ -205,7 +208,7 @@ impl Server {
             last.retain = false;
             raise(
                 &SKIPPED_RECORDS,
-                format!("retaining offset {} needs a larger memory.budget", last.place.offset),
+                format!("retaining offset {} needs a larger memory.budget", last.location.offset),
             );
         }
         Ok(page)
@@ -216,7 +219,7 @@ impl Server {
             *work = WorkSinceYield::default();
             yield_now().await;
         }
-        while !self.memory.has_room(Use::Unindexed, 0) {
+        while !self.memory.has_space(Use::Unindexed, 0) {
             self.indexed.notified().await;
         }
         self.hub.borrow_mut().dispatch(message, work);
@@ -254,8 +257,8 @@ impl Server {
         };
         // Otherwise, a permission for one Kafka topic would reach the subscribers of another.
         let is_routed_here = move |message: &Message| {
-            message.place.offset >= unchecked
-                || routes.at(message.place).any(|it| *it.topic_of(&message.topic) == topic)
+            message.location.offset >= unchecked
+                || routes.at(message.location).any(|it| *it.topic_of(&message.topic) == topic)
         };
         let reader = self.broker().reader();
         let page = reader.read(&log, request, move |it| Message::of(id, it).filter(&is_routed_here)).await?;

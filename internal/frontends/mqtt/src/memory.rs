@@ -1,17 +1,15 @@
-//! Divides MQTT's share of the memory budget.
+//! Counts the uses of MQTT's share of the memory budget. [`MqttPlan`] has their limits.
 //!
-//! | use | limit | beyond it |
-//! |---|---|---|
-//! | connections, sessions and subscriptions | 5/8 | new ones are refused |
-//! | the cache of the index, and the table of parked filters | 3/32, fixed | |
-//! | changes that the index has not taken yet | 1/16 | the follower waits |
-//! | queues | up to 1/4 while that is free, and at least 1/16 | sessions read from the log later, and lose messages of QoS 0 |
-//! | messages that wait to be sent | the rest up to 7/8, and at least 1/16 | they are read again when their turn comes |
-//! | small messages while those exceed their limit | 1/64 | the same |
-//!
-//! The rest of the last eighth is for reading the log.
+//! | use | beyond its limit |
+//! |---|---|
+//! | connections, sessions and subscriptions | new ones are refused |
+//! | changes that the index has not taken yet | the follower waits |
+//! | queues | sessions read from the log later, and lose messages of QoS 0 |
+//! | messages that wait to be sent | they are read again when their turn comes |
 
 use std::{cell::Cell, ops::Deref, rc::Rc};
+
+use ottla_budget::MqttPlan;
 
 /// A use of memory.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -32,44 +30,43 @@ pub(crate) struct Memory(Rc<Counts>);
 
 #[derive(Debug)]
 struct Counts {
-    sixteenth: usize,
+    plan: MqttPlan,
     used: [Cell<usize>; 6],
 }
 
 impl Memory {
     pub(crate) fn new(bytes: usize) -> Self {
-        Self(Rc::new(Counts { sixteenth: bytes / 16, used: Default::default() }))
+        Self(Rc::new(Counts { plan: MqttPlan::of(bytes), used: Default::default() }))
     }
 
     pub(crate) fn used(&self) -> usize {
         self.0.used.iter().map(Cell::get).sum()
     }
 
-    /// The unit of the limits.
-    pub(crate) fn sixteenth(&self) -> usize {
-        self.0.sixteenth
+    pub(crate) fn plan(&self) -> &MqttPlan {
+        &self.0.plan
     }
 
     /// Whether a use may grow by this much.
-    pub(crate) fn has_room(&self, kind: Use, more: usize) -> bool {
+    pub(crate) fn has_space(&self, kind: Use, more: usize) -> bool {
         let of = |kind: Use| self.0.used[kind as usize].get();
-        let fits = |bytes: usize, sixteenths: usize| bytes + more <= sixteenths * self.0.sixteenth;
+        let (own, plan) = (of(kind) + more, self.plan());
         match kind {
-            Use::Clients => fits(of(Use::Clients), 10),
+            Use::Clients => own <= plan.clients,
             Use::Index => true,
-            Use::Unindexed => fits(of(Use::Unindexed), 1),
+            Use::Unindexed => own <= plan.unindexed,
+            Use::Queues | Use::Messages if own <= plan.guaranteed => true,
             Use::Queues => {
-                fits(of(Use::Queues), 1)
-                    || (fits(of(Use::Queues), 4) && fits(self.used() - of(Use::Messages), 13))
+                own <= plan.queues && self.used() - of(Use::Messages) + more <= plan.without_messages
             }
-            Use::Messages => fits(self.used(), 14) || fits(of(Use::Messages), 1),
-            Use::Reserve => of(Use::Reserve) + more <= self.0.sixteenth / 4,
+            Use::Messages => self.used() + more <= plan.with_messages,
+            Use::Reserve => own <= plan.small_messages,
         }
     }
 
     /// Whether the messages that wait to be sent exceed their limit.
     pub(crate) fn is_short(&self) -> bool {
-        !self.has_room(Use::Messages, 0)
+        !self.has_space(Use::Messages, 0)
     }
 
     /// Shares a value that has this many bytes. They count whether they fit or not.

@@ -15,8 +15,7 @@
 use std::{future::pending, mem, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
-use ottla_engine::settings::MemoryShares;
-use ottla_storage::{Budget, Reservation};
+use ottla_budget::{Budget, MemoryPlan, Reservation};
 
 use crate::spare_buffers::SpareBuffers;
 
@@ -43,6 +42,7 @@ struct Pools {
     large: Budget,
     /// They take memory that is free in `large`.
     spares: SpareBuffers,
+    plan: MemoryPlan,
 }
 
 /// The content of a frame, which decides the pools that it may use.
@@ -88,10 +88,10 @@ pub struct FrameBuffer {
 }
 
 impl FrameBuffer {
-    /// Splits off an empty part that has room for exactly `len` bytes.
+    /// Splits off an empty part that has space for exactly `len` bytes.
     ///
     /// # Panics
-    /// If `len` exceeds [`room`](Self::room).
+    /// If `len` exceeds [`space`](Self::space).
     pub fn split(&mut self, len: usize) -> BytesMut {
         let rest = self.rest.split_off(len);
         mem::replace(&mut self.rest, rest)
@@ -104,11 +104,11 @@ impl FrameBuffer {
 
     /// Whether nothing was split off yet.
     pub fn is_unused(&self) -> bool {
-        self.room() == self.capacity
+        self.space() == self.capacity
     }
 
     /// How many bytes can still be split off.
-    pub fn room(&self) -> usize {
+    pub fn space(&self) -> usize {
         self.rest.capacity()
     }
 
@@ -146,10 +146,11 @@ impl Drop for FrameBuffer {
 }
 
 impl FrameMemory {
-    pub(crate) fn new(shares: &MemoryShares) -> Self {
-        let [control, small, ordinary] = [2, 2, 3].map(|sevenths| Budget::new(shares.frames / 7 * sevenths));
-        let large = Budget::new(shares.large_frames);
-        Self(Arc::new(Pools { control, small, ordinary, large, spares: SpareBuffers::default() }))
+    pub(crate) fn new(plan: MemoryPlan) -> Self {
+        let [control, small, ordinary, large] =
+            [plan.control_frames, plan.small_frames, plan.ordinary_frames, plan.large_frames]
+                .map(Budget::new);
+        Self(Arc::new(Pools { control, small, ordinary, large, spares: SpareBuffers::default(), plan }))
     }
 
     /// Whether any connection waits for memory. Each of them waits for the large pool too.
@@ -159,7 +160,7 @@ impl FrameMemory {
 
     /// The memory of all frames and spare buffers, in bytes.
     pub fn used(&self) -> usize {
-        let Pools { control, small, ordinary, large, spares } = &*self.0;
+        let Pools { control, small, ordinary, large, spares, .. } = &*self.0;
         control.used() + small.used() + ordinary.used() + large.used() + spares.bytes()
     }
 
@@ -169,7 +170,7 @@ impl FrameMemory {
     pub fn try_read_ahead(&self, needed: usize, usual: usize) -> Option<FrameBuffer> {
         let (pool, capacity) = (&self.0.small, needed.max(usual));
         if needed <= usual.max(SMALL_BYTES)
-            && (!self.is_short() || pool.used() + capacity <= pool.total() / 2)
+            && (!self.is_short() || pool.used() + capacity <= self.0.plan.frames_read_ahead)
             && let Some(reservation) = pool.try_reserve(capacity)
         {
             return Some(FrameBuffer::new(capacity, Some((reservation, pool.clone()))));
@@ -194,10 +195,10 @@ impl FrameMemory {
     /// Waits for a buffer of at least `len` bytes, which must not exceed the size of the largest batch. The caller may hold
     /// a buffer that reads ahead, but no other.
     pub async fn take(&self, len: usize, content: Content) -> FrameBuffer {
-        let Pools { control, small, ordinary, large, spares } = &*self.0;
+        let Pools { control, small, ordinary, large, spares, plan } = &*self.0;
         let capacity = SpareBuffers::capacity_for(len).min(large.total()).max(len);
         let (work, first, second) = match content {
-            Content::Control { work } if len + work <= control.total() / 2 => (work, None, Some(control)),
+            Content::Control { work } if len + work <= plan.control_frame_max => (work, None, Some(control)),
             Content::Control { work } => (work, None, None),
             Content::Records(_) if len <= SMALL_BYTES => (0, Some(small), Some(ordinary)),
             Content::Records(Pace { is_slow: false }) if len <= ORDINARY_BYTES => (0, None, Some(ordinary)),
@@ -256,7 +257,7 @@ mod tests {
 
     /// The smallest budget, with MQTT.
     fn smallest() -> FrameMemory {
-        FrameMemory::new(&MemoryShares::of(32 << 20, true))
+        FrameMemory::new(MemoryPlan::of(32 << 20, true))
     }
 
     fn take_all(memory: &FrameMemory, len: usize, content: Content) -> Vec<FrameBuffer> {
@@ -264,14 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_frame_has_room_that_larger_ones_cannot_take() {
+    fn each_kind_of_frame_has_space_that_larger_ones_cannot_take() {
         let memory = smallest();
         let control = Content::Control { work: 200_000 };
         let kinds = [(MIB, SLOW), (ORDINARY_BYTES, RECORDS), (SMALL_BYTES, RECORDS), (30_000, control)];
         let held = kinds.map(|(len, content)| take_all(&memory, len, content));
         assert_eq!(held.each_ref().map(Vec::len), [6, 1, 13, 3]);
         assert!(memory.used() <= 9 * MIB);
-        assert_eq!(memory.try_read_ahead(TINY_BYTES, SMALL_BYTES).unwrap().room(), TINY_BYTES);
+        assert_eq!(memory.try_read_ahead(TINY_BYTES, SMALL_BYTES).unwrap().space(), TINY_BYTES);
         assert!(memory.try_read_ahead(TINY_BYTES + 1, SMALL_BYTES).is_none());
     }
 

@@ -4,7 +4,7 @@
 //! share a fixed amount of memory. If they need more, the broker closes one of them. It chooses the address that holds
 //! the most, so a flood from one address does not displace the clients of others.
 //!
-//! A protocol whose clients all reconnect at once lets them [wait for room](Probations::begin_when_free) instead.
+//! A protocol whose clients all reconnect at once lets them [wait for space](Probations::begin_when_free) instead.
 
 use std::{
     collections::HashMap,
@@ -29,14 +29,12 @@ use tokio::{
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// A client that takes longer counts as slow. Slow clients are closed before new ones.
 const TIME_USUAL: Duration = Duration::from_secs(1);
-/// The memory for all connections on probation, unless the budget is small.
-const SHARED_BYTES_MAX: usize = 16 << 20;
 /// The estimated memory of a connection that has sent nothing.
 const CONNECTION_BYTES: usize = 16 << 10;
 /// Usual handshakes stay below this size. Sizes are compared in this unit, so that progress does not count against a
 /// client.
 const USUAL_BYTES: usize = 48 << 10;
-/// The limit for one connection. It has room for the largest certificate chain and the largest token.
+/// The limit for one connection. It has space for the largest certificate chain and the largest token.
 const CONNECTION_BYTES_MAX: usize = 512 << 10;
 /// The memory that a waiting connection needs to begin. It covers a handshake with a client's certificate.
 const SLOT_BYTES: usize = 28 << 10;
@@ -83,9 +81,7 @@ struct Entry {
 }
 
 impl Probations {
-    /// `frame_bytes` is the memory for small requests and responses. Unauthenticated clients may take half as much.
-    pub(crate) fn new(frame_bytes: usize) -> Self {
-        let bytes_max = SHARED_BYTES_MAX.min(frame_bytes / 2);
+    pub(crate) fn new(bytes_max: usize) -> Self {
         let slots = (bytes_max / SLOT_BYTES).max(2);
         Self {
             ledger: Arc::new(Mutex::new(Ledger { bytes_max, ..Ledger::default() })),
@@ -223,7 +219,7 @@ mod tests {
 
     /// Ten connections of one address, which use all the memory.
     fn full() -> (Probations, Vec<Probation>) {
-        let all = Probations::new(2 * 10 * CONNECTION_BYTES);
+        let all = Probations::new(10 * CONNECTION_BYTES);
         let ten = (0..10).map(|_| all.begin(FLOOD.into())).collect();
         (all, ten)
     }
@@ -255,10 +251,10 @@ mod tests {
     }
 
     #[test]
-    fn connections_that_wait_displace_nobody_and_leave_room_for_other_addresses() {
+    fn connections_that_wait_displace_nobody_and_leave_space_for_other_addresses() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let _inside = runtime.enter();
-        let all = Probations::new(2 * 8 * SLOT_BYTES);
+        let all = Probations::new(8 * SLOT_BYTES);
         let begin = |address: [u8; 4]| {
             let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
             match std::pin::pin!(all.begin_when_free(address.into())).poll(context) {

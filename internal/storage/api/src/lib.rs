@@ -7,6 +7,12 @@
 //!
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O,
 //! except that [`SystemClock`] and [`SystemRandom`] read the clock and the entropy of the machine.
+//!
+//! Modules:
+//! - `storage` and `log` have the main traits. Each store has its own file.
+//! - The storages cannot import the engine, so their shared rules are here: `producers` for sequences and duplicates,
+//!   `admission` for the batches of transactions, and `compaction`.
+//! - `conditions` is the table of the broker's health, and `time` judges the age of data after a jump of the clock.
 
 mod admission;
 mod capabilities;

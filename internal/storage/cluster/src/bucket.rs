@@ -16,12 +16,12 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use ottla_budget::{Budget, LONG_WAIT, Reservation, report_long_wait};
 use ottla_lean::{Erased, boxed};
 use ottla_records::crc::crc32c_append;
 use ottla_storage::{
-    BucketCall, BucketCalls, Budget, Counter, LONG_WAIT, Reservation,
+    BucketCall, BucketCalls, Counter,
     conditions::{Case, Conditions, causes::MEMORY_WAITS},
-    report_long_wait,
 };
 use parking_lot::Mutex;
 use tokio::{

@@ -2,9 +2,9 @@
 
 use std::io;
 
+use ottla_budget::LONG_WAIT;
 use ottla_protocol::{ApiKey, DecodeError, DecodeErrorKind, EncodeError};
 use ottla_records::ConvertError;
-use ottla_storage::LONG_WAIT;
 
 pub(crate) type Result<T = (), E = Error> = std::result::Result<T, E>;
 

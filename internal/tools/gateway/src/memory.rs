@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_storage::{Budget, Reservation, report_long_wait};
+use ottla_budget::{Budget, GatewayPlan, Reservation, report_long_wait};
 use tokio::{sync::watch, time::sleep};
 
 use crate::{
@@ -27,7 +27,7 @@ pub(crate) const CONNECTION_BYTES: usize = 64 << 10;
 /// The size of the length field before a frame.
 pub(crate) const LENGTH_BYTES: usize = 4;
 
-/// The pools. One sixteenth of the budget is left for the program, and for translations on the network thread.
+/// The pools.
 pub(crate) struct Memory {
     pub(crate) connections: Pool,
     /// Requests take from here step by step, as their bytes arrive.
@@ -37,23 +37,26 @@ pub(crate) struct Memory {
     pub(crate) responses: Pool,
     /// Running translations, and their results until they are sent.
     pub(crate) translations: Pool,
+    pub(crate) fetch_bytes_max: usize,
 }
 
 impl Memory {
     pub(crate) fn new(bytes: usize, patience: Duration, notices: &Arc<Notices>) -> Self {
-        let pool = |holders, sixteenths| Pool {
-            budget: Budget::new(bytes / 16 * sixteenths),
+        let plan = GatewayPlan::of(bytes);
+        let pool = |holders, bytes| Pool {
+            budget: Budget::new(bytes),
             holders,
             waiting: watch::Sender::new(0),
             patience,
             notices: notices.clone(),
         };
         Self {
-            connections: pool("connections", 6),
-            arriving: pool("arriving requests", 1),
-            requests: pool("requests", 1),
-            responses: pool("responses", 2),
-            translations: pool("translations", 5),
+            connections: pool("connections", plan.connections),
+            arriving: pool("arriving requests", plan.requests),
+            requests: pool("requests", plan.requests),
+            responses: pool("responses", plan.responses),
+            translations: pool("translations", plan.translations),
+            fetch_bytes_max: plan.fetch,
         }
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn limits(read: Read<'_>) -> Vec<MemoryLimit> {
 /// The lowest limit of this process that a mount shows. `mount` is a line of `mountinfo`.
 fn limit_in(mount: &str, groups: &str, read: Read<'_>) -> Option<u64> {
     let has = |list: &str, name| list.split(',').any(|it| it == name);
-    let (places, system) = mount.split_once(" - ")?;
+    let (paths, system) = mount.split_once(" - ")?;
     let (controller, files): (_, &[_]) = match system.split_once(' ')? {
         // Above `memory.high`, the kernel slows a process down until it is useless.
         ("cgroup2", _) => ("", &["memory.max", "memory.high"]),
@@ -32,8 +32,8 @@ fn limit_in(mount: &str, groups: &str, read: Read<'_>) -> Option<u64> {
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let (_, group) = groups.find(|(controllers, _)| has(controllers, controller))?;
     // The names of systemd's units can have backslashes.
-    let mut places = places.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
-    let (root, point) = (places.next()?, places.next()?);
+    let mut paths = paths.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
+    let (root, point) = (paths.next()?, paths.next()?);
     // A container mounts only its own part of the tree. A group outside of the namespace begins with `..`.
     let group = Path::new(group).strip_prefix(root).ok()?;
     if group.components().any(|it| it == Component::ParentDir) {

@@ -1,4 +1,4 @@
-//! Fits the broker into the memory that the host allows: the default budget, and the room beside the budget.
+//! Fits the broker into the memory that the host allows: the default budget, and the spare memory beside the budget.
 
 mod causes;
 mod file_cost;
@@ -8,10 +8,8 @@ mod tests;
 
 use std::{fmt, fs, path::Path};
 
-use ottla_engine::{
-    Broker,
-    settings::{BUDGET_BYTES_MIN, BrokerSettings},
-};
+use ottla_budget::{BUDGET_BYTES_MIN, PROGRAM_BYTES};
+use ottla_engine::{Broker, settings::BrokerSettings};
 use ottla_storage::conditions::Case;
 use rustix::process::{Resource, getrlimit};
 
@@ -20,8 +18,6 @@ pub(super) use self::file_cost::{COST_PER_BYTE, file_cost};
 use super::Config;
 
 pub(super) const BUDGET: &str = "memory.budget";
-/// The resident memory of the program beside its budget, in bytes.
-const PROGRAM_BYTES: u64 = 32 << 20;
 /// The address space for the program, the stacks of its threads, and buffers that grow.
 const PROGRAM_ADDRESSES: u64 = 128 << 20;
 /// The address space that a budget must leave for topics and other state.
@@ -118,6 +114,16 @@ impl Config {
         }
     }
 
+    /// The bytes that the broker takes on this host if it reaches all its limits at once. Connections come in addition.
+    pub fn memory_peak(&self) -> usize {
+        self.settings.memory.on_host(self.spare_memory()).peak()
+    }
+
+    fn spare_memory(&self) -> usize {
+        let spare = self.memory.limits.iter().map(|limit| limit.spare(self.settings.memory_budget));
+        spare.min().unwrap_or(usize::MAX)
+    }
+
     /// The reason why the budget does not fit, if it does not.
     pub(super) fn budget_fault(&self) -> Option<String> {
         let limit = self.memory.limits.iter().min_by_key(|limit| limit.largest_budget())?;
@@ -129,8 +135,7 @@ impl Config {
 
     /// Tells a broker about the limits of its host.
     pub(crate) fn limit_memory(&self, broker: &Broker) {
-        let spare = self.memory.limits.iter().map(|limit| limit.spare(self.settings.memory_budget)).min();
-        broker.set_spare_memory(spare.unwrap_or(usize::MAX));
+        broker.set_spare_memory(self.spare_memory());
         let case = self.budget_fault().map(|fault| Case::of_broker(&fault));
         broker.conditions().set(&BUDGET_TOO_LARGE, Vec::from_iter(case));
     }

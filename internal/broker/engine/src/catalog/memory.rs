@@ -11,8 +11,8 @@ use crate::{MQTT_REFUSED_TOPIC, is_internal, settings::TopicSettings, topic_byte
 const FEW_SETTINGS_BYTES: usize = 2 << 10;
 
 impl Catalog {
-    pub(crate) fn set_spare_memory(&self, bytes: usize) {
-        let _ = self.spare_memory.set(bytes);
+    pub(crate) fn limit_memory(&self, bytes: usize) {
+        let _ = self.host_limit.set(bytes);
         self.report_topic_memory();
     }
 
@@ -75,10 +75,10 @@ impl Catalog {
 
     /// The limit in bytes, and how to raise it.
     fn topic_memory_limit(&self) -> (usize, &'static str) {
-        let share = self.env.settings().memory_shares().topics;
-        match self.spare_memory.get() {
-            Some(&spare) if spare < share => {
-                (spare, "let the broker's process have more memory beside memory.budget")
+        let share = self.env.settings().memory.topics;
+        match self.host_limit.get() {
+            Some(&limit) if limit < share => {
+                (limit, "let the broker's process have more memory beside memory.budget")
             }
             _ => (share, "raise memory.budget"),
         }

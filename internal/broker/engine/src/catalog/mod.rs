@@ -36,15 +36,15 @@ pub struct Catalog {
     topic_changes: watch::Sender<u64>,
     /// The topics that the broker itself writes to.
     pub(crate) own_topics: Mutex<Vec<TopicId>>,
-    /// The bytes that the host leaves beside the budget and the program.
-    spare_memory: OnceLock<usize>,
+    /// The memory that the host allows for topics.
+    host_limit: OnceLock<usize>,
 }
 
 impl Catalog {
     pub(crate) fn new(env: Arc<Env>) -> Self {
         let (topics, topic_changes) =
             (RwLock::new(Arc::new(Topics::new([], Vec::new()))), watch::Sender::new(0));
-        Self { env, topics, topic_changes, own_topics: Mutex::default(), spare_memory: OnceLock::new() }
+        Self { env, topics, topic_changes, own_topics: Mutex::default(), host_limit: OnceLock::new() }
     }
 
     /// Takes the topics that the start has found.

@@ -10,7 +10,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use ottla_storage::{Budget, Reservation};
+use ottla_budget::{Budget, Reservation};
 
 /// Approximately how many bytes a member takes besides the data it sends.
 pub(super) const MEMBER_BYTES: usize = 512;

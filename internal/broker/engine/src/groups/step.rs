@@ -3,15 +3,14 @@
 use std::{any::Any, collections::HashMap, sync::Arc, time::Duration};
 
 use futures_util::stream::FuturesUnordered;
+use ottla_budget::Reservation;
 use ottla_coordinator::{
     Token,
     classic::{self, Joining},
     consumer::{self, TopicInfo},
 };
 use ottla_records::TopicId;
-use ottla_storage::{
-    BoxFuture, GroupChange, GroupKind, OffsetRow, Reservation, StateStoreError, StoredGroup,
-};
+use ottla_storage::{BoxFuture, GroupChange, GroupKind, OffsetRow, StateStoreError, StoredGroup};
 use tokio::sync::oneshot;
 
 use super::{
@@ -217,7 +216,7 @@ impl StepContext {
         Self {
             settings: settings.with_lowest_epoch(parts.lowest_group_epoch()),
             settings_version: parts.env.live_settings.settings_version(),
-            share: Share::new(parts.env.memory.clone(), parts.env.settings().memory_shares().groups),
+            share: Share::new(parts.env.memory.clone(), parts.env.settings().memory.groups),
             waiting: HashMap::new(),
             last_token: 0,
             background: FuturesUnordered::new(),

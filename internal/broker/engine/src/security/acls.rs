@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::settings::ENTRY_BYTES;
 use ottla_lean::{LeanSort, SortedSet};
 use ottla_security::{Acl, AclFilter, Client, Flaw, Operation, Reason, ResourceKind};
 use ottla_storage::SecurityChange;
 use tokio::task::yield_now;
 
 use super::{Security, SecurityError, acl_rows};
-use crate::env::ENTRY_BYTES;
 
 /// The maximum number of permissions. They are all in memory.
 const ACLS_MAX: usize = 100_000;
@@ -52,7 +52,7 @@ impl Security {
         Some(other.filter(|other| own.0.allows() && !other.0.allows()).unwrap_or(own))
     }
 
-    /// Like [`allows`](Self::allows), for a resource that has several names, of which the first is Kafka's. See [`Acls::allows_by_any_name`].
+    /// Like [`allows`](Self::allows), for a resource that has several names, of which the first is Kafka's. See [`ottla_security::Acls::allows_by_any_name`].
     pub fn allows_by_any_name(
         &self,
         client: Client<'_>,
@@ -89,7 +89,7 @@ impl Security {
         self.acls.read().flaws().get(acl).cloned()
     }
 
-    /// See [`Acls::mqtt_filter_names`].
+    /// See [`ottla_security::Acls::mqtt_filter_names`].
     pub fn mqtt_filter_names(&self) -> Vec<String> {
         self.acls.read().mqtt_filter_names()
     }
@@ -127,7 +127,7 @@ impl Security {
 
     pub(crate) async fn remove_acls(&self, filters: Vec<AclFilter>) -> Result<Vec<Vec<Acl>>, SecurityError> {
         // The lists can always hold each permission once.
-        let mut bytes_left = self.acl_bytes().max(self.env.settings().memory_shares().stored);
+        let mut bytes_left = self.acl_bytes().max(self.env.settings().memory.stored);
         let mut removed = Vec::new();
         for filter in &filters {
             let selected = self.acls(filter);

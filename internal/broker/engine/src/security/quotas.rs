@@ -6,10 +6,7 @@ use ottla_security::{Bucket, QuotaChange, QuotaEntity, QuotaKind, Quotas};
 use ottla_storage::{QuotaRow, SecurityChange, StateStoreError};
 
 use super::{ClientQuotas, Security, SecurityError, acl_rows::invalid_row};
-use crate::{
-    env::ENTRY_BYTES,
-    settings::{BrokerSettings, QuotaWindows},
-};
+use crate::settings::{BrokerSettings, ENTRY_BYTES, QuotaWindows};
 
 /// The maximum number of quotas. They are all in memory.
 const QUOTAS_MAX: usize = 10_000;
@@ -128,7 +125,7 @@ impl Security {
     }
 
     /// How much a client may use at once: nothing while it has to wait. `None` if it has no quota of this kind.
-    pub fn quota_room(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64> {
+    pub fn quota_burst(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<f64> {
         let (sharing, bucket) = self.client_bucket(kind, user, client_id)?;
         let wait = self.quotas.usage.lock().wait((kind, sharing), &bucket, self.env.clock.monotonic());
         Some(if wait.is_zero() { bucket.size() } else { 0.0 })

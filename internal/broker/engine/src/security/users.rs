@@ -5,7 +5,7 @@ use ottla_security::{Credential, ITERATIONS_DEFAULT, Mechanism, text_salt};
 use ottla_storage::{Random, SecurityChange, UserRow};
 
 use super::{Security, SecurityError, Users};
-use crate::{env::ENTRY_BYTES, metrics::ClientNames};
+use crate::{metrics::ClientNames, settings::ENTRY_BYTES};
 
 /// The maximum number of passwords. They are all in memory.
 pub const USERS_MAX: usize = 100_000;

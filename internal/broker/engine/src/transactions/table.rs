@@ -2,13 +2,14 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use ottla_budget::{Budget, Reservation};
 use ottla_coordinator::{
     assignor::TopicPartition,
     transaction::{State, Transaction},
 };
 use ottla_lean::SortedSet;
 use ottla_records::{ProducerInstance, TimestampMs};
-use ottla_storage::{Budget, Refusals, Reservation, StateStoreError, Tenure};
+use ottla_storage::{Refusals, StateStoreError, Tenure};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -118,6 +119,7 @@ pub struct Transactions {
     pub(super) producer_ids: tokio::sync::Mutex<(i64, u32)>,
     slots: Mutex<HashMap<Arc<str>, SharedSlot>>,
     memory: Budget,
+    transaction_bytes_max: usize,
     /// One open transaction at a time may exceed `memory`. Otherwise all of them could wait for each other until they time out.
     overdraft: Arc<Semaphore>,
     /// Held while ids are listed, which can take much time and memory.
@@ -127,19 +129,17 @@ pub struct Transactions {
 }
 
 impl Transactions {
-    /// Finds the transactions that are open in the store or in a log. They are kept even beyond `memory_bytes`.
-    pub(crate) async fn load(
-        env: &Arc<Env>,
-        catalog: Arc<Catalog>,
-        memory_bytes: usize,
-    ) -> Result<Self, StateStoreError> {
+    /// Finds the transactions that are open in the store or in a log. They are kept even beyond the memory limit.
+    pub(crate) async fn load(env: &Arc<Env>, catalog: Arc<Catalog>) -> Result<Self, StateStoreError> {
+        let plan = env.settings().memory;
         let (storage, topics, clock) = (&env.storage, catalog.topics(), &*env.clock);
         let mut table = Self {
             env: env.clone(),
             catalog,
             producer_ids: tokio::sync::Mutex::default(),
             slots: Mutex::default(),
-            memory: Budget::new(memory_bytes),
+            memory: Budget::new(plan.transactions).with_headroom(plan.transactions_headroom),
+            transaction_bytes_max: plan.transaction_bytes_max,
             overdraft: Arc::new(Semaphore::new(1)),
             listing: tokio::sync::Mutex::default(),
             hanging: Vec::new(),
@@ -241,11 +241,11 @@ impl Transactions {
             return Ok(PartitionMemory::default());
         }
         // The requests for offsets have no error code that tells every producer to abort.
-        if partitions != [OFFSETS_PARTITION] && held + more > self.memory.total() / 2 {
-            return Err(TransactionError::TooLarge(self.memory.total() / 2 / PARTITION_BYTES));
+        if partitions != [OFFSETS_PARTITION] && held + more > self.transaction_bytes_max {
+            return Err(TransactionError::TooLarge(self.transaction_bytes_max / PARTITION_BYTES));
         }
-        // New transactions leave a quarter to the open ones, which may need it before they can end.
-        let fits = || held > 0 || self.memory.free() >= more + self.memory.total() / 4;
+        // New transactions leave the headroom to the open ones, which may need it before they can end.
+        let fits = || held > 0 || more <= self.memory.spare();
         if !fits() {
             self.evict(Duration::MAX);
         }

@@ -204,7 +204,7 @@ fn little_memory_refuses_only_a_heavy_schema_that_is_new() {
     let heavy = |kind| json!({ "schema": format!(r#"{{"type":"{kind}","x":[{}0]}}"#, "{},".repeat(20_000)) });
     let api = Api::new();
     assert_eq!(api.add("a", &heavy("int")), Ok((1, 1)));
-    api.registry.limit_parsing(0);
+    api.registry.limit_parsing(ottla_budget::MemoryPlan::of(32 << 20, false).on_host(0).schema_parsing);
     assert_eq!(api.add("a", &heavy("int")), Ok((1, 1)));
     assert_eq!(api.add("b", &heavy("long")), Err(42201));
     assert_eq!(api.add("b", &json!({ "schema": r#""long""# })), Ok((2, 1)));

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{
     Missing,
     forward::Passed,
-    leaders::{Detail, Place},
+    leaders::{Detail, Lookup},
 };
 use crate::{
     api::{UNCOUNTED_BYTES, try_reserve},
@@ -30,7 +30,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_millis(1500);
 pub(super) enum Question {
     Ping,
     Survey,
-    Partitions(Vec<Place>, Detail),
+    Partitions(Vec<Lookup>, Detail),
     Request(Passed),
 }
 

@@ -174,7 +174,7 @@ impl Others {
         let mut questions = other_nodes(broker).into_iter().map(|node| (node, Question::Survey));
         let (topics, answers) = (broker.topics(), ask_each::<Share>(broker, &mut questions, PATIENCE).await);
         let mut all = Self { missing: answers.missing, ..Self::default() };
-        let mut room = broker.settings().memory.lag;
+        let mut space = broker.settings().memory.lag;
         for (_, Share { logs, rates, groups, assigned }) in answers.parts {
             all.logs.extend(logs);
             for (topic, bytes_in, bytes_out) in rates {
@@ -182,13 +182,13 @@ impl Others {
                 *sum = (sum.0 + f64::from(bytes_in), sum.1 + f64::from(bytes_out));
             }
             all.groups.extend(groups.into_iter().map_while(|(id, kind, state, members)| {
-                room = room.checked_sub(group_bytes(&id, ""))?;
+                space = space.checked_sub(group_bytes(&id, ""))?;
                 let kind = GroupKind::named(&kind).unwrap_or(GroupKind::Classic);
                 let state = STATES.into_iter().find(|it| *it == state).unwrap_or(UNKNOWN_STATE);
                 Some(GroupOverview { id, kind, protocol_type: String::new(), state, members })
             }));
             all.assigned.extend(assigned.into_iter().map_while(|(id, names)| {
-                room = room.checked_sub(group_bytes(&id, "") + size_of_val(&*names))?;
+                space = space.checked_sub(group_bytes(&id, "") + size_of_val(&*names))?;
                 Some((id, names.iter().filter_map(|name| Some(topics.named(name)?.name.clone())).collect()))
             }));
         }

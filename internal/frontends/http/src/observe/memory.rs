@@ -45,7 +45,7 @@ pub(super) fn of_budget(gauges: &Gauges<'_>) -> usize {
 /// The uses that the broker counts itself.
 pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
     let Facts { gauges, group_bytes, transactions, .. } = facts;
-    let (shares, storage, adapter) = (facts.settings.memory_shares(), gauges.storage.memory, gauges.adapter);
+    let (plan, storage, adapter) = (facts.settings.memory, gauges.storage.memory, gauges.adapter);
     let inside = |name, bytes, limit, doc| Use { name, bytes, limit, doc, in_budget: true };
     let responses = gauges.shared_bytes.saturating_sub(*group_bytes) + adapter.small_responses;
     let topics = facts.topics.iter().map(|topic| topic.memory.state).sum();
@@ -53,33 +53,28 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
     let mqtt = inside(
         "mqtt",
         gauges.counters.mqtt.memory_bytes.get(),
-        Some(shares.mqtt),
+        Some(plan.mqtt),
         "MQTT's clients, sessions and messages",
     );
     let mut uses = vec![
-        inside("records", storage.records, Some(shares.arena), "records that are not in a segment yet"),
+        inside("records", storage.records, Some(plan.arena), "records that are not in a segment yet"),
         inside("spare", storage.spare, None, "kept for new records, and released after an idle minute"),
-        inside("producers", storage.producers, Some(shares.producers), "the state of idempotent producers"),
+        inside("producers", storage.producers, Some(plan.producers), "the state of idempotent producers"),
         inside("compaction", storage.compaction, None, "the keys and buffers of a running compaction"),
         inside(
             "requests",
             adapter.requests,
-            Some(shares.frames + shares.large_frames),
+            Some(plan.frames + plan.large_frames),
             "requests that arrive or wait",
         ),
-        inside(
-            "responses",
-            responses,
-            Some(shares.responses + shares.small_responses),
-            "unsent responses, and conversions",
-        ),
-        inside("groups", *group_bytes, Some(shares.groups), "the members of groups, and their assignments"),
+        inside("responses", responses, Some(plan.responses + plan.small_responses), "unsent responses"),
+        inside("groups", *group_bytes, Some(plan.groups), "the members of groups, and their assignments"),
         Use {
-            limit: Some(shares.stored),
+            limit: Some(plan.transactions),
             ..outside("transactions", transactions.memory_bytes, "transactional ids and their partitions")
         },
         Use {
-            limit: Some(shares.queues),
+            limit: Some(plan.queues),
             ..outside(
                 "queues",
                 facts.queue_bytes,
@@ -87,16 +82,17 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
             )
         },
         Use {
-            limit: Some(shares.schemas),
+            limit: Some(plan.schemas),
             ..outside("schemas", facts.registry.bytes, "the schema registry's index and caches (estimated)")
         },
+        outside("workers", facts.worker_bytes, "reserved to decompress, compress and validate records"),
         outside("fetch_sessions", adapter.fetch_sessions, "the partitions that consumers follow (estimated)"),
         outside("topics", topics, "topics, partitions and lists of segments (estimated)"),
         outside("connections", connections, "connections without their buffers (estimated)"),
         // It has no `limit`, because alarms would fire at it, and a full history does no harm.
         outside("history", facts.history_bytes, "the plots of the broker, its topics and its groups"),
     ];
-    uses.extend((shares.mqtt > 0).then_some(mqtt));
+    uses.extend((plan.mqtt > 0).then_some(mqtt));
     uses
 }
 

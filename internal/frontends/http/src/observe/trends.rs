@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_budget::MemoryPlan;
 use ottla_engine::{Topic, Topics, rules::ResourceKind};
 use ottla_storage::Clock;
 
@@ -61,17 +62,17 @@ impl Trends {
         self.topics.bytes() + self.pairs.bytes()
     }
 
-    /// Takes a sample. The tracks of topics get a third of `room` bytes, and those of pairs the rest.
+    /// Takes a sample.
     pub(super) fn record(
         &mut self,
         now: Duration,
-        room: usize,
+        plan: &MemoryPlan,
         topics: &Topics,
         rates: &Rates,
         lag: Option<&LagSnapshot>,
     ) {
         let (topics_max, pairs_max) =
-            (room / 3 / Tracks::<3>::TRACK_BYTES, room / 3 * 2 / Tracks::<2>::TRACK_BYTES);
+            (plan.topic_history / Tracks::<3>::TRACK_BYTES, plan.lag_history / Tracks::<2>::TRACK_BYTES);
         self.watched_max = pairs_max / WATCHED_SHARE;
         self.watched.retain(|_, asked| now < *asked + WATCH_TIME);
         let (watched, hasher) = (&self.watched, &self.hasher);

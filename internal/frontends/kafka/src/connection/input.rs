@@ -8,12 +8,12 @@
 use std::{io, mem, sync::atomic::Ordering, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
+use ottla_budget::Reservation;
 use ottla_engine::MemoryFor;
 use ottla_network::{
     Content, FrameBuffer, PROGRESS_BYTES, Pace, ReadSize, Reader, SLOW_ARRIVAL, SPOOL_AFTER,
     SPOOL_PIECE_BYTES, Spooled, TINY_BYTES, Unspooled,
 };
-use ottla_storage::Reservation;
 use tokio::{
     task::yield_now,
     time::{Instant, sleep, timeout, timeout_at},
@@ -99,7 +99,7 @@ impl<'a> Input<'a> {
                 Some(idle) => timeout(idle, self.stream.readable()).await.map_err(|_| Ended::Idle)?,
                 None => self.stream.readable().await,
             }?;
-            self.make_room(1);
+            self.make_space(1);
             if self.read(None).await? == Some(0) {
                 return Ok(false);
             }
@@ -135,7 +135,7 @@ impl<'a> Input<'a> {
         Ok(self.try_fill(len).await?.then(|| self.ahead.split_to(len).freeze()))
     }
 
-    /// Waits for a buffer in which [`take`](Self::take) has room for `len` bytes. The last one must be released. Records
+    /// Waits for a buffer in which [`take`](Self::take) has space for `len` bytes. The last one must be released. Records
     /// wait only briefly. The caller must then take them at once.
     pub(super) async fn reserve(&mut self, len: usize, content: Content) {
         self.charge(len);
@@ -155,7 +155,7 @@ impl<'a> Input<'a> {
         let has_records = matches!(content, Content::Records(_));
         let taking = self.limits.memory.frames.take(len, content);
         // In a box, so that it does not enlarge the task of every connection.
-        let buffer = Box::pin(self.context.broker().wait_for_memory(MemoryFor::Requests, taking)).await;
+        let buffer = Box::pin(self.context.broker().env().wait_for_memory(MemoryFor::Requests, taking)).await;
         (self.own, self.progress) = (Some(Own { buffer, since: Instant::now(), has_records }), None);
         self.report_memory();
     }
@@ -166,8 +166,8 @@ impl<'a> Input<'a> {
     }
 
     /// How many bytes are left in the reserved buffer.
-    pub(super) fn room(&self) -> usize {
-        self.own.as_ref().map_or(0, |own| own.buffer.room())
+    pub(super) fn space(&self) -> usize {
+        self.own.as_ref().map_or(0, |own| own.buffer.space())
     }
 
     /// Whether the client sends so slowly that a buffer should hold only one batch.
@@ -204,7 +204,7 @@ impl<'a> Input<'a> {
                 yield_now().await;
             }
         }
-        let used = self.own.as_ref().map_or(0, |own| own.buffer.bytes().saturating_sub(own.buffer.room()));
+        let used = self.own.as_ref().map_or(0, |own| own.buffer.bytes().saturating_sub(own.buffer.space()));
         self.pace.note(used, since.elapsed());
         Ok(part.freeze())
     }
@@ -218,12 +218,12 @@ impl<'a> Input<'a> {
         Ok(buffer.freeze())
     }
 
-    /// Moves the first bytes of a frame to the spool. Returns them if it has no room.
+    /// Moves the first bytes of a frame to the spool. Returns them if it has no space.
     async fn begin_in_spool(&self, len: usize, first: BytesMut) -> io::Result<Result<Spooled, BytesMut>> {
         match self.limits.memory.spool.begin(len, first).await {
             Ok(spooled) => Ok(Ok(spooled)),
             Err(Unspooled { bytes, error }) => {
-                self.context.broker().spool_failed(&error);
+                self.context.broker().failures().spool_failed(&error);
                 bytes.map(Err).ok_or(error)
             }
         }
@@ -241,7 +241,7 @@ impl<'a> Input<'a> {
         while spooled.bytes() < len && unwritten.is_empty() {
             let piece = self.copy((len - spooled.bytes()).min(SPOOL_PIECE_BYTES)).await?;
             if let Err(error) = spooled.append(piece.clone()).await {
-                self.context.broker().spool_failed(&error);
+                self.context.broker().failures().spool_failed(&error);
                 unwritten = piece;
             }
         }
@@ -297,7 +297,7 @@ impl<'a> Input<'a> {
 
     /// Reads ahead until `len` bytes are there. Returns false if they need a buffer of their own.
     async fn try_fill(&mut self, len: usize) -> Result<bool, Ended> {
-        if self.ahead.capacity() < len && !self.make_room(len) {
+        if self.ahead.capacity() < len && !self.make_space(len) {
             return Ok(false);
         }
         while self.ahead.len() < len {
@@ -307,7 +307,7 @@ impl<'a> Input<'a> {
     }
 
     /// Replaces the buffer for reading ahead by one for at least `len` bytes, if that is possible without waiting.
-    fn make_room(&mut self, len: usize) -> bool {
+    fn make_space(&mut self, len: usize) -> bool {
         let Some(mut memory) = self.limits.memory.frames.try_read_ahead(len, self.read_size.get()) else {
             return false;
         };
@@ -330,14 +330,14 @@ impl<'a> Input<'a> {
 
     /// Reads what has arrived into `own`, or else ahead. Returns how many bytes, and 0 at the end.
     async fn read(&mut self, own: Option<&mut BytesMut>) -> Result<Option<usize>, Ended> {
-        let room = own.is_none().then(|| self.ahead.capacity() - self.ahead.len());
+        let space = own.is_none().then(|| self.ahead.capacity() - self.ahead.len());
         // A socket can seem readable and have nothing. This must not wait, because it has no time limit.
         let Some(read) = self.stream.read_now(own.unwrap_or(&mut self.ahead)).await? else {
             yield_now().await;
             return Ok(None);
         };
-        if let Some(room) = room.filter(|room| *room > TINY_BYTES) {
-            self.read_size.note(read, room);
+        if let Some(space) = space.filter(|space| *space > TINY_BYTES) {
+            self.read_size.note(read, space);
         }
         self.context.session.connection.usage.bytes_in.add(read as u64);
         self.progress = self

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 use super::{Ended, Limits, queue::Queue};
 use crate::{
     context::Context,
-    memory::{ResponseRoom, UNCOUNTED_BYTES, own_bytes},
+    memory::{ResponseMemory, UNCOUNTED_BYTES, own_bytes},
     metrics,
     reply::{Frame, Origin, Part},
 };
@@ -39,7 +39,7 @@ const REREAD_WAIT_MAX: Duration = Duration::from_secs(6);
 const FILE_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A client that reads nothing may keep this many bytes besides records. A slow one can look the same for many seconds.
 const KEPT_BYTES_MAX: usize = 128 << 10;
-/// A connection without requests keeps room for this many parts.
+/// A connection without requests keeps space for this many parts.
 const KEPT_PARTS: usize = 4;
 
 /// The responses of a connection.
@@ -119,7 +119,7 @@ impl<'a> Answers<'a> {
     async fn add(&mut self, mut frame: Frame) -> Result<(), Ended> {
         let own = own_bytes(&frame);
         if own > UNCOUNTED_BYTES && !matches!(frame.last(), Some(Part::Counted(_))) {
-            frame = ResponseRoom::for_built(&self.limits.memory, own).attach(frame);
+            frame = ResponseMemory::for_built(&self.limits.memory, own).attach(frame);
         }
         self.bytes += frame.iter().map(Part::len).sum::<usize>();
         self.ready.extend(frame);

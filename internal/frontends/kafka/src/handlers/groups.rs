@@ -2,9 +2,10 @@
 
 use std::{collections::HashSet, fmt};
 
+use ottla_budget::Reservation;
 use ottla_engine::{Broker, groups::GroupError};
 use ottla_protocol::{ErrorCode, Str};
-use ottla_storage::{Random, Reservation};
+use ottla_storage::Random;
 use tokio::sync::watch;
 
 use crate::{context::Context, errors};
@@ -24,7 +25,7 @@ pub(super) fn each_once(names: Vec<Str>) -> impl Iterator<Item = Str> {
 pub(super) fn code(broker: &Broker, what: &'static str, error: &GroupError) -> ErrorCode {
     // The engine reports a group that it cannot read.
     if matches!(error, GroupError::Store(_)) {
-        broker.failed(what, error);
+        broker.failures().failed(what, error);
     }
     errors::group(error)
 }

@@ -29,7 +29,7 @@ pub(crate) async fn answer(
     _: Call,
     request: ListTransactionsRequest,
 ) -> ListTransactionsResponse {
-    if context.broker().has_incomplete_lists() {
+    if context.broker().ownership().has_incomplete_lists() {
         return ListTransactionsResponse {
             error_code: ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             ..Default::default()
@@ -42,8 +42,8 @@ pub(crate) async fn answer(
         each_once(request.state_filters).partition(|name| is_known(name));
     let producers: HashSet<i64> = request.producer_id_filters.into_iter().collect();
     let (broker, age_min) = (context.broker(), request.duration_filter);
-    let (now, mut room, mut transaction_states) =
-        (broker.clock().wall(), context.memory.responses.total() / 2, Vec::new());
+    let (now, mut space, mut transaction_states) =
+        (broker.clock().wall(), context.memory.plan.list_bytes_max, Vec::new());
     let add = |TransactionOverview { id, record, state }| {
         if (!has_states || states.iter().any(|name| name.as_str() == state.name()))
             && (producers.is_empty() || producers.contains(&record.producer.id.0))
@@ -51,7 +51,7 @@ pub(crate) async fn answer(
                 || record.started_at().is_none_or(|start| now.0.saturating_sub(start.0) > age_min))
             && context.allows_silently(Operation::Describe, ResourceKind::TransactionalId, &id)
         {
-            room = room.saturating_sub(ID_BYTES + 2 * id.len());
+            space = space.saturating_sub(ID_BYTES + 2 * id.len());
             transaction_states.push(TransactionState {
                 transactional_id: id.as_ref().into(),
                 producer_id: record.producer.id.0,
@@ -59,11 +59,11 @@ pub(crate) async fn answer(
                 ..Default::default()
             });
         }
-        if room == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if space == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
     let pattern =
         request.transactional_id_pattern.as_deref().filter(|text| !text.is_empty()).map(str::to_owned);
-    let error_code = match broker.list_transactions(pattern, add).await {
+    let error_code = match broker.transactions().list_transactions(pattern, add).await {
         Ok(ControlFlow::Continue(())) => {
             return ListTransactionsResponse {
                 unknown_state_filters,

@@ -33,7 +33,7 @@ use ottla_storage::{OffsetKey, OffsetRow};
 use super::groups::code;
 use crate::{
     context::{Call, Context},
-    memory::ResponseRoom,
+    memory::ResponseMemory,
     reply::{Frame, Reply, frame},
 };
 
@@ -61,12 +61,12 @@ async fn answer(context: Context, call: Call, request: OffsetFetchRequest) -> Re
     let asked: usize = old.chain(new.map(|topic| topic.partition_indexes.len())).sum();
     let mut bytes = asked * BUILDING_FACTOR * PARTITION_BYTES;
     loop {
-        let room = ResponseRoom::wait(&context, bytes).await;
+        let space = ResponseMemory::wait(&context, bytes).await;
         let (context, listed, require_stable) = (context.clone(), HashSet::new(), request.require_stable);
-        let mut fetch = Fetch { context, call, bytes: 0, room: Some(room), listed, require_stable };
+        let mut fetch = Fetch { context, call, bytes: 0, space: Some(space), listed, require_stable };
         let response = respond(&mut fetch, request.clone()).await;
-        match fetch.room {
-            Some(room) => return Ok(room.attach(frame(call.correlation_id, call.version, &response)?)),
+        match fetch.space {
+            Some(space) => return Ok(space.attach(frame(call.correlation_id, call.version, &response)?)),
             // The response holds nothing while it waits for more, and then begins again.
             None => bytes = 2 * bytes.max(BUILDING_FACTOR * fetch.bytes),
         }
@@ -103,7 +103,7 @@ struct Fetch {
     /// The size of the offsets so far.
     bytes: usize,
     /// Their memory. `None` if no more was free.
-    room: Option<ResponseRoom>,
+    space: Option<ResponseMemory>,
     /// Groups for which the response already lists all offsets.
     listed: HashSet<Str>,
     require_stable: bool,
@@ -163,18 +163,18 @@ impl Fetch {
         claim: Option<FetchClaim>,
         asked: Vec<OffsetFetchRequestTopics>,
     ) -> Result<(), Failed> {
-        let mut places = HashMap::new();
+        let mut positions = HashMap::new();
         let topics = self.context.broker().topics();
         for topic in asked {
-            let place = group.topics.len();
-            group.topics.push(self.unfilled(&topics, topic, place, &mut places));
+            let position = group.topics.len();
+            group.topics.push(self.unfilled(&topics, topic, position, &mut positions));
         }
         for (topic, partition) in
-            self.unstable(&group.group_id).await?.iter().filter_map(|key| places.remove(key))
+            self.unstable(&group.group_id).await?.iter().filter_map(|key| positions.remove(key))
         {
             group.topics[topic].partitions[partition].error_code = ErrorCode::UNSTABLE_OFFSET_COMMIT;
         }
-        let mut keys: Vec<OffsetKey> = places.keys().copied().collect();
+        let mut keys: Vec<OffsetKey> = positions.keys().copied().collect();
         // A store reads fastest if the keys are sorted by topic.
         keys.lean_sort();
         let mut rest = keys.as_slice();
@@ -184,7 +184,7 @@ impl Fetch {
                 self.context.groups.fetch_offsets(&group.group_id, claim.clone(), page.to_vec()).await?;
             for row in rows {
                 self.count(&row)?;
-                if let Some((topic, partition)) = places.get(&row.key) {
+                if let Some((topic, partition)) = positions.get(&row.key) {
                     group.topics[*topic].partitions[*partition] = committed(row);
                 }
             }
@@ -195,14 +195,14 @@ impl Fetch {
         }
     }
 
-    /// Creates a topic of the response without committed offsets. `places` records where the offset of each
+    /// Creates a topic of the response without committed offsets. `positions` records where the offset of each
     /// partition belongs.
     fn unfilled(
         &self,
         topics: &Topics,
         asked: OffsetFetchRequestTopics,
-        place: usize,
-        places: &mut HashMap<OffsetKey, (usize, usize)>,
+        position: usize,
+        positions: &mut HashMap<OffsetKey, (usize, usize)>,
     ) -> OffsetFetchResponseTopics {
         let by_id = self.call.version >= BY_ID_FROM;
         let check = |name: &str| self.context.check(Operation::Describe, ResourceKind::Topic, name);
@@ -222,9 +222,9 @@ impl Fetch {
         let mut partitions: Vec<OffsetFetchResponsePartitions> = Vec::new();
         for index in asked.partition_indexes {
             if let Some(topic) = topic {
-                match places.entry(OffsetKey { topic: topic.id, partition: PartitionIndex(index) }) {
+                match positions.entry(OffsetKey { topic: topic.id, partition: PartitionIndex(index) }) {
                     Entry::Occupied(_) => continue,
-                    Entry::Vacant(entry) => drop(entry.insert((place, partitions.len()))),
+                    Entry::Vacant(entry) => drop(entry.insert((position, partitions.len()))),
                 }
             }
             partitions.push(without_offset(index, error_code));
@@ -291,11 +291,11 @@ impl Fetch {
     fn count(&mut self, row: &OffsetRow) -> Result<(), Failed> {
         let memory = &self.context.memory;
         self.bytes += PARTITION_BYTES + row.metadata.len();
-        if self.bytes > memory.responses.total() / 2 {
+        if self.bytes > memory.plan.list_bytes_max {
             return Err(Failed::TooLarge);
         }
-        self.room.take_if(|room| !room.try_grow(memory, BUILDING_FACTOR * self.bytes));
-        if self.room.is_some() { Ok(()) } else { Err(Failed::NoMemory) }
+        self.space.take_if(|space| !space.try_grow(memory, BUILDING_FACTOR * self.bytes));
+        if self.space.is_some() { Ok(()) } else { Err(Failed::NoMemory) }
     }
 
     fn code(&self, failed: Failed) -> ErrorCode {
@@ -313,7 +313,7 @@ impl Fetch {
             Failed::TooLarge if self.listed.len() > 1 => ErrorCode::INVALID_REQUEST,
             Failed::TooLarge => {
                 let why = "the response would exceed an eighth of memory.budget: raise it, or request fewer partitions at a time";
-                broker.refused_request("returning committed offsets", &why);
+                broker.failures().refused_request("returning committed offsets", &why);
                 ErrorCode::INVALID_REQUEST
             }
         }

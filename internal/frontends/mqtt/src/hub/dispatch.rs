@@ -31,17 +31,18 @@ impl Hub {
     /// Gives the follower's next message to its subscribers.
     pub(crate) fn dispatch(&mut self, mut message: Message, work: &mut WorkSinceYield) {
         let mut matches = self.subscribers_of(&message);
-        let least = if self.memory.has_room(Use::Queues, 0) { 64 } else { WorkSinceYield::MAX / WAITING_MIN };
+        let least =
+            if self.memory.has_space(Use::Queues, 0) { 64 } else { WorkSinceYield::MAX / WAITING_MIN };
         let bytes = message.topic.len() + message.body.len();
         work.0 += 8 + if matches.is_empty() { 0 } else { matches.len().max(least).max(bytes) };
-        if let Some(position) = self.positions.get_mut(&message.place.log) {
-            position.next = message.place.offset.plus(1);
+        if let Some(position) = self.positions.get_mut(&message.location.log) {
+            position.next = message.location.offset.plus(1);
         }
         if message.retain {
             self.retained.put(&message);
         }
         if (self.parked.note(&message) || message.retain)
-            && !self.memory.has_room(Use::Unindexed, self.memory.sixteenth() / 2)
+            && !self.memory.has_space(Use::Unindexed, self.memory.plan().unindexed / 2)
         {
             self.crowded.notify_one();
         }
@@ -51,7 +52,7 @@ impl Hub {
             }
             message.is_prompt = message.has_expired(&self.clock);
             let is_short = self.memory.is_short();
-            let is_reserved = is_short && bytes <= SMALL_BYTES && self.memory.has_room(Use::Reserve, bytes);
+            let is_reserved = is_short && bytes <= SMALL_BYTES && self.memory.has_space(Use::Reserve, bytes);
             let message =
                 message.share_as(if is_reserved { Use::Reserve } else { Use::Messages }, &self.memory);
             let is_kept = is_reserved || !is_short;
@@ -72,7 +73,7 @@ impl Hub {
     pub(crate) fn offer_figure(&mut self, id: SessionId, entry: Entry) {
         let (is_attended, session) = (self.is_attended(id), &mut self.sessions[id]);
         let ready = session.ready();
-        if is_attended && session.queue.has_room(ready, &self.memory, true) {
+        if is_attended && session.queue.has_space(ready, &self.memory, true) {
             session.queue.insert(ready, entry);
             self.announce(id);
         }
@@ -99,21 +100,21 @@ impl Hub {
     }
 
     fn offer(&mut self, id: SessionId, mut entry: Entry) {
-        let (place, is_reliable) = (entry.place, entry.qos != QoS::AtMostOnce);
+        let (location, is_reliable) = (entry.location, entry.qos != QoS::AtMostOnce);
         let is_attended = self.is_attended(id);
-        if self.saved_at.get(&id).is_some_and(|seen| seen.covers(place)) || !(is_reliable || is_attended) {
+        if self.saved_at.get(&id).is_some_and(|seen| seen.covers(location)) || !(is_reliable || is_attended) {
             return;
         }
         let queue = &mut self.sessions[id].queue;
-        let (waiting, is_behind) = (queue.waiting(), is_reliable && queue.is_behind(place.log));
+        let (waiting, is_behind) = (queue.waiting(), is_reliable && queue.is_behind(location.log));
         if !is_behind
-            && (queue.has_room(waiting, &self.memory, is_attended)
-                || (!is_reliable && queue.has_spare_room(&self.memory)))
+            && (queue.has_space(waiting, &self.memory, is_attended)
+                || (!is_reliable && queue.has_spare_space(&self.memory)))
         {
             entry.message.take_if(|_| !is_attended);
             queue.push(entry);
         } else if is_reliable {
-            queue.fall_behind(place, &self.memory);
+            queue.fall_behind(location, &self.memory);
         } else {
             self.metrics.dropped.add(1);
         }
@@ -130,7 +131,7 @@ impl Hub {
 /// The entry of a message for a subscription.
 pub(super) fn entry(message: &SharedMessage, options: Options, keeps_message: bool) -> Entry {
     let retain = message.retain && options.retain_as_published;
-    Entry::new(message.place, keeps_message.then(|| message.clone()), message.qos.min(options.qos), retain)
+    Entry::new(message.location, keeps_message.then(|| message.clone()), message.qos.min(options.qos), retain)
 }
 
 /// Combines the subscriptions of each session that match the same message.

@@ -58,7 +58,7 @@ impl Parked {
             sessions: 0,
             subscriptions: 0,
             counters: Vec::new(),
-            counter_bytes: memory.sixteenth().max(1),
+            counter_bytes: memory.plan().parked_filters.max(1),
             counters_charge: memory.charge(Use::Index, 0),
             shapes: SortedMap::new(),
             matches: HashMap::new(),
@@ -108,7 +108,7 @@ impl Parked {
         for shape in shapes.keys().filter(|shape| shape.fits(levels)) {
             let hash = hash(shape.levels_for(&message.topic));
             if self.is_watched(hash) {
-                self.change_matches(hash, |matches| matches.add(message.place, true));
+                self.change_matches(hash, |matches| matches.add(message.location, true));
                 has_matched = true;
             }
         }
@@ -264,7 +264,7 @@ mod tests {
     use ottla_mqtt_protocol::Options;
 
     use super::*;
-    use crate::record::Place;
+    use crate::record::Location;
 
     fn subscription(filter: &str) -> [Subscription; 1] {
         [Subscription::new(filter, Options::from_byte(1).unwrap(), None)]
@@ -282,7 +282,7 @@ mod tests {
             [("a/b", "a/b"), ("+/b/#", "a/b"), ("#", "a/b"), ("1/+/3/4/5/6/7/8/+/10", deep)]
         {
             let mut parked = Parked::new(&Memory::new(1 << 20));
-            let message = Message::retained(Place::NONE, topic, QoS::AtLeastOnce, b"");
+            let message = Message::retained(Location::NONE, topic, QoS::AtLeastOnce, b"");
             [1, 1, -1].into_iter().for_each(|change| parked.count(&subscription(filter), change));
             parked.count(&subscription("other/+"), 1);
             assert!(parked.note(&message), "{filter}");

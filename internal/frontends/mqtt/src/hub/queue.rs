@@ -1,6 +1,6 @@
 //! The messages that a session has not acknowledged yet.
 //!
-//! A queue holds the places of records, and their messages only while that saves a read. If it is full, it adds the
+//! A queue holds the locations of records, and their messages only while that saves a read. If it is full, it adds the
 //! further records to its backlog, and the session is behind in those logs.
 
 use std::{collections::VecDeque, rc::Rc};
@@ -13,12 +13,12 @@ use super::SessionId;
 use crate::{
     backlog::Backlog,
     memory::{Charge, Counted, Memory, Use},
-    record::{Place, SharedMessage},
+    record::{Location, SharedMessage},
 };
 
 /// The most entries that wait to be sent.
 pub(super) const WAITING_MAX: usize = 1000;
-/// A connected client always has room for this many, so that others cannot take all memory from it.
+/// A connected client always has space for this many, so that others cannot take all memory from it.
 pub(super) const WAITING_MIN: usize = 16;
 
 /// The entries of a session, in the order of sending.
@@ -27,7 +27,7 @@ pub(crate) struct Queue {
     pub(crate) entries: VecDeque<Entry>,
     /// How many entries were sent on the current connection.
     pub(super) sent: usize,
-    /// The records of QoS 1 or 2 that had no room, or that came while the session was parked.
+    /// The records of QoS 1 or 2 that had no space, or that came while the session was parked.
     pub(crate) backlog: Backlog,
     /// The log in which it has last caught up. The logs take turns.
     pub(super) last_log: LogId,
@@ -41,7 +41,7 @@ pub(crate) type SharedTopic = Rc<Counted<Box<str>>>;
 /// A message for one session.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) message: Option<SharedMessage>,
     /// The topic of a retained message, under which the index can find it again.
     pub(crate) topic: Option<SharedTopic>,
@@ -68,9 +68,9 @@ pub(crate) enum Stage {
 }
 
 impl Entry {
-    pub(crate) fn new(place: Place, message: Option<SharedMessage>, qos: QoS, retain: bool) -> Self {
+    pub(crate) fn new(location: Location, message: Option<SharedMessage>, qos: QoS, retain: bool) -> Self {
         Self {
-            place,
+            location,
             message,
             topic: None,
             group: None,
@@ -106,25 +106,25 @@ impl Queue {
     }
 
     /// Whether another entry fits behind this many waiting ones.
-    pub(super) fn has_room(&self, waiting: usize, memory: &Memory, is_attended: bool) -> bool {
+    pub(super) fn has_space(&self, waiting: usize, memory: &Memory, is_attended: bool) -> bool {
         let (len, capacity) = (self.entries.len(), self.entries.capacity());
         (is_attended && waiting < WAITING_MIN)
             || (waiting < WAITING_MAX
-                && (len < capacity || memory.has_room(Use::Queues, len * size_of::<Entry>())))
+                && (len < capacity || memory.has_space(Use::Queues, len * size_of::<Entry>())))
     }
 
     /// Whether a message of QoS 0 fits beyond that. It has no backlog to wait in. Half of the queues' memory stays free.
-    pub(super) fn has_spare_room(&self, memory: &Memory) -> bool {
-        let more = self.entries.len() * size_of::<Entry>() + 2 * memory.sixteenth();
-        self.waiting() < 10 * WAITING_MAX && memory.has_room(Use::Queues, more)
+    pub(super) fn has_spare_space(&self, memory: &Memory) -> bool {
+        let more = self.entries.len() * size_of::<Entry>() + memory.plan().queues / 2;
+        self.waiting() < 10 * WAITING_MAX && memory.has_space(Use::Queues, more)
     }
 
     pub(super) fn is_behind(&self, log: LogId) -> bool {
         !self.backlog.is_empty() && self.backlog.first_in(log).is_some()
     }
 
-    pub(super) fn fall_behind(&mut self, place: Place, memory: &Memory) {
-        self.backlog.add(place, memory.has_room(Use::Queues, self.backlog.bytes()));
+    pub(super) fn fall_behind(&mut self, location: Location, memory: &Memory) {
+        self.backlog.add(location, memory.has_space(Use::Queues, self.backlog.bytes()));
         self.recount();
     }
 

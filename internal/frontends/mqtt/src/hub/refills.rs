@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     memory::Use,
-    record::{Message, Place},
+    record::{Location, Message},
 };
 
 /// Messages are dropped from memory at most this often, in milliseconds. That has to visit all queues.
@@ -26,9 +26,9 @@ pub(crate) struct Refills {
     /// Those that need a read of their own.
     due: VecDeque<SessionId>,
     /// Those that catch up, by the record that they need next. One read serves all that are near each other.
-    pub(super) behind: SortedSet<(Place, SessionId)>,
+    pub(super) behind: SortedSet<(Location, SessionId)>,
     /// The end of the last read that went round `behind`.
-    pub(super) round: Option<Place>,
+    pub(super) round: Option<Location>,
     /// Those that catch up, and have not been told about their latest entries.
     pub(super) collecting: SortedSet<SessionId>,
     /// When they were last told, by [`Hub::now`].
@@ -53,11 +53,11 @@ pub(crate) struct Refill {
 #[derive(Debug)]
 pub(crate) enum Need {
     /// The message of its next entry, from the log.
-    Record(Place),
+    Record(Location),
     /// The message of its next entry, from the index.
     Retained(SharedTopic),
     /// More of its backlog.
-    Backlog(Place),
+    Backlog(Location),
     /// More retained messages.
     Scan,
 }
@@ -112,7 +112,7 @@ impl Hub {
         let now = self.now();
         if now.0 - self.shed_at.0 >= SHED_INTERVAL_MS {
             self.shed_at = now;
-            let keeps_reserve = self.memory.has_room(Use::Reserve, self.memory.plan().small_messages / 2);
+            let keeps_reserve = self.memory.has_space(Use::Reserve, self.memory.plan().small_messages / 2);
             for entry in
                 self.sessions.slots.iter_mut().flatten().flat_map(|session| &mut session.queue.entries)
             {
@@ -122,11 +122,12 @@ impl Hub {
     }
 
     /// Gives waiting entries their messages. Those whose records are gone are dropped.
-    pub(crate) fn load_records(&mut self, id: SessionId, from: Place, page: Page<Message>) {
+    pub(crate) fn load_records(&mut self, id: SessionId, from: Location, page: Page<Message>) {
         let (memory, mut gone) = (&self.memory, Vec::new());
-        let mut messages = Vec::from_iter(page.items.into_iter().map(|it| (it.place.offset, Some(it), None)));
+        let mut messages =
+            Vec::from_iter(page.items.into_iter().map(|it| (it.location.offset, Some(it), None)));
         self.sessions[id].queue.retain(|entry, was_sent| {
-            let Place { log, offset } = entry.place;
+            let Location { log, offset } = entry.location;
             if was_sent
                 || !entry.needs_message()
                 || log != from.log
@@ -155,7 +156,7 @@ impl Hub {
             return;
         };
         if entry.topic.as_ref().is_some_and(|own| ***own == ***topic) {
-            entry.message = found.filter(|it| it.place == entry.place).map(|it| it.share(&self.memory));
+            entry.message = found.filter(|it| it.location == entry.location).map(|it| it.share(&self.memory));
             entry.topic.take_if(|_| entry.message.is_none());
         }
     }
@@ -195,13 +196,13 @@ impl Hub {
         if let Some(next) =
             queue.entries.get(queue.sent).filter(|it| it.needs_message() && session.link.is_some())
         {
-            return Some(next.topic.clone().map_or(Need::Record(next.place), Need::Retained));
+            return Some(next.topic.clone().map_or(Need::Record(next.location), Need::Retained));
         }
         if (queue.backlog.is_empty() && session.scans.is_none()) || !self.is_attended(id) {
             return None;
         }
         let ready = session.ready();
-        if ready >= WAITING_MAX / 4 || !queue.has_room(ready, &self.memory, true) {
+        if ready >= WAITING_MAX / 4 || !queue.has_space(ready, &self.memory, true) {
             return None;
         }
         let mut firsts = queue.backlog.firsts().filter(|first| !session.comes_after_scan(*first));

@@ -8,14 +8,12 @@ use super::{Hub, Session, SessionId};
 use crate::{
     backlog::{Positions, Span},
     memory::Use,
-    record::Place,
+    record::Location,
 };
 
 /// The memory of a subscription besides its text, and of a level of its filter in the tree.
 const SUBSCRIPTION_BYTES: usize = 208;
 const LEVEL_BYTES: usize = 144;
-/// The subscriptions of one session may take this many sixteenths of MQTT's memory. All clients together have ten.
-const SIXTEENTHS_MAX: usize = 8;
 /// The journal saves this many subscriptions together.
 const PART_SUBSCRIPTIONS: u32 = 16;
 
@@ -62,18 +60,18 @@ impl Subscription {
     }
 
     /// Its options for a record of the backlog. `None` if it began later.
-    pub(super) fn options_at(&self, place: Place) -> Option<Options> {
+    pub(super) fn options_at(&self, location: Location) -> Option<Options> {
         let Some(History { since, earlier }) = self.history.as_deref() else { return Some(self.options) };
-        let earlier = earlier.as_ref().filter(|(_, until)| until.covers(place));
-        (!since.covers(place))
+        let earlier = earlier.as_ref().filter(|(_, until)| until.covers(location));
+        (!since.covers(location))
             .then(|| Options { qos: earlier.map_or(self.options.qos, |it| it.0), ..self.options })
     }
 
     /// Its own memory, and the most that its filter can add to the tree.
     fn bytes(&self) -> (u32, u32) {
         let history = self.history.as_deref().map_or(0, |History { since, earlier }| {
-            let until = earlier.as_ref().map_or(&[][..], |(_, until)| until.places());
-            size_of::<History>() + size_of_val(since.places()) + size_of_val(until)
+            let until = earlier.as_ref().map_or(&[][..], |(_, until)| until.locations());
+            size_of::<History>() + size_of_val(since.locations()) + size_of_val(until)
         });
         let (text, levels) = (self.text.len(), self.text.split('/').count());
         ((SUBSCRIPTION_BYTES + text + history) as u32, (LEVEL_BYTES * levels + text) as u32)
@@ -111,7 +109,7 @@ impl Hub {
     pub(crate) fn subscribe(&mut self, id: SessionId, mut new: Subscription) -> Result<bool, Reason> {
         let session = &self.sessions[id];
         let backlog = &session.queue.backlog;
-        let now = |first: Place| Some(Place { offset: self.positions.get(&first.log)?.next, ..first });
+        let now = |first: Location| Some(Location { offset: self.positions.get(&first.log)?.next, ..first });
         let now = (!backlog.is_empty()).then(|| Positions::from_iter(backlog.firsts().filter_map(now)));
         let Ok(at) = session.find(&new.text) else {
             new.history = now.map(|since| Box::new(History { since, earlier: None }));
@@ -123,8 +121,8 @@ impl Hub {
             );
             let reserve = self.behind_reserve(&new.text).saturating_sub(session.behind_reserve);
             // A shared subscription may need a session of its own.
-            if before + bytes > SIXTEENTHS_MAX * self.memory.sixteenth()
-                || !self.memory.has_room(Use::Clients, 3 * bytes + reserve as usize)
+            if before + bytes > self.memory.plan().subscriptions
+                || !self.memory.has_space(Use::Clients, 3 * bytes + reserve as usize)
             {
                 return Err(Reason::QUOTA_EXCEEDED);
             }

@@ -19,7 +19,7 @@ use crate::{
     hub::{SavedSession, Stage, deadline},
     index::{Database, ParkedSession, Row},
     memory::Memory,
-    record::{Message, Place},
+    record::{Location, Message},
     route_history::RouteHistory,
     server::{Server, StartError},
 };
@@ -53,7 +53,7 @@ enum Checked {
     Other,
 }
 
-/// Checks that this version can read all records of the journal. Returns the ids that its places use, and its routes.
+/// Checks that this version can read all records of the journal. Returns the ids that its locations use, and its routes.
 pub(crate) async fn check(
     reader: &RecordReader,
     journal: &Arc<dyn Log>,
@@ -142,9 +142,9 @@ impl Loader {
             self.moved.remove(&key);
             if let Some((mut head, body)) =
                 value.as_deref().filter(|_| key.starts_with(RETAINED)).and_then(format::retained_head)
-                && self.ends.clamp(&mut head.place)
+                && self.ends.clamp(&mut head.location)
             {
-                let moved = Message { place: Place::NONE, body: body.into(), ..head };
+                let moved = Message { location: Location::NONE, body: body.into(), ..head };
                 self.moved.insert(key.clone(), Some(format::encode_retained(&moved)));
             }
             db.put_all([(&key, &value)])
@@ -164,11 +164,11 @@ impl Loader {
 }
 
 impl LogEnds {
-    /// Moves a place back to the end of its log. Returns whether its record is lost. New records will get its offset.
-    pub(super) fn clamp(&self, place: &mut Place) -> bool {
-        let end = self.0.get(&place.log).copied().unwrap_or(Offset(i64::MAX));
-        place.offset = place.offset.min(end);
-        place.offset == end
+    /// Moves a location back to the end of its log. Returns whether its record is lost. New records will get its offset.
+    pub(super) fn clamp(&self, location: &mut Location) -> bool {
+        let end = self.0.get(&location.log).copied().unwrap_or(Offset(i64::MAX));
+        location.offset = location.offset.min(end);
+        location.offset == end
     }
 
     /// Clamps all places of a session, and drops the entries whose records are lost. Returns whether any has changed.
@@ -181,12 +181,12 @@ impl LogEnds {
         let histories =
             histories.flat_map(|it| [Some(&mut it.since), it.earlier.as_mut().map(|(_, until)| until)]);
         let all = histories.flatten().chain(scans.as_mut().map(|scans| &mut scans.began)).chain([seen]);
-        for place in all.flat_map(|positions| positions.places_mut()) {
-            let before = *place;
-            has_changed |= self.clamp(place) && *place != before;
+        for location in all.flat_map(|positions| positions.locations_mut()) {
+            let before = *location;
+            has_changed |= self.clamp(location) && *location != before;
         }
         queue.entries.retain_mut(|entry| {
-            let is_lost = entry.stage != Stage::Release && self.clamp(&mut entry.place);
+            let is_lost = entry.stage != Stage::Release && self.clamp(&mut entry.location);
             has_changed |= is_lost;
             !is_lost || entry.give_up()
         });
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn places_beyond_a_repaired_log_do_not_hide_or_name_its_new_records() {
-        let at = |offset| Place { log: LogId(1), offset: Offset(offset) };
+        let at = |offset| Location { log: LogId(1), offset: Offset(offset) };
         let ends = LogEnds(Arc::new([(LogId(1), Offset(5))].into()));
         let mut session = Session::new("u\0c".into(), 1, &Memory::new(0));
         for (offset, id) in [(4, 1), (5, 2), (6, 0)] {
@@ -230,7 +230,7 @@ mod tests {
         assert!(ends.clamp_session(&mut saved) && !ends.clamp_session(&mut saved));
         let entries = Vec::from_iter(saved.session.queue.entries.iter().map(|it| (it.id, it.stage)));
         assert_eq!(
-            (entries, saved.seen.places()),
+            (entries, saved.seen.locations()),
             (vec![(1, Stage::Publish), (2, Stage::Release)], &[at(5)][..])
         );
 
@@ -239,11 +239,12 @@ mod tests {
         let clock = Arc::new(ManualClock::at(now.0));
         let time = TimeJudge::new(clock.clone(), Conditions::new(clock));
         let mut loader = Loader { ends, now, time, checkpoint: Vec::new(), moved: SortedMap::new() };
-        let value =
-            |place| Some(format::encode_retained(&Message::retained(place, "", QoS::AtMostOnce, b"on")));
+        let value = |location| {
+            Some(format::encode_retained(&Message::retained(location, "", QoS::AtMostOnce, b"on")))
+        };
         for (key, offset) in [("retained:lost", 7), ("retained:kept", 8), ("retained:kept", 4)] {
             loader.load(&mut db, (key.into(), value(at(offset)))).unwrap();
         }
-        assert_eq!(loader.moved, [("retained:lost".into(), value(Place::NONE))].into());
+        assert_eq!(loader.moved, [("retained:lost".into(), value(Location::NONE))].into());
     }
 }

@@ -23,6 +23,11 @@ impl MemoryPlan {
             ("decompressing, compressing and validating records", self.workers.total()),
             ("one large record from HTTP", 2 * self.http_large_body),
             ("large records for searches, old consumers and MQTT", self.search_lines + large_records),
+            // Letters, schedules, appending and resending each hold one record, and the database has about two copies.
+            (
+                "large dead letters and scheduled records (estimated)",
+                6 * self.large_frames.max(self.workers.record_bytes_max),
+            ),
             ("connections before their login", self.unauthenticated + 2 * 1024 * self.waiting_connections),
             ("fetch sessions", 256 * self.session_partitions),
             ("transactions", self.transactions + self.transaction_bytes_max),

@@ -151,7 +151,7 @@ impl Shared {
         let mut memory = None;
         let load = async {
             memory = self.bucket.reserve(block.range.len()).await;
-            self.untaken.wait_until_at_most(self.limits.loading).await;
+            self.untaken.pause().await;
             let bytes =
                 self.download(incarnation, block.object, placed.is_inline, block.range.clone()).await?;
             self.cache.loaded(block.clone());

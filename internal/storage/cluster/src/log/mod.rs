@@ -5,7 +5,6 @@ pub(crate) mod fetch;
 pub(crate) mod follow;
 mod read;
 mod search;
-pub(crate) mod untaken;
 
 use std::{
     fmt,
@@ -18,7 +17,6 @@ use ottla_storage::{
     AbortedSearch, BoxFuture, EpochEnd, FoundRecord, Log, LogBounds, LogMemory, LogSettings, LogTraffic,
     OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
 };
-use tokio::sync::oneshot;
 
 use self::{
     follow::Question,
@@ -109,17 +107,12 @@ impl Log for ClusterLog {
 
     fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
         let log = self.clone();
-        let (receipt, taken) = oneshot::channel();
         let reading = self.run(async move {
             let read = log.read_stored(request).await?;
             let bytes = runs_of(&read.origin).iter().map(|it| it.run.len as usize).sum();
-            drop(log.shared.spawn(log.shared.untaken.count(bytes, taken)));
-            Ok(read)
+            Ok((read, log.shared.untaken.add(bytes)))
         });
-        Box::pin(async move {
-            let _receipt = receipt;
-            reading.await.map(release_unread_bytes)
-        })
+        Box::pin(async move { reading.await.map(|(read, _receipt)| release_unread_bytes(read)) })
     }
 
     fn prepare_read(&self, request: ReadRequest) {

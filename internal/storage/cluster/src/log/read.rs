@@ -4,10 +4,9 @@ use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use ottla_budget::{Reservation, as_own_holder};
 use ottla_records::{BatchHeader, Batches, Offset};
-use ottla_storage::{
-    Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest, Reservation, as_own_holder,
-};
+use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest};
 
 use super::{
     ClusterLog,
@@ -29,7 +28,7 @@ struct Located {
     bounds: LogBounds,
     /// The offset at which the read stops.
     end: Offset,
-    place: Place,
+    location: Location,
 }
 
 /// The runs that a read downloads.
@@ -40,7 +39,7 @@ pub(super) struct Plan {
     pub(super) runs: Vec<Spot>,
 }
 
-enum Place {
+enum Location {
     /// These runs. None at the end of the log.
     Runs(Vec<Placed>),
     /// A segment whose directory is not in memory, or runs that only the leader knows.
@@ -66,7 +65,9 @@ struct Collector {
 impl ClusterLog {
     /// Reads what the cache has. `None` if it lacks the first run.
     pub(super) fn read_cached(&self, request: ReadRequest) -> Result<Option<Read>, ReadError> {
-        let Located { bounds, end, place: Place::Runs(runs) } = self.locate(request, CACHED_RUNS_MAX)? else {
+        let Located { bounds, end, location: Location::Runs(runs) } =
+            self.locate(request, CACHED_RUNS_MAX)?
+        else {
             return Ok(None);
         };
         let mut collector = Collector::new(request, bounds, end);
@@ -82,19 +83,19 @@ impl ClusterLog {
 
     /// Whether a read would need a download that has not begun.
     pub(super) fn would_wait(&self, request: ReadRequest) -> bool {
-        match self.locate(request, 1).map(|located| located.place) {
-            Ok(Place::Runs(runs)) => runs.first().is_some_and(|placed| !self.shared.cache.has(placed)),
-            Ok(Place::Unknown) => true,
-            Ok(Place::Beyond) | Err(_) => false,
+        match self.locate(request, 1).map(|located| located.location) {
+            Ok(Location::Runs(runs)) => runs.first().is_some_and(|placed| !self.shared.cache.has(placed)),
+            Ok(Location::Unknown) => true,
+            Ok(Location::Beyond) | Err(_) => false,
         }
     }
 
     /// Reads from wherever the batches are.
     pub(crate) async fn read_stored(&self, request: ReadRequest) -> Result<Read, ReadError> {
-        let mut read = self.read_one_place(request).await?;
+        let mut read = self.read_one_location(request).await?;
         // A read ends with its segment, and some consumers fail on a response that has batches but no records.
         while let Some(offset) = after_empty(&read) {
-            match self.read_one_place(ReadRequest { offset, ..request }).await {
+            match self.read_one_location(ReadRequest { offset, ..request }).await {
                 Ok(later) if !later.pieces.is_empty() => read = later,
                 _ => break,
             }
@@ -102,7 +103,7 @@ impl ClusterLog {
         Ok(read)
     }
 
-    async fn read_one_place(&self, request: ReadRequest) -> Result<Read, ReadError> {
+    async fn read_one_location(&self, request: ReadRequest) -> Result<Read, ReadError> {
         if self.is_followed() {
             return Box::pin(self.read_followed(request)).await;
         }
@@ -127,15 +128,15 @@ impl ClusterLog {
     }
 
     async fn plan(&self, incarnation: &Incarnation, request: ReadRequest) -> Result<Plan, ReadError> {
-        let (Located { bounds, end, place }, offset) =
+        let (Located { bounds, end, location }, offset) =
             (self.locate_own(request, DOWNLOADED_RUNS_MAX)?, request.offset);
-        let runs = match place {
-            Place::Beyond => return self.refuse_beyond(incarnation, request).await,
-            Place::Runs(runs) if offset >= self.look(|content| content.cut)? || runs.is_empty() => {
+        let runs = match location {
+            Location::Beyond => return self.refuse_beyond(incarnation, request).await,
+            Location::Runs(runs) if offset >= self.look(|content| content.cut)? || runs.is_empty() => {
                 let state = self.shared.state.lock();
                 runs.into_iter().map(|placed| state.spot(placed)).collect()
             }
-            Place::Runs(_) | Place::Unknown => {
+            Location::Runs(_) | Location::Unknown => {
                 let segment = self.shared.segment_after(incarnation, self.id(), offset).await;
                 let segment = segment.map_err(|error| error.at(offset))?.filter(|it| it.row.base <= offset);
                 let segment = segment.ok_or_else(|| missing(offset))?;
@@ -206,7 +207,7 @@ impl ClusterLog {
             .wait_for(|state| incarnation.heartbeats_done.load(Ordering::SeqCst) > begun || is_over(state))
             .await;
         match self.locate_own(request, 0)? {
-            Located { bounds, place: Place::Beyond, .. } if !is_over(&self.shared.state.lock()) => {
+            Located { bounds, location: Location::Beyond, .. } if !is_over(&self.shared.state.lock()) => {
                 Err(ReadError::OutOfRange { offset: request.offset, bounds })
             }
             _ => Err(ReadError::Moved),
@@ -281,10 +282,12 @@ impl ClusterLog {
         match self.locate_own(request, runs_max) {
             Err(ReadError::Moved) if self.is_followed() => {
                 Ok(match self.plan_followed(request, runs_max)? {
-                    Some(Plan { bounds, end, runs }) => {
-                        Located { bounds, end, place: Place::Runs(runs.iter().map(|it| it.placed).collect()) }
-                    }
-                    None => Located { bounds: self.bounds(), end: request.end, place: Place::Unknown },
+                    Some(Plan { bounds, end, runs }) => Located {
+                        bounds,
+                        end,
+                        location: Location::Runs(runs.iter().map(|it| it.placed).collect()),
+                    },
+                    None => Located { bounds: self.bounds(), end: request.end, location: Location::Unknown },
                 })
             }
             own => own,
@@ -295,26 +298,26 @@ impl ClusterLog {
         let offset = request.offset;
         self.look(|content| {
             let (bounds, end) = (content.bounds(), request.end.min(content.end));
-            let place = if offset < content.start {
+            let location = if offset < content.start {
                 return Err(ReadError::OutOfRange { offset, bounds });
             } else if offset < content.next_start {
                 // A search may have missed the aborted transactions of these records. The client asks again.
                 return Err(ReadError::Moved);
             } else if offset > content.end {
-                Place::Beyond
+                Location::Beyond
             } else if offset >= end || (request.max_bytes == 0 && !request.at_least_one) {
-                Place::Runs(Vec::new())
+                Location::Runs(Vec::new())
             } else if offset >= content.cut {
                 let runs = select(content.runs_after(offset).copied(), request, end, runs_max.max(1));
                 let has_offset = runs.first().is_some_and(|first| first.run.base <= offset);
-                Place::Runs(has_offset.then_some(runs).ok_or_else(|| missing(offset))?)
+                Location::Runs(has_offset.then_some(runs).ok_or_else(|| missing(offset))?)
             } else {
                 let segment = self.shared.cache.segment(self.id(), offset);
-                segment.map_or(Place::Unknown, |it| {
-                    Place::Runs(select(it.runs_after(offset), request, end, runs_max))
+                segment.map_or(Location::Unknown, |it| {
+                    Location::Runs(select(it.runs_after(offset), request, end, runs_max))
                 })
             };
-            Ok(Located { bounds, end, place })
+            Ok(Located { bounds, end, location })
         })?
     }
 }

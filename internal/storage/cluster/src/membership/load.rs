@@ -5,9 +5,10 @@
 use std::cmp::Reverse;
 
 use futures_util::{StreamExt, stream};
+use ottla_budget::as_own_holder;
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{LogId, TimestampMs, TimestampType};
-use ottla_storage::{ProducerEntry, Shard, Tenure, as_own_holder, conditions::Case};
+use ottla_storage::{ProducerEntry, Shard, Tenure, conditions::Case};
 
 use crate::{
     conditions::causes::NOT_LOADED,

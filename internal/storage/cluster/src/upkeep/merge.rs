@@ -110,10 +110,10 @@ async fn merge(
     let (mut runs, mut logs, mut written_at) =
         (job.runs, Vec::<Snapshot>::new(), shared.environment.clock.wall());
     // A round of compaction can take long. So a job does not wait for its memory, and gets smaller instead.
-    let (room, mut wanted) = (shared.merging.total().saturating_sub(shared.cleaning.reserved()), 0);
+    let (space, mut wanted) = (shared.merging.total().saturating_sub(shared.cleaning.reserved()), 0);
     let fits = |(_, placed): &&(LogId, Placed)| {
         wanted += placed.run.len as usize;
-        wanted <= room
+        wanted <= space
     };
     runs.truncate(runs.iter().take_while(fits).count().max(1));
     let size = runs.iter().map(|(_, placed)| placed.run.len as usize).sum();
@@ -123,7 +123,7 @@ async fn merge(
     let (buffer, memory) = match kept {
         Some((buffer, memory)) => (buffer, Some(memory)),
         None => {
-            let memory = shared.merging.reserve(size.min(room)).await;
+            let memory = shared.merging.reserve(size.min(space)).await;
             (BytesMut::zeroed(size), memory)
         }
     };

@@ -20,8 +20,9 @@ mod sweep;
 
 use std::{convert::Infallible, sync::Arc};
 
+use ottla_budget::as_own_holder;
+
 pub(crate) use self::{compact::Cleaning, damage::Suspects, retention::delete_records};
-use ottla_storage::as_own_holder;
 
 use crate::{
     meta::Lost,

@@ -10,7 +10,6 @@ mod reread;
 mod seek;
 mod tail;
 pub(crate) mod transactions;
-mod untaken;
 mod verify;
 pub(crate) mod view;
 

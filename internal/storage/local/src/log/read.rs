@@ -28,7 +28,7 @@ use crate::{
         reread::SegmentOrigin,
         seek::{FoundBatch, SCAN, Seek},
         tail,
-        view::{LogView, Place},
+        view::{Location, LogView},
     },
     scrub::KnownDamage,
     segment::{
@@ -225,10 +225,10 @@ impl Readers {
         let read = match self.look_up(log, &mut request)? {
             Lookup::Read(read) => Ok(Some(read)),
             Lookup::Wal => Ok(None),
-            Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Never) {
+            Lookup::Segment(location) => match self.read_segment(log, &location, request, Waiting::Never) {
                 Ok(read) => Ok(Some(read)),
                 Err(SegmentError::WouldWait) => Ok(None),
-                Err(error) => Err(self.failure(&place.segment, request.offset, error)),
+                Err(error) => Err(self.failure(&location.segment, request.offset, error)),
             },
         };
         Ok(read?.filter(|read| after_empty_batch(read, request).is_none()))
@@ -255,13 +255,15 @@ impl Readers {
                         return Ok(read);
                     }
                 }
-                Lookup::Segment(place) => match self.read_segment(log, &place, request, Waiting::Allowed) {
-                    Ok(read) => return Ok(read),
-                    Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
-                        self.suspect(&place.segment)
+                Lookup::Segment(location) => {
+                    match self.read_segment(log, &location, request, Waiting::Allowed) {
+                        Ok(read) => return Ok(read),
+                        Err(SegmentError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                            self.suspect(&location.segment)
+                        }
+                        Err(error) => return Err(self.failure(&location.segment, request.offset, error)),
                     }
-                    Err(error) => return Err(self.failure(&place.segment, request.offset, error)),
-                },
+                }
             }
         }
         Err(ReadError::Failed("the segment at this offset is missing".into()))
@@ -279,15 +281,19 @@ impl Readers {
                 return Err(ReadError::OutOfRange { offset: request.offset, bounds });
             }
             request.offset = view.skip_removed(request.offset, request.end);
-            match if request.offset < request.end { view.place(request.offset) } else { Some(Place::End) } {
-                Some(Place::End) => Ok(Lookup::Read(Read {
+            match if request.offset < request.end {
+                view.location(request.offset)
+            } else {
+                Some(Location::End)
+            } {
+                Some(Location::End) => Ok(Lookup::Read(Read {
                     bounds,
                     pieces: Vec::new(),
                     more: false,
                     origin: request.offset.into(),
                 })),
-                Some(Place::Tail(first)) => Ok(from_tail(view, first, *request, bounds)),
-                Some(Place::Segment(at)) => {
+                Some(Location::Tail(first)) => Ok(from_tail(view, first, *request, bounds)),
+                Some(Location::Segment(at)) => {
                     let (segment, end) = (view.segments[at].clone(), view.segment_end(at));
                     // Some clients handle empty batches badly, so they get one only if nothing else follows.
                     let (end, len) = match segment.cleaned() {
@@ -297,7 +303,7 @@ impl Readers {
                         }
                         _ => (end, segment.len()),
                     };
-                    Ok(Lookup::Segment(SegmentPlace { len, segment, end, bounds }))
+                    Ok(Lookup::Segment(SegmentLocation { len, segment, end, bounds }))
                 }
                 None => Err(ReadError::Damaged {
                     offset: request.offset,
@@ -311,11 +317,11 @@ impl Readers {
     fn read_segment(
         &self,
         log: &LocalLog,
-        place: &SegmentPlace,
+        location: &SegmentLocation,
         request: ReadRequest,
         waiting: Waiting,
     ) -> Result<Read, SegmentError> {
-        let &SegmentPlace { ref segment, len, end, bounds } = place;
+        let &SegmentLocation { ref segment, len, end, bounds } = location;
         log.record_read();
         let (file, index) = if waiting == Waiting::Allowed {
             (self.files.of(segment, Part::Log)?, self.index(segment, Part::Index)?)
@@ -427,11 +433,11 @@ impl fmt::Debug for Readers {
 enum Lookup {
     Read(Read),
     Wal,
-    Segment(SegmentPlace),
+    Segment(SegmentLocation),
 }
 
 /// A segment and its log at one moment. The segment may grow afterwards.
-struct SegmentPlace {
+struct SegmentLocation {
     segment: Arc<Segment>,
     /// Its length in bytes.
     len: u64,
@@ -461,24 +467,24 @@ pub(super) fn unless_missing(file: io::Result<Arc<dyn DiskFile>>) -> io::Result<
 
 fn from_tail(view: &LogView, first: usize, request: ReadRequest, bounds: LogBounds) -> Lookup {
     let mut pieces: Vec<ReadPiece> = Vec::new();
-    let mut room = request.max_bytes;
+    let mut space = request.max_bytes;
     let mut next = first;
     for entry in view.tail.range(first..).take_while(|entry| entry.base < request.end) {
         let Some(bytes) = &entry.bytes else { break };
         // The first batch is returned whole whatever its size, if the request asks for at least one. It must
         // never be cut off: a consumer could not get past it.
         let is_first = pieces.is_empty();
-        let take = if is_first && request.at_least_one { bytes.len() } else { bytes.len().min(room) };
+        let take = if is_first && request.at_least_one { bytes.len() } else { bytes.len().min(space) };
         if take == 0 || (is_first && take < bytes.len()) {
             break;
         }
         pieces.push(ReadPiece::Memory(bytes.slice(..take)));
-        room = room.saturating_sub(take);
+        space = space.saturating_sub(take);
         if take < bytes.len() {
             break;
         }
         next += 1;
-        if room == 0 {
+        if space == 0 {
             break;
         }
     }

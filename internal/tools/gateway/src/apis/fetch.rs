@@ -21,7 +21,7 @@ use crate::{
     memory::{Frame, hurry},
     peer::Head,
     shared::Shared,
-    translation::Room,
+    translation::Allowance,
 };
 
 /// The version for the broker: the first that may read zstd.
@@ -64,13 +64,13 @@ async fn fetch(connection: &mut Connection, call: &Call, request: &Frame) -> Res
             repeats,
         });
         let same = attempt.clone();
-        connection.ask(request.bytes().len(), Arc::new(move |room| same.request(room))).await?;
+        connection.ask(request.bytes().len(), Arc::new(move |allowance| same.request(allowance))).await?;
         let frame = connection.response(call).await?;
         let size = request.bytes().len() + frame.bytes().len();
         let response = connection
             .shared
             .translator
-            .run(size, Arc::new(move |room| attempt.response(room, &frame)))
+            .run(size, Arc::new(move |allowance| attempt.response(allowance, &frame)))
             .await?;
         if !response.bytes().is_empty() {
             return Ok(response);
@@ -91,8 +91,8 @@ struct Attempt {
 }
 
 impl Attempt {
-    fn request(&self, room: &mut Room) -> Result<Vec<u8>> {
-        let mut request: FetchRequest = room.request(&self.request)?;
+    fn request(&self, allowance: &mut Allowance) -> Result<Vec<u8>> {
+        let mut request: FetchRequest = allowance.request(&self.request)?;
         request.max_bytes = request.max_bytes.min(self.bytes_max() as i32);
         request.min_bytes = request.min_bytes.min(request.max_bytes);
         if self.repeats > 0 {
@@ -113,20 +113,25 @@ impl Attempt {
                     self.gaps.lock().skip(&topic.topic, partition.partition, partition.fetch_offset);
             }
         }
-        room.for_broker(&self.call, VERSION, &request)
+        allowance.for_broker(&self.call, VERSION, &request)
     }
 
     /// Returns no bytes if the broker has sent only gaps and has more. Some clients take an empty response for the end.
-    fn response(&self, room: &mut Room, frame: &Frame) -> Result<Vec<u8>> {
+    fn response(&self, allowance: &mut Allowance, frame: &Frame) -> Result<Vec<u8>> {
         let (format, newest_error) = abilities(self.call.api_version);
-        let request: FetchRequest = room.request(&self.request)?;
+        let request: FetchRequest = allowance.request(&self.request)?;
         let mut asked = PartitionMap::default();
         for topic in &request.topics {
             for it in &topic.partitions {
-                asked.insert(room, &topic.topic, it.partition, (it.fetch_offset, it.partition_max_bytes))?;
+                asked.insert(
+                    allowance,
+                    &topic.topic,
+                    it.partition,
+                    (it.fetch_offset, it.partition_max_bytes),
+                )?;
             }
         }
-        let mut response: FetchResponse = room.response(frame, VERSION)?;
+        let mut response: FetchResponse = allowance.response(frame, VERSION)?;
         // Records can grow in the conversion.
         let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(2 * self.bytes_max());
         let (mut bytes, mut has_error, mut has_more) = (0, false, false);
@@ -143,7 +148,7 @@ impl Attempt {
                     Records::Bytes(records) => records,
                     _ => Bytes::new(),
                 };
-                match wanted.convert(room, records) {
+                match wanted.convert(allowance, records) {
                     Ok((records, Offset(next))) if records.is_empty() && next > from => {
                         self.gaps.lock().insert(
                             name,
@@ -154,11 +159,11 @@ impl Attempt {
                         has_more |= next < partition.high_watermark;
                     }
                     Ok((records, _)) if bytes == 0 || records.len() <= left => {
-                        room.take(records.len())?;
+                        allowance.take(records.len())?;
                         bytes += records.len();
                         partition.records = Bytes::from(records).into();
                     }
-                    Err(ConvertError::Memory) if !room.is_largest => return Err(Error::Memory),
+                    Err(ConvertError::Memory) if !allowance.is_largest => return Err(Error::Memory),
                     // The partition gets its records in a later response.
                     Ok(_) => {}
                     Err(ConvertError::Memory) if bytes > 0 => {}
@@ -178,7 +183,7 @@ impl Attempt {
         if has_more && bytes == 0 && !has_error && self.repeats < REPEATS_MAX {
             return Ok(Vec::new());
         }
-        room.for_client(&self.call, &response)
+        allowance.for_client(&self.call, &response)
     }
 
     fn bytes_max(&self) -> usize {

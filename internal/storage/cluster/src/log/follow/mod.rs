@@ -207,7 +207,7 @@ impl Shared {
 
     /// The limit for the tail of each log, and for its excerpt. Together, they take half as much as the index of own runs.
     fn tail_max(&self) -> usize {
-        (self.limits.runs / 4 / self.follower.table.lock().logs.len().max(1)).clamp(2, TAIL_MAX)
+        (self.limits.followed_runs / self.follower.table.lock().logs.len().max(1)).clamp(2, TAIL_MAX)
     }
 
     /// Stops following the logs that match, and wakes their readers.

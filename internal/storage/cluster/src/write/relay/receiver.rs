@@ -7,9 +7,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use ottla_budget::{Budget, Reservation, as_own_holder};
 use ottla_lean::SortedSet;
 use ottla_records::{LogId, crc::crc32c};
-use ottla_storage::{AppendError, Budget, PeerCall, PeerService, Reservation, Stamp, Ticket, as_own_holder};
+use ottla_storage::{AppendError, PeerCall, PeerService, Stamp, Ticket};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -77,7 +78,7 @@ impl Drop for Received<'_> {
 /// The calls of all relays.
 struct Receiver<'a> {
     shared: &'a Shared,
-    /// For staged batches, from their download to their answer. It leaves room for the broker's own producers.
+    /// For staged batches, from their download to their answer. It leaves space for the broker's own producers.
     staged: Budget,
     waiting: Vec<WaitingCall>,
     last_download: Option<Passed>,
@@ -86,7 +87,7 @@ struct Receiver<'a> {
 /// Answers the calls of relays until the storage is closed.
 pub(crate) async fn serve_relays(shared: Arc<Shared>) {
     let (mut calls, mut stop_phase) = (shared.serve(PeerService::Writes), shared.stop_phase.subscribe());
-    let staged = Budget::new(shared.limits.pending / 4 * 3);
+    let staged = Budget::new(shared.limits.relayed);
     let mut receiver = Receiver { shared: &shared, staged, waiting: Vec::new(), last_download: None };
     let mut running = FuturesUnordered::new();
     loop {
@@ -122,7 +123,7 @@ impl<'a> Receiver<'a> {
         let (shared, staged) = (self.shared, self.staged.clone());
         self.waiting.retain(|call| call.appended.has_changed().is_ok());
         let waiting_bytes: usize = self.waiting.iter().map(|call| call.bytes).sum();
-        if self.waiting.len() >= WAITING_CALLS_MAX || waiting_bytes > shared.limits.pending / 2 {
+        if self.waiting.len() >= WAITING_CALLS_MAX || waiting_bytes > shared.limits.relayed_calls {
             return Box::pin(async { Err(AppendError::Unavailable) });
         }
         let queues = SortedSet::from_iter(shipment.batches.iter().map(|it| it.order_view.unwrap_or(it.log)));
@@ -167,7 +168,7 @@ async fn admit(
     if let Some(((object, at), mut turn)) = staged_at.zip(to_download) {
         turn.wait().await;
         let at = usize::try_from(at).ok().filter(|_| len <= shared.limits.pending + DOWNLOAD_EXCESS_MAX)?;
-        shared.wait_for(|state| has_room(shared, state, staged.used() == 0)).await;
+        shared.wait_for(|state| has_space(shared, state, staged.used() == 0)).await;
         memory = shared.unless_bucket_fails(staged.reserve(len.min(staged.total()))).await?;
         _received = Some(Received::new(shared, len));
         drop(turn);
@@ -181,14 +182,14 @@ async fn admit(
     let batches = with_bytes(batches, download)?;
     to_append.wait().await;
     // The bytes are in memory already. But the relay's producers must wait too while this broker is behind.
-    shared.wait_for(|state| memory.is_some() || has_room(shared, state, true)).await;
+    shared.wait_for(|state| memory.is_some() || has_space(shared, state, true)).await;
     let _ = timeout(NEW_TOPIC_MAX, wait_for_topics(shared, &batches)).await;
     Some((batches.into_iter().map(|(batch, bytes)| append(shared, batch, &bytes)).collect(), memory))
 }
 
 /// Whether a call may take memory. The batches that this broker relays could fill it while they wait for a broker that waits for
 /// this one. So a call that `is_alone` only waits for this broker's own commits.
-fn has_room(shared: &Shared, state: &StorageState, is_alone: bool) -> bool {
+fn has_space(shared: &Shared, state: &StorageState, is_alone: bool) -> bool {
     let Shared { limits, bucket, .. } = shared;
     let has_memory = state.intake.memory() <= limits.pending || (is_alone && state.intake.pending_bytes == 0);
     (has_memory && state.runs < limits.runs) || bucket.is_failing()

@@ -2,7 +2,9 @@
 
 use std::{num::NonZeroUsize, sync::LazyLock, thread::available_parallelism};
 
-use super::value::Values;
+use ottla_budget::MemoryPlan;
+
+use crate::value::Values;
 
 /// Looking this up reads several files, and the settings are computed again after each change.
 static CORES: LazyLock<usize> = LazyLock::new(|| available_parallelism().map_or(1, NonZeroUsize::get));
@@ -19,8 +21,8 @@ pub struct DiskThreads {
 }
 
 impl DiskThreads {
-    pub(super) fn of(values: &impl Values) -> Self {
-        let usual = Self::suiting(*CORES, values.number("memory.budget"));
+    pub(crate) fn of(values: &impl Values, memory: &MemoryPlan) -> Self {
+        let usual = Self::suiting(*CORES, memory);
         let given = |name| values.value(name).map(|_| values.number(name));
         Self {
             readers: given("disk.read.threads").unwrap_or(usual.readers),
@@ -30,12 +32,12 @@ impl DiskThreads {
     }
 
     /// The budget limits the defaults, because each thread has buffers of its own.
-    fn suiting(cores: usize, budget_bytes: u64) -> Self {
-        let budget_mib = usize::try_from(budget_bytes >> 20).unwrap_or(usize::MAX);
+    fn suiting(cores: usize, memory: &MemoryPlan) -> Self {
+        let [readers, writers, cleaners] = memory.disk_threads;
         Self {
-            readers: cores.min(budget_mib / 32).clamp(2, 256),
-            writers: (cores / 2).min(budget_mib / 128).clamp(2, 64),
-            cleaners: (cores / 4).min(budget_mib / 256).clamp(1, 64),
+            readers: cores.min(readers).clamp(2, 256),
+            writers: (cores / 2).min(writers).clamp(2, 64),
+            cleaners: (cores / 4).min(cleaners).clamp(1, 64),
         }
     }
 }
@@ -54,7 +56,7 @@ mod tests {
             (1024, 1 << 20, (256, 64, 64)),
         ] {
             assert_eq!(
-                DiskThreads::suiting(cores, budget_mib << 20),
+                DiskThreads::suiting(cores, &MemoryPlan::of(budget_mib << 20, false)),
                 DiskThreads { readers, writers, cleaners }
             );
         }

@@ -1,7 +1,7 @@
 //! The settings of subscriptions to metrics of clients (KIP-714).
 
 use super::Setting;
-use crate::settings::value::{Kind, Valid};
+use crate::value::{Kind, Valid};
 
 /// The settings, sorted by name.
 pub static CLIENT_METRICS: &[Setting] = &[

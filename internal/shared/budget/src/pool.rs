@@ -1,14 +1,11 @@
-//! The byte budget, which limits how much the broker holds in memory.
+//! A pool of bytes that tasks reserve and wait for.
 //!
 //! Dropping a [`Reservation`] returns its bytes, so no code path can forget to. Waiting is fair: small
 //! reservations do not overtake a large one.
 //!
 //! Invariant: nothing waits for a budget while it holds a part of that budget. Several such holders could wait for each other
 //! for ever. Debug builds check this in [`Budget::reserve`], even if memory is free. A holder is a task, or a future in
-//! [`as_own_holder`].
-
-mod holders;
-mod waits;
+//! [`as_own_holder`](crate::as_own_holder).
 
 use std::sync::{
     Arc,
@@ -17,10 +14,9 @@ use std::sync::{
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
 
-use self::holders::{Holders, Holding};
-pub use self::{
-    holders::as_own_holder,
-    waits::{LONG_WAIT, Waiter, report_long_wait},
+use crate::{
+    holders::{Holders, Holding},
+    waits::Waiter,
 };
 
 /// Bytes are counted in units of this size, so that budgets of terabytes fit into the semaphore's counter.
@@ -31,6 +27,7 @@ const UNIT: usize = 64;
 pub struct Budget {
     units: Arc<Semaphore>,
     total: usize,
+    headroom: usize,
     waiting: Arc<AtomicUsize>,
     holders: Holders,
 }
@@ -42,9 +39,20 @@ impl Budget {
         Self {
             units: Arc::new(Semaphore::new(units)),
             total: units * UNIT,
+            headroom: 0,
             waiting: Arc::default(),
             holders: Holders::default(),
         }
+    }
+
+    /// Sets the bytes that less urgent users leave free.
+    pub fn with_headroom(self, headroom: usize) -> Self {
+        Self { headroom, ..self }
+    }
+
+    /// The free bytes beyond the headroom.
+    pub fn spare(&self) -> usize {
+        self.free().saturating_sub(self.headroom)
     }
 
     /// The size of the budget in bytes.
@@ -147,7 +155,7 @@ impl Reservation {
 mod tests {
     use super::*;
     #[cfg(debug_assertions)]
-    use crate::BoxFuture;
+    use crate::as_own_holder;
 
     #[test]
     fn what_is_dropped_is_free_again() {
@@ -175,7 +183,9 @@ mod tests {
     #[cfg(debug_assertions)]
     fn a_holder_must_not_wait_for_the_same_budget() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let panics = |task: BoxFuture<()>| runtime.block_on(runtime.spawn(task)).is_err();
+        let panics = |task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
+            runtime.block_on(runtime.spawn(task)).is_err()
+        };
         let (budget, other) = (Budget::new(1024), Budget::new(1024));
         let (same, again) = (budget.clone(), budget.clone());
         assert!(panics(Box::pin(async move { drop((same.try_reserve(1), same.reserve(1).await)) })));

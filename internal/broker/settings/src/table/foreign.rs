@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 
 use super::{BROKER, Setting};
-use crate::settings::value::{Kind, Valid};
+use crate::value::{Kind, Valid};
 
 /// The broker settings of Kafka 3.9 to 4.4, one a line, without the protections of TLS and SASL.
 pub const KAFKA_NAMES: &str = include_str!("../kafka-names.txt");
@@ -54,7 +54,7 @@ const HARMLESS: &[&str] = &[
 ];
 
 /// The settings that are only stored and reported, as text.
-pub(in crate::settings) static FOREIGN: LazyLock<Vec<Setting>> = LazyLock::new(|| {
+pub(crate) static FOREIGN: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     let names =
         KAFKA_NAMES.lines().filter(|name| !is_of_binary(name) && Setting::find(BROKER, name).is_none());
     let setting = |name| {
@@ -73,13 +73,13 @@ pub(in crate::settings) static FOREIGN: LazyLock<Vec<Setting>> = LazyLock::new(|
 });
 
 /// Whether a setting that Ottla lacks would protect a Kafka broker.
-pub(in crate::settings) fn is_protection(name: &str) -> bool {
+pub(crate) fn is_protection(name: &str) -> bool {
     let is_harmless = HARMLESS.iter().any(|start| name.starts_with(start)) && !name.ends_with(".password");
     !is_harmless && PROTECTIONS.iter().any(|part| name.contains(part))
 }
 
 /// Whether the binary reads a setting itself, so that it is in no table.
-pub(in crate::settings) fn is_of_binary(name: &str) -> bool {
+pub(crate) fn is_of_binary(name: &str) -> bool {
     matches!(name, "listeners" | "advertised.listeners" | "log.dir" | "log.dirs")
         || (name.starts_with("listener.name.") && !name.contains(LISTENER_LIMITS))
 }

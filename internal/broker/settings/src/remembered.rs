@@ -4,7 +4,7 @@
 
 use ottla_storage::StoredSettings;
 
-use super::{
+use crate::{
     BrokerSettings, Source,
     table::{BROKER, Setting},
     topic::in_topic_unit,
@@ -12,7 +12,7 @@ use super::{
 };
 
 /// Each setting with its synonyms, in their order of precedence. The last one has the default.
-pub(super) const SETTINGS: [&[&str]; 10] = [
+pub(crate) const SETTINGS: [&[&str]; 10] = [
     &["cluster.deletion.delay.ms"],
     &["log.cleaner.delete.retention.ms"],
     &["log.cleaner.min.compaction.lag.ms"],
@@ -62,13 +62,13 @@ impl BrokerSettings {
         SETTINGS.into_iter().filter_map(change).collect()
     }
 
-    pub(super) fn configured(&self, name: &str) -> Option<&Value> {
+    pub(crate) fn configured(&self, name: &str) -> Option<&Value> {
         self.sources(name).find(|(source, _)| *source == Source::StaticBrokerConfig).map(|(_, value)| value)
     }
 }
 
 /// A value in the unit that all its synonyms share. `None` if it is invalid.
-pub(super) fn parse(name: &str, text: &str) -> Option<Value> {
+pub(crate) fn parse(name: &str, text: &str) -> Option<Value> {
     Some(in_topic_unit(name, &Setting::find(BROKER, name)?.parse(text).ok()?))
 }
 
@@ -79,7 +79,7 @@ fn default(names: &[&str]) -> Option<Value> {
 }
 
 /// Whether a value keeps data for longer than another.
-pub(super) fn keeps_more(value: Value, other: Value) -> bool {
+pub(crate) fn keeps_more(value: Value, other: Value) -> bool {
     // A negative limit is no limit.
     let limit = |number: i64| u64::try_from(number).unwrap_or(u64::MAX);
     match (value, other) {

@@ -3,7 +3,7 @@
 use super::{
     COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
 };
-use crate::settings::{
+use crate::{
     BUDGET_BYTES_MIN,
     value::{Kind, Valid},
 };
@@ -585,7 +585,7 @@ pub static BROKER: &[Setting] = &[
     ),
     Setting::new("disk.read.threads", Kind::Int, None).valid(Valid::Between(1, 256)).doc(
         "The number of threads that read records which are not in memory. The default is the number of cores and at least two, \
-         but at most one for every 32 MiB of `memory.budget`. Each may take 1 MiB beyond the budget. A cluster does not use it.",
+         but at most one for every 32 MiB of `memory.budget`. Each may take 3 MiB beyond the budget. A cluster does not use it.",
     ),
     Setting::new("disk.write.threads", Kind::Int, None).valid(Valid::Between(1, 64)).doc(
         "The number of threads that move records from the write-ahead log into segments. Twice as many write the records that \

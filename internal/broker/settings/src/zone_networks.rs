@@ -10,7 +10,7 @@ pub struct ZoneNetworks(Vec<(Network, String)>);
 
 impl ZoneNetworks {
     /// Reads a list such as `10.0.0.0/20=a,fd00::/64=b`.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let network = |entry: &str| {
             let (network, zone) = entry.split_once('=').filter(|(_, zone)| !zone.trim().is_empty())?;
             Some((Network::parse(network.trim())?, zone.trim().into()))

@@ -5,20 +5,19 @@ use std::{collections::BTreeMap, time::Duration};
 use ottla_records::{Compression, Level, LogId, TimestampType};
 use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW};
 
-use super::{
+use crate::{
     DEAD_LETTERS_ENABLE, SCHEDULE_TARGET,
     broker::BrokerSettings,
-    change::{Given, SettingChanges, check, check_length, held_bytes, to_stored},
+    change::{ENTRY_BYTES, Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
     table::{BROKER, Setting, TOPIC},
     validation::{VALIDATION_SETTINGS, Validation},
     value::{Value, Values},
 };
-use crate::env::ENTRY_BYTES;
 
 /// The settings by which an ordered topic and its view name each other. They never change.
-pub(super) const ORDER_SETTINGS: [&str; 2] = [ORDER_TOPIC, ORDER_VIEW];
-pub(super) const DECOMPRESSED_MAX: &str = "max.decompressed.message.bytes";
+pub(crate) const ORDER_SETTINGS: [&str; 2] = [ORDER_TOPIC, ORDER_VIEW];
+pub(crate) const DECOMPRESSED_MAX: &str = "max.decompressed.message.bytes";
 
 /// The given settings of a topic, already checked.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -78,7 +77,7 @@ impl TopicSettings {
         Self::checked(check(Scope::Topic, settings)?)
     }
 
-    pub(crate) fn of_stored(stored: &BTreeMap<String, String>) -> Result<Self, SettingError> {
+    pub fn of_stored(stored: &BTreeMap<String, String>) -> Result<Self, SettingError> {
         Self::validate(stored.iter().map(|(name, value)| (name, Some(value))))
     }
 
@@ -101,7 +100,7 @@ impl TopicSettings {
     }
 
     /// Refuses a schedule that could never pass a record on. `topic` is the name of the topic with these settings.
-    pub(crate) fn refuse_own_target(&self, topic: &str) -> Result<(), SettingError> {
+    pub fn refuse_own_target(&self, topic: &str) -> Result<(), SettingError> {
         if self.text(SCHEDULE_TARGET) != Some(topic) {
             return Ok(());
         }
@@ -128,7 +127,7 @@ impl TopicSettings {
 
     /// The first settings of the view of this ordered topic, which is named `topic`. The view keeps records at least as long as
     /// the topic does, and is never compacted.
-    pub(crate) fn of_view(&self, topic: &str, partitions: u32, broker: &BrokerSettings) -> Self {
+    pub fn of_view(&self, topic: &str, partitions: u32, broker: &BrokerSettings) -> Self {
         let (effective, mut given) = (self.resolve(broker), self.given.clone());
         given.retain(|name, _| *name != ORDER_VIEW && !name.ends_with(".throttled.replicas"));
         // A view takes no writes. With a schedule of its own, it would pass each record on a second time.
@@ -148,17 +147,17 @@ impl TopicSettings {
     }
 
     /// Checks the lengths of values that a client gave. Stored and declared topics may have longer ones.
-    pub(crate) fn check_lengths(&self) -> Result<(), SettingError> {
+    pub fn check_lengths(&self) -> Result<(), SettingError> {
         self.given.iter().try_for_each(|(name, value)| check_length(name, &value.to_string()))
     }
 
     /// Approximately how many bytes the settings hold, here and in the store.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         self.given.values().map(|value| ENTRY_BYTES + held_bytes(value)).sum()
     }
 
     /// Approximately how many bytes the lists of throttled replicas hold. All other values are short.
-    pub(crate) fn throttled_bytes(&self) -> usize {
+    pub fn throttled_bytes(&self) -> usize {
         let lists = self.given.iter().filter(|(name, _)| name.ends_with(".throttled.replicas"));
         lists.map(|(_, value)| held_bytes(value)).sum()
     }
@@ -219,14 +218,14 @@ impl TopicSettings {
         }
     }
 
-    /// The size of the largest batch that fits into this memory. In an ordered topic, its twin needs as much.
-    pub(crate) fn largest_batch_in(&self, bytes: u32) -> u32 {
+    /// The size of the largest batch that fits into this memory. In an ordered topic, its view batch needs as much.
+    pub fn largest_batch_in(&self, bytes: u32) -> u32 {
         if self.view_name().is_some() { bytes / 2 } else { bytes }
     }
 
     /// Makes this view keep as much as its topic after a change, unless it already kept less. `old` and `new` have the result of
     /// [`of_view`](Self::of_view) and the broker's settings, before and after the change.
-    pub(crate) fn following(&self, old: (&Self, &BrokerSettings), new: (&Self, &BrokerSettings)) -> Self {
+    pub fn following(&self, old: (&Self, &BrokerSettings), new: (&Self, &BrokerSettings)) -> Self {
         let limits = |(settings, broker): (&Self, &BrokerSettings)| {
             let effective = settings.resolve(broker);
             let age = effective.retention_age.map(|age| age.as_millis() as u64);
@@ -248,19 +247,14 @@ impl TopicSettings {
     }
 
     /// The same for a change of the broker's defaults, from the first to the second. `topic` has the settings of the view's topic.
-    pub(crate) fn following_defaults(
-        &self,
-        topic: &Self,
-        partitions: usize,
-        brokers: [&BrokerSettings; 2],
-    ) -> Self {
+    pub fn following_defaults(&self, topic: &Self, partitions: usize, brokers: [&BrokerSettings; 2]) -> Self {
         let name = self.viewed_name().unwrap_or_default();
         let [old, new] = brokers.map(|broker| topic.of_view(name, partitions as u32, broker));
         self.following((&old, brokers[0]), (&new, brokers[1]))
     }
 
     /// Takes each missing retention setting from `first`. Otherwise a reset would let the view delete more than its topic.
-    pub(crate) fn or_retention_of(mut self, first: &Self) -> Self {
+    pub fn or_retention_of(mut self, first: &Self) -> Self {
         for name in ["cleanup.policy", "retention.bytes", "retention.ms"] {
             if let Some(value) = first.given(name) {
                 self.given.entry(name).or_insert_with(|| value.clone());
@@ -345,7 +339,7 @@ impl EffectiveTopicSettings {
 
 /// The value that a topic setting gets from the broker's settings: the first given one of those that provide
 /// its default in Kafka. Returns that setting's name, and the value in the topic setting's unit.
-pub(super) fn from_broker(setting: &Setting, broker: &BrokerSettings) -> Option<(&'static str, Value)> {
+pub(crate) fn from_broker(setting: &Setting, broker: &BrokerSettings) -> Option<(&'static str, Value)> {
     setting.broker.iter().find_map(|name| Some((*name, in_topic_unit(name, broker.given(name)?))))
 }
 
@@ -358,7 +352,7 @@ pub fn topic_default(setting: &Setting, brokers: &[&BTreeMap<String, String>]) -
     })
 }
 
-pub(super) fn in_topic_unit(broker_name: &str, value: &Value) -> Value {
+pub(crate) fn in_topic_unit(broker_name: &str, value: &Value) -> Value {
     let factor = match broker_name.rsplit('.').next() {
         Some("hours") => 3_600_000,
         Some("minutes") => 60_000,
@@ -372,7 +366,7 @@ pub(super) fn in_topic_unit(broker_name: &str, value: &Value) -> Value {
     }
 }
 
-pub(super) struct Resolved<'a> {
+pub(crate) struct Resolved<'a> {
     pub topic: &'a TopicSettings,
     pub broker: &'a BrokerSettings,
 }

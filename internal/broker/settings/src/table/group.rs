@@ -1,7 +1,7 @@
 //! The settings that a group can have for itself.
 
 use super::Setting;
-use crate::settings::{
+use crate::{
     DEAD_LETTERS_TOPIC,
     value::{Kind, Valid},
 };

@@ -5,7 +5,7 @@ use ottla_storage::{ORDER_TOPIC, ORDER_VIEW};
 use super::{
     COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
 };
-use crate::settings::{
+use crate::{
     DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, validation,
     value::{Kind, Valid},
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::value::Values;
+use crate::value::Values;
 
 /// The settings that begin with `mqtt.`.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,7 +22,7 @@ pub struct MqttSettings {
 }
 
 impl MqttSettings {
-    pub(super) fn of(values: &impl Values) -> Self {
+    pub(crate) fn of(values: &impl Values) -> Self {
         let text = |name| values.value(name).map(|value| value.to_string()).unwrap_or_default();
         let list = |name| {
             let text = text(name);

@@ -1,9 +1,9 @@
 //! Generates the page `docs/reference/settings.md` from the tables, and tests that it is up to date. `UPDATE_DOCS=1
-//! cargo test -p ottla-engine settings` writes it.
+//! cargo test -p ottla-settings page` writes it.
 
 use std::{env, fs, path::Path};
 
-use super::{
+use crate::{
     table::{BROKER, GROUP, Setting, TOPIC},
     value::Kind,
 };
@@ -11,7 +11,7 @@ use super::{
 const HEAD: &str = "\
 # Settings
 
-<!-- Generated from internal/broker/engine/src/settings/table/ by `UPDATE_DOCS=1 cargo test -p ottla-engine settings`. -->
+<!-- Generated from internal/broker/settings/src/table/ by `UPDATE_DOCS=1 cargo test -p ottla-settings page`. -->
 
 `ottla serve` reads its settings from a file (`--config ottla.toml`), from variables of the environment and from flags.
 Flags override variables, and variables override the file. Settings that Kafka also has use Kafka's names. [Operating a
@@ -135,6 +135,6 @@ fn the_page_is_up_to_date() {
     let committed = fs::read_to_string(&path).unwrap_or_default();
     assert!(
         committed == page(),
-        "docs/reference/settings.md is out of date: run UPDATE_DOCS=1 cargo test -p ottla-engine settings",
+        "docs/reference/settings.md is out of date: run UPDATE_DOCS=1 cargo test -p ottla-settings page",
     );
 }

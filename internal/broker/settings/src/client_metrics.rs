@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{
+use crate::{
     change::{Given, SettingChanges, check_stored, held_bytes, to_stored},
     error::{Scope, SettingError},
     value::Value,
@@ -56,7 +56,7 @@ impl ClientMetricsSettings {
     }
 
     /// Approximately how many bytes the values hold.
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub fn held_bytes(&self) -> usize {
         self.given.values().map(held_bytes).sum()
     }
 

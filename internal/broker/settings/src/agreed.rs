@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use ottla_lean::SortedMap;
 use ottla_storage::{SettingsOwner, StoredSettings};
 
-use super::{
+use crate::{
     BrokerSettings,
     remembered::{SETTINGS, keeps_more, parse},
     table::{BROKER, Setting},
@@ -39,13 +39,13 @@ pub fn configurations(all: BTreeMap<SettingsOwner, StoredSettings>) -> Configura
 }
 
 /// The stored configuration of a broker that does not tell its own.
-pub(crate) fn unknown_configuration() -> StoredSettings {
+pub fn unknown_configuration() -> StoredSettings {
     [(UNKNOWN.into(), "true".into())].into()
 }
 
 impl BrokerSettings {
     /// The values that this broker stores for the others. They include the defaults, which can change with a release.
-    pub(crate) fn to_share(&self) -> StoredSettings {
+    pub fn to_share(&self) -> StoredSettings {
         let values = SETTINGS.into_iter().chain(ZONES.chunks(1)).map(|names| self.at_start(names));
         values.map(|(name, text)| (name.into(), text)).collect()
     }

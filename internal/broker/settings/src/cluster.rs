@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{value::Values, zone_networks::ZoneNetworks};
+use crate::{value::Values, zone_networks::ZoneNetworks};
 
 /// `broker.rack`, and the settings that begin with `cluster.`, except the secret `cluster.database`.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,7 +32,7 @@ pub struct ClusterSettings {
 }
 
 impl ClusterSettings {
-    pub(super) fn of(values: &impl Values) -> Self {
+    pub(crate) fn of(values: &impl Values) -> Self {
         let text = |name| values.value(name).map(|value| value.to_string()).filter(|text| !text.is_empty());
         Self {
             balance_interval: Duration::from_millis(values.number("cluster.balance.interval.ms")),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_lean::SortedMap;
 
-use super::{
+use crate::{
     SCHEDULE_TARGET,
     error::{Scope, SettingError},
     table::{
@@ -13,6 +13,9 @@ use super::{
     },
     value::{Kind, Value},
 };
+
+/// How many bytes a stored entry counts in addition to its texts.
+pub const ENTRY_BYTES: usize = 256;
 
 /// The maximum length of a value that clients set, in bytes.
 const VALUE_BYTES_MAX: usize = 20_000;
@@ -53,7 +56,7 @@ impl SettingChanges {
     }
 
     /// The settings that get a value here, and have no effect.
-    pub(crate) fn without_effect(&self, scope: Scope) -> impl Iterator<Item = &'static Setting> {
+    pub fn without_effect(&self, scope: Scope) -> impl Iterator<Item = &'static Setting> {
         let names: Vec<_> = match self {
             Self::All(settings) => settings.iter().map(|(name, _)| name).collect(),
             Self::Some(changes) => changes
@@ -78,10 +81,10 @@ pub fn schedule_target(settings: &[(String, Option<String>)]) -> Option<&str> {
 }
 
 /// Checked settings by name.
-pub(super) type Given = SortedMap<&'static str, Value>;
+pub(crate) type Given = SortedMap<&'static str, Value>;
 
 /// Checks settings with Kafka's names. If a setting is given twice, the later value counts.
-pub(super) fn check<N: AsRef<str>, V: AsRef<str>>(
+pub(crate) fn check<N: AsRef<str>, V: AsRef<str>>(
     scope: Scope,
     settings: impl IntoIterator<Item = (N, Option<V>)>,
 ) -> Result<Given, SettingError> {
@@ -96,7 +99,7 @@ pub(super) fn check<N: AsRef<str>, V: AsRef<str>>(
 }
 
 /// Checks stored settings. Those that are no longer valid are left out and returned with the reason.
-pub(super) fn check_stored(scope: Scope, stored: &BTreeMap<String, String>) -> (Given, Vec<SettingError>) {
+pub(crate) fn check_stored(scope: Scope, stored: &BTreeMap<String, String>) -> (Given, Vec<SettingError>) {
     let (mut given, mut refused) = (Given::new(), Vec::new());
     for setting in stored {
         match check(scope, [(setting.0, Some(setting.1))]) {
@@ -108,12 +111,12 @@ pub(super) fn check_stored(scope: Scope, stored: &BTreeMap<String, String>) -> (
 }
 
 /// Settings as text that [`check`] accepts. For the store.
-pub(super) fn to_stored(given: &Given) -> BTreeMap<String, String> {
+pub(crate) fn to_stored(given: &Given) -> BTreeMap<String, String> {
     given.iter().map(|(name, value)| ((*name).into(), value.to_string())).collect()
 }
 
 /// Approximately how many bytes a value holds.
-pub(super) fn held_bytes(value: &Value) -> usize {
+pub(crate) fn held_bytes(value: &Value) -> usize {
     const VALUE_BYTES: usize = 48;
     match value {
         Value::List(elements) => elements.iter().map(|element| VALUE_BYTES + element.len()).sum(),
@@ -127,7 +130,7 @@ impl SettingChanges {
     ///
     /// # Errors
     /// [`SettingError`] for the first setting that is unknown or has an invalid value.
-    pub(super) fn apply(&self, scope: Scope, given: &Given) -> Result<Given, SettingError> {
+    pub(crate) fn apply(&self, scope: Scope, given: &Given) -> Result<Given, SettingError> {
         match self {
             Self::All(settings) => {
                 for (name, text) in settings {
@@ -158,7 +161,7 @@ impl SettingChanges {
 }
 
 /// Checks that clients can also read the value. Their oldest versions read no text above 32767 bytes.
-pub(super) fn check_length(name: &'static str, text: &str) -> Result<(), SettingError> {
+pub(crate) fn check_length(name: &'static str, text: &str) -> Result<(), SettingError> {
     if text.len() <= VALUE_BYTES_MAX {
         return Ok(());
     }

@@ -1,19 +1,19 @@
 //! The settings by which a topic takes only records with registered schemas.
 
-use super::value::Values;
+use crate::value::Values;
 
-pub(super) const KEYS: &str = "confluent.key.schema.validation";
-pub(super) const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
-pub(super) const VALUES: &str = "confluent.value.schema.validation";
-pub(super) const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
-pub(super) const PAYLOADS: &str = "schema.validation.payload";
+pub(crate) const KEYS: &str = "confluent.key.schema.validation";
+pub(crate) const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
+pub(crate) const VALUES: &str = "confluent.value.schema.validation";
+pub(crate) const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
+pub(crate) const PAYLOADS: &str = "schema.validation.payload";
 /// Apache Kafka has none of these.
 pub const VALIDATION_SETTINGS: [&str; 5] = [KEYS, KEY_STRATEGY, VALUES, VALUE_STRATEGY, PAYLOADS];
 
-pub(super) const BY_TOPIC: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+pub(crate) const BY_TOPIC: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
 const BY_RECORD: &str = "io.confluent.kafka.serializers.subject.RecordNameStrategy";
 const BY_BOTH: &str = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
-pub(super) const STRATEGIES: &[&str] = &[BY_TOPIC, BY_RECORD, BY_BOTH];
+pub(crate) const STRATEGIES: &[&str] = &[BY_TOPIC, BY_RECORD, BY_BOTH];
 
 /// The parts of its records that a topic validates.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -34,7 +34,7 @@ pub enum SubjectStrategy {
 
 impl Validation {
     /// `None` if the topic validates neither keys nor values.
-    pub(super) fn of(settings: &impl Values) -> Option<Self> {
+    pub(crate) fn of(settings: &impl Values) -> Option<Self> {
         let strategy = |name| {
             if settings.has(name, BY_RECORD) {
                 SubjectStrategy::Record

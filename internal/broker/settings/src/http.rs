@@ -1,6 +1,6 @@
 //! The settings of the HTTP server.
 
-use super::value::Values;
+use crate::value::Values;
 
 /// The settings that begin with `http.`, and the address of the schema registry.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,7 +16,7 @@ pub struct HttpSettings {
 }
 
 impl HttpSettings {
-    pub(super) fn of(values: &impl Values) -> Self {
+    pub(crate) fn of(values: &impl Values) -> Self {
         let text = |name| values.value(name).map(|value| value.to_string()).unwrap_or_default();
         Self {
             listen: text("http.listen"),
