@@ -183,7 +183,8 @@ impl TestBroker {
                 ((*name).to_owned(), UserChange::Set(credential))
             });
             let broker = server.broker().clone();
-            let stored = server.runtime().spawn(async move { broker.alter_users(changes.into()).await });
+            let stored =
+                server.runtime().spawn(async move { broker.controller().alter_users(changes.into()).await });
             block_thread_on(stored).expect("the server runs").expect("the user is stored");
         }
         Ok(Self(server))
@@ -220,7 +221,7 @@ impl TestBroker {
     /// Repeats the measurements, and returns the cases of a condition, each as `subject: detail`.
     pub fn measured(&self, code: &str) -> Vec<String> {
         let broker = self.broker().clone();
-        block_thread_on(self.0.runtime().spawn(async move { broker.measure().await }))
+        block_thread_on(self.0.runtime().spawn(async move { broker.monitor().measure().await }))
             .expect("the server runs");
         self.broker()
             .conditions()

@@ -39,7 +39,7 @@ fn a_broker_stops_if_it_cannot_read_a_permission() {
                 .unwrap();
         };
         prohibit("READ");
-        site.runtime.block_on(member.kafka.broker().catch_up()).unwrap();
+        site.runtime.block_on(member.kafka.broker().controller().catch_up()).unwrap();
         assert_eq!(member.host.stop_reason(), None);
 
         prohibit("OF_A_LATER_VERSION");
@@ -61,9 +61,9 @@ fn removing_a_user_ends_its_connections_to_other_brokers() {
         let mechanism = Mechanism::ALL[0];
         let set = UserChange::Set(Credential::new(mechanism, "secret", b"salt".into(), ITERATIONS_MIN));
         site.runtime
-            .block_on(one.alter_users(vec![("alice".into(), set.clone()), ("bob".into(), set)]))
+            .block_on(one.controller().alter_users(vec![("alice".into(), set.clone()), ("bob".into(), set)]))
             .unwrap();
-        site.runtime.block_on(other.catch_up()).unwrap();
+        site.runtime.block_on(other.controller().catch_up()).unwrap();
         let [alice, bob] = ["alice", "bob"].map(|user| {
             let peer = "127.0.0.1:1".parse().unwrap();
             let listed = other.metrics().connections.add(peer, "kafka", "CLIENTS", other.clock().wall());
@@ -72,7 +72,7 @@ fn removing_a_user_ends_its_connections_to_other_brokers() {
         });
 
         site.runtime
-            .block_on(one.alter_users(vec![("alice".into(), UserChange::Remove(mechanism))]))
+            .block_on(one.controller().alter_users(vec![("alice".into(), UserChange::Remove(mechanism))]))
             .unwrap();
         until(|| alice.is_revoked());
         assert!(!bob.is_revoked());
@@ -87,11 +87,12 @@ fn two_brokers_change_one_topic_at_once() {
         site.runtime.block_on(async {
             one.kafka
                 .broker()
+                .controller()
                 .create(TopicRequest { name: "a".into(), ..TopicRequest::default() })
                 .await
                 .unwrap();
             for member in members {
-                member.kafka.broker().catch_up().await.unwrap();
+                member.kafka.broker().controller().catch_up().await.unwrap();
                 // Both read the version before either writes.
                 member.host.set_answer_delay(Duration::from_millis(100));
             }
@@ -100,7 +101,7 @@ fn two_brokers_change_one_topic_at_once() {
             let stored = site.cluster.stores().load().await.unwrap().remove(0).settings;
             assert_eq!(Vec::from_iter(stored.keys()), ["retention.bytes", "retention.ms"]);
             for member in members {
-                member.kafka.broker().catch_up().await.unwrap();
+                member.kafka.broker().controller().catch_up().await.unwrap();
                 assert_eq!(member.kafka.broker().topics().named("a").unwrap().given.to_stored(), stored);
             }
             let refused = set(one, "__consumer_offsets", "retention.ms").await;
@@ -119,18 +120,18 @@ fn two_brokers_change_the_settings_of_brokers_of_a_group_and_of_metrics_at_once(
         let (one, other) = (one.kafka.broker(), other.kafka.broker());
         site.runtime.block_on(async {
             tokio::try_join!(
-                one.alter_broker(Brokers::All, change("log.retention.ms", "7000"), false),
-                other.alter_broker(Brokers::All, change("log.retention.bytes", "7000"), false),
+                one.controller().alter_broker(Brokers::All, change("log.retention.ms", "7000"), false),
+                other.controller().alter_broker(Brokers::All, change("log.retention.bytes", "7000"), false),
             )
             .unwrap();
             tokio::try_join!(
-                one.alter_group("g", change("consumer.session.timeout.ms", "50000"), false),
-                other.alter_group("g", change("consumer.heartbeat.interval.ms", "7000"), false),
+                one.controller().alter_group("g", change("consumer.session.timeout.ms", "50000"), false),
+                other.controller().alter_group("g", change("consumer.heartbeat.interval.ms", "7000"), false),
             )
             .unwrap();
             tokio::try_join!(
-                one.alter_client_metrics("m", change("interval.ms", "7000"), false),
-                other.alter_client_metrics("m", change("metrics", "org"), false),
+                one.controller().alter_client_metrics("m", change("interval.ms", "7000"), false),
+                other.controller().alter_client_metrics("m", change("metrics", "org"), false),
             )
             .unwrap();
             let mut stored = site.cluster.stores().load_settings().await.unwrap();
@@ -145,7 +146,7 @@ fn change(name: &str, value: &str) -> SettingChanges {
 }
 
 async fn set(member: &Member, topic: &str, name: &str) -> Result<(), AlterError> {
-    member.kafka.broker().alter_topic(topic, change(name, "5000000"), false).await
+    member.kafka.broker().controller().alter_topic(topic, change(name, "5000000"), false).await
 }
 
 #[test]
@@ -156,9 +157,14 @@ fn validation_asks_the_database_before_it_calls_a_schema_unknown() {
         let topic = json!({"name": "t", "partitions": 32, "settings": {IDS.0: true}});
         assert_eq!(leader.call("POST", "/api/v1/topics", &topic).0, 201);
         let broker = leader.kafka.broker();
-        let index =
-            broker.topics().named("t").unwrap().partitions.iter().position(|it| broker.leads(it)).unwrap()
-                as i32;
+        let index = broker
+            .topics()
+            .named("t")
+            .unwrap()
+            .partitions
+            .iter()
+            .position(|it| broker.ownership().leads(it))
+            .unwrap() as i32;
         let request = |value: &str, mut batch: BatchBuilder| {
             batch.push(&NewRecord { value: Some(value.as_bytes()), ..Default::default() }).unwrap();
             let partition_data = vec![PartitionProduceData {

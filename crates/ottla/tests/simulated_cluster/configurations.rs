@@ -20,7 +20,7 @@ fn create(member: &Member, settings: serde_json::Value) {
 /// The retention of the topic in hours, as this broker applies it now.
 fn hours(site: &Site, member: &Member) -> Option<u64> {
     let broker = member.kafka.broker();
-    site.runtime.block_on(broker.catch_up()).unwrap();
+    site.runtime.block_on(broker.controller().catch_up()).unwrap();
     broker.topics().named("t").unwrap().settings.retention_age.map(|age| age.as_secs() / 3600)
 }
 
@@ -73,7 +73,7 @@ fn the_view_of_an_ordered_topic_follows_the_agreed_retention() {
         let first = site.join(1, &["log.retention.bytes=1000"], Options::new);
         create(&first, json!({"order.view": "view"}));
         let bytes = || {
-            site.runtime.block_on(first.kafka.broker().catch_up()).unwrap();
+            site.runtime.block_on(first.kafka.broker().controller().catch_up()).unwrap();
             first.kafka.broker().topics().named("view").unwrap().settings.retention_bytes
         };
         assert_eq!(bytes(), Some(2000));
@@ -109,7 +109,7 @@ fn all_brokers_change_the_settings_of_zones_together() {
     simulate(1, |_| {
         let site = Site::new();
         let reads_zones = |member: &Member| {
-            site.runtime.block_on(member.kafka.broker().catch_up()).unwrap();
+            site.runtime.block_on(member.kafka.broker().controller().catch_up()).unwrap();
             member.kafka.broker().settings().cluster.reads_zones_in_client_ids
         };
         let [first, second] = site.start();

@@ -39,13 +39,14 @@ fn a_transaction_of_another_coordinator_does_not_hang() {
     let members: [Member; 2] = site.start();
     create(&members[0], 1);
     let log = |member: &Member| Some(member.kafka.broker().topics().named("a")?.partitions[0].clone());
-    let leads = |member: &&Member| log(member).is_some_and(|log| member.kafka.broker().leads(&log));
+    let leads =
+        |member: &&Member| log(member).is_some_and(|log| member.kafka.broker().ownership().leads(&log));
     until(|| members.iter().any(|it| leads(&it)));
     let (leader, coordinator) =
         (members.iter().find(leads).unwrap(), members.iter().find(|it| !leads(it)).unwrap());
     let id = (0..)
         .map(|number| format!("id-{number}"))
-        .find(|id| coordinator.kafka.broker().coordinates(id))
+        .find(|id| coordinator.kafka.broker().ownership().coordinates(id))
         .unwrap();
     let shell = Shell::new(leader.kafka.address());
     let mut command = shell.command("ottla");

@@ -100,7 +100,7 @@ fn a_broker_without_a_port_for_http_reports_and_makes_changes() {
         client.expect_close();
         assert_eq!(one.get("/api/v1/brokers/3/memory").0, 404);
 
-        other.broker().refused_request("a test", &"it is refused");
+        other.broker().failures().refused_request("a test", &"it is refused");
         until(|| column(&one, "findings", "broker") == [2]);
         change(
             &one,
@@ -283,7 +283,9 @@ fn join_without_port(site: &Site, first: &Member, answers_calls: bool) -> TestBr
     until(|| {
         let view = first.cluster().view();
         let share = view.leaders.iter().filter(|it| it.node == Some(2)).count();
-        share == SHARDS / 2 && view.leaders == other.broker().view().leaders && !other.broker().is_loading()
+        share == SHARDS / 2
+            && view.leaders == other.broker().ownership().view().leaders
+            && !other.broker().ownership().is_loading()
     });
     other
 }
@@ -302,7 +304,10 @@ fn produce(member: &Member) {
 }
 
 fn name_at(coordinator: &TestBroker) -> String {
-    (0..1000).map(|number| format!("g{number}")).find(|id| coordinator.broker().coordinates(id)).unwrap()
+    (0..1000)
+        .map(|number| format!("g{number}"))
+        .find(|id| coordinator.broker().ownership().coordinates(id))
+        .unwrap()
 }
 
 fn change(member: &Member, method: &str, path: &str, body: &Value) {

@@ -62,7 +62,7 @@ fn the_refusal_of_a_large_batch_names_the_limit_of_the_storage() {
         let site = Site::new();
         let options = |node| Options { memory_bytes: 12 << 20, ..Options::new(node) };
         let member = site.join(1, &["memory.budget=32MiB", "message.max.bytes=50000000"], options);
-        site.runtime.block_on(member.kafka.broker().get_or_create("large")).unwrap();
+        site.runtime.block_on(member.kafka.broker().controller().get_or_create("large")).unwrap();
         until(|| member.cluster().has_its_shards());
         // The broker reads the first batch, and skips the second.
         for bytes in [5 << 20, 9 << 20] {
@@ -90,7 +90,7 @@ fn each_broker_describes_a_topic_that_another_has_just_created() {
         // Its heartbeats are late, so it knows only what it asks for.
         other.host.set_answer_delay(Duration::from_millis(100));
         let (mut client, create) = (other.kafka.client(), |name| {
-            site.runtime.block_on(creator.kafka.broker().get_or_create(name)).unwrap()
+            site.runtime.block_on(creator.kafka.broker().controller().get_or_create(name)).unwrap()
         });
         create("a");
         let resources = vec![DescribeConfigsResource {
@@ -131,7 +131,7 @@ fn a_topic_shows_the_replicas_that_it_has_asked_for() {
     let created = creator.kafka.client().call(7, &CreateTopicsRequest { topics, ..Default::default() });
     assert_eq!(Vec::from_iter(created.topics.iter().map(|it| it.replication_factor)), [3, 1, 4, 2]);
 
-    site.runtime.block_on(other.kafka.broker().catch_up()).unwrap();
+    site.runtime.block_on(other.kafka.broker().controller().catch_up()).unwrap();
     let described = other.kafka.client().call(12, &MetadataRequest { topics: None, ..Default::default() });
     let partitions = Vec::from_iter(described.topics.iter().take(4).map(|it| &it.partitions[0]));
     assert_eq!(Vec::from_iter(partitions.iter().map(|it| it.replica_nodes.len())), [3, 1, 4, 2]);
@@ -178,7 +178,10 @@ fn all_brokers_name_the_same_controller_and_have_no_directories() {
 fn lists_ask_for_a_retry_while_shards_load() {
     let site = Site::new();
     let [heir, leaving] = site.start();
-    let name = (0..).map(|it| format!("n{it}")).find(|it| leaving.kafka.broker().coordinates(it)).unwrap();
+    let name = (0..)
+        .map(|it| format!("n{it}"))
+        .find(|it| leaving.kafka.broker().ownership().coordinates(it))
+        .unwrap();
     let script =
         format!("ottla topic create a && echo x | ottla produce a && ottla consume a --group {name} -n 1");
     let output = Shell::new(leaving.kafka.address()).run(&script);
@@ -212,7 +215,7 @@ fn lists_ask_for_a_retry_while_shards_load() {
 
     heir.host.set_answer_delay(Duration::ZERO);
     heir.host.set_frozen(false);
-    until(|| heir.shards() == SHARDS && heir.kafka.broker().is_in_touch());
+    until(|| heir.shards() == SHARDS && heir.kafka.broker().ownership().is_in_touch());
     assert_eq!(lists(), [(ErrorCode::NONE, 1); 2]);
 }
 
@@ -254,6 +257,6 @@ fn check_refuses(member: &Member) {
 }
 
 fn check_recovers(member: &Member) {
-    until(|| member.kafka.broker().is_in_touch());
+    until(|| member.kafka.broker().ownership().is_in_touch());
     assert_eq!(member.kafka.client().call(12, &MetadataRequest::default()).brokers.len(), 1);
 }

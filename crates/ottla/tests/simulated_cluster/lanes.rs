@@ -34,7 +34,7 @@ fn change(name: &str, value: &str) -> SettingChanges {
 fn bounds(member: &Member, topic: &str) -> Option<(i64, i64)> {
     let log = member.kafka.broker().topics().named(topic)?.partitions[0].clone();
     let LogBounds { log_start, high_watermark, .. } = log.bounds();
-    member.kafka.broker().leads(&log).then_some((log_start.0, high_watermark.0))
+    member.kafka.broker().ownership().leads(&log).then_some((log_start.0, high_watermark.0))
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn retention_stops_at_the_position_of_a_schedule_also_after_a_takeover() {
         until(|| !produce(&first, "blocker", record()));
         let set = |member: &Member, name, value| {
             site.runtime
-                .block_on(member.kafka.broker().alter_topic("later", change(name, value), false))
+                .block_on(member.kafka.broker().controller().alter_topic("later", change(name, value), false))
                 .unwrap()
         };
         set(&first, "schedule.target", "typo");
@@ -70,8 +70,10 @@ fn retention_stops_at_the_position_of_a_schedule_also_after_a_takeover() {
         drop(first);
         check_kept(&second);
 
-        let room = change("queue.waiting.bytes", "100000");
-        site.runtime.block_on(second.kafka.broker().alter_broker(Brokers::All, room, false)).unwrap();
+        let space = change("queue.waiting.bytes", "100000");
+        site.runtime
+            .block_on(second.kafka.broker().controller().alter_broker(Brokers::All, space, false))
+            .unwrap();
         until(|| bounds(&second, "later") == Some((1, 1)));
         create(&second, "now", 1, json!({}));
         set(&second, "schedule.target", "now");
@@ -109,7 +111,9 @@ fn due_records_are_joined_only_up_to_the_limit_of_the_storage() {
             until(|| produce(&member, "later", vec![json!({"value": "x".repeat(bytes)})]));
         }
         let schedule = change("schedule.target", "now");
-        site.runtime.block_on(member.kafka.broker().alter_topic("later", schedule, false)).unwrap();
+        site.runtime
+            .block_on(member.kafka.broker().controller().alter_topic("later", schedule, false))
+            .unwrap();
         until(|| bounds(&member, "now") == Some((0, 3)));
     });
 }
@@ -122,8 +126,10 @@ fn letters_without_a_copy_are_sent_again_to_another_broker() {
         create(&members[0], "t", 1, json!({}));
         create(&members[0], "dlq.t", 32, json!({}));
         let setting = change("errors.deadletterqueue.topic.name", "dlq.t");
-        site.runtime.block_on(members[0].kafka.broker().alter_group("q", setting, false)).unwrap();
-        site.runtime.block_on(members[1].kafka.broker().catch_up()).unwrap();
+        site.runtime
+            .block_on(members[0].kafka.broker().controller().alter_group("q", setting, false))
+            .unwrap();
+        site.runtime.block_on(members[1].kafka.broker().controller().catch_up()).unwrap();
         assert!(produce(&members[0], "t", vec![json!({"value": "x"}); 500]));
         let topics = vec![AlterShareGroupOffsetsRequestTopic {
             topic_name: "t".into(),
@@ -142,7 +148,7 @@ fn letters_without_a_copy_are_sent_again_to_another_broker() {
             .unwrap()
             .partitions
             .iter()
-            .position(|it| broker.leads(it))
+            .position(|it| broker.ownership().leads(it))
             .unwrap();
         let letter = |offset: i64| {
             let headers =

@@ -102,7 +102,8 @@ fn a_relay_refuses_markers_with_an_error_that_no_client_retries() {
 #[test]
 fn a_share_consumer_with_a_zone_learns_what_to_change() {
     with_brokers(|leader, relay| {
-        let coordinator = if leader.kafka.broker().coordinates("workers") { leader } else { relay };
+        let coordinator =
+            if leader.kafka.broker().ownership().coordinates("workers") { leader } else { relay };
         let join = ShareGroupHeartbeatRequest {
             group_id: "workers".into(),
             member_id: "first".into(),

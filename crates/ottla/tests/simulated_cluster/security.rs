@@ -37,7 +37,7 @@ fn an_older_brokers_allow_for_a_network_counts_once_it_is_added_again() {
         let check = |allowed: [bool; 3], flaws: usize| {
             for member in &members {
                 let broker = member.kafka.broker();
-                site.runtime.block_on(broker.catch_up()).unwrap();
+                site.runtime.block_on(broker.controller().catch_up()).unwrap();
                 let found = ["10.0.0.1", "10.9.0.1", "11.0.0.1"].map(|host| {
                     let path = format!(
                         "{PERMISSIONS}/check?user=ann&operation=read&resource_type=topic&name=t&host={host}"
@@ -75,7 +75,7 @@ fn an_open_broker_notices_that_another_has_secured_the_cluster() {
         let broker = member.kafka.broker();
         for (mark, cases) in [(AccessMark::Secured { config: String::new() }, 1), (AccessMark::Open, 0)] {
             site.runtime.block_on(broker.storage().security().mark_access(mark, IfMarked::Replace)).unwrap();
-            site.runtime.block_on(broker.catch_up()).unwrap();
+            site.runtime.block_on(broker.controller().catch_up()).unwrap();
             assert_eq!(broker.conditions().cases("secured-data-open").len(), cases);
         }
     });

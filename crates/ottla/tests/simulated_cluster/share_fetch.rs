@@ -33,7 +33,11 @@ fn a_fetch_with_records_does_not_wait_for_the_downloads_of_all_partitions() {
         }
         let earliest = vec![("share.auto.offset.reset".into(), SettingChange::Set("earliest".into()))];
         site.runtime
-            .block_on(first.kafka.broker().alter_group("q", SettingChanges::Some(earliest), false))
+            .block_on(first.kafka.broker().controller().alter_group(
+                "q",
+                SettingChanges::Some(earliest),
+                false,
+            ))
             .unwrap();
         drop(first);
 

@@ -53,6 +53,43 @@ async fn a_server_takes_a_storage_and_the_last_value_of_a_setting() {
     assert_eq!(server.broker().settings().node_id, 3);
 }
 
+#[tokio::test]
+#[expect(deprecated)]
+async fn a_program_for_release_0_3_still_uses_the_broker() {
+    let server = Server::builder()
+        .storage(Box::new(MemoryStorage::new(MemoryOptions::default())))
+        .start()
+        .await
+        .unwrap();
+    let broker = server.broker();
+    let topic = broker.get_or_create_with("t", Some(2)).await.unwrap();
+    broker.add_partitions("t", 3, false).await.unwrap();
+    assert_eq!(broker.topics().partitions(), 3);
+    assert!(broker.leads_all(&topic) && broker.cluster().is_none() && !broker.checks_permissions());
+    let producer = broker.init_transactions("id", None, Duration::from_secs(9)).await.unwrap();
+    assert_eq!(broker.describe_transaction("id").await.unwrap().unwrap().record().producer, producer);
+    assert_eq!(broker.lanes().await.unwrap().len(), 0);
+    broker.delete(topic.id).await.unwrap();
+    assert_eq!(broker.topics().partitions(), 0);
+}
+
+#[tokio::test]
+async fn no_part_of_the_broker_outlives_a_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    let server =
+        Server::builder().data(dir.path()).mqtt("127.0.0.1:0").http("127.0.0.1:0").start().await.unwrap();
+    assert_eq!(produce_and_consume(&server, "a").await, b"a");
+    let broker = server.broker();
+    broker.transactions().init_transactions("id", None, Duration::from_secs(9)).await.unwrap();
+    let queue =
+        broker.queues().open(&"g".into(), broker.topics().named("t").unwrap(), 0, &Arc::default()).unwrap();
+    // The parts and the queues all hold this.
+    let env = Arc::downgrade(broker.env());
+    server.shutdown().await.unwrap();
+    drop(queue);
+    assert_eq!(env.strong_count(), 0);
+}
+
 #[test]
 fn errors_name_their_cause() {
     let (dir, taken) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());

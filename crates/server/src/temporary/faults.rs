@@ -88,7 +88,7 @@ impl Faults {
             if servers.is_empty() {
                 return Err(FaultError::NoneRuns);
             }
-            let coordinator = || servers.iter().find(|it| it.broker().coordinates(&group));
+            let coordinator = || servers.iter().find(|it| it.broker().ownership().coordinates(&group));
             let coordinator = until("a broker to coordinate the group", coordinator).await?;
             let has_members = coordinator.groups().force_rebalance(&group).await?;
             if has_members { Ok(()) } else { Err(FaultError::NoMembers(group)) }

@@ -1,6 +1,6 @@
 //! Quotas: their names, valid values and entities, and which one applies to a client.
 
-use std::net::IpAddr;
+use std::{collections::BTreeMap, net::IpAddr};
 
 use ottla_lean::SortedMap;
 
@@ -124,7 +124,7 @@ pub struct QuotaChange {
 
 /// The quotas of all entities.
 #[derive(Clone, Debug, Default)]
-pub struct Quotas(SortedMap<QuotaEntity, SortedMap<QuotaKind, f64>>);
+pub struct Quotas(SortedMap<QuotaEntity, BTreeMap<QuotaKind, f64>>);
 
 impl Quotas {
     /// Sets a quota, or removes it.
@@ -144,12 +144,12 @@ impl Quotas {
     }
 
     /// All quotas, sorted.
-    pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &SortedMap<QuotaKind, f64>)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<QuotaKind, f64>)> {
         self.0.iter()
     }
 
     pub fn len(&self) -> usize {
-        self.0.values().map(SortedMap::len).sum()
+        self.0.values().map(BTreeMap::len).sum()
     }
 
     pub fn is_empty(&self) -> bool {

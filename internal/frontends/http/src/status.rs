@@ -51,7 +51,7 @@ pub(crate) async fn check_network(services: &Services) -> Result<(), Error> {
 
 /// Checks that a broker of a cluster is in touch with it.
 pub(crate) fn check_cluster(services: &Services) -> Result<(), Error> {
-    if services.broker().is_in_touch() {
+    if services.broker().ownership().is_in_touch() {
         Ok(())
     } else {
         Err(Error::unavailable("the broker is out of touch with its cluster"))
@@ -69,16 +69,17 @@ pub(crate) async fn broker(request: Request) -> Answer {
         "command_flags": request.command_flags,
         "user": request.caller.user,
         "session": request.caller.has_session,
-        "mqtt": broker.serves_mqtt(),
-        "checks_permissions": broker.checks_permissions(),
+        "mqtt": broker.operator().serves_mqtt(),
+        "checks_permissions": broker.security().checks_permissions(),
         "topics": visible.len(),
         "partitions": visible.iter().map(|it| it.partitions.len()).sum::<usize>(),
         "durability": settings.durability.to_string(),
         "schema_registry": settings.given("schema.registry.url").is_some(),
     });
     if broker.capabilities().moves_shards {
-        item["brokers"] = broker.is_in_touch().then_some(broker.view().nodes.len()).into();
-        item["node_ids"] = broker.view().nodes.iter().map(|node| node.id).collect();
+        item["brokers"] =
+            broker.ownership().is_in_touch().then_some(broker.ownership().view().nodes.len()).into();
+        item["node_ids"] = broker.ownership().view().nodes.iter().map(|node| node.id).collect();
         item["durability"] = "cluster".into();
     }
     Ok(Reply::json(&item))

@@ -22,7 +22,7 @@ use crate::{
         sasl_authenticate, sasl_handshake, share, streams, sync_group, telemetry, txn_offset_commit,
         unserved, update_features, users, write_txn_markers,
     },
-    memory::{ResponseRoom, own_bytes},
+    memory::{ResponseMemory, own_bytes},
     out_of_touch,
     reply::{Answer, Frame, Reply, RequestError, frame},
     throttle,
@@ -307,7 +307,7 @@ pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Repl
 /// Finds the API of a request, if the broker can answer it now.
 pub(crate) fn find_api(context: &Context, header: &RequestHeader) -> Result<&'static Api, RequestError> {
     // Its leaders, topics and permissions may be outdated. A client asks another broker when the connection closes.
-    if header.api_key != ApiKey::API_VERSIONS && !context.broker().is_in_touch() {
+    if header.api_key != ApiKey::API_VERSIONS && !context.broker().ownership().is_in_touch() {
         return Err(RequestError::OutOfTouch);
     }
     match Api::TABLE.iter().find(|api| api.key == header.api_key) {
@@ -318,7 +318,7 @@ pub(crate) fn find_api(context: &Context, header: &RequestHeader) -> Result<&'st
 }
 
 /// Takes memory before a listing is built. If the response turns out larger than the free memory, it is dropped, and built
-/// again when there is room.
+/// again when there is space.
 async fn within_budget(
     context: Context,
     request: RequestFrame,
@@ -327,16 +327,16 @@ async fn within_budget(
 ) -> Result<Frame, EncodeError> {
     let mut bytes = LISTING_BYTES;
     loop {
-        let mut room = ResponseRoom::wait(&context, bytes).await;
+        let mut space = ResponseMemory::wait(&context, bytes).await;
         let frame = answer.await?;
         bytes = own_bytes(&frame);
-        if !room.try_grow(&context.memory, bytes)
+        if !space.try_grow(&context.memory, bytes)
             && let Ok(Reply::Later(again)) = handler(&context, Call::from(&request.header), &request)
         {
             // The listing may grow meanwhile.
             (answer, bytes) = (again, bytes + bytes / 8);
         } else {
-            return Ok(room.attach(frame));
+            return Ok(space.attach(frame));
         }
     }
 }

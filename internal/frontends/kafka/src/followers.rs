@@ -36,7 +36,7 @@ impl Followers {
         self.of(log, leader).take(replicas.saturating_sub(1)).find(|node| near.contains(node))
     }
 
-    /// Puts the followers behind the leader, which is the first replica. The others stay as far as there is room.
+    /// Puts the followers behind the leader, which is the first replica. The others stay as far as there is space.
     pub(crate) fn add_to(&self, replicas: &mut Vec<i32>, log: LogId) {
         let Some(&leader) = replicas.first().filter(|_| !self.by_zone.is_empty()) else { return };
         let (followers, count) =

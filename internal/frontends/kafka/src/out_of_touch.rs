@@ -46,9 +46,9 @@ async fn wait_for_database(context: Context, request: RequestFrame) -> Result<Re
     let wait = if request.header.api_key == ApiKey::LEAVE_GROUP { LEAVE_WAIT_MAX } else { FIND_WAIT_MAX };
     let (broker, deadline) = (context.broker(), Instant::now() + wait);
     let is_ready = || {
-        broker.is_in_touch()
-            && broker.view().leaders.iter().all(|it| it.node.is_some())
-            && !broker.is_loading()
+        broker.ownership().is_in_touch()
+            && broker.ownership().view().leaders.iter().all(|it| it.node.is_some())
+            && !broker.ownership().is_loading()
     };
     while !is_ready() && Instant::now() < deadline && !*context.stopping.borrow() {
         sleep(CHECK_INTERVAL).await;

@@ -25,12 +25,12 @@ impl Context {
     /// The same without the audit log: for one of several permissions that suffice, and for lists that leave out what
     /// the client may not see.
     pub(crate) fn allows_silently(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
-        self.decide(|client| self.broker().allows(client, operation, kind, name))
+        self.decide(|client| self.broker().security().allows(client, operation, kind, name))
     }
 
     /// Whether the client may do something with at least one resource of a kind, which need not exist.
     pub(crate) fn allows_any(&self, operation: Operation, kind: ResourceKind) -> bool {
-        self.decide(|client| self.broker().allows_any(client, operation, kind))
+        self.decide(|client| self.broker().security().allows_any(client, operation, kind))
     }
 
     /// Whether the client may do something with the cluster.
@@ -79,7 +79,7 @@ impl Context {
 
     /// Everything is allowed if permissions are not checked.
     fn decide(&self, allows: impl FnOnce(Client<'_>) -> bool) -> bool {
-        !self.broker().checks_permissions() || self.session.with_client(allows)
+        !self.broker().security().checks_permissions() || self.session.with_client(allows)
     }
 }
 

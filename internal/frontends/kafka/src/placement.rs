@@ -17,8 +17,8 @@ use crate::{
     zone::{Reachable, shown_leader},
 };
 
-/// The place of a partition.
-pub(crate) struct Place {
+/// The leader and the replicas of a partition.
+pub(crate) struct Leadership {
     pub(crate) error_code: ErrorCode,
     /// -1 if it has no leader.
     pub(crate) leader: i32,
@@ -26,7 +26,7 @@ pub(crate) struct Place {
     pub(crate) replicas: Vec<i32>,
 }
 
-/// The places of everything at one moment.
+/// The leaders of all partitions at one moment.
 pub(crate) struct Placement {
     /// The brokers that have the client's listener, sorted by id.
     pub(crate) brokers: Vec<Reachable>,
@@ -71,7 +71,7 @@ impl Placement {
         ClusterView::shown_replicas(asked, self.brokers.len()).max(self.followers.zones())
     }
 
-    pub(crate) fn partition(&self, topic: &Topic, log: &Arc<dyn Log>) -> Place {
+    pub(crate) fn partition(&self, topic: &Topic, log: &Arc<dyn Log>) -> Leadership {
         let shard = Shard::of_log(log.id());
         let Leader { node, epoch } = self.view.leader(shard);
         let shown = |leader: &Reachable| {
@@ -83,10 +83,12 @@ impl Placement {
         // Only its leader has the records of an internal topic.
         let stand_ins = if topic.is_internal { &[][..] } else { &self.stand_ins };
         match node.and_then(|node| self.broker(shown_leader(stand_ins, shard, node))) {
-            Some(it) => Place { error_code: ErrorCode::NONE, leader: it.node_id, epoch, replicas: shown(it) },
+            Some(it) => {
+                Leadership { error_code: ErrorCode::NONE, leader: it.node_id, epoch, replicas: shown(it) }
+            }
             None => {
                 let replicas = self.brokers.first().map(shown).unwrap_or_default();
-                Place { error_code: ErrorCode::LEADER_NOT_AVAILABLE, leader: -1, epoch, replicas }
+                Leadership { error_code: ErrorCode::LEADER_NOT_AVAILABLE, leader: -1, epoch, replicas }
             }
         }
     }

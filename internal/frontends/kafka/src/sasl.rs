@@ -96,7 +96,7 @@ impl Dialogue {
             Self::Begun(SaslMechanism::Scram(mechanism)) => match ClientFirst::parse(message) {
                 Ok(first) => {
                     connection.claim(&first.user);
-                    let credential = broker.credential(&first.user, mechanism);
+                    let credential = broker.security().credential(&first.user, mechanism);
                     let (exchange, answer) = Exchange::begin(first, credential, &broker.random().next_16());
                     Step::Next(Self::Scram(Box::new(exchange)), answer)
                 }

@@ -70,7 +70,7 @@ impl Throttle {
 impl Context {
     /// Counts an amount against a quota of the client. Returns how long the client has to wait.
     fn use_quota(&self, quota: &RequestQuota, kind: QuotaKind, amount: f64) -> Duration {
-        self.with_user(|user| self.broker().use_quota(kind, user, &quota.client_id, amount))
+        self.with_user(|user| self.broker().security().use_quota(kind, user, &quota.client_id, amount))
     }
 
     fn with_user<T>(&self, use_name: impl FnOnce(&str) -> T) -> T {
@@ -88,8 +88,8 @@ impl Context {
     pub(crate) fn fetch_quota(&self) -> Option<usize> {
         let quota = self.throttle.request.as_ref()?;
         let kind = QuotaKind::ConsumerByteRate;
-        self.with_user(|user| self.broker().quota_room(kind, user, &quota.client_id))
-            .map(|room| room as usize)
+        self.with_user(|user| self.broker().security().quota_burst(kind, user, &quota.client_id))
+            .map(|space| space as usize)
     }
 
     /// Counts partitions that the request is about to create or delete. Returns `false` if it may not do that now.
@@ -100,7 +100,8 @@ impl Context {
             quota.wait.set(self.use_quota(quota, kind, amount));
             return true;
         }
-        let used = self.with_user(|user| self.broker().use_free_quota(kind, user, &quota.client_id, amount));
+        let used = self
+            .with_user(|user| self.broker().security().use_free_quota(kind, user, &quota.client_id, amount));
         used.map_err(|wait| quota.wait.set(wait)).is_ok()
     }
 }
@@ -112,7 +113,7 @@ pub(crate) fn start(
     bytes: usize,
     start: impl FnOnce(&Context) -> Result<Reply, RequestError>,
 ) -> Result<Reply, RequestError> {
-    if !context.broker().has_quotas() {
+    if !context.broker().security().has_quotas() {
         return start(context);
     }
     let (key, version) = (header.api_key, header.api_version);

@@ -36,7 +36,7 @@ pub(crate) struct FilterPermissions {
 
 impl FilterPermissions {
     pub(crate) fn new(broker: &Broker, memory: &Memory) -> Self {
-        let mut changes = broker.topic_changes();
+        let mut changes = broker.catalog().topic_changes();
         changes.mark_changed();
         Self { tree: FilterTree::default(), changes, charge: memory.charge(Use::Clients, 0) }
     }
@@ -62,7 +62,7 @@ impl FilterPermissions {
     fn load(&mut self, broker: &Broker) {
         let mut bytes = 0;
         self.tree = FilterTree::default();
-        for permission in broker.mqtt_filter_names() {
+        for permission in broker.security().mqtt_filter_names() {
             let filter = fill_in(&permission, "+", "+");
             if names::is_filter(&filter) {
                 bytes += FILTER_BYTES + permission.len();
@@ -136,7 +136,7 @@ impl Server {
 
     /// Whether a client may publish to an MQTT topic.
     pub(crate) fn may_publish(&self, client: &Identity, name: &str) -> bool {
-        !self.broker().checks_permissions()
+        !self.broker().security().checks_permissions()
             || audit(
                 self.allows(client, Operation::Write, self.config.routes.topic_of(name), name),
                 client,
@@ -148,18 +148,18 @@ impl Server {
     /// Whether a client may subscribe to a filter.
     pub(crate) fn may_subscribe(&self, client: &Identity, filter: &str) -> bool {
         let allows = |topic| self.allows(client, Operation::Read, topic, filter);
-        !self.broker().checks_permissions()
+        !self.broker().security().checks_permissions()
             || audit(self.config.routes.topics_for(filter).into_iter().all(allows), client, "READ", filter)
     }
 
     /// Whether a client may get a message. Its permissions may have changed, or may deny a part of its filter.
     pub(crate) fn may_receive(&self, client: &Identity, name: &str) -> bool {
-        !self.broker().checks_permissions()
+        !self.broker().security().checks_permissions()
             || self.allows(client, Operation::Read, self.config.routes.topic_of(name), name)
     }
 
     fn allows_any(&self, Identity { principal, host, .. }: &Identity, operation: Operation) -> bool {
-        self.broker().allows_any(Client { principal, host }, operation, ResourceKind::Topic)
+        self.broker().security().allows_any(Client { principal, host }, operation, ResourceKind::Topic)
     }
 
     /// The permissions of the Kafka topic, of the MQTT name and of the filters that cover it count together.
@@ -181,7 +181,7 @@ impl Server {
         }
         names.extend(self.filter_permissions.borrow_mut().covering(self.broker(), client, name));
         let client = Client { principal: &client.principal, host: &client.host };
-        self.broker().allows_by_any_name(client, operation, ResourceKind::Topic, &names)
+        self.broker().security().allows_by_any_name(client, operation, ResourceKind::Topic, &names)
     }
 }
 

@@ -56,7 +56,7 @@ impl Server {
         if has_waiting
             && let Err(error) = create_topic(self.broker(), &self.broker().settings().mqtt.events_topic).await
         {
-            self.broker().failed("recording an MQTT event", &error);
+            self.broker().failures().failed("recording an MQTT event", &error);
         }
     }
 }

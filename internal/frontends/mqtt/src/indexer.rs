@@ -24,7 +24,7 @@ impl Server {
             let updated = async {
                 let mut index = self.index.lock().await;
                 self.index_retained(&mut index).await?;
-                if is_crowded || !self.memory.has_room(Use::Unindexed, 0) {
+                if is_crowded || !self.memory.has_space(Use::Unindexed, 0) {
                     self.index_matches(&mut index).await?;
                 }
                 let now = self.broker().time().now_for_all_deadlines();
@@ -34,7 +34,7 @@ impl Server {
                 Ok::<_, IndexError>(())
             };
             if let Err(error) = updated.await {
-                self.broker().failed("keeping the state of MQTT", &error);
+                self.broker().failures().failed("keeping the state of MQTT", &error);
                 sleep(INTERVAL).await;
             }
         }

@@ -45,7 +45,7 @@ impl Server {
         };
         let copy = parked.clone();
         if let Err(error) = index.run(move |db| db.park(&copy)).await {
-            self.broker().failed("moving MQTT sessions to the disk", &error);
+            self.broker().failures().failed("moving MQTT sessions to the disk", &error);
             parked.iter().for_each(|session| _ = self.unpark(&mut index, session, |_| {}));
         }
     }
@@ -81,7 +81,7 @@ impl Server {
                             continue;
                         }
                     }
-                    Err(error) => self.broker().failed("ending MQTT sessions", &error),
+                    Err(error) => self.broker().failures().failed("ending MQTT sessions", &error),
                 }
             }
             sleep(DUE_INTERVAL).await;

@@ -11,7 +11,7 @@ use tokio::{task::yield_now, time::sleep};
 use crate::{
     follower::Purpose,
     hub::{Need, Refill},
-    record::{Message, Place},
+    record::{Location, Message},
     server::Server,
 };
 
@@ -69,7 +69,7 @@ impl Server {
     }
 
     /// Reads records that the follower has passed. If they are gone, the page is empty and ends with the log.
-    async fn read_old(&self, from: Place, purpose: Purpose) -> Result<Page<Message>, ReadError> {
+    async fn read_old(&self, from: Location, purpose: Purpose) -> Result<Page<Message>, ReadError> {
         let end = self.log(from.log).map_or(Offset::ZERO, |(_, next)| next).max(from.offset.plus(1));
         match self.read(from.log, from.offset..end, purpose).await {
             // A repair can shorten a log.

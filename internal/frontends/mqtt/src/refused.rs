@@ -60,7 +60,7 @@ impl Server {
     pub(crate) async fn prepare_refused_topic(&self) {
         let topic = match create_topic(self.broker(), MQTT_REFUSED_TOPIC).await {
             Ok(topic) => topic,
-            Err(error) => return self.broker().failed("keeping a refused MQTT message", &error),
+            Err(error) => return self.broker().failures().failed("keeping a refused MQTT message", &error),
         };
         let _ = timeout(TOPIC_WAIT_MAX, self.term.adoptions().wait_for(|()| self.term.has(&topic))).await;
     }

@@ -64,7 +64,7 @@ impl ConnectionLimits {
     /// [`LocalSet`](tokio::task::LocalSet), and the next connection must only be accepted when it returns.
     pub(crate) async fn admit<T: 'static>(&self, stream: T, peer: SocketAddr) -> Option<(T, OpenConnection)> {
         // Even a sleep of zero waits for the next tick of the timer.
-        let pause = self.broker.pace_connection();
+        let pause = self.broker.security().pace_connection();
         if !pause.is_zero() {
             sleep(pause).await;
         }
@@ -76,7 +76,7 @@ impl ConnectionLimits {
                 return None;
             }
         };
-        if let Err(wait) = self.broker.use_connection_quota(ip) {
+        if let Err(wait) = self.broker.security().use_connection_quota(ip) {
             let why = format!("{ip} opens more connections per second than its quota allows");
             self.report(Case::of_broker(&why));
             // Most clients connect again as soon as the connection closes.

@@ -90,7 +90,7 @@ impl Passwords {
     }
 
     pub fn hash(&self, user: &str, password: &[u8]) -> PasswordHash {
-        self.hash_with(user, password, &self.broker.password_credential(user))
+        self.hash_with(user, password, &self.broker.security().password_credential(user))
     }
 
     fn hash_with(&self, user: &str, password: &[u8], credential: &Credential) -> PasswordHash {
@@ -117,7 +117,7 @@ impl Attempt<'_> {
     #[boxed]
     pub async fn check(&self, user: &str, password: &[u8]) -> bool {
         let Passwords { broker, checks, remembered, .. } = self.passwords;
-        let credential = broker.password_credential(user);
+        let credential = broker.security().password_credential(user);
         let hash = self.passwords.hash_with(user, password, &credential);
         if remembered.lock().contains(&hash) {
             return true;

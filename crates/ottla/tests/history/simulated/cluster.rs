@@ -71,7 +71,8 @@ pub fn run(seed: u64) {
         pause(dice, 2000);
     });
     let is_whole = |member: &Member| {
-        member.broker.broker().is_in_touch() && member.broker.broker().view().nodes.len() == BROKERS
+        member.broker.broker().ownership().is_in_touch()
+            && member.broker.broker().ownership().view().nodes.len() == BROKERS
     };
     assert!(eventually(|| members.iter().all(is_whole)), "the brokers do not form one cluster again");
     let last = addresses(&members);

@@ -69,7 +69,7 @@ impl Catalog {
     /// Deletes the logs and committed offsets of deleted topics. If a step fails, it is repeated later: logs
     /// are removed at the next start, and offsets by the next check for expired ones.
     async fn delete_contents(&self, topics: &[Arc<Topic>]) {
-        let storage = self.env.storage;
+        let storage = &self.env.storage;
         let logs: Vec<_> =
             topics.iter().flat_map(|topic| &topic.partitions).map(|log| storage.delete_log(log)).collect();
         for deleted in logs {

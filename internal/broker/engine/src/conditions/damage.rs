@@ -6,12 +6,12 @@ use ottla_storage::{
     conditions::{Case, Named},
 };
 
-use super::causes::DAMAGE;
-use crate::{Broker, Topics};
+use super::{Monitor, causes::DAMAGE};
+use crate::Topics;
 
-pub(super) fn measure(broker: &Broker) {
-    if let Some(report) = broker.storage().damage() {
-        broker.conditions().set(&DAMAGE, cases(report.damage, &broker.topics()));
+pub(super) fn measure(monitor: &Monitor) {
+    if let Some(report) = monitor.env.storage.damage() {
+        monitor.env.conditions.set(&DAMAGE, cases(report.damage, &monitor.catalog.topics()));
     }
 }
 

@@ -8,7 +8,8 @@ use ottla_storage::conditions::{Case, Cause, CommandKind, Condition, Named, Open
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use crate::{Broker, shell};
+use super::Monitor;
+use crate::shell;
 
 /// Everything that a broker knows about its own faults.
 #[derive(Debug, Serialize)]
@@ -54,14 +55,14 @@ pub struct CommandLine {
     end: String,
 }
 
-impl Broker {
+impl Monitor {
     /// The conditions of this broker. Call [`measure`](Self::measure) first, or some are up to a minute old. `sees` tells whether
     /// the user may learn a name.
     pub fn health(&self, sees: &dyn Fn(ResourceKind, &str) -> bool) -> Health {
         let dir = self.disk_use().and_then(|it| shell::command("", it.dir.path.to_str()?));
-        let (dir, now) = (dir.as_deref().unwrap_or(" DIR"), self.clock().monotonic());
+        let (dir, now) = (dir.as_deref().unwrap_or(" DIR"), self.env.clock.monotonic());
         let (mut conditions, mut failures) = (Vec::new(), SortedMap::<String, Vec<&str>>::new());
-        for Condition { cause, cases: all, left_out, unknown } in self.conditions().all() {
+        for Condition { cause, cases: all, left_out, unknown } in self.env.conditions.all() {
             let (mut cases, mut hidden) = (Vec::new(), Vec::new());
             for open in all {
                 if open.case.names.iter().all(|name| is_visible(name, sees)) {

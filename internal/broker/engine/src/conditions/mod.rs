@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `health` | the table as one user may see it |
 //! | `damage`, `disk`, `limits`, `precautions`, `queues` | the measurements |
+//! | `rounds` | runs them |
 //! | `causes` | their wording and advice |
 
 mod causes;
@@ -13,85 +14,83 @@ mod health;
 mod limits;
 mod precautions;
 mod queues;
+mod rounds;
 
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use ottla_lean::boxed;
-use ottla_storage::conditions::{Case, Cause};
-
-pub use self::{
-    disk::DiskUse,
-    health::{CommandLine, Health, ShownCase, ShownCondition},
+use ottla_registry::Registry;
+use ottla_storage::{
+    DataDir,
+    conditions::{Case, Cause, Conditions},
 };
-use crate::Broker;
+use parking_lot::Mutex;
 
-/// The time between two measurements that need the disk or the database.
-const STORAGE_INTERVAL: Duration = Duration::from_secs(60);
+pub use self::health::{CommandLine, Health, ShownCase, ShownCondition};
+use crate::{
+    Catalog, Controller, Env, RefusedRecords, Security, delivery::Delivery, metrics::Metrics, queues::Queues,
+    transactions::Transactions,
+};
+
 /// How long a measurement waits for the disk or the database. Doctor may wait only 3 s for the answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The state of the measurements.
-#[derive(Default)]
-pub(crate) struct Measurements {
+/// Measures the other parts of the broker.
+pub struct Monitor {
+    env: Arc<Env>,
+    catalog: Arc<Catalog>,
+    security: Arc<Security>,
+    registry: Arc<Registry>,
+    refused: Arc<RefusedRecords>,
+    transactions: Arc<Transactions>,
+    queues: Arc<Queues>,
+    delivery: Arc<Delivery>,
     /// The measurements that need more than the engine knows.
-    of_server: OnceLock<fn(&Broker)>,
-    disk: disk::DiskGauge,
+    of_server: OnceLock<fn(&Conditions, &Metrics)>,
+    /// The thread that asks the disk holds this, so a disk that hangs blocks only one thread.
+    disk_turn: Arc<tokio::sync::Mutex<()>>,
+    disk_use: Mutex<Option<DiskUse>>,
 }
 
-impl Broker {
-    /// Adds the server's own measurements, which must not wait. Only the first call has an effect.
-    pub fn measure_also(&self, measure: fn(&Broker)) {
-        let _ = self.measurements.of_server.set(measure);
-    }
+/// The file system of the data directory.
+#[derive(Clone, Debug)]
+pub struct DiskUse {
+    pub dir: DataDir,
+    /// The free inodes, and all. `None` if it has no fixed number.
+    pub inodes: Option<(u64, u64)>,
+}
 
-    /// Keeps the table current, so that the log gets the start and the end of each case without a reader. It never returns.
-    #[boxed]
-    pub async fn keep_conditions(self: Arc<Self>) {
-        let mut storage_at = self.clock().monotonic() + STORAGE_INTERVAL;
-        loop {
-            self.metrics().timer.due.notified().await;
-            let now = self.clock().monotonic();
-            if now >= storage_at {
-                storage_at = now + STORAGE_INTERVAL;
-                self.measure().await;
-            } else {
-                self.measure_in_memory();
-            }
-            // Reading the table ends the cases that have expired.
-            self.conditions().all();
+impl Monitor {
+    pub(crate) fn new(
+        Controller { env, catalog, security, registry, refused, .. }: &Controller,
+        transactions: Arc<Transactions>,
+        queues: Arc<Queues>,
+        delivery: Arc<Delivery>,
+    ) -> Self {
+        Self {
+            env: env.clone(),
+            catalog: catalog.clone(),
+            security: security.clone(),
+            registry: registry.clone(),
+            refused: refused.clone(),
+            transactions,
+            queues,
+            delivery,
+            of_server: OnceLock::new(),
+            disk_turn: Arc::default(),
+            disk_use: Mutex::default(),
         }
     }
 
-    /// Repeats all measurements. If the disk or the database does not answer in two seconds, their conditions become unknown.
-    #[boxed]
-    pub async fn measure(&self) {
-        tokio::join!(disk::measure(self), queues::measure_waiting(self));
-        precautions::measure(self);
-        self.measure_in_memory();
-    }
-
-    /// Ends the conditions whose end only the logs show. Call it before reading the table.
-    pub fn review_failures(&self) {
-        self.refused().review_refused();
-        self.transactions().review_hanging_transactions();
-    }
-
-    fn measure_in_memory(&self) {
-        self.storage().measure_conditions();
-        self.review_failures();
-        damage::measure(self);
-        limits::measure(self);
-        queues::measure(self);
-        if let Some(measure) = self.measurements.of_server.get() {
-            measure(self);
-        }
+    /// The result of the last [`measure`](Self::measure). `None` in a cluster, or if the disk has not answered.
+    pub fn disk_use(&self) -> Option<DiskUse> {
+        self.disk_use.lock().clone()
     }
 
     /// Records the measurement of a cause that has at most one case.
     fn set_case(&self, cause: &'static Cause, case: Option<Case>) {
-        self.conditions().set(cause, Vec::from_iter(case));
+        self.env.conditions.set(cause, Vec::from_iter(case));
     }
 }

@@ -25,7 +25,7 @@ use super::{
     settings::GroupSettings,
     step::{StateMachine, Step},
 };
-use crate::queues::start_at;
+use crate::share_rows::start_at;
 
 impl Groups {
     /// Handles the heartbeat of a member, which joins, stays or leaves (ShareGroupHeartbeat).

@@ -52,7 +52,7 @@ pub struct Metrics {
     pub adapter_memory: OnceLock<Box<dyn Fn() -> AdapterMemory + Send + Sync>>,
     /// Lists the current certificate of each listener with TLS.
     pub certificates: OnceLock<Box<dyn Fn() -> Vec<ListenerCertificate> + Send + Sync>>,
-    /// How many clients wait until the storage has room for their records.
+    /// How many clients wait until the storage has space for their records.
     pub(crate) waiting_for_storage: AtomicUsize,
     /// For each [`MemoryFor`](crate::MemoryFor), the second of its last reported wait, counted from 1.
     pub(crate) long_wait_seconds: [AtomicU64; 3],

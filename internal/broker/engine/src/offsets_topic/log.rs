@@ -109,9 +109,9 @@ impl OffsetsLog {
         if !(Offset::ZERO..=bounds.high_watermark).contains(&offset) {
             return Err(ReadError::OutOfRange { offset, bounds });
         }
-        let (end, room) = (request.end.min(extent.readable), request.max_bytes.min(READ_BYTES_MAX));
+        let (end, space) = (request.end.min(extent.readable), request.max_bytes.min(READ_BYTES_MAX));
         let (bytes, selection) = self
-            .with_records(extent.epoch, move |it, _| it.batches(offset..end, room, request.at_least_one))
+            .with_records(extent.epoch, move |it, _| it.batches(offset..end, space, request.at_least_one))
             .await?;
         Ok(Read {
             bounds,

@@ -144,11 +144,11 @@ impl Published {
         })
     }
 
-    /// The batches of the first part of `offsets` that fits into `room` bytes.
+    /// The batches of the first part of `offsets` that fits into `space` bytes.
     pub fn batches(
         &self,
         mut offsets: Range<Offset>,
-        room: usize,
+        space: usize,
         at_least_one: bool,
     ) -> Result<(Bytes, Selection)> {
         let mut select = self.sql.prepare_cached(
@@ -161,7 +161,7 @@ impl Published {
             let (offset, timestamp) = (Offset(row.get(0)?), TimestampMs(row.get(1)?));
             let (key, value) = (row.get_ref(2)?.as_blob()?, row.get_ref(3)?.as_blob_or_null()?);
             needed += FRAMING_BYTES + key.len() + value.map_or(0, <[u8]>::len);
-            if needed > room && (records > 0 || !at_least_one) {
+            if needed > space && (records > 0 || !at_least_one) {
                 offsets.end = offset;
                 break;
             }

@@ -14,12 +14,14 @@ use parking_lot::Mutex;
 
 use self::episode::Episode;
 pub use self::reason::RefusedFor;
-use crate::{Catalog, Env, names, schemas::without_record};
+use crate::{Catalog, Env, names};
 
 /// How many pairs of a topic and a reason have their own count, and how many have an episode.
 const PAIRS_MAX: usize = 500;
 /// The label of all further topics, and of those that are unknown or do not exist.
 const OTHER: &str = "other";
+/// Only the reason behind these words and a schema id can quote a key or a value.
+pub(crate) const MISFIT: &str = "it does not fit schema";
 
 /// Records that a producer could not write.
 #[derive(Clone, Copy, Debug)]
@@ -133,6 +135,12 @@ impl RefusedRecords {
         let logs = topics.named(topic).into_iter().flat_map(|it| &it.partitions);
         logs.fold(0, |sum, log| sum.wrapping_add(log.bounds().high_watermark.0))
     }
+}
+
+/// Cuts a text with a [`ValidationError`](crate::schemas::ValidationError) before it quotes the record. The rest suits users who may not read the topic.
+pub fn without_record(text: &str) -> &str {
+    let end = text.find(MISFIT).and_then(|at| Some(at + text[at..].find(':')?));
+    &text[..end.unwrap_or(text.len())]
 }
 
 fn subject(topic: &str) -> String {

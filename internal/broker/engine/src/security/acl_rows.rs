@@ -32,7 +32,7 @@ pub fn permissions(rows: &[AclRow]) -> impl Iterator<Item = &AclRow> {
 }
 
 /// All rows of a permission.
-pub(super) fn of(acl: &Acl) -> impl Iterator<Item = AclRow> + use<> {
+pub(crate) fn of(acl: &Acl) -> impl Iterator<Item = AclRow> + use<> {
     iter::once(to_row(acl)).chain(confirmation(acl))
 }
 

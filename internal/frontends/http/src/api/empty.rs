@@ -26,7 +26,7 @@ pub(crate) async fn topic(request: Request) -> Answer {
         )
     };
     let found =
-        leaders::require(request.broker(), &leaders::places(&topic), &Detail::None).await.map_err(advise)?;
+        leaders::require(request.broker(), &leaders::lookups(&topic), &Detail::None).await.map_err(advise)?;
     complete(Box::pin(async move {
         // Begin all deletions before waiting for one, so that they share a commit.
         let (broker, all, mut begun) = (request.broker(), found.len(), Vec::<BoxFuture<_>>::new());

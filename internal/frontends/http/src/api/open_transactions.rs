@@ -49,9 +49,10 @@ pub(crate) async fn list(request: Request) -> Answer {
         .retain(|it| query.finds(&it.name) && request.allows(Operation::Read, ResourceKind::Topic, &it.name));
     let asking = forward::parts_of::<Part>(&request, &Peers::of(broker).other_leaders(&topics), PATIENCE);
     let logs = || topics.iter().flat_map(|it| &it.partitions);
-    let mut covered = logs().filter(|log| broker.leads(log)).count();
-    let mut items =
-        Vec::from_iter(broker.open_transactions(&topics).await?.into_iter().map(|it| item(&request, it)));
+    let mut covered = logs().filter(|log| broker.ownership().leads(log)).count();
+    let mut items = Vec::from_iter(
+        broker.transactions().open_transactions(&topics).await?.into_iter().map(|it| item(&request, it)),
+    );
     items.retain(|it| hanging.is_none_or(|wanted| wanted == it.hanging));
     let (mut others, mut total) = (asking.await, items.len());
     for (_, (partitions, count, first)) in others.parts {
@@ -89,7 +90,7 @@ pub(crate) async fn abort(request: Request) -> Answer {
             return forward::work_at(&request, leader).await;
         }
         partitions::led_bounds(broker, log).ok_or_else(|| Peers::of(broker).not_leader(&topic, partition))?;
-        let all = broker.open_transactions(std::slice::from_ref(&topic)).await?;
+        let all = broker.transactions().open_transactions(std::slice::from_ref(&topic)).await?;
         let open = all.into_iter().find(|it| (it.partition, it.transaction.first.0) == (partition, offset));
         let open = open.ok_or_else(|| Error::not_found("no open transaction begins at this offset"))?;
         if open.id.is_some() {
@@ -97,7 +98,7 @@ pub(crate) async fn abort(request: Request) -> Answer {
             return Err(Error::new(StatusCode::CONFLICT, why));
         }
         let marker = Marker { producer: open.transaction.producer, outcome: Outcome::Abort };
-        broker.force_end(&topic, log, marker).await?;
+        broker.transactions().force_end(&topic, log, marker).await?;
         request.audit("aborted a hanging transaction", &(name, partition, offset));
         done()
     }))

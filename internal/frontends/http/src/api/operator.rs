@@ -44,7 +44,7 @@ pub(crate) async fn disconnect_user(request: Request) -> Answer {
     let call = OperatorCall::DisconnectUser(request.names[0].clone());
     admit(&request, &call)?;
     let asking = forward::parts::<Value>(&request);
-    let (own, others) = (request.broker().operate(call).await?, asking.await);
+    let (own, others) = (request.broker().operator().operate(call).await?, asking.await);
     let closed =
         others.parts.iter().map(|(_, it)| it).chain([&own]).filter_map(|it| it["connections"].as_u64());
     Ok(others.missing.reply(json!({ "connections": closed.fold(0, u64::saturating_add) })))
@@ -52,7 +52,7 @@ pub(crate) async fn disconnect_user(request: Request) -> Answer {
 
 async fn operate(request: &Request, call: OperatorCall) -> Answer {
     admit(request, &call)?;
-    Ok(Reply::json(&request.broker().operate(call).await?))
+    Ok(Reply::json(&request.broker().operator().operate(call).await?))
 }
 
 /// Checks the permission, and audits a change.

@@ -23,7 +23,7 @@ pub(super) fn readable_bounds(topic: &Topic, partition: usize) -> Option<LogBoun
 
 /// The bounds of a log, if this broker leads it.
 pub(crate) fn led_bounds(broker: &Broker, log: &Arc<dyn Log>) -> Option<LogBounds> {
-    known_bounds(log).filter(|_| broker.leads(log))
+    known_bounds(log).filter(|_| broker.ownership().leads(log))
 }
 
 /// The partitions that this broker leads.

@@ -25,10 +25,12 @@ pub(crate) async fn list(request: Request) -> Answer {
     query.allow_only(&["principal", "search", "sort", "order", "offset", "limit"])?;
     let by_principal = query.choice("sort", &["principal", "resource"])? == "principal";
     let filter = AclFilter { principal: query.text("principal").map(Into::into), ..AclFilter::default() };
-    let acls = request.broker().acls(&filter);
+    let acls = request.broker().security().acls(&filter);
     let found = acls.iter().enumerate().filter(|(_, it)| query.finds(&it.principal) || query.finds(&it.name));
     let ranks = found.map(|(at, it)| (0, if by_principal { it.principal.as_str() } else { "" }, at));
-    ranked_list(query, ranks.collect(), &|at| item(&acls[at], request.broker().acl_flaw(&acls[at])))
+    ranked_list(query, ranks.collect(), &|at| {
+        item(&acls[at], request.broker().security().acl_flaw(&acls[at]))
+    })
 }
 
 pub(crate) async fn add(request: Request) -> Answer {
@@ -42,7 +44,7 @@ pub(crate) async fn add(request: Request) -> Answer {
         }
     }
     complete(Box::pin(async move {
-        request.broker().add_acls(acls.clone()).await?;
+        request.broker().controller().add_acls(acls.clone()).await?;
         acls.iter().for_each(|acl| request.audit("added a permission", acl));
         let warnings = Vec::from_iter(
             acls.iter().filter_map(|acl| Some(format!("{acl} matches no request: {}", acl.flaw()?))),
@@ -64,7 +66,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
     };
     let filters = parse(&request.body)?.into_iter().map(exactly).collect();
     complete(Box::pin(async move {
-        let removed = request.broker().remove_acls(filters).await?.concat();
+        let removed = request.broker().controller().remove_acls(filters).await?.concat();
         removed.iter().for_each(|acl| request.audit("removed a permission", acl));
         Ok(Reply::json(&json!({ "removed": removed.len() })))
     }))
@@ -81,7 +83,7 @@ pub(crate) async fn own(request: Request) -> Answer {
     let allowed = Operation::ALL.into_iter().filter(|operation| match name {
         _ if *operation == Operation::All => false,
         Some(name) => request.allows(*operation, kind, name),
-        None => request.broker().allows_any(request.caller.client(), *operation, kind),
+        None => request.broker().security().allows_any(request.caller.client(), *operation, kind),
     });
     Ok(Reply::json(&json!({ "operations": Value::from_iter(allowed.map(Operation::name)) })))
 }
@@ -104,7 +106,11 @@ pub(crate) async fn check(request: Request) -> Answer {
     let host = query.text("host").map(address).transpose()?.unwrap_or_default();
     let client = Client { principal: &principal, host: &host };
     let explain = |kind, name: &str| {
-        request.broker().explain(client, operation, kind, name).map(|(reason, name)| (reason, kind, name))
+        request
+            .broker()
+            .security()
+            .explain(client, operation, kind, name)
+            .map(|(reason, name)| (reason, kind, name))
     };
     // The permission to create on the cluster covers all topics.
     let for_all = (operation == Operation::Create).then(|| explain(ResourceKind::Cluster, CLUSTER)).flatten();
@@ -189,7 +195,7 @@ fn parse(body: &[u8]) -> Result<Vec<Acl>, Error> {
 /// Checks that the user may do this with permissions, and that the broker has any.
 fn check_access(request: &Request, operation: Operation) -> Result<(), Error> {
     request.check(operation, ResourceKind::Cluster, CLUSTER)?;
-    if request.broker().checks_permissions() {
+    if request.broker().security().checks_permissions() {
         return Ok(());
     }
     let why = "this broker checks no permissions: set authorizer.class.name, or let clients authenticate";

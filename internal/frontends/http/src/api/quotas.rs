@@ -24,7 +24,7 @@ struct Clients {
 
 pub(crate) async fn list(request: Request) -> Answer {
     request.check(Operation::DescribeConfigs, ResourceKind::Cluster, CLUSTER)?;
-    let (query, quotas) = (&request.query, request.broker().quotas());
+    let (query, quotas) = (&request.query, request.broker().security().quotas());
     query.allow_only(&["search", "sort", "order", "offset", "limit"])?;
     let by_quota = query.choice("sort", &["clients", "quota"])? == "quota";
     let each = quotas
@@ -71,7 +71,7 @@ pub(crate) async fn change(request: Request) -> Answer {
         changes.push(QuotaChange { entity: entity.clone(), kind, value });
     }
     complete(Box::pin(async move {
-        request.broker().alter_quotas(changes).await?;
+        request.broker().controller().alter_quotas(changes).await?;
         request.audit("changed quotas", &Vec::from_iter(entity.parts()));
         done()
     }))

@@ -72,11 +72,11 @@ pub(crate) async fn change(request: Request) -> Answer {
     let Change { settings, all_brokers } = parse_json(&request.body)?;
     let whose = if all_brokers { Brokers::All } else { Brokers::This };
     complete(Box::pin(async move {
-        request.broker().alter_broker(whose, settings.changes()?, false).await?;
+        request.broker().controller().alter_broker(whose, settings.changes()?, false).await?;
         request.audit("changed settings", &(format_args!("Broker({whose:?})"), settings.names()));
         // Otherwise a value for all brokers would stay in effect.
         if let Some(resets) = settings.only_resets().filter(|_| !all_brokers) {
-            request.broker().alter_broker(Brokers::All, resets.changes()?, false).await?;
+            request.broker().controller().alter_broker(Brokers::All, resets.changes()?, false).await?;
         }
         done()
     }))

@@ -54,7 +54,7 @@ pub(crate) async fn get(request: Request) -> Answer {
 pub(crate) async fn partitions(request: Request) -> Answer {
     let (broker, topic) = (request.broker(), find(&request, Operation::Describe, &request.names[0])?);
     let by_size = request.query.choice("sort", &["partition", "bytes"])? == "bytes";
-    let (found, missing) = leaders::ask(broker, &leaders::places(&topic), &Detail::None).await?;
+    let (found, missing) = leaders::ask(broker, &leaders::lookups(&topic), &Detail::None).await?;
     let (extent, peers) = (|at: usize| found[at].map(|it| it.extent), Peers::of(broker));
     let ranks = (0..found.len()).map(|at| (extent(at).filter(|_| by_size).map_or(-1, |it| it.bytes), "", at));
     let listing = ranked(&request.query, ranks.collect(), &|partition| {

@@ -19,7 +19,7 @@ use crate::{
     request::{Request, parse_json},
 };
 
-/// The memory for an id in a list, besides its text. It includes the room by which the list grows.
+/// The memory for an id in a list, besides its text. It includes the space by which the list grows.
 const ID_BYTES: usize = 320;
 
 /// The optional body of an abort.
@@ -50,7 +50,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         }
         ControlFlow::Continue(())
     };
-    if broker.list_all_transactions(add).await?.is_break() {
+    if broker.transactions().list_all_transactions(add).await?.is_break() {
         return Err(Error::unavailable("the list is too long; give search or state, or raise memory.budget"));
     }
     let now = broker.clock().wall();
@@ -98,7 +98,7 @@ pub(crate) async fn abort(request: Request) -> Answer {
             return Err(Error::new(StatusCode::CONFLICT, why));
         }
         let timeout = transaction.record().timeout.min(broker.settings().transaction_max_timeout);
-        broker.init_transactions(id, None, timeout).await?;
+        broker.transactions().init_transactions(id, None, timeout).await?;
         request.audit("aborted a transaction", id);
         done()
     }))
@@ -108,7 +108,7 @@ pub(crate) async fn abort(request: Request) -> Answer {
 async fn find(request: &Request) -> Result<Transaction, Error> {
     let id = &request.names[0];
     request.check(Operation::Describe, ResourceKind::TransactionalId, id)?;
-    match request.broker().describe_transaction(id).await {
+    match request.broker().transactions().describe_transaction(id).await {
         Err(TransactionError::Moved) => Err(Peers::of(request.broker()).not_transaction_coordinator(id)),
         found => found?.ok_or_else(|| Error::not_found(format!("there is no transactional id {id:?}"))),
     }

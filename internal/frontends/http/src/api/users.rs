@@ -26,7 +26,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     request.check(Operation::Describe, ResourceKind::Cluster, CLUSTER)?;
     request.query.allow_only(&["search", "sort", "order", "offset", "limit"])?;
     request.query.choice("sort", &["name"])?;
-    let (passwords, settings) = (request.broker().users(), request.broker().settings());
+    let (passwords, settings) = (request.broker().security().users(), request.broker().settings());
     let by_user = passwords.chunk_by(|one, other| one.0 == other.0);
     let users = Vec::from_iter(by_user.filter(|passwords| request.query.finds(&passwords[0].0)));
     ranked_list(&request.query, (0..users.len()).map(|at| (0, "", at)).collect(), &|at| {
@@ -75,7 +75,7 @@ fn find(request: &Request) -> Result<String, Error> {
 }
 
 fn mechanisms(request: &Request, name: &str) -> Vec<Mechanism> {
-    Mechanism::ALL.into_iter().filter(|it| request.broker().has_password(name, *it)).collect()
+    Mechanism::ALL.into_iter().filter(|it| request.broker().security().has_password(name, *it)).collect()
 }
 
 async fn set_password(request: Request, name: String, password: String) -> Answer {
@@ -86,7 +86,11 @@ async fn set_password(request: Request, name: String, password: String) -> Answe
 }
 
 async fn alter(request: Request, name: String, changes: Vec<UserChange>) -> Answer {
-    request.broker().alter_users(changes.into_iter().map(|change| (name.clone(), change)).collect()).await?;
+    request
+        .broker()
+        .controller()
+        .alter_users(changes.into_iter().map(|change| (name.clone(), change)).collect())
+        .await?;
     request.audit("changed or removed the password of a user", &name);
     done()
 }

@@ -100,7 +100,9 @@ fn named(request: &Request) -> Result<Option<i32>, Error> {
     let (broker, name) = (request.broker(), &request.names[0]);
     match name.parse() {
         Ok(id) if id == broker.settings().node_id => Ok(None),
-        Ok(id) if request.scope == Scope::Cluster && broker.view().node(id).is_some() => Ok(Some(id)),
+        Ok(id) if request.scope == Scope::Cluster && broker.ownership().view().node(id).is_some() => {
+            Ok(Some(id))
+        }
         _ => Err(Error::not_found(format!("no running broker has the id {name:?}"))),
     }
 }
@@ -121,13 +123,13 @@ impl Passed {
             user: request.caller.user.clone(),
             peer: request.caller.peer,
             command_flags: request.command_flags.clone(),
-            checks_permissions: request.broker().checks_permissions(),
+            checks_permissions: request.broker().security().checks_permissions(),
             scope,
         })
     }
 
     pub(super) async fn answer(self, services: &Rc<Services>) -> Answer {
-        if self.checks_permissions && !services.broker().checks_permissions() {
+        if self.checks_permissions && !services.broker().security().checks_permissions() {
             let me = services.broker().settings().node_id;
             return Err(Error::forbidden(format!(
                 "broker {me} checks no permissions, so it takes no requests through a broker that does"

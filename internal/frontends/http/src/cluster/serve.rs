@@ -29,20 +29,20 @@ const RUNNING_MAX: usize = 256;
 
 /// Runs until the services are dropped.
 pub(crate) async fn serve(services: Weak<Services>, mut calls: mpsc::Receiver<PeerCall>) {
-    let places = Arc::new(Semaphore::new(RUNNING_MAX));
+    let lookups = Arc::new(Semaphore::new(RUNNING_MAX));
     while let Some(PeerCall { body, answer: sender, .. }) = calls.recv().await {
         let Some(services) = services.upgrade() else { return };
         if sender.is_closed() {
             continue;
         }
-        let Ok(place) = places.clone().try_acquire_owned() else {
+        let Ok(lookup) = lookups.clone().try_acquire_owned() else {
             let _ = sender.send(refusal(&Error::unavailable("too many requests are running; try again")));
             continue;
         };
         spawn_local(async move {
             let answering = async { encode(&services, answer(&services, &body).await?).await };
             let _ = sender.send(answering.await.unwrap_or_else(|error| refusal(&error)));
-            drop(place);
+            drop(lookup);
         });
     }
 }
@@ -51,12 +51,12 @@ async fn answer(services: &Rc<Services>, body: &[u8]) -> Answer {
     let (broker, question) = (services.broker(), parse_json(body)?);
     // The caller may know a topic or a permission that has not arrived here yet.
     let late = |_| Error::unavailable("the broker has not read the latest changes yet; try again");
-    timeout(PATIENCE, broker.catch_up()).await.map_err(late)??;
+    timeout(PATIENCE, broker.controller().catch_up()).await.map_err(late)??;
     status::check_cluster(services)?;
     match question {
         Question::Ping => Reply::of(&()),
         Question::Survey => Reply::of(&survey::Share::of(services).await),
-        Question::Partitions(places, detail) => Reply::of(&leaders::look(broker, &places, &detail).await?),
+        Question::Partitions(lookups, detail) => Reply::of(&leaders::look(broker, &lookups, &detail).await?),
         Question::Request(passed) => passed.answer(services).await,
     }
 }

@@ -38,7 +38,8 @@ pub(super) fn own(services: &Services) -> Value {
 }
 
 pub(super) fn list(request: &Request, own: &Value, others: &Answers<Value>) -> Answer {
-    let (view, me, query) = (request.broker().view(), request.broker().settings().node_id, &request.query);
+    let (view, me, query) =
+        (request.broker().ownership().view(), request.broker().settings().node_id, &request.query);
     let sort = query.choice("sort", &SORTS)?;
     let item = |id: i32, figures: &Value| {
         let names = own.as_object().into_iter().flat_map(Map::keys);

@@ -8,7 +8,7 @@ const DAY_SECONDS: f64 = 86_400.0;
 
 /// Null without a data directory that answers. The growth is that of the topics, so other users of the disk do not distort it.
 pub(super) fn report(facts: &Facts<'_>, history: &History) -> Value {
-    let Some(disk) = facts.broker.disk_use().map(|it| it.dir) else { return Value::Null };
+    let Some(disk) = facts.broker.monitor().disk_use().map(|it| it.dir) else { return Value::Null };
     let growth = history.growth();
     let daily = growth.map(|(bytes, seconds)| (bytes * DAY_SECONDS / seconds as f64).round() as i64);
     json!({

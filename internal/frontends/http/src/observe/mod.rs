@@ -77,8 +77,11 @@ pub(crate) async fn metrics(request: Request) -> Answer {
         "kafka_exporter" => return kafka_exporter::answer(services).await,
         _ => {}
     }
-    let (lag, waiting, ()) =
-        tokio::join!(facts::lag(services), queues::waiting(services.broker()), services.broker().measure());
+    let (lag, waiting, ()) = tokio::join!(
+        facts::lag(services),
+        queues::waiting(services.broker()),
+        services.broker().monitor().measure()
+    );
     let queues = QueueFacts::of(services.broker(), lag.as_deref(), waiting).await;
     sampler::count_topics(services);
     let text =
@@ -142,17 +145,18 @@ pub(crate) async fn findings(request: Request) -> Answer {
         )
     };
     if request.is_part() {
-        services.broker().measure().await;
+        services.broker().monitor().measure().await;
         return Ok(Reply::json(&report(Shared::Omit)));
     }
     let (survey, (), others) = tokio::join!(
         timeout(facts::LAG_PATIENCE, services.survey()),
-        services.broker().measure(),
+        services.broker().monitor().measure(),
         forward::parts::<Value>(&request),
     );
     let lag = survey.ok().map(|it| it.lag);
     // One finding explains all gaps of a broker that is out of touch.
-    let silent = if services.broker().is_in_touch() { &others.missing } else { &Missing::default() };
+    let silent =
+        if services.broker().ownership().is_in_touch() { &others.missing } else { &Missing::default() };
     Ok(Reply::json(&merged::findings(&report(Shared::Include(lag.as_deref())), &others.parts, silent)))
 }
 

@@ -31,7 +31,7 @@ const MATCH: i8 = 2;
 fn check(context: &Context, operation: Operation) -> Result<(), Refusal> {
     if !context.allows_on_cluster(operation) {
         Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, DENIED.into()))
-    } else if context.broker().checks_permissions() {
+    } else if context.broker().security().checks_permissions() {
         Ok(())
     } else {
         let why = "this broker checks no permissions: set authorizer.class.name, or let clients authenticate";
@@ -83,7 +83,7 @@ pub(crate) fn describe(
             (request.resource_type_filter, request.resource_name_filter, request.pattern_type_filter);
         let who = (request.principal_filter, request.host_filter);
         let filter = filter(resource, who, (request.operation, request.permission_type))?;
-        Ok(context.broker().acls(&filter))
+        Ok(context.broker().security().acls(&filter))
     });
     let mut response = DescribeAclsResponse { error_message: None, ..DescribeAclsResponse::default() };
     match found {
@@ -138,7 +138,7 @@ async fn answer_create(
         Err(refusal) => vec![Err(refusal); request.creations.len()],
     };
     let valid: Vec<Acl> = acls.iter().flatten().cloned().collect();
-    let added = context.broker().add_acls(valid).await.map_err(|error| errors::security(&error));
+    let added = context.broker().controller().add_acls(valid).await.map_err(|error| errors::security(&error));
     let results = acls.into_iter().map(|acl| match acl.and_then(|acl| added.clone().map(|()| acl)) {
         Ok(acl) => {
             context.audit_change("added a permission", &acl);
@@ -192,7 +192,7 @@ async fn answer_delete(
         })
         .collect();
     let valid = filters.iter().flatten().cloned().collect();
-    let removed = context.broker().remove_acls(valid).await;
+    let removed = context.broker().controller().remove_acls(valid).await;
     let removed = removed.map_err(|error| errors::security(&error));
     let mut removed = removed.map(Vec::into_iter);
     let results = filters.into_iter().map(|filter| {

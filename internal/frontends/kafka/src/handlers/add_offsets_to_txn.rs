@@ -30,7 +30,10 @@ async fn add(context: &Context, call: Call, request: &AddOffsetsToTxnRequest) ->
         (&request.transactional_id, ProducerInstance::new(request.producer_id, request.producer_epoch));
     context.check(Operation::Write, ResourceKind::TransactionalId, id)?;
     context.check(Operation::Read, ResourceKind::Group, &request.group_id)?;
-    let added =
-        context.broker().add_to_transaction(id, sender, vec![OFFSETS_PARTITION], Adding::InAdvance).await;
+    let added = context
+        .broker()
+        .transactions()
+        .add_to_transaction(id, sender, vec![OFFSETS_PARTITION], Adding::InAdvance)
+        .await;
     added.map(drop).map_err(|error| CODES.of(call, error))
 }

@@ -81,14 +81,19 @@ async fn add(context: &Context, call: Call, asked: &AddPartitionsToTxnTransactio
     let has_unknown = |topics: &_| {
         asked.topics.iter().any(|it| lacks_partitions(topics, &it.name, None, it.partitions.iter().copied()))
     };
-    context.broker().look_for_topics(has_unknown).await;
+    context.broker().controller().look_for_topics(has_unknown).await;
     let found = find(context, call, asked);
     let Ok(partitions) = found.iter().copied().collect::<Result<Vec<_>, _>>() else {
         return found.iter().map(|it| it.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED)).collect();
     };
     let sender = ProducerInstance::new(asked.producer_id, asked.producer_epoch);
     let new = if asked.verify_only { Vec::new() } else { partitions.clone() };
-    match context.broker().add_to_transaction(&asked.transactional_id, sender, new, Adding::InAdvance).await {
+    match context
+        .broker()
+        .transactions()
+        .add_to_transaction(&asked.transactional_id, sender, new, Adding::InAdvance)
+        .await
+    {
         Ok(lock) => partitions
             .iter()
             .map(|it| lock.admit(sender, *it).err().map_or(ErrorCode::NONE, |why| CODES.of(call, why)))

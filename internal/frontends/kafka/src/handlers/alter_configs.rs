@@ -181,18 +181,20 @@ async fn alter(
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, MAY_NOT_SCHEDULE.into()));
         }
         ConfigResource::Topic(name) => {
-            (broker.alter_topic(name, changes, validate_only).await, ErrorCode::INVALID_CONFIG)
+            (broker.controller().alter_topic(name, changes, validate_only).await, ErrorCode::INVALID_CONFIG)
         }
         ConfigResource::Group(id) => {
-            (broker.alter_group(id, changes, validate_only).await, ErrorCode::INVALID_CONFIG)
+            (broker.controller().alter_group(id, changes, validate_only).await, ErrorCode::INVALID_CONFIG)
         }
         // Kafka has another error code for these.
-        ConfigResource::Broker(whose) => {
-            (broker.alter_broker(whose, changes, validate_only).await, ErrorCode::INVALID_REQUEST)
-        }
-        ConfigResource::ClientMetrics(name) => {
-            (broker.alter_client_metrics(name, changes, validate_only).await, ErrorCode::INVALID_REQUEST)
-        }
+        ConfigResource::Broker(whose) => (
+            broker.controller().alter_broker(whose, changes, validate_only).await,
+            ErrorCode::INVALID_REQUEST,
+        ),
+        ConfigResource::ClientMetrics(name) => (
+            broker.controller().alter_client_metrics(name, changes, validate_only).await,
+            ErrorCode::INVALID_REQUEST,
+        ),
         ConfigResource::LogLevels => return alter_log_levels(context, &changes, validate_only),
     };
     altered.map_err(|error| match &error {

@@ -21,7 +21,7 @@ pub(crate) fn handle(
     call: Call,
     request: &AlterReplicaLogDirsRequest,
 ) -> Result<Reply, RequestError> {
-    let here = context.broker().log_dir();
+    let here = context.broker().ownership().log_dir();
     let topics = context.broker().topics();
     let allowed = context.check_cluster(Operation::Alter);
     let mut results: SortedMap<&Str, Vec<AlterReplicaLogDirPartitionResult>> = SortedMap::new();

@@ -1,7 +1,10 @@
 //! DescribeClientQuotas (48) and AlterClientQuotas (49), versions 0 and 1 (KIP-546): list, set and remove the quotas of
 //! users, client ids and addresses.
 
-use std::{collections::HashMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, HashMap},
+    net::IpAddr,
+};
 
 use ottla_engine::rules::{Operation, QuotaChange, QuotaEntity, QuotaKind};
 use ottla_lean::SortedMap;
@@ -66,7 +69,7 @@ pub(crate) fn describe(
         DescribeClientQuotasResponse { error_message: None, ..DescribeClientQuotasResponse::default() };
     match filter {
         Ok(filter) => {
-            let quotas = context.broker().quotas();
+            let quotas = context.broker().security().quotas();
             let found = quotas.iter().filter(|(entity, _)| is_selected(entity, &filter, request.strict));
             response.entries = Some(found.map(|(entity, values)| entry(entity, values)).collect());
         }
@@ -122,7 +125,7 @@ fn is_selected(entity: &QuotaEntity, filter: &HashMap<&str, Wanted>, is_strict: 
     })
 }
 
-fn entry(entity: &QuotaEntity, values: &SortedMap<QuotaKind, f64>) -> EntryData {
+fn entry(entity: &QuotaEntity, values: &BTreeMap<QuotaKind, f64>) -> EntryData {
     let parts = [(USER, &entity.user), (CLIENT_ID, &entity.client_id), (IP, &entity.ip)];
     let part = |(entity_type, name): (&str, &Option<Option<String>>)| {
         let name = name.as_ref()?;
@@ -176,7 +179,7 @@ async fn answer_alter(
     let altered = if request.validate_only || changes.is_empty() {
         Ok(())
     } else {
-        context.broker().alter_quotas(changes).await.map_err(|error| errors::security(&error))
+        context.broker().controller().alter_quotas(changes).await.map_err(|error| errors::security(&error))
     };
     let results = outcomes.into_iter().zip(request.entries).map(|(outcome, entry)| {
         let (error_code, error_message) = match outcome.and_then(|()| altered.clone()) {

@@ -55,7 +55,7 @@ async fn answer(
     } else if request.group_id.is_empty() {
         refused(ErrorCode::INVALID_REQUEST, &"the group id must not be empty")
     } else {
-        let is_checked = context.broker().checks_permissions();
+        let is_checked = context.broker().security().checks_permissions();
         let sender = context.session.with_client(|client| is_checked.then(|| Subscriber::from(client)));
         let pattern = match &request.subscribed_topic_regex {
             Some(text) => Some(context.groups.resolve(sender.clone(), text).await),

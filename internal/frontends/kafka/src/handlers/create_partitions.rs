@@ -89,7 +89,7 @@ async fn add(
         }
     }
     if context.has_quota() && !validate_only {
-        let checked = broker.add_partitions(&topic.name, topic.count, true).await;
+        let checked = broker.controller().add_partitions(&topic.name, topic.count, true).await;
         checked.map_err(|error| (errors::add_partitions(&error), error.to_string()))?;
         let present = broker.topics().named(&topic.name).map_or(0, |topic| topic.partitions.len());
         let added = usize::try_from(topic.count).unwrap_or(0).saturating_sub(present);
@@ -97,7 +97,7 @@ async fn add(
             return Err((ErrorCode::THROTTLING_QUOTA_EXCEEDED, QUOTA_EXCEEDED.into()));
         }
     }
-    let added = broker.add_partitions(&topic.name, topic.count, validate_only).await;
+    let added = broker.controller().add_partitions(&topic.name, topic.count, validate_only).await;
     added.map_err(|error| (errors::add_partitions(&error), error.to_string()))?;
     if !validate_only {
         context.audit_change("added partitions to a topic", &topic.name);

@@ -48,10 +48,10 @@ pub(super) async fn create(context: &Context, request: &CreateTopicsRequest) -> 
     let creates_any = context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER);
     let may_create = |name: &str| creates_any || context.allows(Operation::Create, ResourceKind::Topic, name);
     let mut topics: Vec<CreatableTopicResult> = Vec::with_capacity(times.len());
-    let mut validate = context.broker().creation_checker();
+    let mut validate = context.broker().catalog().creation_checker();
     for batch in request.topics.chunks(TOPICS_PER_BATCH) {
-        // The admitted topics, and the places of their results.
-        let (mut admitted, mut places) = (Vec::new(), Vec::new());
+        // The admitted topics, and the positions of their results.
+        let (mut admitted, mut positions) = (Vec::new(), Vec::new());
         for topic in batch {
             // A name that is listed several times gets one result.
             let checked = match times.remove(&topic.name).unwrap_or_default() {
@@ -81,7 +81,7 @@ pub(super) async fn create(context: &Context, request: &CreateTopicsRequest) -> 
                 }
                 Ok(new) => {
                     admitted.push(new);
-                    places.push((topics.len(), topic));
+                    positions.push((topics.len(), topic));
                     CreatableTopicResult::default()
                 }
             });
@@ -89,11 +89,11 @@ pub(super) async fn create(context: &Context, request: &CreateTopicsRequest) -> 
         if admitted.is_empty() {
             continue;
         }
-        let begun = context.broker().begin_creating(admitted).await;
+        let begun = context.broker().controller().begin_creating(admitted).await;
         let outcomes = audited(context, "created a topic", begun).await;
-        for ((place, topic), created) in places.into_iter().zip(outcomes) {
+        for ((position, topic), created) in positions.into_iter().zip(outcomes) {
             let created = created.map(|it| (it.id.0.into(), it.partitions.len(), it.given.clone()));
-            topics[place] = result(context, topic, created);
+            topics[position] = result(context, topic, created);
         }
     }
     topics
@@ -136,7 +136,7 @@ fn result(
             num_partitions: partitions as i32,
             replication_factor: context
                 .placement()
-                .replication_factor(broker.chosen_replicas(replicas(topic)))
+                .replication_factor(broker.catalog().chosen_replicas(replicas(topic)))
                 as i16,
             error_message: None,
             configs: Some(
@@ -169,6 +169,7 @@ fn is_in_quota(context: &Context, request: &TopicRequest) -> bool {
     !context.has_quota()
         || context
             .broker()
+            .catalog()
             .check_create(request)
             .map_or(true, |(partitions, _)| context.may_change_partitions(partitions as usize))
 }

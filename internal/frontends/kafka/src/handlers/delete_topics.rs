@@ -33,8 +33,8 @@ async fn answer(context: Context, call: Call, request: DeleteTopicsRequest) -> R
     let asked = without_repeats(&context, asked);
     let mut responses = Vec::with_capacity(asked.len());
     for batch in asked.chunks(TOPICS_PER_BATCH) {
-        // The admitted topics, and the places of their results.
-        let (mut admitted, mut places) = (Vec::new(), Vec::new());
+        // The admitted topics, and the positions of their results.
+        let (mut admitted, mut positions) = (Vec::new(), Vec::new());
         for (topic, times) in batch {
             let checked = match times {
                 1 => admit(&context, call, topic),
@@ -44,7 +44,7 @@ async fn answer(context: Context, call: Call, request: DeleteTopicsRequest) -> R
                 Err(refusal) => failed(topic, refusal),
                 Ok(id) => {
                     admitted.push(id);
-                    places.push((responses.len(), topic));
+                    positions.push((responses.len(), topic));
                     DeletableTopicResult::default()
                 }
             });
@@ -52,10 +52,10 @@ async fn answer(context: Context, call: Call, request: DeleteTopicsRequest) -> R
         if admitted.is_empty() {
             continue;
         }
-        let begun = context.broker().begin_deleting(admitted).await;
+        let begun = context.broker().controller().begin_deleting(admitted).await;
         let outcomes = audited(&context, "deleted a topic", begun).await;
-        for ((place, asked), deleted) in places.into_iter().zip(outcomes) {
-            responses[place] = match deleted {
+        for ((position, asked), deleted) in positions.into_iter().zip(outcomes) {
+            responses[position] = match deleted {
                 Ok(topic) => DeletableTopicResult {
                     name: Some((&*topic.name).into()),
                     topic_id: topic.id.0.into(),

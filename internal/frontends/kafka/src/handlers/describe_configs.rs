@@ -27,7 +27,7 @@ use tokio::task::yield_now;
 use super::config_resource::{ConfigResource, Refusal, TOPIC};
 use crate::{
     context::{Call, Context},
-    memory::ResponseRoom,
+    memory::ResponseMemory,
     reply::{Frame, Part, Reply},
 };
 
@@ -57,22 +57,22 @@ async fn answer(
     context.look_for_topics(topics.map(|it| &it.resource_name)).await;
     let mut bytes = 0;
     loop {
-        let mut room = ResponseRoom::wait(&context, bytes).await;
-        match build(&context, call, &request, &mut room).await? {
-            Ok(frame) => return Ok(room.attach(frame)),
+        let mut space = ResponseMemory::wait(&context, bytes).await;
+        match build(&context, call, &request, &mut space).await? {
+            Ok(frame) => return Ok(space.attach(frame)),
             // The response holds nothing while it waits for more, and then begins again.
             Err(expected) => bytes = expected.max(2 * bytes),
         }
     }
 }
 
-/// Encodes each result at once, because its structs take several times as much memory as its bytes. If `room` cannot grow, the
+/// Encodes each result at once, because its structs take several times as much memory as its bytes. If `space` cannot grow, the
 /// inner error has the expected size of the response.
 async fn build(
     context: &Context,
     call: Call,
     request: &DescribeConfigsRequest,
-    room: &mut ResponseRoom,
+    space: &mut ResponseMemory,
 ) -> Result<Result<Frame, usize>, EncodeError> {
     let flexible = call.version >= DescribeConfigsResponse::FLEXIBLE_FROM;
     let version = Version { number: call.version, flexible };
@@ -99,7 +99,7 @@ async fn build(
         }
         result.write(&mut body, version)?;
         let bytes = body.len() + ENCLOSING_BYTES;
-        if !room.try_grow(&context.memory, bytes) {
+        if !space.try_grow(&context.memory, bytes) {
             return Ok(Err(bytes.div_ceil(number) * request.resources.len()));
         }
         if number % RESOURCES_AT_ONCE == 0 {

@@ -28,7 +28,7 @@ pub(crate) fn handle(
         return frame(call.correlation_id, call.version, &response);
     }
     let known = |bytes: Option<u64>| bytes.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
-    let result = match context.broker().log_dir() {
+    let result = match context.broker().ownership().log_dir() {
         Ok(dir) => DescribeLogDirsResult {
             log_dir: dir.name.into(),
             topics: topics(context, request.topics.as_deref()),
@@ -56,7 +56,8 @@ fn topics(context: &Context, asked: Option<&[DescribableLogDirTopic]>) -> Vec<De
         let topic = topics.named(name)?;
         let partitions: Vec<DescribeLogDirsPartition> = indexes
             .filter_map(|partition_index| {
-                let log = topic.partition(partition_index).filter(|log| context.broker().leads(log))?;
+                let log =
+                    topic.partition(partition_index).filter(|log| context.broker().ownership().leads(log))?;
                 let partition_size = i64::try_from(log.size()).ok()?;
                 Some(DescribeLogDirsPartition {
                     partition_index,

@@ -37,8 +37,12 @@ pub(crate) async fn answer(
 
 async fn describe(context: &Context, id: &str, is_export: bool) -> Result<TransactionState, ErrorCode> {
     context.check(Operation::Describe, ResourceKind::TransactionalId, id)?;
-    let found =
-        context.broker().describe_transaction(id).await.map_err(|error| errors::transaction(&error))?;
+    let found = context
+        .broker()
+        .transactions()
+        .describe_transaction(id)
+        .await
+        .map_err(|error| errors::transaction(&error))?;
     let transaction = found.ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
     let (known, record) = (context.broker().topics(), transaction.record());
     let partitions = known.in_transaction(&transaction);

@@ -32,6 +32,7 @@ async fn end(context: &Context, call: Call, request: &EndTxnRequest) -> Result<P
     let outcome = if request.committed { Outcome::Commit } else { Outcome::Abort };
     context
         .broker()
+        .transactions()
         .end_transaction(id, sender, outcome, call.version >= RAISES_FROM)
         .await
         .map_err(|error| CODES.of(call, error))

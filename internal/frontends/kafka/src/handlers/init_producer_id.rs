@@ -51,7 +51,7 @@ async fn init(
     // Such a producer fails its records without sending them.
     check(context, request.transactional_id.as_deref()).inspect_err(|code| {
         let why = format_args!("{} gets no producer id: {code}", context.session.connection.describe());
-        context.broker().report_refused(Refused::new("", RefusedFor::Permission, 0), &why);
+        context.broker().refused().report_refused(Refused::new("", RefusedFor::Permission, 0), &why);
     })?;
     let sender = match (request.producer_id, request.producer_epoch) {
         (-1, -1) => None,
@@ -61,10 +61,14 @@ async fn init(
     let broker = context.broker();
     if let Some(id) = &request.transactional_id {
         let timeout = Duration::from_millis(u64::try_from(request.transaction_timeout_ms).unwrap_or(0));
-        return broker.init_transactions(id, sender, timeout).await.map_err(|error| CODES.of(call, error));
+        return broker
+            .transactions()
+            .init_transactions(id, sender, timeout)
+            .await
+            .map_err(|error| CODES.of(call, error));
     }
-    broker.next_producer_id().await.map(|id| ProducerInstance::new(id.0, 0)).map_err(|error| {
-        broker.failed("assigning a producer id", &error);
+    broker.transactions().next_producer_id().await.map(|id| ProducerInstance::new(id.0, 0)).map_err(|error| {
+        broker.failures().failed("assigning a producer id", &error);
         errors::producer_id(&error)
     })
 }
@@ -89,6 +93,7 @@ async fn import(context: &Context, copied: &CopiedId) -> Result<(), ErrorCode> {
     };
     context
         .broker()
+        .transactions()
         .import_transaction(&copied.id, imported)
         .await
         .map_err(|error| errors::transaction(&error))

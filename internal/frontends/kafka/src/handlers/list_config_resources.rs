@@ -52,8 +52,8 @@ fn names(context: &Context, kind: i8) -> Vec<Str> {
     match kind {
         TOPIC => broker.topics().listed().map(|topic| (&*topic.name).into()).collect(),
         BROKER | BROKER_LOGGER => vec![context.identity.node_id.to_string().into()],
-        CLIENT_METRICS => text(broker.client_metrics_names()),
-        GROUP => text(broker.groups_with_settings()),
+        CLIENT_METRICS => text(broker.live_settings().client_metrics_names()),
+        GROUP => text(broker.live_settings().groups_with_settings()),
         _ => Vec::new(),
     }
 }

@@ -24,7 +24,7 @@ pub(crate) fn handle(context: &Context, call: Call, request: ListGroupsRequest) 
 }
 
 async fn answer(context: Context, call: Call, request: ListGroupsRequest) -> Result<Frame, EncodeError> {
-    let was_loading = context.broker().has_incomplete_lists();
+    let was_loading = context.broker().ownership().has_incomplete_lists();
     let response = match context.groups.list().await {
         Ok(_) if was_loading => ListGroupsResponse {
             error_code: ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,

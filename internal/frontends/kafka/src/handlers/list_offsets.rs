@@ -73,10 +73,12 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
                     continue;
                 }
             };
-            if let Some(log) = log.filter(|log| !is_refreshed && context.broker().needs_refresh(log)) {
+            if let Some(log) =
+                log.filter(|log| !is_refreshed && context.broker().offsets_topic().needs_refresh(log))
+            {
                 match partition.timestamp {
-                    LATEST => context.broker().refresh_end(log).await,
-                    GREATEST | 0.. => context.broker().refresh(log).await,
+                    LATEST => context.broker().offsets_topic().refresh_end(log).await,
+                    GREATEST | 0.. => context.broker().offsets_topic().refresh(log).await,
                     _ => {}
                 }
                 is_refreshed = true;

@@ -21,9 +21,9 @@ use ottla_storage::{Log, conditions::Named};
 use crate::{
     context::{Call, Context},
     errors,
-    memory::ResponseRoom,
+    memory::ResponseMemory,
     permissions::{CLUSTER, OPERATIONS_UNKNOWN},
-    placement::{Place, Placement},
+    placement::{Leadership, Placement},
     reply::{Frame, Reply, frame},
     zone::Reachable,
 };
@@ -83,8 +83,8 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
         }));
     }
     let partitions: usize = found_topics.iter().flatten().map(|topic| topic.partitions.len()).sum();
-    let room =
-        ResponseRoom::wait(&context, found_topics.len() * TOPIC_BYTES + partitions * PARTITION_BYTES).await;
+    let space =
+        ResponseMemory::wait(&context, found_topics.len() * TOPIC_BYTES + partitions * PARTITION_BYTES).await;
     let placement = context.placement();
     let topics = found_topics.into_iter().map(|found| match found {
         Ok(topic) => describe(&context, &placement, &topic, operations),
@@ -107,7 +107,7 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
             .cluster_operations(request.include_cluster_authorized_operations),
         ..MetadataResponse::default()
     };
-    Ok(room.attach(frame(call.correlation_id, call.version, &response)?))
+    Ok(space.attach(frame(call.correlation_id, call.version, &response)?))
 }
 
 async fn find(
@@ -175,7 +175,7 @@ fn describe(
     operations: bool,
 ) -> MetadataResponseTopic {
     let partition = |(partition_index, log): (i32, &Arc<dyn Log>)| {
-        let Place { error_code, leader, epoch, replicas } = placement.partition(topic, log);
+        let Leadership { error_code, leader, epoch, replicas } = placement.partition(topic, log);
         MetadataResponsePartition {
             error_code,
             partition_index,

@@ -47,12 +47,12 @@ pub(crate) fn handle(
     call: Call,
     request: OffsetCommitRequest,
 ) -> Result<Reply, RequestError> {
-    if !context.broker().may_lack_topics(|topics| has_unknown(topics, call, &request)) {
+    if !context.broker().controller().may_lack_topics(|topics| has_unknown(topics, call, &request)) {
         return handle_known(context, call, request);
     }
     let context = context.clone();
     Ok(Reply::First(Box::pin(async move {
-        context.broker().look_for_topics(|topics| has_unknown(topics, call, &request)).await;
+        context.broker().controller().look_for_topics(|topics| has_unknown(topics, call, &request)).await;
         handle_known(&context, call, request)
     })))
 }

@@ -44,7 +44,7 @@ pub(crate) async fn answer(
             lacks_partitions(topics, &asked.name, id, asked.partitions.iter().map(|it| it.partition_index))
         })
     };
-    context.broker().look_for_topics(has_unknown).await;
+    context.broker().controller().look_for_topics(has_unknown).await;
     let (rows, mut topics) = accept(&context, call, &request);
     if !rows.is_empty()
         && let Err(code) = commit(&context, call, &request, rows).await
@@ -135,8 +135,11 @@ async fn commit(
     };
     let (groups, sender) =
         ((*context.groups).clone(), ProducerInstance::new(request.producer_id, request.producer_epoch));
-    let committed =
-        context.broker().commit_in_transaction(groups, &request.transactional_id, sender, offsets).await;
+    let committed = context
+        .broker()
+        .transactions()
+        .commit_in_transaction(groups, &request.transactional_id, sender, offsets)
+        .await;
     // Producers know fewer codes for this request than consumers know for theirs.
     committed.map_err(|error| match CODES.of(call, error) {
         ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::STALE_MEMBER_EPOCH if call.version < BY_ID_FROM => {

@@ -46,7 +46,7 @@ pub(crate) fn describe(
         return frame(call.correlation_id, call.version, &response);
     }
     let mut users: SortedMap<String, Vec<CredentialInfo>> = SortedMap::new();
-    for (name, mechanism, iterations) in context.broker().users() {
+    for (name, mechanism, iterations) in context.broker().security().users() {
         users.entry(name).or_default().push(CredentialInfo {
             mechanism: mechanism.code(),
             iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
@@ -116,7 +116,7 @@ async fn answer_alter(
     for deletion in &request.deletions {
         let change = check(&deletion.name, deletion.mechanism).and_then(|()| {
             let mechanism = mechanism(deletion.mechanism)?;
-            let exists = context.broker().has_password(&deletion.name, mechanism);
+            let exists = context.broker().security().has_password(&deletion.name, mechanism);
             let missing = (ErrorCode::RESOURCE_NOT_FOUND, "this user has no such password".to_owned());
             if exists { Ok(UserChange::Remove(mechanism)) } else { Err(missing) }
         });
@@ -131,7 +131,8 @@ async fn answer_alter(
     }
     // One invalid change refuses all changes of its user.
     changes.retain(|(user, _)| outcomes.get(user.as_str()).is_none_or(Result::is_ok));
-    let altered = context.broker().alter_users(changes).await.map_err(|error| errors::security(&error));
+    let altered =
+        context.broker().controller().alter_users(changes).await.map_err(|error| errors::security(&error));
     let results = outcomes.into_iter().map(|(user, outcome)| match outcome.and_then(|()| altered.clone()) {
         Ok(()) => {
             context.audit_change("changed or removed the password of a user", &user);

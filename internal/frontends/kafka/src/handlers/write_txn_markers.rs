@@ -42,6 +42,7 @@ pub(crate) async fn answer(
                         Ok(Some((_, log))) if let Err((code, _)) = context.check_finds_leader(log) => code,
                         Ok(Some((topic, log))) => context
                             .broker()
+                            .transactions()
                             .force_end(topic, log, marker)
                             .await
                             .err()

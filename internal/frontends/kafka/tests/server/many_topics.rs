@@ -45,7 +45,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 #[test]
 fn topics_are_published_once_per_batch() {
     let broker = TestBroker::start(&[]);
-    let (mut client, changes) = (broker.client(), broker.broker().topic_changes());
+    let (mut client, changes) = (broker.client(), broker.broker().catalog().topic_changes());
     let (names, before) = (names(2 * TOPICS_PER_BATCH + 1), *changes.borrow());
     let expected: Vec<_> = names.iter().map(|name| (name.clone(), ErrorCode::NONE)).collect();
 

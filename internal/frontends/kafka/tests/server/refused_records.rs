@@ -21,7 +21,7 @@ use crate::support::{CREATED, Topic, batch, create, create_with, produce, produc
 const SMALL: (&str, &str) = ("max.message.bytes", "100");
 
 fn counts(broker: &TestBroker) -> Vec<String> {
-    let counts = broker.broker().refused_records().into_iter().filter(|it| it.2 > 0);
+    let counts = broker.broker().refused().refused_records().into_iter().filter(|it| it.2 > 0);
     counts.map(|(topic, reason, count)| format!("{topic} {} {count}", reason.name())).collect()
 }
 

@@ -37,11 +37,11 @@ pub(super) struct Input {
     /// The current packet and its whole length, while it arrives in the spool.
     spooled: Option<(Spooled, usize)>,
     /// Waits for memory or for the spool.
-    moving: Option<Pin<Box<dyn Future<Output = io::Result<Place>>>>>,
+    moving: Option<Pin<Box<dyn Future<Output = io::Result<Destination>>>>>,
 }
 
 /// Where a packet continues to arrive.
-enum Place {
+enum Destination {
     /// In a new buffer, from which it may move to the spool.
     Buffer(BytesMut, FrameBuffer),
     /// In a buffer in which it stays. `None` keeps the memory that the connection holds.
@@ -133,12 +133,12 @@ impl Input {
             return Poll::Ready(Err(Ending::Left));
         }
         if self.moving.is_none() && self.spooled.is_none() {
-            self.make_room(network);
+            self.make_space(network);
         }
         if let Some(moving) = &mut self.moving {
-            let place = ready!(moving.as_mut().poll(context));
+            let destination = ready!(moving.as_mut().poll(context));
             self.moving = None;
-            self.continue_in(place?);
+            self.continue_in(destination?);
             return Poll::Ready(Ok(0));
         }
         let read = match self.spooled.is_some() {
@@ -154,13 +154,13 @@ impl Input {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, Ending>> {
-        let (have, room) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
+        let (have, space) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
         let read = self.reader.poll_read(context, &mut self.buffer);
         unframe(&mut self.frames, &mut self.buffer, have)?;
-        let is_full = self.buffer.len() == have + room;
+        let is_full = self.buffer.len() == have + space;
         self.release();
         let read = ready!(read)?;
-        self.read_size.note(read, room);
+        self.read_size.note(read, space);
         if let Some(since) = self.arriving_since.take_if(|_| is_full) {
             self.pace.note(self.buffer.len(), since.elapsed());
         }
@@ -182,9 +182,9 @@ impl Input {
         Poll::Ready(Ok(read))
     }
 
-    /// Replaces a full buffer by one that has room for the whole packet, as far as its length is known. Gives up a buffer
+    /// Replaces a full buffer by one that has space for the whole packet, as far as its length is known. Gives up a buffer
     /// that fills slowly while others wait.
-    fn make_room(&mut self, network: &NetworkThread) {
+    fn make_space(&mut self, network: &NetworkThread) {
         let have = self.buffer.len();
         if have < self.buffer.capacity() {
             if self.held.is_wanted()
@@ -213,15 +213,15 @@ impl Input {
         }
     }
 
-    fn continue_in(&mut self, place: Place) {
-        match place {
-            Place::Buffer(buffer, held) => {
+    fn continue_in(&mut self, destination: Destination) {
+        match destination {
+            Destination::Buffer(buffer, held) => {
                 (self.buffer, self.held, self.arriving_since) = (buffer, held, Some(Instant::now()));
             }
-            Place::LastBuffer(buffer, held) => {
+            Destination::LastBuffer(buffer, held) => {
                 (self.buffer, self.held) = (buffer, held.unwrap_or_else(|| mem::take(&mut self.held)));
             }
-            Place::Spool(spooled, len) => {
+            Destination::Spool(spooled, len) => {
                 (self.spooled, self.held) = (Some((spooled, len)), FrameBuffer::default())
             }
         }
@@ -243,13 +243,18 @@ fn unframe(frames: &mut Option<Box<Decoder>>, bytes: &mut BytesMut, from: usize)
     Ok(())
 }
 
-/// Finds room for a packet of `len` bytes that begins with `first`: in memory, or else in the spool.
-async fn grow(network: NetworkThread, len: usize, pace: Pace, mut first: BytesMut) -> io::Result<Place> {
+/// Finds space for a packet of `len` bytes that begins with `first`: in memory, or else in the spool.
+async fn grow(
+    network: NetworkThread,
+    len: usize,
+    pace: Pace,
+    mut first: BytesMut,
+) -> io::Result<Destination> {
     let mut held = match timeout(SPOOL_AFTER, wait_for_buffer(&network, len, pace)).await {
         Ok(held) => held,
         Err(_) => {
             match begin_in_spool(&network, len, first).await? {
-                Place::LastBuffer(same, _) => first = same,
+                Destination::LastBuffer(same, _) => first = same,
                 spool => return Ok(spool),
             }
             wait_for_buffer(&network, len, pace).await
@@ -258,15 +263,15 @@ async fn grow(network: NetworkThread, len: usize, pace: Pace, mut first: BytesMu
     // The buffer ends with the packet, so it is released before the connection waits for another.
     let mut buffer = held.split(len);
     buffer.extend_from_slice(&first);
-    Ok(Place::Buffer(buffer, held))
+    Ok(Destination::Buffer(buffer, held))
 }
 
-async fn begin_in_spool(network: &NetworkThread, len: usize, first: BytesMut) -> io::Result<Place> {
+async fn begin_in_spool(network: &NetworkThread, len: usize, first: BytesMut) -> io::Result<Destination> {
     match network.spool.begin(len, first).await {
-        Ok(spooled) => Ok(Place::Spool(spooled, len)),
+        Ok(spooled) => Ok(Destination::Spool(spooled, len)),
         Err(Unspooled { bytes, error }) => {
-            network.handle.broker().spool_failed(&error);
-            Ok(Place::LastBuffer(bytes.ok_or(error)?, None))
+            network.handle.broker().failures().spool_failed(&error);
+            Ok(Destination::LastBuffer(bytes.ok_or(error)?, None))
         }
     }
 }
@@ -277,19 +282,19 @@ async fn append_to_spool(
     mut spooled: Spooled,
     len: usize,
     mut piece: Bytes,
-) -> io::Result<Place> {
+) -> io::Result<Destination> {
     match spooled.append(piece.clone()).await {
-        Ok(()) if spooled.bytes() < len => return Ok(Place::Spool(spooled, len)),
+        Ok(()) if spooled.bytes() < len => return Ok(Destination::Spool(spooled, len)),
         Ok(()) => piece.clear(),
-        Err(error) => network.handle.broker().spool_failed(&error),
+        Err(error) => network.handle.broker().failures().spool_failed(&error),
     }
     let mut held = wait_for_buffer(&network, len, Pace::default()).await;
     let mut packet = spooled.read(held.split(len)).await?;
     packet.extend_from_slice(&piece);
-    Ok(Place::LastBuffer(packet, Some(held)))
+    Ok(Destination::LastBuffer(packet, Some(held)))
 }
 
 async fn wait_for_buffer(network: &NetworkThread, len: usize, pace: Pace) -> FrameBuffer {
     let taking = network.frames.take(len, Content::Records(pace));
-    network.handle.broker().wait_for_memory(MemoryFor::Requests, taking).await
+    network.handle.broker().env().wait_for_memory(MemoryFor::Requests, taking).await
 }

@@ -128,7 +128,7 @@ impl Client {
         let Subscription { options, identifier, .. } = subscription;
         let is_new = hub.subscribe(self.session, subscription).inspect_err(|_| {
             let why = "there is no memory for it; raise memory.budget";
-            self.server.broker().refused_request("adding an MQTT subscription", &why);
+            self.server.broker().failures().refused_request("adding an MQTT subscription", &why);
         })?;
         self.has_no_local |= options.no_local;
         self.has_identifiers |= identifier.is_some();

@@ -81,7 +81,7 @@ impl Server {
     }
 
     fn use_quota(&self, kind: QuotaKind, client: &Identity, amount: usize) -> Duration {
-        self.broker().use_quota(kind, client.user(), client.client_id(), amount as f64)
+        self.broker().security().use_quota(kind, client.user(), client.client_id(), amount as f64)
     }
 }
 
@@ -89,7 +89,7 @@ impl Client {
     /// Counts a PUBLISH of this length against the client's quotas. A new connection counts 0, and so inherits the delay.
     pub(super) fn count_published(&mut self, bytes: usize) {
         let Self { server, identity, .. } = self;
-        if server.broker().has_quotas()
+        if server.broker().security().has_quotas()
             && let Some(delay) = Delay::new(server.count_published(identity, bytes))
         {
             self.throttle().publish = Some(delay);
@@ -139,7 +139,7 @@ impl Client {
         let before = output.len();
         let has_more = self.deliver(output);
         let bytes = output.len() - before;
-        if bytes == 0 || !self.server.broker().has_quotas() {
+        if bytes == 0 || !self.server.broker().security().has_quotas() {
             return has_more;
         }
         let wait = self.server.use_quota(QuotaKind::ConsumerByteRate, &self.identity, bytes);

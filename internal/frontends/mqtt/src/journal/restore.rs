@@ -30,7 +30,7 @@ const LOAD_PAUSE: Duration = Duration::from_secs(5);
 type Publishers = HashMap<u64, (SessionId, u64)>;
 
 impl Server {
-    /// Fills index and hub from the journal. Most likely a failure means a full disk, so a single broker tries until there is room.
+    /// Fills index and hub from the journal. Most likely a failure means a full disk, so a single broker tries until there is space.
     pub(crate) async fn restore(&self, ends: &LogEnds) -> Result<Publishers, Box<dyn Error>> {
         loop {
             match self.try_restore(ends).await {

@@ -139,7 +139,7 @@ fn routed_topics_may_exist_already_grow_and_be_created_again() {
     simulate(1, |_| {
         let mut site = Site::start(&[Kind::Plain; 2]);
         let plain = site.members[0].broker.broker().clone();
-        let first = site.run(plain.get_or_create_with("mqtt", Some(4))).unwrap();
+        let first = site.run(plain.controller().get_or_create_with("mqtt", Some(4))).unwrap();
         site.join(Kind::Mqtt);
         resume(site.active()).subscribe("n/#", 1);
         let check = |round: &str| {
@@ -154,9 +154,12 @@ fn routed_topics_may_exist_already_grow_and_be_created_again() {
         check("existing");
         add_partitions(&site.members[1].broker, 9);
         check("grown");
-        site.run(plain.delete(first.id)).unwrap();
+        site.run(plain.controller().delete(first.id)).unwrap();
         pause(1000);
-        assert_eq!(site.run(plain.get_or_create_with("mqtt", Some(3))).unwrap().partitions.len(), 3);
+        assert_eq!(
+            site.run(plain.controller().get_or_create_with("mqtt", Some(3))).unwrap().partitions.len(),
+            3
+        );
         check("new");
     });
 }
@@ -190,7 +193,7 @@ fn any_broker_answers_operators_after_the_upgrade() {
     simulate(1, |_| {
         let mut site = Site::start(&[Kind::Old, Kind::Plain, Kind::Mqtt]);
         pause(2000);
-        let why = |member: &Member| member.broker.broker().check_mqtt().unwrap_err().to_string();
+        let why = |member: &Member| member.broker.broker().operator().check_mqtt().unwrap_err().to_string();
         assert_eq!(why(&site.members[2]), "MQTT needs an upgrade of broker 1");
         assert!(refuses(&site.members[2].broker));
         site.members.remove(0);
@@ -199,12 +202,17 @@ fn any_broker_answers_operators_after_the_upgrade() {
         lamp.publish(&Message::retained("state", "on", 1));
         let plain = site.members[0].broker.broker();
         let retained = OperatorCall::Retained("#".into(), Paging { after: None, limit: 5 });
-        assert_eq!(site.run(plain.operate(retained)).unwrap()["items"][0]["payload"], "on");
+        assert_eq!(site.run(plain.operator().operate(retained)).unwrap()["items"][0]["payload"], "on");
         let kick = OperatorCall::Kick(SessionName { user: "ANONYMOUS".into(), client_id: "lamp".into() });
-        site.run(plain.operate(kick.clone())).unwrap();
+        site.run(plain.operator().operate(kick.clone())).unwrap();
         assert_eq!(lamp.receive(), Got::Disconnect(0x98));
-        assert_eq!(site.run(plain.operate(kick)).unwrap_err().to_string(), "\"lamp\" is not connected");
-        assert!(site.run(plain.delete(plain.topics().named(MQTT_STATE_TOPIC).unwrap().id)).is_err());
+        assert_eq!(
+            site.run(plain.operator().operate(kick)).unwrap_err().to_string(),
+            "\"lamp\" is not connected"
+        );
+        assert!(
+            site.run(plain.controller().delete(plain.topics().named(MQTT_STATE_TOPIC).unwrap().id)).is_err()
+        );
     });
 }
 
@@ -276,7 +284,7 @@ fn a_takeover_waits_for_the_bucket() {
         site.members[0].host.set_reaches_bucket(false);
         first.host.disconnect();
         pause(40_000);
-        assert!(site.members[0].broker.broker().check_mqtt().is_err());
+        assert!(site.members[0].broker.broker().operator().check_mqtt().is_err());
         site.members[0].host.set_reaches_bucket(true);
         resume(site.active()).publish(&Message { is_duplicate: true, ..message });
         assert_eq!(records(site.active(), "mqtt").len(), 1);
@@ -308,7 +316,8 @@ fn takeovers_with_other_routes_keep_backlogs_receipts_and_retained_messages() {
     const MACHINE: &str = "plants/p/machines/1";
     simulate(2, |seed| {
         let mut site = Site::start(&[Kind::Plain]);
-        site.run(site.members[0].broker.broker().get_or_create_with("machines", Some(6))).unwrap();
+        site.run(site.members[0].broker.broker().controller().get_or_create_with("machines", Some(6)))
+            .unwrap();
         site.join(Kind::Mqtt);
         let mut lamp = resume(site.active());
         lamp.subscribe("#", 1);
@@ -324,7 +333,7 @@ fn takeovers_with_other_routes_keep_backlogs_receipts_and_retained_messages() {
         site.config.routes =
             Arc::new(Routes::new(vec![Route::new("d/#", "d", None).unwrap()], "mqtt").unwrap());
         (0..2).for_each(|_| site.join(Kind::Mqtt));
-        let routes = site.run(site.members[2].broker.broker().operate(OperatorCall::MqttRoutes));
+        let routes = site.run(site.members[2].broker.broker().operator().operate(OperatorCall::MqttRoutes));
         assert_eq!(routes.unwrap(), "\"d/#\" to d, the rest to mqtt");
         for payload in ["new 1", "new 2"] {
             let former = site.remove_active();

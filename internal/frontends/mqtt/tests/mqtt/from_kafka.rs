@@ -259,10 +259,11 @@ fn messages_reach_the_view_of_an_ordered_topic_and_a_view_takes_none() {
     let engine = broker.broker();
     block_on(async {
         for name in ["mqtt", "machines"] {
-            engine.delete(engine.topics().named(name).unwrap().id).await.unwrap();
+            engine.controller().delete(engine.topics().named(name).unwrap().id).await.unwrap();
         }
         let settings = vec![("order.view".into(), Some("machines".into()))];
         engine
+            .controller()
             .create(TopicRequest { name: "mqtt".into(), partitions: Some(4), settings, ..Default::default() })
             .await
             .unwrap();

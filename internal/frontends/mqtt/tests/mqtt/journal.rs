@@ -20,7 +20,7 @@ fn with_will(id: &str) -> Hello {
 
 fn delete(broker: &TestBroker, topic: &str) {
     let id = broker.broker().topics().named(topic).unwrap().id;
-    block_on(broker.broker().delete(id)).unwrap();
+    block_on(broker.broker().controller().delete(id)).unwrap();
 }
 
 #[test]

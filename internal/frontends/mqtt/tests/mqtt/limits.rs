@@ -70,7 +70,7 @@ fn messages_before_an_invalid_packet_are_acknowledged() {
 fn a_packet_must_fit_the_announced_size_and_its_record_the_topic() {
     let (broker, clock) = start_with_clock(&["mqtt.max.packet.bytes=2000"]);
     let limit = SettingChanges::All(vec![("max.message.bytes".into(), Some("1000".into()))]);
-    block_on(broker.broker().alter_topic("mqtt", limit, false)).unwrap();
+    block_on(broker.broker().controller().alter_topic("mqtt", limit, false)).unwrap();
     let mut client = Client::dial(broker.mqtt_address(), &Hello::new("c"));
     let Got::ConnAck { properties, .. } = client.receive() else { panic!("no CONNACK") };
     assert!(properties.ends_with(&property(0x27, 2000)));
@@ -98,7 +98,7 @@ fn invalid_filters_and_too_many_subscriptions_are_refused_one_by_one() {
     let filters = Vec::from_iter((0..8000).map(|number| format!("devices/{number}/set")));
     let codes = client.subscribe_with(&[], &Vec::from_iter(filters.iter().map(|filter| (&**filter, 0))));
     assert_eq!((codes[5000], codes[7999]), (0, 0x97));
-    // Others still find room.
+    // Others still find space.
     subscriber(&broker, "other", "a", 0);
     publish(&broker, "devices/5000/set", "on");
     client.expect(&["on"]);
@@ -243,7 +243,7 @@ fn slow_uploads_stop_nobody_else_and_arrive_whole() {
                 client.publish(message);
             });
         }
-        // The memory has room for seven of them.
+        // The memory has space for seven of them.
         let connections = || broker.broker().metrics().connections.all().into_iter();
         assert!(
             eventually(|| connections().filter(|it| it.usage.bytes_in.get() > 70_000).count() == UPLOADS)

@@ -14,7 +14,7 @@ fn name(client_id: &str) -> SessionName {
 }
 
 fn operate(broker: &TestBroker, call: OperatorCall) -> Result<Value, OperatorError> {
-    block_on(broker.broker().operate(call))
+    block_on(broker.broker().operator().operate(call))
 }
 
 /// Some fields of all items of a list, which is read in pages of two.
@@ -127,7 +127,8 @@ fn the_list_of_retained_messages_has_text_and_other_bytes() {
 #[test]
 fn connects_and_disconnects_become_records_in_their_order() {
     let broker = start(&setup(&["mqtt.events.topic=events"]));
-    block_on(broker.broker().delete(broker.broker().topics().named("events").unwrap().id)).unwrap();
+    block_on(broker.broker().controller().delete(broker.broker().topics().named("events").unwrap().id))
+        .unwrap();
     let (_replaced, second) = (connect(&broker, "c"), connect(&broker, "c"));
     second.disconnect();
     assert!(eventually(

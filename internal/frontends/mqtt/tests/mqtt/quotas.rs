@@ -13,7 +13,7 @@ use crate::{
 
 fn set_quota(broker: &TestBroker, kind: QuotaKind, client_id: &str, value: Option<f64>) {
     let entity = QuotaEntity { client_id: Some(Some(client_id.into())), ..QuotaEntity::default() };
-    block_on(broker.broker().alter_quotas(vec![QuotaChange { entity, kind, value }])).unwrap();
+    block_on(broker.broker().controller().alter_quotas(vec![QuotaChange { entity, kind, value }])).unwrap();
 }
 
 #[test]

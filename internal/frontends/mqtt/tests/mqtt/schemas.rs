@@ -65,7 +65,7 @@ fn an_invalid_message_fails_alone_and_mqtt_3_has_it_set_aside() {
         assert_eq!(headers[2..], ["mqtt.refused.user=ANONYMOUS", "mqtt.refused.client=old"]);
         assert!(headers[1].starts_with("mqtt.refused.reason=") && headers[1].contains("refuses the value"));
         assert_eq!(keys(&broker), ["1", "4", "6", "again", "old", "old"]);
-        assert_eq!(broker.broker().refused_records()[0], ("mqtt".into(), RefusedFor::Schema, 7));
+        assert_eq!(broker.broker().refused().refused_records()[0], ("mqtt".into(), RefusedFor::Schema, 7));
         broker.expect_passing_case(&clock, "refused-messages", "device \"old\"");
     }
 }

@@ -30,7 +30,7 @@ fn hello(user: &'static str) -> Hello {
 }
 
 fn add(broker: &TestBroker, permission: Permission, user: &str, operation: Operation, name: &str) {
-    block_on(broker.broker().add_acls(vec![acl(permission, user, operation, name)])).unwrap();
+    block_on(broker.broker().controller().add_acls(vec![acl(permission, user, operation, name)])).unwrap();
 }
 
 /// A permission for a Kafka topic or a filter, or for the MQTT topics that begin with `name`.
@@ -64,7 +64,7 @@ fn a_client_needs_the_current_password_of_a_user() {
             UserChange::Set(Credential::new(mechanism, "new", b"salt".into(), ITERATIONS_MIN)),
         )
     });
-    block_on(broker.broker().alter_users(changes.into())).unwrap();
+    block_on(broker.broker().controller().alter_users(changes.into())).unwrap();
     assert_eq!(codes(Some(("alice", "secret"))), [4, 0x86]);
     assert_eq!(codes(Some(("alice", "new"))), [0, 0]);
 }
@@ -243,7 +243,7 @@ fn a_permission_with_an_invalid_filter_is_refused() {
     wrong
         .into_iter()
         .chain([prefixed])
-        .for_each(|acl| assert!(block_on(broker.broker().add_acls(vec![acl])).is_err()));
+        .for_each(|acl| assert!(block_on(broker.broker().controller().add_acls(vec![acl])).is_err()));
 }
 
 #[test]
@@ -257,7 +257,10 @@ fn removing_a_user_ends_its_connections_and_publishes_their_wills() {
         &Hello { will: Some(Message::new("gone", "alice", 1)), ..hello("alice") },
     );
     let remove = |mechanism| {
-        block_on(broker.broker().alter_users(vec![("alice".into(), UserChange::Remove(mechanism))])).unwrap()
+        block_on(
+            broker.broker().controller().alter_users(vec![("alice".into(), UserChange::Remove(mechanism))]),
+        )
+        .unwrap()
     };
     remove(Mechanism::Sha256);
     alice.ping();

@@ -75,7 +75,8 @@ impl Site {
     pub fn active_index(&self) -> usize {
         let find = || {
             Vec::from_iter(
-                (0..self.members.len()).filter(|at| self.members[*at].broker.broker().check_mqtt().is_ok()),
+                (0..self.members.len())
+                    .filter(|at| self.members[*at].broker.broker().operator().check_mqtt().is_ok()),
             )
         };
         assert!(eventually(|| {

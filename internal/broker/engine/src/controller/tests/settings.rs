@@ -1,12 +1,11 @@
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use ottla_storage::{ManualClock, SeededRandom};
-use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
+use ottla_storage_memory::MemoryLog;
 
 use super::{broker, restart};
 use crate::{
     AlterError, Broker, TopicRequest,
-    settings::{BrokerSettings, Brokers, SettingChange, SettingChanges, Source},
+    settings::{Brokers, SettingChange, SettingChanges, Source},
 };
 
 fn set(name: &str, value: &str) -> SettingChanges {
@@ -57,15 +56,8 @@ async fn new_defaults_of_the_broker_reach_topics_at_once_and_after_a_restart() {
 async fn settings_stay_when_the_id_of_the_broker_changes() {
     let broker = broker(&[]).await;
     broker.controller().alter_broker(Brokers::This, set("log.retention.ms", "-1"), false).await.unwrap();
-    let mut settings = BrokerSettings::default();
-    settings.apply("node.id", "5").unwrap();
-    let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-    let next =
-        Broker::start(Arc::new(MemoryStorage::of(broker.storage()).restart()), settings, clock, random)
-            .await
-            .unwrap();
+    let next = restart(&broker, &[("node.id", "5")]).await;
     assert_eq!(next.settings().given("log.retention.ms").unwrap().to_string(), "-1");
-    let next = Arc::new(next);
     next.controller().alter_broker(Brokers::This, reset("log.retention.ms"), false).await.unwrap();
     let last = restart(&next, &[]).await;
     assert_eq!(last.settings().given("log.retention.ms"), None, "a deleted setting stays deleted");
@@ -103,11 +95,7 @@ async fn some_settings_need_a_restart() {
 
 #[tokio::test]
 async fn the_budget_limits_subscriptions() {
-    let mut settings = BrokerSettings::default();
-    settings.apply("memory.budget", "32MiB").unwrap();
-    let storage = Arc::new(MemoryStorage::new(MemoryOptions::default()));
-    let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
-    let broker = Arc::new(Broker::start(storage, settings, clock, random).await.unwrap());
+    let broker = broker(&[("memory.budget", "32MiB")]).await;
     let metrics = Vec::from_iter((100..1000).map(|it| it.to_string())).join(",");
     for index in 0..46 {
         let outcome = broker
@@ -161,11 +149,7 @@ async fn a_view_keeps_as_much_as_its_topic_under_new_defaults() {
         broker.controller().alter_topic("short", set("retention.bytes", "5"), false).await.unwrap();
         for (default, expected) in [("100", Some(300)), ("200", Some(600)), ("50", Some(600)), ("-1", None)] {
             if restarts {
-                let mut settings = BrokerSettings::default();
-                settings.apply(name, default).unwrap();
-                let storage = Arc::new(MemoryStorage::of(broker.storage()).restart());
-                let next = Broker::start(storage, settings, broker.clock().clone(), broker.random().clone());
-                broker = Arc::new(next.await.unwrap());
+                broker = restart(&broker, &[(name, default)]).await;
             } else {
                 broker.controller().alter_broker(Brokers::All, set(name, default), false).await.unwrap();
             }

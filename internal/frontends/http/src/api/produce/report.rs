@@ -28,7 +28,7 @@ impl Reporter {
         let mut refused = Refused::new(&self.topic, reason, count as u64);
         // Many programs create their topic after this answer.
         refused.is_retried |= reason == RefusedFor::Topic;
-        self.broker.report_refused(refused, &why);
+        self.broker.refused().report_refused(refused, &why);
     }
 
     /// Reports one record, and returns its error.

@@ -39,14 +39,14 @@ pub(super) struct Scrape {
 
 impl Scrape {
     pub(super) fn new(broker: &Arc<Broker>, lines: Lines) -> Self {
-        let (topics, view) = (broker.topics(), broker.view());
+        let (topics, view) = (broker.topics(), broker.ownership().view());
         Self { out: Exposition::default(), broker: broker.clone(), topics, view, lines }
     }
 
     /// Whether this broker reports the figures of the whole cluster.
     pub(super) fn is_controller(&self) -> bool {
         let me = self.broker.settings().node_id;
-        self.broker.is_in_touch() && self.view.nodes.first().is_some_and(|node| node.id == me)
+        self.broker.ownership().is_in_touch() && self.view.nodes.first().is_some_and(|node| node.id == me)
     }
 
     /// Writes a sample, and waits if the client is behind.
@@ -63,7 +63,10 @@ impl Scrape {
     pub(super) async fn partitions(&mut self, gauges: &[PartitionGauge]) {
         let (topics, brokers, leader) =
             (self.topics.clone(), self.view.nodes.len(), self.broker.settings().node_id);
-        let zones = self.broker.reading_zones(self.view.nodes.iter().map(|it| (it.id, it.zone.as_deref())));
+        let zones = self
+            .broker
+            .ownership()
+            .reading_zones(self.view.nodes.iter().map(|it| (it.id, it.zone.as_deref())));
         let (_, least_replicas) = zones.unwrap_or_default();
         for (name, help, value) in gauges {
             self.out.gauge(name, help);
@@ -72,7 +75,7 @@ impl Scrape {
                     ClusterView::shown_replicas(topic.replicas, brokers).max(least_replicas) as i64;
                 for (index, log) in topic.partitions.iter().enumerate() {
                     let bounds = log.bounds();
-                    if bounds.high_watermark.0 < 0 || !self.broker.leads(log) {
+                    if bounds.high_watermark.0 < 0 || !self.broker.ownership().leads(log) {
                         continue;
                     }
                     let partition =

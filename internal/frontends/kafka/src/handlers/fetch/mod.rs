@@ -8,7 +8,7 @@
 //!
 //! In a cluster, [a broker in the client's zone](super::following) may serve it in place of the leader.
 //!
-//! The path of a fetch: `answer` finds the logs, `read_when_ready` waits, `read` shares the room of the response among the
+//! The path of a fetch: `answer` finds the logs, `read_when_ready` waits, `read` shares the space of the response among the
 //! partitions, and `read_one` calls the engine's [`read_stored`].
 
 use std::{collections::HashSet, rc::Rc, sync::Arc, time::Duration};
@@ -118,8 +118,10 @@ async fn answer(context: Context, call: Call, mut request: FetchRequest) -> Resu
     // A negative value from the client means 0.
     let mut wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let broker = context.broker();
-    if let Some(log) = slots.iter().flat_map(|slot| &slot.log).find(|log| broker.needs_refresh(log)) {
-        Box::pin(broker.refresh(log)).await;
+    if let Some(log) =
+        slots.iter().flat_map(|slot| &slot.log).find(|log| broker.offsets_topic().needs_refresh(log))
+    {
+        Box::pin(broker.offsets_topic().refresh(log)).await;
         wait = wait.min(REFRESH_INTERVAL);
     }
     let deadline = Instant::now() + wait;
@@ -273,7 +275,8 @@ async fn assign_roles(context: &Context, call: Call, rack: &str, fetching: &Fetc
     }
     // Clients believe only the leader that an offset is out of range.
     let movable = slots.iter().zip(offsets()).map(|(slot, offset)| {
-        let log = slot.log.as_ref().ok().filter(|log| !context.broker().needs_refresh(log))?;
+        let log =
+            slot.log.as_ref().ok().filter(|log| !context.broker().offsets_topic().needs_refresh(log))?;
         let bounds = log.bounds();
         (bounds.log_start..=bounds.high_watermark).contains(&offset).then(|| (log.id(), slot.replicas))
     });
@@ -314,7 +317,7 @@ async fn read(
 ) {
     let most = context.broker().settings().fetch_max_bytes as usize;
     let quota = context.fetch_quota().unwrap_or(usize::MAX);
-    let mut room = usize::try_from(request.max_bytes).unwrap_or(0).min(most).min(quota);
+    let mut space = usize::try_from(request.max_bytes).unwrap_or(0).min(most).min(quota);
     let mut at_least_one = quota > 0;
     let storage = context.broker().capabilities();
     let has_read_enough = read_limit(context);
@@ -322,12 +325,12 @@ async fn read(
     let mut prepared = 0;
     for (index, wanted) in fetching.partitions.iter().enumerate() {
         if !at_least_one && has_read_enough() {
-            room = 0;
+            space = 0;
         }
         prepared = prepared.max(index + 1);
-        while prepared < slots.len().min(index + storage.reads_at_once) && room > 0 {
+        while prepared < slots.len().min(index + storage.reads_at_once) && space > 0 {
             if let (true, Ok(log)) = (slots[prepared].stale, &slots[prepared].log) {
-                log.prepare_read(read_request(&fetching.partitions[prepared].from, room, false));
+                log.prepare_read(read_request(&fetching.partitions[prepared].from, space, false));
             }
             prepared += 1;
         }
@@ -336,7 +339,7 @@ async fn read(
             let (from, epoch) = (&wanted.from, role.epoch());
             slot.result = match diverging(log, epoch, from) {
                 Ok(None) => {
-                    let asked = read_request(from, room, at_least_one);
+                    let asked = read_request(from, space, at_least_one);
                     let asked = ReadRequest { offset: slot.skipped_to.unwrap_or(asked.offset), ..asked };
                     read_one(context, readable, isolation(request.isolation_level), log, asked).await
                 }
@@ -357,7 +360,7 @@ async fn read(
             }
             slot.stale = false;
         }
-        room = room.saturating_sub(slot.result.bytes);
+        space = space.saturating_sub(slot.result.bytes);
         at_least_one &= slot.result.bytes == 0;
     }
 }
@@ -369,8 +372,8 @@ pub(super) fn read_limit(context: &Context) -> impl Fn() -> bool {
     move || end.is_some_and(|end| Instant::now() >= end || context.memory.are_responses_short())
 }
 
-fn read_request(from: &FetchPartition, room: usize, at_least_one: bool) -> ReadRequest {
-    let max_bytes = usize::try_from(from.partition_max_bytes).unwrap_or(0).min(room);
+fn read_request(from: &FetchPartition, space: usize, at_least_one: bool) -> ReadRequest {
+    let max_bytes = usize::try_from(from.partition_max_bytes).unwrap_or(0).min(space);
     ReadRequest { at_least_one, ..ReadRequest::new(Offset(from.fetch_offset), max_bytes) }
 }
 

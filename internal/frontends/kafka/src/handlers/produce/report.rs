@@ -85,9 +85,9 @@ fn report_refusal(context: &Context, acks: i16, topic: &Started, offered: Offere
     let mut refused = Refused::new(&topic.name, reason, offered.records.into());
     let is_probe = context.session.connection.names.lock().client_id.as_deref() == Some(PROBE_CLIENT);
     match refusal.code {
-        _ if is_probe => return context.broker().count_refused(refused),
+        _ if is_probe => return context.broker().refused().count_refused(refused),
         // Only a deleted topic has an unknown id. The client asks for the new one.
-        ErrorCode::UNKNOWN_TOPIC_ID => return context.broker().count_refused(refused),
+        ErrorCode::UNKNOWN_TOPIC_ID => return context.broker().refused().count_refused(refused),
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => refused.is_retried = true,
         ErrorCode::MESSAGE_TOO_LARGE => {
             refused.is_retried = acks != 0 && offered.records > 1 && context.splits_batches()
@@ -101,7 +101,7 @@ fn report_refusal(context: &Context, acks: i16, topic: &Started, offered: Offere
 fn report(broker: &Broker, id: Uuid, refused: Refused<'_>, why: &dyn Display) {
     let topics = broker.topics();
     let topic = topics.with_id(TopicId(id.into())).map_or(refused.topic, |it| &it.name);
-    broker.report_refused(Refused { topic, ..refused }, why);
+    broker.refused().report_refused(Refused { topic, ..refused }, why);
 }
 
 /// Every batch passes here, so this reads only two fields of its header.

@@ -61,7 +61,12 @@ pub(super) async fn lock(
                 .filter_map(move |it| Some((&**topic, it.index, transactional_header(it)?)))
         })
     };
-    match context.broker().lock_for_batches(id, sender, call.version >= JOINS_FROM, batches).await {
+    match context
+        .broker()
+        .transactions()
+        .lock_for_batches(id, sender, call.version >= JOINS_FROM, batches)
+        .await
+    {
         Ok(lock) => Ok(Ok(lock)),
         Err(BatchesError::Refused(error)) => Ok(Err(refusal(call, error))),
         Err(BatchesError::Resend(error)) => Err(RequestError::Resend(error.to_string())),

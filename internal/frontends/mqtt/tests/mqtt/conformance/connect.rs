@@ -171,7 +171,7 @@ fn a_will_does_not_pass_to_the_next_connection() {
 fn a_will_that_cannot_be_stored_is_refused() {
     let broker = start(&setup(&[]));
     let limit = SettingChanges::All(vec![("max.message.bytes".into(), Some("1000".into()))]);
-    block_on(broker.broker().alter_topic("mqtt", limit, false)).unwrap();
+    block_on(broker.broker().controller().alter_topic("mqtt", limit, false)).unwrap();
     let hello = Hello { will: Some(Message::new("a", [0; 2000], 1)), ..Hello::new("c") };
     assert_eq!(Client::dial(broker.mqtt_address(), &hello).code(), 0x97);
 }

@@ -1,0 +1,62 @@
+//! Runs the measurements, regularly and on request.
+
+use std::{sync::Arc, time::Duration};
+
+use ottla_lean::boxed;
+use ottla_storage::conditions::Conditions;
+
+use super::{Monitor, damage, disk, limits, precautions, queues};
+use crate::metrics::Metrics;
+
+/// The time between two measurements that need the disk or the database.
+const STORAGE_INTERVAL: Duration = Duration::from_secs(60);
+
+impl Monitor {
+    /// Adds the server's own measurements, which must not wait. Only the first call has an effect.
+    pub fn measure_also(&self, measure: fn(&Conditions, &Metrics)) {
+        let _ = self.of_server.set(measure);
+    }
+
+    /// Keeps the table current, so that the log gets the start and the end of each case without a reader. It never returns.
+    #[boxed]
+    pub async fn keep_conditions(self: Arc<Self>) {
+        let mut storage_at = self.env.clock.monotonic() + STORAGE_INTERVAL;
+        loop {
+            self.env.metrics.timer.due.notified().await;
+            let now = self.env.clock.monotonic();
+            if now >= storage_at {
+                storage_at = now + STORAGE_INTERVAL;
+                self.measure().await;
+            } else {
+                self.measure_in_memory();
+            }
+            // Reading the table ends the cases that have expired.
+            self.env.conditions.all();
+        }
+    }
+
+    /// Repeats all measurements. If the disk or the database does not answer in two seconds, their conditions become unknown.
+    #[boxed]
+    pub async fn measure(&self) {
+        tokio::join!(disk::measure(self), queues::measure_waiting(self));
+        precautions::measure(self);
+        self.measure_in_memory();
+    }
+
+    /// Ends the conditions whose end only the logs show. Call it before reading the table.
+    pub fn review_failures(&self) {
+        self.refused.review_refused();
+        self.transactions.review_hanging_transactions();
+    }
+
+    fn measure_in_memory(&self) {
+        self.env.storage.measure_conditions();
+        self.review_failures();
+        damage::measure(self);
+        limits::measure(self);
+        queues::measure(self);
+        if let Some(measure) = self.of_server.get() {
+            measure(&self.env.conditions, &self.env.metrics);
+        }
+    }
+}
