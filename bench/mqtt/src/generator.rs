@@ -49,7 +49,7 @@ impl Generator {
     pub fn run(&mut self, duration: Duration) -> Result<()> {
         let (mut events, mut buffer) = (Events::with_capacity(1024), vec![0; 64 << 10]);
         let (end, mut last_progress) = (Instant::now() + duration, Instant::now());
-        // The publishers with room in their window, in the order in which they got it.
+        // The publishers with space in their window, in the order in which they got it.
         let mut ready: std::collections::VecDeque<_> = (0..self.publishers.len()).collect();
         loop {
             system::check_interrupt()?;
@@ -61,16 +61,16 @@ impl Generator {
                 .max()
                 .unwrap_or(0);
             if now < end {
-                let mut room = if self.subscribers.is_empty() { u64::MAX } else { self.lag_max - lag };
-                while room > 0
+                let mut space = if self.subscribers.is_empty() { u64::MAX } else { self.lag_max - lag };
+                while space > 0
                     && let Some(index) = ready.pop_front()
                 {
                     let publisher = &mut self.publishers[index];
                     let free = self.in_flight - publisher.pending();
-                    let count = free.min(room);
+                    let count = free.min(space);
                     publisher.publish(index, count)?;
                     self.sent += count;
-                    room -= count;
+                    space -= count;
                     if count < free {
                         ready.push_front(index);
                     }

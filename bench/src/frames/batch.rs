@@ -41,18 +41,18 @@ impl Batch {
     /// If there is no space for a record.
     pub fn filled(total: usize, value_len: usize, now_ms: i64) -> Batch {
         assert!((64..=4000).contains(&value_len), "value length {value_len} is out of range");
-        let room = total - BATCH_HEADER;
+        let space = total - BATCH_HEADER;
         let mut noise = Noise::new();
-        let mut records = Vec::with_capacity(room);
+        let mut records = Vec::with_capacity(space);
         let mut count = 0;
         // The fixed fields of a record take at most 16 bytes, so this leaves space for one or two records.
-        while records.len() + 2 * (value_len + 16) <= room {
+        while records.len() + 2 * (value_len + 16) <= space {
             put_record(&mut records, count, value_len, &mut noise);
             count += 1;
         }
-        let last = (1..=room - records.len())
+        let last = (1..=space - records.len())
             .rev()
-            .find(|&len| records.len() + record_len(count, len) == room)
+            .find(|&len| records.len() + record_len(count, len) == space)
             .expect("a last record that fills the batch");
         put_record(&mut records, count, last, &mut noise);
         Batch { bytes: seal(&records, count + 1, now_ms), records: count + 1 }

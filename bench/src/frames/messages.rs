@@ -52,12 +52,12 @@ pub struct MessageSet {
 }
 
 impl MessageSet {
-    /// As many messages as fit into `room` bytes, with values of [`VALUE_LEN`] bytes.
-    pub fn filled(room: usize, now_ms: i64) -> MessageSet {
-        let messages = (room / MESSAGE_LEN) as i64;
+    /// As many messages as fit into `space` bytes, with values of [`VALUE_LEN`] bytes.
+    pub fn filled(space: usize, now_ms: i64) -> MessageSet {
+        let messages = (space / MESSAGE_LEN) as i64;
         let mut noise = Noise::new();
         let mut digit = || b"0123456789abcdef"[usize::from(noise.next() % 16)];
-        let mut w = Writer { out: Vec::with_capacity(room) };
+        let mut w = Writer { out: Vec::with_capacity(space) };
         for offset in 0..messages {
             let value = LINE.map(|byte| if byte == b'?' { digit() } else { byte });
             put_message(&mut w, offset, PLAIN, now_ms, &value);

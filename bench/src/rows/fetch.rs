@@ -45,11 +45,11 @@ struct Reads {
     /// Whether a connection starts again after its last partition.
     endless: bool,
     verify: bool,
-    places: Vec<Place>,
+    positions: Vec<Position>,
 }
 
 /// The position of a connection.
-struct Place {
+struct Position {
     partition: i32,
     last_partition: i32,
     first_partition: i32,
@@ -59,8 +59,8 @@ struct Place {
 impl Reads {
     fn new(filled: &Filled, connections: i32, endless: bool, verify: bool) -> Reads {
         let share = PARTITIONS / connections;
-        let places = (0..connections)
-            .map(|connection| Place {
+        let positions = (0..connections)
+            .map(|connection| Position {
                 partition: connection * share,
                 first_partition: connection * share,
                 last_partition: (connection + 1) * share - 1,
@@ -74,7 +74,7 @@ impl Reads {
             end_offset: filled.end_offset,
             endless,
             verify,
-            places,
+            positions,
         }
     }
 }
@@ -85,25 +85,25 @@ impl Work for Reads {
     }
 
     fn prepare(&mut self, connection: usize, sequence: u64, head: &mut [u8]) -> bool {
-        let place = &mut self.places[connection];
-        if place.offset >= self.end_offset {
-            if place.partition < place.last_partition {
-                place.partition += 1;
+        let position = &mut self.positions[connection];
+        if position.offset >= self.end_offset {
+            if position.partition < position.last_partition {
+                position.partition += 1;
             } else if self.endless {
-                place.partition = place.first_partition;
+                position.partition = position.first_partition;
             } else {
                 return false;
             }
-            place.offset = 0;
+            position.offset = 0;
         }
-        self.template.patch(head, sequence as i32, place.partition);
-        self.template.patch_offset(head, place.offset);
+        self.template.patch(head, sequence as i32, position.partition);
+        self.template.patch_offset(head, position.offset);
         true
     }
 
     fn check(&mut self, connection: usize, _sequence: u64, seen: &[u8]) -> std::result::Result<u64, String> {
-        let place = &mut self.places[connection];
-        let (partition, offset) = (place.partition, place.offset);
+        let position = &mut self.positions[connection];
+        let (partition, offset) = (position.partition, position.offset);
         let wrong = |what: String| format!("fetch of partition {partition} at offset {offset}: {what}");
         let fetched = frames::read_fetched(seen).map_err(|error| wrong(error.to_string()))?;
         if fetched.error_code != frames::NONE {
@@ -130,11 +130,11 @@ impl Work for Reads {
                 ));
             }
         }
-        place.offset += whole as i64 * self.batch_records;
-        if place.offset > self.end_offset {
+        position.offset += whole as i64 * self.batch_records;
+        if position.offset > self.end_offset {
             return Err(format!(
                 "partition {partition} returned records up to offset {}, which is after its end",
-                place.offset
+                position.offset
             ));
         }
         Ok(whole * self.batch_bytes)
@@ -248,7 +248,7 @@ pub fn fill(context: &Context, broker: &mut Broker, name: &str, bytes: u64) -> R
 }
 
 fn fetch(context: &Context, broker: &Broker, reads: Reads, until: Until) -> Result<(Outcome, Used)> {
-    let connections = reads.places.len();
+    let connections = reads.positions.len();
     load(context, broker, connections, 1, reads, until)
 }
 
@@ -290,9 +290,9 @@ mod tests {
             if !reads.prepare(1, sequence, &mut head) {
                 break;
             }
-            let place = &mut reads.places[1];
-            seen.push((place.partition, place.offset));
-            place.offset += 10;
+            let position = &mut reads.positions[1];
+            seen.push((position.partition, position.offset));
+            position.offset += 10;
         }
         seen
     }

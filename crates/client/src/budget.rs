@@ -13,7 +13,7 @@ use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::lanes::{Lane, Lanes};
+use crate::accounts::{Account, Accounts};
 
 /// The memory budget of a client, in bytes.
 #[derive(Debug)]
@@ -21,19 +21,19 @@ pub(crate) struct Budget {
     total: usize,
     parts: Mutex<Parts>,
     /// Notified when fetches may reserve more.
-    room_to_fetch: Notify,
+    space_to_fetch: Notify,
 }
 
 #[derive(Debug)]
 struct Parts {
     producers: usize,
     consumers: usize,
-    lanes: Lanes,
+    accounts: Accounts,
     fetched: usize,
     /// The number of large batches that wait for space. No other fetch may reserve memory while there is one.
     claims: usize,
-    /// The senders that wait for space, by lane and in order of arrival.
-    waiting: SortedMap<Lane, SortedMap<Ticket, Waiting>>,
+    /// The senders that wait for space, by account and in order of arrival.
+    waiting: SortedMap<Account, SortedMap<Ticket, Waiting>>,
     last_ticket: u64,
     /// Incremented when all waiting senders should try again.
     rounds: u64,
@@ -60,16 +60,16 @@ impl Parts {
     /// Updates the limit for producers.
     fn share(&mut self, total: usize) {
         let part = Self::part(total, self.consumers);
-        self.lanes.set_total(part.min(total.saturating_sub(self.fetched)));
+        self.accounts.set_total(part.min(total.saturating_sub(self.fetched)));
     }
 
-    /// The wakers to call now: the first sender of each lane, if its bytes fit.
+    /// The wakers to call now: the first sender of each account, if its bytes fit.
     fn ready(&mut self) -> Vec<Waker> {
-        let Self { lanes, waiting, .. } = self;
-        let first = |(lane, waiting): (&Lane, &mut SortedMap<Ticket, Waiting>)| {
+        let Self { accounts, waiting, .. } = self;
+        let first = |(account, waiting): (&Account, &mut SortedMap<Ticket, Waiting>)| {
             let mut first = waiting.first_entry()?;
             let Waiting { bytes, batch, waker } = first.get_mut();
-            if lanes.may_take(*lane, *bytes, *batch) { waker.take() } else { None }
+            if accounts.may_take(*account, *bytes, *batch) { waker.take() } else { None }
         };
         waiting.iter_mut().filter_map(first).collect()
     }
@@ -89,18 +89,18 @@ impl Ready {
 impl Budget {
     /// A budget of `total` bytes.
     pub(crate) fn new(total: usize) -> Self {
-        let (lanes, waiting) = (Lanes::new(total), SortedMap::new());
+        let (accounts, waiting) = (Accounts::new(total), SortedMap::new());
         let parts = Parts {
             producers: 0,
             consumers: 0,
-            lanes,
+            accounts,
             fetched: 0,
             claims: 0,
             waiting,
             last_ticket: 0,
             rounds: 0,
         };
-        Self { total, parts: Mutex::new(parts), room_to_fetch: Notify::new() }
+        Self { total, parts: Mutex::new(parts), space_to_fetch: Notify::new() }
     }
 
     /// Registers a producer.
@@ -123,7 +123,7 @@ impl Budget {
     }
 
     /// Applies a change that frees memory, and finds out whom to wake.
-    fn more_room(&self, change: impl FnOnce(&mut Parts)) -> Ready {
+    fn more_space(&self, change: impl FnOnce(&mut Parts)) -> Ready {
         let mut parts = self.parts.lock();
         change(&mut parts);
         parts.share(self.total);
@@ -131,7 +131,7 @@ impl Budget {
         let fetchers = parts.consumers > 0;
         drop(parts);
         if fetchers {
-            self.room_to_fetch.notify_waiters();
+            self.space_to_fetch.notify_waiters();
         }
         Ready(ready)
     }
@@ -144,131 +144,131 @@ pub(crate) struct Producing {
 }
 
 impl Producing {
-    /// Takes bytes for a lane if they fit and no earlier sender waits for that lane.
+    /// Takes bytes for an account if they fit and no earlier sender waits for that account.
     #[must_use]
-    pub(crate) fn try_take(&self, lane: Lane, bytes: usize, batch: usize) -> bool {
+    pub(crate) fn try_take(&self, account: Account, bytes: usize, batch: usize) -> bool {
         let mut parts = self.budget.parts.lock();
-        (parts.waiting.is_empty() || !parts.waiting.contains_key(&lane))
-            && parts.lanes.try_take(lane, bytes, batch)
+        (parts.waiting.is_empty() || !parts.waiting.contains_key(&account))
+            && parts.accounts.try_take(account, bytes, batch)
     }
 
-    /// Takes bytes for a lane without checking the limits.
-    pub(crate) fn take(&self, lane: Lane, bytes: usize) {
-        self.budget.parts.lock().lanes.take(lane, bytes);
+    /// Takes bytes for an account without checking the limits.
+    pub(crate) fn take(&self, account: Account, bytes: usize) {
+        self.budget.parts.lock().accounts.take(account, bytes);
     }
 
     /// Reports the current number of brokers in the cluster.
     pub(crate) fn set_brokers(&self, brokers: usize) {
-        self.budget.parts.lock().lanes.set_brokers(brokers);
+        self.budget.parts.lock().accounts.set_brokers(brokers);
     }
 
-    /// Returns bytes of a lane to the budget.
-    pub(crate) fn give_back(&self, lane: Lane, bytes: usize) -> Ready {
-        self.budget.more_room(|parts| parts.lanes.give_back(lane, bytes))
+    /// Returns bytes of an account to the budget.
+    pub(crate) fn give_back(&self, account: Account, bytes: usize) -> Ready {
+        self.budget.more_space(|parts| parts.accounts.give_back(account, bytes))
     }
 
-    /// Moves the bytes of a partition to the lane of its new leader.
-    pub(crate) fn move_bytes(&self, from: Lane, to: Lane, bytes: usize) -> Ready {
-        self.budget.more_room(|parts| parts.lanes.move_bytes(from, to, bytes))
+    /// Moves the bytes of a partition to the account of its new leader.
+    pub(crate) fn move_bytes(&self, from: Account, to: Account, bytes: usize) -> Ready {
+        self.budget.more_space(|parts| parts.accounts.move_bytes(from, to, bytes))
     }
 
-    /// Whether a lane could ever take this many bytes. If not, the caller should not wait.
+    /// Whether an account could ever take this many bytes. If not, the caller should not wait.
     pub(crate) fn could_take(&self, bytes: usize, batch: usize) -> bool {
-        self.budget.parts.lock().lanes.could_take(bytes, batch)
+        self.budget.parts.lock().accounts.could_take(bytes, batch)
     }
 
     /// The bytes that all producers hold.
     #[cfg(test)]
     pub(crate) fn held(&self) -> usize {
-        self.budget.parts.lock().lanes.held_by_all()
+        self.budget.parts.lock().accounts.held_by_all()
     }
 }
 
 impl Drop for Producing {
     fn drop(&mut self) {
-        self.budget.more_room(|parts| parts.producers -= 1).wake();
+        self.budget.more_space(|parts| parts.producers -= 1).wake();
     }
 }
 
-/// A place in the queue for space in a lane. Dropping it lets the next sender proceed.
+/// A ticket in the queue for space in an account. Dropping it lets the next sender proceed.
 #[derive(Debug)]
-pub(crate) struct QueuePlace {
+pub(crate) struct QueueTicket {
     budget: Arc<Budget>,
     ticket: Ticket,
-    lane: Lane,
+    account: Account,
     /// The value of `rounds` when this sender last tried.
     round: u64,
 }
 
-impl QueuePlace {
-    /// Joins the queue of a lane, at its end.
-    pub(crate) fn behind_all(producing: &Producing, lane: Lane, bytes: usize, batch: usize) -> Self {
+impl QueueTicket {
+    /// Joins the queue of an account, at its end.
+    pub(crate) fn behind_all(producing: &Producing, account: Account, bytes: usize, batch: usize) -> Self {
         let budget = producing.budget.clone();
         let mut parts = budget.parts.lock();
         parts.last_ticket += 1;
         let ticket = Ticket(parts.last_ticket);
         let waiting = Waiting { bytes, batch, waker: None };
-        parts.waiting.entry(lane).or_default().insert(ticket, waiting);
+        parts.waiting.entry(account).or_default().insert(ticket, waiting);
         let round = parts.rounds;
         drop(parts);
-        Self { budget, ticket, lane, round }
+        Self { budget, ticket, account, round }
     }
 
-    /// Takes bytes for a lane if this sender is first in its queue and they fit. Otherwise it keeps waiting.
-    /// If the record now belongs to another lane, it moves to that lane's queue.
+    /// Takes bytes for an account if this sender is first in its queue and they fit. Otherwise it keeps waiting.
+    /// If the record now belongs to another account, it moves to that account's queue.
     #[must_use]
-    pub(crate) fn try_take(&mut self, lane: Lane, bytes: usize, batch: usize) -> bool {
+    pub(crate) fn try_take(&mut self, account: Account, bytes: usize, batch: usize) -> bool {
         let mut parts = self.budget.parts.lock();
-        if lane != self.lane {
+        if account != self.account {
             self.leave(&mut parts);
-            self.lane = lane;
+            self.account = account;
         }
-        let Parts { lanes, waiting, .. } = &mut *parts;
-        let of_lane = waiting.entry(lane).or_default();
-        of_lane.insert(self.ticket, Waiting { bytes, batch, waker: None });
-        let is_first = of_lane.keys().next() == Some(&self.ticket);
-        is_first && lanes.try_take(lane, bytes, batch)
+        let Parts { accounts, waiting, .. } = &mut *parts;
+        let of_account = waiting.entry(account).or_default();
+        of_account.insert(self.ticket, Waiting { bytes, batch, waker: None });
+        let is_first = of_account.keys().next() == Some(&self.ticket);
+        is_first && accounts.try_take(account, bytes, batch)
     }
 
     /// Ready when `try_take` may succeed.
     pub(crate) fn poll_turn(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let mut parts = self.budget.parts.lock();
-        let Parts { lanes, waiting, rounds, .. } = &mut *parts;
+        let Parts { accounts, waiting, rounds, .. } = &mut *parts;
         if std::mem::replace(&mut self.round, *rounds) != *rounds {
             return Poll::Ready(());
         }
-        let Some(of_lane) = waiting.get_mut(&self.lane) else { return Poll::Ready(()) };
-        let is_first = of_lane.keys().next() == Some(&self.ticket);
-        let Some(mine) = of_lane.get_mut(&self.ticket) else { return Poll::Ready(()) };
-        if is_first && lanes.may_take(self.lane, mine.bytes, mine.batch) {
+        let Some(of_account) = waiting.get_mut(&self.account) else { return Poll::Ready(()) };
+        let is_first = of_account.keys().next() == Some(&self.ticket);
+        let Some(mine) = of_account.get_mut(&self.ticket) else { return Poll::Ready(()) };
+        if is_first && accounts.may_take(self.account, mine.bytes, mine.batch) {
             return Poll::Ready(());
         }
         mine.waker = Some(context.waker().clone());
         Poll::Pending
     }
 
-    /// Wakes all waiting senders, because their records may now belong to other lanes.
+    /// Wakes all waiting senders, because their records may now belong to other accounts.
     pub(crate) fn try_all_again(producing: &Producing) -> Ready {
         let mut parts = producing.budget.parts.lock();
         parts.rounds += 1;
-        let waiting = parts.waiting.values_mut().flat_map(|of_lane| of_lane.values_mut());
+        let waiting = parts.waiting.values_mut().flat_map(|of_account| of_account.values_mut());
         Ready(waiting.filter_map(|waiting| waiting.waker.take()).collect())
     }
 
     fn leave(&self, parts: &mut Parts) {
-        if let Some(of_lane) = parts.waiting.get_mut(&self.lane) {
-            of_lane.remove(&self.ticket);
-            if of_lane.is_empty() {
-                parts.waiting.remove(&self.lane);
+        if let Some(of_account) = parts.waiting.get_mut(&self.account) {
+            of_account.remove(&self.ticket);
+            if of_account.is_empty() {
+                parts.waiting.remove(&self.account);
             }
         }
     }
 }
 
-impl Drop for QueuePlace {
+impl Drop for QueueTicket {
     fn drop(&mut self) {
         let budget = self.budget.clone();
-        budget.more_room(|parts| self.leave(parts)).wake();
+        budget.more_space(|parts| self.leave(parts)).wake();
     }
 }
 
@@ -295,7 +295,7 @@ impl Consuming {
         let budget = &self.budget;
         let part = Parts::part(budget.total, parts.producers);
         let free =
-            part.min(budget.total.saturating_sub(parts.lanes.held_by_all())).saturating_sub(parts.fetched);
+            part.min(budget.total.saturating_sub(parts.accounts.held_by_all())).saturating_sub(parts.fetched);
         if least > free {
             return None;
         }
@@ -307,7 +307,7 @@ impl Consuming {
 
     /// Like `try_reserve_for_fetch`, but waits until there is space.
     pub(crate) async fn reserve_for_fetch(&self, least: usize, most: usize) -> Reservation {
-        self.when_there_is_room(|| self.try_reserve_for_fetch(least, most)).await
+        self.when_there_is_space(|| self.try_reserve_for_fetch(least, most)).await
     }
 
     /// Reserves bytes for a batch that is larger than the free part of the budget. No fetch can reserve
@@ -315,17 +315,17 @@ impl Consuming {
     /// forever.
     pub(crate) async fn claim(&self, bytes: usize) -> Reservation {
         let _claim = Claim::of(&self.budget);
-        self.when_there_is_room(|| self.try_reserve(bytes)).await
+        self.when_there_is_space(|| self.try_reserve(bytes)).await
     }
 
-    async fn when_there_is_room(&self, reserve: impl Fn() -> Option<Reservation>) -> Reservation {
+    async fn when_there_is_space(&self, reserve: impl Fn() -> Option<Reservation>) -> Reservation {
         loop {
-            let mut room = std::pin::pin!(self.budget.room_to_fetch.notified());
-            room.as_mut().enable();
+            let mut space = std::pin::pin!(self.budget.space_to_fetch.notified());
+            space.as_mut().enable();
             if let Some(reservation) = reserve() {
                 return reservation;
             }
-            room.await;
+            space.await;
         }
     }
 
@@ -355,13 +355,13 @@ impl<'a> Claim<'a> {
 
 impl Drop for Claim<'_> {
     fn drop(&mut self) {
-        self.budget.more_room(|parts| parts.claims -= 1).wake();
+        self.budget.more_space(|parts| parts.claims -= 1).wake();
     }
 }
 
 impl Drop for Consuming {
     fn drop(&mut self) {
-        self.budget.more_room(|parts| parts.consumers -= 1).wake();
+        self.budget.more_space(|parts| parts.consumers -= 1).wake();
     }
 }
 
@@ -386,7 +386,7 @@ impl Reservation {
     /// Shrinks or grows to `bytes`, also beyond the budget. Other reservations then wait until the excess is returned.
     pub(crate) fn resize(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
-        self.budget.more_room(|parts| parts.fetched = parts.fetched - before + bytes).wake();
+        self.budget.more_space(|parts| parts.fetched = parts.fetched - before + bytes).wake();
     }
 
     /// Moves `bytes` into a new reservation, or all of them if there are fewer.
@@ -405,7 +405,7 @@ impl Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            self.budget.more_room(|parts| parts.fetched -= self.bytes).wake();
+            self.budget.more_space(|parts| parts.fetched -= self.bytes).wake();
         }
     }
 }
@@ -419,7 +419,7 @@ mod tests {
 
     use super::*;
 
-    const LANE: Lane = Lane::Broker(1);
+    const ACCOUNT: Account = Account::Broker(1);
 
     #[derive(Default)]
     struct Woken(AtomicUsize);
@@ -437,13 +437,13 @@ mod tests {
         let all = consuming.try_reserve(900).unwrap();
         let producing = budget.producing();
         assert_eq!(consuming.most(), 500);
-        assert!(!producing.try_take(LANE, 101, 0), "only half is left beside a consumer");
-        assert!(producing.try_take(LANE, 50, 0));
+        assert!(!producing.try_take(ACCOUNT, 101, 0), "only half is left beside a consumer");
+        assert!(producing.try_take(ACCOUNT, 50, 0));
         assert!(consuming.try_reserve(1).is_none());
         drop(all);
-        assert!(consuming.try_reserve(501).is_none() && !producing.try_take(LANE, 401, 0));
+        assert!(consuming.try_reserve(501).is_none() && !producing.try_take(ACCOUNT, 401, 0));
         let _half = consuming.try_reserve(500).unwrap();
-        assert!(producing.try_take(Lane::NoLeader, 225, 0));
+        assert!(producing.try_take(Account::NoLeader, 225, 0));
         drop(producing);
         assert_eq!(consuming.most(), 1000);
     }
@@ -493,47 +493,47 @@ mod tests {
     }
 
     #[test]
-    fn senders_in_a_lane_get_memory_in_order_of_arrival() {
+    fn senders_in_an_account_get_memory_in_order_of_arrival() {
         let budget = Arc::new(Budget::new(100));
         let producing = budget.producing();
-        assert!(producing.try_take(LANE, 80, 100));
+        assert!(producing.try_take(ACCOUNT, 80, 100));
         let woken = [Arc::new(Woken::default()), Arc::new(Woken::default())];
-        let mut places = [40, 10].map(|bytes| QueuePlace::behind_all(&producing, LANE, bytes, 100));
-        for (place, woken) in places.iter_mut().zip(&woken) {
+        let mut tickets = [40, 10].map(|bytes| QueueTicket::behind_all(&producing, ACCOUNT, bytes, 100));
+        for (ticket, woken) in tickets.iter_mut().zip(&woken) {
             let waker = Waker::from(woken.clone());
-            assert!(place.poll_turn(&mut Context::from_waker(&waker)).is_pending());
+            assert!(ticket.poll_turn(&mut Context::from_waker(&waker)).is_pending());
         }
-        assert!(!producing.try_take(LANE, 1, 100), "others wait");
-        assert!(producing.try_take(Lane::Broker(2), 1, 100), "not for this lane");
-        let _ = producing.give_back(Lane::Broker(2), 1);
+        assert!(!producing.try_take(ACCOUNT, 1, 100), "others wait");
+        assert!(producing.try_take(Account::Broker(2), 1, 100), "not for this lane");
+        let _ = producing.give_back(Account::Broker(2), 1);
         let counts = || woken.each_ref().map(|woken| woken.0.load(Ordering::Relaxed));
-        producing.give_back(LANE, 10).wake();
+        producing.give_back(ACCOUNT, 10).wake();
         assert_eq!(counts(), [0, 0]);
-        producing.give_back(LANE, 10).wake();
+        producing.give_back(ACCOUNT, 10).wake();
         assert_eq!(counts(), [1, 0]);
-        let [mut first, mut second] = places;
-        assert!(!second.try_take(LANE, 10, 100) && first.try_take(LANE, 40, 100));
+        let [mut first, mut second] = tickets;
+        assert!(!second.try_take(ACCOUNT, 10, 100) && first.try_take(ACCOUNT, 40, 100));
         let waker = Waker::from(woken[1].clone());
         assert!(second.poll_turn(&mut Context::from_waker(&waker)).is_pending());
         drop(first);
         assert_eq!(counts(), [1, 0], "there is no room");
-        producing.give_back(LANE, 10).wake();
+        producing.give_back(ACCOUNT, 10).wake();
         assert_eq!(counts(), [1, 1]);
-        assert!(second.try_take(LANE, 10, 100));
+        assert!(second.try_take(ACCOUNT, 10, 100));
     }
 
     #[test]
     fn the_next_sender_is_woken_if_the_first_gives_up() {
         let budget = Arc::new(Budget::new(100));
         let producing = budget.producing();
-        assert!(producing.try_take(LANE, 90, 100));
+        assert!(producing.try_take(ACCOUNT, 90, 100));
         let woken = Arc::new(Woken::default());
-        let first = QueuePlace::behind_all(&producing, LANE, 40, 100);
-        let mut second = QueuePlace::behind_all(&producing, LANE, 10, 100);
+        let first = QueueTicket::behind_all(&producing, ACCOUNT, 40, 100);
+        let mut second = QueueTicket::behind_all(&producing, ACCOUNT, 10, 100);
         let waker = Waker::from(woken.clone());
         assert!(second.poll_turn(&mut Context::from_waker(&waker)).is_pending());
         drop(first);
         assert_eq!(woken.0.load(Ordering::Relaxed), 1);
-        assert!(second.try_take(LANE, 10, 100));
+        assert!(second.try_take(ACCOUNT, 10, 100));
     }
 }

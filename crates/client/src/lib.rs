@@ -55,6 +55,7 @@
 
 #![deny(missing_docs)]
 
+mod accounts;
 pub mod admin;
 pub mod blocking;
 mod budget;
@@ -66,7 +67,6 @@ pub mod error;
 pub mod guide;
 mod jitter;
 pub mod kafka;
-mod lanes;
 mod logging;
 mod metadata;
 pub mod metrics;

@@ -203,7 +203,7 @@ async fn offsets_can_be_changed_and_deleted_only_without_members() {
 }
 
 #[tokio::test]
-async fn a_batch_that_exceeds_the_room_of_a_fetch_loses_no_delivery() {
+async fn a_batch_that_exceeds_the_space_of_a_fetch_loses_no_delivery() {
     let broker = TestBroker::start(&[]);
     let kafka = prepare(client(&broker), 1, &[]).await;
     let record = Record::new("jobs").key(vec![7; 900_000]).value("0");

@@ -3,6 +3,9 @@
 //! The compiler generates a whole B-tree for each type of `BTreeMap`, a whole sort for each comparison, and a whole task
 //! for each spawned future. The replacements behave alike, but generate only a few small functions for each type.
 
+// Modules:
+// - `map` and `set` are the sorted collections, `sort` is the sort, and `task` spawns boxed futures.
+
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 

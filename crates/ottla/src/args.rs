@@ -169,7 +169,7 @@ impl From<HealthArgs> for Flags {
 
 /// The flags that name a cluster, as for `ottla serve`.
 #[derive(Clone, Debug, clap::Args)]
-pub struct ClusterPlace {
+pub struct ClusterLocation {
     /// The cluster's database: postgres://USER:PASSWORD@HOST/DATABASE [default: from the variables and the file]
     #[arg(long, value_name = "URL")]
     cluster: Option<String>,
@@ -184,8 +184,8 @@ pub struct ClusterPlace {
     set: Vec<String>,
 }
 
-impl From<ClusterPlace> for Flags {
-    fn from(ClusterPlace { cluster, bucket, config, set }: ClusterPlace) -> Self {
+impl From<ClusterLocation> for Flags {
+    fn from(ClusterLocation { cluster, bucket, config, set }: ClusterLocation) -> Self {
         Self { cluster, bucket, config, set, ..Self::default() }
     }
 }
@@ -325,7 +325,7 @@ pub enum ClusterCommand {
     /// Check that every record that the database names is stored. Brokers may be running.
     Check {
         #[command(flatten)]
-        place: ClusterPlace,
+        location: ClusterLocation,
         /// Also download all records and check their CRCs
         #[arg(long)]
         records: bool,
@@ -335,12 +335,12 @@ pub enum ClusterCommand {
         /// The data directory
         dir: PathBuf,
         #[command(flatten)]
-        place: ClusterPlace,
+        location: ClusterLocation,
     },
     /// Move the records of a cluster from its database into a bucket. Run it while the brokers run, and again when they have stopped.
     Move {
         #[command(flatten)]
-        place: ClusterPlace,
+        location: ClusterLocation,
     },
 }
 

@@ -2,6 +2,12 @@
 //!
 //! A release does not optimise this crate, and an `async fn` is compiled in the crate that polls it. So functions of other
 //! crates that start tasks or read much data return boxed futures. `docs/internals/build.md` has the details.
+//!
+//! Modules:
+//! - `args` has the flags. `serve`, `temporary`, `init`, `storage`, `repair`, `cluster`, `user`, `gateway` and `health` are
+//!   commands.
+//! - `service` handles signals and systemd. `log` and `output` write the log, and `start_output` the lines of a start.
+//! - `glibc` and `program_pages` keep the process small.
 
 mod args;
 mod causes;

@@ -26,7 +26,7 @@ pub static STDERR: Output = Output::new(libc::STDERR_FILENO);
 pub const PATIENCE: Duration = Duration::from_millis(100);
 /// How long the end of the process waits for each reader.
 pub const EXIT_PATIENCE: Duration = Duration::from_secs(3);
-/// The room for ordinary lines. Important lines have as much again.
+/// The space for ordinary lines. Important lines have as much again.
 const QUEUE_BYTES: usize = 1 << 20;
 const STACK_BYTES: usize = 128 << 10;
 
@@ -44,7 +44,7 @@ pub struct Output {
 #[derive(Clone, Copy, PartialEq)]
 pub enum Priority {
     Ordinary,
-    /// A flood of ordinary lines cannot take the room of these.
+    /// A flood of ordinary lines cannot take the space of these.
     Important,
 }
 
@@ -115,7 +115,7 @@ impl Output {
         self.queue.lock().gap
     }
 
-    /// Tries to report the gap after a failed write. A full disk may have room again.
+    /// Tries to report the gap after a failed write. A full disk may have space again.
     pub fn retry(&'static self) {
         if self.queue.lock().bytes == 0 {
             self.write(b"", Priority::Important);

@@ -1,7 +1,7 @@
 //! Takes the code that has only run at the start out of the resident memory.
 //!
 //! The start touches small parts all over the binary, and Linux maps the pages around each of them. That makes 22 MiB resident, of
-//! which a running broker uses about half. Unmapped pages stay in the page cache until the system needs the room.
+//! which a running broker uses about half. Unmapped pages stay in the page cache until the system needs the space.
 
 /// Unmaps the pages of the binary. Those that the broker still uses return at their next use. A debug build keeps them, because they
 /// may hold the breakpoints of a debugger.

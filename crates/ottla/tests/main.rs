@@ -8,6 +8,7 @@ mod damage;
 mod history;
 mod http;
 mod kill;
+mod large_records;
 mod manual_example;
 mod serve;
 mod simulated_cluster;

@@ -12,7 +12,7 @@ use crate::ApiKey;
 
 /// The bytes are not a valid message, or a message that this reader does not accept.
 #[derive(Clone, Debug, Eq, PartialEq, Error)]
-#[error("cannot decode {place} at byte {}: {}", .inner.position, .inner.kind, place = Place { path: &.inner.path, otherwise: "message" })]
+#[error("cannot decode {location} at byte {}: {}", .inner.position, .inner.kind, location = Location { path: &.inner.path, otherwise: "message" })]
 pub struct DecodeError {
     inner: Box<DecodeErrorInner>,
 }
@@ -141,7 +141,7 @@ impl DecodeError {
 
 /// A message cannot be encoded in a version.
 #[derive(Clone, Debug, Eq, PartialEq, Error)]
-#[error("cannot encode {place}: {}", .inner.kind, place = Place { path: &.inner.path, otherwise: "message" })]
+#[error("cannot encode {location}: {}", .inner.kind, location = Location { path: &.inner.path, otherwise: "message" })]
 pub struct EncodeError {
     inner: Box<EncodeErrorInner>,
 }
@@ -260,12 +260,12 @@ enum Step {
 }
 
 /// Displays a path. Its steps are stored in reverse order.
-struct Place<'a> {
+struct Location<'a> {
     path: &'a [Step],
     otherwise: &'static str,
 }
 
-impl fmt::Display for Place<'_> {
+impl fmt::Display for Location<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some((first, rest)) = self.path.split_last() else { return f.write_str(self.otherwise) };
         write_step(f, first, "")?;

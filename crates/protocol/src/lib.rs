@@ -32,6 +32,10 @@
 //! * The meaning of offsets, epochs and other values is defined in other crates.
 //! * Each message is defined once, as a struct. The code that decodes, encodes and measures it is generated.
 
+// Modules:
+// - `messages` has one file for each API. `frame` adds the length and the header.
+// - The generated code calls `wire`, `field` and `tagged`, which use `reader` and `encoder`.
+
 #![warn(missing_docs)]
 
 // The generated code refers to this crate by name, and some of it is in this crate.

@@ -35,7 +35,14 @@
 //! | lowers glibc's `M_MMAP_THRESHOLD` to 2 MiB | Otherwise glibc keeps freed buffers, and the process can exceed the budget. |
 //! | calls [`handle_bus_errors`] | Otherwise a full disk that copies on write, such as btrfs, can end the process. |
 
-// To follow a start, read `builder.rs`, `server.rs` and `running.rs`. The hidden items are for the binary's other commands.
+// Modules:
+// - A start goes through `builder` and `server`. `running` has the order of a start and of a shutdown.
+// - `config` reads files, flags and variables, and fits the budget into the host's limits.
+// - `storage`, `cluster`, `listen`, `http` and `mqtt` each start one part. `temporary` runs brokers for tests.
+// - `listener_security`, `certificates`, `renewal` and `tokens` secure the listeners. `secured_data` refuses an open
+//   start.
+
+// The hidden items are for the binary's other commands.
 
 mod admin;
 #[doc(hidden)]

@@ -31,7 +31,7 @@ pub fn listen(wanted: &[Listener]) -> Result<Vec<(usize, TcpListener)>, Error> {
     Ok(listeners)
 }
 
-/// Binds the first of these addresses that works. Its queue has room for many clients that start at once.
+/// Binds the first of these addresses that works. Its queue has space for many clients that start at once.
 pub(crate) fn bind_first(addresses: &[SocketAddr]) -> io::Result<TcpListener> {
     let listener = TcpListener::bind(addresses)?;
     listen_on(&listener, BACKLOG)?;

@@ -110,9 +110,9 @@ impl FetchSessions {
             let kind = if epoch == INITIAL_EPOCH { Kind::Initial } else { Kind::Sessionless };
             return Ok(Fetching { kind, partitions: named(request, by_id).collect() });
         }
-        let place = self.sessions.iter().position(|session| session.id == id);
-        let place = place.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
-        let session = &mut self.sessions[place];
+        let position = self.sessions.iter().position(|session| session.id == id);
+        let position = position.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        let session = &mut self.sessions[position];
         if session.by_id != by_id {
             return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
         }
@@ -130,11 +130,11 @@ impl FetchSessions {
         }
         if session.partitions.len() > PARTITIONS_MAX {
             // The client will request a new session, and get none.
-            self.sessions.remove(place);
+            self.sessions.remove(position);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
         if session.partitions.is_empty() {
-            self.sessions.remove(place);
+            self.sessions.remove(position);
             return Ok(Fetching { kind: Kind::Sessionless, partitions: Vec::new() });
         }
         let partitions = session.partitions.iter().map(|cached| cached.wanted.clone()).collect();
@@ -181,7 +181,7 @@ impl FetchSessions {
 }
 
 impl Session {
-    fn place(&self, wanted: &Wanted) -> Option<usize> {
+    fn position(&self, wanted: &Wanted) -> Option<usize> {
         let same = |cached: &Cached| {
             cached.wanted.from.partition == wanted.from.partition && cached.wanted.topic == wanted.topic
         };
@@ -190,21 +190,21 @@ impl Session {
 
     /// Adds a partition, or changes its fetch position.
     fn put(&mut self, wanted: Wanted) {
-        match self.place(&wanted) {
-            Some(place) => self.partitions[place].wanted.from = wanted.from,
+        match self.position(&wanted) {
+            Some(position) => self.partitions[position].wanted.from = wanted.from,
             None => self.partitions.push(Cached { wanted, told: (-1, -1) }),
         }
     }
 
     /// Remembers what was reported. Returns whether it has changed.
     fn note(&mut self, wanted: &Wanted, said: Said) -> bool {
-        let Some(place) = self.place(wanted) else { return false };
-        let mut cached = self.partitions.remove(place);
+        let Some(position) = self.position(wanted) else { return false };
+        let mut cached = self.partitions.remove(position);
         let before = cached.told;
         // Errors are reported again until they are gone.
         cached.told = if said.exception { (-1, -1) } else { (said.high_watermark, said.log_start) };
-        let place = if said.records { self.partitions.len() } else { place };
-        self.partitions.insert(place, cached);
+        let position = if said.records { self.partitions.len() } else { position };
+        self.partitions.insert(position, cached);
         before != (said.high_watermark, said.log_start)
     }
 }

@@ -114,6 +114,11 @@
 //!   can create is limited.
 //! * Only mistakes in the test cause panics, and they happen in the test's thread.
 
+// Modules:
+// - `cluster` is the test's handle. A request goes from `connection` through `faults` to `handlers`.
+// - `state` holds each `partition_log`, the `groups` and the `transactions`.
+// - `proxy` is the faulty proxy.
+
 #![warn(missing_docs)]
 
 mod cluster;

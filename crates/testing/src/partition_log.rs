@@ -180,16 +180,16 @@ impl PartitionLog {
         if !(self.start..=self.end).contains(&offset) {
             return Err(OutOfRange);
         }
-        let mut room = max_bytes;
+        let mut space = max_bytes;
         let mut read = Vec::new();
         for batch in self.batches_from(offset) {
             if read.is_empty() && first_whole {
-                room = room.max(batch.bytes().len());
+                space = space.max(batch.bytes().len());
             }
-            let taken = batch.bytes().len().min(room);
+            let taken = batch.bytes().len().min(space);
             read.extend_from_slice(&batch.bytes()[..taken]);
-            room -= taken;
-            if room == 0 {
+            space -= taken;
+            if space == 0 {
                 break;
             }
         }

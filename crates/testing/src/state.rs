@@ -266,7 +266,7 @@ impl ClusterState {
         }
         let assignments =
             if new.assignments.is_empty() { self.assign(new)? } else { new.assignments.clone() };
-        self.check_room(assignments.len())?;
+        self.check_space(assignments.len())?;
         let partitions = assignments.into_iter().map(|replicas| self.new_partition(replicas));
         Ok(Topic {
             id: topic_id(self.next_topic),
@@ -306,7 +306,7 @@ impl ClusterState {
             let why = format!("topic '{name}' already has {there} partitions, so {count} is not an increase");
             return Err(Refusal::new(ErrorCode::INVALID_PARTITIONS, why));
         };
-        self.check_room(count - there)?;
+        self.check_space(count - there)?;
         let replicas = match assignments {
             Some(told) => self.check_assignments(told, count - there, factor)?,
             None => self.replicas_in_turn(there..count, factor)?,
@@ -354,7 +354,7 @@ impl ClusterState {
         Ok(told)
     }
 
-    fn check_room(&self, more: usize) -> Result<(), Refusal> {
+    fn check_space(&self, more: usize) -> Result<(), Refusal> {
         let there: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
         if there + more > PARTITIONS_MAX {
             let why = format!("a test cluster can have at most {PARTITIONS_MAX} partitions");

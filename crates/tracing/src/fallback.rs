@@ -86,12 +86,12 @@ impl Outlet {
 
     /// Whether writing is worth trying: there is a fallback, it has space, and it has not failed recently.
     pub(crate) fn is_able(&self, now: Instant) -> bool {
-        let has_room = match &self.target {
+        let has_space = match &self.target {
             Target::Nowhere => false,
             Target::Writer(_) => true,
-            Target::File(file) => file.has_room(),
+            Target::File(file) => file.has_space(),
         };
-        has_room && self.circuit.allows(now)
+        has_space && self.circuit.allows(now)
     }
 
     /// Whether events of this level go to the fallback.
@@ -136,7 +136,7 @@ impl LogFile {
         Ok(Self { file, bytes, bytes_max })
     }
 
-    fn has_room(&self) -> bool {
+    fn has_space(&self) -> bool {
         self.bytes < self.bytes_max
     }
 
@@ -179,14 +179,14 @@ mod tests {
 
     /// A disk with limited free space.
     struct Disk {
-        room: Arc<Mutex<usize>>,
+        space: Arc<Mutex<usize>>,
     }
 
     impl Write for Disk {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let mut room = self.room.lock();
-            let taken = bytes.len().min(*room);
-            *room -= taken;
+            let mut space = self.space.lock();
+            let taken = bytes.len().min(*space);
+            *space -= taken;
             if taken == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(taken) }
         }
 
@@ -197,8 +197,8 @@ mod tests {
 
     #[test]
     fn a_full_disk_is_retried_with_growing_pauses() {
-        let room = Arc::new(Mutex::new(10));
-        let mut outlet = Outlet::new(Target::Writer(Box::new(Disk { room: room.clone() })), Level::TRACE);
+        let space = Arc::new(Mutex::new(10));
+        let mut outlet = Outlet::new(Target::Writer(Box::new(Disk { space: space.clone() })), Level::TRACE);
         let mut now = deadline(Duration::ZERO);
         assert!(outlet.write(b"tea", now));
         for rest in [1, 2, 4, 8, 16, 30, 30] {
@@ -207,7 +207,7 @@ mod tests {
             assert!(!outlet.is_able(now) && !outlet.write(b"", now));
             now += rest * SECOND;
         }
-        *room.lock() = 100;
+        *space.lock() = 100;
         assert!(outlet.write(b"coffee", now) && outlet.write(b"tea", now));
     }
 

@@ -56,12 +56,12 @@ impl LineWriter {
     }
 
     fn add(&mut self, part: &[u8]) {
-        let room = self.sink.shared.encoder.max_event_bytes() - MARK.len() - self.line.len();
+        let space = self.sink.shared.encoder.max_event_bytes() - MARK.len() - self.line.len();
         if self.is_cut {
             return;
         }
-        self.is_cut = part.len() > room;
-        self.line.extend_from_slice(&part[..part.len().min(room)]);
+        self.is_cut = part.len() > space;
+        self.line.extend_from_slice(&part[..part.len().min(space)]);
     }
 
     fn end_line(&mut self) {

@@ -1,4 +1,4 @@
-//! The requirements for ordered topics: their rows, and the twins of their batches.
+//! The requirements for ordered topics: their rows, and the view batches of their batches.
 
 use std::sync::Arc;
 
@@ -64,12 +64,12 @@ impl Ordered {
         }
         let gap = self.append(user, 0, batch_of((1, 3), 7, 1)).await;
         assert!(matches!(gap, Err(AppendError::OutOfOrderSequence { .. })), "{gap:?}");
-        let twins = batches(&self.view, 0).await;
-        let twins = twins.iter().map(|it| {
+        let view_batches = batches(&self.view, 0).await;
+        let view_batches = view_batches.iter().map(|it| {
             (it.header().base_offset.0, ProducerInstance::of(it.header()), it.header().base_sequence)
         });
         assert_eq!(
-            Vec::from_iter(twins),
+            Vec::from_iter(view_batches),
             [0, 2].map(|base| (base, ProducerInstance::new(1, 3), Sequence::NONE))
         );
         assert_eq!(store.producers(&self.view).await, [], "a view follows no sequences");
@@ -141,7 +141,8 @@ async fn stamps_and_markers_reach_the_view(store: &dyn Storage, user: &mut User,
     let marker =
         Marker { producer: ProducerInstance::new(9, 0), outcome: Outcome::Abort }.to_batch(CREATED, 0);
     store.append_marker(logs.partitions[1].clone(), logs.produced(marker, Stamp::Keep)).await.unwrap();
-    let twins = batches(&logs.view, first.0).await;
-    let twins = Vec::from_iter(twins.iter().map(|it| (it.header().max_timestamp, it.header().is_control())));
-    assert_eq!(twins, [(now, false), (CREATED, true)]);
+    let view_batches = batches(&logs.view, first.0).await;
+    let view_batches =
+        Vec::from_iter(view_batches.iter().map(|it| (it.header().max_timestamp, it.header().is_control())));
+    assert_eq!(view_batches, [(now, false), (CREATED, true)]);
 }

@@ -22,7 +22,7 @@ pub fn check_batches(data: &[u8]) {
     }
 }
 
-/// Gives a batch that fills `batch` the length, the magic and the CRC that fit. False if it has no room for a
+/// Gives a batch that fills `batch` the length, the magic and the CRC that fit. False if it has no space for a
 /// header.
 pub fn mend(batch: &mut [u8]) -> bool {
     if batch.len() < HEADER_SIZE {

@@ -4,16 +4,16 @@
 
 use std::iter;
 
-use ottla_search::{Case, Encoding, Host, Pattern, Place, Query, Record, export};
+use ottla_search::{Case, Encoding, Host, Pattern, Query, Record, Scope, export};
 
 struct Unlimited;
 
 impl Host for Unlimited {
-    fn decode(&mut self, _: Place, _: &[u8]) -> Option<String> {
+    fn decode(&mut self, _: Scope, _: &[u8]) -> Option<String> {
         None
     }
 
-    fn has_room(&mut self, _: usize) -> bool {
+    fn has_space(&mut self, _: usize) -> bool {
         true
     }
 }
@@ -34,8 +34,8 @@ pub fn check_search(data: &[u8]) {
     for pattern in
         [Pattern::text(&source, Case::Smart), Pattern::regex(&source, Case::Smart)].into_iter().flatten()
     {
-        let mut query = Query { patterns: vec![(Place::Value, pattern)], ..Query::default() };
-        let ranges = query.highlights(Place::Value, value, &mut Unlimited);
+        let mut query = Query { patterns: vec![(Scope::Value, pattern)], ..Query::default() };
+        let ranges = query.highlights(Scope::Value, value, &mut Unlimited);
         assert!(ranges.iter().flat_map(|it| [it.start, it.end]).chain([value.len()]).is_sorted());
         assert!(ranges.is_empty() || query.matches(&record, &mut Unlimited));
     }

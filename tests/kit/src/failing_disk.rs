@@ -20,7 +20,7 @@ pub enum Failure {
     /// The disk is full (ENOSPC) for this many operations. Only operations that need free space are counted
     /// and fail.
     Full(u64),
-    /// This many renames find no room for the new name (ENOSPC). Only renames are counted.
+    /// This many renames find no space for the new name (ENOSPC). Only renames are counted.
     FullDirectory(u64),
     /// The disk is broken (EIO) from the chosen operation on. All operations except reads are counted and
     /// fail.

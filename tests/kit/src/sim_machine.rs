@@ -162,7 +162,7 @@ impl MachineImage {
     /// Writes the real files into `root`, and returns the simulated ones with their paths below `root`.
     fn install(self, root: &Path) -> std::io::Result<Image> {
         if self.state.is_empty() {
-            // A database that plain SQLite has created would have no room for checksums.
+            // A database that plain SQLite has created would have no space for checksums.
             StateDb::open(&root.join(STATE_FILE), Arc::new(|_| {})).map_err(std::io::Error::other)?;
         } else {
             fs::write(root.join(STATE_FILE), self.state)?;

@@ -141,7 +141,7 @@ unsafe fn as_ipv4(
 ) -> c_int {
     let (mut name, mut name_bytes) = (LocalName::default(), NAME_BYTES);
     let result = call((&raw mut name).cast(), &mut name_bytes);
-    // SAFETY: the caller gives room for `len` bytes, or no address at all.
+    // SAFETY: the caller gives space for `len` bytes, or no address at all.
     unsafe {
         if result >= 0 && !address.is_null() && *len as usize >= size_of::<sockaddr_in>() {
             let sin_addr = libc::in_addr { s_addr: Ipv4Addr::LOCALHOST.to_bits().to_be() };

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use ottla_testing_internal::{PATIENCE, Process, Signal, within};
 use tempfile::TempDir;
 
-use crate::{Options, lane::RETENTION_BYTES, storage::Storage};
+use crate::{Options, storage::Storage, workload::RETENTION_BYTES};
 
 /// The broker's `--memory`, in bytes.
 pub const BUDGET: u64 = 64 << 20;

@@ -15,9 +15,9 @@ use crate::{
     Options,
     broker::{Broker, DESCRIPTORS_MAX},
     http,
-    lane::Kind,
     load::Load,
     readers,
+    workload::Kind,
 };
 
 const DAY_SECONDS: i64 = 86_400;
@@ -29,9 +29,9 @@ pub enum Fault {
     Kill,
     /// SIGTERM, and a new start
     Stop,
-    /// The disk has no room
+    /// The disk has no space
     FullDisk,
-    /// SIGKILL, and a new start while the disk has no room
+    /// SIGKILL, and a new start while the disk has no space
     KillOnFullDisk,
     /// The clock jumps ahead by up to 30 days, and later back
     ClockAhead,
@@ -155,7 +155,7 @@ async fn serves_readers(load: &Load) -> Result<()> {
     if load.uses_http {
         http::get(load.any_http(), "/healthz").await?;
     }
-    readers::read_again(load, &load.lanes[0]).await
+    readers::read_again(load, &load.workloads[0]).await
 }
 
 async fn jump(broker: &Broker<'_>, load: &Load, seconds: i64, length: Duration) -> Result<()> {

@@ -20,11 +20,11 @@ use tokio::{
 use crate::{
     Options,
     broker::Addresses,
-    churn,
-    lane::{Kind, Lane},
-    mqtt, queues, readers,
+    churn, mqtt, queues, readers,
     report::Report,
-    schemas, search, writers,
+    schemas, search,
+    workload::{Kind, Workload},
+    writers,
 };
 
 /// A cluster also moves partitions without a fault: to balance them, or because a busy machine delays a broker. So an
@@ -38,14 +38,14 @@ pub struct Load {
     /// Whether the run sends HTTP requests.
     pub uses_http: bool,
     /// The topics with numbered records.
-    pub lanes: Vec<Rc<Lane>>,
+    pub workloads: Vec<Rc<Workload>>,
     /// The output.
     pub report: Report,
     /// The time between two bursts of a writer.
     pub interval: Cell<Duration>,
     /// Whether the clients must stop changing the broker's data.
     pub is_paused: Cell<bool>,
-    /// Whether a topic beside the lanes may exist.
+    /// Whether a topic beside the workloads may exist.
     pub has_extra_topic: Cell<bool>,
     /// The newest timestamp that the broker has given to a record, in milliseconds.
     pub broker_time: Cell<i64>,
@@ -60,12 +60,13 @@ pub struct Load {
 impl Load {
     /// A load without clients.
     pub fn new(options: &Options, brokers: Vec<Addresses>) -> Rc<Self> {
-        let mut lanes = Lane::all();
-        lanes.retain(|lane| !(options.no_http && matches!(lane.kind, Kind::Http | Kind::Validated)));
+        let mut workloads = Workload::all();
+        workloads
+            .retain(|workload| !(options.no_http && matches!(workload.kind, Kind::Http | Kind::Validated)));
         Rc::new(Self {
             brokers,
             uses_http: !options.no_http,
-            lanes,
+            workloads,
             report: Report::new(),
             interval: Cell::new(Duration::from_millis(100)),
             is_paused: Cell::new(false),
@@ -81,29 +82,29 @@ impl Load {
     pub async fn start(self: &Rc<Self>, random: &mut Rng) -> Result<JoinSet<Result<()>>> {
         let admin = self.client()?.admin();
         let mut tasks = JoinSet::new();
-        for lane in &self.lanes {
-            for topic in lane.new_topics() {
+        for workload in &self.workloads {
+            for topic in workload.new_topics() {
                 admin.create_topics([topic]).await?.into_iter().try_for_each(|(_, it)| it.map(drop))?;
             }
-            if lane.kind == Kind::Queue {
+            if workload.kind == Kind::Queue {
                 admin
-                    .alter_configs([queues::group_settings(lane)])
+                    .alter_configs([queues::group_settings(workload)])
                     .await?
                     .into_iter()
                     .try_for_each(|(_, it)| it)?;
-            } else if lane.kind == Kind::Validated {
-                lane.schema.set(schemas::register(self, lane.topic, lane.size).await?);
-                tasks.spawn_local(schemas::churn(self.clone(), lane.clone(), random.fork()));
+            } else if workload.kind == Kind::Validated {
+                workload.schema.set(schemas::register(self, workload.topic, workload.size).await?);
+                tasks.spawn_local(schemas::churn(self.clone(), workload.clone(), random.fork()));
             }
-            if !matches!(lane.kind, Kind::Mqtt(_)) {
-                tasks.spawn_local(readers::read(self.clone(), lane.clone()));
+            if !matches!(workload.kind, Kind::Mqtt(_)) {
+                tasks.spawn_local(readers::read(self.clone(), workload.clone()));
             }
-            let (load, lane, random) = (self.clone(), lane.clone(), random.fork());
-            match lane.kind {
+            let (load, workload, random) = (self.clone(), workload.clone(), random.fork());
+            match workload.kind {
                 Kind::Transactional => continue,
-                Kind::Http => tasks.spawn_local(search::write(load, lane, random)),
-                Kind::Mqtt(qos) => tasks.spawn_local(mqtt::exchange(load, lane, qos, random)),
-                _ => tasks.spawn_local(writers::write(load, lane, random)),
+                Kind::Http => tasks.spawn_local(search::write(load, workload, random)),
+                Kind::Mqtt(qos) => tasks.spawn_local(mqtt::exchange(load, workload, qos, random)),
+                _ => tasks.spawn_local(writers::write(load, workload, random)),
             };
         }
         tasks.spawn_local(writers::write_transactions(self.clone(), random.fork()));
@@ -178,11 +179,13 @@ impl Load {
         None
     }
 
-    /// Waits until every lane has carried a record that was sent after this call.
+    /// Waits until every workload has carried a record that was sent after this call.
     pub async fn await_progress(&self, except: Option<Kind>) -> Result<()> {
-        let sent: Vec<u64> = self.lanes.iter().map(|lane| lane.sent.get()).collect();
-        for (lane, sent) in self.lanes.iter().zip(sent).filter(|(lane, _)| Some(lane.kind) != except) {
-            ensure!(within(PATIENCE, async || lane.read.get() > sent).await, stuck(lane));
+        let sent: Vec<u64> = self.workloads.iter().map(|workload| workload.sent.get()).collect();
+        for (workload, sent) in
+            self.workloads.iter().zip(sent).filter(|(workload, _)| Some(workload.kind) != except)
+        {
+            ensure!(within(PATIENCE, async || workload.read.get() > sent).await, stuck(workload));
         }
         Ok(())
     }
@@ -190,9 +193,10 @@ impl Load {
     /// Pauses the clients, and waits until exactly the acknowledged records have been read.
     pub async fn drain(&self) -> Result<()> {
         self.is_paused.set(true);
-        for lane in &self.lanes {
-            let is_drained = async || lane.sent == lane.acknowledged && lane.read == lane.acknowledged;
-            ensure!(within(PATIENCE, is_drained).await, stuck(lane));
+        for workload in &self.workloads {
+            let is_drained =
+                async || workload.sent == workload.acknowledged && workload.read == workload.acknowledged;
+            ensure!(within(PATIENCE, is_drained).await, stuck(workload));
         }
         ensure!(within(PATIENCE, async || !self.has_extra_topic.get()).await, "a topic was not deleted");
         Ok(())
@@ -211,7 +215,7 @@ impl Load {
     }
 }
 
-fn stuck(lane: &Lane) -> String {
-    let (sent, acknowledged, read) = (lane.sent.get(), lane.acknowledged.get(), lane.read.get());
-    format!("topic {} is stuck at {sent} sent, {acknowledged} acknowledged and {read} read", lane.topic)
+fn stuck(workload: &Workload) -> String {
+    let (sent, acknowledged, read) = (workload.sent.get(), workload.acknowledged.get(), workload.read.get());
+    format!("topic {} is stuck at {sent} sent, {acknowledged} acknowledged and {read} read", workload.topic)
 }

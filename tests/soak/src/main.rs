@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `run` | the steps of a run |
 //! | `broker`, `storage`, `disk`, `faults` | the brokers' processes, their storage, and the faults of both |
-//! | `load`, `lane`, `writers`, `readers` | the numbered records |
+//! | `load`, `workload`, `writers`, `readers` | the numbered records |
 //! | `ordered`, `queues`, `schemas`, `search`, `mqtt` | the clients that these features need |
 //! | `churn`, `http` | topics, connections and HTTP requests that come and go |
 //! | `sequence`, `resources`, `metrics` | the checks |
@@ -16,7 +16,6 @@ mod churn;
 mod disk;
 mod faults;
 mod http;
-mod lane;
 mod load;
 mod metrics;
 mod mqtt;
@@ -30,6 +29,7 @@ mod schemas;
 mod search;
 mod sequence;
 mod storage;
+mod workload;
 mod writers;
 
 use std::{

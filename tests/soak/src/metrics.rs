@@ -5,15 +5,15 @@ use std::{ops::RangeInclusive, rc::Rc};
 use anyhow::{Context, Result, ensure};
 
 use crate::{
-    lane::{Kind, Lane},
     resources::Sample,
+    workload::{Kind, Workload},
 };
 
 /// A scrape while the load is drained.
 pub struct Scrape {
     /// The bodies of `/metrics` of all brokers.
     pub text: String,
-    /// The acknowledged records of each lane.
+    /// The acknowledged records of each workload.
     pub acknowledged: Vec<u64>,
     /// The kernel's figures for each broker.
     pub samples: Vec<Sample>,
@@ -21,7 +21,7 @@ pub struct Scrape {
 
 impl Scrape {
     /// Checks the gauges, and the growth of the counters since an earlier scrape of the same process.
-    pub fn check(&self, earlier: &Self, lanes: &[Rc<Lane>]) -> Result<()> {
+    pub fn check(&self, earlier: &Self, workloads: &[Rc<Workload>]) -> Result<()> {
         let gauge = |series: &str, expected| within(series, self.value(series)?, expected);
         let counter = |series: &str, expected| {
             let growth = self.value(series)? - earlier.value(series).unwrap_or(0.0);
@@ -30,13 +30,15 @@ impl Scrape {
         // A view, the dead letters, the schedule's target and the state of MQTT have one partition each.
         let has_second_topic =
             |kind| matches!(kind, Kind::Ordered | Kind::Queue | Kind::Scheduled | Kind::Mqtt(1));
-        let others = lanes.iter().filter(|lane| has_second_topic(lane.kind)).count() as u64;
-        let topics = others + lanes.len() as u64;
-        let partitions = others + lanes.iter().map(|lane| lane.partitions()).sum::<u64>();
+        let others = workloads.iter().filter(|workload| has_second_topic(workload.kind)).count() as u64;
+        let topics = others + workloads.len() as u64;
+        let partitions = others + workloads.iter().map(|workload| workload.partitions()).sum::<u64>();
         gauge("ottla_topics", topics..=topics)?;
         gauge("ottla_partitions", partitions..=partitions)?;
-        for lane in lanes.iter().filter(|lane| matches!(lane.kind, Kind::Group(_) | Kind::Queue)) {
-            gauge(&format!(r#"ottla_group_lag_records{{group="{0}",topic="{0}"}}"#, lane.topic), 0..=0)?;
+        for workload in
+            workloads.iter().filter(|workload| matches!(workload.kind, Kind::Group(_) | Kind::Queue))
+        {
+            gauge(&format!(r#"ottla_group_lag_records{{group="{0}",topic="{0}"}}"#, workload.topic), 0..=0)?;
         }
         let [Sample { resident, descriptors, .. }] = self.samples[..] else {
             // The counters of a cluster are not compared, because its partitions move.
@@ -47,14 +49,17 @@ impl Scrape {
         gauge("process_open_fds", descriptors.saturating_sub(10)..=descriptors + 10)?;
         gauge("process_resident_memory_bytes", resident * 4 / 5..=resident * 6 / 5)?;
         gauge(r#"ottla_connections{protocol="PLAINTEXT"}"#, topics..=descriptors)?;
-        for (index, lane) in lanes.iter().enumerate() {
-            let (topic, size) = (lane.topic, lane.size as u64);
+        for (index, workload) in workloads.iter().enumerate() {
+            let (topic, size) = (workload.topic, workload.size as u64);
             let least = self.acknowledged[index] - earlier.acknowledged[index];
             // Aborted and repeated records count too.
-            let most =
-                if lane.kind == Kind::Transactional || lane.has_repeats() { 2 * least + 1000 } else { least };
+            let most = if workload.kind == Kind::Transactional || workload.has_repeats() {
+                2 * least + 1000
+            } else {
+                least
+            };
             counter(&format!(r#"ottla_topic_records_total{{topic="{topic}"}}"#), least..=most)?;
-            let overhead = if matches!(lane.kind, Kind::Mqtt(_)) { 200 } else { 100 };
+            let overhead = if matches!(workload.kind, Kind::Mqtt(_)) { 200 } else { 100 };
             let bytes = least * size / 2..=most * (size + overhead);
             counter(&format!(r#"ottla_topic_bytes_total{{topic="{topic}",direction="in"}}"#), bytes)?;
         }
@@ -104,9 +109,9 @@ mod tests {
             acknowledged: vec![count],
             samples: vec![sample],
         };
-        let mut lanes = Lane::all();
-        lanes.retain(|lane| lane.topic == "classic");
-        scrape(text, 110).check(&scrape(r#"ottla_topic_records_total{topic="classic"} 3"#, 100), &lanes)
+        let mut workloads = Workload::all();
+        workloads.retain(|workload| workload.topic == "classic");
+        scrape(text, 110).check(&scrape(r#"ottla_topic_records_total{topic="classic"} 3"#, 100), &workloads)
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The MQTT clients of a lane. A publisher and a subscriber keep their sessions for the whole run, and visitors read the
+//! The MQTT clients of a workload. A publisher and a subscriber keep their sessions for the whole run, and visitors read the
 //! retained messages.
 //!
 //! An `io::Error` means that a connection has failed, and the clients then resume. Any other error is a broken promise.
@@ -19,31 +19,31 @@ use ottla_testing_internal::{
 use tokio::time::Instant;
 
 use crate::{
-    lane::Lane,
     load::Load,
     sequence::{Sequence, number, value},
+    workload::Workload,
     writers::next_burst,
 };
 
-/// The messages of a lane go to this many MQTT topics in turn.
+/// The messages of a workload go to this many MQTT topics in turn.
 const TOPICS: u64 = 8;
 const SUBSCRIBE: u8 = 0x82;
 const SESSION_EXPIRY: u8 = 0x11;
 
-/// Writes and reads a lane.
-pub async fn exchange(load: Rc<Load>, lane: Rc<Lane>, qos: u8, mut random: Rng) -> Result<()> {
+/// Writes and reads a workload.
+pub async fn exchange(load: Rc<Load>, workload: Rc<Workload>, qos: u8, mut random: Rng) -> Result<()> {
     let session = |role: &str, expiry_seconds| Session {
         hello: Hello {
             properties: property(SESSION_EXPIRY, expiry_seconds),
-            ..Hello::persistent(&format!("{}-{role}", lane.topic))
+            ..Hello::persistent(&format!("{}-{role}", workload.topic))
         },
         addresses: load.brokers.iter().map(|it| it.mqtt).collect(),
         client: None,
         is_stored: false,
     };
     let mut devices = Devices {
-        prefix: lane.topic,
-        size: lane.size,
+        prefix: workload.topic,
+        size: workload.size,
         qos,
         publisher: session("publisher", u32::MAX),
         published: 0,
@@ -54,7 +54,7 @@ pub async fn exchange(load: Rc<Load>, lane: Rc<Lane>, qos: u8, mut random: Rng) 
         unreleased: SortedSet::new(),
     };
     loop {
-        let end = next_burst(&load, &[&lane], &mut random).await.end;
+        let end = next_burst(&load, &[&workload], &mut random).await.end;
         if random.u8(..4) == 0 {
             // This burst becomes the subscriber's backlog.
             devices.drop_connections();
@@ -68,13 +68,13 @@ pub async fn exchange(load: Rc<Load>, lane: Rc<Lane>, qos: u8, mut random: Rng) 
             if result.as_ref().is_err_and(|error| !error.is::<io::Error>()) {
                 return result.with_context(|| format!("MQTT with QoS {qos}"));
             }
-            lane.acknowledged.set(devices.published);
+            workload.acknowledged.set(devices.published);
             if load.judge("MQTT bursts", start, result).await.is_some() {
                 break;
             }
             devices.drop_connections();
         }
-        lane.read.set(devices.received.next);
+        workload.read.set(devices.received.next);
         load.report.count("checks of retained messages", has_visitor.into());
     }
 }

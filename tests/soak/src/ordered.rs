@@ -4,24 +4,24 @@ use anyhow::{Result, ensure};
 use ottla_client::consumer::StartAt;
 
 use crate::{
-    lane::Lane,
     load::Load,
     sequence::{Sequence, number},
+    workload::Workload,
 };
 
 pub const VIEW: &str = "ordered-view";
 pub const PARTITIONS: u64 = 4;
 
 /// A record counts as read when both the view and its partition have shown it.
-pub async fn follow(load: &Load, lane: &Lane) -> Result<()> {
+pub async fn follow(load: &Load, workload: &Workload) -> Result<()> {
     let mut consumer = load.client()?.consumer().build()?;
-    let sources = (0..PARTITIONS as i32).map(|partition| (lane.topic, partition, StartAt::Earliest));
+    let sources = (0..PARTITIONS as i32).map(|partition| (workload.topic, partition, StartAt::Earliest));
     consumer.assign(sources.chain([(VIEW, 0, StartAt::Earliest)]));
     let mut view = Sequence::default();
     let mut expected = Vec::from_iter(0..PARTITIONS);
     loop {
         let record = consumer.recv().await?;
-        let (number, partition) = (number(record.value(), lane.size)?, record.partition() as usize);
+        let (number, partition) = (number(record.value(), workload.size)?, record.partition() as usize);
         if &**record.topic() == VIEW {
             view.read(number, 0)?;
         } else {
@@ -29,6 +29,6 @@ pub async fn follow(load: &Load, lane: &Lane) -> Result<()> {
             ensure!(number == *next, "partition {partition} has record {number} instead of {next}");
             *next += PARTITIONS;
         }
-        lane.read.set(expected.iter().copied().fold(view.next, u64::min));
+        workload.read.set(expected.iter().copied().fold(view.next, u64::min));
     }
 }

@@ -14,10 +14,10 @@ use tokio::{
 };
 
 use crate::{
-    lane::Lane,
     load::Load,
     readers::{MEMBER_LIFE, from_start},
     sequence::{Arrivals, number},
+    workload::Workload,
 };
 
 /// The topic for dead letters.
@@ -28,8 +28,8 @@ pub const TARGET: &str = "due";
 const CONFIRMED_MAX: usize = 10_000;
 
 /// The settings of the share group, which has the name of its topic.
-pub fn group_settings(lane: &Lane) -> ConfigChanges {
-    ConfigChanges::of(ConfigResource::group(lane.topic))
+pub fn group_settings(workload: &Workload) -> ConfigChanges {
+    ConfigChanges::of(ConfigResource::group(workload.topic))
         .set("share.auto.offset.reset", "earliest")
         .set("share.record.lock.duration.ms", "15000")
         .set("share.retry.backoff.ms", "20")
@@ -38,8 +38,8 @@ pub fn group_settings(lane: &Lane) -> ConfigChanges {
 }
 
 /// A record counts as read when a member has accepted it, or when its dead letter has arrived.
-pub async fn follow_queue(load: &Load, lane: &Lane) -> Result<()> {
-    let queue = Queue { load, lane, finished: RefCell::default(), confirmed: RefCell::default() };
+pub async fn follow_queue(load: &Load, workload: &Workload) -> Result<()> {
+    let queue = Queue { load, workload, finished: RefCell::default(), confirmed: RefCell::default() };
     select! {
         result = queue.work() => result,
         result = queue.follow_letters() => result.context("dead letters"),
@@ -47,12 +47,12 @@ pub async fn follow_queue(load: &Load, lane: &Lane) -> Result<()> {
 }
 
 /// A record counts as read when it has arrived in the target. It must not be early, and only a fault may repeat it.
-pub async fn follow_schedule(load: &Load, lane: &Lane) -> Result<()> {
+pub async fn follow_schedule(load: &Load, workload: &Workload) -> Result<()> {
     let mut consumer = from_start(load, TARGET)?;
     let mut arrivals = Arrivals::default();
     loop {
         let record = consumer.recv().await?;
-        let number = number(record.value(), lane.size)?;
+        let number = number(record.value(), workload.size)?;
         let due = record.headers().next().and_then(|it| it.value).context("a record has lost its header")?;
         let early = i64::from_be_bytes(due.try_into()?) - record.timestamp();
         // A fault can set the clock back between the broker's decision and its timestamp.
@@ -62,13 +62,13 @@ pub async fn follow_schedule(load: &Load, lane: &Lane) -> Result<()> {
             ensure!(!is_healthy || load.is_cluster(), "record {number} came again without a fault");
             load.report.count("scheduled records that came again", 1);
         }
-        lane.read.set(arrivals.first_missing);
+        workload.read.set(arrivals.first_missing);
     }
 }
 
 struct Queue<'a> {
     load: &'a Load,
-    lane: &'a Lane,
+    workload: &'a Workload,
     finished: RefCell<Arrivals>,
     /// The newest records whose accepts the broker has confirmed.
     confirmed: RefCell<SortedSet<u64>>,
@@ -76,9 +76,10 @@ struct Queue<'a> {
 
 impl Queue<'_> {
     async fn work(&self) -> Result<()> {
-        let Self { load, lane, .. } = self;
+        let Self { load, workload, .. } = self;
         loop {
-            let mut member = load.client()?.consumer().group_id(lane.topic).subscribe_shared([lane.topic])?;
+            let mut member =
+                load.client()?.consumer().group_id(workload.topic).subscribe_shared([workload.topic])?;
             let end = Instant::now() + MEMBER_LIFE;
             while let Ok(first) = timeout_at(end, member.recv()).await {
                 let (mut next, mut accepted) = (Some(first?), Vec::new());
@@ -125,7 +126,7 @@ impl Queue<'_> {
 
     /// The number of a delivered record or a dead letter.
     fn check(&self, value: Option<&[u8]>) -> Result<u64> {
-        let number = number(value, self.lane.size)?;
+        let number = number(value, self.workload.size)?;
         ensure!(
             !self.confirmed.borrow().contains(&number),
             "record {number} came after its confirmed accept"
@@ -136,6 +137,6 @@ impl Queue<'_> {
     fn finish(&self, number: u64) {
         let mut finished = self.finished.borrow_mut();
         finished.add(number);
-        self.lane.read.set(finished.first_missing);
+        self.workload.read.set(finished.first_missing);
     }
 }

@@ -28,7 +28,7 @@ use crate::{
 
 /// The number of lines of the broker's log that a failed run prints.
 const LOG_LINES: usize = 15;
-/// With longer pauses between bursts, a lane would seem to be stuck.
+/// With longer pauses between bursts, a workload would seem to be stuck.
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// The shortest time under load before the first fault.
 const HEALTHY_TIME_MIN: Duration = Duration::from_secs(30);
@@ -57,11 +57,11 @@ pub async fn run(options: &Options) -> Result<bool> {
         report.check(resources.check().with_context(|| format!("broker {}", broker.id)));
         check_log(broker, report);
     }
-    for lane in &load.lanes {
-        report.count("records acknowledged", lane.acknowledged.get());
-        report.count("records read", lane.read.get());
-        report.count(&format!("records read of topic {}", lane.topic), lane.read.get());
-        report.count("bytes of values", lane.acknowledged.get() * lane.size as u64);
+    for workload in &load.workloads {
+        report.count("records acknowledged", workload.acknowledged.get());
+        report.count("records read", workload.read.get());
+        report.count(&format!("records read of topic {}", workload.topic), workload.read.get());
+        report.count("bytes of values", workload.acknowledged.get() * workload.size as u64);
     }
     println!("this program: {}\n", Sample::take(process::id())?);
     report.print_summary();
@@ -146,11 +146,11 @@ impl Run<'_> {
         if let Some((mut scrape, earlier)) = self.drain_and_scrape().await?.zip(earlier) {
             // The groups commit in the background, and the brokers cache their lag.
             let end = Instant::now() + PATIENCE;
-            while scrape.check(&earlier, &self.load.lanes).is_err() && Instant::now() < end {
+            while scrape.check(&earlier, &self.load.workloads).is_err() && Instant::now() < end {
                 sleep(Duration::from_secs(2)).await;
                 scrape = self.scrape().await?;
             }
-            self.load.report.check(scrape.check(&earlier, &self.load.lanes));
+            self.load.report.check(scrape.check(&earlier, &self.load.workloads));
             self.load.report.event("compared the metrics with the load");
         }
         self.read_again().await
@@ -188,7 +188,7 @@ impl Run<'_> {
             self.load.interval.set(self.load.scaled(interval).min(INTERVAL_MAX));
             let calm = (self.length() / 60).min(Duration::from_secs(30));
             sleep(calm.mul_f64(0.5 + self.random.f64())).await;
-            // A restart must not rescue a lane that is stuck.
+            // A restart must not rescue a workload that is stuck.
             self.load.await_progress(None).await?;
             if pending.is_empty() {
                 pending.extend(faults);
@@ -229,9 +229,9 @@ impl Run<'_> {
     }
 
     async fn read_again(&self) -> Result<()> {
-        for lane in &self.load.lanes {
-            let result = readers::read_again(self.load, lane).await;
-            result.with_context(|| format!("reading topic {} again", lane.topic))?;
+        for workload in &self.load.workloads {
+            let result = readers::read_again(self.load, workload).await;
+            result.with_context(|| format!("reading topic {} again", workload.topic))?;
         }
         Ok(())
     }
@@ -255,7 +255,7 @@ impl Run<'_> {
             text += &http::get(broker.addresses.http, "/metrics").await?;
             samples.push(sample(broker)?);
         }
-        let acknowledged = self.load.lanes.iter().map(|lane| lane.acknowledged.get()).collect();
+        let acknowledged = self.load.workloads.iter().map(|workload| workload.acknowledged.get()).collect();
         Ok(Scrape { text, acknowledged, samples })
     }
 

@@ -8,7 +8,7 @@ use ottla_client::{ErrorKind, Producer, Record};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::{http, lane::Lane, load::Load};
+use crate::{http, load::Load, workload::Workload};
 
 /// Registers a schema for the values of this topic, which accepts any `size` bytes. Returns its id.
 pub async fn register(load: &Load, topic: &str, size: usize) -> Result<u32> {
@@ -23,14 +23,14 @@ pub fn with_id(record: Record, id: u32) -> Record {
     record.header("__value_schema_id", [&[0], &id.to_be_bytes()[..]].concat())
 }
 
-/// Registers, reads and deletes schemas, each under a new subject. Sends invalid records to the lane.
-pub async fn churn(load: Rc<Load>, lane: Rc<Lane>, mut random: Rng) -> Result<()> {
+/// Registers, reads and deletes schemas, each under a new subject. Sends invalid records to the workload.
+pub async fn churn(load: Rc<Load>, workload: Rc<Workload>, mut random: Rng) -> Result<()> {
     let producer = load.client()?.producer().build()?;
-    let mut last_id = lane.schema.get();
+    let mut last_id = workload.schema.get();
     loop {
         sleep(load.scaled(Duration::from_millis(500))).await;
         let name = format!("brief_{:x}", random.u64(..));
-        if let Some(id) = load.attempt("schemas registered", register(&load, &name, lane.size)).await {
+        if let Some(id) = load.attempt("schemas registered", register(&load, &name, workload.size)).await {
             ensure!(id > last_id, "a new schema got id {id} after id {last_id}");
             last_id = id;
             let path = format!("/registry/schemas/ids/{id}");
@@ -38,11 +38,11 @@ pub async fn churn(load: Rc<Load>, lane: Rc<Lane>, mut random: Rng) -> Result<()
             let answer = load.insist("schemas read", read).await;
             ensure!(answer.contains(&name), "schema {id} is lost: {answer}");
 
-            let record = |size| Record::new(lane.topic).value(vec![b'x'; size]);
+            let record = |size| Record::new(workload.topic).value(vec![b'x'; size]);
             let invalid = match random.u8(..3) {
-                0 => record(lane.size),
-                1 => with_id(record(lane.size), id),
-                _ => with_id(record(lane.size - 1), lane.schema.get()),
+                0 => record(workload.size),
+                1 => with_id(record(workload.size), id),
+                _ => with_id(record(workload.size - 1), workload.schema.get()),
             };
             load.attempt("invalid records refused", send_invalid(&producer, invalid)).await;
         }
@@ -50,7 +50,7 @@ pub async fn churn(load: Rc<Load>, lane: Rc<Lane>, mut random: Rng) -> Result<()
     }
 }
 
-/// If the broker stores the record during a fault, the lane's reader finds it.
+/// If the broker stores the record during a fault, the workload's reader finds it.
 async fn send_invalid(producer: &Producer, record: Record) -> Result<()> {
     match producer.send(record).await {
         Ok(_) => bail!("the broker accepted it"),

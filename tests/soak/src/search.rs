@@ -9,23 +9,23 @@ use serde_json::{Value, json};
 
 use crate::{
     http,
-    lane::{Lane, key},
     load::Load,
     sequence,
+    workload::{Workload, key},
     writers::next_burst,
 };
 
 /// Each finds the keys that contain a 7.
 const QUERIES: [&str; 3] = ["text=7&in=key", "grep=%5Cd*7&in=key", "filter=contains(key,%277%27)"];
 
-/// Writes to a lane. A search must find exactly the matching records of each burst.
-pub async fn write(load: Rc<Load>, lane: Rc<Lane>, mut random: Rng) -> Result<()> {
-    let path = format!("/api/v1/topics/{}/records", lane.topic);
+/// Writes to a workload. A search must find exactly the matching records of each burst.
+pub async fn write(load: Rc<Load>, workload: Rc<Workload>, mut random: Rng) -> Result<()> {
+    let path = format!("/api/v1/topics/{}/records", workload.topic);
     loop {
-        let numbers = next_burst(&load, &[&lane], &mut random).await;
-        let send = async || produce(&load, &lane, &path, numbers.clone()).await;
+        let numbers = next_burst(&load, &[&workload], &mut random).await;
+        let send = async || produce(&load, &workload, &path, numbers.clone()).await;
         let offsets = load.insist("HTTP produces", send).await;
-        lane.acknowledged.set(numbers.end);
+        workload.acknowledged.set(numbers.end);
 
         let query = QUERIES[random.usize(..QUERIES.len())];
         let query = format!("{path}?order=oldest&limit=1000&offset={}&{query}", offsets[0]);
@@ -33,7 +33,7 @@ pub async fn write(load: Rc<Load>, lane: Rc<Lane>, mut random: Rng) -> Result<()
         // The broker can store the records of a failed request late.
         found.retain(|(offset, _)| offsets.contains(offset));
         let matches = offsets.into_iter().zip(numbers).filter(|(_, number)| key(*number).contains('7'));
-        let expected = Vec::from_iter(matches.map(|(offset, number)| (offset, value(&lane, number))));
+        let expected = Vec::from_iter(matches.map(|(offset, number)| (offset, value(&workload, number))));
         if found != expected {
             let (found, expected) = (found.len(), expected.len());
             load.report
@@ -44,9 +44,9 @@ pub async fn write(load: Rc<Load>, lane: Rc<Lane>, mut random: Rng) -> Result<()
 }
 
 /// Returns the offset of each record.
-async fn produce(load: &Load, lane: &Lane, path: &str, numbers: Range<u64>) -> Result<Vec<u64>> {
+async fn produce(load: &Load, workload: &Workload, path: &str, numbers: Range<u64>) -> Result<Vec<u64>> {
     let records =
-        Vec::from_iter(numbers.map(|it| json!({"key": key(it), "value": {"base64": value(lane, it)}})));
+        Vec::from_iter(numbers.map(|it| json!({"key": key(it), "value": {"base64": value(workload, it)}})));
     let answer = http::post(load.any_http(), path, &json!({"records": records})).await?;
     let outcomes = (0..records.len()).map(|index| &answer["offsets"][index]);
     outcomes.map(|it| it["offset"].as_u64().with_context(|| format!("a record got {it}"))).collect()
@@ -68,6 +68,6 @@ async fn search(load: &Load, query: &str) -> Result<Vec<(u64, Value)>> {
     Ok(found)
 }
 
-fn value(lane: &Lane, number: u64) -> Value {
-    BASE64_STANDARD.encode(sequence::value(number, lane.size)).into()
+fn value(workload: &Workload, number: u64) -> Value {
+    BASE64_STANDARD.encode(sequence::value(number, workload.size)).into()
 }

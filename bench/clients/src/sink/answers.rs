@@ -150,7 +150,7 @@ fn failed(index: i32, error_code: ErrorCode) -> PartitionProduceResponse {
 
 /// Returns the batches that can be read. If no partition has any, waits as long as the client allows.
 pub fn fetch(topics: &Topics, request: FetchRequest) -> FetchResponse {
-    let mut room = usize::try_from(request.max_bytes).unwrap_or_default();
+    let mut space = usize::try_from(request.max_bytes).unwrap_or_default();
     let mut empty = true;
     let mut responses = Vec::new();
     for asked in request.topics {
@@ -164,13 +164,13 @@ pub fn fetch(topics: &Topics, request: FetchRequest) -> FetchResponse {
                 empty = false;
                 continue;
             };
-            let bytes_max = room.min(usize::try_from(partition.partition_max_bytes).unwrap_or_default());
+            let bytes_max = space.min(usize::try_from(partition.partition_max_bytes).unwrap_or_default());
             let records = if empty || bytes_max > 0 {
                 topic.read(partition.fetch_offset, bytes_max)
             } else {
                 bytes::Bytes::new()
             };
-            room = room.saturating_sub(records.len());
+            space = space.saturating_sub(records.len());
             empty &= records.is_empty();
             partitions.push(PartitionData {
                 partition_index: index,

@@ -1,6 +1,6 @@
 //! Creates many classic groups with two members each, over a few connections.
 //!
-//! A JoinGroup request may wait for other members, which also blocks its connection. So each lane has two
+//! A JoinGroup request may wait for other members, which also blocks its connection. So each pair has two
 //! connections, one for the first members and one for the second ones. It creates one group after the other,
 //! in an order that cannot block itself:
 //!
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use ottla_bench_harness::failure::{Doing, Result};
 
-use super::{LANES, connection};
+use super::{PAIRS, connection};
 use crate::{
     calls::Calls,
     frames::{
@@ -37,20 +37,20 @@ pub struct Created {
     pub heartbeats: Vec<Vec<u8>>,
 }
 
-/// Creates `count` groups over the connections 0 to 2 x [`LANES`]. Their names start with `prefix`.
+/// Creates `count` groups over the connections 0 to 2 x [`PAIRS`]. Their names start with `prefix`.
 pub fn run(calls: &mut Calls<'_>, prefix: &str, count: usize) -> Result<Created> {
     let mut heartbeats = vec![Vec::new(); 2 * count];
     let begin =
         |calls: &mut _, number| (number < count).then(|| Group::begin(calls, prefix, number)).transpose();
-    let mut lanes = (0..LANES).map(|lane| begin(calls, lane)).collect::<Result<Vec<_>>>()?;
+    let mut pairs = (0..PAIRS).map(|pair| begin(calls, pair)).collect::<Result<Vec<_>>>()?;
     let mut left = count;
     let mut last_answer = Instant::now();
     while left > 0 {
         for answer in calls.wait(last_answer + PATIENCE)? {
             last_answer = answer.at;
             let number = answer.tag / 2;
-            let lane = &mut lanes[number % LANES];
-            let group = lane
+            let pair = &mut pairs[number % PAIRS];
+            let group = pair
                 .as_mut()
                 .filter(|group| group.number == number)
                 .ok_or("received a response without a request")?;
@@ -60,7 +60,7 @@ pub fn run(calls: &mut Calls<'_>, prefix: &str, count: usize) -> Result<Created>
                     heartbeats[2 * number + member] = groups::heartbeat(group.who(member));
                 }
                 left -= 1;
-                *lane = begin(calls, number + LANES)?;
+                *pair = begin(calls, number + PAIRS)?;
             }
         }
         if last_answer.elapsed() > PATIENCE {
@@ -204,10 +204,10 @@ mod tests {
     const HEARTBEAT: u8 = 12;
     const SYNC: u8 = 14;
 
-    /// The broker's side of the connections of a lane.
-    struct Lane([TcpStream; 2]);
+    /// The broker's side of the connections of a pair.
+    struct Pair([TcpStream; 2]);
 
-    impl Lane {
+    impl Pair {
         /// Reads a request of this API, and returns its correlation id.
         fn read(&mut self, member: usize, api: u8) -> [u8; 4] {
             let mut length = [0; 4];
@@ -247,33 +247,33 @@ mod tests {
 
     /// The coordinator of one group. Its second heartbeat response reports the rebalance. The second member
     /// then gets these partitions.
-    fn coordinate(mut lane: Lane, second_gets: std::ops::Range<i32>) {
-        lane.exchange(FIRST, JOIN, 79, &joined(0, b'a', &[]));
-        lane.exchange(FIRST, JOIN, 0, &joined(1, b'a', b"a"));
-        lane.exchange(FIRST, SYNC, 0, &synced(0..2));
-        lane.exchange(SECOND, JOIN, 79, &joined(0, b'b', &[]));
-        let waits = lane.read(SECOND, JOIN);
-        lane.exchange(FIRST, HEARTBEAT, 0, &[0]);
-        lane.exchange(FIRST, HEARTBEAT, 27, &[0]);
-        lane.exchange(FIRST, JOIN, 0, &joined(2, b'a', b"ab"));
-        lane.answer(SECOND, waits, 0, &joined(2, b'b', &[]));
-        let waits = lane.read(SECOND, SYNC);
-        lane.exchange(FIRST, SYNC, 0, &synced(0..1));
-        lane.answer(SECOND, waits, 0, &synced(second_gets));
+    fn coordinate(mut pair: Pair, second_gets: std::ops::Range<i32>) {
+        pair.exchange(FIRST, JOIN, 79, &joined(0, b'a', &[]));
+        pair.exchange(FIRST, JOIN, 0, &joined(1, b'a', b"a"));
+        pair.exchange(FIRST, SYNC, 0, &synced(0..2));
+        pair.exchange(SECOND, JOIN, 79, &joined(0, b'b', &[]));
+        let waits = pair.read(SECOND, JOIN);
+        pair.exchange(FIRST, HEARTBEAT, 0, &[0]);
+        pair.exchange(FIRST, HEARTBEAT, 27, &[0]);
+        pair.exchange(FIRST, JOIN, 0, &joined(2, b'a', b"ab"));
+        pair.answer(SECOND, waits, 0, &joined(2, b'b', &[]));
+        let waits = pair.read(SECOND, SYNC);
+        pair.exchange(FIRST, SYNC, 0, &synced(0..1));
+        pair.answer(SECOND, waits, 0, &synced(second_gets));
         // The generator closes the connection when it has created the group.
-        let _ = lane.0[SECOND].read(&mut [0; 1]);
+        let _ = pair.0[SECOND].read(&mut [0; 1]);
     }
 
     fn check(second_gets: std::ops::Range<i32>) -> Result<Created> {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap();
         let broker = thread::spawn(move || {
-            let streams: Vec<_> = (0..2 * LANES).map(|_| listener.accept().unwrap().0).collect();
+            let streams: Vec<_> = (0..2 * PAIRS).map(|_| listener.accept().unwrap().0).collect();
             let [first, second, ..] = &streams[..] else { panic!("too few connections") };
-            coordinate(Lane([first.try_clone().unwrap(), second.try_clone().unwrap()]), second_gets);
+            coordinate(Pair([first.try_clone().unwrap(), second.try_clone().unwrap()]), second_gets);
         });
         let interrupted = AtomicBool::new(false);
-        let mut calls = Calls::connect(addr, 2 * LANES, &interrupted).unwrap();
+        let mut calls = Calls::connect(addr, 2 * PAIRS, &interrupted).unwrap();
         let created = run(&mut calls, "g", 1);
         drop(calls);
         broker.join().unwrap();

@@ -24,7 +24,7 @@ use crate::{
 
 /// The number of pairs of connections. In each pair, one connection is for the first members of groups and
 /// the other for the second ones.
-const LANES: usize = 8;
+const PAIRS: usize = 8;
 /// The number of groups to create before memory is first measured, so that one-time allocations of the broker
 /// do not count.
 const WARM_UP: usize = 200;
@@ -79,7 +79,7 @@ fn start(context: &Context, kind: Kind) -> Result<Broker> {
 }
 
 fn idle_in(context: &Context, broker: &Broker, figures: &mut Figures) -> Result<()> {
-    let mut calls = Calls::connect(broker.addr(), 2 * LANES, &context.interrupted)?;
+    let mut calls = Calls::connect(broker.addr(), 2 * PAIRS, &context.interrupted)?;
     create::run(&mut calls, "warm-up", WARM_UP)?;
     context.pause(Duration::from_secs(1))?;
     let (before, _) = broker.memory()?;
@@ -120,7 +120,7 @@ fn idle_in(context: &Context, broker: &Broker, figures: &mut Figures) -> Result<
 
 /// Creates `count` groups of two members. Their names start with `prefix`.
 pub fn create(context: &Context, broker: &Broker, prefix: &str, count: usize) -> Result<Created> {
-    let mut calls = Calls::connect(broker.addr(), 2 * LANES, &context.interrupted)?;
+    let mut calls = Calls::connect(broker.addr(), 2 * PAIRS, &context.interrupted)?;
     create::run(&mut calls, prefix, count)
 }
 
@@ -167,7 +167,7 @@ fn first_heartbeat(context: &Context, broker: &mut Broker, created: &Created) ->
 
 /// The time from the start of the process until a heartbeat of every member was accepted in its generation.
 fn all_heartbeats(context: &Context, broker: &Broker, created: &Created) -> Result<Duration> {
-    let mut calls = Calls::connect(broker.addr(), 2 * LANES, &context.interrupted)?;
+    let mut calls = Calls::connect(broker.addr(), 2 * PAIRS, &context.interrupted)?;
     let deadline = broker.started() + PATIENCE;
     let mut missing: Vec<usize> = (0..created.heartbeats.len()).collect();
     loop {
@@ -220,11 +220,11 @@ fn ask(
     Ok(not_loaded)
 }
 
-/// The connection of a member. Groups are distributed over the lanes, and the two members of a group have one
+/// The connection of a member. Groups are distributed over the pairs, and the two members of a group have one
 /// connection each.
 fn connection(member: usize) -> usize {
     let (group, which) = (member / 2, member % 2);
-    2 * (group % LANES) + which
+    2 * (group % PAIRS) + which
 }
 
 #[cfg(test)]
@@ -232,12 +232,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_members_of_a_group_use_both_connections_of_a_lane() {
+    fn the_members_of_a_group_use_both_connections_of_a_pair() {
         for group in 0..50 {
             let [first, second] = [2 * group, 2 * group + 1].map(connection);
             assert_eq!(second, first + 1);
-            assert_eq!(first / 2, group % LANES);
-            assert!(second < 2 * LANES);
+            assert_eq!(first / 2, group % PAIRS);
+            assert!(second < 2 * PAIRS);
         }
     }
 }

@@ -103,9 +103,9 @@ impl Admin {
     /// others.
     pub async fn list_offsets<N: Into<Arc<str>>>(
         &self,
-        places: impl IntoIterator<Item = (N, i32, OffsetSpec)>,
+        queries: impl IntoIterator<Item = (N, i32, OffsetSpec)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
-        self.list_offsets_with(IsolationLevel::ReadUncommitted, places).await
+        self.list_offsets_with(IsolationLevel::ReadUncommitted, queries).await
     }
 
     /// Like [`list_offsets`](Self::list_offsets), as a consumer with this level sees the partitions. With
@@ -116,22 +116,22 @@ impl Admin {
     pub async fn list_offsets_with<N: Into<Arc<str>>>(
         &self,
         level: IsolationLevel,
-        places: impl IntoIterator<Item = (N, i32, OffsetSpec)>,
+        queries: impl IntoIterator<Item = (N, i32, OffsetSpec)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
-        let places =
-            places.into_iter().map(|(topic, partition, spec)| (topic.into(), partition, spec)).collect();
-        self.list_offsets_boxed(level, places).await
+        let queries =
+            queries.into_iter().map(|(topic, partition, spec)| (topic.into(), partition, spec)).collect();
+        self.list_offsets_boxed(level, queries).await
     }
 
     #[boxed(Sync)]
     async fn list_offsets_boxed(
         &self,
         level: IsolationLevel,
-        places: Vec<(Arc<str>, i32, OffsetSpec)>,
+        queries: Vec<(Arc<str>, i32, OffsetSpec)>,
     ) -> Result<Vec<(Arc<str>, i32, Result<ListedOffset, Error>)>, Error> {
         match level {
-            IsolationLevel::ReadUncommitted => self.ask_leaders::<ListOffsets<false>, _>(places).await,
-            IsolationLevel::ReadCommitted => self.ask_leaders::<ListOffsets<true>, _>(places).await,
+            IsolationLevel::ReadUncommitted => self.ask_leaders::<ListOffsets<false>, _>(queries).await,
+            IsolationLevel::ReadCommitted => self.ask_leaders::<ListOffsets<true>, _>(queries).await,
         }
     }
 
@@ -182,10 +182,10 @@ impl<const READ_COMMITTED: bool> SplitRequest for ListOffsets<READ_COMMITTED> {
     }
 
     fn request(part: &[(&Partition, &OffsetSpec)]) -> ListOffsetsRequest {
-        let partition = |(partition_index, place): (i32, &OffsetSpec)| ListOffsetsPartition {
+        let partition = |(partition_index, query): (i32, &OffsetSpec)| ListOffsetsPartition {
             partition_index,
             current_leader_epoch: -1,
-            timestamp: place.number(),
+            timestamp: query.number(),
             ..ListOffsetsPartition::default()
         };
         let topic = |(name, partitions): (&Arc<str>, Vec<_>)| ListOffsetsTopic {

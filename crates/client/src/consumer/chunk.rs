@@ -70,7 +70,7 @@ pub(super) struct Opener {
 #[derive(Debug)]
 pub(super) enum OpenError {
     /// It needs this many bytes. It can be opened after the caller has reserved them.
-    NeedsRoom(usize),
+    NeedsSpace(usize),
     /// It cannot be read.
     Bad(Error),
 }
@@ -294,19 +294,19 @@ impl Chunk {
         let limit = opener.consuming.most().saturating_sub(self.charge.bytes());
         let mut bytes = messages.usual_memory().min(limit);
         let error = loop {
-            let room = granted.take().or_else(|| opener.consuming.try_reserve(bytes));
-            let mut room = room.ok_or(OpenError::NeedsRoom(bytes))?;
-            match messages.to_batch(room.bytes()) {
+            let space = granted.take().or_else(|| opener.consuming.try_reserve(bytes));
+            let mut space = space.ok_or(OpenError::NeedsSpace(bytes))?;
+            match messages.to_batch(space.bytes()) {
                 Ok((batch, converted)) => {
                     let next = batch.header().next_offset().max(messages.offset_after_first());
                     self.batches.advance(converted);
-                    room.shrink_to(batch.bytes().len());
+                    space.shrink_to(batch.bytes().len());
                     let opened =
-                        self.visible(*batch.header(), batch.bytes().slice(HEADER_SIZE..), Some(room))?;
+                        self.visible(*batch.header(), batch.bytes().slice(HEADER_SIZE..), Some(space))?;
                     return Ok((opened, Position::at(next.0)));
                 }
-                Err(ConvertError::Memory) if room.bytes() < limit => {
-                    bytes = room.bytes().saturating_mul(2).max(GUESS_MIN).min(limit)
+                Err(ConvertError::Memory) if space.bytes() < limit => {
+                    bytes = space.bytes().saturating_mul(2).max(GUESS_MIN).min(limit)
                 }
                 Err(ConvertError::Memory) => {
                     let how = format!("needs more than {limit} bytes");
@@ -340,15 +340,15 @@ impl Chunk {
     ) -> Result<Option<Open>, OpenError> {
         let compression =
             batch.header().compression().map_err(|error| OpenError::Bad(self.damaged(&error)))?;
-        let (payload, room) = match compression {
+        let (payload, space) = match compression {
             Compression::None => (batch.bytes().slice(HEADER_SIZE..), None),
             compression => {
                 let limit = opener.consuming.most().saturating_sub(self.charge.bytes());
                 match opener.decompress(compression, batch.payload(), limit, granted.take()) {
-                    Ok((payload, room)) => (payload, Some(room)),
-                    Err(NotDecompressed::NeedsRoom(bytes)) => {
+                    Ok((payload, space)) => (payload, Some(space)),
+                    Err(NotDecompressed::NeedsSpace(bytes)) => {
                         self.waiting = Some(batch);
-                        return Err(OpenError::NeedsRoom(bytes));
+                        return Err(OpenError::NeedsSpace(bytes));
                     }
                     Err(NotDecompressed::Failed(error)) => {
                         return Err(OpenError::Bad(self.failed(error, limit)));
@@ -356,19 +356,19 @@ impl Chunk {
                 }
             }
         };
-        self.visible(*batch.header(), payload, room)
+        self.visible(*batch.header(), payload, space)
     }
 
-    /// Checks uncompressed records, and returns those from the position on. `room` is their memory, unless they are part of
+    /// Checks uncompressed records, and returns those from the position on. `space` is their memory, unless they are part of
     /// the response.
     fn visible(
         &self,
         header: BatchHeader,
         payload: Bytes,
-        room: Option<Reservation>,
+        space: Option<Reservation>,
     ) -> Result<Option<Open>, OpenError> {
-        let own_bytes = room.as_ref().map_or(0, Reservation::bytes);
-        let charge = room.map_or_else(|| self.charge.clone(), Arc::new);
+        let own_bytes = space.as_ref().map_or(0, Reservation::bytes);
+        let charge = space.map_or_else(|| self.charge.clone(), Arc::new);
         let Key { topic, partition } = self.key.clone();
         let mut batch = Batch { topic, partition, header, payload, _charge: Some(charge), acks: None };
         let (mark, left, end) = first_to_see(&batch, self.position.offset).map_err(|error| match error {
@@ -466,7 +466,7 @@ fn first_to_see(batch: &Batch, position: i64) -> Result<(Option<Mark>, usize, i6
 }
 
 enum NotDecompressed {
-    NeedsRoom(usize),
+    NeedsSpace(usize),
     Failed(DecompressError),
 }
 
@@ -490,8 +490,8 @@ impl Opener {
     ) -> Result<(Bytes, Reservation), NotDecompressed> {
         let Self { consuming, decompressor, .. } = self;
         let reserve =
-            |bytes: usize, all: usize| consuming.try_reserve(bytes).ok_or(NotDecompressed::NeedsRoom(all));
-        let mut room = match granted {
+            |bytes: usize, all: usize| consuming.try_reserve(bytes).ok_or(NotDecompressed::NeedsSpace(all));
+        let mut space = match granted {
             Some(granted) => granted,
             None => {
                 let guess = records.len().saturating_mul(GROWTH).clamp(GUESS_MIN, GUESS_MAX).min(limit);
@@ -500,20 +500,20 @@ impl Opener {
         };
         let failed = NotDecompressed::Failed;
         let mut pieces = decompressor.pieces(compression, records, limit).map_err(failed)?;
-        let mut out: Vec<u8> = Vec::with_capacity(room.bytes());
+        let mut out: Vec<u8> = Vec::with_capacity(space.bytes());
         loop {
             let filled = out.len();
-            if filled == room.bytes() {
+            if filled == space.bytes() {
                 if filled >= limit {
                     // The data must end here.
                     pieces.read(&mut [0]).map_err(failed)?;
                     break;
                 }
                 let more = filled.max(GUESS_MIN).min(limit - filled);
-                room.join(reserve(more, filled + more)?);
+                space.join(reserve(more, filled + more)?);
                 out.reserve_exact(more);
             }
-            let piece = PIECE.min(room.bytes() - filled);
+            let piece = PIECE.min(space.bytes() - filled);
             out.resize(filled + piece, 0);
             let read = pieces.read(&mut out[filled..]).map_err(failed)?;
             out.truncate(filled + read);
@@ -522,7 +522,7 @@ impl Opener {
             }
         }
         out.shrink_to_fit();
-        room.shrink_to(out.capacity());
-        Ok((out.into(), room))
+        space.shrink_to(out.capacity());
+        Ok((out.into(), space))
     }
 }

@@ -129,7 +129,7 @@ enum Done {
 struct Fetched {
     asked: Asked,
     answer: FetchResponse,
-    room: Reservation,
+    space: Reservation,
 }
 
 /// The reason why a fetch has no response.
@@ -222,8 +222,8 @@ impl Driver {
                 state.fetch_is_over(source);
                 match *fetched {
                     Ok(None) => {}
-                    Ok(Some(Fetched { asked, answer, room })) => {
-                        state.fetched(source, &asked, answer, room, now);
+                    Ok(Some(Fetched { asked, answer, space })) => {
+                        state.fetched(source, &asked, answer, space, now);
                     }
                     Err(Failed { too_long: Some((asked, too_long)), .. }) => {
                         state.too_long(source, &asked, too_long, self.consuming.most());
@@ -293,13 +293,13 @@ impl Driver {
         let versions = self.or_refresh(Duration::ZERO, connection.versions()).await?;
         let newest = versions.from::<FetchRequest>(FIRST_VERSION)?;
         let alone = self.shared.state.lock().bytes_alone(source);
-        let mut room = match alone {
-            Some(bytes) => self.room_alone(bytes.min(self.consuming.most())).await,
-            None => self.room(least, most).await,
+        let mut space = match alone {
+            Some(bytes) => self.space_alone(bytes.min(self.consuming.most())).await,
+            None => self.space(least, most).await,
         };
-        let asked = self.shared.state.lock().ask(source, newest, room.bytes(), Instant::now());
+        let asked = self.shared.state.lock().ask(source, newest, space.bytes(), Instant::now());
         let Some(asked) = asked else { return Ok(None) };
-        let answer_max = asked.answer_max(room.bytes());
+        let answer_max = asked.answer_max(space.bytes());
         // This deadline is only a fallback: the connection closes itself after `request_timeout`.
         let deadline = self.answer_by() + self.kafka.config().request_timeout;
         let sent = connection.send(asked.version, &asked.request, &[], Some(answer_max), deadline)?;
@@ -319,9 +319,9 @@ impl Driver {
         };
         under_way.brought = Some(frame.len() as u64);
         metrics.lock().bytes_fetched += frame.len() as u64;
-        room.shrink_to(frame.len());
+        space.shrink_to(frame.len());
         let answer = read_answer::<FetchRequest>(&frame, asked.version)?;
-        Ok(Some(Fetched { asked, answer, room }))
+        Ok(Some(Fetched { asked, answer, space }))
     }
 
     fn connection(&self, source: i32) -> Result<Connection, Failed> {
@@ -332,20 +332,20 @@ impl Driver {
         })
     }
 
-    async fn room_alone(&self, bytes: usize) -> Reservation {
-        self.shared.state.lock().begin_to_wait_for_room();
-        let room = self.consuming.claim(bytes).await;
-        self.shared.state.lock().waiting_for_room -= 1;
-        room
+    async fn space_alone(&self, bytes: usize) -> Reservation {
+        self.shared.state.lock().begin_to_wait_for_space();
+        let space = self.consuming.claim(bytes).await;
+        self.shared.state.lock().waiting_for_space -= 1;
+        space
     }
 
-    async fn room(&self, least: usize, most: usize) -> Reservation {
-        if let Some(room) = self.consuming.try_reserve_for_fetch(least, most) {
-            return room;
+    async fn space(&self, least: usize, most: usize) -> Reservation {
+        if let Some(space) = self.consuming.try_reserve_for_fetch(least, most) {
+            return space;
         }
-        self.shared.state.lock().begin_to_wait_for_room();
-        let room = self.consuming.reserve_for_fetch(least, most).await;
-        self.shared.state.lock().waiting_for_room -= 1;
-        room
+        self.shared.state.lock().begin_to_wait_for_space();
+        let space = self.consuming.reserve_for_fetch(least, most).await;
+        self.shared.state.lock().waiting_for_space -= 1;
+        space
     }
 }

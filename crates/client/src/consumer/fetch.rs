@@ -109,7 +109,7 @@ impl ConsumerState {
         let max_wait = match &alone {
             None if some_are_full => Duration::ZERO,
             // Other fetches wait for the memory that this one has reserved.
-            None if self.is_short_of_room => self.quiet().min(self.config.fetch_max_wait),
+            None if self.is_short_of_space => self.quiet().min(self.config.fetch_max_wait),
             None => self.config.fetch_max_wait,
             Some(_) => Duration::ZERO,
         };
@@ -174,13 +174,13 @@ impl ConsumerState {
         }
     }
 
-    /// Processes a broker's response. `room` is the memory reserved for it, reduced to what it uses.
+    /// Processes a broker's response. `space` is the memory reserved for it, reduced to what it uses.
     pub(super) fn fetched(
         &mut self,
         source: i32,
         asked: &Asked,
         answer: FetchResponse,
-        room: Reservation,
+        space: Reservation,
         now: Instant,
     ) {
         let in_session = !asked.is_alone && asked.version >= SESSIONS_FROM;
@@ -202,7 +202,7 @@ impl ConsumerState {
         }
         self.fetch_succeeded(source);
         let topics = topics_of(&asked.wanted);
-        let room = Arc::new(room);
+        let space = Arc::new(space);
         let mut has_records = false;
         for told in answer.responses {
             let by_id = asked.version >= BY_ID_FROM;
@@ -213,7 +213,7 @@ impl ConsumerState {
                 let key = Key { topic: (*topic).clone(), partition: data.partition_index };
                 let Some(want) = asked.wanted.get(&key) else { continue };
                 has_records |= !data.records.is_empty();
-                self.partition_fetched(source, &key, want, data, &room, now);
+                self.partition_fetched(source, &key, want, data, &space, now);
             }
         }
         if self.config.report_partition_ends {
@@ -258,7 +258,7 @@ impl ConsumerState {
         key: &Key,
         want: &Want,
         data: PartitionData,
-        room: &Arc<Reservation>,
+        space: &Arc<Reservation>,
         now: Instant,
     ) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
@@ -301,7 +301,7 @@ impl ConsumerState {
             IsolationLevel::ReadUncommitted => None,
         };
         let came = complete(records, want.position);
-        if let Some(bytes) = self.take_records(key, want, came, aborted, room) {
+        if let Some(bytes) = self.take_records(key, want, came, aborted, space) {
             self.was_cut_off(source, key, bytes, now);
         }
     }
@@ -313,7 +313,7 @@ impl ConsumerState {
         want: &Want,
         came: Complete,
         aborted: Option<Aborted>,
-        room: &Arc<Reservation>,
+        space: &Arc<Reservation>,
     ) -> Option<usize> {
         let start = want.position;
         self.last_served += 1;
@@ -323,7 +323,7 @@ impl ConsumerState {
         let is_behind = !came.bytes.is_empty() && came.next.offset <= start.offset;
         if !came.bytes.is_empty() && !is_behind {
             partition.position = came.next;
-            let chunk = Chunk::new(key.clone(), want.generation, start, came.bytes, aborted, room.clone());
+            let chunk = Chunk::new(key.clone(), want.generation, start, came.bytes, aborted, space.clone());
             self.give(key, chunk);
         }
         if is_behind {

@@ -448,7 +448,7 @@ impl Consumer {
                     chunk.report_position();
                     self.close_chunk();
                 }
-                Err(OpenError::NeedsRoom(bytes)) => self.claim(bytes),
+                Err(OpenError::NeedsSpace(bytes)) => self.claim(bytes),
                 Err(OpenError::Bad(error)) => self.stop_reading(error),
             }
         }
@@ -484,7 +484,7 @@ impl Consumer {
                 return Poll::Ready(Err(Error::new(ErrorKind::Closed, what)));
             }
             state.set_reader(context.waker());
-            if state.is_short_of_room {
+            if state.is_short_of_space {
                 self.shared.changed.notify_one();
             }
             return Poll::Pending;

@@ -114,9 +114,9 @@ pub(super) struct ConsumerState {
     /// The bytes of all data that waits for the reader.
     pub(super) untaken: usize,
     /// Whether more would be fetched if less data waited for the reader.
-    pub(super) is_short_of_room: bool,
+    pub(super) is_short_of_space: bool,
     /// The number of fetches that wait for memory.
-    pub(super) waiting_for_room: usize,
+    pub(super) waiting_for_space: usize,
     last_fetch: u64,
     pub(super) jitter: Jitter,
     pub(super) last_generation: u64,
@@ -141,8 +141,8 @@ impl ConsumerState {
             refreshing: Refreshing::default(),
             ready: VecDeque::new(),
             untaken: 0,
-            is_short_of_room: false,
-            waiting_for_room: 0,
+            is_short_of_space: false,
+            waiting_for_space: 0,
             last_fetch: 0,
             jitter,
             last_generation: 0,
@@ -210,7 +210,7 @@ impl ConsumerState {
             self.untaken += chunk.size();
             partition.queue.push_front(Item::Chunk(chunk));
         }
-        if self.waiting_for_room > 0 {
+        if self.waiting_for_space > 0 {
             self.drop_ahead(|partition| partition.is_paused);
         }
     }
@@ -249,7 +249,7 @@ impl ConsumerState {
             let was_full = partition.untaken >= full;
             partition.untaken -= size;
             self.untaken -= size;
-            let goes_on = self.is_short_of_room || (was_full && partition.untaken < full);
+            let goes_on = self.is_short_of_space || (was_full && partition.untaken < full);
             self.announce(&key);
             return Some((key, item, goes_on));
         }
@@ -309,8 +309,8 @@ impl ConsumerState {
     }
 
     /// A fetch waits for memory. Frees the data of partitions that nobody reads for now.
-    pub(super) fn begin_to_wait_for_room(&mut self) {
-        self.waiting_for_room += 1;
+    pub(super) fn begin_to_wait_for_space(&mut self) {
+        self.waiting_for_space += 1;
         self.drop_ahead(|partition| partition.is_paused || partition.is_held);
     }
 
@@ -361,8 +361,8 @@ impl ConsumerState {
         self.plan_refresh(&mut plan, now);
         let sources = self.plan_lookups(&mut plan, now);
         self.plan_fetches(&mut plan, &sources, now, share);
-        if self.is_short_of_room && self.ready.is_empty() && self.reader.is_some() {
-            // The reader waits for other partitions, and paused or held data uses their room.
+        if self.is_short_of_space && self.ready.is_empty() && self.reader.is_some() {
+            // The reader waits for other partitions, and paused or held data uses their space.
             self.drop_ahead(|partition| partition.is_paused || partition.is_held);
             self.plan_fetches(&mut plan, &sources, now, share);
         }
@@ -418,7 +418,7 @@ impl ConsumerState {
     }
 
     fn plan_fetches(&mut self, plan: &mut Plan, sources: &SortedSet<i32>, now: Instant, share: usize) {
-        self.is_short_of_room = false;
+        self.is_short_of_space = false;
         if self.is_claiming {
             return;
         }
@@ -441,7 +441,7 @@ impl ConsumerState {
                 continue;
             }
             if used > 0 && used + least > ahead_max {
-                self.is_short_of_room = true;
+                self.is_short_of_space = true;
                 continue;
             }
             let into = fair.min(ahead_max.saturating_sub(used)).clamp(least, most);

@@ -509,7 +509,7 @@ impl Exchange {
         let mut idle_since = Instant::now();
         while self.is_open() || self.has_work() {
             let wake_at = self.next_deadline().unwrap_or(idle_since + settings.max_idle);
-            self.make_room();
+            self.make_space();
             let has_output = self.needs_flush || !self.waiting.is_empty();
             tokio::select! {
                 biased;
@@ -567,7 +567,7 @@ impl Exchange {
 
     /// Makes space for reading. A large response gets its own buffer of exactly the right size, so that
     /// keeping a part of it keeps no other data in memory.
-    fn make_room(&mut self) {
+    fn make_space(&mut self) {
         let max = self.unanswered.front().map_or(0, |first| first.answer_max);
         match announced(&self.received).filter(|bytes| *bytes <= max.saturating_add(LENGTH_BYTES)) {
             Some(bytes) if bytes > self.received.capacity() => {
@@ -726,22 +726,22 @@ mod tests {
             begins_at: 0,
             asking: Some((now, answer)),
         });
-        exchange.make_room();
+        exchange.make_space();
         let first = exchange.received.capacity();
         assert!((READ_BYTES..READ_BYTES * 2).contains(&first), "{first}");
         // Too large a response gets no memory.
         exchange.received.extend_from_slice(&(answer_max as i32 + 1).to_be_bytes());
-        exchange.make_room();
+        exchange.make_space();
         assert!(exchange.received.capacity() < READ_BYTES * 3);
 
         exchange.received.clear();
         exchange.received.extend_from_slice(&500_000_i32.to_be_bytes());
-        exchange.make_room();
+        exchange.make_space();
         assert_eq!(exchange.received.capacity(), LENGTH_BYTES + 500_000);
         assert_eq!(exchange.received[..], 500_000_i32.to_be_bytes());
         exchange.received.resize(LENGTH_BYTES + 500_000, 0);
         exchange.take_answers().unwrap();
-        exchange.make_room();
+        exchange.make_space();
         assert!(exchange.received.capacity() < READ_BYTES * 10, "{}", exchange.received.capacity());
     }
 }

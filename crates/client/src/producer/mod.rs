@@ -78,7 +78,7 @@ use self::{
     shared_producer::SharedProducer,
 };
 use crate::{
-    budget::QueuePlace,
+    budget::QueueTicket,
     config::ProducerConfig,
     error::{Error, ErrorKind, Written},
     runtime::Runtime,
@@ -131,7 +131,7 @@ impl Producer {
         match self.take(&record, None) {
             Ok(delivery) => Ok(delivery),
             Err(Refusal::Failed(error)) => Err(Rejected::new(record, error)),
-            Err(Refusal::NoRoom { bytes, .. }) => {
+            Err(Refusal::NoSpace { bytes, .. }) => {
                 let what = format!(
                     "memory_budget (buffer.memory) has no space for {bytes} more bytes for the leader of \
                      this record's partition in topic {}",
@@ -156,17 +156,17 @@ impl Producer {
         };
         let max_wait = self.handle.config.max_wait;
         let mut late = pin!(self.handle.runtime.sleep_until(Instant::now() + max_wait));
-        let mut place: Option<QueuePlace> = None;
+        let mut ticket: Option<QueueTicket> = None;
         loop {
-            let (lane, bytes) = match refusal {
-                Refusal::NoRoom { lane, bytes } => (lane, bytes),
+            let (account, bytes) = match refusal {
+                Refusal::NoSpace { account, bytes } => (account, bytes),
                 Refusal::Failed(error) => return Err(Rejected::new(record, error)),
             };
-            let place = place.get_or_insert_with(|| {
-                self.handle.shared.change(|state| state.accumulator.place(lane, bytes))
+            let ticket = ticket.get_or_insert_with(|| {
+                self.handle.shared.change(|state| state.accumulator.ticket(account, bytes))
             });
             let is_late = poll_fn(|context| {
-                if place.poll_turn(context).is_ready() {
+                if ticket.poll_turn(context).is_ready() {
                     return Poll::Ready(false);
                 }
                 late.as_mut().poll(context).map(|()| true)
@@ -179,7 +179,7 @@ impl Producer {
                 );
                 return Err(Rejected::new(record, Error::new(ErrorKind::Backpressure, what)));
             }
-            refusal = match self.take(&record, Some(place)) {
+            refusal = match self.take(&record, Some(ticket)) {
                 Ok(delivery) => return Ok(delivery),
                 Err(refusal) => refusal,
             };
@@ -237,10 +237,10 @@ impl Producer {
         CloseReport::between(before, after)
     }
 
-    fn take(&self, record: &Record, place: Option<&mut QueuePlace>) -> Result<Delivery, Refusal> {
+    fn take(&self, record: &Record, ticket: Option<&mut QueueTicket>) -> Result<Delivery, Refusal> {
         let shared = &self.handle.shared;
         let wall = shared_producer::wall();
-        let taken = shared.change(|state| state.accumulator.take(record, wall, || shared.now(), place))?;
+        let taken = shared.change(|state| state.accumulator.take(record, wall, || shared.now(), ticket))?;
         if taken.is_urgent {
             shared.wake();
         }

@@ -22,9 +22,11 @@ fn random_faults_break_no_invariant() {
     let first = variable("OTTLA_FAULT_SEED");
     let end = Instant::now() + Duration::from_secs(variable("OTTLA_FAULT_SECONDS"));
     thread::scope(|scope| {
-        for lane in 0..4 {
+        for partition_work in 0..4 {
             let seeds = move || {
-                (first + lane..).step_by(4).take_while(move |it| *it < first + 4 || Instant::now() < end)
+                (first + partition_work..)
+                    .step_by(4)
+                    .take_while(move |it| *it < first + 4 || Instant::now() < end)
             };
             scope.spawn(move || in_each_mode(|mode| seeds().for_each(|seed| check(mode, seed))));
         }

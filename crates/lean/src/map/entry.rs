@@ -1,6 +1,6 @@
 //! Reads and changes an entry with one lookup.
 
-use super::{Place, SortedMap};
+use super::{Position, SortedMap};
 
 pub enum Entry<'a, K, V> {
     Vacant(VacantEntry<'a, K, V>),
@@ -9,25 +9,25 @@ pub enum Entry<'a, K, V> {
 
 pub struct VacantEntry<'a, K, V> {
     map: &'a mut SortedMap<K, V>,
-    place: Place,
+    position: Position,
     key: K,
 }
 
 pub struct OccupiedEntry<'a, K, V> {
     map: &'a mut SortedMap<K, V>,
-    place: Place,
+    position: Position,
 }
 
 impl<K: Ord, V> SortedMap<K, V> {
     pub fn entry(&mut self, key: K) -> Entry<'_, K, V> {
         match self.find(&key) {
-            Ok(place) => Entry::Occupied(OccupiedEntry { map: self, place }),
-            Err(place) => Entry::Vacant(VacantEntry { map: self, place, key }),
+            Ok(position) => Entry::Occupied(OccupiedEntry { map: self, position }),
+            Err(position) => Entry::Vacant(VacantEntry { map: self, position, key }),
         }
     }
 
     pub fn first_entry(&mut self) -> Option<OccupiedEntry<'_, K, V>> {
-        if self.len == 0 { None } else { Some(OccupiedEntry { map: self, place: Place::default() }) }
+        if self.len == 0 { None } else { Some(OccupiedEntry { map: self, position: Position::default() }) }
     }
 }
 
@@ -60,29 +60,29 @@ impl<'a, K, V> Entry<'a, K, V> {
 
 impl<'a, K, V> VacantEntry<'a, K, V> {
     pub fn insert(self, value: V) -> &'a mut V {
-        let place = self.map.insert_at(self.place, (self.key, value));
-        self.map.value_at(place)
+        let position = self.map.insert_at(self.position, (self.key, value));
+        self.map.value_at(position)
     }
 }
 
 impl<'a, K, V> OccupiedEntry<'a, K, V> {
     pub fn key(&self) -> &K {
-        self.map.at(self.place).0
+        self.map.at(self.position).0
     }
 
     pub fn get(&self) -> &V {
-        self.map.at(self.place).1
+        self.map.at(self.position).1
     }
 
     pub fn get_mut(&mut self) -> &mut V {
-        self.map.value_at(self.place)
+        self.map.value_at(self.position)
     }
 
     pub fn into_mut(self) -> &'a mut V {
-        self.map.value_at(self.place)
+        self.map.value_at(self.position)
     }
 
     pub fn remove(self) -> V {
-        self.map.remove_at(self.place).1
+        self.map.remove_at(self.position).1
     }
 }

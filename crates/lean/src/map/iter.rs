@@ -2,7 +2,7 @@
 
 use std::{borrow::Borrow, ops::RangeBounds, slice, vec};
 
-use super::{Place, SortedMap};
+use super::{Position, SortedMap};
 
 impl<K, V> SortedMap<K, V> {
     pub fn iter(&self) -> Iter<'_, K, V> {
@@ -89,7 +89,7 @@ pub struct Range<'a, K, V> {
 }
 
 impl<'a, K, V> Range<'a, K, V> {
-    pub(super) fn between(chunks: &'a [Vec<(K, V)>], start: Place, end: Place) -> Self {
+    pub(super) fn between(chunks: &'a [Vec<(K, V)>], start: Position, end: Position) -> Self {
         if start >= end {
             return Self { front: &[], middle: &[], back: &[] };
         }

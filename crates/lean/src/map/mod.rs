@@ -32,9 +32,9 @@ pub struct SortedMap<K, V> {
     len: usize,
 }
 
-/// The place of an entry, or the place where it would be inserted.
+/// The position of an entry, or the position where it would be inserted.
 #[derive(Clone, Copy, Default, PartialEq, PartialOrd)]
-struct Place {
+struct Position {
     chunk: usize,
     index: usize,
 }
@@ -85,7 +85,7 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub fn first_key_value(&self) -> Option<(&K, &V)> {
-        if self.len == 0 { None } else { Some(self.at(Place::default())) }
+        if self.len == 0 { None } else { Some(self.at(Position::default())) }
     }
 
     pub fn last_key_value(&self) -> Option<(&K, &V)> {
@@ -98,9 +98,9 @@ impl<K, V> SortedMap<K, V> {
         K: Ord,
     {
         match self.find(&key) {
-            Ok(place) => Some(mem::replace(self.value_at(place), value)),
-            Err(place) => {
-                self.insert_at(place, (key, value));
+            Ok(position) => Some(mem::replace(self.value_at(position), value)),
+            Err(position) => {
+                self.insert_at(position, (key, value));
                 None
             }
         }
@@ -121,7 +121,7 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub fn pop_first(&mut self) -> Option<(K, V)> {
-        if self.len == 0 { None } else { Some(self.remove_at(Place::default())) }
+        if self.len == 0 { None } else { Some(self.remove_at(Position::default())) }
     }
 
     pub fn pop_last(&mut self) -> Option<(K, V)> {
@@ -129,8 +129,10 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
-        let mut place = Place::default();
-        while let Some(_removed) = self.remove_next(&mut place, &mut |key, value| Some(!keep(key, value))) {}
+        let mut position = Position::default();
+        while let Some(_removed) = self.remove_next(&mut position, &mut |key, value| Some(!keep(key, value)))
+        {
+        }
     }
 
     pub fn extract_if(
@@ -141,9 +143,9 @@ impl<K, V> SortedMap<K, V> {
     where
         K: Ord,
     {
-        let mut place = self.start(range.start_bound());
+        let mut position = self.start(range.start_bound());
         let mut matches = move |key: &K, value: &mut V| range.contains(key).then(|| matches(key, value));
-        std::iter::from_fn(move || self.remove_next(&mut place, &mut matches))
+        std::iter::from_fn(move || self.remove_next(&mut position, &mut matches))
     }
 
     pub fn split_off(&mut self, key: &K) -> Self
@@ -153,13 +155,13 @@ impl<K, V> SortedMap<K, V> {
         if self.is_empty() {
             return Self::new();
         }
-        let place = before(self.find(key));
-        let mut chunks = self.chunks.split_off(place.chunk + 1);
-        let first = self.chunks[place.chunk].split_off(place.index);
+        let position = before(self.find(key));
+        let mut chunks = self.chunks.split_off(position.chunk + 1);
+        let first = self.chunks[position.chunk].split_off(position.index);
         if !first.is_empty() {
             chunks.insert(0, first);
         }
-        if place.index == 0 {
+        if position.index == 0 {
             self.chunks.pop();
         }
         let len = chunks.iter().map(Vec::len).sum();
@@ -175,29 +177,29 @@ impl<K, V> SortedMap<K, V> {
         let end = match range.end_bound() {
             Bound::Included(key) => after(self.find(key)),
             Bound::Excluded(key) => before(self.find(key)),
-            Bound::Unbounded => after(self.last().ok_or(Place::default())),
+            Bound::Unbounded => after(self.last().ok_or(Position::default())),
         };
         Range::between(&self.chunks, self.start(range.start_bound()), end)
     }
 
-    fn start<Q: Ord + ?Sized>(&self, bound: Bound<&Q>) -> Place
+    fn start<Q: Ord + ?Sized>(&self, bound: Bound<&Q>) -> Position
     where
         K: Borrow<Q>,
     {
         match bound {
             Bound::Included(key) => before(self.find(key)),
             Bound::Excluded(key) => after(self.find(key)),
-            Bound::Unbounded => Place::default(),
+            Bound::Unbounded => Position::default(),
         }
     }
 
     #[inline(never)]
-    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Place, Place>
+    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Result<Position, Position>
     where
         K: Borrow<Q>,
     {
         if self.len == 0 {
-            return Err(Place { chunk: 0, index: 0 });
+            return Err(Position { chunk: 0, index: 0 });
         }
         // The key belongs to the first chunk that does not end before it, or else to the last chunk.
         let chunks = self.chunks.as_slice();
@@ -216,55 +218,55 @@ impl<K, V> SortedMap<K, V> {
             let middle = (index + end) / 2;
             match entries[middle].0.borrow().cmp(key) {
                 Ordering::Less => index = middle + 1,
-                Ordering::Equal => return Ok(Place { chunk, index: middle }),
+                Ordering::Equal => return Ok(Position { chunk, index: middle }),
                 Ordering::Greater => end = middle,
             }
         }
-        Err(Place { chunk, index })
+        Err(Position { chunk, index })
     }
 
-    fn last(&self) -> Option<Place> {
+    fn last(&self) -> Option<Position> {
         let [earlier @ .., last] = self.chunks.as_slice() else { return None };
-        Some(Place { chunk: earlier.len(), index: last.len().checked_sub(1)? })
+        Some(Position { chunk: earlier.len(), index: last.len().checked_sub(1)? })
     }
 
-    fn at(&self, place: Place) -> (&K, &V) {
-        let (key, value) = &self.chunks.as_slice()[place.chunk].as_slice()[place.index];
+    fn at(&self, position: Position) -> (&K, &V) {
+        let (key, value) = &self.chunks.as_slice()[position.chunk].as_slice()[position.index];
         (key, value)
     }
 
-    fn value_at(&mut self, place: Place) -> &mut V {
-        &mut self.chunks.as_mut_slice()[place.chunk].as_mut_slice()[place.index].1
+    fn value_at(&mut self, position: Position) -> &mut V {
+        &mut self.chunks.as_mut_slice()[position.chunk].as_mut_slice()[position.index].1
     }
 
-    /// Returns the place of the entry, which differs from `place` if its chunk was split.
+    /// Returns the position of the entry, which differs from `position` if its chunk was split.
     #[inline(never)]
-    fn insert_at(&mut self, mut place: Place, entry: (K, V)) -> Place {
+    fn insert_at(&mut self, mut position: Position, entry: (K, V)) -> Position {
         if self.chunks.is_empty() {
             self.chunks = Vec::with_capacity(1);
             self.chunks.insert(0, Vec::new());
         }
         let chunks = self.chunks.len();
-        let chunk = &mut self.chunks.as_mut_slice()[place.chunk];
-        if let Some(kept) = split_point(chunks, chunk.len(), place.index) {
+        let chunk = &mut self.chunks.as_mut_slice()[position.chunk];
+        if let Some(kept) = split_point(chunks, chunk.len(), position.index) {
             let rest = chunk.split_off(kept);
-            self.chunks.insert(place.chunk + 1, rest);
-            if place.index >= kept {
-                place = Place { chunk: place.chunk + 1, index: place.index - kept };
+            self.chunks.insert(position.chunk + 1, rest);
+            if position.index >= kept {
+                position = Position { chunk: position.chunk + 1, index: position.index - kept };
             }
         }
-        self.chunks.as_mut_slice()[place.chunk].insert(place.index, entry);
+        self.chunks.as_mut_slice()[position.chunk].insert(position.index, entry);
         self.len += 1;
-        place
+        position
     }
 
     #[inline(never)]
-    fn remove_at(&mut self, place: Place) -> (K, V) {
-        let chunk = &mut self.chunks.as_mut_slice()[place.chunk];
-        let entry = chunk.remove(place.index);
+    fn remove_at(&mut self, position: Position) -> (K, V) {
+        let chunk = &mut self.chunks.as_mut_slice()[position.chunk];
+        let entry = chunk.remove(position.index);
         self.len -= 1;
         if chunk.is_empty() && self.len > 0 {
-            self.chunks.remove(place.chunk);
+            self.chunks.remove(position.chunk);
             shrink_if_sparse(&mut self.chunks);
         } else {
             shrink_if_sparse(chunk);
@@ -272,38 +274,38 @@ impl<K, V> SortedMap<K, V> {
         entry
     }
 
-    /// Removes the first entry from `place` on that matches. `place` then leads to the entry after it. The search
+    /// Removes the first entry from `position` on that matches. `position` then leads to the entry after it. The search
     /// ends where `matches` returns `None`.
     fn remove_next(
         &mut self,
-        place: &mut Place,
+        position: &mut Position,
         matches: &mut dyn FnMut(&K, &mut V) -> Option<bool>,
     ) -> Option<(K, V)> {
-        while place.chunk < self.chunks.len() {
-            let entries = self.chunks.as_mut_slice()[place.chunk].as_mut_slice();
-            while place.index < entries.len() {
-                let (key, value) = &mut entries[place.index];
+        while position.chunk < self.chunks.len() {
+            let entries = self.chunks.as_mut_slice()[position.chunk].as_mut_slice();
+            while position.index < entries.len() {
+                let (key, value) = &mut entries[position.index];
                 if matches(key, value)? {
-                    return Some(self.remove_at(*place));
+                    return Some(self.remove_at(*position));
                 }
-                place.index += 1;
+                position.index += 1;
             }
-            *place = Place { chunk: place.chunk + 1, index: 0 };
+            *position = Position { chunk: position.chunk + 1, index: 0 };
         }
         None
     }
 }
 
 #[inline]
-fn before((Ok(place) | Err(place)): Result<Place, Place>) -> Place {
-    place
+fn before((Ok(position) | Err(position)): Result<Position, Position>) -> Position {
+    position
 }
 
 #[inline]
-fn after(found: Result<Place, Place>) -> Place {
+fn after(found: Result<Position, Position>) -> Position {
     match found {
-        Ok(place) => Place { index: place.index + 1, ..place },
-        Err(place) => place,
+        Ok(position) => Position { index: position.index + 1, ..position },
+        Err(position) => position,
     }
 }
 

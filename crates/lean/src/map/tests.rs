@@ -31,13 +31,13 @@ fn random_changes_give_the_same_results_as_with_a_btree_map() {
 
 #[test]
 fn a_map_frees_the_memory_of_removed_entries() {
-    let room = |map: &Map| map.chunks.iter().map(Vec::capacity).sum::<usize>();
+    let space = |map: &Map| map.chunks.iter().map(Vec::capacity).sum::<usize>();
     let mut map = Map::from_iter((0..6_400).map(|key| (key, 0)));
-    assert_eq!(room(&map), 6_400);
+    assert_eq!(space(&map), 6_400);
     map.retain(|key, _| key % 16 == 0);
-    assert_eq!((map.len(), room(&map)), (400, 800));
+    assert_eq!((map.len(), space(&map)), (400, 800));
     map.retain(|_, _| false);
-    assert_eq!((room(&map), map.chunks.capacity()), (4, 4));
+    assert_eq!((space(&map), map.chunks.capacity()), (4, 4));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use ottla_server::{
 };
 
 pub use self::doctor::examine;
-use crate::args::{ClusterCommand, ClusterPlace};
+use crate::args::{ClusterCommand, ClusterLocation};
 
 /// The [`ClusterCommand`] of a command line, if it has one.
 pub fn find_command(matches: &ArgMatches) -> Option<ClusterCommand> {
@@ -25,11 +25,13 @@ pub fn find_command(matches: &ArgMatches) -> Option<ClusterCommand> {
 /// Runs a command.
 pub fn run(command: ClusterCommand) -> ExitCode {
     let done = match command {
-        ClusterCommand::Check { place, records } => {
-            load(place).and_then(|config| check::run(&config, records))
+        ClusterCommand::Check { location, records } => {
+            load(location).and_then(|config| check::run(&config, records))
         }
-        ClusterCommand::Import { dir, place } => load(place).and_then(|config| import::run(&config, &dir)),
-        ClusterCommand::Move { place } => load(place).and_then(|config| moving::run(&config)),
+        ClusterCommand::Import { dir, location } => {
+            load(location).and_then(|config| import::run(&config, &dir))
+        }
+        ClusterCommand::Move { location } => load(location).and_then(|config| moving::run(&config)),
     };
     done.unwrap_or_else(|error| report(&error))
 }
@@ -40,8 +42,8 @@ pub fn report(error: &ServeError) -> ExitCode {
     ExitCode::from(error.exit_code())
 }
 
-fn load(place: ClusterPlace) -> Result<Config, ServeError> {
-    let config = config::load(&place.into(), &Machine)?;
+fn load(location: ClusterLocation) -> Result<Config, ServeError> {
+    let config = config::load(&location.into(), &Machine)?;
     if !is_configured(&config)? {
         return Err(config
             .fault("", DATABASE, "name the cluster with --cluster URL, and --bucket URL if it has one")

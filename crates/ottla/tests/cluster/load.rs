@@ -25,7 +25,7 @@ const PARTITIONS: i32 = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One partition.
-struct Lane {
+struct PartitionLoad {
     topic: &'static str,
     partition: i32,
     size: usize,
@@ -37,7 +37,7 @@ struct Lane {
 }
 
 pub struct Load {
-    lanes: Arc<Vec<Lane>>,
+    partition_loads: Arc<Vec<PartitionLoad>>,
     is_over: Arc<AtomicBool>,
     clients: JoinHandle<()>,
 }
@@ -51,11 +51,11 @@ pub struct Stall {
 
 impl Load {
     pub fn start(deployment: &Deployment) -> Self {
-        let mut lanes = Vec::new();
+        let mut partition_loads = Vec::new();
         for (topic, size, pause) in TOPICS {
             deployment.ask(0, &format!("topic create {topic} --partitions {PARTITIONS}"));
             let zero = || AtomicU64::new(0);
-            let lane = |partition| Lane {
+            let partition_load = |partition| PartitionLoad {
                 topic,
                 partition,
                 size,
@@ -64,38 +64,42 @@ impl Load {
                 read: zero(),
                 stall: zero(),
             };
-            lanes.extend((0..PARTITIONS).map(lane));
+            partition_loads.extend((0..PARTITIONS).map(partition_load));
         }
-        let (lanes, is_over, addresses) =
-            (Arc::new(lanes), Arc::new(AtomicBool::new(false)), deployment.addresses());
+        let (partition_loads, is_over, addresses) =
+            (Arc::new(partition_loads), Arc::new(AtomicBool::new(false)), deployment.addresses());
         let clients = thread::spawn({
-            let (lanes, is_over) = (lanes.clone(), is_over.clone());
+            let (partition_loads, is_over) = (partition_loads.clone(), is_over.clone());
             move || {
-                let each = lanes.iter().map(|lane| lane.run(&addresses, &is_over));
+                let each =
+                    partition_loads.iter().map(|partition_load| partition_load.run(&addresses, &is_over));
                 Builder::new_current_thread().enable_all().build().unwrap().block_on(join_all(each));
             }
         });
-        let load = Self { lanes, is_over, clients };
+        let load = Self { partition_loads, is_over, clients };
         load.await_progress();
         load
     }
 
     /// Waits until each partition has carried a new record. Returns the stalls since the last call.
     pub fn await_progress(&self) -> Stall {
-        for lane in self.lanes.iter() {
-            let goal = lane.acknowledged.load(SeqCst) + 2;
+        for partition_load in self.partition_loads.iter() {
+            let goal = partition_load.acknowledged.load(SeqCst) + 2;
             assert!(
                 eventually(|| {
                     assert!(!self.clients.is_finished(), "a client has failed");
-                    lane.read.load(SeqCst) >= goal
+                    partition_load.read.load(SeqCst) >= goal
                 }),
                 "{}-{} carries records",
-                lane.topic,
-                lane.partition
+                partition_load.topic,
+                partition_load.partition
             );
         }
-        let stalls =
-            Vec::from_iter(self.lanes.iter().map(|lane| Duration::from_millis(lane.stall.swap(0, SeqCst))));
+        let stalls = Vec::from_iter(
+            self.partition_loads
+                .iter()
+                .map(|partition_load| Duration::from_millis(partition_load.stall.swap(0, SeqCst))),
+        );
         Stall {
             small: *stalls[..PARTITIONS as usize].iter().max().unwrap(),
             all: *stalls.iter().max().unwrap(),
@@ -106,11 +110,11 @@ impl Load {
     pub fn finish(self) -> u64 {
         self.is_over.store(true, SeqCst);
         self.clients.join().unwrap();
-        self.lanes.iter().map(|lane| lane.acknowledged.load(SeqCst)).sum()
+        self.partition_loads.iter().map(|partition_load| partition_load.acknowledged.load(SeqCst)).sum()
     }
 }
 
-impl Lane {
+impl PartitionLoad {
     fn value(&self, number: u64) -> Vec<u8> {
         number.to_be_bytes().repeat(self.size / 8)
     }

@@ -6,4 +6,4 @@ mod mqtt;
 mod operators;
 mod queues;
 mod schema_rows;
-mod site;
+pub(crate) mod site;

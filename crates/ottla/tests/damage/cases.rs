@@ -43,7 +43,7 @@ pub struct Stratum {
 }
 
 /// A pattern of paths, and the range of a structure.
-type Place = (String, Range<usize>);
+type Location = (String, Range<usize>);
 
 pub struct Case {
     pub number: usize,
@@ -69,12 +69,12 @@ pub fn draw(history: &History, count: usize) -> Vec<Case> {
     order.lean_sort();
 
     let (mut cases, mut seen) = (Vec::new(), SortedSet::new());
-    for (stratum, places) in order.iter().map(|(_, index)| &strata[*index]).cycle() {
+    for (stratum, locations) in order.iter().map(|(_, index)| &strata[*index]).cycle() {
         if cases.len() == count {
             break;
         }
         let mut candidates = (0..8).map(|_| {
-            let (pattern, range) = places[below(places.len())].clone();
+            let (pattern, range) = locations[below(locations.len())].clone();
             let (at, snapshot) =
                 (range.start + below(range.len()), below(history.before(stratum.ending).len()));
             let len = [SECTOR, BLOCK][below(2)];
@@ -142,15 +142,15 @@ impl fmt::Display for Case {
     }
 }
 
-fn strata(history: &History) -> SortedMap<Stratum, Vec<Place>> {
-    let mut strata = SortedMap::<Stratum, Vec<Place>>::new();
+fn strata(history: &History) -> SortedMap<Stratum, Vec<Location>> {
+    let mut strata = SortedMap::<Stratum, Vec<Location>>::new();
     for ending in Ending::ALL {
-        let mut add = |kind, structure: &str, harms: &[Harm], place: Place| {
+        let mut add = |kind, structure: &str, harms: &[Harm], location: Location| {
             for &harm in harms {
                 strata
                     .entry(Stratum { kind, structure: structure.into(), ending, harm })
                     .or_default()
-                    .push(place.clone());
+                    .push(location.clone());
             }
         };
         let (last, whole) = (history.last(ending), &[Harm::Remove, Harm::Older]);

@@ -24,8 +24,8 @@ pub enum Rule {
     RevivedValue,
     OvertakenWrite,
     ReorderedPartition,
-    MissingTwin,
-    LateTwin,
+    MissingViewBatch,
+    LateViewBatch,
 }
 
 /// The violations of each rule that was violated.
@@ -66,22 +66,22 @@ struct Checker<'a> {
     deleted: SortedMap<Partition, i64>,
     logs: Logs<'a>,
     /// Records that were read as committed before anybody asked to commit them.
-    early_reads: SortedSet<(TxnId, Place)>,
+    early_reads: SortedSet<(TxnId, Location)>,
     /// The number of the event at which the last backup began, and the records that had places then.
     backup: (usize, SortedSet<RecordId>),
-    /// The records that a restore may have lost, with their places before it.
-    after_backup: SortedMap<RecordId, Place>,
+    /// The records that a restore may have lost, with their locations before it.
+    after_backup: SortedMap<RecordId, Location>,
     final_read: Option<SortedSet<(Isolation, RecordId)>>,
     anomalies: Anomalies,
 }
 
-type Place = (Partition, i64);
+type Location = (Partition, i64);
 
 /// The contents of the logs, as acknowledgements and polls have shown them.
 #[derive(Default)]
 struct Logs<'a> {
-    records: SortedMap<Place, RecordId>,
-    places: SortedMap<RecordId, Place>,
+    records: SortedMap<Location, RecordId>,
+    locations: SortedMap<RecordId, Location>,
     /// The polls, each with the number of its event.
     polls: Vec<(usize, &'a Poll)>,
 }
@@ -107,7 +107,7 @@ impl<'a> Checker<'a> {
             }
             Event::Written { batch, offset } => {
                 for (record, offset) in batch.records.iter().zip(*offset..) {
-                    self.place(*record, (batch.partition, offset));
+                    self.location(*record, (batch.partition, offset));
                 }
             }
             Event::OffsetsAdded(txn) => self.txn(*txn).has_offsets = true,
@@ -126,9 +126,9 @@ impl<'a> Checker<'a> {
                 // Other records can get the offsets of lost ones. Later polls show which ones are left.
                 self.check_skips();
                 self.logs.records.retain(|_, record| self.sent[record].txn.is_some());
-                self.logs.places.retain(|record, _| self.sent[record].txn.is_some());
+                self.logs.locations.retain(|record, _| self.sent[record].txn.is_some());
             }
-            Event::BackingUp => self.backup = (at, self.logs.places.keys().copied().collect()),
+            Event::BackingUp => self.backup = (at, self.logs.locations.keys().copied().collect()),
             Event::Restored => self.restore(),
             Event::FinalRead => self.final_read = Some(SortedSet::new()),
             Event::Crashed { may_lose: false }
@@ -143,7 +143,7 @@ impl<'a> Checker<'a> {
     fn restore(&mut self) {
         self.check_skips();
         let (begun_at, kept) = &self.backup;
-        self.after_backup.extend(self.logs.places.extract_if(.., |record, _| !kept.contains(record)));
+        self.after_backup.extend(self.logs.locations.extract_if(.., |record, _| !kept.contains(record)));
         self.logs.records.retain(|_, record| kept.contains(record));
         for txn in self.txns.values_mut().filter(|txn| txn.committed_at > Some(*begun_at)) {
             (txn.committed_at, txn.is_visible) = (None, false);
@@ -152,12 +152,12 @@ impl<'a> Checker<'a> {
     }
 
     /// Notes where a record is. It has one place, and keeps it.
-    fn place(&mut self, record: RecordId, place: Place) {
-        if let Some(other) = self.logs.places.insert(record, place).filter(|other| *other != place) {
-            self.report(Rule::Duplicate, format!("{record:?} is at {other:?} and at {place:?}"));
+    fn location(&mut self, record: RecordId, location: Location) {
+        if let Some(other) = self.logs.locations.insert(record, location).filter(|other| *other != location) {
+            self.report(Rule::Duplicate, format!("{record:?} is at {other:?} and at {location:?}"));
         }
-        if let Some(other) = self.logs.records.insert(place, record).filter(|other| *other != record) {
-            self.report(Rule::LostWrite, format!("{record:?} has replaced {other:?} at {place:?}"));
+        if let Some(other) = self.logs.records.insert(location, record).filter(|other| *other != record) {
+            self.report(Rule::LostWrite, format!("{record:?} has replaced {other:?} at {location:?}"));
         }
     }
 
@@ -168,24 +168,24 @@ impl<'a> Checker<'a> {
         }
         let mut position = poll.passed.start;
         for &(offset, record) in &poll.records {
-            let place = (poll.partition, offset);
+            let location = (poll.partition, offset);
             if offset < position {
-                self.report(Rule::NonMonotonicPoll, format!("a consumer at {position} got {place:?}"));
+                self.report(Rule::NonMonotonicPoll, format!("a consumer at {position} got {location:?}"));
             }
             position = offset + 1;
             let Some(&batch) = self.sent.get(&record).filter(|batch| batch.partition == poll.partition)
             else {
-                self.report(Rule::WrongAnswer, format!("nobody sent {record:?} to {place:?}"));
+                self.report(Rule::WrongAnswer, format!("nobody sent {record:?} to {location:?}"));
                 continue;
             };
-            self.place(record, place);
+            self.location(record, location);
             if let Some(read) = &mut self.final_read {
                 read.insert((poll.isolation, record));
             }
             if let (Some(txn), Isolation::Committed) = (batch.txn, poll.isolation)
                 && !self.observe_commit(at, txn)
             {
-                self.early_reads.insert((txn, place));
+                self.early_reads.insert((txn, location));
             }
         }
     }
@@ -236,9 +236,9 @@ impl<'a> Checker<'a> {
     }
 
     fn check_early_reads(&mut self) {
-        for (txn, place) in std::mem::take(&mut self.early_reads) {
+        for (txn, location) in std::mem::take(&mut self.early_reads) {
             let rule = if self.txn(txn).may_commit { Rule::OpenRead } else { Rule::AbortedRead };
-            self.report(rule, format!("{place:?} of {txn:?} was read as committed"));
+            self.report(rule, format!("{location:?} of {txn:?} was read as committed"));
         }
     }
 
@@ -247,8 +247,8 @@ impl<'a> Checker<'a> {
             let Poll { partition, isolation, passed, records } = poll;
             let got: SortedSet<_> = records.iter().map(|(offset, _)| *offset).collect();
             let mut known = self.logs.records.range((*partition, passed.start)..(*partition, passed.end));
-            let skipped = known.find(|(place, record)| {
-                !got.contains(&place.1) && self.is_due(**record, *isolation, Some(at))
+            let skipped = known.find(|(location, record)| {
+                !got.contains(&location.1) && self.is_due(**record, *isolation, Some(at))
             });
             if let Some(skipped) = skipped {
                 self.report(
@@ -268,9 +268,9 @@ impl<'a> Checker<'a> {
         };
         let mut due = self.after_backup.clone();
         due.retain(|record, _| is_of_commit(record));
-        due.extend(&self.logs.places);
-        for (record, place) in due {
-            let is_deleted = self.deleted.get(&place.0).is_some_and(|before| place.1 < *before);
+        due.extend(&self.logs.locations);
+        for (record, location) in due {
+            let is_deleted = self.deleted.get(&location.0).is_some_and(|before| location.1 < *before);
             for isolation in [Isolation::Uncommitted, Isolation::Committed] {
                 if is_deleted || read.contains(&(isolation, record)) || !self.is_due(record, isolation, None)
                 {
@@ -280,7 +280,7 @@ impl<'a> Checker<'a> {
                 let is_torn =
                     isolation == Isolation::Committed && txn.is_some_and(|txn| self.txn(txn).is_visible);
                 let rule = if is_torn { Rule::TornTransaction } else { Rule::LostWrite };
-                self.report(rule, format!("the final {isolation:?} read lacks {place:?} of {txn:?}"));
+                self.report(rule, format!("the final {isolation:?} read lacks {location:?} of {txn:?}"));
             }
         }
     }
@@ -315,11 +315,11 @@ impl<'a> Checker<'a> {
         };
         // After a crash that may lose records, the offsets of those outside transactions are unknown.
         let is_unplaced = |other, batch: &Batch| {
-            batch.partition == COMPACTED && batch.txn.is_none() && !self.logs.places.contains_key(other)
+            batch.partition == COMPACTED && batch.txn.is_none() && !self.logs.locations.contains_key(other)
         };
-        let later = (COMPACTED, self.logs.places[&record].1 + 1)..(COMPACTED, i64::MAX);
+        let later = (COMPACTED, self.logs.locations[&record].1 + 1)..(COMPACTED, i64::MAX);
         let is_unconfirmed = |other: &RecordId| {
-            self.sent[other].partition == COMPACTED && !self.logs.places.contains_key(other)
+            self.sent[other].partition == COMPACTED && !self.logs.locations.contains_key(other)
         };
         self.logs.records.range(later).any(|(_, other)| replaces(other))
             || self.after_backup.keys().any(|other| is_unconfirmed(other) && replaces(other))

@@ -8,7 +8,7 @@ use super::{
 };
 
 /// The numbered events of a history in which producers write to the view, without learning their offsets. The rules for every
-/// log then show that a place in the view never changes, and that its transactions are whole.
+/// log then show that a location in the view never changes, and that its transactions are whole.
 pub fn as_one_log(events: &[Event]) -> Vec<(usize, Event)> {
     let translate = |event: &Event| match event {
         Event::Sending(batch) if batch.partition.0 == ORDERED => {
@@ -47,11 +47,11 @@ struct Facts {
 pub fn check(events: &[Event]) -> Anomalies {
     let (facts, mut anomalies) = (Facts::of(events), Anomalies::new());
     let mut report = |rule, what| anomalies.entry(rule).or_default().push(what);
-    facts.check_twins(&mut report);
+    facts.check_view_batches(&mut report);
     let all = facts.in_view.iter().filter(|((isolation, record), _)| {
         *isolation == Isolation::Uncommitted && facts.sent.contains_key(record)
     });
-    let view = SortedMap::from_iter(all.map(|((_, record), place)| (*place, *record)));
+    let view = SortedMap::from_iter(all.map(|((_, record), location)| (*location, *record)));
     facts.check_order(&view, &mut report);
     facts.check_ends(&view, &mut report);
     anomalies
@@ -94,16 +94,16 @@ impl Facts {
     }
 
     /// A record is in both its partition and the view, or in neither. DeleteRecords spares the view.
-    fn check_twins(&self, report: &mut impl FnMut(Rule, String)) {
+    fn check_view_batches(&self, report: &mut impl FnMut(Rule, String)) {
         for key in self.in_partitions.keys().filter(|key| !self.in_view.contains_key(key)) {
-            report(Rule::MissingTwin, format!("only its partition has {key:?}"));
+            report(Rule::MissingViewBatch, format!("only its partition has {key:?}"));
         }
         for key @ (_, record) in self.in_view.keys().filter(|key| !self.in_partitions.contains_key(key)) {
             let before = self.sent.get(record).and_then(|(partition, _)| self.deleted.get(partition));
             if before
                 .is_none_or(|before| self.written.get(record).is_some_and(|(_, offset)| offset >= before))
             {
-                report(Rule::MissingTwin, format!("only the view has {key:?}"));
+                report(Rule::MissingViewBatch, format!("only the view has {key:?}"));
             }
         }
     }
@@ -111,7 +111,7 @@ impl Facts {
     /// The view keeps the order of each partition, and a record follows all that were acknowledged before it was sent.
     fn check_order(&self, view: &SortedMap<i64, RecordId>, report: &mut impl FnMut(Rule, String)) {
         let (mut last_offsets, mut last_sent) = (SortedMap::new(), None);
-        for (place, record) in view {
+        for (location, record) in view {
             let (partition, sent_at) = self.sent[record];
             if let Some(offset) = self.in_partitions.get(&(Isolation::Uncommitted, *record))
                 && let Some(earlier) =
@@ -119,7 +119,7 @@ impl Facts {
             {
                 report(
                     Rule::ReorderedPartition,
-                    format!("at {place}, offset {offset} of {partition:?} follows {earlier}"),
+                    format!("at {location}, offset {offset} of {partition:?} follows {earlier}"),
                 );
             }
             if let Some((later_at, later)) = last_sent
@@ -127,7 +127,7 @@ impl Facts {
             {
                 report(
                     Rule::OvertakenWrite,
-                    format!("{record:?} at {place} was acknowledged before {later:?} was sent"),
+                    format!("{record:?} at {location} was acknowledged before {later:?} was sent"),
                 );
             }
             last_sent = last_sent.max(Some((sent_at, record)));
@@ -139,10 +139,10 @@ impl Facts {
         for (asked_at, end) in &self.ends {
             let is_due =
                 |record| self.written.get(record).is_some_and(|(written_at, _)| written_at < asked_at);
-            if let Some((place, record)) = view.range(end..).find(|(_, record)| is_due(*record)) {
+            if let Some((location, record)) = view.range(end..).find(|(_, record)| is_due(*record)) {
                 report(
-                    Rule::LateTwin,
-                    format!("the view ended at {end} after {record:?} at {place} was acknowledged"),
+                    Rule::LateViewBatch,
+                    format!("the view ended at {end} after {record:?} at {location} was acknowledged"),
                 );
             }
         }

@@ -187,22 +187,22 @@ fn swaps_two_batches_of_a_partition_in_the_view() {
 }
 
 #[test]
-fn loses_a_twin() {
+fn loses_a_view_batch() {
     expect_in_view(
-        &[Rule::MissingTwin],
+        &[Rule::MissingViewBatch],
         on_view(|batches| batches.retain(|it| it.header().base_offset.0 != 1)),
     );
 }
 
 #[test]
-fn acknowledges_before_the_twin_is_readable() {
+fn acknowledges_before_the_view_batch_is_readable() {
     let is_first = AtomicBool::new(true);
     let layer = on(|response: &mut ListOffsetsResponse| {
         let topic = &mut response.topics[0];
         topic.partitions[0].offset -=
             i64::from(*topic.name == *VIEW.0 && is_first.swap(false, Ordering::Relaxed));
     });
-    expect_in_view(&[Rule::LateTwin], layer);
+    expect_in_view(&[Rule::LateViewBatch], layer);
 }
 
 /// Tests the power cuts themselves.

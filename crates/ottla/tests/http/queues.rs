@@ -248,6 +248,23 @@ fn a_finding_frees_the_letters_and_each_is_sent_again_once() {
     assert_eq!(web.get(LETTERS)["items"], json!([]));
 }
 
+#[test]
+fn the_letter_of_a_view_is_skipped_and_stops_no_other() {
+    let web = Web::start(&[]);
+    fill(&web, "errors.deadletterqueue.copy.record.enable=true").leave();
+    client(&web, "topic create ledger --set order.view=view");
+    post(&web, "/api/v1/topics/ledger/records", json!({"records": [{"value": "x"}]}));
+    client(&web, "consume view --share q -n 1");
+    client(&web, "topic create dlq.q -p 1");
+    let headers = [("group", "q"), ("topic", "view"), ("partition", "0"), ("offset", "0")]
+        .map(|(name, value)| json!({"name": format!("__dlq.errors.{name}"), "value": value}));
+    post(&web, "/api/v1/topics/dlq.q/records", json!({"records": [{"value": "x", "headers": headers}]}));
+    client(&web, "config set --topic dlq.q errors.deadletterqueue.group.enable=true");
+    assert!(eventually(|| records(&web, "dlq.q").len() == 2));
+    let answer = post(&web, RESEND, json!({}));
+    assert_eq!([&answer["skipped"], &answer["sent"]], [1, 1]);
+}
+
 /// Rejects a record, deletes its topic, and creates it again with other records. Then it sends the letter again.
 fn check_new_source(has_copy: bool, expected: &[&str]) {
     let web = Web::start(&[]);

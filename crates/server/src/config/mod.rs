@@ -318,13 +318,13 @@ pub fn load_embedded(flags: &Flags) -> Result<Config, ConfigError> {
 fn read(path: &Path, machine: &impl Host) -> Result<Vec<u8>, ConfigError> {
     // The budget is not in use yet.
     let limit = machine.memory_limits().into_iter().min_by_key(|limit| limit.spare(0));
-    let room = limit.map_or(usize::MAX, |limit| limit.spare(0));
+    let space = limit.map_or(usize::MAX, |limit| limit.spare(0));
     // A file that is cut here exceeds one of the two limits.
-    let fault = match machine.read(&home::expand(path), FILE_BYTES_MAX.min(room / COST_PER_BYTE) + 1) {
-        Ok(bytes) if bytes.len() <= FILE_BYTES_MAX => match limit.filter(|_| file_cost(&bytes) > room) {
+    let fault = match machine.read(&home::expand(path), FILE_BYTES_MAX.min(space / COST_PER_BYTE) + 1) {
+        Ok(bytes) if bytes.len() <= FILE_BYTES_MAX => match limit.filter(|_| file_cost(&bytes) > space) {
             Some(limit) => format!(
                 "it may need more than {} MiB of memory, and {limit}; shorten the file, or give the broker more memory",
-                room >> 20
+                space >> 20
             ),
             None => return Ok(bytes),
         },

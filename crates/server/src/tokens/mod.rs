@@ -136,7 +136,7 @@ struct Tokens {
     keys: Arc<RwLock<Arc<Keys>>>,
     rules: Rules,
     clock: Arc<dyn Clock>,
-    /// Asks the thread to read the keys. It has room for one request.
+    /// Asks the thread to read the keys. It has space for one request.
     unknown_key: SyncSender<()>,
     /// Ends the thread when this is dropped.
     _end: Sender<Infallible>,

@@ -134,11 +134,11 @@ fn name(state: &ClusterState, key: &TopicKey) -> Option<String> {
 }
 
 fn read(state: &mut ClusterState, call: &Call, request: &FetchRequest, fetching: &Fetching) -> Vec<Got> {
-    let mut room = usize::try_from(request.max_bytes).unwrap_or(0).min(BYTES_MAX);
+    let mut space = usize::try_from(request.max_bytes).unwrap_or(0).min(BYTES_MAX);
     let mut first_whole = true;
     let read = |wanted: &Wanted| {
-        let got = read_one(state, call, wanted, room, first_whole, request.isolation_level > 0);
-        room = room.saturating_sub(got.bytes);
+        let got = read_one(state, call, wanted, space, first_whole, request.isolation_level > 0);
+        space = space.saturating_sub(got.bytes);
         first_whole &= got.bytes == 0;
         got
     };
@@ -149,7 +149,7 @@ fn read_one(
     state: &mut ClusterState,
     call: &Call,
     wanted: &Wanted,
-    room: usize,
+    space: usize,
     first_whole: bool,
     read_committed: bool,
 ) -> Got {
@@ -192,7 +192,7 @@ fn read_one(
             return Got { data, said: Said { exception: true, ..said }, bytes: 0, leader: None };
         }
     }
-    let max_bytes = usize::try_from(from.partition_max_bytes).unwrap_or(0).min(room);
+    let max_bytes = usize::try_from(from.partition_max_bytes).unwrap_or(0).min(space);
     let Ok(mut records) = partition.log.read(from.fetch_offset, max_bytes, first_whole) else {
         return failed(from, ErrorCode::OFFSET_OUT_OF_RANGE);
     };

@@ -16,7 +16,7 @@ pub(super) const REDACTED: &str = "[redacted]";
 /// all earlier ones.
 const FIELDS_MAX: usize = 256;
 /// The maximum size, in bytes, of a target or file that arrives as a field.
-const PLACE_MAX: usize = 1 << 10;
+const LOCATION_MAX: usize = 1 << 10;
 
 /// Fields in JSON, each as `,"name":value`. Names are unique.
 #[derive(Debug, Default)]
@@ -150,13 +150,13 @@ impl Part {
 
 /// The origin of an event of the `log` crate that arrives through `tracing`.
 #[derive(Debug, Default)]
-pub(super) struct LogPlace {
+pub(super) struct LogLocation {
     pub(super) target: String,
     pub(super) file: String,
     pub(super) line: Option<u32>,
 }
 
-impl LogPlace {
+impl LogLocation {
     pub(super) fn clear(&mut self) {
         self.target.clear();
         self.file.clear();
@@ -171,7 +171,7 @@ pub(super) struct Taker<'a> {
     /// Receives the message of an event, in JSON. `None` for spans.
     pub(super) message: Option<&'a mut Vec<u8>>,
     /// Receives the special fields of `tracing-log`, for its events.
-    pub(super) place: Option<&'a mut LogPlace>,
+    pub(super) location: Option<&'a mut LogLocation>,
     /// The field name to use for a span field called `name`, which would conflict with the name of the span.
     pub(super) name_as: &'static str,
 }
@@ -191,12 +191,12 @@ impl Taker<'_> {
     }
 
     /// Handles the special fields of `tracing-log`. Returns whether this was one.
-    fn is_place(&mut self, name: &str, value: Value<'_>) -> bool {
-        let Some(place) = &mut self.place else { return false };
+    fn is_location(&mut self, name: &str, value: Value<'_>) -> bool {
+        let Some(location) = &mut self.location else { return false };
         match (name, value) {
-            ("log.target", Value::Text(target)) => place.target.push_str(beginning(target, PLACE_MAX)),
-            ("log.file", Value::Text(file)) => place.file.push_str(beginning(file, PLACE_MAX)),
-            ("log.line", Value::U64(line)) => place.line = line.try_into().ok(),
+            ("log.target", Value::Text(target)) => location.target.push_str(beginning(target, LOCATION_MAX)),
+            ("log.file", Value::Text(file)) => location.file.push_str(beginning(file, LOCATION_MAX)),
+            ("log.line", Value::U64(line)) => location.line = line.try_into().ok(),
             ("log.module_path" | "log.target" | "log.file" | "log.line", _) => {}
             _ => return false,
         }
@@ -246,7 +246,7 @@ impl Taker<'_> {
     fn record(&mut self, field: &Field, value: Value<'_>) {
         // Raw identifiers have the prefix `r#`, as in `r#type`.
         let name = field.name().strip_prefix("r#").unwrap_or(field.name());
-        if !self.is_place(name, value) {
+        if !self.is_location(name, value) {
             self.take(name, value);
         }
     }

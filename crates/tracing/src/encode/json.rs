@@ -90,14 +90,14 @@ pub(super) fn write_text(out: &mut Vec<u8>, end: usize, value: Value<'_>) -> Wri
 
 /// Appends the beginning of a JSON string to `out`, which grows to at most `end` bytes.
 pub(super) fn write_beginning(out: &mut Vec<u8>, end: usize, string: &[u8]) -> Written {
-    let room = end.saturating_sub(out.len());
-    if string.len() <= room {
+    let space = end.saturating_sub(out.len());
+    if string.len() <= space {
         out.extend_from_slice(string);
         return Written::Whole;
     }
     let text = &string[1..string.len() - 1];
     let mut kept = 0;
-    while kept < text.len() && kept + piece_len(&text[kept..]) + 2 <= room {
+    while kept < text.len() && kept + piece_len(&text[kept..]) + 2 <= space {
         kept += piece_len(&text[kept..]);
     }
     if kept == 0 {
@@ -200,8 +200,8 @@ struct Escaped<'a> {
 impl Escaped<'_> {
     /// Writes text that needs no escaping.
     fn write_run(&mut self, run: &str) -> fmt::Result {
-        let room = self.end - self.out.len();
-        let kept = beginning(run, room);
+        let space = self.end - self.out.len();
+        let kept = beginning(run, space);
         self.out.extend_from_slice(kept.as_bytes());
         self.go_on(kept.len() == run.len())
     }

@@ -192,26 +192,26 @@ impl Encoder {
     {
         lend(|scratch| {
             let metadata = event.metadata();
-            let Scratch { fields, message, place, .. } = scratch;
+            let Scratch { fields, message, location, .. } = scratch;
             let is_of_log = metadata.target() == "log";
-            let place = is_of_log.then_some(place);
-            event.record(&mut Taker { message: Some(message), place, ..self.taker(fields) });
+            let location = is_of_log.then_some(location);
+            event.record(&mut Taker { message: Some(message), location, ..self.taker(fields) });
             // Take the buffer out of `scratch` instead of allocating a new one.
-            let place = std::mem::take(&mut scratch.place);
-            let is_told = is_of_log && !place.target.is_empty();
-            if is_told && !is_for_a_sink(&place.target) {
+            let location = std::mem::take(&mut scratch.location);
+            let is_told = is_of_log && !location.target.is_empty();
+            if is_told && !is_for_a_sink(&location.target) {
                 return;
             }
             let head = Head {
                 level: *metadata.level(),
-                target: if is_told { &place.target } else { metadata.target() },
-                file: if is_told { Some(place.file.as_str()) } else { metadata.file() },
-                line: if is_told { place.line } else { metadata.line() },
+                target: if is_told { &location.target } else { metadata.target() },
+                file: if is_told { Some(location.file.as_str()) } else { metadata.file() },
+                line: if is_told { location.line } else { metadata.line() },
                 now,
             };
             self.put_together_in_spans(scratch, &head, || context.event_scope(event));
             self.give(scratch, &head, take);
-            scratch.place = place;
+            scratch.location = location;
         })
     }
 
@@ -304,7 +304,7 @@ impl Encoder {
             Format::Plain => "field.name",
             Format::Ecs => "name",
         };
-        Taker { encoding: &self.encoding, fields, message: None, place: None, name_as }
+        Taker { encoding: &self.encoding, fields, message: None, location: None, name_as }
     }
 
     /// Changes this encoder's data in a span. The new fields are encoded before the span is locked, because

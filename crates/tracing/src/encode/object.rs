@@ -16,7 +16,7 @@ const TRUNCATED: &[u8] = br#","truncated":true}"#;
 /// The version of the Elastic Common Schema in use.
 const ECS_VERSION: &[u8] = br#","ecs.version":"8.11.0""#;
 /// The maximum size of the target and of the file in JSON, in bytes.
-const PLACE_MAX: usize = 256;
+const LOCATION_MAX: usize = 256;
 
 /// The parts of an event besides its message and fields.
 pub(super) struct Head<'a> {
@@ -86,22 +86,22 @@ impl<'a> Object<'a> {
         match self.encoding.format {
             Format::Plain => {
                 self.put(br#"","target":"#);
-                self.text_of_at_most(head.target, PLACE_MAX);
+                self.text_of_at_most(head.target, LOCATION_MAX);
                 self.message(message, fixed.text().len());
             }
             Format::Ecs => {
                 self.put(b"\"");
                 let logger = br#","log.logger":"#;
-                let behind = ECS_VERSION.len() + logger.len() + PLACE_MAX + fixed.text().len();
+                let behind = ECS_VERSION.len() + logger.len() + LOCATION_MAX + fixed.text().len();
                 self.message(message, behind);
                 self.put(ECS_VERSION);
                 self.put(logger);
-                self.text_of_at_most(head.target, PLACE_MAX);
+                self.text_of_at_most(head.target, LOCATION_MAX);
             }
         }
         self.put(fixed.text());
         if self.encoding.location {
-            self.place(head);
+            self.location(head);
         }
     }
 
@@ -119,7 +119,7 @@ impl<'a> Object<'a> {
         }
     }
 
-    fn place(&mut self, head: &Head<'_>) {
+    fn location(&mut self, head: &Head<'_>) {
         let (file, line): (&[u8], &[u8]) = match self.encoding.format {
             Format::Plain => (br#","file":"#, br#","line":"#),
             Format::Ecs => (br#","log.origin.file.name":"#, br#","log.origin.file.line":"#),
@@ -135,7 +135,7 @@ impl<'a> Object<'a> {
     fn put_if_it_fits(&mut self, name: &[u8], value: Value<'_>) {
         let start = self.out.len();
         self.put(name);
-        let end = self.end.min(self.out.len() + PLACE_MAX);
+        let end = self.end.min(self.out.len() + LOCATION_MAX);
         let written = write_value(self.out, end, value);
         self.is_cut |= written != Written::Whole;
         if written == Written::Nothing {
@@ -151,7 +151,7 @@ impl<'a> Object<'a> {
         match self.encoding.format {
             Format::Plain => {
                 let name = br#","fields":{"#;
-                if self.has_room_for(name.len() + fields.text().len() + 1) {
+                if self.has_space_for(name.len() + fields.text().len() + 1) {
                     self.put(name);
                     self.put(&fields.text()[1..]);
                     self.put(b"}");
@@ -176,7 +176,7 @@ impl<'a> Object<'a> {
     /// Writes as many fields as fit, as an object.
     fn group<'f>(&mut self, name: &[u8], fields: impl Iterator<Item = (&'f [u8], &'f [u8])>) {
         let start = self.out.len();
-        if !self.has_room_for(name.len() + 1) {
+        if !self.has_space_for(name.len() + 1) {
             self.is_cut |= fields.count() > 0;
             return;
         }
@@ -202,7 +202,7 @@ impl<'a> Object<'a> {
         self.put(if self.has_spans { b"," } else { br#","spans":["# });
         self.put(br#"{"name":"#);
         let has_name = write_text(self.out, self.end, Value::Text(name)) == Written::Whole;
-        if has_name && self.has_room_for(fields.len() + 1) {
+        if has_name && self.has_space_for(fields.len() + 1) {
             self.put(fields);
             self.put(b"}");
             self.has_spans = true;
@@ -236,14 +236,14 @@ impl<'a> Object<'a> {
 
     /// Writes `bytes` if they fit and leave `behind` bytes free.
     fn put_or_leave_out(&mut self, bytes: &[u8], behind: usize) {
-        if self.has_room_for(bytes.len() + behind) {
+        if self.has_space_for(bytes.len() + behind) {
             self.put(bytes);
         } else {
             self.is_cut = true;
         }
     }
 
-    fn has_room_for(&self, bytes: usize) -> bool {
+    fn has_space_for(&self, bytes: usize) -> bool {
         // Keep one byte free to close the list of spans.
         self.out.len() + bytes < self.end
     }

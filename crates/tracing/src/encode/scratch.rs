@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::fields::{Fields, LogPlace};
+use super::fields::{Fields, LogLocation};
 
 /// Larger buffers are not kept.
 const KEPT_MAX: usize = 64 << 10;
@@ -21,7 +21,7 @@ pub(super) struct Scratch {
     pub(super) fields: Fields,
     /// The message in JSON.
     pub(super) message: Vec<u8>,
-    pub(super) place: LogPlace,
+    pub(super) location: LogLocation,
     pub(super) key: Vec<u8>,
     /// The whole event.
     pub(super) out: Vec<u8>,
@@ -46,7 +46,7 @@ impl Scratch {
     fn clear(&mut self) {
         self.fields.clear();
         self.message.clear();
-        self.place.clear();
+        self.location.clear();
         self.key.clear();
         self.out.clear();
     }

@@ -37,11 +37,11 @@ impl Chunk {
         Self { bytes, entries: ByLevel::default() }
     }
 
-    pub(super) fn has_room_for(&self, stored: usize) -> bool {
-        self.room() >= stored
+    pub(super) fn has_space_for(&self, stored: usize) -> bool {
+        self.space() >= stored
     }
 
-    pub(super) fn room(&self) -> usize {
+    pub(super) fn space(&self) -> usize {
         self.bytes.capacity() - self.bytes.len()
     }
 
@@ -177,7 +177,7 @@ mod tests {
         }
         let mut length = 0;
         for entry in &entries {
-            assert!(chunk.has_room_for(stored(entry)));
+            assert!(chunk.has_space_for(stored(entry)));
             chunk.push(entry);
             length += stored(entry);
             assert_eq!(chunk.len(), length);

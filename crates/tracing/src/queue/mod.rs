@@ -56,7 +56,7 @@ pub(crate) struct Queue {
     /// Wakes the sink's thread.
     wake: Notify,
     /// Signalled when there is space again.
-    room: Condvar,
+    space: Condvar,
     /// Signalled when a flush or the sink has ended.
     told: Condvar,
     bytes_max: usize,
@@ -151,7 +151,7 @@ impl Queue {
         Self {
             state: Mutex::default(),
             wake: Notify::new(),
-            room: Condvar::new(),
+            space: Condvar::new(),
             told: Condvar::new(),
             bytes_max: bytes_max.max(BYTES_MIN),
             overflow,
@@ -197,21 +197,21 @@ impl Queue {
             state.counts.dropped[entry.level] += 1;
             return;
         }
-        while !state.make_room(stored, self.bytes_max) {
-            let has_room = match self.overflow {
+        while !state.make_space(stored, self.bytes_max) {
+            let has_space = match self.overflow {
                 Overflow::DropNewest => false,
                 Overflow::DropOldest => state.drop_oldest(),
                 Overflow::Block(at_most) => {
                     may_wait && {
                         let is_full = |state: &mut QueueState| {
-                            !state.is_closed() && !state.make_room(stored, self.bytes_max)
+                            !state.is_closed() && !state.make_space(stored, self.bytes_max)
                         };
-                        !self.room.wait_while_for(&mut state, is_full, at_most).timed_out()
+                        !self.space.wait_while_for(&mut state, is_full, at_most).timed_out()
                             && !state.is_closed()
                     }
                 }
             };
-            if !has_room {
+            if !has_space {
                 state.counts.dropped[entry.level] += 1;
                 return;
             }
@@ -304,7 +304,7 @@ impl Queue {
             _ => state.allocated -= in_hand.capacity,
         }
         drop(state);
-        self.room.notify_all();
+        self.space.notify_all();
     }
 
     /// Updates the counters.
@@ -358,7 +358,7 @@ impl Queue {
         state.closing = Some(state.closing.map_or(deadline, |earlier| earlier.min(deadline)));
         drop(state);
         self.wake.notify_one();
-        self.room.notify_all();
+        self.space.notify_all();
     }
 
     /// The deadline for the remaining events, if the queue is closed.
@@ -376,7 +376,7 @@ impl Queue {
         state.has_ended = true;
         state.spare = Vec::new();
         self.told.notify_all();
-        self.room.notify_all();
+        self.space.notify_all();
     }
 
     /// Waits until the sink's thread has ended. Returns whether it has.
@@ -410,8 +410,8 @@ impl QueueState {
     }
 
     /// Ensures that the last chunk has space for `stored` bytes. Returns `false` if the queue is full.
-    fn make_room(&mut self, stored: usize, bytes_max: usize) -> bool {
-        if self.chunks.back().is_some_and(|chunk| chunk.has_room_for(stored)) {
+    fn make_space(&mut self, stored: usize, bytes_max: usize) -> bool {
+        if self.chunks.back().is_some_and(|chunk| chunk.has_space_for(stored)) {
             return true;
         }
         let memory = if stored <= CHUNK { self.spare.pop() } else { None };
@@ -430,7 +430,7 @@ impl QueueState {
                 BytesMut::with_capacity(capacity)
             }
         };
-        self.fill += self.chunks.back().map_or(0, Chunk::room);
+        self.fill += self.chunks.back().map_or(0, Chunk::space);
         self.chunks.push_back(Chunk::within(memory));
         true
     }

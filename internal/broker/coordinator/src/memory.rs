@@ -10,7 +10,7 @@ pub(crate) fn shared_bytes(text: &str) -> usize {
 
 /// A `SortedMap` with this many entries, without the data they point to.
 pub(crate) fn sorted_bytes<K, V>(len: usize) -> usize {
-    // It begins with room for four entries, and its chunks are on average two thirds full.
+    // It begins with space for four entries, and its chunks are on average two thirds full.
     len.next_multiple_of(4) * 3 / 2 * size_of::<(K, V)>()
 }
 

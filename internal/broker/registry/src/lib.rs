@@ -4,6 +4,10 @@
 //! plans a change from its index, and the store takes the change only if no other has come first.
 //!
 //! The rules of Avro, Protobuf and JSON Schema are in `ottla-schema`.
+//!
+//! Modules:
+//! - `routes` answers the calls. A new schema passes `parsing`, `identity`, `compatibility` and `registration`.
+//! - `registry` commits changes as `rows`, and keeps the `index` and the `cache`.
 
 mod cache;
 mod compatibility;

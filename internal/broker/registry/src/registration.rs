@@ -58,7 +58,7 @@ impl Registry {
             };
             let is_new = !rows.is_empty();
             if is_new {
-                self.check_room(&self.index())?;
+                self.check_space(&self.index())?;
             }
             if self.commit(seen, rows).await? {
                 return Ok((version, is_new));

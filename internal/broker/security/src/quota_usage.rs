@@ -105,7 +105,7 @@ impl QuotaUsage {
             .map_or(Duration::ZERO, |full_at| bucket.wait(*full_at, now))
     }
 
-    /// Makes room for at least a quarter of the buckets.
+    /// Makes space for at least a quarter of the buckets.
     fn forget(&mut self, seconds: f64) {
         self.full_at.retain(|_, full_at| *full_at > seconds);
         let most = BUCKETS_MAX / 4 * 3;

@@ -28,7 +28,7 @@ pub(crate) struct Socket {
     stream: TcpStream,
     peer: Rc<Peer>,
     shortage: Shortage,
-    /// While the system reports no room: since when no write has succeeded, and the next attempt.
+    /// While the system reports no space: since when no write has succeeded, and the next attempt.
     stall: Option<(Instant, Pin<Box<Sleep>>)>,
 }
 
@@ -66,7 +66,7 @@ impl AsyncWrite for Socket {
         while written.is_pending() {
             let (since, check) = stall.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(STALL_CHECK))));
             ready!(check.as_mut().poll(context));
-            // The system reports room only when a third of its buffer is free, which can take a slow client minutes.
+            // The system reports space only when a third of its buffer is free, which can take a slow client minutes.
             match writev(&*stream, slices) {
                 Err(Errno::AGAIN)
                     if since.elapsed() >= if shortage() { SHORTAGE_STALL_MAX } else { STALL_MAX } =>
@@ -74,7 +74,7 @@ impl AsyncWrite for Socket {
                     return Poll::Ready(Err(ErrorKind::TimedOut.into()));
                 }
                 Err(Errno::AGAIN) => check.as_mut().reset(Instant::now() + STALL_CHECK),
-                // The check stays due, so the next writes fill the remaining room at once.
+                // The check stays due, so the next writes fill the remaining space at once.
                 result => (written, *since) = (Poll::Ready(result.map_err(io::Error::from)), Instant::now()),
             }
         }
@@ -137,7 +137,7 @@ mod tests {
         let start = Instant::now();
         write(&mut socket).await.unwrap();
         assert_eq!(fill(&mut socket).await.as_secs(), SHORTAGE_STALL_MAX.as_secs());
-        // The room that the client has made takes many writes. They must not each wait for a check.
+        // The space that the client has made takes many writes. They must not each wait for a check.
         assert!(start.elapsed() < 2 * SHORTAGE_STALL_MAX);
     }
 }

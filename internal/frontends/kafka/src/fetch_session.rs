@@ -1,7 +1,7 @@
 //! Incremental fetch sessions (KIP-227). A consumer lists its partitions once, and later only the changes.
 //! Responses contain only partitions with something new.
 //!
-//! The number of sessions and the number of their partitions are limited. If there is no room for a new
+//! The number of sessions and the number of their partitions are limited. If there is no space for a new
 //! session, it replaces one that was not used for two minutes. If there is none, the client gets no session
 //! and continues to list all its partitions.
 //!
@@ -143,7 +143,7 @@ impl FetchSessions {
         }
         let mut sessions = self.sessions.lock();
         // A session can only grow if the request lists partitions.
-        let room = match request.topics.is_empty() {
+        let space = match request.topics.is_empty() {
             true => usize::MAX,
             false => {
                 let others = sessions.iter().filter(|(other, _)| **other != id);
@@ -165,8 +165,8 @@ impl FetchSessions {
             let topic = key(&forgotten.topic, forgotten.topic_id, by_id);
             forgotten.partitions.iter().for_each(|partition| session.remove(&topic, *partition));
         }
-        if session.len() > room {
-            // The client starts again with a full request. It gets no session if there is still no room.
+        if session.len() > space {
+            // The client starts again with a full request. It gets no session if there is still no space.
             sessions.remove(&id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }

@@ -6,6 +6,12 @@
 //!
 //! Architecture invariants: a handler returns a response and never touches the socket. Wire types and Kafka's
 //! error codes exist only in this crate.
+//!
+//! Modules:
+//! - `connection` reads and writes frames, within the limits of `memory` and `throttle`.
+//! - `session` and `sasl` authenticate, and `permissions` checks each request.
+//! - `fetch_session` and `share_session` remember consumers. `placement` and `zone` tell them where to read.
+//! - `errors` maps the engine's errors to Kafka's codes.
 
 mod audit;
 mod connection;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use ottla_records::{LogId, Offset};
 
-use crate::record::Place;
+use crate::record::Location;
 
 /// The most spans in one log. Beyond it, a quarter of them are joined with their neighbours.
 const SPANS_MAX: usize = 512;
@@ -13,24 +13,24 @@ const GAP_MIN: i64 = 64;
 
 /// How far the follower had read some logs at one moment.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Positions(Box<[Place]>);
+pub(crate) struct Positions(Box<[Location]>);
 
 impl Positions {
-    pub(crate) fn places(&self) -> &[Place] {
+    pub(crate) fn locations(&self) -> &[Location] {
         &self.0
     }
 
-    pub(crate) fn places_mut(&mut self) -> &mut [Place] {
+    pub(crate) fn locations_mut(&mut self) -> &mut [Location] {
         &mut self.0
     }
 
     pub(crate) fn get(&self, log: LogId) -> Option<Offset> {
-        self.0.binary_search_by_key(&log, |place| place.log).ok().map(|at| self.0[at].offset)
+        self.0.binary_search_by_key(&log, |location| location.log).ok().map(|at| self.0[at].offset)
     }
 
     /// Whether the follower had read this record.
-    pub(crate) fn covers(&self, place: Place) -> bool {
-        self.get(place.log).is_some_and(|offset| place.offset < offset)
+    pub(crate) fn covers(&self, location: Location) -> bool {
+        self.get(location.log).is_some_and(|offset| location.offset < offset)
     }
 
     /// For the positions of all logs: the first offset of a log that the follower read later. A missing log is either newer
@@ -41,16 +41,16 @@ impl Positions {
     }
 
     /// For the positions of all logs: whether the follower read this record later.
-    pub(crate) fn precede(&self, place: Place) -> bool {
-        self.first_later(place.log) <= place.offset
+    pub(crate) fn precede(&self, location: Location) -> bool {
+        self.first_later(location.log) <= location.offset
     }
 }
 
-impl FromIterator<Place> for Positions {
-    fn from_iter<I: IntoIterator<Item = Place>>(places: I) -> Self {
-        let mut places = Box::<[Place]>::from_iter(places);
-        places.sort_unstable();
-        Self(places)
+impl FromIterator<Location> for Positions {
+    fn from_iter<I: IntoIterator<Item = Location>>(locations: I) -> Self {
+        let mut locations = Box::<[Location]>::from_iter(locations);
+        locations.sort_unstable();
+        Self(locations)
     }
 }
 
@@ -65,8 +65,8 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    pub(crate) fn first(&self) -> Place {
-        Place { log: self.log, offset: self.start }
+    pub(crate) fn first(&self) -> Location {
+        Location { log: self.log, offset: self.start }
     }
 
     fn len(&self) -> u64 {
@@ -120,18 +120,18 @@ impl Backlog {
     }
 
     /// The first record in each log.
-    pub(crate) fn firsts(&self) -> impl Iterator<Item = Place> + Clone {
+    pub(crate) fn firsts(&self) -> impl Iterator<Item = Location> + Clone {
         let next = |span: &&Span| self.0.get(self.0.partition_point(|other| other.log <= span.log));
         std::iter::successors(self.0.first(), next).map(Span::first)
     }
 
     /// Adds a record. Unless it `may_grow`, it takes memory only for the first span of a log.
-    pub(crate) fn add(&mut self, Place { log, offset }: Place, may_grow: bool) {
+    pub(crate) fn add(&mut self, Location { log, offset }: Location, may_grow: bool) {
         let new = Span { log, start: offset, end: offset.plus(1), messages: 1 };
         let at = self.0.partition_point(|span| span.log <= log);
-        let has_room = may_grow || self.0.len() < self.0.capacity();
+        let has_space = may_grow || self.0.len() < self.0.capacity();
         match self.0[..at].last_mut().filter(|last| last.log == log) {
-            Some(last) if last.start <= offset && (offset.0 - last.end.0 < GAP_MIN || !has_room) => {
+            Some(last) if last.start <= offset && (offset.0 - last.end.0 < GAP_MIN || !has_space) => {
                 last.join(&new)
             }
             Some(last) if offset < last.start => self.merge(&Self(vec![new])),
@@ -159,10 +159,10 @@ impl Backlog {
     }
 
     /// Drops the records of one log that come before this one.
-    pub(crate) fn drop_before(&mut self, place: Place) {
-        let begin = self.0.partition_point(|span| span.log < place.log);
-        let mut end = self.0.partition_point(|span| span.first() < place);
-        end -= usize::from(begin < end && self.0[end - 1].clip(place.offset..Offset(i64::MAX)));
+    pub(crate) fn drop_before(&mut self, location: Location) {
+        let begin = self.0.partition_point(|span| span.log < location.log);
+        let mut end = self.0.partition_point(|span| span.first() < location);
+        end -= usize::from(begin < end && self.0[end - 1].clip(location.offset..Offset(i64::MAX)));
         self.0.drain(begin..end);
         self.0.shrink_to(2 * self.0.len());
     }
@@ -210,8 +210,8 @@ mod tests {
 
     use super::*;
 
-    fn at(log: u64, offset: i64) -> Place {
-        Place { log: LogId(log), offset: Offset(offset) }
+    fn at(log: u64, offset: i64) -> Location {
+        Location { log: LogId(log), offset: Offset(offset) }
     }
 
     #[test]
@@ -221,16 +221,16 @@ mod tests {
             let (mut halves, mut end) = ([Backlog::default(), Backlog::default()], 0);
             for _ in 0..5000 {
                 end += 1 + (random.next_u64() % [3, 300, 30_000][seed as usize % 3]) as i64;
-                let place = at(1 + random.next_u64() % 2, end);
-                halves[random.next_u64() as usize % 2].add(place, seed < 5);
-                wanted.insert(place);
+                let location = at(1 + random.next_u64() % 2, end);
+                halves[random.next_u64() as usize % 2].add(location, seed < 5);
+                wanted.insert(location);
             }
             let [mut backlog, other] = halves;
             backlog.merge(&other);
             assert_eq!(backlog.messages(), 5000);
             backlog.drop_before(at(2, end / 2));
-            wanted.retain(|place| place.log.0 == 1 || place.offset.0 >= end / 2);
-            let has = |it: &Place| {
+            wanted.retain(|location| location.log.0 == 1 || location.offset.0 >= end / 2);
+            let has = |it: &Location| {
                 backlog.0.iter().any(|span| span.log == it.log && (span.start..span.end).contains(&it.offset))
             };
             assert!(wanted.iter().all(has) && backlog.0.len() <= 2 * SPANS_MAX, "seed {seed}");

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::{
     hub::{Entry, Hub, SessionId},
-    record::{Message, Place},
+    record::{Location, Message},
     server::Server,
 };
 
@@ -109,11 +109,11 @@ impl Figures {
     pub(crate) fn offer(&self, hub: &mut Hub, id: SessionId, filter: &str) {
         for (topic, text) in self.texts.iter().filter(|(topic, _)| names::matches(filter, topic)) {
             let message = message(topic, text).share(&hub.memory);
-            hub.offer_figure(id, Entry::new(Place::NONE, Some(message), QoS::AtMostOnce, true));
+            hub.offer_figure(id, Entry::new(Location::NONE, Some(message), QoS::AtMostOnce, true));
         }
     }
 }
 
 fn message(topic: &str, text: &str) -> Message {
-    Message::retained(Place::NONE, topic, QoS::AtMostOnce, text.as_bytes())
+    Message::retained(Location::NONE, topic, QoS::AtMostOnce, text.as_bytes())
 }

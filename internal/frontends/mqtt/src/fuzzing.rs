@@ -30,7 +30,7 @@ pub fn imported(bytes: &[u8]) -> Option<Vec<u8>> {
 pub fn routes(bytes: &[u8]) -> Option<Vec<u8>> {
     let history = format::decode_routes(bytes)?;
     for route in &history.current.routes {
-        assert!(history.current.has_topic(history.current.place(&route.given_filter).0));
+        assert!(history.current.has_topic(history.current.location(&route.given_filter).0));
     }
     Some(format::encode_routes(&history))
 }

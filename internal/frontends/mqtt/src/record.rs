@@ -26,14 +26,14 @@ const PACKET: &str = "mqtt.packet";
 /// The memory of a message, besides its topic, properties and payload.
 const MESSAGE_BYTES: usize = 192;
 
-/// The place of a record.
+/// The location of a record.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     pub(crate) log: LogId,
     pub(crate) offset: Offset,
 }
 
-impl Place {
+impl Location {
     /// For a message without a record. No log has this id.
     pub(crate) const NONE: Self = Self { log: LogId(0), offset: Offset::ZERO };
 }
@@ -50,7 +50,7 @@ pub(crate) struct Origin {
 /// A record, as subscribers get it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Message {
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     /// The time of its record; 0 if it comes from the index.
     pub(crate) time: TimestampMs,
     pub(crate) topic: Box<str>,
@@ -110,9 +110,9 @@ impl Message {
         let payload_at = body.len();
         body.reserve_exact(payload.len());
         body.extend_from_slice(payload);
-        let place = Place { log, offset: record.offset };
+        let location = Location { log, offset: record.offset };
         Some(Self {
-            place,
+            location,
             time: record.timestamp,
             topic,
             body: body.into(),
@@ -126,10 +126,10 @@ impl Message {
     }
 
     /// A retained message without properties.
-    pub(crate) fn retained(place: Place, topic: &str, qos: QoS, body: &[u8]) -> Self {
+    pub(crate) fn retained(location: Location, topic: &str, qos: QoS, body: &[u8]) -> Self {
         let (topic, body, origin) = (topic.into(), body.into(), Origin::default());
         Self {
-            place,
+            location,
             time: TimestampMs(0),
             topic,
             body,

@@ -5,7 +5,7 @@ use std::{mem, sync::Arc};
 use ottla_engine::Broker;
 use ottla_lean::SortedSet;
 
-use crate::{backlog::Positions, journal::LogIds, record::Place, routes::Routes};
+use crate::{backlog::Positions, journal::LogIds, record::Location, routes::Routes};
 
 /// The current routes, and the former ones whose records still exist.
 #[derive(Clone, Debug, PartialEq)]
@@ -37,12 +37,13 @@ impl RouteHistory {
         };
         if self.current != *routes {
             let routes = mem::replace(&mut self.current, routes.clone());
-            let ends = bounds(&routes).into_iter().map(|(log, it)| Place { log, offset: it.high_watermark });
+            let ends =
+                bounds(&routes).into_iter().map(|(log, it)| Location { log, offset: it.high_watermark });
             self.former.retain(|former| former.routes != routes);
             self.former.push(FormerRoutes { ends: ends.collect(), routes });
         }
         self.former.retain(|FormerRoutes { routes, ends }| {
-            bounds(routes).into_iter().any(|(log, it)| ends.covers(Place { log, offset: it.log_start }))
+            bounds(routes).into_iter().any(|(log, it)| ends.covers(Location { log, offset: it.log_start }))
         });
         self
     }
@@ -53,8 +54,8 @@ impl RouteHistory {
     }
 
     /// The routes that may have placed this record.
-    pub(crate) fn at(&self, place: Place) -> impl Iterator<Item = &Routes> {
-        let former = self.former.iter().filter(move |former| former.ends.covers(place));
+    pub(crate) fn at(&self, location: Location) -> impl Iterator<Item = &Routes> {
+        let former = self.former.iter().filter(move |former| former.ends.covers(location));
         [&self.current].into_iter().chain(former.map(|former| &former.routes))
     }
 }

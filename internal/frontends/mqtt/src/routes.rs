@@ -122,7 +122,7 @@ impl Routes {
     }
 
     /// The Kafka topic and the key for an MQTT topic.
-    pub(crate) fn place<'a>(&self, name: &'a str) -> (&Arc<str>, Cow<'a, str>) {
+    pub(crate) fn topic_and_key<'a>(&self, name: &'a str) -> (&Arc<str>, Cow<'a, str>) {
         self.find(name).map_or((&self.default_topic, name.into()), |route| (&route.topic, route.key(name)))
     }
 
@@ -199,7 +199,7 @@ mod tests {
             ("plants/ulm/gate", "plants", "plants/ulm/gate"),
             ("lamps/7", "mqtt", "lamps/7"),
         ] {
-            assert_eq!(routes().place(name), (&topic.into(), key.into()));
+            assert_eq!(routes().topic_and_key(name), (&topic.into(), key.into()));
         }
     }
 

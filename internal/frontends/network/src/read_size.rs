@@ -14,14 +14,14 @@ impl ReadSize {
     const MIN: usize = 4 << 10;
     const MAX: usize = 256 << 10;
 
-    /// How many bytes to make room for.
+    /// How many bytes to make space for.
     pub fn get(&self) -> usize {
         self.0
     }
 
-    /// Adapts the size after `read` bytes were read into a buffer with `room` bytes.
-    pub fn note(&mut self, read: usize, room: usize) {
-        if read == room {
+    /// Adapts the size after `read` bytes were read into a buffer with `space` bytes.
+    pub fn note(&mut self, read: usize, space: usize) {
+        if read == space {
             self.0 = (self.0 * 2).min(Self::MAX);
         } else if read < self.0 / 8 {
             self.0 = (self.0 / 2).max(Self::MIN);

@@ -41,12 +41,12 @@ impl SpareBuffers {
         self.0.lock().bytes()
     }
 
-    /// Takes a buffer of this size, if there is one. Frees others until they fit into `room`.
-    pub(crate) fn take(&self, capacity: usize, room: usize) -> Option<BytesMut> {
+    /// Takes a buffer of this size, if there is one. Frees others until they fit into `space`.
+    pub(crate) fn take(&self, capacity: usize, space: usize) -> Option<BytesMut> {
         let (mut spares, mut excess) = (self.0.lock(), Vec::new());
         let at = spares.buffers.iter().rposition(|buffer| buffer.capacity() == capacity);
         let taken = at.map(|at| spares.buffers.remove(at));
-        while spares.bytes() > room {
+        while spares.bytes() > space {
             excess.push(spares.buffers.remove(0));
         }
         // Freeing takes long, so it happens without the lock.

@@ -141,7 +141,7 @@ impl Spooled {
         Ok(())
     }
 
-    /// Reads its bytes into an empty buffer that has room for them.
+    /// Reads its bytes into an empty buffer that has space for them.
     #[boxed]
     pub async fn read(self, mut buffer: BytesMut) -> io::Result<BytesMut> {
         let reading = move || {

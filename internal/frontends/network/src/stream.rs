@@ -193,7 +193,7 @@ impl Writer {
         }
     }
 
-    /// How many bytes the client has not taken from the socket yet, if the system tells. A socket has room for megabytes, so it
+    /// How many bytes the client has not taken from the socket yet, if the system tells. A socket has space for megabytes, so it
     /// becomes writable only seldom for a slow client.
     pub fn unsent_bytes(&self) -> Option<i32> {
         match &self.0 {

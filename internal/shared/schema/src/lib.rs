@@ -18,6 +18,11 @@
 //!
 //! Neither a record nor the registry is trusted: sizes, nesting and waiting times have limits. Control characters
 //! are escaped in the JSON and in errors.
+//!
+//! Modules:
+//! - `avro`, `protobuf` and `json_schema` each parse, compare and decode one format.
+//! - `references` walks the references of a schema, and `framing` finds the schema's id in a record.
+//! - `http` fetches schemas from another registry.
 
 mod avro;
 mod cache;

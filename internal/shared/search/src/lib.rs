@@ -56,10 +56,10 @@ impl<'a, H: Iterator<Item = (Cow<'a, str>, Option<&'a [u8]>)> + Clone> Headers<'
 /// The services that a search needs from the program that runs it.
 pub trait Host {
     /// The key or the value as the user sees it, unless that is the bytes themselves.
-    fn decode(&mut self, place: Place, bytes: &[u8]) -> Option<String>;
+    fn decode(&mut self, scope: Scope, bytes: &[u8]) -> Option<String>;
 
     /// Whether the search may use this much memory for one record. If not, it may miss the record, and the host must say so.
-    fn has_room(&mut self, bytes: usize) -> bool;
+    fn has_space(&mut self, bytes: usize) -> bool;
 
     /// Reports that the value looks like JSON, but a filter cannot parse it or a member that it names.
     fn cannot_parse(&mut self) {}
@@ -92,7 +92,7 @@ fn choose<T: Copy>(choices: &[(&str, T)], word: &str) -> Result<T, String> {
 
 /// The part of a record in which a pattern is sought.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub enum Place {
+pub enum Scope {
     #[default]
     Any,
     Key,
@@ -101,13 +101,13 @@ pub enum Place {
     Header,
 }
 
-impl Place {
+impl Scope {
     fn includes(self, other: Self) -> bool {
         self == Self::Any || self == other
     }
 }
 
-impl FromStr for Place {
+impl FromStr for Scope {
     type Err = String;
 
     fn from_str(word: &str) -> Result<Self, String> {

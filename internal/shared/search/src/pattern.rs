@@ -152,7 +152,7 @@ impl Pattern {
             let differs =
                 if is_whole { is_spaced || has_escape() } else { unescaped::is_needed_inside(source) };
             memory += unescaped::memory(source, is_spaced);
-            if !differs || !host.has_room(memory) {
+            if !differs || !host.has_space(memory) {
                 break;
             }
             layers.push(unescaped::of(source, is_spaced));

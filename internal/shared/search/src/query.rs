@@ -4,13 +4,13 @@ use std::ops::Range;
 
 use ottla_lean::LeanSort;
 
-use crate::{Filter, Headers, Host, Key, Pattern, Place, Record};
+use crate::{Filter, Headers, Host, Key, Pattern, Record, Scope};
 
 /// The conditions that a record must all meet.
 #[derive(Debug, Default)]
 pub struct Query {
     pub key: Option<Key>,
-    pub patterns: Vec<(Place, Pattern)>,
+    pub patterns: Vec<(Scope, Pattern)>,
     pub filter: Option<Filter>,
 }
 
@@ -28,7 +28,7 @@ impl Query {
 
     pub fn matches<'a>(&mut self, record: &Record<'a, impl Headers<'a>>, host: &mut impl Host) -> bool {
         self.key.as_ref().is_none_or(|key| record.key.is_some_and(|bytes| key.is(bytes)))
-            && self.patterns.iter_mut().all(|(place, pattern)| is_in_record(pattern, *place, record, host))
+            && self.patterns.iter_mut().all(|(scope, pattern)| is_in_record(pattern, *scope, record, host))
             && self.filter.as_ref().is_none_or(|filter| filter.matches(record, host))
     }
 
@@ -43,9 +43,9 @@ impl Query {
     }
 
     /// The ranges to highlight in a key, a value or a header. They are in order, and do not overlap.
-    pub fn highlights(&mut self, place: Place, shown: &[u8], host: &mut impl Host) -> Vec<Range<usize>> {
+    pub fn highlights(&mut self, scope: Scope, shown: &[u8], host: &mut impl Host) -> Vec<Range<usize>> {
         let patterns =
-            self.patterns.iter_mut().filter(|(wanted, it)| it.is_highlighted && wanted.includes(place));
+            self.patterns.iter_mut().filter(|(wanted, it)| it.is_highlighted && wanted.includes(scope));
         let mut ranges = Vec::from_iter(patterns.flat_map(|(_, pattern)| pattern.matches(shown, host)));
         ranges.lean_sort_by_key(|it| it.start);
         ranges.dedup_by(|next, kept| {
@@ -59,20 +59,20 @@ impl Query {
 
 fn is_in_record<'a>(
     pattern: &mut Pattern,
-    wanted: Place,
+    wanted: Scope,
     record: &Record<'a, impl Headers<'a>>,
     host: &mut impl Host,
 ) -> bool {
-    for (place, data) in [(Place::Key, record.key), (Place::Value, record.value)] {
-        if wanted.includes(place)
+    for (scope, data) in [(Scope::Key, record.key), (Scope::Value, record.value)] {
+        if wanted.includes(scope)
             && let Some(bytes) = data
             && (pattern.is_in(bytes, host)
-                || host.decode(place, bytes).is_some_and(|text| pattern.is_in(text.as_bytes(), host)))
+                || host.decode(scope, bytes).is_some_and(|text| pattern.is_in(text.as_bytes(), host)))
         {
             return true;
         }
     }
-    wanted.includes(Place::Header)
+    wanted.includes(Scope::Header)
         && record.headers.clone().any(|(name, value)| {
             pattern.is_in(name.as_bytes(), host) || value.is_some_and(|it| pattern.is_in(it, host))
         })

@@ -6,11 +6,11 @@ use super::*;
 struct TestHost(Option<Encoding>, usize);
 
 impl Host for TestHost {
-    fn decode(&mut self, place: Place, bytes: &[u8]) -> Option<String> {
-        Some(self.0.filter(|_| place == Place::Value)?.show(bytes).ok()?.0)
+    fn decode(&mut self, scope: Scope, bytes: &[u8]) -> Option<String> {
+        Some(self.0.filter(|_| scope == Scope::Value)?.show(bytes).ok()?.0)
     }
 
-    fn has_room(&mut self, bytes: usize) -> bool {
+    fn has_space(&mut self, bytes: usize) -> bool {
         bytes <= self.1
     }
 }
@@ -26,8 +26,8 @@ fn record<'a>(key: &'a str, value: &'a [u8]) -> Record<'a, impl Headers<'a>> {
 
 /// The highlighted parts of a value.
 fn found(pattern: Result<Pattern, String>, value: &str) -> Vec<&str> {
-    let mut query = Query { patterns: vec![(Place::Value, pattern.unwrap())], ..Query::default() };
-    let ranges = query.highlights(Place::Value, value.as_bytes(), &mut host());
+    let mut query = Query { patterns: vec![(Scope::Value, pattern.unwrap())], ..Query::default() };
+    let ranges = query.highlights(Scope::Value, value.as_bytes(), &mut host());
     assert_eq!(query.matches(&record("", value.as_bytes()), &mut host()), !ranges.is_empty(), "{value}");
     let is_ruled_out =
         query.rules_out(format!("x{value}x").as_bytes()) && !Query::may_have_escapes(value.as_bytes());
@@ -114,11 +114,11 @@ fn a_regular_expression_first_looks_for_a_text_that_it_needs() {
 fn a_filter_reports_json_that_it_cannot_parse() {
     struct Reported(bool);
     impl Host for Reported {
-        fn decode(&mut self, _: Place, _: &[u8]) -> Option<String> {
+        fn decode(&mut self, _: Scope, _: &[u8]) -> Option<String> {
             None
         }
 
-        fn has_room(&mut self, _: usize) -> bool {
+        fn has_space(&mut self, _: usize) -> bool {
             true
         }
 

@@ -231,7 +231,7 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// Stores offsets in an open transaction, if it admits them. Takes effect in order, like a commit of offsets.
     fn add_pending_offsets(&self, offsets: PendingOffsets) -> ClusterCall<Admission>;
 
-    /// The size of the largest batch that this broker's storage takes. A batch shares it with its twin.
+    /// The size of the largest batch that this broker's storage takes. A batch shares it with its view batch.
     fn batch_bytes_max(&self) -> usize;
 
     /// Records that the broker has refused a batch before it reached its log. The batches behind it cannot overtake it then.

@@ -5,7 +5,7 @@
 //! - A record can be read only once it is durable.
 //! - A ticket reports success only once its batch is durable.
 //! - The high watermark never goes back.
-//! - A batch and its [twin](Produced::order_view) become durable together.
+//! - A batch and its [view batch](Produced::order_view) become durable together.
 
 use std::{
     any::Any,
@@ -109,15 +109,15 @@ pub struct Produced {
     pub header: BatchHeader,
     /// How to change its timestamps.
     pub stamp: Stamp,
-    /// In an ordered topic, the log of its view. It gets a *twin* of the batch: a copy without the sequence, because the
-    /// sequences of different partitions would collide. A refused or duplicate batch gets no twin.
+    /// In an ordered topic, the log of its view. It gets a *view batch*: a copy without the sequence, because the
+    /// sequences of different partitions would collide. A refused or duplicate batch gets no view batch.
     ///
-    /// The twins have the order in which the storage has placed their batches. The ticket completes when both are readable.
+    /// The view batches have the order in which the storage has placed their batches. The ticket completes when both are readable.
     pub order_view: Option<Arc<dyn Log>>,
 }
 
 impl Produced {
-    /// Checks the size of the batch. It shares `limit` with its twin.
+    /// Checks the size of the batch. It shares `limit` with its view batch.
     ///
     /// # Errors
     /// [`AppendError::TooLarge`].
@@ -579,7 +579,7 @@ pub trait Appender: Send + Sync {
     /// The number that identifies this appender to logs.
     fn number(&self) -> usize;
 
-    /// Waits until there is room for `bytes` more. This limit is soft: an append succeeds even without
+    /// Waits until there is space for `bytes` more. This limit is soft: an append succeeds even without
     /// waiting.
     async fn ready(&self, bytes: usize);
 

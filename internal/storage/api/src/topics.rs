@@ -69,7 +69,7 @@ pub enum CreateTopicError {
     /// A live topic with this name exists.
     #[error("topic {0} already exists")]
     Exists(String),
-    /// This broker of the cluster would write to an ordered topic without twins.
+    /// This broker of the cluster would write to an ordered topic without view batches.
     #[error("broker {0} runs an older Ottla, which has no ordered topics: upgrade all brokers first")]
     OlderBroker(i32),
     #[error(transparent)]
@@ -100,7 +100,7 @@ pub trait TopicStore: Send + Sync + 'static {
     /// Stores an ordered topic and its view in one change, or neither. Their settings name each other. All their logs, also
     /// later ones, are in one [shard](crate::Shard) if the store is a cluster's.
     ///
-    /// This raises the version of the store's format, so that an Ottla that knows no twins refuses to start.
+    /// This raises the version of the store's format, so that an Ottla that knows no view batches refuses to start.
     async fn create_ordered(
         &self,
         topic: NewTopic,

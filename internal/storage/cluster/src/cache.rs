@@ -121,7 +121,7 @@ impl Drop for Swap<'_> {
 
 #[derive(Debug, Default)]
 struct Blocks {
-    by_place: SortedMap<(ObjectId, usize), Arc<Block>>,
+    by_location: SortedMap<(ObjectId, usize), Arc<Block>>,
     /// The blocks that are loaded, the oldest first.
     by_age: VecDeque<Arc<Block>>,
     /// The logs of the last downloads.
@@ -172,7 +172,7 @@ impl Cache {
             copies: Mutex::default(),
         });
         let mut blocks = self.blocks.lock();
-        blocks.by_place.insert((object, 0), block.clone());
+        blocks.by_location.insert((object, 0), block.clone());
         blocks.count(block);
     }
 
@@ -211,7 +211,7 @@ impl Cache {
                 is_fresh: false,
                 copies: Mutex::default(),
             });
-            blocks.by_place.insert((block.object, block.range.start), block.clone());
+            blocks.by_location.insert((block.object, block.range.start), block.clone());
             block
         })
     }
@@ -284,7 +284,7 @@ impl Cache {
 impl Blocks {
     fn find(&self, placed: &Placed) -> Option<Arc<Block>> {
         let range = placed.run.range();
-        let before = self.by_place.range((placed.object, 0)..=(placed.object, range.start)).rev();
+        let before = self.by_location.range((placed.object, 0)..=(placed.object, range.start)).rev();
         before.take(CANDIDATES).map(|(_, block)| block).find(|block| block.range.end >= range.end).cloned()
     }
 
@@ -304,9 +304,9 @@ impl Blocks {
     }
 
     fn unlist(&mut self, block: &Arc<Block>) {
-        let place = (block.object, block.range.start);
-        if self.by_place.get(&place).is_some_and(|listed| Arc::ptr_eq(listed, block)) {
-            self.by_place.remove(&place);
+        let location = (block.object, block.range.start);
+        if self.by_location.get(&location).is_some_and(|listed| Arc::ptr_eq(listed, block)) {
+            self.by_location.remove(&location);
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     write::{Answer, Append},
 };
 
-/// The memory for a run in the index, with room for its list to grow.
+/// The memory for a run in the index, with space for its list to grow.
 pub(crate) const RUN_BYTES: usize = size_of::<Placed>() * 3 / 2;
 /// How many leader epochs a log remembers.
 pub(crate) const EPOCHS_MAX: usize = 256;

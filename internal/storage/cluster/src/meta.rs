@@ -269,7 +269,7 @@ pub struct MarkerRow {
     /// Identifies the row. It is never used again.
     pub number: i64,
     pub log: LogId,
-    /// If the log's topic is ordered, the log that gets the marker's twin.
+    /// If the log's topic is ordered, the log that gets the marker's view batch.
     pub order_view: Option<LogId>,
     pub marker: Marker,
 }
@@ -289,7 +289,7 @@ pub trait Database: fmt::Debug + Send + Sync + 'static {
     /// How many servers may be the primary.
     fn servers(&self) -> usize;
 
-    /// Whether it keeps the cluster's objects, and has no room for more records.
+    /// Whether it keeps the cluster's objects, and has no space for more records.
     fn is_full(&self) -> bool {
         false
     }
@@ -299,7 +299,7 @@ pub trait Database: fmt::Debug + Send + Sync + 'static {
         false
     }
 
-    /// Sets space aside for the time when it [is full](Self::is_full). During that time, checks whether there is room again.
+    /// Sets space aside for the time when it [is full](Self::is_full). During that time, checks whether there is space again.
     async fn keep_reserve(&self) -> Result<(), Lost> {
         Ok(())
     }

@@ -427,10 +427,10 @@ impl Appender for ClusterAppender {
     /// While the bucket fails, nobody waits: large batches are refused, and small ones need little memory.
     async fn ready(&self, bytes: usize) {
         let Shared { limits, bucket, .. } = &*self.shared;
-        let has_room = |state: &crate::shared::StorageState| {
-            (state.intake.has_room(bytes, limits.pending) && state.runs < limits.runs) || bucket.is_failing()
+        let has_space = |state: &crate::shared::StorageState| {
+            (state.intake.has_space(bytes, limits.pending) && state.runs < limits.runs) || bucket.is_failing()
         };
-        self.shared.wait_for(has_room).await;
+        self.shared.wait_for(has_space).await;
     }
 
     fn append_anywhere(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {

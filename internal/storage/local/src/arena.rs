@@ -9,11 +9,11 @@
 //! - Nothing writes to a frozen range before its block has returned to the pool.
 //! - A piece starts at a multiple of [`BLOCK`].
 //!
-//! The pool counts the bytes of all blocks in use. The limit is soft: [`Arena::room`] waits until a batch
+//! The pool counts the bytes of all blocks in use. The limit is soft: [`Arena::space`] waits until a batch
 //! fits, but a caller that did not wait still gets memory. So the number of threads bounds the excess, not
 //! the number of clients. Memory lent to other users lowers the limit.
 //!
-//! Requests wait for room in the order of their arrival. Smaller requests that fit may pass the first one,
+//! Requests wait for space in the order of their arrival. Smaller requests that fit may pass the first one,
 //! but together they get only an eighth of the arena. So the first one is not starved.
 
 use std::{
@@ -92,7 +92,7 @@ impl Arena {
     }
 
     /// Bytes in use: being filled, written, read, or waiting for their segment. Includes what the first
-    /// waiting request needs, so that the flusher makes room for it.
+    /// waiting request needs, so that the flusher makes space for it.
     pub(crate) fn held(&self) -> usize {
         self.pool.held.load(Ordering::Relaxed) + self.pool.wanted.load(Ordering::Relaxed)
     }
@@ -131,14 +131,14 @@ impl Arena {
         Loan { arena: self.clone(), bytes }
     }
 
-    /// Registers a callback: `tell` gets `true` when a request begins to wait for room, and `false` when it
+    /// Registers a callback: `tell` gets `true` when a request begins to wait for space, and `false` when it
     /// stops waiting. Only the first call has an effect.
     pub(crate) fn on_waiting(&self, tell: impl Fn(bool) + Send + Sync + 'static) {
         let _ = self.pool.on_waiting.set(Box::new(tell));
     }
 
     /// Waits until `bytes` more fit within the limit, or until no memory is in use that could return.
-    pub(crate) async fn room(&self, bytes: usize) {
+    pub(crate) async fn space(&self, bytes: usize) {
         if self.pool.fits(bytes) && self.pool.may_pass(bytes) {
             return;
         }
@@ -405,13 +405,13 @@ mod tests {
         arena.add_writer();
         let open = arena.piece(1);
         let others: Vec<_> = (0..4).map(|_| arena.piece(1)).collect();
-        assert!(is_ready(pin!(arena.room(3 * ARENA_BLOCK))));
+        assert!(is_ready(pin!(arena.space(3 * ARENA_BLOCK))));
         {
-            let mut large = pin!(arena.room(7 * ARENA_BLOCK + 1));
+            let mut large = pin!(arena.space(7 * ARENA_BLOCK + 1));
             assert!(!is_ready(large.as_mut()));
             assert_eq!(arena.held(), 12 * ARENA_BLOCK + 1, "it includes the waiting request");
-            assert!(is_ready(pin!(arena.room(ARENA_BLOCK))), "a small request may pass");
-            let mut small = pin!(arena.room(1));
+            assert!(is_ready(pin!(arena.space(ARENA_BLOCK))), "a small request may pass");
+            let mut small = pin!(arena.space(1));
             assert!(!is_ready(small.as_mut()), "small requests may not pass without limit");
             drop(others);
             assert!(is_ready(large.as_mut()), "only the appender's open block is in use");
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_nobody_uses_make_room_for_a_large_batch() {
+    fn blocks_that_nobody_uses_make_space_for_a_large_batch() {
         let arena = Arena::new(8 * ARENA_BLOCK);
         drop((0..8).map(|_| arena.piece(1)).collect::<Vec<_>>());
         assert_eq!(arena.pool.free.lock().len(), 8);

@@ -142,7 +142,7 @@ impl Checkpoints {
     /// Records that a new run of the broker has begun, in `epoch`. From here on, [`current`](Self::current)
     /// holds no producers.
     ///
-    /// This writes a new file. With many logs and producers that may need more room than a full disk has.
+    /// This writes a new file. With many logs and producers that may need more space than a full disk has.
     /// Then an increment is appended to the file of the previous run instead.
     pub(crate) fn begin_incarnation(&mut self, epoch: LeaderEpochOrZero) -> io::Result<()> {
         // The write puts the logs back, even if it fails.
@@ -155,8 +155,8 @@ impl Checkpoints {
     }
 
     /// Appends an increment to the file found at the start. It needs no logs: the file already lists them.
-    fn append_to_found(&mut self, no_room: io::Error) -> io::Result<()> {
-        let Some((end, next_frame)) = self.found_end else { return Err(no_room) };
+    fn append_to_found(&mut self, no_space: io::Error) -> io::Result<()> {
+        let Some((end, next_frame)) = self.found_end else { return Err(no_space) };
         let file = self.disk.open(&path(&self.dir, self.next_number - 1), Access::Write, FileKind::Cached)?;
         // Removes a torn frame after the end, if there is one.
         file.set_len(end)?;
@@ -229,7 +229,7 @@ impl Checkpoints {
         };
         let written = file.write_all_at(&[IoSlice::new(bytes)], 0).and_then(|()| Ok(file.sync()?));
         if let Err(error) = written.and_then(|()| self.disk.rename(&unfinished, &path)) {
-            // Frees the room for other writes. If this fails, the next attempt removes the file.
+            // Frees the space for other writes. If this fails, the next attempt removes the file.
             let _ = self.disk.remove_file(&unfinished);
             return Err(error);
         }
@@ -290,7 +290,7 @@ mod tests {
 
     use super::*;
 
-    /// A start must not need room for a second full file: with 200,000 producers that exceeds the reserve,
+    /// A start must not need space for a second full file: with 200,000 producers that exceeds the reserve,
     /// and the broker could not start.
     #[test]
     fn a_start_on_a_full_disk_goes_on_with_the_old_file() {

@@ -436,7 +436,7 @@ mod tests {
         }
     }
 
-    /// If a probe finds no room to write, it reads one of these files instead.
+    /// If a probe finds no space to write, it reads one of these files instead.
     #[test]
     fn a_file_from_the_last_run_tells_as_much_as_a_write() {
         for file in ["wal/0000000001.wal", RESERVE_FILE] {

@@ -53,8 +53,8 @@ struct FlushQueueState {
     new_bytes: usize,
     /// The flusher wakes at this many new bytes.
     wake_bytes: usize,
-    /// Whether a request waits for room in the arena. Then any new byte wakes the flusher.
-    room_wanted: bool,
+    /// Whether a request waits for space in the arena. Then any new byte wakes the flusher.
+    space_wanted: bool,
     /// Whether the flusher must check all logs at once.
     check_now: bool,
     /// Logs whose active segment has only deleted records.
@@ -72,7 +72,7 @@ struct FlushQueueState {
 impl FlushQueueState {
     /// Whether the flusher has work to do.
     fn is_due(&self) -> bool {
-        let enough = if self.room_wanted { 1 } else { self.wake_bytes };
+        let enough = if self.space_wanted { 1 } else { self.wake_bytes };
         self.stop
             || self.check_now
             || !self.to_leave.is_empty()
@@ -113,10 +113,10 @@ impl FlushQueue {
         }
     }
 
-    /// Reports whether a request waits for room in the arena.
-    fn room_wanted(&self, wanted: bool) {
+    /// Reports whether a request waits for space in the arena.
+    fn space_wanted(&self, wanted: bool) {
         let mut state = self.state.lock();
-        state.room_wanted = wanted;
+        state.space_wanted = wanted;
         if wanted {
             state.check_now = true;
             self.wake.notify_one();
@@ -207,7 +207,7 @@ impl Flusher {
         let flush_queue = Arc::downgrade(&self.flush_queue);
         self.arena.on_waiting(move |is_waiting| {
             if let Some(flush_queue) = flush_queue.upgrade() {
-                flush_queue.room_wanted(is_waiting);
+                flush_queue.space_wanted(is_waiting);
             }
         });
         let mut unflushed: HashMap<LogId, Arc<LocalLog>> = HashMap::new();
@@ -298,7 +298,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Leaves the segments whose records are all deleted. This needs no room on the disk.
+    /// Leaves the segments whose records are all deleted. This needs no space on the disk.
     fn leave_segments(&mut self) {
         let logs = std::mem::take(&mut self.flush_queue.state.lock().to_leave);
         for log in logs {

@@ -12,6 +12,11 @@
 //! write from damage by a `watermark`. While the broker runs, `scrub` searches for damage.
 //!
 //! `ottla-storage-tools` inspects, repairs, copies and imports data directories through [`formats`].
+//!
+//! Modules:
+//! - `store` opens the logs and starts their threads. `state` is the database.
+//! - `retention` deletes old records, `cleaner` compacts logs, and `space` handles a full disk.
+//! - `disk` and `system` make the system calls.
 
 mod access_file;
 mod aligned;

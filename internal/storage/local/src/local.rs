@@ -52,7 +52,7 @@ use crate::{
     space::Space,
     state::{StateDb, StateError},
     store::{Environment, LogStore},
-    system::mapped_pages::{AwaitRoom, guard_mapped_pages},
+    system::mapped_pages::{AwaitSpace, guard_mapped_pages},
     topic_list::{ListingStores, check_database},
     watched_disk::WatchedDisk,
 };
@@ -170,19 +170,19 @@ impl LocalStorage {
         let space = Space::open(environment.disk.clone(), dir, environment.clock.clone(), conditions.clone())
             .map_err(no_reserve)?;
         let space = Arc::new(space);
-        let make_room = {
+        let make_space = {
             let space = space.clone();
             Arc::new(move |purpose| {
                 space.ran_out();
                 space.release_reserve(purpose)
             })
         };
-        let await_room: AwaitRoom = {
+        let await_space: AwaitSpace = {
             let space = space.clone();
-            Arc::new(move || space.await_room_for_page())
+            Arc::new(move || space.await_space_for_page())
         };
-        let (state, (topics, next_log, cluster_id)) = guard_mapped_pages(await_room.clone(), || {
-            let state = StateDb::open_with(&path, handler.clone(), make_room, await_room)?;
+        let (state, (topics, next_log, cluster_id)) = guard_mapped_pages(await_space.clone(), || {
+            let state = StateDb::open_with(&path, handler.clone(), make_space, await_space)?;
             Ok::<_, StateError>((Arc::new(state), StateDb::read_open_topics(&path)?))
         })?;
         refuse_if(!topics.is_empty())?;

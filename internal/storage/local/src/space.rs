@@ -1,9 +1,9 @@
 //! Disk space: detects a full disk, and keeps a reserve for work that must continue on it.
 //!
-//! The disk counts as full from the first write that finds no room. It stops counting as full when the
+//! The disk counts as full from the first write that finds no space. It stops counting as full when the
 //! reserve is complete again and as much space again is free. Meanwhile nothing is written for producers, so
 //! that they cannot take the space that groups and deletions need. A thread checks every second whether there
-//! is room again.
+//! is space again.
 //!
 //! The reserve is a file whose length is allocated on the disk. It is shortened in steps. Groups may use half
 //! of it; the rest is for deletions.
@@ -36,7 +36,7 @@ use crate::{
     system::system,
 };
 
-/// Created and removed to test whether there is room.
+/// Created and removed to test whether there is space.
 const TRIAL_FILE: &str = "state.db-reserve.trial";
 /// Empty files that hold the inodes for the two files that SQLite creates at a start.
 const SPARE_FILES: [&str; 2] = ["state.db-reserve.1", "state.db-reserve.2"];
@@ -53,8 +53,8 @@ const STEP: u64 = 1 << 20;
 /// How long to wait before a full disk is tested again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// If a mapped page fails this often within ten seconds although the disk has room, the cause is another.
-const FAULTS_WITH_ROOM_MAX: u32 = 100;
+/// If a mapped page fails this often within ten seconds although the disk has space, the cause is another.
+const FAULTS_WITH_SPACE_MAX: u32 = 100;
 
 /// The purpose of the space.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -79,7 +79,7 @@ pub(crate) struct Space {
     /// Notified when the disk becomes full.
     became_full: Notify,
     reserve: Mutex<Reserve>,
-    /// Wakes the thread that tests for room.
+    /// Wakes the thread that tests for space.
     changed: Condvar,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
@@ -89,9 +89,9 @@ struct Reserve {
     file: Option<Arc<dyn DiskFile>>,
     /// The allocated length of the file in bytes.
     held: u64,
-    /// How often a mapped page has failed lately although the disk had room, and since when.
-    faults_with_room: Option<(Duration, u32)>,
-    /// Whether the disk counts as full whatever room it has.
+    /// How often a mapped page has failed lately although the disk had space, and since when.
+    faults_with_space: Option<(Duration, u32)>,
+    /// Whether the disk counts as full whatever space it has.
     is_simulated_full: bool,
     stopped: bool,
 }
@@ -108,7 +108,7 @@ impl Space {
         self.disk.inodes(&self.root.join("logs"))
     }
 
-    /// Opens the reserve in `root`, or creates it. If there is no room for it, the whole reserve is released
+    /// Opens the reserve in `root`, or creates it. If there is no space for it, the whole reserve is released
     /// until [`started`](Self::started) is called, so that the start can use the space.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
@@ -163,7 +163,7 @@ impl Space {
     }
 
     /// Reports that the start is complete. On a full disk, the space that the start left over becomes the
-    /// reserve. Starts the thread that tests for room.
+    /// reserve. Starts the thread that tests for space.
     pub(crate) fn started(self: &Arc<Self>) -> io::Result<()> {
         let mut reserve = self.reserve.lock();
         while self.is_full() && reserve.held < self.whole && reserve.grow(STEP).is_ok() {}
@@ -192,7 +192,7 @@ impl Space {
         }
     }
 
-    /// Reports a write that found no room.
+    /// Reports a write that found no space.
     pub(crate) fn ran_out(&self) {
         if !self.full.swap(true, Ordering::SeqCst) {
             self.became_full.notify_waiters();
@@ -202,7 +202,7 @@ impl Space {
         }
     }
 
-    /// Makes the disk count as full whatever room it has, or ends that.
+    /// Makes the disk count as full whatever space it has, or ends that.
     pub(crate) fn simulate_full(&self, is_full: bool) {
         self.reserve.lock().is_simulated_full = is_full;
         if is_full {
@@ -224,17 +224,17 @@ impl Space {
         left < reserve.held && reserve.cut(left).is_ok()
     }
 
-    /// Makes room for a page of a mapped file, or waits a moment for it. Returns `false` if room does not seem to help.
-    pub(crate) fn await_room_for_page(&self) -> bool {
+    /// Makes space for a page of a mapped file, or waits a moment for it. Returns `false` if space does not seem to help.
+    pub(crate) fn await_space_for_page(&self) -> bool {
         let (now, mut reserve) = (self.clock.monotonic(), self.reserve.lock());
-        match self.try_room(&self.root, STEP) {
+        match self.try_space(&self.root, STEP) {
             Ok(()) => {
                 let (since, faults) = reserve
-                    .faults_with_room
+                    .faults_with_space
                     .filter(|(since, _)| now < *since + PAUSE * 10)
                     .unwrap_or((now, 0));
-                reserve.faults_with_room = Some((since, faults + 1));
-                faults < FAULTS_WITH_ROOM_MAX
+                reserve.faults_with_space = Some((since, faults + 1));
+                faults < FAULTS_WITH_SPACE_MAX
             }
             Err(error) if is_full(&error) => {
                 drop(reserve);
@@ -273,7 +273,7 @@ impl Space {
             let dir = self.root.join(part);
             // Some shared file systems always report that no inode is free, and still create files.
             let is_untrue = || {
-                matches!(self.disk.inodes(&dir), Some((0, _))) && self.try_room(&dir, BLOCK as u64).is_ok()
+                matches!(self.disk.inodes(&dir), Some((0, _))) && self.try_space(&dir, BLOCK as u64).is_ok()
             };
             lacks_inodes(self.disk.as_ref(), &dir) && !is_untrue()
         })
@@ -307,7 +307,7 @@ impl Space {
         self.conditions.set(&NO_INODES, Vec::new());
     }
 
-    /// `failure` is the error of the last test for room, unless it only found none.
+    /// `failure` is the error of the last test for space, unless it only found none.
     fn report_full(&self, failure: Option<io::Error>) {
         let (present, absent, state) = match self.is_out_of_inodes() {
             true => (&NO_INODES, &DISK_FULL, "has no free inodes"),
@@ -327,7 +327,7 @@ impl Space {
             return Ok(false);
         }
         let missing = self.whole.saturating_sub(reserve.held);
-        let filled = self.try_room(&self.root, missing + self.whole).and_then(|()| {
+        let filled = self.try_space(&self.root, missing + self.whole).and_then(|()| {
             if reserve.file.is_none() {
                 let path = self.root.join(RESERVE_FILE);
                 reserve.file = Some(self.disk.open(&path, Access::CreateNew, FileKind::Cached)?);
@@ -343,7 +343,7 @@ impl Space {
 
     /// Tests whether a new file of `len` bytes can be created. Does not rely on the free space that the file
     /// system reports, because quotas and blocks reserved for root make it wrong.
-    fn try_room(&self, dir: &Path, len: u64) -> io::Result<()> {
+    fn try_space(&self, dir: &Path, len: u64) -> io::Result<()> {
         let path = dir.join(TRIAL_FILE);
         let trial = match self.disk.open(&path, Access::CreateNew, FileKind::Cached) {
             // A killed start left the file.
@@ -393,7 +393,7 @@ impl Reserve {
     }
 }
 
-/// How many free bytes a full disk of this size needs at most, to count as having room again.
+/// How many free bytes a full disk of this size needs at most, to count as having space again.
 pub(crate) fn bytes_to_recover(size: u64) -> u64 {
     2 * reserve_bytes(size)
 }

@@ -76,7 +76,7 @@ pub struct Environment {
 /// The logs of a data directory.
 pub struct LogStore {
     arena: Arena,
-    /// Appends markers even on a full disk, as long as the WAL has room.
+    /// Appends markers even on a full disk, as long as the WAL has space.
     markers: LocalAppender,
     inbox: Arc<WalInbox>,
     readers: Arc<Readers>,

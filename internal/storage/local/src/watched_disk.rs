@@ -1,11 +1,11 @@
-//! The disk of the store of logs. Reports writes that find no room.
+//! The disk of the store of logs. Reports writes that find no space.
 //!
 //! While the disk is full, segments and the write-ahead log may not grow. The remaining space is kept for the
 //! state database, checkpoints and deletions; see [`Space`]. Writes into existing WAL files continue, because
 //! these have their full length from the beginning.
 //!
 //! A WAL file that is longer than an ordinary one belongs to a single large batch. If only such a file finds
-//! no room, only that batch is refused, and the disk does not count as full.
+//! no space, only that batch is refused, and the disk does not count as full.
 //!
 //! If the data directory is moved or replaced, its paths no longer lead to the broker's files. The disk then refuses to
 //! open or change anything, so that the broker cannot damage a backup that was restored in their place. It also
@@ -35,8 +35,8 @@ use crate::{
     space::{Purpose, Space},
 };
 
-/// How often writes to the WAL check the place of the data directory at most. That is slow on some shared file systems.
-const PLACE_INTERVAL: Duration = Duration::from_millis(100);
+/// How often writes to the WAL check the location of the data directory at most. That is slow on some shared file systems.
+const LOCATION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A disk that reports to [`Space`] when it is full.
 #[derive(Clone, Debug)]
@@ -116,7 +116,7 @@ impl Watch {
     }
 
     /// Fails if the path of the data directory leads to another directory now, or to none.
-    fn check_place(&self) -> io::Result<()> {
+    fn check_location(&self) -> io::Result<()> {
         let (path, id) = &self.state;
         // A shared file system may fail to answer for a moment. That proves no move.
         if !file_id(path).is_ok_and(|now| now != *id) {
@@ -132,8 +132,8 @@ impl Watch {
     fn check_place_if_due(&self) -> io::Result<()> {
         let now = self.clock.monotonic();
         if now >= *self.place_due.lock() {
-            self.check_place()?;
-            *self.place_due.lock() = now + PLACE_INTERVAL;
+            self.check_location()?;
+            *self.place_due.lock() = now + LOCATION_INTERVAL;
         }
         Ok(())
     }
@@ -151,7 +151,7 @@ impl Watch {
 
     /// Runs an operation that may need space. If it finds none, releases a part of the reserve for this
     /// purpose and tries again.
-    fn with_room<T>(&self, purpose: Purpose, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    fn with_space<T>(&self, purpose: Purpose, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
             let done = act();
             if !done.as_ref().is_err_and(is_full) {
@@ -190,14 +190,14 @@ impl Role {
 
 impl Disk for WatchedDisk {
     fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
-        self.watch.check_place()?;
+        self.watch.check_location()?;
         let role = self.watch.role(path);
         if access != Access::CreateNew {
             let inner = self.inner.open(path, access, kind)?;
             return Ok(Arc::new(WatchedFile { inner, role, watch: self.watch.clone() }));
         }
         self.watch.check_growth(role)?;
-        let inner = self.watch.with_room(role.purpose(), || self.inner.open(path, access, kind))?;
+        let inner = self.watch.with_space(role.purpose(), || self.inner.open(path, access, kind))?;
         Ok(Arc::new(WatchedFile { inner, role, watch: self.watch.clone() }))
     }
 
@@ -206,26 +206,26 @@ impl Disk for WatchedDisk {
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.watch.check_place()?;
+        self.watch.check_location()?;
         let role = self.watch.role(path);
         self.watch.check_growth(role)?;
-        self.watch.with_room(role.purpose(), || self.inner.create_dir(path))
+        self.watch.with_space(role.purpose(), || self.inner.create_dir(path))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.watch.check_place()?;
+        self.watch.check_location()?;
         // A longer name may need another block of the directory.
-        self.watch.with_room(Purpose::Deletion, || self.inner.rename(from, to))
+        self.watch.with_space(Purpose::Deletion, || self.inner.rename(from, to))
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        self.watch.check_place()?;
-        self.watch.with_room(Purpose::Deletion, || self.inner.remove_file(path))
+        self.watch.check_location()?;
+        self.watch.with_space(Purpose::Deletion, || self.inner.remove_file(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.watch.check_place()?;
-        self.watch.with_room(Purpose::Deletion, || self.inner.remove_dir(path))
+        self.watch.check_location()?;
+        self.watch.with_space(Purpose::Deletion, || self.inner.remove_dir(path))
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
@@ -297,13 +297,13 @@ impl DiskFile for WatchedFile {
             Role::Other => {}
         }
         if self.role == Role::Wal && at >= self.watch.wal_file_bytes {
-            // An ordinary file would have found room, so the disk does not count as full.
+            // An ordinary file would have found space, so the disk does not count as full.
             return self.inner.write_all_at(bufs, at);
         }
-        // A start rewrites the end of the WAL. A copy-on-write file system needs room for that.
+        // A start rewrites the end of the WAL. A copy-on-write file system needs space for that.
         let is_rewrite = self.role == Role::Wal && self.watch.is_recovering();
         let purpose = if is_rewrite { Purpose::Deletion } else { self.role.purpose() };
-        self.watch.with_room(purpose, || self.inner.write_all_at(bufs, at))
+        self.watch.with_space(purpose, || self.inner.write_all_at(bufs, at))
     }
 
     fn sync(&self) -> Result<(), SyncError> {
@@ -351,7 +351,7 @@ mod tests {
         disk: WatchedDisk,
     }
 
-    /// Creates a data directory on a disk that is full from the beginning or has room.
+    /// Creates a data directory on a disk that is full from the beginning or has space.
     fn data(is_full: bool) -> Data {
         let dir = tempfile::tempdir().unwrap();
         let failing = FailingDisk::new(Arc::new(RealDisk::new(false)), Failure::Full(u64::MAX), u64::MAX);
@@ -408,7 +408,7 @@ mod tests {
         disk.open(&file, Access::Write, FileKind::Cached).unwrap();
         fs::rename(&root, old).unwrap();
         fill();
-        clock.advance(PLACE_INTERVAL);
+        clock.advance(LOCATION_INTERVAL);
         for done in [
             append(),
             disk.open(&file, Access::Write, FileKind::Cached).map(drop),
@@ -429,15 +429,15 @@ mod tests {
 
     /// A large batch that does not fit must not cause all producers to be refused, again with each retry.
     #[test]
-    fn a_disk_without_room_for_a_large_wal_file_is_not_full() {
-        for (found_room_for, is_full_then) in [(WAL_FILE_BYTES, false), (WAL_FILE_BYTES / 2, true)] {
+    fn a_disk_without_space_for_a_large_wal_file_is_not_full() {
+        for (found_space_for, is_full_then) in [(WAL_FILE_BYTES, false), (WAL_FILE_BYTES / 2, true)] {
             let Data { dir, failing, space, disk } = data(false);
             let file = disk.open(&dir.path().join("wal/1"), Access::CreateNew, FileKind::Cached).unwrap();
-            write_zeros(file.as_ref(), 0, found_room_for).unwrap();
+            write_zeros(file.as_ref(), 0, found_space_for).unwrap();
             failing.fail_from_now();
-            let refused = write_zeros(file.as_ref(), found_room_for, BLOCK as u64).unwrap_err();
+            let refused = write_zeros(file.as_ref(), found_space_for, BLOCK as u64).unwrap_err();
             assert!(is_full(&refused), "{refused}");
-            assert_eq!(space.is_full(), is_full_then, "after {found_room_for} bytes");
+            assert_eq!(space.is_full(), is_full_then, "after {found_space_for} bytes");
         }
     }
 }

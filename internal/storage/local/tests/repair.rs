@@ -332,7 +332,7 @@ async fn a_damaged_write_ahead_log_loses_only_what_was_damaged() {
 
 #[tokio::test]
 async fn a_missing_write_ahead_log_leaves_the_segments() {
-    // A file has room for 15 records, so the last two are needed.
+    // A file has space for 15 records, so the last two are needed.
     let killed = Killed::with_records(17).await;
     let file = |dir: &Path| wal_records(dir).pop().unwrap().path;
     let damage = |dir: &Path| {

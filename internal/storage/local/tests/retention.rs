@@ -148,7 +148,7 @@ async fn a_log_that_keeps_no_bytes_loses_all_its_records() {
     timed.store.close();
 }
 
-/// Retention must not need room to make room. The last record is in no segment yet.
+/// Retention must not need space to make space. The last record is in no segment yet.
 #[tokio::test]
 async fn old_records_are_deleted_from_a_full_disk() {
     let mut timed = TimedStore::new();

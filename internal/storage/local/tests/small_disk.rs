@@ -271,7 +271,7 @@ async fn the_limit_holds_with_default_segments_and_keeps_the_newest_records() {
 }
 
 #[tokio::test]
-async fn a_new_limit_shortens_the_oldest_active_segment_or_deletes_it_without_room() {
+async fn a_new_limit_shortens_the_oldest_active_segment_or_deletes_it_without_space() {
     for (is_full, start) in [(false, 72), (true, 96)] {
         let mut small = SmallStore::new(4, &unlimited());
         // The oldest log is too small to matter.

@@ -7,6 +7,9 @@
 //!
 //! Invariant: the offsets of a log follow the order in which
 //! [`Appender::append`](ottla_storage::Appender::append) was called.
+//!
+//! Modules:
+//! - `store` orders the appends, and `log` keeps the batches. Each other module implements the store of its name.
 
 mod groups;
 mod log;

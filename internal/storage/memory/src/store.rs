@@ -187,8 +187,8 @@ impl StoreState {
             if matches!(answer, Ok(appended) if !appended.duplicate) {
                 written.insert(log.id(), log);
                 if let Some(view) = batch.order_view.clone().map(<dyn Log>::downcast::<MemoryLog>) {
-                    // Only a deleted view refuses a twin.
-                    let _ = view.append(&twin_of(&batch), epoch, TimestampMs(self.appends));
+                    // Only a deleted view refuses a view batch.
+                    let _ = view.append(&view_batch_of(&batch), epoch, TimestampMs(self.appends));
                     written.insert(view.id(), view);
                 }
             }
@@ -377,11 +377,11 @@ impl MemoryAppender {
     }
 }
 
-fn twin_of(batch: &Produced) -> Produced {
+fn view_batch_of(batch: &Produced) -> Produced {
     let mut bytes = batch.bytes.to_vec();
-    let mut twin = BatchMut::parse(&mut bytes).expect("the batch was checked");
-    twin.remove_sequence();
-    Produced { header: *twin.header(), bytes: bytes.into(), stamp: batch.stamp, order_view: None }
+    let mut view_batch = BatchMut::parse(&mut bytes).expect("the batch was checked");
+    view_batch.remove_sequence();
+    Produced { header: *view_batch.header(), bytes: bytes.into(), stamp: batch.stamp, order_view: None }
 }
 
 impl fmt::Debug for StoreState {

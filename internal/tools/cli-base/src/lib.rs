@@ -3,6 +3,10 @@
 //!
 //! They are a crate of their own because a release optimises this crate, and not `ottla-cli`. An `async fn` is compiled in
 //! the crate that polls it. So a loop over records must be an ordinary function, or return a boxed future.
+//!
+//! Modules:
+//! - `context` connects to a cluster, with a `profile` or a `properties_file`, `tls` and `oauth`.
+//! - `table`, `terminal` and `failure` print results and errors.
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 

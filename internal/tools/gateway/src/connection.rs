@@ -41,7 +41,7 @@ pub(crate) struct Connection {
     pub(crate) has_login: bool,
     /// Whether the client has sent a version that Kafka 4 refuses.
     pub(crate) is_old: bool,
-    /// Whether the client has only asked for versions, or logged in. Such a connection makes room for others if it is idle.
+    /// Whether the client has only asked for versions, or logged in. Such a connection gives way to others if it is idle.
     pub(crate) is_new: bool,
     /// Whether the broker is known to serve this connection.
     is_admitted: bool,
@@ -122,7 +122,8 @@ impl Connection {
         if !self.is_admitted {
             let (header, request) =
                 (call.clone(), MetadataRequest { topics: Some(Vec::new()), ..Default::default() });
-            self.ask(0, Arc::new(move |room| room.for_broker(&header, METADATA_VERSION, &request))).await?;
+            self.ask(0, Arc::new(move |allowance| allowance.for_broker(&header, METADATA_VERSION, &request)))
+                .await?;
             // The client may have left already, after a request with acks=0.
             let head = self.broker.head().await?;
             let frame = self.broker.response(head, &self.shared.memory.responses).await?;

@@ -1,6 +1,6 @@
 //! Runs translations within the memory budget.
 //!
-//! A translation is a function from frames to a frame. Decoded messages exist only while it runs. If its [`Room`] is too
+//! A translation is a function from frames to a frame. Decoded messages exist only while it runs. If its [`Allowance`] is too
 //! small, it fails with [`Error::Memory`] and runs again with more, so its side effects must be repeatable.
 
 use std::{panic::resume_unwind, sync::Arc, thread::available_parallelism};
@@ -21,13 +21,13 @@ use crate::{
 
 /// Frames up to this size are translated on the network thread, unless they need a codec.
 const INLINE_BYTES: usize = 64 << 10;
-/// The room of such a translation. Only one runs at a time, so it needs no reservation.
-const INLINE_ROOM_BYTES: usize = 512 << 10;
+/// The allowance of such a translation. Only one runs at a time, so it needs no reservation.
+const INLINE_ALLOWANCE_BYTES: usize = 512 << 10;
 /// The maximum size of a length field and a header without its client id.
 const HEADER_BYTES: usize = 16;
 
 /// Returns a frame with its length field.
-pub(crate) type Translation = Arc<dyn Fn(&mut Room) -> Result<Vec<u8>> + Send + Sync>;
+pub(crate) type Translation = Arc<dyn Fn(&mut Allowance) -> Result<Vec<u8>> + Send + Sync>;
 
 /// Shares memory and cores among translations.
 pub(crate) struct Translator {
@@ -43,7 +43,7 @@ impl Translator {
     /// Runs a translation whose input has `size` bytes.
     pub(crate) async fn run(&self, size: usize, translation: Translation) -> Result<Frame> {
         if size <= INLINE_BYTES {
-            match translation(&mut Room::inline()) {
+            match translation(&mut Allowance::inline()) {
                 Ok(bytes) if bytes.len() <= SMALL_BYTES => return Ok(Frame::small(bytes)),
                 Ok(bytes) => {
                     if let Some(reservation) = self.pool.budget.try_reserve(bytes.capacity()) {
@@ -56,11 +56,12 @@ impl Translator {
         }
         let (mut wanted, most) = (usual_memory(size), self.pool.budget.total());
         loop {
-            let mut room = Room { left: wanted.min(most), is_inline: false, is_largest: wanted >= most };
+            let mut allowance =
+                Allowance { left: wanted.min(most), is_inline: false, is_largest: wanted >= most };
             let core = self.cores.clone().acquire_owned().await;
-            let (reservation, translation) = (self.pool.reserve(room.left).await?, translation.clone());
+            let (reservation, translation) = (self.pool.reserve(allowance.left).await?, translation.clone());
             // The thread keeps the memory and the core until it has finished, even if the connection ends.
-            match spawn_blocking(move || (translation(&mut room), reservation, core)).await {
+            match spawn_blocking(move || (translation(&mut allowance), reservation, core)).await {
                 Ok((Err(Error::Memory), ..)) if wanted < most => wanted = wanted.saturating_mul(2),
                 Ok((bytes, reservation, _)) => return Ok(self.pool.frame(bytes?, reservation)),
                 Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
@@ -71,17 +72,17 @@ impl Translator {
 }
 
 /// The memory that a translation may still allocate.
-pub(crate) struct Room {
+pub(crate) struct Allowance {
     left: usize,
     is_inline: bool,
     /// Whether there will be no further attempt with more.
     pub(crate) is_largest: bool,
 }
 
-impl Room {
-    /// The room on the network thread.
+impl Allowance {
+    /// The allowance on the network thread.
     pub(crate) fn inline() -> Self {
-        Self { left: INLINE_ROOM_BYTES, is_inline: true, is_largest: false }
+        Self { left: INLINE_ALLOWANCE_BYTES, is_inline: true, is_largest: false }
     }
 
     pub(crate) fn take(&mut self, bytes: usize) -> Result {

@@ -119,7 +119,7 @@ fn is_replaced(
     !progress.topic.settings.is_compacted() && target.values().all(|it| it.hash != original.hash)
 }
 
-/// Whether the target has no records, and has room for all of the source.
+/// Whether the target has no records, and has space for all of the source.
 fn is_unused(Progress { source, target, .. }: &Progress) -> bool {
     target.is_empty() && target.end <= source.start
 }

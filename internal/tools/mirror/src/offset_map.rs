@@ -150,21 +150,21 @@ mod tests {
 
     use super::*;
 
-    /// Copies batches of `(gap before it, records, duplicates before it)`. Returns the place of each record too.
+    /// Copies batches of `(gap before it, records, duplicates before it)`. Returns the position of each record too.
     fn copy(batches: &[(i64, i64, i64)]) -> (OffsetMap, Vec<(i64, i64)>) {
-        let (mut map, mut places) = (OffsetMap::starting_at(70, 3), Vec::new());
+        let (mut map, mut positions) = (OffsetMap::starting_at(70, 3), Vec::new());
         for &(gap, count, duplicates) in batches {
             let (source, target) = (map.end().source + gap, map.end().target + duplicates);
-            places.extend((0..count).map(|index| (source + index, target + index)));
+            positions.extend((0..count).map(|index| (source + index, target + index)));
             map.advance(source + count, target, count);
         }
-        (map, places)
+        (map, positions)
     }
 
-    fn counted(map: &OffsetMap, places: &[(i64, i64)], offset: i64) -> i64 {
+    fn counted(map: &OffsetMap, positions: &[(i64, i64)], offset: i64) -> i64 {
         let Translation { target, repeats_from } = map.translate(offset);
         target
-            + places.iter().filter(|it| (repeats_from.unwrap_or(offset)..offset).contains(&it.0)).count()
+            + positions.iter().filter(|it| (repeats_from.unwrap_or(offset)..offset).contains(&it.0)).count()
                 as i64
     }
 
@@ -178,11 +178,11 @@ mod tests {
     #[test]
     fn counting_finds_the_exact_record_long_after_a_few_crashes() {
         let batches = (0..300).map(|index| (1, 2, if [20, 90, 200].contains(&index) { 7 } else { 0 }));
-        let (map, places) = copy(&Vec::from_iter(batches));
+        let (map, positions) = copy(&Vec::from_iter(batches));
         // The mirror reads its map again at each start.
         assert_eq!(OffsetMap::parse(&map.to_text()).as_ref(), Some(&map));
-        for &(source, target) in &places {
-            assert_eq!(counted(&map, &places, source), target, "{}", map.to_text());
+        for &(source, target) in &positions {
+            assert_eq!(counted(&map, &positions, source), target, "{}", map.to_text());
         }
     }
 
@@ -191,17 +191,17 @@ mod tests {
 
         #[test]
         fn counting_finds_the_exact_record(batches in vec((0..3_i64, 1..4_i64, Just(0)), 0..200)) {
-            let (map, places) = copy(&batches);
-            for &(source, target) in &places {
-                prop_assert_eq!(counted(&map, &places, source), target);
+            let (map, positions) = copy(&batches);
+            for &(source, target) in &positions {
+                prop_assert_eq!(counted(&map, &positions, source), target);
             }
             prop_assert_eq!(OffsetMap::parse(&map.to_text()), Some(map));
         }
 
         #[test]
         fn no_record_is_skipped_despite_duplicates(batches in vec((0..3_i64, 1..4_i64, 0..2_i64), 0..200)) {
-            let (map, places) = copy(&batches);
-            prop_assert!(places.iter().all(|&(source, target)| counted(&map, &places, source) <= target));
+            let (map, positions) = copy(&batches);
+            prop_assert!(positions.iter().all(|&(source, target)| counted(&map, &positions, source) <= target));
         }
 
         #[test]

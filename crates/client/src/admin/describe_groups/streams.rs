@@ -60,14 +60,14 @@ fn group(told: &DescribedGroup) -> GroupDescription {
         let names = it.source_topics.iter().chain(it.repartition_source_topics.iter().map(|it| &it.name));
         inputs.insert(it.subtopology_id.as_str(), names.map(|name| name.as_str().into()).collect());
     }
-    let mut room = PARTITIONS_MAX;
+    let mut space = PARTITIONS_MAX;
     let mut partitions = |assignment: &Assignment| {
         let all = assignment.active_tasks.iter().filter(|it| !it.partitions.is_empty()).flat_map(|tasks| {
             let topics = inputs.get(tasks.subtopology_id.as_str()).into_iter().flatten();
             topics.flat_map(|topic| tasks.partitions.iter().map(|partition| (topic.clone(), *partition)))
         });
-        let mut all = Vec::from_iter(all.take(room));
-        room -= all.len();
+        let mut all = Vec::from_iter(all.take(space));
+        space -= all.len();
         all.lean_sort();
         all
     };

@@ -133,7 +133,7 @@ where
             self.member.finish_revoking();
             let mut scheduler = Scheduler {
                 run: self,
-                lanes: SortedMap::new(),
+                work_by_partition: SortedMap::new(),
                 running: FuturesUnordered::new(),
                 retries: Vec::new(),
             };
@@ -158,14 +158,14 @@ impl<H, E> fmt::Debug for Run<'_, H, E> {
 struct Scheduler<'a, H, F: Future, E> {
     run: Run<'a, H, E>,
     /// The partitions with work. There are at most `concurrency`, because each new one needs a free handler.
-    lanes: SortedMap<Key, Lane>,
+    work_by_partition: SortedMap<Key, PartitionWork>,
     running: FuturesUnordered<Join<F, Ready<Job>>>,
     retries: Vec<(Pin<Box<Sleep>>, Job)>,
 }
 
-/// The work of one partition. The consumer holds the partition back while the lane has waiting records or is draining.
+/// The work of one partition. The consumer holds the partition back while it has waiting records or is draining.
 #[derive(Default)]
-struct Lane {
+struct PartitionWork {
     waiting: VecDeque<Open>,
     /// The started records, from the oldest unfinished one on. A finished one has its acknowledgement here.
     started: VecDeque<Option<(Option<Arc<Acks>>, i64)>>,
@@ -175,14 +175,14 @@ struct Lane {
     running: usize,
     /// When the last of them started.
     last_start: Option<Instant>,
-    /// Whether the lane only waits for those handlers.
+    /// Whether the partition only waits for those handlers.
     is_draining: bool,
 }
 
 /// A started record.
 struct Job {
     key: Key,
-    /// Its number in the lane.
+    /// Its number in its partition.
     number: usize,
     record: Record,
     attempts: u32,
@@ -228,8 +228,12 @@ where
             return Ok(false);
         }
         let consumer = &mut self.run.member.consumer;
-        if let Some(job) = self.lanes.iter_mut().find_map(|(key, lane)| lane.next(key, self.run.ahead_max)) {
-            if self.lanes[&job.key].waiting.is_empty() {
+        if let Some(job) = self
+            .work_by_partition
+            .iter_mut()
+            .find_map(|(key, partition_work)| partition_work.next(key, self.run.ahead_max))
+        {
+            if self.work_by_partition[&job.key].waiting.is_empty() {
                 consumer.hold(&job.key, false);
             }
             self.start(job);
@@ -238,7 +242,7 @@ where
         let Poll::Ready(records) = consumer.poll_recv_batch(context)? else { return Ok(false) };
         let key = Key { topic: records.topic().clone(), partition: records.partition() };
         consumer.hold(&key, true);
-        self.lanes.entry(key).or_default().waiting.extend(records.into_batches());
+        self.work_by_partition.entry(key).or_default().waiting.extend(records.into_batches());
         Ok(true)
     }
 
@@ -249,24 +253,24 @@ where
         for (topic, partition) in partitions {
             let key = Key { topic, partition };
             // A partition that was lost and comes back waits for its old handlers.
-            let has_lane = self.lanes.get_mut(&key).map(Lane::drain).is_some();
-            self.run.member.consumer.hold(&key, has_lane || !is_new);
+            let has_partition_work = self.work_by_partition.get_mut(&key).map(PartitionWork::drain).is_some();
+            self.run.member.consumer.hold(&key, has_partition_work || !is_new);
         }
         self.tidy();
     }
 
-    /// Removes drained lanes. The member hands partitions over when none of them has a running handler.
+    /// Removes drained partitions. The member hands partitions over when none of them has a running handler.
     fn tidy(&mut self) {
         let member = &mut self.run.member;
-        self.retries.retain(|(_, job)| !self.lanes[&job.key].is_draining);
-        self.lanes.retain(|key, lane| {
-            let is_drained = lane.is_draining && lane.running == 0;
+        self.retries.retain(|(_, job)| !self.work_by_partition[&job.key].is_draining);
+        self.work_by_partition.retain(|key, partition_work| {
+            let is_drained = partition_work.is_draining && partition_work.running == 0;
             if is_drained && member.revoking().binary_search(key).is_err() {
                 member.consumer.hold(key, false);
             }
             !is_drained
         });
-        if !member.revoking().iter().any(|key| self.lanes.contains_key(key)) {
+        if !member.revoking().iter().any(|key| self.work_by_partition.contains_key(key)) {
             member.finish_revoking();
         }
     }
@@ -275,31 +279,32 @@ where
     fn show_life(&self) {
         let (member, now) = (&self.run.member, Instant::now());
         let limit = member.consumer.config.group.max_poll_interval;
-        let hangs =
-            |lane: &Lane| lane.running > 0 && lane.last_start.is_some_and(|start| now - start > limit);
-        if !self.lanes.values().any(hangs) {
+        let hangs = |partition_work: &PartitionWork| {
+            partition_work.running > 0 && partition_work.last_start.is_some_and(|start| now - start > limit)
+        };
+        if !self.work_by_partition.values().any(hangs) {
             member.member.mailbox.note_receiving();
         }
     }
 
     fn start(&mut self, mut job: Job) {
         job.attempts = job.attempts.saturating_add(1);
-        if let Some(lane) = self.lanes.get_mut(&job.key) {
-            lane.running += 1;
-            lane.last_start = Some(Instant::now());
+        if let Some(partition_work) = self.work_by_partition.get_mut(&job.key) {
+            partition_work.running += 1;
+            partition_work.last_start = Some(Instant::now());
         }
         self.running.push(join((self.run.handler)(job.record.clone()), ready(job)));
     }
 
     fn finish(&mut self, job: Job, result: Result<(), E>) -> Result<(), RunError<E>> {
-        let Some(lane) = self.lanes.get_mut(&job.key) else { return Ok(()) };
-        lane.running -= 1;
-        let is_draining = lane.is_draining;
+        let Some(partition_work) = self.work_by_partition.get_mut(&job.key) else { return Ok(()) };
+        partition_work.running -= 1;
+        let is_draining = partition_work.is_draining;
         match result.map_err(|error| ((self.run.on_error)(&job.record, &error, job.attempts), error)) {
             Ok(()) | Err((OnError::Skip, _)) => {
-                lane.finish(&job);
-                if lane.started.is_empty() && lane.waiting.is_empty() && !is_draining {
-                    self.lanes.remove(&job.key);
+                partition_work.finish(&job);
+                if partition_work.started.is_empty() && partition_work.waiting.is_empty() && !is_draining {
+                    self.work_by_partition.remove(&job.key);
                 }
             }
             Err((OnError::Retry(pause), _)) => {
@@ -336,8 +341,8 @@ where
     }
 }
 
-impl Lane {
-    /// The next record, unless the lane is too far ahead.
+impl PartitionWork {
+    /// The next record, unless the partition is too far ahead.
     fn next(&mut self, key: &Key, ahead_max: usize) -> Option<Job> {
         if self.started.len() >= ahead_max {
             return None;

@@ -36,7 +36,7 @@ pub struct ShareConsumer {
 enum Next {
     Record(ShareRecord),
     /// The next batch needs this many bytes, and its locks expire at this time.
-    NeedsRoom(usize, Instant),
+    NeedsSpace(usize, Instant),
     Nothing,
 }
 
@@ -99,14 +99,14 @@ impl ShareConsumer {
                         self.shared.to_driver.send_replace(());
                     }
                 }
-                Next::NeedsRoom(bytes, expires_at) => {
+                Next::NeedsSpace(bytes, expires_at) => {
                     self.granted = self.opener.consuming().try_reserve(bytes);
                     if self.granted.is_none() {
                         // The records behind this batch may hold the memory that it needs.
                         let behind = mem::take(&mut self.shared.ledger.lock().arrived);
                         behind.into_iter().for_each(|mut it| it.release(&self.shared));
                         self.granted = tokio::select! {
-                            room = self.opener.consuming().claim(bytes) => Some(room),
+                            space = self.opener.consuming().claim(bytes) => Some(space),
                             _ = changes.changed() => None,
                             () = self.kafka.running()?.runtime.sleep_until(expires_at) => None,
                         };
@@ -189,7 +189,7 @@ impl ShareConsumer {
             match current.next(&self.shared, &mut self.opener, &mut self.granted) {
                 Ok(Some(record)) => return Ok(Next::Record(record)),
                 Ok(None) => self.current = None,
-                Err(OpenError::NeedsRoom(bytes)) => return Ok(Next::NeedsRoom(bytes, current.expires_at)),
+                Err(OpenError::NeedsSpace(bytes)) => return Ok(Next::NeedsSpace(bytes, current.expires_at)),
                 Err(OpenError::Bad(error)) => {
                     let error = error.about(&current.origin.key.topic, Some(current.origin.key.partition));
                     if error.kind() == ErrorKind::DataCorruption {

@@ -47,7 +47,7 @@ const BUSY_WAIT_MAX: Duration = Duration::from_millis(100);
 /// A broker that is silent for this much longer than its wait may have lost its partitions.
 const SILENCE: Duration = Duration::from_secs(2);
 /// The least memory for a fetch, unless the consumer's part of the budget is smaller.
-const ROOM_MIN: usize = 1 << 20;
+const SPACE_MIN: usize = 1 << 20;
 /// The maximum size of a response without its records: a fixed part, and one for each partition and acquired record.
 const FRAMING: usize = 64 << 10;
 const FRAMING_OF_PARTITION: usize = 512;
@@ -97,7 +97,7 @@ impl<'a> Session<'a> {
     pub(super) async fn run(mut self) {
         loop {
             let done = match self.next_step().await {
-                Step::Fetch(room) => self.fetch(room).await,
+                Step::Fetch(space) => self.fetch(space).await,
                 Step::Acknowledge => self.acknowledge(false).await,
                 Step::Close if self.epoch != OPENS => {
                     return self.acknowledge(true).await.unwrap_or_else(|error| self.fail(error));
@@ -130,20 +130,20 @@ impl<'a> Session<'a> {
             };
             // Half of the consumer's memory remains for decompression.
             let most = (consuming.share() / (2 * leaders)).min(self.member.config.fetch_max_bytes).max(1);
-            let room = async {
+            let space = async {
                 until(self.rests_until).await;
-                consuming.reserve_for_fetch(most.min(ROOM_MIN), most).await
+                consuming.reserve_for_fetch(most.min(SPACE_MIN), most).await
             };
             tokio::select! {
                 biased;
                 _ = changes.changed() => {}
-                room = room, if may_fetch => return Step::Fetch(room),
+                space = space, if may_fetch => return Step::Fetch(space),
                 () = until(acks_due.unwrap_or(self.rests_until)), if acks_due.is_some() => return Step::Acknowledge,
             }
         }
     }
 
-    async fn fetch(&mut self, mut room: Reservation) -> Result<(), Error> {
+    async fn fetch(&mut self, mut space: Reservation) -> Result<(), Error> {
         let (member, config) = (self.member, &self.member.config);
         let (mut outcomes, renewals) = self.take_acks();
         if !renewals.is_empty() {
@@ -153,10 +153,10 @@ impl<'a> Session<'a> {
         // The ledger and this function have one each.
         let is_busy = Arc::strong_count(&session) > 2;
         let wait = if is_busy { config.fetch_max_wait.min(BUSY_WAIT_MAX) } else { config.fetch_max_wait };
-        let request = self.fetch_request(&assigned, &outcomes, wait, room.bytes());
+        let request = self.fetch_request(&assigned, &outcomes, wait, space.bytes());
         let framing = FRAMING
             + (assigned.len() + outcomes.len()) * FRAMING_OF_PARTITION
-            + (member.records_max as usize).saturating_mul(FRAMING_OF_RECORD).min(ROOM_MIN);
+            + (member.records_max as usize).saturating_mul(FRAMING_OF_RECORD).min(SPACE_MIN);
         let mut under_way = UnderWay::begin(member.kafka.counters());
         let metrics = member.kafka.counters().brokers.row(&self.broker);
         metrics.lock().fetch_requests += 1;
@@ -166,10 +166,10 @@ impl<'a> Session<'a> {
         under_way.brought = Some(bytes as u64);
         metrics.lock().bytes_fetched += bytes as u64;
         self.check::<ShareFetchRequest>(answer.error_code, answer.error_message)?;
-        room.resize(bytes);
+        space.resize(bytes);
 
         let lock = Duration::from_millis(answer.acquisition_lock_timeout_ms.max(0).unsigned_abs().into());
-        let (room, expires_at) = (Arc::new(room), Instant::now() + lock);
+        let (space, expires_at) = (Arc::new(space), Instant::now() + lock);
         let (mut arrived, mut refusals, mut trouble) = (Vec::new(), Vec::new(), None);
         for topic in answer.responses {
             for data in topic.partitions {
@@ -189,7 +189,7 @@ impl<'a> Session<'a> {
                         batches,
                         data.acquired_records,
                         expires_at,
-                        room.clone(),
+                        space.clone(),
                     ));
                 }
             }

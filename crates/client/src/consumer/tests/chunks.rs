@@ -27,7 +27,7 @@ struct Reader {
 impl Reader {
     fn of(batches: &[Bytes], from: i64, aborted: Option<Aborted>) -> Self {
         let consuming = consuming(BUDGET);
-        let charge = Arc::new(room(&consuming, 1000));
+        let charge = Arc::new(space(&consuming, 1000));
         let chunk = Chunk::new(key(0), 1, Position::at(from), batches.concat().into(), aborted, charge);
         Self { chunk, opener: Opener::new(consuming, Arc::default(), true) }
     }
@@ -123,9 +123,9 @@ fn a_compressed_batch_is_opened_once_memory_is_reserved() {
         Compressor::new(Compression::Zstd).unwrap().compress(plain.header(), plain.payload()).unwrap();
     let mut reader = Reader::of(&[bytes], 59_990, None);
     let consuming = reader.opener.consuming().clone();
-    let others = room(&consuming, BUDGET / 2);
+    let others = space(&consuming, BUDGET / 2);
     let (offsets, trouble) = reader.read();
-    let Some(OpenError::NeedsRoom(bytes)) = trouble else { panic!("{trouble:?}") };
+    let Some(OpenError::NeedsSpace(bytes)) = trouble else { panic!("{trouble:?}") };
     assert!(offsets.is_empty() && bytes > BUDGET / 2 - 1000, "{bytes}");
     drop(others);
     let mut granted = consuming.try_reserve(bytes);
@@ -253,8 +253,8 @@ fn compressed_messages_stay_within_the_budget() {
     let reader = |count| Reader::of(&[messages(0, count, MessageFormat::V1, Compression::Gzip)], 0, None);
     let mut fits = reader(15_000);
     let consuming = fits.opener.consuming().clone();
-    let others = room(&consuming, BUDGET - 2000);
-    let (_, Some(OpenError::NeedsRoom(bytes))) = fits.read() else { panic!("it does not wait") };
+    let others = space(&consuming, BUDGET - 2000);
+    let (_, Some(OpenError::NeedsSpace(bytes))) = fits.read() else { panic!("it does not wait") };
     drop(others);
     assert!(fits.chunk.open_next(&mut fits.opener, &mut consuming.try_reserve(bytes)).unwrap());
     assert!(consuming.try_reserve(BUDGET - 200_000).is_none());

@@ -23,7 +23,7 @@ fn consuming(bytes: usize) -> Arc<Consuming> {
     Arc::new(Arc::new(Budget::new(bytes)).consuming())
 }
 
-fn room(consuming: &Arc<Consuming>, bytes: usize) -> Reservation {
+fn space(consuming: &Arc<Consuming>, bytes: usize) -> Reservation {
     consuming.try_reserve(bytes).unwrap()
 }
 

@@ -81,9 +81,9 @@ impl TestConsumer {
     }
 
     fn answered(&mut self, source: i32, asked: &Asked, session_id: i32, partitions: Vec<PartitionData>) {
-        let room = room(&self.consuming, 1000);
+        let space = space(&self.consuming, 1000);
         self.state.fetch_is_over(source);
-        self.state.fetched(source, asked, answer(session_id, partitions), room, self.now);
+        self.state.fetched(source, asked, answer(session_id, partitions), space, self.now);
     }
 
     /// One fetch from a broker, with its response.

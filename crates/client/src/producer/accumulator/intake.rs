@@ -3,21 +3,21 @@
 use super::*;
 
 impl Accumulator {
-    /// Accepts a record if there is space for it. `place` is the caller's place in the queue, if it has
+    /// Accepts a record if there is space for it. `ticket` is the caller's place in the queue, if it has
     /// waited.
     pub(crate) fn take(
         &mut self,
         record: &Record,
         wall: TimestampMs,
         now: impl Fn() -> Duration,
-        place: Option<&mut QueuePlace>,
+        ticket: Option<&mut QueueTicket>,
     ) -> Result<Taken, Refusal> {
         if let Some(closed) = self.closed.as_ref().or(self.transaction_failure()) {
             return Err(Refusal::Failed(closed.clone()));
         }
         let topic = self.topic(&record.topic);
         if !self.topics[topic].is_ready_for(record) {
-            return self.hold(topic, record, wall, now(), place);
+            return self.hold(topic, record, wall, now(), ticket);
         }
         let mut slot = self.choose(topic, record)?;
         let mut fit = self.slots[slot].partition.fit(record, wall, &self.settings.limits);
@@ -31,7 +31,7 @@ impl Accumulator {
             fit = self.slots[slot].partition.fit(record, wall, &self.settings.limits);
         }
         self.check_size(record, wall, fit.bytes())?;
-        self.take_room(self.slots[slot].lane, fit.bytes(), place)?;
+        self.take_space(self.slots[slot].account, fit.bytes(), ticket)?;
         self.last_opening += u64::from(matches!(fit, Fit::Opens { .. }));
         let arrival = Arrival { now: &now, wall, opening: self.last_opening };
         let delivery = self.append(slot, record, fit, arrival)?;
@@ -115,7 +115,7 @@ impl Accumulator {
                 self.transaction.is_some(),
             ),
             leader,
-            lane: leader.map_or(Lane::NoLeader, Lane::Broker),
+            account: leader.map_or(Account::NoLeader, Account::Broker),
             bytes: 0,
             timer: None,
             is_queued: false,
@@ -150,19 +150,24 @@ impl Accumulator {
         Ok(())
     }
 
-    /// Joins the queue for space, after a refusal with [`Refusal::NoRoom`].
-    pub(crate) fn place(&self, lane: Lane, bytes: usize) -> QueuePlace {
-        QueuePlace::behind_all(&self.budget, lane, bytes, self.settings.limits.batch_bytes.max(bytes))
+    /// Joins the queue for space, after a refusal with [`Refusal::NoSpace`].
+    pub(crate) fn ticket(&self, account: Account, bytes: usize) -> QueueTicket {
+        QueueTicket::behind_all(&self.budget, account, bytes, self.settings.limits.batch_bytes.max(bytes))
     }
 
-    fn take_room(&self, lane: Lane, bytes: usize, place: Option<&mut QueuePlace>) -> Result<(), Refusal> {
+    fn take_space(
+        &self,
+        account: Account,
+        bytes: usize,
+        ticket: Option<&mut QueueTicket>,
+    ) -> Result<(), Refusal> {
         // A record that is larger than a batch gets its own.
         let batch = self.settings.limits.batch_bytes.max(bytes);
-        let has_room = match place {
-            Some(place) => place.try_take(lane, bytes, batch),
-            None => self.budget.try_take(lane, bytes, batch),
+        let has_space = match ticket {
+            Some(ticket) => ticket.try_take(account, bytes, batch),
+            None => self.budget.try_take(account, bytes, batch),
         };
-        if has_room { Ok(()) } else { Err(Refusal::NoRoom { lane, bytes }) }
+        if has_space { Ok(()) } else { Err(Refusal::NoSpace { account, bytes }) }
     }
 
     /// Appends a record whose memory is already reserved.
@@ -173,7 +178,7 @@ impl Accumulator {
         fit: Fit,
         arrival: Arrival<impl FnOnce() -> Duration>,
     ) -> Result<Delivery, Error> {
-        let Slot { partition, bytes, lane, .. } = &mut self.slots[slot];
+        let Slot { partition, bytes, account, .. } = &mut self.slots[slot];
         let appended = partition.append(record, fit, arrival);
         match appended {
             Ok(delivery) => {
@@ -181,7 +186,7 @@ impl Accumulator {
                 Ok(delivery)
             }
             Err(error) => {
-                self.after_unlock.ready.push(self.budget.give_back(*lane, fit.bytes()));
+                self.after_unlock.ready.push(self.budget.give_back(*account, fit.bytes()));
                 let what = format!("the record for topic {} cannot be encoded", record.topic);
                 Err(Error::because(ErrorKind::InvalidRecord, what, error))
             }
@@ -195,11 +200,11 @@ impl Accumulator {
         record: &Record,
         wall: TimestampMs,
         now: Duration,
-        place: Option<&mut QueuePlace>,
+        ticket: Option<&mut QueueTicket>,
     ) -> Result<Taken, Refusal> {
         let bytes = alone(record, wall);
         self.check_size(record, wall, bytes)?;
-        self.take_room(Lane::NoLeader, bytes, place)?;
+        self.take_space(Account::NoLeader, bytes, ticket)?;
         // The default timestamp is the time of arrival, not the time when the topic became known.
         let record = Record { timestamp: Some(record.timestamp.unwrap_or(wall.0)), ..record.copied() };
         let outcome = Outcome::new(record.topic.clone(), -1, self.settings.on_failure.clone());

@@ -37,7 +37,7 @@ impl Accumulator {
             self.lead(at, now);
         }
         self.queues.retain(|broker, queue| cluster.brokers.contains_key(broker) || !queue.is_idle());
-        self.after_unlock.ready.push(QueuePlace::try_all_again(&self.budget));
+        self.after_unlock.ready.push(QueueTicket::try_all_again(&self.budget));
     }
 
     /// Updates the leader of a partition.
@@ -54,8 +54,8 @@ impl Accumulator {
             slot.not_before = now;
             slot.leader = leader;
             if let Some(leader) = leader {
-                let lane = mem::replace(&mut slot.lane, Lane::Broker(leader));
-                self.after_unlock.ready.push(self.budget.move_bytes(lane, slot.lane, slot.bytes));
+                let account = mem::replace(&mut slot.account, Account::Broker(leader));
+                self.after_unlock.ready.push(self.budget.move_bytes(account, slot.account, slot.bytes));
             }
             self.touch(at, now);
         }
@@ -84,10 +84,10 @@ impl Accumulator {
         }
         known.pending = pending;
         for Pending { record, outcome, since, opening, bytes } in ready {
-            self.after_unlock.ready.push(self.budget.give_back(Lane::NoLeader, bytes));
+            self.after_unlock.ready.push(self.budget.give_back(Account::NoLeader, bytes));
             let appended = self.choose(topic, &record).and_then(|slot| {
                 let fit = self.slots[slot].partition.fit(&record, wall, &self.settings.limits);
-                self.budget.take(self.slots[slot].lane, fit.bytes());
+                self.budget.take(self.slots[slot].account, fit.bytes());
                 let delivery = self.append(slot, &record, fit, Arrival { now: || since, wall, opening })?;
                 self.touch(slot, now);
                 Ok(delivery)

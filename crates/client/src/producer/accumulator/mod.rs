@@ -47,10 +47,10 @@ use super::{
     sequencer::{Attempt, BatchNumber, Identity},
 };
 use crate::{
-    budget::{Producing, QueuePlace, Ready},
+    accounts::Account,
+    budget::{Producing, QueueTicket, Ready},
     error::{Error, ErrorKind, Written},
     jitter::Jitter,
-    lanes::Lane,
     metadata::cluster::Cluster,
     metrics::Counters,
 };
@@ -154,7 +154,7 @@ struct Slot {
     index: i32,
     partition: Partition,
     leader: Option<i32>,
-    lane: Lane,
+    account: Account,
     bytes: usize,
     /// The slot's entry in `timers`.
     timer: Option<Duration>,
@@ -177,8 +177,8 @@ pub(crate) struct Taken {
 pub(crate) enum Refusal {
     /// It can never be accepted.
     Failed(Error),
-    /// Its lane has no space for `bytes` at the moment.
-    NoRoom { lane: Lane, bytes: usize },
+    /// Its account has no space for `bytes` at the moment.
+    NoSpace { account: Account, bytes: usize },
 }
 
 impl From<Error> for Refusal {
@@ -356,7 +356,7 @@ impl Accumulator {
         let Some(Pending { record, outcome, bytes, .. }) = self.topics[topic].pending.pop_front() else {
             return;
         };
-        self.after_unlock.ready.push(self.budget.give_back(Lane::NoLeader, bytes));
+        self.after_unlock.ready.push(self.budget.give_back(Account::NoLeader, bytes));
         self.give_back(outcome, record, error.clone());
     }
 
@@ -383,10 +383,10 @@ impl Accumulator {
     /// Handles a batch whose outcome is known.
     fn settle(&mut self, slot: usize, settled: Settled, now: Duration) {
         let Settled { outcome, result, records, freed, since } = settled;
-        let Slot { bytes, lane, topic, .. } = &mut self.slots[slot];
+        let Slot { bytes, account, topic, .. } = &mut self.slots[slot];
         let name = &self.topics[*topic].name;
         *bytes -= freed;
-        self.after_unlock.ready.push(self.budget.give_back(*lane, freed));
+        self.after_unlock.ready.push(self.budget.give_back(*account, freed));
         match result {
             Ok(base_offset) => {
                 self.unsettled -= u64::from(records);
@@ -427,11 +427,11 @@ impl Accumulator {
             return shipments;
         };
         let mut turns = mem::take(&mut queue.ready);
-        let mut room = self.settings.request_bytes;
-        while room > 0 {
+        let mut space = self.settings.request_bytes;
+        while space > 0 {
             let Some(at) = turns.pop_front() else { break };
             if let Some(shipment) = self.next_of(at, identity, now) {
-                room = room.saturating_sub(shipment.header.length);
+                space = space.saturating_sub(shipment.header.length);
                 shipments.push(shipment);
             }
         }
@@ -524,7 +524,7 @@ impl Accumulator {
             Ended::TooLarge(error) => match slot.partition.split(batch) {
                 Some((grown, news)) => {
                     slot.bytes += grown;
-                    self.budget.take(slot.lane, grown);
+                    self.budget.take(slot.account, grown);
                     self.after_unlock.news.push(news);
                     None
                 }
@@ -570,7 +570,7 @@ impl Accumulator {
     /// Stops accepting records. New ones fail with `error`. Pending ones are still sent.
     pub(crate) fn stop(&mut self, error: Error) {
         self.closed.get_or_insert(error);
-        self.after_unlock.ready.push(QueuePlace::try_all_again(&self.budget));
+        self.after_unlock.ready.push(QueueTicket::try_all_again(&self.budget));
     }
 
     /// Fails all pending records.

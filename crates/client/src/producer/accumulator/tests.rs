@@ -368,7 +368,7 @@ fn a_new_producer_epoch_starts_after_all_outcomes_are_known() {
 }
 
 #[test]
-fn a_full_lane_leaves_memory_for_others() {
+fn a_full_account_leaves_memory_for_others() {
     let mut producer = TestProducer::new(Partitioning::ByHand);
     producer.learn(&[1, 2], 0);
     let record = Record::new("orders").partition(0).value(vec![b'x'; 900]);
@@ -376,7 +376,7 @@ fn a_full_lane_leaves_memory_for_others() {
     loop {
         match producer.take(&record, 0) {
             Ok(taken) => deliveries.push(taken.delivery),
-            Err(Refusal::NoRoom { lane, .. }) => break assert_eq!(lane, Lane::Broker(1)),
+            Err(Refusal::NoSpace { account, .. }) => break assert_eq!(account, Account::Broker(1)),
             Err(refusal) => panic!("{refusal:?}"),
         }
     }
@@ -384,7 +384,7 @@ fn a_full_lane_leaves_memory_for_others() {
     assert!(half.abs_diff(BUDGET / 2) < 4000, "{half}");
     let _other = producer.send(1, 900, 0);
     producer.learn(&[2, 2], 1);
-    assert!(matches!(producer.take(&record, 1), Err(Refusal::NoRoom { lane: Lane::Broker(2), .. })));
+    assert!(matches!(producer.take(&record, 1), Err(Refusal::NoSpace { account: Account::Broker(2), .. })));
     producer.learn(&[2, 1], 2);
     let _other = producer.send(1, 900, 2);
 }

@@ -94,7 +94,7 @@ fn check(web: &Web, query: &str, field: &str, expected: impl IntoIterator<Item =
 #[test]
 fn partitions_are_merged_by_time_and_cursors_miss_nothing() {
     let web = Web::start(&[]);
-    // With so many partitions, each has room for fewer matches than a batch has.
+    // With so many partitions, each has space for fewer matches than a batch has.
     create(&web, "t", 200, json!({"retention.ms": -1}));
     for (partition, batch) in [(0, 17), (1, 60), (2, 200)] {
         for times in Vec::from_iter((partition..600).step_by(3)).chunks(batch) {
@@ -196,7 +196,7 @@ fn gaps_of_compaction_are_crossed() {
 fn matches_that_are_removed_during_a_search_do_not_count_towards_its_limit() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({"retention.ms": -1}));
-    // The search finds all records of this batch at once, but the socket has room for only some of them.
+    // The search finds all records of this batch at once, but the socket has space for only some of them.
     let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; 200_000]);
     for _ in 0..100 {
         batch
@@ -212,7 +212,7 @@ fn matches_that_are_removed_during_a_search_do_not_count_towards_its_limit() {
     assert_eq!(found.count(), 99);
 }
 
-/// Writes the keys 0 to 199. A socket has room for only some of their lines, so a download waits for its client.
+/// Writes the keys 0 to 199. A socket has space for only some of their lines, so a download waits for its client.
 fn write_large_table(web: &Web) {
     let value = vec![b'x'; 100_000];
     for keys in Vec::from_iter(0..200).chunks(10) {

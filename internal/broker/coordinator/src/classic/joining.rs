@@ -1,7 +1,7 @@
 //! JoinGroup requests.
 //!
 //! The checks run in this order, which decides which error a request with several faults gets: session
-//! timeout, room in the group, protocols, identity of the member. A join that changes the group waits until
+//! timeout, space in the group, protocols, identity of the member. A join that changes the group waits until
 //! the rebalance completes. A join that changes nothing is answered at once.
 
 use std::{sync::Arc, time::Duration};
@@ -39,7 +39,7 @@ impl ClassicGroup {
             return Err(Refusal::InvalidSessionTimeout);
         }
         let named = joining.member_id.clone();
-        if !self.has_room_for(named.as_ref()) {
+        if !self.has_space_for(named.as_ref()) {
             self.drop_rejected(named.as_ref(), effects);
             return Err(Refusal::GroupMaxSizeReached);
         }
@@ -55,9 +55,9 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the group has room for the member. During a rebalance only members that have joined count. So
-    /// if the limit was lowered, the last members to join find no room.
-    fn has_room_for(&self, id: Option<&MemberId>) -> bool {
+    /// Whether the group has space for the member. During a rebalance only members that have joined count. So
+    /// if the limit was lowered, the last members to join find no space.
+    fn has_space_for(&self, id: Option<&MemberId>) -> bool {
         let member = id.and_then(|id| self.members.get(id.as_str()));
         let max = self.settings.group_size_max;
         match self.phase {
@@ -70,7 +70,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Removes a member that found no room. If the rebalance waited only for this member, it continues until
+    /// Removes a member that found no space. If the rebalance waited only for this member, it continues until
     /// its timeout, as in Kafka.
     fn drop_rejected(&mut self, id: Option<&MemberId>, effects: &mut ClassicEffects) {
         let Some(id) = id else { return };

@@ -1,9 +1,9 @@
 //! The records that one share group has begun in one partition.
 //!
 //! The window reaches from the first unfinished record to the first one that nobody has fetched yet. It consists of runs of
-//! offsets with the same state. Unlike in Kafka, finished records take no room, so one slow record stalls nothing.
+//! offsets with the same state. Unlike in Kafka, finished records take no space, so one slow record stalls nothing.
 //!
-//! A waiting record is *overtaken* once a member has accepted a later one. Then the members evidently work, so it takes no room
+//! A waiting record is *overtaken* once a member has accepted a later one. Then the members evidently work, so it takes no space
 //! either. In an outage nothing is overtaken, and the full window protects the deliveries of the backlog.
 
 use std::{ops::Range, time::Duration};

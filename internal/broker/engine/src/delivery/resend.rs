@@ -233,7 +233,6 @@ impl Resend<'_> {
                 let page = delivery.read_letters(self.group, log, &offsets, STEP_LETTERS, Some(now)).await?;
                 for source in page.items.iter().filter_map(|(letter, _)| self.source_of(letter)) {
                     check_write(&source.topic.name).map_err(ResendError::Denied)?;
-                    source.topic.check_writable()?;
                 }
                 offsets.start = self.step(appender, partition, page, deadline).await?;
             }
@@ -299,11 +298,12 @@ impl Resend<'_> {
         }
     }
 
-    /// `None` if the group does not read the letter's source.
+    /// `None` if the group does not read the letter's source, or if that topic is read-only.
     fn source_of(&self, letter: &Letter) -> Option<&Progress> {
         self.sources
             .get(&*letter.source_topic)
             .filter(|it| letter.source_partition < it.topic.partitions.len())
+            .filter(|it| !it.topic.is_view() && !it.topic.is_internal)
     }
 
     async fn set_mark(&self, partition: usize, offset: i64) -> Result<(), StateStoreError> {

@@ -68,7 +68,11 @@ impl BatchAppender {
         reach: Reach,
     ) -> Result<Ticket, ProduceError> {
         let (env, PreparedBatch { topic, partition, log, mut produced, _memory }) = (&self.writer.env, batch);
-        if produced.header.is_transactional() && !env.storage.capabilities().admits_transactions {
+        // The mirror's markers for gaps look transactional, but have no transaction.
+        if produced.header.is_transactional()
+            && !produced.header.is_control()
+            && !env.storage.capabilities().admits_transactions
+        {
             let lock = lock.as_mut().ok_or(Refusal::NotAdded)?;
             lock.admit(ProducerInstance::of(&produced.header), partition_of(topic, partition))?;
             if let Err(error) = lock.refusals().pass(log.id(), &produced.header) {

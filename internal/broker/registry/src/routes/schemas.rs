@@ -18,7 +18,7 @@ use crate::{
 #[derive(Serialize)]
 struct Described<'a> {
     #[serde(flatten)]
-    place: Option<Place<'a>>,
+    subject_version: Option<SubjectVersion<'a>>,
     id: i32,
     guid: Digest,
     #[serde(flatten)]
@@ -28,7 +28,7 @@ struct Described<'a> {
 }
 
 #[derive(Serialize)]
-pub(super) struct Place<'a> {
+pub(super) struct SubjectVersion<'a> {
     subject: &'a str,
     version: i32,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -45,17 +45,17 @@ impl Request<'_> {
         self.first_readable(&text.parse().map(|guid| self.registry.ids_of(guid)).unwrap_or_default(), text)
     }
 
-    pub(super) async fn schema_json(&self, id: i32, place: Option<Place<'_>>) -> Answer {
+    pub(super) async fn schema_json(&self, id: i32, subject_version: Option<SubjectVersion<'_>>) -> Answer {
         let schema = &*self.formatted(id).await?;
         let guid = self.registry.index().identity(id)?.guid;
         let highest_id = self.flag("fetchMaxId").then(|| self.registry.index().highest_id);
-        Ok(to_json(&Described { place, id, guid, schema, highest_id }))
+        Ok(to_json(&Described { subject_version, id, guid, schema, highest_id }))
     }
 
     pub(super) async fn version_json(&self, subject: &str, version: Version) -> Answer {
         self.schema_json(
             version.id,
-            Some(Place { subject, version: version.number, deleted: version.is_deleted }),
+            Some(SubjectVersion { subject, version: version.number, deleted: version.is_deleted }),
         )
         .await
     }
@@ -71,10 +71,10 @@ impl Request<'_> {
     }
 
     pub(super) fn versions_of(&self, id: i32) -> Answer {
-        let place = |(subject, version): (Arc<str>, i32)| {
-            to_json(&Place { subject: &subject, version, deleted: false })
+        let subject_version = |(subject, version): (Arc<str>, i32)| {
+            to_json(&SubjectVersion { subject: &subject, version, deleted: false })
         };
-        self.list(&mut self.visible_uses(id).into_iter().map(place))
+        self.list(&mut self.visible_uses(id).into_iter().map(subject_version))
     }
 
     /// Ottla's own route: new ids will be higher than this one, which another registry has given out and deleted.

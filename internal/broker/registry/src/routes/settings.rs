@@ -61,7 +61,7 @@ impl Request<'_> {
             // A full registry must still be able to leave a mode.
             if method == "PUT" && subject != GLOBAL && (kind == "config" || index.settings(subject).is_none())
             {
-                self.registry.check_room(index)?;
+                self.registry.check_space(index)?;
             }
             Ok(Planned { rows: vec![settings.row(subject)], answer })
         };

@@ -91,7 +91,7 @@ pub(crate) async fn resend(request: Request) -> Answer {
             return Reply::of(&own.await);
         }
         // A leader that hangs would delay the answer, and send its letters at some later time.
-        let (_, mut missing) = leaders::ask(broker, &leaders::places(&topic), &Detail::None).await?;
+        let (_, mut missing) = leaders::ask(broker, &leaders::lookups(&topic), &Detail::None).await?;
         let mut nodes = Peers::of(broker).other_leaders(slice::from_ref(&topic));
         nodes.retain(|node| missing.brokers().all(|(silent, _)| silent != *node));
         let asking = forward::parts_of::<ResendPart>(&request, &nodes, forward::WORK_PATIENCE);

@@ -177,11 +177,11 @@ impl Reset {
         find: FindTopic<'a>,
     ) -> Pending<'a, (Vec<OffsetRow>, Reply)> {
         Box::pin(async move {
-            let (current, mut places) = (self.partitions(positions, find)?, Vec::new());
+            let (current, mut lookups) = (self.partitions(positions, find)?, Vec::new());
             for (name, partition, _) in &current {
                 let topic = find(name)?;
                 partitions::select(&topic, Some(*partition))?;
-                places.push((topic.name.clone(), *partition, 0));
+                lookups.push((topic.name.clone(), *partition, 0));
             }
             let advise = |error: Error| {
                 let why = format!(
@@ -191,9 +191,9 @@ impl Reset {
                 Error::new(error.status, why)
             };
             // A search for a time may take long, so a leader that hangs must be found first.
-            let mut found = leaders::require(broker, &places, &Detail::None).await.map_err(advise)?;
+            let mut found = leaders::require(broker, &lookups, &Detail::None).await.map_err(advise)?;
             if let Target::Time(time @ 0..) = self.to {
-                found = leaders::require(broker, &places, &Detail::OffsetAt(time)).await?;
+                found = leaders::require(broker, &lookups, &Detail::OffsetAt(time)).await?;
             }
             // The list can be long, so it is text from the start.
             let (mut rows, mut changes, now) = (Vec::new(), Vec::new(), broker.clock().wall());

@@ -6,7 +6,7 @@ use ottla_records::Offset;
 use crate::{
     cluster::{
         Missing,
-        leaders::{self, Detail, Place},
+        leaders::{self, Detail, Lookup},
     },
     reply::Error,
 };
@@ -21,7 +21,7 @@ pub(super) async fn add_ends(
     let detail = if is_queue { Detail::Backlog(group.into()) } else { Detail::None };
     let open = Vec::from_iter(positions.iter_mut().filter(|it| it.end.is_none()));
     let (found, missing) =
-        leaders::ask(broker, &Vec::from_iter(open.iter().map(|it| place(it))), &detail).await?;
+        leaders::ask(broker, &Vec::from_iter(open.iter().map(|it| lookup(it))), &detail).await?;
     for (position, led) in open.into_iter().zip(found) {
         let Some(led) = led else { continue };
         position.set_bounds(led.extent.start, led.extent.end);
@@ -41,8 +41,8 @@ pub(super) async fn ages_ms(
 ) -> Result<Vec<Option<i64>>, Error> {
     // A leader that has not told the end gets no second chance to delay the request.
     let is_behind = |it: &Position| it.end.is_some() && it.lag() > Some(0);
-    let places = Vec::from_iter(positions.iter().filter(|it| is_behind(it)).map(|it| place(it)));
-    let (found, gaps) = leaders::ask(broker, &places, &Detail::UnreadTime).await?;
+    let lookups = Vec::from_iter(positions.iter().filter(|it| is_behind(it)).map(|it| lookup(it)));
+    let (found, gaps) = leaders::ask(broker, &lookups, &Detail::UnreadTime).await?;
     missing.extend(&gaps);
     let (mut found, now) = (found.into_iter(), broker.clock().wall());
     let age = |position: &&Position| {
@@ -55,6 +55,6 @@ pub(super) async fn ages_ms(
     Ok(positions.iter().map(age).collect())
 }
 
-fn place(position: &Position) -> Place {
+fn lookup(position: &Position) -> Lookup {
     (position.topic.clone(), position.partition, position.offset.0)
 }

@@ -27,7 +27,7 @@ const TIMES_PATIENCE: (Duration, Duration) = (Duration::from_millis(150), Durati
 const SEARCH_PATIENCE: Duration = Duration::from_secs(20);
 
 /// A topic, a partition, and the offset for [`Detail::UnreadTime`].
-pub(crate) type Place = (Arc<str>, usize, i64);
+pub(crate) type Lookup = (Arc<str>, usize, i64);
 
 /// The details that a leader looks up besides the [`Extent`].
 #[derive(Clone, Deserialize, Serialize)]
@@ -95,42 +95,42 @@ impl From<[i64; 4]> for Extent {
 }
 
 /// All partitions of a topic.
-pub(crate) fn places(topic: &Topic) -> Vec<Place> {
+pub(crate) fn lookups(topic: &Topic) -> Vec<Lookup> {
     (0..topic.partitions.len()).map(|partition| (topic.name.clone(), partition, 0)).collect()
 }
 
-/// An answer for each place, unless its leader gives none. Fails only if this broker's own storage does.
+/// An answer for each lookup, unless its leader gives none. Fails only if this broker's own storage does.
 pub(crate) async fn ask(
     broker: &Broker,
-    places: &[Place],
+    lookups: &[Lookup],
     detail: &Detail,
 ) -> Result<(Vec<Option<Led>>, Missing), Error> {
     let (topics, peers, mut by_leader) = (broker.topics(), Peers::of(broker), SortedMap::<_, Vec<_>>::new());
-    let log = |(name, partition, _): &Place| topics.named(name)?.partitions.get(*partition);
-    for (at, place) in places.iter().enumerate() {
-        if let Some(node) = log(place).and_then(|log| peers.other_leader(Shard::of_log(log.id()))) {
+    let log = |(name, partition, _): &Lookup| topics.named(name)?.partitions.get(*partition);
+    for (at, lookup) in lookups.iter().enumerate() {
+        if let Some(node) = log(lookup).and_then(|log| peers.other_leader(Shard::of_log(log.id()))) {
             by_leader.entry(node).or_default().push(at);
         }
     }
     let patience = if matches!(detail, Detail::OffsetAt(_)) { SEARCH_PATIENCE } else { PATIENCE };
     let mut questions = by_leader.iter().map(|(node, indexes)| {
-        (*node, Question::Partitions(indexes.iter().map(|at| places[*at].clone()).collect(), detail.clone()))
+        (*node, Question::Partitions(indexes.iter().map(|at| lookups[*at].clone()).collect(), detail.clone()))
     });
     let asking = ask_each::<Vec<Option<Led>>>(broker, &mut questions, patience);
-    let (mut all, mut answers) = (look(broker, places, detail).await?, asking.await);
+    let (mut all, mut answers) = (look(broker, lookups, detail).await?, asking.await);
     for (node, part) in answers.parts {
         by_leader[&node].iter().zip(part).for_each(|(at, led)| all[*at] = all[*at].or(led));
     }
-    if all.iter().zip(places).any(|(led, place)| led.is_none() && log(place).is_some()) {
+    if all.iter().zip(lookups).any(|(led, lookup)| led.is_none() && log(lookup).is_some()) {
         answers.missing.add_leaderless();
     }
     Ok((all, answers.missing))
 }
 
 /// The same for a change, which needs all answers.
-pub(crate) async fn require(broker: &Broker, places: &[Place], detail: &Detail) -> Result<Vec<Led>, Error> {
-    let ((all, missing), topics) = (ask(broker, places, detail).await?, broker.topics());
-    let failure = |(name, partition, _): &Place| {
+pub(crate) async fn require(broker: &Broker, lookups: &[Lookup], detail: &Detail) -> Result<Vec<Led>, Error> {
+    let ((all, missing), topics) = (ask(broker, lookups, detail).await?, broker.topics());
+    let failure = |(name, partition, _): &Lookup| {
         let Some(topic) = topics.named(name).filter(|it| *partition < it.partitions.len()) else {
             return Error::not_found("the topic has been deleted");
         };
@@ -141,25 +141,25 @@ pub(crate) async fn require(broker: &Broker, places: &[Place], detail: &Detail) 
             None => peers.not_leader(topic, *partition),
         }
     };
-    all.into_iter().zip(places).map(|(led, place)| led.ok_or_else(|| failure(place))).collect()
+    all.into_iter().zip(lookups).map(|(led, lookup)| led.ok_or_else(|| failure(lookup))).collect()
 }
 
 /// This broker's answers.
 pub(super) async fn look(
     broker: &Broker,
-    places: &[Place],
+    lookups: &[Lookup],
     detail: &Detail,
 ) -> Result<Vec<Option<Led>>, Error> {
     let mut queues = HashMap::new();
     if let Detail::Backlog(group) = detail
-        && !places.is_empty()
+        && !lookups.is_empty()
     {
         for it in broker.queues().progress(group).await? {
             queues.insert((it.topic.id, it.partition as usize), (it.start.0, Backlog::of(&it)));
         }
     }
     let (topics, begun, mut all) = (broker.topics(), Instant::now(), Vec::new());
-    for (name, partition, offset) in places {
+    for (name, partition, offset) in lookups {
         let log = topics.named(name).and_then(|topic| Some((topic.id, topic.partitions.get(*partition)?)));
         let Some(((topic, log), extent)) = log.zip(log.and_then(|(_, log)| Extent::of(broker, log))) else {
             all.push(None);

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_session_makes_room() {
+    fn the_oldest_session_makes_space() {
         let sessions = Sessions::default();
         let start = |number: usize| start(&sessions, &number.to_string(), Duration::from_secs(number as u64));
         let tokens = Vec::from_iter((0..=SESSIONS_MAX).map(start));

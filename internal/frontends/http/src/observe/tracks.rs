@@ -14,7 +14,7 @@ const SHORT_STEPS: u64 = 120;
 const LONG_STEPS: u64 = 144;
 /// The last values stand in for this many later steps, because a snapshot of the lag can be 30 s old.
 const LATE_STEPS: u64 = 8;
-/// The memory of an entry in the hash table, with its spare room, and the overhead of an allocation.
+/// The memory of an entry in the hash table, with its spare space, and the overhead of an allocation.
 const ENTRY_BYTES: usize = 64;
 
 /// How much something needs a track.
@@ -256,7 +256,7 @@ mod tests {
         Tracks::new([Measure::Rate, Measure::Level])
     }
 
-    /// The table has room for three tracks.
+    /// The table has space for three tracks.
     fn record(
         tracks: &mut Tracks<2>,
         step: u64,

@@ -11,7 +11,7 @@ use super::Pending;
 
 /// The maximum number of requests of a connection that await their responses.
 const PENDING_MAX: usize = 64;
-/// An empty queue keeps room for this many, which is what idempotent producers have in flight.
+/// An empty queue keeps space for this many, which is what idempotent producers have in flight.
 const KEPT: usize = 5;
 
 /// The started requests of a connection, oldest first.
@@ -24,7 +24,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Adds a request, and then waits until there is room for another.
+    /// Adds a request, and then waits until there is space for another.
     pub(super) fn push(&self, pending: Pending) -> impl Future<Output = ()> {
         self.pending.borrow_mut().push_back(pending);
         self.wake();
@@ -46,7 +46,7 @@ impl Queue {
         self.pending.borrow().iter().any(|it| it.request.as_ref().is_some_and(|frame| frame.is_wanted()))
     }
 
-    /// Whether the reader waits for room here. It then keeps the buffer in which it has read ahead.
+    /// Whether the reader waits for space here. It then keeps the buffer in which it has read ahead.
     pub(super) fn is_full(&self) -> bool {
         self.pending.borrow().len() > PENDING_MAX
     }

@@ -18,7 +18,7 @@ use ottla_protocol::{
 use crate::{
     context::{Call, Context},
     permissions::OPERATIONS_UNKNOWN,
-    placement::Place,
+    placement::Leadership,
     reply::{Frame, frame},
 };
 
@@ -57,12 +57,12 @@ fn page(
             request.topics.iter().map(|topic| refused(&topic.name, ErrorCode::INVALID_REQUEST)).collect();
         return response;
     }
-    let mut room = request.response_partition_limit.clamp(1, PAGE_MAX);
+    let mut space = request.response_partition_limit.clamp(1, PAGE_MAX);
     for name in names.range(first..) {
         let next_page = |partition_index| {
             Some(Cursor { topic_name: (*name).into(), partition_index, ..Cursor::default() })
         };
-        if room == 0 {
+        if space == 0 {
             response.next_cursor = next_page(0);
             break;
         }
@@ -80,9 +80,9 @@ fn page(
         };
         let count = topic.partitions.len() as i32;
         let from = if *name == first { first_partition.min(count) } else { 0 };
-        let until = count.min(from.saturating_add(room));
+        let until = count.min(from.saturating_add(space));
         response.topics.push(describe(context, topic, from..until));
-        room -= until - from;
+        space -= until - from;
         if until < count {
             response.next_cursor = next_page(until);
             break;
@@ -106,25 +106,26 @@ fn describe(
     partitions: Range<i32>,
 ) -> DescribeTopicPartitionsResponseTopic {
     let placement = context.placement();
-    let places =
+    let leaderships =
         partitions.filter_map(|index| Some((index, placement.partition(topic, topic.partition(index)?))));
-    let partition = |(partition_index, place): (i32, Place)| DescribeTopicPartitionsResponsePartition {
-        error_code: place.error_code,
-        partition_index,
-        leader_id: place.leader,
-        leader_epoch: place.epoch.0,
-        replica_nodes: place.replicas.clone(),
-        isr_nodes: place.replicas,
-        // Java's admin client cannot read null here.
-        eligible_leader_replicas: Some(Vec::new()),
-        last_known_elr: Some(Vec::new()),
-        ..DescribeTopicPartitionsResponsePartition::default()
-    };
+    let partition =
+        |(partition_index, leadership): (i32, Leadership)| DescribeTopicPartitionsResponsePartition {
+            error_code: leadership.error_code,
+            partition_index,
+            leader_id: leadership.leader,
+            leader_epoch: leadership.epoch.0,
+            replica_nodes: leadership.replicas.clone(),
+            isr_nodes: leadership.replicas,
+            // Java's admin client cannot read null here.
+            eligible_leader_replicas: Some(Vec::new()),
+            last_known_elr: Some(Vec::new()),
+            ..DescribeTopicPartitionsResponsePartition::default()
+        };
     DescribeTopicPartitionsResponseTopic {
         name: Some((&*topic.name).into()),
         topic_id: topic.id.0.into(),
         is_internal: topic.is_internal,
-        partitions: places.map(partition).collect(),
+        partitions: leaderships.map(partition).collect(),
         topic_authorized_operations: context.operations(true, ResourceKind::Topic, &topic.name),
         ..DescribeTopicPartitionsResponseTopic::default()
     }

@@ -231,7 +231,7 @@ fn retention_is_described_in_each_unit() {
 }
 
 #[test]
-fn a_response_is_limited_but_has_room_for_ten_thousand_topics() {
+fn a_response_is_limited_but_has_space_for_ten_thousand_topics() {
     const GROUP: i8 = 32;
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();

@@ -31,7 +31,7 @@ use crate::{
     support::{Log, Topic, batch, create, create_with, produce},
 };
 
-/// The disk of a directory, with room for `capacity` bytes of file contents.
+/// The disk of a directory, with space for `capacity` bytes of file contents.
 #[derive(Clone, Debug)]
 struct SmallDisk {
     inner: Arc<RealDisk>,
@@ -244,8 +244,8 @@ fn a_full_disk_refuses_only_records_and_only_until_space_is_freed() {
     }
 }
 
-/// Waits until the disk has room again, and appends the value `last`.
-fn make_room(broker: &TestBroker, topic: &Topic) {
+/// Waits until the disk has space again, and appends the value `last`.
+fn make_space(broker: &TestBroker, topic: &Topic) {
     let mut client = broker.client();
     broker.storage().simulate_full_disk(false);
     assert!(eventually(|| produce(&mut client, 9, topic, 0, &batch(&["last"])).error_code.is_none()));
@@ -261,12 +261,12 @@ fn an_ordered_topic_and_its_view_refuse_the_same_records() {
     broker.storage().simulate_full_disk(true);
     assert_eq!(produce(client, 9, topic, 0, &batch(&["refused"])).error_code, ErrorCode::KAFKA_STORAGE_ERROR);
     assert_eq!(records(client, "all", 1), ["first"]);
-    make_room(&broker, topic);
+    make_space(&broker, topic);
     assert_eq!(["orders", "all"].map(|name| records(client, name, 2)), [["first", "last"]; 2]);
 }
 
 #[test]
-fn a_queue_goes_on_and_its_dead_letters_wait_for_room() {
+fn a_queue_goes_on_and_its_dead_letters_wait_for_space() {
     let dir = tempfile::tempdir().unwrap();
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let client = &mut broker.client();
@@ -280,13 +280,13 @@ fn a_queue_goes_on_and_its_dead_letters_wait_for_room() {
     assert_eq!(member.answer(&[(0..=0, ACCEPT), (1..=1, REJECT)]), ErrorCode::NONE);
     assert_eq!(member.answer(&[(2..=2, ACCEPT)]), ErrorCode::NONE);
     assert!(first_batch(client, "dlq.jobs").is_empty());
-    make_room(&broker, topic);
+    make_space(&broker, topic);
     assert_eq!(records(client, "dlq.jobs", 1), ["jobs 0 1 q 1 Offset rejected by client."]);
     assert_eq!(progress(client), [(3, 1)]);
 }
 
 #[test]
-fn scheduled_records_wait_for_room() {
+fn scheduled_records_wait_for_space() {
     let dir = tempfile::tempdir().unwrap();
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let client = &mut broker.client();
@@ -300,6 +300,6 @@ fn scheduled_records_wait_for_room() {
     assert!(eventually(|| routes()[0].route.to_row().partition == 0));
     assert_eq!(produce(client, 9, later, 0, &batch(&["refused"])).error_code, ErrorCode::KAFKA_STORAGE_ERROR);
     assert!(first_batch(client, "now").is_empty());
-    make_room(&broker, later);
+    make_space(&broker, later);
     assert_eq!(records(client, "now", 3), ["first", "second", "last"]);
 }

@@ -3,6 +3,8 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
 
+use std::convert::Infallible;
+
 use bytes::Bytes;
 use ottla_protocol::{
     ErrorCode,
@@ -15,7 +17,7 @@ use ottla_records::{
     Compression, NewHeader, NewRecord, Offset, ProducerEpoch, ProducerId, RecordBatch, Sequence, TimestampMs,
     convert::{MessageFormat, downgrade},
 };
-use ottla_testing_internal::{TestBroker, TestClient};
+use ottla_testing_internal::{TestBroker, TestClient, eventually};
 
 use crate::{
     old_formats::{ANY_SIZE, batches, bytes, compressed, fetch, records},
@@ -305,7 +307,7 @@ fn large_batches_are_recompressed_with_little_memory() {
 }
 
 #[test]
-fn no_batch_overtakes_one_that_found_no_memory() {
+fn no_batch_overtakes_one_that_waits_for_memory() {
     let broker = TestBroker::start(&["memory.budget=32MiB"]);
     let mut client = broker.client();
     let topic = create_with(&mut client, "a", 1, &[("compression.type", "zstd")]);
@@ -313,15 +315,14 @@ fn no_batch_overtakes_one_that_found_no_memory() {
         compressed(builder(&[value]).producer(ProducerId(5), ProducerEpoch(0), Sequence(sequence)), codec)
     };
     let both = [sent(&"x".repeat(900_000), 0, Compression::None), sent("y", 1, Compression::Zstd)];
-    let memory = broker.broker().memory();
-    let held = memory.try_reserve(memory.free() - (1 << 20)).unwrap();
-    for batch in &both {
-        let _ = client.send(LATEST, &produce_request(LATEST, &topic, &[(0, batch.clone())]));
-    }
-    client.expect_close();
+    let (workers, runtime) =
+        (broker.broker().workers(), tokio::runtime::Builder::new_current_thread().build().unwrap());
+    let held = runtime.block_on(workers.run_and_keep(workers.limits().ordinary, |_| Ok::<_, Infallible>(())));
+    let requests = both.map(|batch| client.send(LATEST, &produce_request(LATEST, &topic, &[(0, batch)])));
+    assert!(eventually(|| workers.is_short()));
     drop(held);
-    for (offset, batch) in (0..).zip(&both) {
-        check_appended(&produce(&mut broker.client(), LATEST, &topic, 0, batch), offset);
+    for (offset, request) in (0..).zip(requests) {
+        check_appended(&partitions(client.receive(request))[0], offset);
     }
 }
 

@@ -655,7 +655,7 @@ fn partitions_without_a_backlog_give_their_memory_to_others() {
     let mut client = broker.client();
     let (topic, memory) = (create(&mut client, "t", 40), broker.broker().queues().memory());
     configure(&mut client, &[]);
-    // This leaves room for about ten queues.
+    // This leaves space for about ten queues.
     let taken = broker.broker().queues().reserve(memory.total() / 16 * 15 - 15_000).unwrap();
     let mut member = Member::join(&broker, "m", &topic);
     let mut fetch = |max_wait_ms, meanwhile: &mut dyn FnMut()| {
@@ -676,7 +676,7 @@ fn partitions_without_a_backlog_give_their_memory_to_others() {
 }
 
 #[test]
-fn a_letter_waits_for_room_on_the_disk_and_ends_no_lock() {
+fn a_letter_waits_for_space_on_the_disk_and_ends_no_lock() {
     let dir = tempfile::tempdir().unwrap();
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let (mut client, topic) = start(&broker, &[("errors.deadletterqueue.topic.name", "dlq.t")]);

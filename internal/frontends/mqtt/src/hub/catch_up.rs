@@ -10,7 +10,7 @@ use super::{
     dispatch::{entry, merge_by_session},
     queue::WAITING_MAX,
 };
-use crate::record::{Message, Place};
+use crate::record::{Location, Message};
 
 /// A session that catches up sends its messages when it has this many, or after this time. A page may hold only a few of
 /// them, and each write to a socket costs as much as reading dozens of records.
@@ -20,7 +20,7 @@ const COLLECT_MS: i64 = 100;
 /// A session's part of a page.
 struct Reader {
     start: Offset,
-    /// It moves back to the first record for which the queue has no room.
+    /// It moves back to the first record for which the queue has no space.
     end: Offset,
     /// How many entries come before the next one.
     ready: usize,
@@ -29,8 +29,8 @@ struct Reader {
 
 impl Hub {
     /// Adds the messages of QoS 1 and 2 that sessions have missed. Those of QoS 0 were offered to them at once.
-    pub(crate) fn catch_up(&mut self, from: Place, page: Page<Message>) {
-        let next = Place { offset: page.next, ..from };
+    pub(crate) fn catch_up(&mut self, from: Location, page: Page<Message>) {
+        let next = Location { offset: page.next, ..from };
         let waiting = self.refills.behind.extract_if((from, SessionId(0))..(next, SessionId(0)), |_| true);
         let mut waiting = Vec::from_iter(waiting.map(|(_, id)| id));
         waiting.retain(|id| self.sessions.get(*id).is_some());
@@ -52,18 +52,18 @@ impl Hub {
                     continue;
                 };
                 // The last quarter stays free for messages of QoS 0.
-                if reader.ready < WAITING_MAX / 4 * 3 && queue.has_room(reader.ready, &self.memory, true) {
+                if reader.ready < WAITING_MAX / 4 * 3 && queue.has_space(reader.ready, &self.memory, true) {
                     queue.insert(reader.ready, entry(&message, options, true));
                     reader.ready += 1;
                 } else {
-                    reader.end = message.place.offset;
+                    reader.end = message.location.offset;
                 }
             }
         }
         for (id, Reader { start, end, .. }) in readers {
             let queue = &mut self.sessions[id].queue;
             let before = queue.backlog.messages();
-            queue.backlog.drop_before(Place { offset: end, ..from });
+            queue.backlog.drop_before(Location { offset: end, ..from });
             let passed = before.saturating_sub(queue.backlog.messages());
             queue.last_log = from.log;
             queue.recount();
@@ -95,7 +95,7 @@ impl Hub {
         }
     }
 
-    fn reader(&self, id: SessionId, from: Place, next: Offset) -> Option<Reader> {
+    fn reader(&self, id: SessionId, from: Location, next: Offset) -> Option<Reader> {
         let session = &self.sessions[id];
         let start =
             session.queue.backlog.first_in(from.log).filter(|start| (from.offset..next).contains(start))?;
@@ -119,10 +119,10 @@ impl Hub {
         }
         self.tree.for_each_match(&message.topic, &mut |shape, subscribers| {
             let mut add = |id: &SessionId, reader: &Reader, options: &Options| {
-                let options = match (reader.start..reader.end).contains(&message.place.offset) {
+                let options = match (reader.start..reader.end).contains(&message.location.offset) {
                     true if reader.has_history => self.sessions[*id]
                         .subscription_for(shape, &message.topic)
-                        .and_then(|subscription| subscription.options_at(message.place)),
+                        .and_then(|subscription| subscription.options_at(message.location)),
                     is_wanted => is_wanted.then_some(*options),
                 };
                 matches.extend(options.map(|options| (*id, options)));

@@ -33,7 +33,7 @@ impl Hub {
             Session::bytes(key, it.will.as_deref()) + if it.link.is_some() { connection_bytes } else { 0 }
         });
         let more = (Session::bytes(key, will.as_deref()) + connection_bytes).saturating_sub(freed);
-        if more > 0 && !self.memory.has_room(Use::Clients, more) {
+        if more > 0 && !self.memory.has_space(Use::Clients, more) {
             return None;
         }
         if let Some((id, old)) =

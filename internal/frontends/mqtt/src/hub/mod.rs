@@ -63,7 +63,7 @@ use crate::{
     backlog::Positions,
     events::Event,
     memory::{Charge, Memory, Use},
-    record::Place,
+    record::Location,
 };
 
 /// The state of the MQTT server.
@@ -167,7 +167,7 @@ impl Hub {
 
     /// The follower's position in all logs.
     pub(crate) fn current_positions(&self) -> Positions {
-        self.positions.iter().map(|(log, position)| Place { log: *log, offset: position.next }).collect()
+        self.positions.iter().map(|(log, position)| Location { log: *log, offset: position.next }).collect()
     }
 
     /// The sessions of clients, whether they are parked or not.

@@ -1,6 +1,6 @@
 //! New retained messages until the index has them, and the scans that give old ones to new subscriptions.
 //!
-//! A scan has its place in the order of the logs. The session first gets the messages from before the subscription, then the
+//! A scan has its location in the order of the logs. The session first gets the messages from before the subscription, then the
 //! retained ones, and only then the later messages. So a retained message never follows a newer one.
 
 use std::{
@@ -19,7 +19,7 @@ use crate::{
     index::ScanPage,
     journal::format,
     memory::{Charge, Counted, Memory, Use},
-    record::{Message, Place},
+    record::{Location, Message},
 };
 
 /// The memory of a change, and of a topic in an entry, besides their bytes.
@@ -76,7 +76,7 @@ impl NewRetained {
     pub(super) fn put(&mut self, message: &Message) {
         if let Some(replayed) = &mut self.replayed {
             let (hash, this) =
-                (replayed.hasher().hash_one(&message.topic), (message.place.log, message.time));
+                (replayed.hasher().hash_one(&message.topic), (message.location.log, message.time));
             let last = replayed.entry(hash).or_insert(this);
             if last.0 != this.0 && last.1 > this.1 {
                 return;
@@ -125,13 +125,13 @@ impl Session {
         self.scans.as_ref()?.filters.front().map(|(_, began)| &***began)
     }
 
-    pub(super) fn comes_after_scan(&self, place: Place) -> bool {
-        self.scan_began().is_some_and(|began| began.precede(place))
+    pub(super) fn comes_after_scan(&self, location: Location) -> bool {
+        self.scan_began().is_some_and(|began| began.precede(location))
     }
 
     /// Whether an entry must wait for a scan. Such entries are the last ones of the queue.
     pub(super) fn holds_back(&self, entry: &Entry) -> bool {
-        self.comes_after_scan(entry.place)
+        self.comes_after_scan(entry.location)
             && entry.stage == Stage::Publish
             && entry.id == 0
             && entry.group.is_none()
@@ -170,7 +170,7 @@ impl Session {
 impl Hub {
     /// The follower's position, for the scans of one SUBSCRIBE.
     pub(crate) fn share_positions(&self, positions: Positions) -> SharedPositions {
-        self.memory.share(Use::Clients, TOPIC_BYTES + size_of_val(positions.places()), positions)
+        self.memory.share(Use::Clients, TOPIC_BYTES + size_of_val(positions.locations()), positions)
     }
 
     /// Begins to give a subscription its retained messages.
@@ -184,7 +184,7 @@ impl Hub {
         let began = match filters.back() {
             Some((_, last)) if ***last == ***began => last.clone(),
             // This frees the earlier positions. A retained message may then follow a newer one, but none is lost.
-            Some(_) if !self.memory.has_room(Use::Clients, 0) => {
+            Some(_) if !self.memory.has_space(Use::Clients, 0) => {
                 filters.iter_mut().for_each(|(_, earlier)| *earlier = began.clone());
                 began.clone()
             }
@@ -230,13 +230,15 @@ impl Hub {
             let Some(at) = session.find(filter).ok().filter(|_| is_next) else { break };
             let mut ready = session.ready();
             for message in page.messages.into_iter().filter(|message| !message.has_expired(&self.clock)) {
-                let (place, qos) = (message.place, message.qos.min(session.subscriptions[at].options.qos));
-                let is_queued =
-                    || qos != QoS::AtMostOnce || session.queue.entries.iter().any(|it| it.place == place);
+                let (location, qos) =
+                    (message.location, message.qos.min(session.subscriptions[at].options.qos));
+                let is_queued = || {
+                    qos != QoS::AtMostOnce || session.queue.entries.iter().any(|it| it.location == location)
+                };
                 // A message that came after the subscription reaches it like any other.
-                if !(began.precede(place) && is_queued()) {
+                if !(began.precede(location) && is_queued()) {
                     let topic = Some(share_topic(&message.topic, &self.memory));
-                    let entry = Entry::new(place, Some(message.share(&self.memory)), qos, true);
+                    let entry = Entry::new(location, Some(message.share(&self.memory)), qos, true);
                     session.queue.insert(ready, Entry { topic, stage: Stage::PublishRetained, ..entry });
                     ready += 1;
                 }

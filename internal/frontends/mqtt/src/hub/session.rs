@@ -14,7 +14,7 @@ use super::{Entry, Queue, Receipts, Subscription, retained::Scans};
 use crate::{
     commit::Commit,
     memory::{Charge, Memory, Use},
-    record::Place,
+    record::Location,
 };
 
 /// The memory of a session in the hub's tables, besides its own.
@@ -58,7 +58,7 @@ pub(crate) struct Session {
     pub(super) kept: Vec<(Arc<str>, Entry)>,
     /// The entries that its groups took back when its connection ended, with their packet ids. If no other member takes them,
     /// the client gets them again under those ids.
-    pub(crate) returned: Box<[(Place, u16)]>,
+    pub(crate) returned: Box<[(Location, u16)]>,
     /// The members of a shared subscription that are in memory. The first one has the next turn.
     pub(crate) members: VecDeque<SessionId>,
     pub(super) parked_members: u32,

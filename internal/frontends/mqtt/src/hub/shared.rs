@@ -7,7 +7,7 @@ use ottla_lean::LeanSort;
 use ottla_mqtt_protocol::{Options, QoS, RetainHandling};
 
 use super::{Entry, Hub, Session, SessionId, Subscription};
-use crate::record::Place;
+use crate::record::Location;
 
 /// The options of a group. Those of each member apply when it borrows.
 const GROUP_OPTIONS: Options = Options {
@@ -48,9 +48,9 @@ impl Hub {
         // The client has the others already, and may still acknowledge them.
         let (key, session) = (self.sessions[group].key.clone(), &mut self.sessions[member]);
         let entries = &mut session.queue.entries;
-        session
-            .kept
-            .retain(|(_, kept)| entries.iter().any(|entry| (entry.id, entry.place) == (kept.id, kept.place)));
+        session.kept.retain(|(_, kept)| {
+            entries.iter().any(|entry| (entry.id, entry.location) == (kept.id, kept.location))
+        });
         for entry in entries.iter_mut().filter(|entry| entry.group == Some(group)) {
             entry.group = None;
             session.kept.push((key.clone(), entry.clone()));
@@ -73,10 +73,10 @@ impl Hub {
                 .queue
                 .entries
                 .iter()
-                .any(|it| (it.id, it.place) == (kept.id, kept.place));
+                .any(|it| (it.id, it.location) == (kept.id, kept.location));
             if let Some(group) = self.sessions.find(&key).filter(|_| is_open) {
                 let (queue, (qos, retain)) = (&mut self.sessions[group].queue, kept.original);
-                queue.entries.push_front(Entry::new(kept.place, None, qos, retain));
+                queue.entries.push_front(Entry::new(kept.location, None, qos, retain));
                 queue.recount();
                 self.save_soon(group);
                 self.announce(group);
@@ -88,9 +88,9 @@ impl Hub {
     pub(super) fn reclaim_returned(&mut self, member: SessionId) {
         let returned = std::mem::take(&mut self.sessions[member].returned);
         let groups = Vec::from_iter(self.sessions[member].groups().filter(|_| !returned.is_empty()));
-        for (place, id) in returned {
+        for (location, id) in returned {
             let position = |group: &SessionId| {
-                self.sessions[*group].queue.entries.iter().position(|it| it.place == place)
+                self.sessions[*group].queue.entries.iter().position(|it| it.location == location)
             };
             let Some((group, at)) = groups.iter().find_map(|group| Some((*group, position(group)?))) else {
                 continue;
@@ -190,16 +190,16 @@ impl Hub {
         let entries =
             self.sessions[group].members.iter().flat_map(|member| &self.sessions[*member].queue.entries);
         let mut lent = Vec::from_iter(entries.filter(|entry| entry.group == Some(group)));
-        lent.lean_sort_by_key(|entry| entry.place);
+        lent.lean_sort_by_key(|entry| entry.location);
         lent
     }
 
-    /// Moves the next entry of a group to a member, if that has room.
+    /// Moves the next entry of a group to a member, if that has space.
     fn lend(&mut self, group: SessionId, member: SessionId) -> bool {
         let session = &self.sessions[member];
-        let has_room = session.link.as_ref().is_some_and(|link| session.queue.entries.len() < link.window)
+        let has_space = session.link.as_ref().is_some_and(|link| session.queue.entries.len() < link.window)
             && session.scans.is_none();
-        let Some(at) = has_room.then(|| session.find(&self.sessions[group].key).ok()).flatten() else {
+        let Some(at) = has_space.then(|| session.find(&self.sessions[group].key).ok()).flatten() else {
             return false;
         };
         let options = session.subscriptions[at].options;
@@ -217,8 +217,8 @@ impl Hub {
 
 impl Session {
     /// The entries of its groups that it has been sent, with their packet ids.
-    pub(crate) fn borrowed_ids(&self) -> impl Iterator<Item = (Place, u16)> {
+    pub(crate) fn borrowed_ids(&self) -> impl Iterator<Item = (Location, u16)> {
         let sent = self.queue.entries.iter().take_while(|entry| entry.id != 0);
-        sent.filter(|entry| entry.group.is_some()).map(|entry| (entry.place, entry.id))
+        sent.filter(|entry| entry.group.is_some()).map(|entry| (entry.location, entry.id))
     }
 }

@@ -15,7 +15,7 @@ use crate::{
 /// A scan steps over this many names before it seeks. A seek costs about as much.
 const STEPS_BEFORE_SEEK: usize = 4;
 
-/// The room that remains in a page.
+/// The space that remains in a page.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScanLimits {
     pub(crate) messages: usize,
@@ -134,14 +134,14 @@ mod tests {
     use ottla_mqtt_protocol::QoS;
 
     use super::*;
-    use crate::record::Place;
+    use crate::record::Location;
 
     fn database(topics: &[String]) -> Database {
         let dir = tempfile::tempdir().unwrap();
         let mut db = Database::create(&dir.path().join("index")).unwrap();
         for topic in topics {
             let value =
-                format::encode_retained(&Message::retained(Place::NONE, topic, QoS::AtMostOnce, b"x"));
+                format::encode_retained(&Message::retained(Location::NONE, topic, QoS::AtMostOnce, b"x"));
             db.put_all([(&[RETAINED, topic].concat(), &Some(value))]).unwrap();
         }
         db.finish_loading().unwrap();

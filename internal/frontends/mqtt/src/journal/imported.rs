@@ -1,4 +1,4 @@
-//! An import into a cluster gives the logs new ids, but the places in the journal have the old ones. So the import adds a record
+//! An import into a cluster gives the logs new ids, but the locations in the journal have the old ones. So the import adds a record
 //! with both, and the server goes on using the old ids.
 
 use std::{error::Error, sync::Arc};
@@ -17,7 +17,7 @@ const CREATED_LATER: u64 = 1 << 62;
 pub(crate) struct LogIds(pub(super) Arc<SortedMap<LogId, LogId>>);
 
 impl LogIds {
-    /// The id that places have for this log of the storage.
+    /// The id that locations have for this log of the storage.
     pub(crate) fn of(&self, log: LogId) -> LogId {
         if self.0.is_empty() {
             log

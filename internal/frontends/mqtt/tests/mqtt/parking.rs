@@ -138,7 +138,7 @@ fn a_power_cut_at_any_step_loses_no_message_of_an_absent_session() {
 fn abandoned_sessions_take_no_memory_and_lock_nobody_out() {
     let dir = tempfile::tempdir().unwrap();
     let mut broker = TestBroker::in_directory_with(dir.path(), &setup(&["memory.budget=32MiB"]));
-    // In memory, these would take more than twice the room for clients.
+    // In memory, these would take more than twice the space for clients.
     for device in 0..120 {
         let filters = Vec::from_iter((0..100).map(|number| format!("devices/{device}/{number}/a/b/c")));
         leave_subscribed(&broker, &device.to_string(), &Vec::from_iter(filters.iter().map(|it| &**it)));

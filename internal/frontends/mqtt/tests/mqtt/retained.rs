@@ -101,7 +101,7 @@ fn a_retained_message_expires() {
 }
 
 #[test]
-fn a_stalled_subscriber_does_not_use_up_the_room_for_retained_messages() {
+fn a_stalled_subscriber_does_not_use_up_the_space_for_retained_messages() {
     let broker = start(&setup(&["memory.budget=32MiB"]));
     let mut stalled = Client::connect(
         broker.mqtt_address(),

@@ -62,13 +62,13 @@ struct Pair<'a> {
 
 /// A condition holds if one of its candidates is compatible. A pair is compatible if all its conditions hold.
 struct Condition<'a> {
-    place: Place<'a>,
+    location: Location<'a>,
     candidates_left: usize,
     cause: Cause<'a>,
 }
 
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct Location<'a> {
     pair: usize,
     field: Option<&'a str>,
     /// The number of arrays and maps between the field and the type.
@@ -99,33 +99,35 @@ impl<'a> Pair<'a> {
 
 impl<'a> Comparison<'a> {
     fn compare_pair(&mut self, pair: usize) -> Result<(), TooCostly> {
-        let place = Place { pair, field: None, nesting: 0 };
+        let location = Location { pair, field: None, nesting: 0 };
         match (self.pairs[pair].reader, self.pairs[pair].writer) {
             (&Type::Fixed(read, _), &Type::Fixed(written, _)) if read != written => {
-                self.conflict(place, Conflict::Size { read, written })?;
+                self.conflict(location, Conflict::Size { read, written })?;
             }
             (Type::Fixed(..) | Type::Enum { has_default: true, .. }, _) => {}
             (Type::Enum { symbols: known, .. }, Type::Enum { symbols, .. }) => {
                 self.steps.take(symbols.list.len() as u64)?;
                 for symbol in symbols.list.iter().filter(|it| known.position(it).is_none()) {
-                    self.conflict(place, Conflict::Symbol(symbol))?;
+                    self.conflict(location, Conflict::Symbol(symbol))?;
                 }
             }
             (Type::Record(names, fields), Type::Record(written_names, written)) => {
                 for (name, field) in names.list.iter().zip(fields) {
                     self.steps.take(1 + field.aliases.len() as u64)?;
-                    let place = Place { field: Some(name), ..place };
+                    let location = Location { field: Some(name), ..location };
                     let mut found =
                         field.aliases.iter().chain([name]).filter_map(|it| written_names.position(it));
                     match (found.next(), found.next()) {
-                        (Some(at), None) => self.compare_types(place, &field.of, &written[at].of)?,
-                        (Some(_), Some(_)) => self.conflict(place, Conflict::SeveralFields)?,
-                        (None, _) if field.default.is_none() => self.conflict(place, Conflict::NoDefault)?,
+                        (Some(at), None) => self.compare_types(location, &field.of, &written[at].of)?,
+                        (Some(_), Some(_)) => self.conflict(location, Conflict::SeveralFields)?,
+                        (None, _) if field.default.is_none() => {
+                            self.conflict(location, Conflict::NoDefault)?
+                        }
                         (None, _) => {}
                     }
                 }
             }
-            (read, written) => self.compare_types(place, read, written)?,
+            (read, written) => self.compare_types(location, read, written)?,
         }
         Ok(())
     }
@@ -133,7 +135,7 @@ impl<'a> Comparison<'a> {
     /// Each branch of the writer needs a branch of the reader.
     fn compare_types(
         &mut self,
-        place: Place<'a>,
+        location: Location<'a>,
         read: &'a Type,
         written: &'a Type,
     ) -> Result<(), TooCostly> {
@@ -154,16 +156,20 @@ impl<'a> Comparison<'a> {
                 let (kind, name) = (named.of.kind(), named.name.as_str());
                 let found = [by_name.get(&(kind, split_name(name).1)), by_alias.get(&(kind, name))];
                 let candidates: Vec<_> = found.into_iter().flatten().flatten().copied().collect();
-                self.require_one(place, &candidates, index, Conflict::Type { read, written })?;
+                self.require_one(location, &candidates, index, Conflict::Type { read, written })?;
                 continue;
             }
             // A union has at most ten branches without a name, so this search is not quadratic.
             match (read.branches().iter().find(|it| accepts(it, written)), written) {
                 (Some(Type::Array(read) | Type::Map(read)), Type::Array(written) | Type::Map(written)) => {
-                    self.compare_types(Place { nesting: place.nesting + 1, ..place }, read, written)?;
+                    self.compare_types(
+                        Location { nesting: location.nesting + 1, ..location },
+                        read,
+                        written,
+                    )?;
                 }
                 (Some(_), _) => {}
-                (None, _) => self.conflict(place, Conflict::Type { read, written })?,
+                (None, _) => self.conflict(location, Conflict::Type { read, written })?,
             }
         }
         Ok(())
@@ -171,7 +177,7 @@ impl<'a> Comparison<'a> {
 
     fn require_one(
         &mut self,
-        place: Place<'a>,
+        location: Location<'a>,
         candidates: &[usize],
         written: usize,
         if_none: Conflict<'a>,
@@ -189,24 +195,24 @@ impl<'a> Comparison<'a> {
                 cause = Cause::Pair(pair);
             }
         }
-        self.conditions.push(Condition { place, candidates_left: candidates.len(), cause });
+        self.conditions.push(Condition { location, candidates_left: candidates.len(), cause });
         self.steps.take(STORING_STEPS)
     }
 
-    fn conflict(&mut self, place: Place<'a>, conflict: Conflict<'a>) -> Result<(), TooCostly> {
-        self.conditions.push(Condition { place, candidates_left: 0, cause: Cause::Conflict(conflict) });
+    fn conflict(&mut self, location: Location<'a>, conflict: Conflict<'a>) -> Result<(), TooCostly> {
+        self.conditions.push(Condition { location, candidates_left: 0, cause: Cause::Conflict(conflict) });
         self.steps.take(STORING_STEPS)
     }
 
     fn spread_failures(&mut self) {
         let mut failed: Vec<_> =
-            self.conditions.iter().filter(|it| it.candidates_left == 0).map(|it| it.place.pair).collect();
+            self.conditions.iter().filter(|it| it.candidates_left == 0).map(|it| it.location.pair).collect();
         while let Some(pair) = failed.pop() {
             for dependent in mem::take(&mut self.pairs[pair].dependents) {
                 let condition = &mut self.conditions[dependent];
                 condition.candidates_left -= 1;
                 if condition.candidates_left == 0 {
-                    failed.push(condition.place.pair);
+                    failed.push(condition.location.pair);
                 }
             }
         }
@@ -217,17 +223,17 @@ impl<'a> Comparison<'a> {
         let (mut differences, mut queue) = (Vec::new(), VecDeque::from([0]));
         let mut origins = vec![None; self.pairs.len()];
         while let Some(pair) = queue.pop_front() {
-            let start = self.conditions.partition_point(|it| it.place.pair < pair);
-            let conditions = self.conditions[start..].iter().take_while(|it| it.place.pair == pair);
-            for &Condition { place, cause, .. } in conditions.filter(|it| it.candidates_left == 0) {
+            let start = self.conditions.partition_point(|it| it.location.pair < pair);
+            let conditions = self.conditions[start..].iter().take_while(|it| it.location.pair == pair);
+            for &Condition { location, cause, .. } in conditions.filter(|it| it.candidates_left == 0) {
                 match cause {
                     Cause::Pair(inner) if origins[inner].is_none() => {
-                        origins[inner] = Some(place);
+                        origins[inner] = Some(location);
                         queue.push_back(inner);
                     }
                     Cause::Conflict(conflict) if differences.len() < DIFFERENCES_MAX => {
                         differences.push(Difference {
-                            path: self.path(place, &origins),
+                            path: self.path(location, &origins),
                             reason: self.reason(conflict),
                         });
                     }
@@ -239,12 +245,13 @@ impl<'a> Comparison<'a> {
     }
 
     /// A path begins with the outermost named type.
-    fn path(&self, place: Place<'_>, origins: &[Option<Place<'_>>]) -> String {
+    fn path(&self, location: Location<'_>, origins: &[Option<Location<'_>>]) -> String {
         let (mut path, mut outermost) = (Path::default(), 0);
-        for place in std::iter::successors(Some(place), |it| origins[it.pair]).filter(|it| it.pair != 0) {
-            (0..place.nesting).for_each(|_| path.prepend("[]"));
-            place.field.into_iter().for_each(|it| path.prepend(it));
-            outermost = place.pair;
+        for location in std::iter::successors(Some(location), |it| origins[it.pair]).filter(|it| it.pair != 0)
+        {
+            (0..location.nesting).for_each(|_| path.prepend("[]"));
+            location.field.into_iter().for_each(|it| path.prepend(it));
+            outermost = location.pair;
         }
         let named = self.reader.named.iter().find(|it| std::ptr::eq(&it.of, self.pairs[outermost].reader));
         path.prepend(named.map_or("schema", |it| split_name(&it.name).1));

@@ -32,11 +32,11 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// `has_room` tells whether the schema may spend more effort on patterns.
-    pub fn new(source: &str, has_room: bool) -> Result<Self, String> {
+    /// `has_space` tells whether the schema may spend more effort on patterns.
+    pub fn new(source: &str, has_space: bool) -> Result<Self, String> {
         let unchecked =
             Self { source: source.into(), effort: 0, regex: None, alphabet: Alphabet::default(), width: 0 };
-        if !has_room || source.len() > SOURCE_BYTES_MAX {
+        if !has_space || source.len() > SOURCE_BYTES_MAX {
             return Ok(unchecked);
         }
         let translated = translate(source);

@@ -4,7 +4,7 @@ use prost::Message as _;
 use prost_types::{FileDescriptorProto, UninterpretedOption};
 
 use super::{
-    options::{Options, Place},
+    options::{OptionTarget, Options},
     schema::Schema,
     wire::{Budget, Entries, Entry, Value},
 };
@@ -21,56 +21,56 @@ const DECLARATION_STEPS: usize = 256;
 
 /// The encoded options of each declaration become the string of an uninterpreted option that has no name.
 pub(super) fn read(bytes: &[u8]) -> Result<FileDescriptorProto, Invalid> {
-    let keep = |_: Place, _: &str, bytes: &[u8]| {
+    let keep = |_: OptionTarget, _: &str, bytes: &[u8]| {
         let option = UninterpretedOption { string_value: Some(bytes.into()), ..Default::default() };
         let mut out = bytes.to_vec();
         Value::Bytes(&option.encode_to_vec()).write(UNINTERPRETED, &mut out);
         Ok(out)
     };
-    let bytes = rewrite(bytes, Place::File, "", &keep, &mut Budget::new(), 0)?;
+    let bytes = rewrite(bytes, OptionTarget::File, "", &keep, &mut Budget::new(), 0)?;
     FileDescriptorProto::decode(&bytes[..]).map_err(|error| error.to_string().into())
 }
 
 /// Encodes a file that was parsed from text. Options without a known declaration are left out.
 pub(super) fn write(schema: &Schema, file: &FileDescriptorProto) -> Result<Vec<u8>, Invalid> {
-    let interpret = |place: Place, scope: &str, bytes: &[u8]| {
+    let interpret = |option_target: OptionTarget, scope: &str, bytes: &[u8]| {
         let mut out = Vec::new();
         for entry in
             Entries::read(&[Entry::of(Value::Bytes(bytes))], &mut Budget::new())?.by_field().flatten()
         {
             if let (UNINTERPRETED, Value::Bytes(bytes)) = (entry.number, entry.value) {
                 let option = UninterpretedOption::decode(bytes).map_err(|error| error.to_string())?;
-                out.extend(Options { schema, scope }.encode(place, &option).unwrap_or_default());
+                out.extend(Options { schema, scope }.encode(option_target, &option).unwrap_or_default());
             } else {
                 entry.value.write(entry.number, &mut out);
             }
         }
         Ok(out)
     };
-    rewrite(&file.encode_to_vec(), Place::File, "", &interpret, &mut Budget::new(), 0)
+    rewrite(&file.encode_to_vec(), OptionTarget::File, "", &interpret, &mut Budget::new(), 0)
 }
 
 /// Takes the kind of a declaration, its scope and its encoded options.
-type Change<'a> = &'a dyn Fn(Place, &str, &[u8]) -> Result<Vec<u8>, Invalid>;
+type Change<'a> = &'a dyn Fn(OptionTarget, &str, &[u8]) -> Result<Vec<u8>, Invalid>;
 
 /// Copies a declaration, and changes all options in it. The numbers are those of `descriptor.proto`.
 fn rewrite(
     bytes: &[u8],
-    place: Place,
+    option_target: OptionTarget,
     scope: &str,
     change: Change<'_>,
     budget: &mut Budget,
     depth: usize,
 ) -> Result<Vec<u8>, Invalid> {
-    use Place::*;
+    use OptionTarget::*;
     budget.spend(DECLARATION_STEPS)?;
     let entries = Entries::read(&[Entry::of(Value::Bytes(bytes))], budget)?;
-    let scope = match place {
+    let scope = match option_target {
         File => full_name("", utf8(entries.bytes(2)?)?)?,
         Message => full_name(scope, utf8(entries.bytes(1)?)?)?,
         _ => scope.into(),
     };
-    let (options, children): (u32, &[_]) = match place {
+    let (options, children): (u32, &[_]) = match option_target {
         File => (8, &[(4, Message), (5, Enum), (6, Service), (7, Field)]),
         Message => (7, &[(2, Field), (3, Message), (4, Enum), (5, ExtensionRange), (6, Field), (8, Oneof)]),
         Enum => (3, &[(2, EnumValue)]),
@@ -86,7 +86,7 @@ fn rewrite(
             (Value::Bytes(bytes), Some(child)) => {
                 Some(rewrite(bytes, child.1, &scope, change, budget, deeper(depth)?)?)
             }
-            (Value::Bytes(bytes), None) if number == options => Some(change(place, &scope, bytes)?),
+            (Value::Bytes(bytes), None) if number == options => Some(change(option_target, &scope, bytes)?),
             _ => None,
         };
         changed.as_deref().map_or(value, Value::Bytes).write(number, &mut out);

@@ -36,7 +36,7 @@ pub(super) use written;
 
 /// The kinds of declarations. `google.protobuf` has a message of options for each, such as `FileOptions`.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Place {
+pub(super) enum OptionTarget {
     File,
     Message,
     Field,
@@ -54,18 +54,22 @@ pub(super) struct Options<'a> {
 }
 
 impl Options<'_> {
-    pub fn encode(&self, place: Place, option: &UninterpretedOption) -> Option<Vec<u8>> {
+    pub fn encode(&self, option_target: OptionTarget, option: &UninterpretedOption) -> Option<Vec<u8>> {
         if option.name.is_empty() {
             return option.string_value.clone();
         }
-        self.encode_path(self.declaration(place)?, &option.name, &mut Tokens(&literal(option)), 0)
+        self.encode_path(self.declaration(option_target)?, &option.name, &mut Tokens(&literal(option)), 0)
     }
 
     /// Returns `name = value` for each option.
-    pub fn print(&self, place: Place, options: &[UninterpretedOption]) -> Result<Vec<String>, Invalid> {
+    pub fn print(
+        &self,
+        option_target: OptionTarget,
+        options: &[UninterpretedOption],
+    ) -> Result<Vec<String>, Invalid> {
         let (mut bytes, mut printed) = (Vec::new(), Vec::new());
         for option in options {
-            if let Some(encoded) = self.encode(place, option) {
+            if let Some(encoded) = self.encode(option_target, option) {
                 bytes.extend(encoded);
                 continue;
             }
@@ -79,7 +83,7 @@ impl Options<'_> {
             ));
         }
         if !bytes.is_empty()
-            && let Some(message) = self.declaration(place)
+            && let Some(message) = self.declaration(option_target)
         {
             printed.extend(self.print_fields(
                 message,
@@ -91,8 +95,8 @@ impl Options<'_> {
         Ok(printed)
     }
 
-    fn declaration(&self, place: Place) -> Option<&Message> {
-        self.schema.message(&format!("google.protobuf.{place:?}Options"))
+    fn declaration(&self, option_target: OptionTarget) -> Option<&Message> {
+        self.schema.message(&format!("google.protobuf.{option_target:?}Options"))
     }
 
     fn field<'a>(&'a self, message: &'a Message, name: &str, is_extension: bool) -> Option<&'a Field> {

@@ -16,7 +16,7 @@ use prost_types::{
 
 use super::{
     check::NUMBER_MAX,
-    options::{Options, Place, quote, written},
+    options::{OptionTarget, Options, quote, written},
     schema::{Schema, camel_case, is_map_entry, keyword, oneof_index},
 };
 use crate::{SCHEMA_BYTES_MAX, error::Invalid, format::full_name};
@@ -80,7 +80,7 @@ impl Printer<'_> {
             )
         };
         self.lines((0..).zip(&file.dependency).map(import).collect())?;
-        self.options(Place::File, written!(file))?;
+        self.options(OptionTarget::File, written!(file))?;
         let nested = self.nested(&file.message_type, &[], &file.extension);
         self.declarations(nested, &file.extension, &file.enum_type)?;
         file.service.iter().try_for_each(|it| self.service(it))
@@ -89,12 +89,12 @@ impl Printer<'_> {
     fn message(&mut self, head: &str, message: &DescriptorProto) -> Printed {
         let outer = self.scope.len();
         self.scope = full_name(&self.scope, message.name())?;
-        self.open(head, Place::Message, written!(message))?;
+        self.open(head, OptionTarget::Message, written!(message))?;
         let ranges =
             message.reserved_range.iter().map(|it| range(it.start(), it.end().saturating_sub(1), NUMBER_MAX));
         self.reserved(ranges.collect(), &message.reserved_name)?;
         for it in &message.extension_range {
-            let options = self.brackets(Vec::new(), Place::ExtensionRange, written!(it))?;
+            let options = self.brackets(Vec::new(), OptionTarget::ExtensionRange, written!(it))?;
             // The parser takes no options after a single number.
             let last =
                 if it.end() > NUMBER_MAX { "max".into() } else { it.end().saturating_sub(1).to_string() };
@@ -117,7 +117,7 @@ impl Printer<'_> {
             let oneof =
                 message.oneof_decl.get(index as usize).ok_or("a field is in a oneof that does not exist")?;
             members.iter().try_for_each(|it| self.messages_before(it, &mut nested))?;
-            self.open(&format!("oneof {}", oneof.name()), Place::Oneof, written!(oneof))?;
+            self.open(&format!("oneof {}", oneof.name()), OptionTarget::Oneof, written!(oneof))?;
             members.iter().try_for_each(|it| self.field(it, &nested))?;
             self.close()?;
         }
@@ -173,7 +173,7 @@ impl Printer<'_> {
     ) -> Printed {
         for field in extensions {
             self.messages_before(field, &mut nested)?;
-            self.open(&format!("extend {}", field.extendee()), Place::Field, &[])?;
+            self.open(&format!("extend {}", field.extendee()), OptionTarget::Field, &[])?;
             self.field(field, &nested)?;
             self.close()?;
         }
@@ -189,7 +189,7 @@ impl Printer<'_> {
         if field.json_name() != camel_case(name) {
             options.push(format!("json_name = {}", quote(field.json_name().as_bytes())));
         }
-        let options = self.brackets(options, Place::Field, written!(field))?;
+        let options = self.brackets(options, OptionTarget::Field, written!(field))?;
         let label = match field.label() {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
@@ -213,7 +213,7 @@ impl Printer<'_> {
     }
 
     fn enumeration(&mut self, enumeration: &EnumDescriptorProto) -> Printed {
-        self.open(&format!("enum {}", enumeration.name()), Place::Enum, written!(enumeration))?;
+        self.open(&format!("enum {}", enumeration.name()), OptionTarget::Enum, written!(enumeration))?;
         let ranges = enumeration.reserved_range.iter().map(|it| range(it.start(), it.end(), i32::MAX));
         self.reserved(ranges.collect(), &enumeration.reserved_name)?;
         let mut values: Vec<_> = enumeration.value.iter().collect();
@@ -224,14 +224,14 @@ impl Printer<'_> {
             others.lean_sort_by_key(|it| it.number());
         }
         for value in values {
-            let options = self.brackets(Vec::new(), Place::EnumValue, written!(value))?;
+            let options = self.brackets(Vec::new(), OptionTarget::EnumValue, written!(value))?;
             self.line(&format!("{} = {}{options};", value.name(), value.number()))?;
         }
         self.close()
     }
 
     fn service(&mut self, service: &ServiceDescriptorProto) -> Printed {
-        self.open(&format!("service {}", service.name()), Place::Service, written!(service))?;
+        self.open(&format!("service {}", service.name()), OptionTarget::Service, written!(service))?;
         for it in &service.method {
             let [input, output] =
                 [it.client_streaming(), it.server_streaming()].map(|it| if it { "stream " } else { "" });
@@ -241,7 +241,7 @@ impl Printer<'_> {
                 it.input_type(),
                 it.output_type()
             );
-            self.open(&head, Place::Method, written!(it))?;
+            self.open(&head, OptionTarget::Method, written!(it))?;
             self.close()?;
         }
         self.close()
@@ -252,28 +252,28 @@ impl Printer<'_> {
         self.lines(items.map(|it| format!("reserved {it};")).collect())
     }
 
-    fn options(&mut self, place: Place, options: &[UninterpretedOption]) -> Printed {
-        let options = Options { schema: self.schema, scope: &self.scope }.print(place, options)?;
+    fn options(&mut self, option_target: OptionTarget, options: &[UninterpretedOption]) -> Printed {
+        let options = Options { schema: self.schema, scope: &self.scope }.print(option_target, options)?;
         options.iter().try_for_each(|it| self.line(&format!("option {it};")))
     }
 
     fn brackets(
         &self,
         mut items: Vec<String>,
-        place: Place,
+        option_target: OptionTarget,
         options: &[UninterpretedOption],
     ) -> Result<String, Invalid> {
-        items.extend(Options { schema: self.schema, scope: &self.scope }.print(place, options)?);
+        items.extend(Options { schema: self.schema, scope: &self.scope }.print(option_target, options)?);
         Ok(if items.is_empty() { String::new() } else { format!(" [{}]", items.join(", ")) })
     }
 
-    fn open(&mut self, head: &str, place: Place, options: &[UninterpretedOption]) -> Printed {
+    fn open(&mut self, head: &str, option_target: OptionTarget, options: &[UninterpretedOption]) -> Printed {
         if self.depth == 0 {
             self.text.push('\n');
         }
         self.line(&format!("{head} {{"))?;
         self.depth += 1;
-        self.options(place, options)
+        self.options(option_target, options)
     }
 
     fn close(&mut self) -> Printed {

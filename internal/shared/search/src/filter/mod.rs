@@ -16,7 +16,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use jmespath::{Context, Rcvar, Runtime, Variable, ast::Ast, interpret};
 
-use crate::{Headers, Host, Place, Record, looks_like_json, without_mark};
+use crate::{Headers, Host, Record, Scope, looks_like_json, without_mark};
 
 /// The most memory that a value and an object take in a tree, with the lists that an evaluation makes of them.
 const VALUE_BYTES: usize = 224;
@@ -82,7 +82,7 @@ impl Filter {
     }
 }
 
-/// Builds the fields of one record. Each method returns `None` if there is no room.
+/// Builds the fields of one record. Each method returns `None` if there is no space.
 struct Tree<'a, H> {
     host: &'a mut H,
     bytes: usize,
@@ -93,13 +93,13 @@ impl<H: Host> Tree<'_, H> {
     fn field<'a>(&mut self, field: Field, record: &Record<'a, impl Headers<'a>>) -> Option<Variable> {
         let number = |number: i64| Some(Variable::Number(number.into()));
         match field {
-            Field::Key => self.data(Place::Key, record.key),
-            Field::Value => self.data(Place::Value, record.value),
+            Field::Key => self.data(Scope::Key, record.key),
+            Field::Value => self.data(Scope::Value, record.value),
             Field::Headers => {
                 let mut headers = BTreeMap::new();
                 for (name, value) in record.headers.clone() {
                     self.take(VALUE_BYTES + name.len())?;
-                    headers.insert(name.into(), self.data(Place::Header, value)?.into());
+                    headers.insert(name.into(), self.data(Scope::Header, value)?.into());
                 }
                 Some(Variable::Object(headers))
             }
@@ -110,11 +110,11 @@ impl<H: Host> Tree<'_, H> {
     }
 
     /// Objects, arrays and strings of JSON are parsed. Anything else is a text.
-    fn data(&mut self, place: Place, bytes: Option<&[u8]>) -> Option<Variable> {
+    fn data(&mut self, scope: Scope, bytes: Option<&[u8]>) -> Option<Variable> {
         let Some(bytes) = bytes else { return Some(Variable::Null) };
-        let decoded = (place != Place::Header).then(|| self.host.decode(place, bytes)).flatten();
+        let decoded = (scope != Scope::Header).then(|| self.host.decode(scope, bytes)).flatten();
         let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
-        if let (Place::Value, Some(names)) = (place, self.members) {
+        if let (Scope::Value, Some(names)) = (scope, self.members) {
             self.take(bytes.len())?;
             let mut object = BTreeMap::new();
             let found = members::find(without_mark(bytes), names);
@@ -135,8 +135,8 @@ impl<H: Host> Tree<'_, H> {
             return Some(json);
         }
         // Many lines of logs start with a bracket too.
-        if let (Place::Value, [b'{', ..] | [b'[', b'{' | b'[' | b'"', ..]) =
-            (place, without_mark(bytes).trim_ascii_start())
+        if let (Scope::Value, [b'{', ..] | [b'[', b'{' | b'[' | b'"', ..]) =
+            (scope, without_mark(bytes).trim_ascii_start())
         {
             self.host.cannot_parse();
         }
@@ -153,7 +153,7 @@ impl<H: Host> Tree<'_, H> {
 
     fn take(&mut self, bytes: usize) -> Option<()> {
         self.bytes += bytes;
-        self.host.has_room(self.bytes).then_some(())
+        self.host.has_space(self.bytes).then_some(())
     }
 }
 

@@ -26,7 +26,7 @@ pub struct KeyMap {
     /// Keys that are not yet in their slots.
     queue: Vec<Slot>,
     /// How many more keys fit.
-    room: usize,
+    space: usize,
     /// One bit for each number: whether a later record has the same key. It saves hashing these keys again.
     /// It may end before the last number, if the offsets are sparse.
     replaced: Vec<u8>,
@@ -47,7 +47,7 @@ impl KeyMap {
             hasher: SipHasher13::new_with_key(secret),
             slots: vec![[0; 5]; slots],
             queue: Vec::with_capacity(QUEUE),
-            room: slots * LOAD / 100,
+            space: slots * LOAD / 100,
             replaced,
             first: None,
             start: offsets.start,
@@ -86,12 +86,12 @@ impl KeyMap {
     /// Adds the next record. It counts after [`flush`](Self::flush).
     fn insert(&mut self, key: &[u8], offset: Offset) {
         let number = u32::try_from(offset.0 - self.first.get_or_insert(offset).0 + 1).ok();
-        let Some(number) = number.filter(|_| offset < self.end && self.room > 0) else {
+        let Some(number) = number.filter(|_| offset < self.end && self.space > 0) else {
             self.end = self.end.min(offset);
             return;
         };
         self.queue.push(self.slot(key, number));
-        if self.queue.len() == QUEUE.min(self.room) {
+        if self.queue.len() == QUEUE.min(self.space) {
             self.flush();
         }
     }
@@ -103,7 +103,7 @@ impl KeyMap {
         for new in &self.queue {
             let at = self.find(new);
             match self.slots[at][4] as usize {
-                0 => self.room -= 1,
+                0 => self.space -= 1,
                 earlier if earlier / 8 < self.replaced.len() => {
                     self.replaced[earlier / 8] |= 1 << (earlier % 8)
                 }

@@ -6,7 +6,7 @@ use super::timeline::{JUMPS_MAX, Jump, StoredTime, TIME_MAX, Trust};
 
 /// The magic and the version.
 const HEAD: &[u8] = b"OTTLACLK\x01\0\0\0";
-/// The length is fixed and within one sector, so that overwriting needs no room and is not torn.
+/// The length is fixed and within one sector, so that overwriting needs no space and is not torn.
 pub const STORED_TIME_BYTES: usize = CONTENT_BYTES + 4;
 const CONTENT_BYTES: usize = HEAD.len() + 10 + JUMPS_MAX * 18;
 

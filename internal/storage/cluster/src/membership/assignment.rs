@@ -7,19 +7,19 @@ use ottla_storage::{Random, SHARDS, SeededRandom, Shard};
 
 /// The node for each shard. Each node gets the same number of shards, give or take one.
 ///
-/// Each shard prefers the nodes in an order of its own (rendezvous hashing), and goes to the first one with room. So few
+/// Each shard prefers the nodes in an order of its own (rendezvous hashing), and goes to the first one with space. So few
 /// shards move between the other nodes when one comes or goes. The result is empty without nodes.
 ///
 /// Brokers of version 0.2.0 compute the same, so the result must never change.
 pub(crate) fn assign(nodes: &[i32]) -> Vec<i32> {
     let share = |index| SHARDS / nodes.len() + usize::from(index < SHARDS % nodes.len());
-    let mut room: Vec<_> = nodes.iter().enumerate().map(|(index, node)| (*node, share(index))).collect();
+    let mut space: Vec<_> = nodes.iter().enumerate().map(|(index, node)| (*node, share(index))).collect();
     let choose = |shard: Shard| {
         let weight = |node: i32| {
             SeededRandom::new((u64::from(node.cast_unsigned()) << 16) | shard.index() as u64).next_u64()
         };
         let (node, left) =
-            room.iter_mut().filter(|(_, left)| *left > 0).max_by_key(|(node, _)| weight(*node))?;
+            space.iter_mut().filter(|(_, left)| *left > 0).max_by_key(|(node, _)| weight(*node))?;
         *left -= 1;
         Some(*node)
     };

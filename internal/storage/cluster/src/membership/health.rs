@@ -42,7 +42,7 @@ impl Health {
         loop {
             let has_doubts = timeout(TEST_INTERVAL, shared.bucket.doubts.notified()).await.is_ok();
             if shared.environment.database.is_full() {
-                self.await_room(shared).await;
+                self.await_space(shared).await;
                 failing_since = None;
             }
             let is_asked = others_are(shared, Condition::Failing) || others_are(shared, Condition::Withdrawn);
@@ -81,7 +81,7 @@ impl Health {
     }
 
     /// A full database fails for all brokers, so none withdraws.
-    async fn await_room(&self, shared: &Shared) {
+    async fn await_space(&self, shared: &Shared) {
         report(shared, Some("the disk of the database is full, so records are refused".into()));
         self.set(shared, Condition::Failing);
         while shared.environment.database.is_full() {

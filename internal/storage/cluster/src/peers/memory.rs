@@ -25,7 +25,7 @@ pub(super) enum Queue {
 pub(super) struct CallMemory(Arc<Mutex<SortedMap<Option<Queue>, usize>>>);
 
 /// The memory of one message, until this is dropped.
-pub(super) struct Room {
+pub(super) struct CallReservation {
     memory: CallMemory,
     queue: Option<Queue>,
     bytes: usize,
@@ -36,8 +36,8 @@ impl CallMemory {
         self.0.lock().values().sum()
     }
 
-    fn take(&self, queue: Queue, bytes: usize, limit: usize) -> Option<Room> {
-        // A stuck service leaves room for the others. Calls leave room for replies, whose work is done already.
+    fn take(&self, queue: Queue, bytes: usize, limit: usize) -> Option<CallReservation> {
+        // A stuck service leaves memory for the others. Calls leave memory for replies, whose work is done already.
         let (own_max, total_max) = match queue {
             Queue::UnsentCalls | Queue::Service(_) => (limit / 2, limit / 4 * 3),
             Queue::Answers => (limit, limit / 16 * 15),
@@ -51,11 +51,11 @@ impl CallMemory {
         }
         let queue = fits.then_some(queue);
         *queues.entry(queue).or_default() += bytes;
-        Some(Room { memory: self.clone(), queue, bytes })
+        Some(CallReservation { memory: self.clone(), queue, bytes })
     }
 }
 
-impl Drop for Room {
+impl Drop for CallReservation {
     fn drop(&mut self) {
         self.memory.0.lock().entry(self.queue).and_modify(|bytes| *bytes -= self.bytes);
     }
@@ -63,9 +63,9 @@ impl Drop for Room {
 
 impl Shared {
     /// Takes the memory for a message. `None` if its queue is full.
-    pub(super) fn room_in(&self, queue: Queue, bytes: usize) -> Option<Room> {
-        let room = self.peers.memory.take(queue, bytes, self.limits.calls)?;
+    pub(super) fn reservation_in(&self, queue: Queue, bytes: usize) -> Option<CallReservation> {
+        let reservation = self.peers.memory.take(queue, bytes, self.limits.calls)?;
         self.cache.set_call_bytes(self.peers.bytes());
-        Some(room)
+        Some(reservation)
     }
 }

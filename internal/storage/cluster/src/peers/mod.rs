@@ -19,7 +19,7 @@ use tokio::{
 };
 
 use self::{
-    memory::{CallMemory, Queue, Room},
+    memory::{CallMemory, CallReservation, Queue},
     message::{MESSAGE_BYTES, Message, MessageKind},
 };
 use crate::{
@@ -49,7 +49,7 @@ struct PeersState {
     last_number: u64,
     /// The calls of this broker that wait for answers, with their receivers.
     pending: SortedMap<u64, (IncarnationId, oneshot::Sender<Outcome>)>,
-    unsent: VecDeque<(IncarnationId, Message, Room)>,
+    unsent: VecDeque<(IncarnationId, Message, CallReservation)>,
     /// The brokers whose latest calls have timed out.
     silent: SortedMap<IncarnationId, Outage>,
 }
@@ -87,19 +87,19 @@ impl Shared {
         let call = Message { kind: MessageKind::Call(service as u8), number, body };
         let receiver = if call.body.len() > PEER_BYTES_MAX {
             Err("the call is too large")
-        } else if let Some(room) = self.room_in(Queue::UnsentCalls, call.memory()) {
-            state.receiver(node).map(|receiver| (receiver, room))
+        } else if let Some(reservation) = self.reservation_in(Queue::UnsentCalls, call.memory()) {
+            state.receiver(node).map(|receiver| (receiver, reservation))
         } else {
             Err("too many calls wait for the database")
         };
-        let (receiver, room) = match receiver {
+        let (receiver, reservation) = match receiver {
             Ok(found) => found,
             Err(why) => return Box::pin(ready(Err(PeerError::Unreachable(why.into())))),
         };
         let (sender, outcome) = oneshot::channel();
         state.last_number = number;
         state.pending.insert(number, (receiver, sender));
-        state.unsent.push_back((receiver, call, room));
+        state.unsent.push_back((receiver, call, reservation));
         drop(state);
         self.peers.to_send.notify_one();
         let (pending, began) = (PendingCall { state: self.peers.state.clone(), number }, Instant::now());
@@ -130,17 +130,18 @@ impl Shared {
         state.incarnation.as_ref().is_some_and(answers)
     }
 
-    /// Queues the reply to a call. If there is no room even to say so, the caller waits until its patience ends.
+    /// Queues the reply to a call. If there is no memory even to say so, the caller waits until its patience ends.
     fn reply(&self, caller: IncarnationId, mut reply: Message) {
         let queue = if reply.kind == MessageKind::Answer { Queue::Answers } else { Queue::Failures };
-        let room =
-            (reply.body.len() <= PEER_BYTES_MAX).then(|| self.room_in(queue, reply.memory())).flatten();
-        let room = room.or_else(|| {
+        let reservation = (reply.body.len() <= PEER_BYTES_MAX)
+            .then(|| self.reservation_in(queue, reply.memory()))
+            .flatten();
+        let reservation = reservation.or_else(|| {
             (reply.kind, reply.body) = (MessageKind::Silence, Bytes::new());
-            self.room_in(Queue::Failures, reply.memory())
+            self.reservation_in(Queue::Failures, reply.memory())
         });
-        if let Some(room) = room {
-            self.peers.state.lock().unsent.push_back((caller, reply, room));
+        if let Some(reservation) = reservation {
+            self.peers.state.lock().unsent.push_back((caller, reply, reservation));
             self.peers.to_send.notify_one();
         }
     }
@@ -213,7 +214,7 @@ impl PeersState {
     }
 
     /// Takes the messages for one statement.
-    fn take_unsent(&mut self) -> Vec<(IncarnationId, Message, Room)> {
+    fn take_unsent(&mut self) -> Vec<(IncarnationId, Message, CallReservation)> {
         let (mut taken, mut bytes) = (Vec::new(), 0);
         while bytes < STATEMENT_BYTES
             && let Some(next) = self.unsent.pop_front()
@@ -240,7 +241,7 @@ async fn send(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, 
     loop {
         shared.cache.set_call_bytes(peers.bytes());
         let (messages, mut parcels) = (peers.state.lock().take_unsent(), SortedMap::new());
-        for (receiver, message, _room) in messages {
+        for (receiver, message, _reservation) in messages {
             message.encode(parcels.entry(receiver).or_default());
         }
         if parcels.is_empty() {
@@ -270,15 +271,15 @@ async fn receive(shared: &Shared, incarnation: &Incarnation) -> Result<Infallibl
                     continue;
                 };
                 let number = message.number;
-                let handed = match shared.room_in(Queue::Service(service), message.memory()) {
-                    Some(room) => {
-                        shared.peers.hand_to_service(service, node, message.body).map(|it| (it, room))
+                let handed = match shared.reservation_in(Queue::Service(service), message.memory()) {
+                    Some(reservation) => {
+                        shared.peers.hand_to_service(service, node, message.body).map(|it| (it, reservation))
                     }
                     None => Err("it is busy"),
                 };
                 match handed {
-                    Ok((answered, room)) => replies.push(async move {
-                        let _room = room;
+                    Ok((answered, reservation)) => replies.push(async move {
+                        let _reservation = reservation;
                         (sender, await_reply(number, answered).await)
                     }),
                     Err(why) => {

@@ -79,12 +79,12 @@ impl Inbox {
     /// Takes as many notices as one statement may fetch.
     fn take(&self) -> Vec<Notice> {
         let (notices, memory) = &mut *self.notices.lock();
-        let (mut taken, mut room) = (Vec::new(), PEER_BYTES_MAX / 4);
-        while room > 0
+        let (mut taken, mut space) = (Vec::new(), PEER_BYTES_MAX / 4);
+        while space > 0
             && let Some(notice) = notices.pop_front()
         {
             *memory -= notice.memory();
-            room = room.saturating_sub(notice.len);
+            space = space.saturating_sub(notice.len);
             taken.push(notice);
         }
         taken

@@ -35,7 +35,7 @@ pub(super) fn hint() -> Sql {
 #[async_trait]
 impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
-        // The rows in `counter` tell the others that this incarnation writes twins, and answers calls.
+        // The rows in `counter` tell the others that this incarnation writes view batches, and answers calls.
         let insert = sql!(
             "WITH added AS (
                  INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)

@@ -31,7 +31,7 @@ impl SchemaStore for Postgres {
     async fn change_schemas(&self, seen: u64, changes: Vec<SchemaChange>) -> Result<bool, StateStoreError> {
         // One statement cannot write a row twice.
         let mut last = SortedMap::new();
-        last.extend(changes.iter().zip(1_i64..).map(|(change, place)| (&change.key, (place, change))));
+        last.extend(changes.iter().zip(1_i64..).map(|(change, position)| (&change.key, (position, change))));
         let last = Vec::from_iter(last.into_values());
         let change = sql!(
             "WITH raised AS (UPDATE counter SET value = value + $2 WHERE name = 'schemas' AND value = $1 RETURNING value),
@@ -44,7 +44,7 @@ impl SchemaStore for Postgres {
              SELECT pg_notify('ottla', '')::text FROM raised",
             seen.cast_signed(),
             changes.len() as i64,
-            column(&last, |(place, _)| *place),
+            column(&last, |(position, _)| *position),
             column(&last, |(_, it)| it.key.columns().0),
             column(&last, |(_, it)| bytea(it.key.columns().1)),
             column(&last, |(_, it)| it.key.columns().2),

@@ -53,14 +53,14 @@ struct Checked {
 struct Checking(Transport);
 
 impl CloudBucket {
-    pub(super) fn google(options: &S3Options, place: &str) -> Result<Self, S3Error> {
-        let (bucket, prefix) = Prefix::split(place)?;
+    pub(super) fn google(options: &S3Options, location: &str) -> Result<Self, S3Error> {
+        let (bucket, prefix) = Prefix::split(location)?;
         let store = logins::google(options, bucket, Checking(Transport::new(&options.variables)))?;
         Ok(Self { store: Box::new(store), prefix, cloud: Cloud::Google })
     }
 
-    pub(super) fn azure(options: &S3Options, place: &str) -> Result<Self, S3Error> {
-        let (container, prefix) = Prefix::split(place)?;
+    pub(super) fn azure(options: &S3Options, location: &str) -> Result<Self, S3Error> {
+        let (container, prefix) = Prefix::split(location)?;
         let (store, account) =
             logins::azure(options, container, Checking(Transport::new(&options.variables)))?;
         let cloud = Cloud::Azure { credentials: store.credentials().clone(), account };

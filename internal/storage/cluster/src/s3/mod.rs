@@ -98,8 +98,8 @@ pub enum S3Error {
 /// If the URL or a variable is wrong, or if there are no credentials.
 pub fn open_bucket(options: &S3Options) -> Result<Arc<dyn Objects>, S3Error> {
     Ok(match options.url.split_once("://") {
-        Some(("gs", place)) => Arc::new(CloudBucket::google(options, place)?),
-        Some(("az", place)) => Arc::new(CloudBucket::azure(options, place)?),
+        Some(("gs", location)) => Arc::new(CloudBucket::google(options, location)?),
+        Some(("az", location)) => Arc::new(CloudBucket::azure(options, location)?),
         _ => Arc::new(S3::new(options)?),
     })
 }
@@ -125,8 +125,8 @@ pub struct S3 {
 impl S3 {
     /// Prepares the client. This sends no request.
     pub fn new(options: &S3Options) -> Result<Self, S3Error> {
-        let place = options.url.strip_prefix("s3://").ok_or(S3Error::Url)?;
-        let (bucket, prefix) = Prefix::split(place)?;
+        let location = options.url.strip_prefix("s3://").ok_or(S3Error::Url)?;
+        let (bucket, prefix) = Prefix::split(location)?;
         let variables = || {
             // A secret that comes from a file often ends with a line break.
             let all =

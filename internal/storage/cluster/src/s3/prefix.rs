@@ -25,12 +25,14 @@ pub(super) struct Prefix(Path);
 
 impl Prefix {
     /// Splits `BUCKET/PREFIX`.
-    pub(super) fn split(place: &str) -> Result<(&str, Self), S3Error> {
-        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+    pub(super) fn split(location: &str) -> Result<(&str, Self), S3Error> {
+        let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
         let is_plain =
             |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._/".contains(&byte));
-        let prefix =
-            Path::parse(prefix).ok().filter(|_| !bucket.is_empty() && is_plain(place)).ok_or(S3Error::Url)?;
+        let prefix = Path::parse(prefix)
+            .ok()
+            .filter(|_| !bucket.is_empty() && is_plain(location))
+            .ok_or(S3Error::Url)?;
         Ok((bucket, Self(prefix)))
     }
 
@@ -144,9 +146,9 @@ impl Prefix {
 async fn receive(download: GetResult, len: usize) -> Result<Bytes, ObjectError> {
     let (mut bytes, mut pieces) = (Vec::with_capacity(len), download.into_stream());
     while let Some(piece) = pieces.try_next().await.map_err(failed)? {
-        let room = len - bytes.len();
-        bytes.extend_from_slice(&piece[..room.min(piece.len())]);
-        if piece.len() > room {
+        let space = len - bytes.len();
+        bytes.extend_from_slice(&piece[..space.min(piece.len())]);
+        if piece.len() > space {
             break;
         }
     }

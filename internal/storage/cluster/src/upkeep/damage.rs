@@ -15,15 +15,15 @@ use tokio::{
 use crate::{conditions::causes::OBJECTS_DAMAGED, log::ClusterLog, objects::ObjectId, shared::Shared};
 
 const SUSPECTS_MAX: usize = 4096;
-/// The pause between two rounds. Each round reads one of the known places again, which limits the downloads.
+/// The pause between two rounds. Each round reads one of the known locations again, which limits the downloads.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The shortest time until a known place is read again.
+/// The shortest time until a known location is read again.
 const RECHECK_AFTER: Duration = Duration::from_secs(10);
 
-/// The places where damage is suspected.
+/// The locations where damage is suspected.
 #[derive(Default)]
 pub(crate) struct Suspects {
-    places: Mutex<SortedSet<(LogId, Offset)>>,
+    locations: Mutex<SortedSet<(LogId, Offset)>>,
     added: Notify,
 }
 
@@ -36,9 +36,9 @@ struct Confirmed {
 
 impl Suspects {
     pub(crate) fn add(&self, log: LogId, offset: Offset) {
-        let mut places = self.places.lock();
-        if places.len() < SUSPECTS_MAX {
-            places.insert((log, offset));
+        let mut locations = self.locations.lock();
+        if locations.len() < SUSPECTS_MAX {
+            locations.insert((log, offset));
             self.added.notify_one();
         }
     }
@@ -61,7 +61,7 @@ pub(super) async fn keep_confirming(shared: &Arc<Shared>) -> Infallible {
             shared.suspects.added.notified().await;
         }
         sleep(PAUSE).await;
-        let suspects = mem::take(&mut *shared.suspects.places.lock());
+        let suspects = mem::take(&mut *shared.suspects.locations.lock());
         for (log, offset) in suspects {
             if !known.contains_key(&log) {
                 examine(shared, log, offset, &mut known).await;

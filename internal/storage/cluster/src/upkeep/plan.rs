@@ -5,7 +5,7 @@
 //! | cut | a log's first runs, when they are large or old, or compaction waits for them | its records are in objects of their own, and not in memory's index |
 //! | sort | the short runs of the oldest fresh objects | rows with batches leave the database, and readers need few downloads |
 //! | join | short runs of one higher level | slow logs need few entries in the index |
-//! | condense | short runs in rows, while the bucket fails | the index has room for more small batches. The new object is a row too |
+//! | condense | short runs in rows, while the bucket fails | the index has space for more small batches. The new object is a row too |
 
 use std::time::Duration;
 
@@ -222,9 +222,9 @@ impl MergeInput<'_> {
             return Vec::new();
         }
         // If more rows wait, one object takes as many as it can. Each job costs an upload and a commit.
-        let mut room = self.shared.limits.merged as u64;
+        let mut space = self.shared.limits.merged as u64;
         let fits = |(_, object): &&(ObjectId, &Stored)| {
-            room.checked_sub(object.size.into()).map(|left| room = left).is_some()
+            space.checked_sub(object.size.into()).map(|left| space = left).is_some()
         };
         let fitting = if row_bytes >= INLINE_BYTES { oldest.iter().take_while(fits).count() } else { 0 };
         oldest.truncate(full_at.map_or(usize::MAX, |at| fitting.max(at + 1)));

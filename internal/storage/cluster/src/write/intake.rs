@@ -1,7 +1,7 @@
-//! The batches that are not acknowledged yet, in their lanes.
+//! The batches that are not acknowledged yet. A *draft* collects those of the next object.
 //!
-//! Invariant: the pending batches of a log are, in order, in the small lane, in uploads or large lanes, and held. In an ordered
-//! topic, this holds for its view, and each twin directly follows its batch in the same lane.
+//! Invariant: the pending batches of a log are, in order, in the small draft, in uploads or large drafts, and held. In an ordered
+//! topic, this holds for its view, and each view batch directly follows its batch in the same draft.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -30,7 +30,7 @@ pub(super) struct Pending {
     pub(super) header: BatchHeader,
     pub(super) bytes: Bytes,
     /// Whether it must be in the same object as the batch before it.
-    pub(super) is_twin: bool,
+    pub(super) is_view_batch: bool,
 }
 
 /// Where a batch waits.
@@ -46,7 +46,7 @@ pub(super) enum Way {
 
 /// The batches for the next object of one kind.
 #[derive(Debug, Default)]
-pub(super) struct Lane {
+pub(super) struct Draft {
     pub(super) batches: Vec<Pending>,
     pub(super) bytes: usize,
     /// When the first one came, and when the last.
@@ -55,7 +55,7 @@ pub(super) struct Lane {
     pub(super) has_full_window: bool,
 }
 
-impl Lane {
+impl Draft {
     /// The memory of its batches.
     pub(super) fn memory(&self) -> usize {
         self.bytes + self.batches.len() * APPEND_BYTES
@@ -74,13 +74,13 @@ pub(crate) struct Intake {
     pub(crate) pending_bytes: usize,
     /// The length of those that have their offsets, for each shard that has any. Their logs may be deleted.
     pub(crate) placed_bytes: SortedMap<Shard, usize>,
-    /// Whether a handover waits for the large lane.
+    /// Whether a handover waits for the large draft.
     pub(crate) is_hurried: bool,
-    pub(super) small: Lane,
-    held: SortedMap<LogId, Lane>,
+    pub(super) small: Draft,
+    held: SortedMap<LogId, Draft>,
     held_bytes: usize,
-    /// Only the last lane is still filling.
-    pub(super) large: VecDeque<Lane>,
+    /// Only the last draft is still filling.
+    pub(super) large: VecDeque<Draft>,
     /// The objects that are in the bucket, and wait for their rows.
     pub(super) uploaded: Vec<Sealed>,
     /// The logs with parked appends.
@@ -99,7 +99,7 @@ impl Intake {
             pending_bytes: 0,
             placed_bytes: SortedMap::new(),
             is_hurried: false,
-            small: Lane::default(),
+            small: Draft::default(),
             held: SortedMap::new(),
             held_bytes: 0,
             large: VecDeque::new(),
@@ -126,12 +126,12 @@ impl Intake {
     }
 
     /// Whether a producer may add this many bytes. Staged batches need no memory here, but their owners must keep up.
-    pub(crate) fn has_room(&self, bytes: usize, limit: usize) -> bool {
+    pub(crate) fn has_space(&self, bytes: usize, limit: usize) -> bool {
         let memory = self.memory();
         (memory == 0 || memory + bytes <= limit) && self.relay.staged_bytes < limit.saturating_mul(2)
     }
 
-    /// Chooses the way of a log's next batch, and takes from the allowance for it. With a twin, there are two `copies`.
+    /// Chooses the way of a log's next batch, and takes from the allowance for it. With a view batch, there are two `copies`.
     pub(super) fn choose_way(
         &mut self,
         shared: &Shared,
@@ -178,35 +178,36 @@ impl Intake {
                 held.batches.into_iter().chain([batch]).for_each(|batch| self.add_large(shared, batch));
             }
         }
-        if let Some(lane) = self.large.back_mut().filter(|lane| is_window_full && !lane.has_full_window) {
-            lane.has_full_window = true;
+        if let Some(draft) = self.large.back_mut().filter(|draft| is_window_full && !draft.has_full_window) {
+            draft.has_full_window = true;
             shared.to_upload.notify_one();
         }
     }
 
     fn add_large(&mut self, shared: &Shared, batch: Pending) {
-        let is_full = |lane: &Lane| lane.memory() >= shared.limits.upload;
-        let mut lane = self.large.pop_back_if(|lane| batch.is_twin || !is_full(lane)).unwrap_or_default();
+        let is_full = |draft: &Draft| draft.memory() >= shared.limits.upload;
+        let mut draft =
+            self.large.pop_back_if(|draft| batch.is_view_batch || !is_full(draft)).unwrap_or_default();
         let now = Instant::now();
-        lane.times = Some((lane.times.map_or(now, |(first, _)| first), now));
-        lane.push(batch);
-        if lane.batches.len() == 1 || is_full(&lane) {
+        draft.times = Some((draft.times.map_or(now, |(first, _)| first), now));
+        draft.push(batch);
+        if draft.batches.len() == 1 || is_full(&draft) {
             shared.to_upload.notify_one();
         }
-        self.large.push_back(lane);
+        self.large.push_back(draft);
     }
 
-    /// Moves the batches into the small lane whose logs no longer wait for an upload. Returns whether there were any.
+    /// Moves the batches into the small draft whose logs no longer wait for an upload. Returns whether there were any.
     pub(super) fn release_held(&mut self, logs: &mut SortedMap<LogId, Content>) -> bool {
         let before = self.held_bytes;
-        self.held.retain(|log, lane| {
+        self.held.retain(|log, draft| {
             match logs.get_mut(log) {
                 Some(content) if content.uploading_until > content.end => return true,
                 Some(content) => content.released_at = Some(Instant::now()),
                 None => {}
             }
-            self.held_bytes -= lane.bytes;
-            lane.batches.drain(..).for_each(|batch| self.small.push(batch));
+            self.held_bytes -= draft.bytes;
+            draft.batches.drain(..).for_each(|batch| self.small.push(batch));
             false
         });
         self.held_bytes < before

@@ -1,8 +1,8 @@
 //! The way of a batch from its append to its acknowledgement.
 //!
-//! 1. `sequencer` checks its producer, gives it its offsets, and puts it into a lane of the `intake`. The `allowance` limits
-//!    the small lane.
-//! 2. `writer` makes objects of the lanes. A small object travels inside its row, and a large one goes to the bucket.
+//! 1. `sequencer` checks its producer, gives it its offsets, and puts it into a draft of the `intake`. The `allowance` limits
+//!    the small draft.
+//! 2. `writer` makes objects of the drafts. A small object travels inside its row, and a large one goes to the bucket.
 //! 3. `writer` commits the rows. The high watermark rises, and `outbox` sends the answers.
 //!
 //! `transactions` verifies the first batch of a transaction in a log, and writes the markers. `relay` brings batches

@@ -1,4 +1,4 @@
-//! Gives batches their offsets, and chooses their lane. This runs on the caller's thread, under the storage's lock.
+//! Gives batches their offsets, and chooses their draft. This runs on the caller's thread, under the storage's lock.
 
 use std::sync::atomic::Ordering;
 
@@ -29,7 +29,7 @@ pub(crate) struct Append {
     bytes: BytesMut,
     stamp: Stamp,
     reply: Reply,
-    twin: Option<Box<Twin>>,
+    view_batch: Option<Box<ViewBatch>>,
     terms: Terms,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Terms {
 
 /// The copy of a batch for the view of its ordered topic.
 #[derive(Debug)]
-struct Twin {
+struct ViewBatch {
     log: LogId,
     header: BatchHeader,
     bytes: BytesMut,
@@ -68,17 +68,20 @@ impl Append {
         let mut copy = BatchMut::parse(&mut bytes).ok()?;
         stamp.apply(&mut copy);
         let (header, (ticket, answer)) = (*copy.header(), Ticket::new());
-        let twin = order_view.map(|log| {
+        let view_batch = order_view.map(|log| {
             let mut bytes = bytes.clone();
-            let mut twin = BatchMut::parse(&mut bytes).expect("it was parsed above");
-            twin.remove_sequence();
-            Box::new(Twin { log, header: *twin.header(), bytes })
+            let mut view_batch = BatchMut::parse(&mut bytes).expect("it was parsed above");
+            view_batch.remove_sequence();
+            Box::new(ViewBatch { log, header: *view_batch.header(), bytes })
         });
-        Some((Self { log, header, bytes, stamp, reply: Reply { appender, ticket }, twin, terms }, answer))
+        Some((
+            Self { log, header, bytes, stamp, reply: Reply { appender, ticket }, view_batch, terms },
+            answer,
+        ))
     }
 
     fn copies(&self) -> usize {
-        1 + usize::from(self.twin.is_some())
+        1 + usize::from(self.view_batch.is_some())
     }
 
     pub(crate) fn memory(&self) -> usize {
@@ -178,7 +181,7 @@ impl Shared {
         }
     }
 
-    /// Puts a batch into a lane, unless it is a duplicate. Returns its answer, and the end at which that is due.
+    /// Puts a batch into a draft, unless it is a duplicate. Returns its answer, and the end at which that is due.
     fn place(
         &self,
         state: &mut StorageState,
@@ -216,7 +219,8 @@ impl Shared {
             return Err(AppendError::DiskFull);
         }
         // The batches of an ordered topic must commit in the order of its view. Otherwise the view would have a hole.
-        let (queue, answers) = (append.twin.as_ref().map_or(log, |twin| twin.log), content.answers.len());
+        let (queue, answers) =
+            (append.view_batch.as_ref().map_or(log, |view_batch| view_batch.log), content.answers.len());
         let queued =
             if queue == log { content } else { state.logs.entry(queue).or_insert_with(Content::empty) };
         let way = if append.terms.must_upload {
@@ -242,14 +246,14 @@ impl Shared {
             self.conditions.raise(&TOO_MANY_PRODUCERS, Case::of_broker(&FORGOTTEN_PRODUCERS));
         }
         state.intake.add(self, way, queue, batch, answers);
-        if let Some(twin) = append.twin.take() {
-            let twin = state.take_offsets(
-                twin.log,
-                BatchHeader { leader_epoch: epoch, ..twin.header },
-                twin.bytes,
+        if let Some(view_batch) = append.view_batch.take() {
+            let view_batch = state.take_offsets(
+                view_batch.log,
+                BatchHeader { leader_epoch: epoch, ..view_batch.header },
+                view_batch.bytes,
                 way,
             );
-            state.intake.add(self, way, queue, Pending { is_twin: true, ..twin }, answers);
+            state.intake.add(self, way, queue, Pending { is_view_batch: true, ..view_batch }, answers);
         }
         Ok((Appended { base_offset, log_start, append_time, duplicate: false }, header.next_offset()))
     }
@@ -269,7 +273,7 @@ impl StorageState {
             batch.set_leader_epoch(header.leader_epoch);
         }
         self.producers.follow_transaction(log, &header);
-        Pending { log, header, bytes: bytes.freeze(), is_twin: false }
+        Pending { log, header, bytes: bytes.freeze(), is_view_batch: false }
     }
 
     /// Whether a batch is neither a duplicate nor the next one of a producer that its log knows.

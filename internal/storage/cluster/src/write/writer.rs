@@ -1,4 +1,4 @@
-//! Makes objects of the lanes, uploads the large ones, and commits their rows.
+//! Makes objects of the drafts, uploads the large ones, and commits their rows.
 
 use std::{collections::HashMap, convert::Infallible, mem, time::Duration};
 
@@ -8,7 +8,7 @@ use ottla_records::Outcome;
 use ottla_storage::{BucketMetrics, Counter, REMEMBERED_BATCHES, Shard};
 use tokio::time::{Instant, sleep_until};
 
-use super::intake::{Lane, Pending};
+use super::intake::{Draft, Pending};
 use crate::{
     content::Placed,
     format::{Directory, Note, Run},
@@ -40,7 +40,7 @@ pub(super) struct Sealed {
     memory: usize,
 }
 
-/// Uploads the large lane when it is full or old enough. Hands the objects on in order.
+/// Uploads the large draft when it is full or old enough. Hands the objects on in order.
 pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -> Infallible {
     let mut uploads = FuturesOrdered::new();
     loop {
@@ -54,8 +54,8 @@ pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                 // A later batch may have put it off.
                 if next_upload(shared, uploads.is_empty()).is_some_and(|due| due <= Instant::now()) {
-                    let lane = shared.state.lock().intake.large.pop_front();
-                    uploads.extend(lane.map(|lane| upload(shared, seal(shared, incarnation, lane))));
+                    let draft = shared.state.lock().intake.large.pop_front();
+                    uploads.extend(draft.map(|draft| upload(shared, seal(shared, incarnation, draft))));
                 }
             }
             () = shared.to_upload.notified() => {}
@@ -63,12 +63,12 @@ pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -
     }
 }
 
-/// When the oldest lane of large batches is due. If its producers only wait, it goes early, unless another upload is running.
+/// When the oldest draft of large batches is due. If its producers only wait, it goes early, unless another upload is running.
 fn next_upload(shared: &Shared, is_idle: bool) -> Option<Instant> {
     let intake = &shared.state.lock().intake;
-    let lane = intake.large.front()?;
-    let is_urgent = intake.is_hurried || lane.memory() >= shared.limits.upload;
-    Some(upload_time(shared, lane.times?, is_urgent, is_idle && lane.has_full_window))
+    let draft = intake.large.front()?;
+    let is_urgent = intake.is_hurried || draft.memory() >= shared.limits.upload;
+    Some(upload_time(shared, draft.times?, is_urgent, is_idle && draft.has_full_window))
 }
 
 /// When batches are uploaded, of which the first and the last came at these times.
@@ -95,7 +95,7 @@ async fn upload(shared: &Shared, mut sealed: Sealed) -> Sealed {
     sealed
 }
 
-/// Commits the small lane and the finished uploads, one statement at a time.
+/// Commits the small draft and the finished uploads, one statement at a time.
 pub(crate) async fn commit_objects(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     loop {
         shared.to_commit.notified().await;
@@ -105,8 +105,8 @@ pub(crate) async fn commit_objects(shared: &Shared, incarnation: &Incarnation) -
             (mem::take(&mut intake.small), mem::take(&mut intake.uploaded))
         };
         // A log's small batches are older than its uploads.
-        let inline = into_rows(small).into_iter().map(|lane| {
-            let mut sealed = seal(shared, incarnation, lane);
+        let inline = into_rows(small).into_iter().map(|draft| {
+            let mut sealed = seal(shared, incarnation, draft);
             sealed.row.body = sealed.batches.extract(0..sealed.batches.len());
             sealed
         });
@@ -165,11 +165,11 @@ async fn drop_deleted_logs(
     Ok(())
 }
 
-/// Divides the small lane.
-fn into_rows(mut lane: Lane) -> Vec<Lane> {
-    lane.batches.sort_by_key(|batch| batch.log);
-    let mut rows = Vec::<Lane>::new();
-    for batch in lane.batches {
+/// Divides the small draft.
+fn into_rows(mut draft: Draft) -> Vec<Draft> {
+    draft.batches.sort_by_key(|batch| batch.log);
+    let mut rows = Vec::<Draft>::new();
+    for batch in draft.batches {
         let mut row = rows.pop_if(|row| row.bytes < ROW_BYTES).unwrap_or_default();
         row.push(batch);
         rows.push(row);
@@ -177,13 +177,13 @@ fn into_rows(mut lane: Lane) -> Vec<Lane> {
     rows
 }
 
-/// Makes an object of a lane.
-fn seal(shared: &Shared, incarnation: &Incarnation, mut lane: Lane) -> Sealed {
-    let memory = lane.memory();
-    lane.batches.sort_by_key(|batch| batch.log);
+/// Makes an object of a draft.
+fn seal(shared: &Shared, incarnation: &Incarnation, mut draft: Draft) -> Sealed {
+    let memory = draft.memory();
+    draft.batches.sort_by_key(|batch| batch.log);
     let (mut directory, mut traffic) =
-        (Directory { notes: notes(&lane.batches), ..Directory::default() }, Vec::new());
-    for Pending { log, header, bytes, .. } in &lane.batches {
+        (Directory { notes: notes(&draft.batches), ..Directory::default() }, Vec::new());
+    for Pending { log, header, bytes, .. } in &draft.batches {
         let run = Run {
             base: header.base_offset,
             next: header.next_offset(),
@@ -211,7 +211,7 @@ fn seal(shared: &Shared, incarnation: &Incarnation, mut lane: Lane) -> Sealed {
         directory: Some(encoded),
         body: None,
     };
-    let batches = lane.batches.into_iter().map(|batch| batch.bytes).collect();
+    let batches = draft.batches.into_iter().map(|batch| batch.bytes).collect();
     Sealed { row, directory, batches, traffic, memory }
 }
 

@@ -170,7 +170,7 @@ async fn nobody_follows_a_plan_beside_an_older_broker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_partitions_make_room_for_the_shards_of_mqtt() {
+async fn other_partitions_make_space_for_the_shards_of_mqtt() {
     let mut site = Site::new(2, INTERVAL).await;
     let shards = Vec::from_iter(site.topic.logs[..4].iter().map(|log| Shard::of_log(*log)));
     site.brokers[&2].cluster().offer_together(&shards);

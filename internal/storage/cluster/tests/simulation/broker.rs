@@ -97,7 +97,7 @@ impl Broker {
         self.appender.append_anywhere(self.logs[&log].clone(), batch)
     }
 
-    /// Waits for room, and for the answer.
+    /// Waits for space, and for the answer.
     pub async fn write(&self, log: LogId, batch: Produced) -> Result<Appended, AppendError> {
         self.appender.ready(batch.bytes.len()).await;
         self.append(log, batch).await

@@ -24,7 +24,7 @@ const PIECE: usize = 256 << 10;
 /// The cleaner leaves this many free bytes to producers, or a sixteenth of a small disk.
 const FREE_MIN: u64 = 64 << 20;
 /// How often the cleaner looks whether the replaced segments have been freed.
-const ROOM_PAUSE: Duration = Duration::from_millis(20);
+const SPACE_PAUSE: Duration = Duration::from_millis(20);
 
 /// A segment that is being written.
 pub(super) struct Output<'a> {
@@ -114,7 +114,7 @@ impl<'a> Output<'a> {
         Ok(Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned)))
     }
 
-    /// Keeps the limit for the whole disk from deleting other records to make room for these bytes.
+    /// Keeps the limit for the whole disk from deleting other records to make space for these bytes.
     fn count_copy(&self) {
         let files = [&self.batches, &self.offsets, &self.times];
         self.cleaner
@@ -160,7 +160,7 @@ fn check_space(Cleaner { files, removals, pacer, number, .. }: &Cleaner) -> io::
     // Retention only copies when the disk is nearly full, so it leaves less.
     let parts = if number.is_some() { 1 } else { 8 };
     let space = || files.disk().space(files.root());
-    if !removals.make_room(|size| FREE_MIN.min(size / 16) / parts, || pacer.sleep(ROOM_PAUSE), space)? {
+    if !removals.make_space(|size| FREE_MIN.min(size / 16) / parts, || pacer.sleep(SPACE_PAUSE), space)? {
         return Err(io::Error::new(ErrorKind::StorageFull, "the disk has no room for the new segment"));
     }
     Ok(())

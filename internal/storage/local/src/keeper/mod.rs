@@ -134,7 +134,7 @@ impl Keeper {
             self.schedule.request(pressure.active);
         }
         self.replace_damaged_files(pressure.active);
-        // Retention runs before the checkpoint: on a full disk, deleting old segments may make room for it.
+        // Retention runs before the checkpoint: on a full disk, deleting old segments may make space for it.
         self.retention.run(now);
         if let Some(sequence) = self.schedule.next(now)
             && self.checkpoint_writer.flush_queue.flush_before(sequence)

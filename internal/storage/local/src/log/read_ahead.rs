@@ -33,7 +33,7 @@ impl Readers {
         }
     }
 
-    /// Reads one step ahead. An error is not reported here: the reader that reaches this place gets it.
+    /// Reads one step ahead. An error is not reported here: the reader that reaches this location gets it.
     pub(super) fn read_ahead(&self, segment: Arc<Segment>, epochs: Epochs) {
         let Some(step) = segment.next_read_ahead() else { return };
         let done = self.read_ahead_step(&segment, &epochs, step).ok().flatten();

@@ -13,7 +13,7 @@ use super::{
     read::{LARGE_BATCH, Readers},
     seek::Seek,
     tail,
-    view::{Place, TailEntry},
+    view::{Location, TailEntry},
 };
 use crate::segment::{Segment, files::Part, headers::Headers, may_follow};
 
@@ -170,13 +170,13 @@ fn start(log: &LocalLog, offset: Offset, skip: u64) -> Result<StartPoint, ReadEr
     }
     log.with(|view| {
         let bounds = view.bounds();
-        match view.place(offset) {
+        match view.location(offset) {
             // The batches of a cleaned segment are not those that were read from the tail.
-            Some(Place::Segment(at)) if offset >= bounds.log_start && !view.segments[at].has_gaps() => {
+            Some(Location::Segment(at)) if offset >= bounds.log_start && !view.segments[at].has_gaps() => {
                 let segments = view.segments[at..].iter().map(|segment| (segment.clone(), segment.len()));
                 Ok(StartPoint::Segments(segments.collect(), view.flushed_end))
             }
-            Some(Place::Tail(first)) => {
+            Some(Location::Tail(first)) => {
                 let mut left = skip;
                 for entry in view.tail.range(first..) {
                     match left.checked_sub(u64::from(entry.len)) {

@@ -12,7 +12,7 @@ use ottla_storage::{BLOCK, Read, ReadError, ReadPiece, ReadRequest};
 use super::{
     LocalLog,
     content::{WRONG_CRC, set_epoch},
-    view::{Place, TailEntry},
+    view::{Location, TailEntry},
 };
 use crate::{arena::Piece, bad_blocks::is_bad_block, scrub::DamagedFile, segment::files::Part};
 
@@ -32,8 +32,8 @@ const BEFORE_CRC: usize = 17;
 /// Reads batches of the tail that are not in memory. `None` if they have moved into a segment meanwhile.
 pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>, ReadError> {
     let (bounds, mut entries) = log.with(|view| {
-        let entries = match view.place(request.offset) {
-            Some(Place::Tail(first)) => view.run_from(first, request.max_bytes.min(COPY_MAX), BATCHES_MAX),
+        let entries = match view.location(request.offset) {
+            Some(Location::Tail(first)) => view.run_from(first, request.max_bytes.min(COPY_MAX), BATCHES_MAX),
             _ => Vec::new(),
         };
         (view.bounds(), entries)
@@ -88,9 +88,9 @@ pub(crate) fn batch_to_flush(entry: &TailEntry) -> io::Result<(Bytes, bool)> {
 
 /// Makes it known that the flusher has moved a damaged batch into a segment.
 pub(crate) fn note_flushed_damage(log: &LocalLog, offsets: Range<Offset>) {
-    let base = log.with(|view| match view.place(offsets.start)? {
-        Place::Segment(at) => Some(view.segments[at].base()),
-        Place::Tail(_) | Place::End => None,
+    let base = log.with(|view| match view.location(offsets.start)? {
+        Location::Segment(at) => Some(view.segments[at].base()),
+        Location::Tail(_) | Location::End => None,
     });
     if let Some(base) = base {
         log.readers.damage.found(log.id, DamagedFile::Segment(base, Part::Log), offsets, WRONG_CRC);

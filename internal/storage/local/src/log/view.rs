@@ -18,7 +18,7 @@ use crate::{
 
 /// Memory for one unflushed batch, besides its bytes.
 pub(crate) const TAIL_ENTRY_COST: usize = size_of::<TailEntry>();
-/// An empty tail keeps room for this many batches.
+/// An empty tail keeps space for this many batches.
 const TAIL_CAPACITY_MIN: usize = 4;
 
 /// A durable batch that is not in a segment yet.
@@ -65,7 +65,7 @@ pub struct LogView {
 
 /// Where the record at an offset is.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum Location {
     /// In the tail, at this index.
     Tail(usize),
     /// In the segment with this index.
@@ -138,15 +138,15 @@ impl LogView {
     }
 
     /// Finds an offset that is within the bounds. `None` if the log has lost it.
-    pub(crate) fn place(&self, offset: Offset) -> Option<Place> {
+    pub(crate) fn location(&self, offset: Offset) -> Option<Location> {
         if offset >= self.high_watermark {
-            return Some(Place::End);
+            return Some(Location::End);
         }
         if self.tail.front().is_some_and(|first| first.base <= offset) {
-            return Some(Place::Tail(self.tail.partition_point(|entry| entry.next <= offset)));
+            return Some(Location::Tail(self.tail.partition_point(|entry| entry.next <= offset)));
         }
         let after = self.segments.partition_point(|segment| segment.base() <= offset);
-        after.checked_sub(1).map(Place::Segment)
+        after.checked_sub(1).map(Location::Segment)
     }
 
     /// The first batches of the tail: at most `max_bytes` in total, but at least one batch.
@@ -196,7 +196,7 @@ impl LogView {
         let unindexed = &mut self.transactions.unindexed;
         unindexed.drain(..unindexed.partition_point(|it| it.last < self.log_start));
         let marker = unindexed.first()?.last;
-        let Some(Place::Segment(at)) = self.place(marker) else { return None };
+        let Some(Location::Segment(at)) = self.location(marker) else { return None };
         let (base, end) = (self.segments[at].base(), self.segment_end(at));
         let aborted = self.transactions.unindexed.iter().take_while(|it| it.last < end).copied().collect();
         Some((self.transactions.index_mut(base).map_or(TxnIndex::empty(base), |index| *index), aborted))
@@ -226,7 +226,7 @@ impl LogView {
 
     /// Moves an offset past the empty ends of cleaned segments, as long as a batch follows before `end`.
     pub(crate) fn skip_removed(&self, mut offset: Offset, end: Offset) -> Offset {
-        while let Some(Place::Segment(at)) = self.place(offset)
+        while let Some(Location::Segment(at)) = self.location(offset)
             && let Some(cleaned) = self.segments[at].cleaned()
             && (cleaned.records_end..cleaned.end).contains(&offset)
             && cleaned.end < end.min(self.high_watermark)

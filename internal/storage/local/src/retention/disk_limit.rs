@@ -74,7 +74,7 @@ struct LogBytes {
     stored: u64,
     /// In the segments of deleted logs.
     deleted: u64,
-    /// The room that the tails will need in segments.
+    /// The space that the tails will need in segments.
     pending: u64,
     /// Stored or pending, in the logs whose records may be deleted.
     expendable: u64,
@@ -149,8 +149,8 @@ impl DiskLimit {
         });
         // The disk will hold this much when the flusher and the remover have done their work.
         let expected = (used + bytes.pending).saturating_sub(temporary + bytes.deleted + unreported);
-        let room = limit.saturating_sub(expected.saturating_sub(bytes.expendable)).max(newest);
-        let sizes = SegmentSizes::new(room, logs.len(), disk.inodes(root).map(|(_, all)| all));
+        let space = limit.saturating_sub(expected.saturating_sub(bytes.expendable)).max(newest);
+        let sizes = SegmentSizes::new(space, logs.len(), disk.inodes(root).map(|(_, all)| all));
         queue.limit_growth(step, knows_all.then_some(sizes));
         if !knows_all {
             return Ok(Vec::new());
@@ -160,8 +160,8 @@ impl DiskLimit {
             return Ok(Vec::new());
         }
 
-        // Quiet logs keep their few records. Together, these take at most a sixteenth of the room.
-        let spared_bytes = (room / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
+        // Quiet logs keep their few records. Together, these take at most a sixteenth of the space.
+        let spared_bytes = (space / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
         let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
         let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
         // Producers get the rest of the free space during a copy.
@@ -169,7 +169,7 @@ impl DiskLimit {
         let oldest = Oldest { readers, files: &self.files, now: self.clock.wall(), sizes, copy_bytes };
         oldest.choose(&mut logs, |more| {
             let left = expected.saturating_sub(freed);
-            // The newest records may lie in a large segment, and find no room for their copy. It must not fill the disk.
+            // The newest records may lie in a large segment, and find no space for their copy. It must not fill the disk.
             let is_urgent = more > newest && left > limit + headroom / 2;
             let goes = left + step > limit && (freed + more + newest <= available || is_urgent);
             freed += if goes { more } else { 0 };

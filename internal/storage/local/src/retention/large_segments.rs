@@ -76,7 +76,7 @@ impl Retention {
         }
         let closed = Closed { segment: segment.clone(), end };
         match self.keep_end(log, &closed, *kept_bytes) {
-            // Producers have taken the room meanwhile.
+            // Producers have taken the space meanwhile.
             Err(error) if is_full(&error) => self.keep_end(log, &closed, kept_bytes / 4),
             done => done,
         }

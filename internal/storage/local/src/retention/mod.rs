@@ -221,7 +221,7 @@ impl Retention {
         match if is_active { self.cleaner.writer.close_segment(log) } else { Ok(true) } {
             Ok(true) => {}
             Ok(false) => return None,
-            // The flusher leaves the segment once its records are deleted, which needs neither room nor intact files.
+            // The flusher leaves the segment once its records are deleted, which needs neither space nor intact files.
             Err(error) => tracing::debug!("{}: cannot close a segment: {error}", log.name()),
         }
         log.with(|view| Some(view.segment_end(view.segments.iter().position(|it| Arc::ptr_eq(it, segment))?)))

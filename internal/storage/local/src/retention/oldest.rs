@@ -16,7 +16,7 @@ use crate::{
 
 /// A smaller segment is not worth a copy.
 const LARGE_BYTES: u64 = 1 << 20;
-/// With less room, the files of a copy would not fit.
+/// With less space, the files of a copy would not fit.
 const COPY_BYTES_MIN: u64 = 64 << 10;
 
 /// A log whose records may be deleted, at one moment.
@@ -55,7 +55,7 @@ pub(super) struct Oldest<'a> {
     pub(super) files: &'a SegmentFiles,
     pub(super) now: TimestampMs,
     pub(super) sizes: SegmentSizes,
-    /// The room for the copy of a segment's end.
+    /// The space for the copy of a segment's end.
     pub(super) copy_bytes: u64,
 }
 

@@ -3,8 +3,8 @@
 //! Only whole segments are deleted, so each must be a small part of its log and of the disk. But each costs three files.
 //! A full disk therefore has about four segments for each log, and about a hundred for all large logs together.
 
-/// A segment holds at most one part in this many of the room.
-const ROOM_PARTS: u64 = 64;
+/// A segment holds at most one part in this many of the space.
+const SPACE_PARTS: u64 = 64;
 /// A segment of a large log holds one part in this many of that log.
 const LOG_PARTS: u64 = 8;
 /// A log of average size has this many segments.
@@ -22,11 +22,11 @@ pub(crate) struct SegmentSizes {
 }
 
 impl SegmentSizes {
-    /// The sizes for this many logs that share `room` bytes, on a file system with this many inodes.
-    pub(super) fn new(room: u64, logs: usize, inodes: Option<u64>) -> Self {
-        let most = (room / ROOM_PARTS).max(BYTES_MIN);
+    /// The sizes for this many logs that share `space` bytes, on a file system with this many inodes.
+    pub(super) fn new(space: u64, logs: usize, inodes: Option<u64>) -> Self {
+        let most = (space / SPACE_PARTS).max(BYTES_MIN);
         let segments = (logs as u64 * AVERAGE_PARTS).min(inodes.unwrap_or(u64::MAX) / INODES_PER_SEGMENT);
-        Self { least: (room / segments.max(1)).clamp(BYTES_MIN, most), most }
+        Self { least: (space / segments.max(1)).clamp(BYTES_MIN, most), most }
     }
 
     /// The size for a log of this length.
@@ -42,7 +42,7 @@ mod tests {
     #[test]
     fn segments_are_small_parts_of_their_log_but_not_too_many() {
         const MB: u64 = 1_000_000;
-        for (room, logs, inodes, log_bytes, expected) in [
+        for (space, logs, inodes, log_bytes, expected) in [
             (6400 * MB, 0, None, 0, 100 * MB),
             (6400 * MB, 1, None, 6400 * MB, 100 * MB),
             (6400 * MB, 1000, None, 0, 1_600_000),
@@ -54,9 +54,9 @@ mod tests {
             (u64::MAX, 1, None, 0, u32::MAX.into()),
         ] {
             assert_eq!(
-                u64::from(SegmentSizes::new(room, logs, inodes).of_log(log_bytes)),
+                u64::from(SegmentSizes::new(space, logs, inodes).of_log(log_bytes)),
                 expected,
-                "{room}, {logs}"
+                "{space}, {logs}"
             );
         }
     }

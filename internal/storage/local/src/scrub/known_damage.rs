@@ -129,9 +129,9 @@ fn add(ranges: &mut Vec<DamagedRange>, new: DamagedRange) -> bool {
             return true;
         }
     }
-    let has_room = ranges.len() < ENTRIES_MAX;
-    ranges.extend(has_room.then_some(new));
-    has_room
+    let has_space = ranges.len() < ENTRIES_MAX;
+    ranges.extend(has_space.then_some(new));
+    has_space
 }
 
 #[cfg(test)]

@@ -39,11 +39,11 @@ impl PaddedLogs {
     /// Returns `false` if there are too many. The log is then written through the page cache.
     pub(super) fn add(&self, log: &Arc<LocalLog>) -> bool {
         let mut logs = self.logs.lock();
-        let has_room = logs.len() < self.max || logs.contains_key(&log.id());
-        if has_room {
+        let has_space = logs.len() < self.max || logs.contains_key(&log.id());
+        if has_space {
             logs.insert(log.id(), log.clone());
         }
-        has_room
+        has_space
     }
 
     pub(super) fn remove(&self, log: LogId) {

@@ -29,8 +29,8 @@ const RELAXED_PAUSE: Duration = Duration::from_millis(10);
 const SMALL_BACKLOG: u64 = 256 << 20;
 /// How long the remover waits before it checks files in use again, or a disk that was full.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// Limits the wait for room, because a reader may keep a removed file open for long.
-const ROOM_PAUSES: usize = 500;
+/// Limits the wait for space, because a reader may keep a removed file open for long.
+const SPACE_PAUSES: usize = 500;
 /// How many deleted logs share one sync.
 const LOGS_AT_ONCE: usize = 64;
 
@@ -111,8 +111,8 @@ impl Removals {
     }
 
     /// Whether the disk has enough free bytes. If only removed files are in the way, hurries the remover, and waits for at
-    /// most [`ROOM_PAUSES`] calls of `pause`. `space` returns the free bytes and the size; `wanted` gets the size.
-    pub(crate) fn make_room(
+    /// most [`SPACE_PAUSES`] calls of `pause`. `space` returns the free bytes and the size; `wanted` gets the size.
+    pub(crate) fn make_space(
         &self,
         wanted: impl Fn(u64) -> u64,
         mut pause: impl FnMut() -> io::Result<()>,
@@ -121,7 +121,7 @@ impl Removals {
         // In this order, bytes that are freed meanwhile are not missed.
         let (unfreed, (mut free, size)) = (self.unfreed_bytes(), space()?);
         let wanted = wanted(size);
-        let pauses = if free.saturating_add(unfreed) >= wanted { ROOM_PAUSES } else { 0 };
+        let pauses = if free.saturating_add(unfreed) >= wanted { SPACE_PAUSES } else { 0 };
         for _ in 0..pauses {
             if free >= wanted {
                 break;
@@ -327,7 +327,7 @@ mod tests {
             (0, false, (true, 0)),
             (100, false, (true, 2)),
             (101, false, (false, 0)),
-            (100, true, (false, ROOM_PAUSES)),
+            (100, true, (false, SPACE_PAUSES)),
         ] {
             let mut remover = remover();
             let file =
@@ -343,8 +343,8 @@ mod tests {
                 remover.remove_some()
             };
             let space = || Ok((if open.strong_count() == 0 { 100 } else { 0 }, 1000));
-            let has_room = removals.make_room(|_| wanted, pause, space).unwrap();
-            assert_eq!((has_room, pauses), expected);
+            let has_space = removals.make_space(|_| wanted, pause, space).unwrap();
+            assert_eq!((has_space, pauses), expected);
         }
     }
 

@@ -23,7 +23,7 @@ pub(super) struct CommitMark {
     path: Option<PathBuf>,
     /// The value when the mark was read; 0 if it was missing or damaged.
     found: u64,
-    /// Empty until the first write that finds room.
+    /// Empty until the first write that finds space.
     file: OnceLock<Watermark>,
     is_unsynced: AtomicBool,
 }

@@ -66,13 +66,13 @@ use self::{
     open::{WritableDb, open_reader, open_second},
     pages::PageScrubber,
     reader::run_reader,
-    writer::{Job, MakeRoom, Work, Writer, run_checkpointer},
+    writer::{Job, MakeSpace, Work, Writer, run_checkpointer},
 };
 use crate::{
     faults::{FaultHandler, Faults},
     scrub::Pace,
     space::Purpose,
-    system::mapped_pages::{AwaitRoom, guard_mapped_pages},
+    system::mapped_pages::{AwaitSpace, guard_mapped_pages},
 };
 
 /// The state database of a data directory.
@@ -119,18 +119,18 @@ impl StateDb {
     pub(crate) fn open_with(
         path: &Path,
         faults: FaultHandler,
-        make_room: MakeRoom,
-        await_room: AwaitRoom,
+        make_space: MakeSpace,
+        await_space: AwaitSpace,
     ) -> Result<Self, StateError> {
-        Self::start(WritableDb::open(path)?, path, faults, make_room, await_room)
+        Self::start(WritableDb::open(path)?, path, faults, make_space, await_space)
     }
 
     fn start(
         file: WritableDb,
         path: &Path,
         faults: FaultHandler,
-        make_room: MakeRoom,
-        await_room: AwaitRoom,
+        make_space: MakeSpace,
+        await_space: AwaitSpace,
     ) -> Result<Self, StateError> {
         let (second, third) = (open_second(path)?, open_reader(path)?);
         file.share_ledger(&second);
@@ -142,11 +142,11 @@ impl StateDb {
         let (jobs, queue) = mpsc::channel();
         let (reads, read_queue) = mpsc::channel();
         let (checkpointer, signals) = mpsc::channel();
-        let writer = Writer { file, jobs: queue, checkpointer, faults: faults.clone(), make_room };
+        let writer = Writer { file, jobs: queue, checkpointer, faults: faults.clone(), make_space };
         let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
-            let await_room = await_room.clone();
+            let await_space = await_space.clone();
             // If the thread ends, its queue drops the waiting requests, which answers them.
-            let thread = faults.spawn(name, Box::new(move || guard_mapped_pages(await_room, body)), || {});
+            let thread = faults.spawn(name, Box::new(move || guard_mapped_pages(await_space, body)), || {});
             thread.map_err(|error| StateError::Io { path: path.to_path_buf(), error })
         };
         let writer = spawn("state", Box::new(move || writer.run()))?;

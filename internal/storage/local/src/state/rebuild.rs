@@ -1,4 +1,4 @@
-//! Writes the rows of a database into a new file whose pages have seals. The pages of an older format have no room for them.
+//! Writes the rows of a database into a new file whose pages have seals. The pages of an older format have no space for them.
 
 use std::{
     fs,

@@ -28,7 +28,7 @@ const CHECKPOINT_FRAMES: i64 = 1024;
 const URGENT_FRAMES: i64 = 4 * CHECKPOINT_FRAMES;
 
 /// Frees space on a full disk for this purpose. Returns `false` if there is none left.
-pub(crate) type MakeRoom = Arc<dyn Fn(Purpose) -> bool + Send + Sync>;
+pub(crate) type MakeSpace = Arc<dyn Fn(Purpose) -> bool + Send + Sync>;
 
 /// A request in the queue of the writer or the reader.
 pub(super) struct Job {
@@ -69,7 +69,7 @@ pub(super) struct Writer {
     pub(super) jobs: Receiver<Job>,
     pub(super) checkpointer: Sender<()>,
     pub(super) faults: Faults,
-    pub(super) make_room: MakeRoom,
+    pub(super) make_space: MakeSpace,
 }
 
 impl Writer {
@@ -123,7 +123,7 @@ impl Writer {
         }
     }
 
-    /// Executes the requests one by one, as far as there is room.
+    /// Executes the requests one by one, as far as there is space.
     fn do_on_full_disk(&self, batch: &mut [Job]) -> Result<(), RequestError> {
         // A checkpoint copies everything into the database, so that the -wal file can restart without
         // growing.
@@ -134,7 +134,7 @@ impl Writer {
             loop {
                 match self.file.transact(&mut |_| self.each_for_itself(single)) {
                     Err(fatal @ RequestError::Fatal(_)) => return Err(fatal),
-                    Err(RequestError::Full) if (self.make_room)(single[0].purpose) => {}
+                    Err(RequestError::Full) if (self.make_space)(single[0].purpose) => {}
                     done => {
                         self.record_outcome(single, done);
                         break;

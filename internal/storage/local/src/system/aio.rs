@@ -113,11 +113,11 @@ impl Context {
         Ok(events.iter().map(|event| usize::try_from(event.result).map_err(|_| error(event))).collect())
     }
 
-    /// Waits until as many requests have ended as `events` has room for.
+    /// Waits until as many requests have ended as `events` has space for.
     fn wait(self, mut events: &mut [Event]) -> io::Result<()> {
         while !events.is_empty() {
             let (len, for_ever) = (events.len(), ptr::null::<libc::timespec>());
-            // SAFETY: the kernel writes at most `len` events, and `events` has room for them.
+            // SAFETY: the kernel writes at most `len` events, and `events` has space for them.
             let count = unsafe {
                 libc::syscall(libc::SYS_io_getevents, self.0, len, len, events.as_mut_ptr(), for_ever)
             };

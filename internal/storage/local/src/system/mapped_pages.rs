@@ -1,16 +1,16 @@
 //! Lets a thread survive a write to a mapped file on a full disk.
 //!
 //! SQLite keeps the index of its journal in a mapped file, which backups read too. A file system that copies on write, such as
-//! btrfs, needs a new block whenever a clean page of it changes. If it has none, the kernel sends SIGBUS. The handler makes room
+//! btrfs, needs a new block whenever a clean page of it changes. If it has none, the kernel sends SIGBUS. The handler makes space
 //! and returns, and the processor repeats the write.
 
 use std::{cell::RefCell, ffi::c_int, sync::Arc};
 
 /// Frees space, or waits a moment for it. Returns `false` if lack of space is not the cause.
-pub(crate) type AwaitRoom = Arc<dyn Fn() -> bool + Send + Sync>;
+pub(crate) type AwaitSpace = Arc<dyn Fn() -> bool + Send + Sync>;
 
 thread_local! {
-    static AWAIT_ROOM: RefCell<Option<AwaitRoom>> = const { RefCell::new(None) };
+    static AWAIT_SPACE: RefCell<Option<AwaitSpace>> = const { RefCell::new(None) };
 }
 
 /// Installs the handler of SIGBUS for the whole process. Without it, a full disk that copies on write can end the process.
@@ -22,18 +22,18 @@ pub fn handle_bus_errors() {
 }
 
 /// Runs `work`, which may write to mapped files. On other threads, SIGBUS still ends the process.
-pub(crate) fn guard_mapped_pages<T>(await_room: AwaitRoom, work: impl FnOnce() -> T) -> T {
-    let outer = AWAIT_ROOM.replace(Some(await_room));
+pub(crate) fn guard_mapped_pages<T>(await_space: AwaitSpace, work: impl FnOnce() -> T) -> T {
+    let outer = AWAIT_SPACE.replace(Some(await_space));
     let result = work();
-    AWAIT_ROOM.set(outer);
+    AWAIT_SPACE.set(outer);
     result
 }
 
 /// The signal interrupts a store of SQLite into its index, and never the allocator or one of our locks. So the handler may call
 /// ordinary code.
 extern "C" fn on_bus_error(_: c_int) {
-    let await_room = AWAIT_ROOM.try_with(|it| it.try_borrow().ok()?.clone()).ok().flatten();
-    if !await_room.is_some_and(|await_room| await_room()) {
+    let await_space = AWAIT_SPACE.try_with(|it| it.try_borrow().ok()?.clone()).ok().flatten();
+    if !await_space.is_some_and(|await_space| await_space()) {
         // SAFETY: these calls take no pointers. The signal arrives when the handler returns, and ends the process.
         unsafe {
             libc::signal(libc::SIGBUS, libc::SIG_DFL);
@@ -48,9 +48,9 @@ mod tests {
 
     use super::*;
 
-    /// A page beyond the end of a file raises the same signal as one without room.
+    /// A page beyond the end of a file raises the same signal as one without space.
     #[test]
-    fn a_write_is_repeated_when_its_page_has_room() {
+    fn a_write_is_repeated_when_its_page_has_space() {
         let file = Arc::new(tempfile::tempfile().unwrap());
         // SAFETY: the kernel chooses the address of the new mapping.
         let page = unsafe {

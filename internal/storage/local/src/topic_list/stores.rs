@@ -84,7 +84,7 @@ impl ListingStores {
         }
     }
 
-    /// Queues an addition. The future returns `false` if the disk is full; the writer then catches up when there is room.
+    /// Queues an addition. The future returns `false` if the disk is full; the writer then catches up when there is space.
     fn add(&self, addition: TopicList) -> impl Future<Output = Result<bool, StateStoreError>> + use<> {
         let (answer, answered) = oneshot::channel();
         let _ = self.jobs.send(Job::Add(addition, answer));

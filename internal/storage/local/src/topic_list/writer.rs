@@ -25,7 +25,7 @@ use crate::{
 
 /// A file of up to this many bytes is never written again only to drop deleted topics.
 const SLACK: u64 = 64 << 10;
-/// How often an outdated list looks for room on a full disk.
+/// How often an outdated list looks for space on a full disk.
 const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) enum Job {

@@ -27,7 +27,7 @@ pub(crate) struct DurableEnd {
     root: PathBuf,
     /// All records before this one are durable.
     lsn: AtomicU64,
-    /// Empty while the disk has no room for the file.
+    /// Empty while the disk has no space for the file.
     mark: OnceLock<Watermark>,
     /// Held during a write. The WAL thread never waits for it.
     written: Mutex<Written>,

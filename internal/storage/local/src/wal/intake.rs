@@ -38,10 +38,10 @@ pub(crate) struct Append {
     pub(crate) at: usize,
     pub(crate) header: BatchHeader,
     pub(crate) stamp: Stamp,
-    /// `None` for a twin.
+    /// `None` for a view batch.
     pub(crate) ticket: Option<TicketSender>,
-    /// Whether the next append of its parcel is its twin.
-    pub(crate) has_twin: bool,
+    /// Whether the next append of its parcel is its view batch.
+    pub(crate) has_view_batch: bool,
 }
 
 /// A piece of arena memory, and the batches in it.
@@ -88,9 +88,9 @@ impl Parcel {
 }
 
 impl Append {
-    /// Whether it is a twin or has one. The two must be in one record of the WAL, so neither may bypass it.
+    /// Whether it is a view batch or has one. The two must be in one record of the WAL, so neither may bypass it.
     pub(crate) fn is_paired(&self) -> bool {
-        self.has_twin || self.ticket.is_none()
+        self.has_view_batch || self.ticket.is_none()
     }
 
     /// Adds its result to the delivery for its appender.
@@ -224,11 +224,11 @@ impl Appender for LocalAppender {
     }
 
     async fn ready(&self, bytes: usize) {
-        let Some(space) = &self.space else { return self.arena.room(bytes).await };
+        let Some(space) = &self.space else { return self.arena.space(bytes).await };
         // On a full disk, no memory of the arena becomes free. `append` then refuses the batch.
         tokio::select! {
             biased;
-            () = self.arena.room(bytes) => {}
+            () = self.arena.space(bytes) => {}
             () = space.full() => {}
         }
     }
@@ -257,8 +257,8 @@ impl Appender for LocalAppender {
 
 impl LocalAppender {
     fn leave(&self, log: Arc<LocalLog>, batch: Produced, ticket: TicketSender) -> Result<(), AppendError> {
-        let (batch_len, has_twin) = (batch.bytes.len(), batch.order_view.is_some());
-        let len = if has_twin { 2 * batch_len } else { batch_len };
+        let (batch_len, has_view_batch) = (batch.bytes.len(), batch.order_view.is_some());
+        let len = if has_view_batch { 2 * batch_len } else { batch_len };
         let mut buffer = self.intake.buffer.lock();
         if let Some(why) = &buffer.closed {
             return Err(why.clone());
@@ -274,7 +274,7 @@ impl LocalAppender {
         let at = buffer.used;
         let mut header = batch.header;
         let Some(open) = buffer.open.as_mut() else { return Ok(()) };
-        let (place, twin_place) = open.as_mut_slice()[at..at + len].split_at_mut(batch_len);
+        let (place, view_bytes) = open.as_mut_slice()[at..at + len].split_at_mut(batch_len);
         place.copy_from_slice(&batch.bytes);
         if batch.stamp != Stamp::Keep
             && let Ok(mut copied) = BatchMut::parse(place)
@@ -283,16 +283,24 @@ impl LocalAppender {
             header = *copied.header();
         }
         let (appender, stamp) = (self.number(), batch.stamp);
-        let twin = batch.order_view.map(|view| {
-            twin_place.copy_from_slice(place);
-            let mut twin = BatchMut::parse(twin_place).expect("the batch was checked");
-            twin.remove_sequence();
-            let (log, at, header) = (view.downcast(), at + batch_len, *twin.header());
-            Append { appender, log, at, header, stamp, ticket: None, has_twin: false }
+        let view_batch = batch.order_view.map(|view| {
+            view_bytes.copy_from_slice(place);
+            let mut view_batch = BatchMut::parse(view_bytes).expect("the batch was checked");
+            view_batch.remove_sequence();
+            let (log, at, header) = (view.downcast(), at + batch_len, *view_batch.header());
+            Append { appender, log, at, header, stamp, ticket: None, has_view_batch: false }
         });
         buffer.used += len;
-        buffer.appends.push(Append { appender, log, at, header, stamp, ticket: Some(ticket), has_twin });
-        buffer.appends.extend(twin);
+        buffer.appends.push(Append {
+            appender,
+            log,
+            at,
+            header,
+            stamp,
+            ticket: Some(ticket),
+            has_view_batch,
+        });
+        buffer.appends.extend(view_batch);
         if len >= OWN_PARCEL_BYTES {
             // The rest of a large block would keep all of it in use until further batches have filled it.
             self.intake.seal(&mut buffer, len <= ARENA_BLOCK);

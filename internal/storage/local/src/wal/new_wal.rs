@@ -14,7 +14,7 @@ use crate::{
     wal::{
         doorbell::Doorbell,
         format::{AppendEntry, Entry, RecordHeader},
-        ring::{NoRoom, Ring, RingLengths, WalFile, record_len},
+        ring::{NoSpace, Ring, RingLengths, WalFile, record_len},
     },
 };
 
@@ -73,7 +73,7 @@ impl NewWal {
         }
         let head = RecordHeader::padded_len(self.entries.len());
         let len = record_len(self.entries.len(), self.data.len().next_multiple_of(BLOCK));
-        let (file, at) = self.room_for(len as u64)?;
+        let (file, at) = self.space_for(len as u64)?;
         let entries = self
             .entries
             .drain(..)
@@ -99,7 +99,7 @@ impl NewWal {
     }
 
     /// The file and the position for a record of `len` bytes.
-    fn room_for(&mut self, len: u64) -> io::Result<(Arc<WalFile>, u64)> {
+    fn space_for(&mut self, len: u64) -> io::Result<(Arc<WalFile>, u64)> {
         if let Some((file, at)) = &self.file
             && at + len <= file.header.file_len
         {
@@ -108,8 +108,8 @@ impl NewWal {
         // Otherwise the ring would wait for the keeper of a running store.
         self.ring.grow()?;
         let file = self.ring.activate(len, self.sequence + 1, self.lsn).map_err(|why| match why {
-            NoRoom::Failed(error) => error,
-            NoRoom::DiskFull | NoRoom::Later => io::ErrorKind::StorageFull.into(),
+            NoSpace::Failed(error) => error,
+            NoSpace::DiskFull | NoSpace::Later => io::ErrorKind::StorageFull.into(),
         })?;
         self.sequence += 1;
         Ok((file, BLOCK as u64))

@@ -109,7 +109,7 @@ impl RingState {
 
 /// Why no file is available.
 #[derive(Debug)]
-pub(crate) enum NoRoom {
+pub(crate) enum NoSpace {
     DiskFull,
     /// The keeper is freeing a file. The doorbell rings when it is available.
     Later,
@@ -168,14 +168,14 @@ impl Ring {
         (self.is_buffered && file.header.is_buffered).then(open)?
     }
 
-    /// Begins a new file with room for a record of `record_len` bytes. When this returns, its header is
+    /// Begins a new file with space for a record of `record_len` bytes. When this returns, its header is
     /// durable.
     pub(crate) fn activate(
         &self,
         record_len: u64,
         sequence: u64,
         first_lsn: u64,
-    ) -> Result<Arc<WalFile>, NoRoom> {
+    ) -> Result<Arc<WalFile>, NoSpace> {
         let spare = self.take_spare(record_len + BLOCK as u64)?;
         let header = FileHeader {
             sequence,
@@ -190,7 +190,7 @@ impl Ring {
         if let Err(error) = spare.file.write_all_at(&[IoSlice::new(&block.as_slice()[..BLOCK])], 0) {
             let full = is_full(&error);
             self.state.lock().spares.push(spare);
-            return Err(if full { NoRoom::DiskFull } else { NoRoom::Failed(error) });
+            return Err(if full { NoSpace::DiskFull } else { NoSpace::Failed(error) });
         }
         let file = Arc::new(WalFile { file: spare.file, header, number: spare.number });
         self.state.lock().live.push_back(file.clone());
@@ -199,7 +199,7 @@ impl Ring {
         Ok(file)
     }
 
-    fn take_spare(&self, len: u64) -> Result<Spare, NoRoom> {
+    fn take_spare(&self, len: u64) -> Result<Spare, NoSpace> {
         if len > self.file_len {
             return self.create_large(len);
         }
@@ -216,19 +216,19 @@ impl Ring {
     }
 
     /// Tells the keeper that a file is needed, unless none can become available.
-    fn wait_for_keeper(&self, state: &mut RingState) -> NoRoom {
+    fn wait_for_keeper(&self, state: &mut RingState) -> NoSpace {
         if state.disk_full {
-            return NoRoom::DiskFull;
+            return NoSpace::DiskFull;
         }
         if state.stopped {
-            return NoRoom::Failed(io::Error::other("the store is stopping"));
+            return NoSpace::Failed(io::Error::other("the store is stopping"));
         }
         state.wanted = true;
         self.changed.notify_all();
-        NoRoom::Later
+        NoSpace::Later
     }
 
-    /// Whether the next attempt of the WAL thread would return [`NoRoom::Later`] again.
+    /// Whether the next attempt of the WAL thread would return [`NoSpace::Later`] again.
     pub(crate) fn must_wait(&self) -> bool {
         let state = self.state.lock();
         state.wanted && !state.disk_full && !state.stopped
@@ -237,12 +237,12 @@ impl Ring {
     /// Creates a file for a single large record. Spares and files that are no longer needed are removed
     /// first, so that the ring stays within its limit. A record longer than the limit gets its file when only
     /// the active one is left.
-    fn create_large(&self, len: u64) -> Result<Spare, NoRoom> {
-        // Do not begin a file that does not fit: until it is removed, no other write would find room. An
+    fn create_large(&self, len: u64) -> Result<Spare, NoSpace> {
+        // Do not begin a file that does not fit: until it is removed, no other write would find space. An
         // ordinary file must still fit beside it.
         let needed = len + self.file_len;
         if self.disk.space(&self.dir).is_ok_and(|(free, _)| free < needed) {
-            return Err(NoRoom::DiskFull);
+            return Err(NoSpace::DiskFull);
         }
         let mut state = self.state.lock();
         while state.bytes + len > self.max_bytes
@@ -252,7 +252,7 @@ impl Ring {
         }
         if state.bytes + len > self.max_bytes && (state.live.len() > 1 || state.removing > 0) {
             let why = self.wait_for_keeper(&mut state);
-            state.older_wanted = matches!(why, NoRoom::Later);
+            state.older_wanted = matches!(why, NoSpace::Later);
             return Err(why);
         }
         drop(state);
@@ -260,7 +260,7 @@ impl Ring {
     }
 
     /// Creates a file of zeros and makes it durable.
-    fn create(&self, len: u64) -> Result<Spare, NoRoom> {
+    fn create(&self, len: u64) -> Result<Spare, NoSpace> {
         let len = len.next_multiple_of(BLOCK as u64);
         let number = {
             let mut state = self.state.lock();
@@ -281,8 +281,8 @@ impl Ring {
                 self.state.lock().bytes -= len;
                 let removed = self.disk.remove_file(&path);
                 match (is_full(&error), removed) {
-                    (true, _) => Err(NoRoom::DiskFull),
-                    (false, _) => Err(NoRoom::Failed(error)),
+                    (true, _) => Err(NoSpace::DiskFull),
+                    (false, _) => Err(NoSpace::Failed(error)),
                 }
             }
         }
@@ -311,12 +311,12 @@ impl Ring {
                 self.satisfied(&mut state);
                 Ok(())
             }
-            Err(NoRoom::DiskFull) => {
+            Err(NoSpace::DiskFull) => {
                 self.disk_is_full();
                 Ok(())
             }
-            Err(NoRoom::Later) => Ok(()),
-            Err(NoRoom::Failed(error)) => Err(error),
+            Err(NoSpace::Later) => Ok(()),
+            Err(NoSpace::Failed(error)) => Err(error),
         }
     }
 
@@ -462,7 +462,7 @@ pub(crate) struct Pressure {
     pub(crate) spares: usize,
     /// Whether a large record is waiting until the files before the active one are free.
     pub(crate) older_wanted: bool,
-    /// Whether there is no prepared file and no room to create one.
+    /// Whether there is no prepared file and no space to create one.
     pub(crate) disk_full: bool,
 }
 

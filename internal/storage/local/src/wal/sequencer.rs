@@ -127,7 +127,7 @@ impl Sequencer {
     }
 
     /// Confirms the places of these batches, which are all since the last commit. Returns how many producers were
-    /// forgotten to make room for new ones.
+    /// forgotten to make space for new ones.
     pub(crate) fn committed<'a>(&mut self, batches: impl Iterator<Item = (LogId, &'a BatchHeader)>) -> usize {
         batches.for_each(|(log, header)| self.producers.follow_transaction(log, header));
         self.undo.clear();

@@ -39,7 +39,7 @@ use crate::{
         format::{AppendEntry, Entry, RecordHeader, VERSION},
         inbox::{Control, WalInbox},
         intake::{Append, Intake, Parcel},
-        ring::{NoRoom, Ring, WalFile, record_len},
+        ring::{NoSpace, Ring, WalFile, record_len},
         sequencer::{Decision, Placed, Sequencer},
     },
 };
@@ -69,7 +69,7 @@ pub(crate) struct WalThread {
     /// Whether to begin the next file even if the current one is not full.
     pub(crate) next_file_wanted: bool,
     /// At first, this is the last file that recovery found. Writing continues there, because a full disk may have no
-    /// room for another file.
+    /// space for another file.
     pub(crate) active: Option<ActiveFile>,
     pub(crate) bypass: Bypass,
     pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
@@ -137,20 +137,20 @@ impl WalThread {
                 continue;
             }
             let count = commit_len(backlog);
-            let room = self.make_room(&backlog.make_contiguous()[..count], log_starts.len());
-            match room {
-                Err(NoRoom::Failed(error)) => return Err(error),
+            let space = self.make_space(&backlog.make_contiguous()[..count], log_starts.len());
+            match space {
+                Err(NoSpace::Failed(error)) => return Err(error),
                 // Answer control requests meanwhile: the keeper may need one before it can free a file.
-                Err(NoRoom::Later) => {
+                Err(NoSpace::Later) => {
                     self.inbox.doorbell.sleep_unless(|| self.inbox.has_controls() || !self.ring.must_wait());
                 }
-                Ok(()) | Err(NoRoom::DiskFull) => {
+                Ok(()) | Err(NoSpace::DiskFull) => {
                     let (parcels, log_starts) =
                         (Vec::from_iter(backlog.drain(..count)), mem::take(log_starts));
                     let runs = parcels.iter().flat_map(Parcel::runs).map(|run| &run[0]);
                     let runs =
                         Vec::from_iter(runs.map(|append| (append.log.clone(), append.header.base_offset)));
-                    match room {
+                    match space {
                         Ok(()) => self.commit(&intakes, parcels, log_starts)?,
                         Err(_) => {
                             parcels
@@ -310,18 +310,18 @@ impl WalThread {
         }
     }
 
-    /// Ensures that the active file has room for a record with all this.
-    fn make_room(&mut self, parcels: &[Parcel], log_starts: usize) -> Result<(), NoRoom> {
+    /// Ensures that the active file has space for a record with all this.
+    fn make_space(&mut self, parcels: &[Parcel], log_starts: usize) -> Result<(), NoSpace> {
         let appends: usize = parcels.iter().map(|parcel| parcel.appends.len()).sum();
         let data: usize = parcels.iter().map(|parcel| parcel.piece.len()).sum();
         let record_len = record_len(appends + log_starts, data) as u64;
         // Reset the flag even if the disk is full. The keeper then requests it again.
         let next_file_wanted = mem::take(&mut self.next_file_wanted);
         if next_file_wanted || !self.active.as_ref().is_some_and(|active| active.fits(record_len)) {
-            self.sync().map_err(NoRoom::Failed)?;
+            self.sync().map_err(NoSpace::Failed)?;
             let file =
                 self.ring.activate(record_len, self.next_sequence, self.next_lsn).inspect_err(|why| {
-                    self.next_file_wanted = next_file_wanted && matches!(why, NoRoom::Later);
+                    self.next_file_wanted = next_file_wanted && matches!(why, NoSpace::Later);
                 })?;
             self.next_sequence += 1;
             self.active = Some(ActiveFile::new(&self.ring, file, ottla_storage::BLOCK as u64));
@@ -330,7 +330,7 @@ impl WalThread {
     }
 
     /// Assigns offsets to the batches and writes them into the batch headers. Refused batches and duplicates
-    /// are answered together with the commit, and their twins are dropped.
+    /// are answered together with the commit, and their view batches are dropped.
     fn place(&mut self, parcels: &mut [Parcel], deliveries: &mut [Delivery]) -> Vec<Placement> {
         let now = self.clock.wall();
         let mut placements = Vec::with_capacity(parcels.iter().map(|parcel| parcel.appends.len()).sum());
@@ -340,8 +340,11 @@ impl WalThread {
                 |append, placed| Placement { parcel: index, append, placed, position: 0, bypassed: None };
             let mut appends = mem::take(&mut parcel.appends).into_iter();
             while let Some(mut append) = appends.next() {
-                let (twin, end) = (if append.has_twin { appends.next() } else { None }, ends.next());
-                if append.log.is_deleted() || twin.as_ref().is_some_and(|twin| twin.log.is_deleted()) {
+                let (view_batch, end) =
+                    (if append.has_view_batch { appends.next() } else { None }, ends.next());
+                if append.log.is_deleted()
+                    || view_batch.as_ref().is_some_and(|view_batch| view_batch.log.is_deleted())
+                {
                     append.answer(Err(AppendError::Deleted), deliveries);
                     continue;
                 }
@@ -356,10 +359,11 @@ impl WalThread {
                     Ok(Decision::Place(placed)) => {
                         append.set_place(&mut parcel.piece, placed);
                         placements.push(through_wal(append, placed));
-                        if let Some(mut twin) = twin {
-                            let placed = self.sequencer.place(twin.log.id(), &twin.header, stamp, now);
-                            twin.set_place(&mut parcel.piece, placed);
-                            placements.push(through_wal(twin, placed));
+                        if let Some(mut view_batch) = view_batch {
+                            let placed =
+                                self.sequencer.place(view_batch.log.id(), &view_batch.header, stamp, now);
+                            view_batch.set_place(&mut parcel.piece, placed);
+                            placements.push(through_wal(view_batch, placed));
                         }
                     }
                     Ok(Decision::Duplicate { base, append_time }) => {

@@ -44,7 +44,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// The cleaner has room for a dozen keys, and does not work yet.
+    /// The cleaner has space for a dozen keys, and does not work yet.
     pub fn open(disk: impl Disk, clock: &Arc<ManualClock>) -> Self {
         Self::with_cleaners(disk, clock, 1, 300)
     }

@@ -126,8 +126,8 @@ impl<'a> Decoder<'a> {
     fn report(&mut self, record: &Record, name: &str, fault: &str) {
         self.faults += 1;
         if self.faults <= REPORTS_MAX {
-            let place = format!("{}-{} at offset {}", record.topic(), record.partition(), record.offset());
-            let failure = Failure::other(format!("the {name} in {place}: {fault}"));
+            let scope = format!("{}-{} at offset {}", record.topic(), record.partition(), record.offset());
+            let failure = Failure::other(format!("the {name} in {scope}: {fault}"));
             self.context
                 .fail(failure.hint(format!("It is printed as it is. --{name}-as hex shows its bytes.")));
         } else if self.faults == REPORTS_MAX + 1 {

@@ -87,11 +87,11 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         || Vec::from_iter(key.partitions(description.partitions.len()).into_iter().map(|it| it as i32));
     let numbers = partition.map_or_else(by_hash, |it| vec![it]);
     let interrupt = Interrupt::listen()?;
-    let places = lookup::partitions(&description, &numbers)?;
-    let mut newest = find(&key, &places, &admin, &interrupt, context).await?;
+    let candidates = lookup::partitions(&description, &numbers)?;
+    let mut newest = find(&key, &candidates, &admin, &interrupt, context).await?;
     if newest.is_none() && partition.is_none() {
         let mut others = lookup::partitions(&description, &[])?;
-        others.retain(|it| !places.contains(it));
+        others.retain(|it| !candidates.contains(it));
         newest = find(&key, &others, &admin, &interrupt, context).await?;
         if newest.as_ref().is_some_and(|it| it.value().is_some()) {
             terminal::note(&format!("Warning: {STRAY_KEY_WARNING}."));
@@ -101,27 +101,27 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         if record.value().is_some() {
             return output.take(record).and_then(|()| output.flush());
         }
-        let place = format!("offset {} of partition {}", record.offset(), record.partition());
-        return Err(Failure::new(Exit::NotFound, format!("the key {text} was deleted at {place}")));
+        let candidate = format!("offset {} of partition {}", record.offset(), record.partition());
+        return Err(Failure::new(Exit::NotFound, format!("the key {text} was deleted at {candidate}")));
     }
-    let place = partition.map(|it| format!(" in partition {it}")).unwrap_or_default();
-    Err(Failure::new(Exit::NotFound, format!("no record{place} has the key {text}")))
+    let candidate = partition.map(|it| format!(" in partition {it}")).unwrap_or_default();
+    Err(Failure::new(Exit::NotFound, format!("no record{candidate} has the key {text}")))
 }
 
 /// The newest of the last records that these partitions have of a key.
 async fn find(
     key: &Key,
-    places: &[Partition],
+    candidates: &[Partition],
     admin: &Admin,
     interrupt: &Interrupt,
     context: &Context,
 ) -> Result<Option<Record>> {
-    if places.is_empty() {
+    if candidates.is_empty() {
         return Ok(None);
     }
     let (mut newest, mut window) = (None::<Record>, FIRST_WINDOW);
-    let firsts = Position::Beginning.offsets(admin, places).await?;
-    let ends = Position::End.offsets(admin, places).await?;
+    let firsts = Position::Beginning.offsets(admin, candidates).await?;
+    let ends = Position::End.offsets(admin, candidates).await?;
     let mut scans = Vec::from_iter(firsts.iter().zip(ends).map(|(first, end)| Scan {
         unread: *first..end,
         end,
@@ -131,20 +131,20 @@ async fn find(
     let mut renewals = 0;
     // The partitions take turns, so that one without the key is not read to its start.
     while !is_finished(&scans) {
-        for ((place, Scan { unread: rest, has_found, .. }), first) in
-            places.iter().zip(&mut scans).zip(&firsts)
+        for ((candidate, Scan { unread: rest, has_found, .. }), first) in
+            candidates.iter().zip(&mut scans).zip(&firsts)
         {
             if let Some(record) = newest.as_ref().filter(|_| rest.start < rest.end) {
                 let later = Position::Time(record.timestamp().saturating_add(1).max(0));
-                rest.start = rest.start.max(later.offsets(admin, slice::from_ref(place)).await?[0]);
+                rest.start = rest.start.max(later.offsets(admin, slice::from_ref(candidate)).await?[0]);
             }
             if rest.start >= rest.end {
                 continue;
             }
             let start = rest.end.saturating_sub(window).max(rest.start);
             let range = super::Flags {
-                topics: vec![place.0.to_string()],
-                partition: vec![place.1],
+                topics: vec![candidate.0.to_string()],
+                partition: vec![candidate.1],
                 from: Some(if start == *first { Position::Beginning } else { Position::Offset(start) }),
                 until: Some(Position::Offset(rest.end)),
                 read_committed: true,
@@ -159,7 +159,7 @@ async fn find(
         window = window.saturating_mul(GROWTH);
         // A producer may have written the key again since, and compaction may have removed the older record.
         if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < RENEWALS_MAX {
-            let ends = Position::End.offsets(admin, places).await?;
+            let ends = Position::End.offsets(admin, candidates).await?;
             for (scan, end) in scans.iter_mut().zip(ends).filter(|(it, _)| !it.has_found) {
                 (scan.unread, scan.end) = (scan.end..end, end);
             }

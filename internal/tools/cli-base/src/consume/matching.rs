@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use ottla_client::consumer::Record;
-use ottla_search::{Case, Headers, Host, Pattern, Place, Query, export::Decoded};
+use ottla_search::{Case, Headers, Host, Pattern, Query, Scope, export::Decoded};
 
 use crate::failure::{Failure, Result};
 
@@ -19,7 +19,7 @@ pub struct Flags {
     text: Vec<String>,
     /// Where --grep and --text look: key, value or header [default: any]
     #[arg(long = "in", value_name = "PART")]
-    place: Option<Place>,
+    scope: Option<Scope>,
     /// Whether case counts for them: sensitive, insensitive, or smart, where it counts if they have a capital [default: smart]
     #[arg(long, value_name = "RULE")]
     case: Option<Case>,
@@ -34,16 +34,16 @@ impl Flags {
     }
 
     pub fn query(&self) -> Result<Query> {
-        let (place, case) = (self.place.unwrap_or_default(), self.case.unwrap_or_default());
+        let (scope, case) = (self.scope.unwrap_or_default(), self.case.unwrap_or_default());
         let mut query = Query::default();
         for source in &self.grep {
             let wrong = |error| Failure::usage(error).hint("--text finds a plain text.");
-            query.patterns.push((place, Pattern::regex(source, case).map_err(wrong)?));
+            query.patterns.push((scope, Pattern::regex(source, case).map_err(wrong)?));
         }
         for text in &self.text {
-            query.patterns.push((place, Pattern::text(text, case).map_err(Failure::usage)?));
+            query.patterns.push((scope, Pattern::text(text, case).map_err(Failure::usage)?));
         }
-        if query.patterns.is_empty() && (self.place.is_some() || self.case.is_some()) {
+        if query.patterns.is_empty() && (self.scope.is_some() || self.case.is_some()) {
             return Err(Failure::usage("--in and --case need --grep or --text"));
         }
         query.filter = self.filter.as_deref().map(str::parse).transpose().map_err(Failure::usage)?;
@@ -70,8 +70,8 @@ pub fn matches(query: &mut Query, record: &Record, decoded: &Decoded, unparsed: 
     matches
 }
 
-pub fn highlights(query: &mut Query, place: Place, shown: &[u8]) -> Vec<Range<usize>> {
-    query.highlights(place, shown, &mut AlreadyDecoded { decoded: &Decoded::default(), is_unparsed: false })
+pub fn highlights(query: &mut Query, scope: Scope, shown: &[u8]) -> Vec<Range<usize>> {
+    query.highlights(scope, shown, &mut AlreadyDecoded { decoded: &Decoded::default(), is_unparsed: false })
 }
 
 struct AlreadyDecoded<'a> {
@@ -80,11 +80,11 @@ struct AlreadyDecoded<'a> {
 }
 
 impl Host for AlreadyDecoded<'_> {
-    fn decode(&mut self, place: Place, _: &[u8]) -> Option<String> {
-        if place == Place::Key { self.decoded.key.clone() } else { self.decoded.value.clone() }
+    fn decode(&mut self, scope: Scope, _: &[u8]) -> Option<String> {
+        if scope == Scope::Key { self.decoded.key.clone() } else { self.decoded.value.clone() }
     }
 
-    fn has_room(&mut self, _: usize) -> bool {
+    fn has_space(&mut self, _: usize) -> bool {
         true
     }
 

@@ -4,7 +4,7 @@ use std::{io::Write, str::FromStr};
 
 use jiff::Timestamp;
 use ottla_client::consumer::Record;
-use ottla_search::{Place, Query, export::Decoded};
+use ottla_search::{Query, Scope, export::Decoded};
 
 use super::matching;
 use crate::{
@@ -86,14 +86,14 @@ impl Template {
         for part in &self.0 {
             match part {
                 Part::Text(text) => out.extend_from_slice(text),
-                Part::Value => appearance.write_matches(out, value, Place::Value, query),
-                Part::Key => appearance.write_matches(out, key(), Place::Key, query),
+                Part::Value => appearance.write_matches(out, value, Scope::Value, query),
+                Part::Key => appearance.write_matches(out, key(), Scope::Key, query),
                 Part::Headers => {
                     for (index, header) in record.headers().enumerate() {
                         out.extend((index > 0).then_some(b','));
-                        appearance.write_matches(out, Some(header.name.as_bytes()), Place::Header, query);
+                        appearance.write_matches(out, Some(header.name.as_bytes()), Scope::Header, query);
                         out.push(b'=');
-                        appearance.write_matches(out, header.value, Place::Header, query);
+                        appearance.write_matches(out, header.value, Scope::Header, query);
                     }
                 }
                 Part::Topic => appearance.write(out, Some(record.topic().as_bytes())),
@@ -148,10 +148,10 @@ impl FromStr for Template {
 
 impl Appearance<'_> {
     /// Highlights the matches on a terminal.
-    fn write_matches(self, out: &mut Vec<u8>, bytes: Option<&[u8]>, place: Place, query: &mut Query) {
+    fn write_matches(self, out: &mut Vec<u8>, bytes: Option<&[u8]>, scope: Scope, query: &mut Query) {
         let Some(bytes) = bytes.filter(|_| self.is_terminal) else { return self.write(out, bytes) };
         let mut written = 0;
-        for range in matching::highlights(query, place, bytes) {
+        for range in matching::highlights(query, scope, bytes) {
             let mut found = Vec::new();
             self.write(out, Some(&bytes[written..range.start]));
             written = range.end;

@@ -131,9 +131,10 @@ fn format(text: &str) -> Result<Format, &'static str> {
 }
 
 fn reference(text: &str) -> Result<Reference, &'static str> {
-    let (name, place) = text.split_once('=').ok_or("write NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
-    let numbered = place.rsplit_once(':').and_then(|(subject, number)| Some((subject, number.parse().ok()?)));
-    let (subject, version) =
-        numbered.unwrap_or((place.strip_suffix(":latest").unwrap_or(place), Reference::LATEST));
+    let (name, subject_version) = text.split_once('=').ok_or("write NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
+    let numbered =
+        subject_version.rsplit_once(':').and_then(|(subject, number)| Some((subject, number.parse().ok()?)));
+    let (subject, version) = numbered
+        .unwrap_or((subject_version.strip_suffix(":latest").unwrap_or(subject_version), Reference::LATEST));
     Ok(Reference { name: name.into(), subject: super::subject(subject)?, version })
 }

@@ -55,7 +55,7 @@ struct Summary {
 }
 
 #[derive(Deserialize)]
-struct Place {
+struct SubjectVersion {
     subject: String,
     version: i32,
 }
@@ -95,12 +95,12 @@ pub fn run(flags: &Flags, registry: &BrokerRegistry, context: &Context) -> Resul
     let path = match flags.id {
         None => version_path(flags.subject.as_deref().unwrap_or_default(), &flags.number),
         Some(id) => {
-            let places: Vec<Place> =
+            let subject_versions: Vec<SubjectVersion> =
                 registry.get(&format!("/schemas/ids/{id}/versions?deleted=true&limit=1"))?;
-            let place = places
+            let subject_version = subject_versions
                 .first()
                 .ok_or_else(|| Failure::new(Exit::NotFound, format!("there is no schema {id}")))?;
-            version_path(&place.subject, place.version)
+            version_path(&subject_version.subject, subject_version.version)
         }
     };
     let Version { subject, number, id, guid, is_deleted, schema } =

@@ -16,7 +16,7 @@ use crate::{
     error::{Error, Result},
     memory::Frame,
     shared::Shared,
-    translation::Room,
+    translation::Allowance,
 };
 
 /// The last version of Fetch without the addresses of leaders (KIP-951). Versions 16 to 18 only add tagged fields, of which
@@ -35,7 +35,7 @@ pub(super) async fn pass_response(connection: &mut Connection, call: Call) -> Re
     let (frame, addresses) = (connection.response(&call).await?, connection.addresses.clone());
     let Shared { translator, cluster, notices, .. } = &*connection.shared;
     let rewritten = translator
-        .run(frame.bytes().len(), Arc::new(move |room| rewrite(&addresses, room, &call, &frame)))
+        .run(frame.bytes().len(), Arc::new(move |allowance| rewrite(&addresses, allowance, &call, &frame)))
         .await?;
     if let Err(error) = cluster.save().await {
         notices.warn(None, &error);
@@ -60,8 +60,8 @@ impl Addresses {
         Self { shared, host: host.into() }
     }
 
-    fn in_metadata(&self, room: &mut Room, call: &Call, frame: &Frame) -> Result<Vec<u8>> {
-        let mut response: MetadataResponse = room.response(frame, call.api_version)?;
+    fn in_metadata(&self, allowance: &mut Allowance, call: &Call, frame: &Frame) -> Result<Vec<u8>> {
+        let mut response: MetadataResponse = allowance.response(frame, call.api_version)?;
         let brokers = &mut response.brokers;
         self.shared.cluster.ports.lock().set_present(&|id| brokers.iter().any(|it| it.node_id == id));
         // In the order of the ids, so that a gateway which has lost its file usually assigns the same ports again.
@@ -71,32 +71,32 @@ impl Addresses {
             last = broker.node_id;
             self.replace(broker.node_id, &mut broker.host, &mut broker.port);
         }
-        room.for_client(call, &response)
+        allowance.for_client(call, &response)
     }
 
-    fn in_find_coordinator(&self, room: &mut Room, call: &Call, frame: &Frame) -> Result<Vec<u8>> {
-        let mut response: FindCoordinatorResponse = room.response(frame, call.api_version)?;
+    fn in_find_coordinator(&self, allowance: &mut Allowance, call: &Call, frame: &Frame) -> Result<Vec<u8>> {
+        let mut response: FindCoordinatorResponse = allowance.response(frame, call.api_version)?;
         self.replace(response.node_id, &mut response.host, &mut response.port);
         for broker in &mut response.coordinators {
             self.replace(broker.node_id, &mut broker.host, &mut broker.port);
         }
-        room.for_client(call, &response)
+        allowance.for_client(call, &response)
     }
 
-    fn in_describe_cluster(&self, room: &mut Room, call: &Call, frame: &Frame) -> Result<Vec<u8>> {
-        let mut response: DescribeClusterResponse = room.response(frame, call.api_version)?;
+    fn in_describe_cluster(&self, allowance: &mut Allowance, call: &Call, frame: &Frame) -> Result<Vec<u8>> {
+        let mut response: DescribeClusterResponse = allowance.response(frame, call.api_version)?;
         for broker in &mut response.brokers {
             self.replace(broker.broker_id, &mut broker.host, &mut broker.port);
         }
-        room.for_client(call, &response)
+        allowance.for_client(call, &response)
     }
 
-    fn in_produce(&self, room: &mut Room, call: &Call, frame: &Frame) -> Result<Vec<u8>> {
-        let mut response: ProduceResponse = room.response(frame, call.api_version)?;
+    fn in_produce(&self, allowance: &mut Allowance, call: &Call, frame: &Frame) -> Result<Vec<u8>> {
+        let mut response: ProduceResponse = allowance.response(frame, call.api_version)?;
         for broker in &mut response.node_endpoints {
             self.replace(broker.node_id, &mut broker.host, &mut broker.port);
         }
-        room.for_client(call, &response)
+        allowance.for_client(call, &response)
     }
 
     fn replace(&self, id: i32, host: &mut Str, port: &mut i32) {

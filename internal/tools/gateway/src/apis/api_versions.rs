@@ -18,7 +18,7 @@ use crate::{
     connection::{Call, Connection},
     error::Result,
     peer::Head,
-    translation::Room,
+    translation::Allowance,
 };
 
 const NEWEST: i16 = *ApiVersionsResponse::VERSIONS.end();
@@ -49,7 +49,7 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head) -
             ..Default::default()
         };
         let call = RequestHeader { api_version: 0, ..(*call).clone() };
-        return connection.answer(0, Arc::new(move |room| room.for_client(&call, &refusal))).await;
+        return connection.answer(0, Arc::new(move |allowance| allowance.for_client(&call, &refusal))).await;
     }
     connection.pass_request(head).await?;
     let frame = connection.response(&call).await?;
@@ -57,8 +57,8 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head) -
         return connection.client.send(frame).await;
     }
     let size = frame.bytes().len();
-    let translation = move |room: &mut Room| {
-        let mut response: ApiVersionsResponse = room.response(&frame, call.api_version)?;
+    let translation = move |allowance: &mut Allowance| {
+        let mut response: ApiVersionsResponse = allowance.response(&frame, call.api_version)?;
         response.api_keys.retain_mut(|api| {
             if api.min_version <= oldest_in_kafka_4(api.api_key) {
                 api.min_version = 0;
@@ -66,7 +66,7 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head) -
             api.max_version = api.max_version.min(newest(api.api_key).unwrap_or(-1));
             api.min_version <= api.max_version
         });
-        room.for_client(&call, &response)
+        allowance.for_client(&call, &response)
     };
     connection.answer(size, Arc::new(translation)).await
 }

@@ -10,7 +10,7 @@ use ottla_records::{
     },
 };
 
-use crate::translation::Room;
+use crate::translation::Allowance;
 
 /// The position of the format's number in a message.
 const MAGIC_AT: usize = 16;
@@ -36,12 +36,16 @@ struct Step {
 impl Wanted {
     /// Returns the converted records, and an offset before which they omit nothing. An error after the first records only
     /// ends them: the client's next fetch starts there.
-    pub(super) fn convert(&self, room: &Room, mut records: Bytes) -> Result<(Vec<u8>, Offset), ConvertError> {
+    pub(super) fn convert(
+        &self,
+        allowance: &Allowance,
+        mut records: Bytes,
+    ) -> Result<(Vec<u8>, Offset), ConvertError> {
         let (mut all, mut next) = (Vec::new(), self.from);
-        let room_bytes = room.for_records(false)? / COPIES;
+        let allowance_bytes = allowance.for_records(false)? / COPIES;
         while !records.is_empty() {
-            let step = self.step(room, all.capacity(), &records).and_then(|step| {
-                if all.len() + step.converted.len() > room_bytes {
+            let step = self.step(allowance, all.capacity(), &records).and_then(|step| {
+                if all.len() + step.converted.len() > allowance_bytes {
                     Err(ConvertError::Memory)
                 } else {
                     Ok(step)
@@ -55,7 +59,7 @@ impl Wanted {
                 }
                 // The broker cuts the last batch off at the size limit.
                 Err(ConvertError::Batch(BatchError::Torn { .. })) => break,
-                Err(error) if all.is_empty() || (error == ConvertError::Memory && !room.is_largest) => {
+                Err(error) if all.is_empty() || (error == ConvertError::Memory && !allowance.is_largest) => {
                     return Err(error);
                 }
                 _ => break,
@@ -65,9 +69,10 @@ impl Wanted {
         Ok((all, next))
     }
 
-    /// Converts the start of `records`, while `used` bytes of the room are taken.
-    fn step(&self, room: &Room, used: usize, records: &Bytes) -> Result<Step, ConvertError> {
-        let memory = |is_compressed| room.for_records(is_compressed).map(|bytes| bytes.saturating_sub(used));
+    /// Converts the start of `records`, while `used` bytes of the allowance are taken.
+    fn step(&self, allowance: &Allowance, used: usize, records: &Bytes) -> Result<Step, ConvertError> {
+        let memory =
+            |is_compressed| allowance.for_records(is_compressed).map(|bytes| bytes.saturating_sub(used));
         if is_message_set(records) {
             let messages = FetchedMessages::new(records)?;
             if self.format != Some(MessageFormat::V0) || records[MAGIC_AT] == 0 {
@@ -118,7 +123,7 @@ mod tests {
         for (format, expected) in [(v0, [v0; 3]), (v1, [v0, v1, v1]), (None, [v0, v1, None])] {
             let wanted = Wanted { format, from: Offset(0), bytes_max: 1000 };
             assert_eq!(
-                wanted.convert(&Room::inline(), stored.clone().into()),
+                wanted.convert(&Allowance::inline(), stored.clone().into()),
                 Ok((log(&expected), Offset(3)))
             );
         }

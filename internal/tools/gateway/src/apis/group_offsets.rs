@@ -27,7 +27,7 @@ use crate::{
     error::{Error, Result},
     memory::{Frame, hurry},
     peer::{Head, Peer},
-    translation::Room,
+    translation::Allowance,
 };
 
 /// These clients do not expect that a group's coordinator is missing, loading or moving, so the gateway asks several times.
@@ -81,11 +81,11 @@ async fn find(connection: &mut Connection, call: &Call, request: &Frame) -> Resu
         return Ok(Coordinator::Own);
     }
     let (header, request) = (call.clone(), request.clone());
-    let question = move |room: &mut Room| {
+    let question = move |allowance: &mut Allowance| {
         // Both requests start with the group, which is all that FindCoordinator 0 consists of.
         let body = RequestFrame::decode(&request.content())?.body;
         let question = FindCoordinatorRequest::decode(&mut Reader::new(&body), 0)?;
-        room.for_broker(&header, FIND_COORDINATOR_VERSION, &question)
+        allowance.for_broker(&header, FIND_COORDINATOR_VERSION, &question)
     };
     connection.ask(0, Arc::new(question)).await?;
     let (_, found): (_, FindCoordinatorResponse) =
@@ -102,7 +102,9 @@ async fn exchange(connection: &mut Connection, call: &Call, request: &Frame) -> 
     let (version, up, down) =
         steps(call.api_key).ok_or(Error::Unsupported(call.api_key, call.api_version))?;
     let (header, frame) = (call.clone(), request.clone());
-    connection.ask(request.bytes().len(), Arc::new(move |room| up(room, &header, &frame, version))).await?;
+    connection
+        .ask(request.bytes().len(), Arc::new(move |allowance| up(allowance, &header, &frame, version)))
+        .await?;
     let response = connection.response(call).await?;
     let (size, can_move_on) = (response.bytes().len(), !connection.has_login);
     let is_temporary = move |code| match code {
@@ -112,16 +114,16 @@ async fn exchange(connection: &mut Connection, call: &Call, request: &Frame) -> 
     };
     let found = Arc::new(AtomicBool::new(false));
     let (header, noted) = (call.clone(), found.clone());
-    let translation = move |room: &mut Room| {
+    let translation = move |allowance: &mut Allowance| {
         let has_temporary = if header.api_key == ApiKey::OFFSET_COMMIT {
-            let topics = room.response::<OffsetCommitResponse>(&response, version)?.topics;
+            let topics = allowance.response::<OffsetCommitResponse>(&response, version)?.topics;
             topics.iter().flat_map(|topic| &topic.partitions).any(|it| is_temporary(it.error_code))
         } else {
-            let topics = room.response::<OffsetFetchResponse>(&response, version)?.topics;
+            let topics = allowance.response::<OffsetFetchResponse>(&response, version)?.topics;
             topics.iter().flat_map(|topic| &topic.partitions).any(|it| is_temporary(it.error_code))
         };
         noted.store(has_temporary, Relaxed);
-        down(room, &header, &response, version)
+        down(allowance, &header, &response, version)
     };
     let translated = connection.shared.translator.run(size, Arc::new(translation)).await?;
     Ok((translated, found.load(Relaxed)))

@@ -16,7 +16,7 @@ use crate::{
     error::Result,
     memory::{Frame, hurry},
     peer::Head,
-    translation::Room,
+    translation::Allowance,
 };
 
 const VERSION: i16 = 1;
@@ -42,7 +42,10 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head) -
     };
     let responses = hurry(request.pool(), Box::pin(asking)).await?;
     connection
-        .answer(4 * request.bytes().len(), Arc::new(move |room| combine(room, &call, &request, &responses)))
+        .answer(
+            4 * request.bytes().len(),
+            Arc::new(move |allowance| combine(allowance, &call, &request, &responses)),
+        )
         .await
 }
 
@@ -54,35 +57,40 @@ async fn ask(
     timestamp: Option<i64>,
 ) -> Result<Frame> {
     let (header, frame) = (call.clone(), request.clone());
-    let translation = move |room: &mut Room| {
-        let mut request: ListOffsetsRequest = room.request(&frame)?;
+    let translation = move |allowance: &mut Allowance| {
+        let mut request: ListOffsetsRequest = allowance.request(&frame)?;
         for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             partition.max_num_offsets = 1;
             partition.timestamp = timestamp.unwrap_or(partition.timestamp);
         }
-        room.for_broker(&header, VERSION, &request)
+        allowance.for_broker(&header, VERSION, &request)
     };
     connection.ask(request.bytes().len(), Arc::new(translation)).await?;
     connection.response(call).await
 }
 
 fn combine(
-    room: &mut Room,
+    allowance: &mut Allowance,
     call: &Call,
     request: &Frame,
     [starts, ends, found]: &[Frame; 3],
 ) -> Result<Vec<u8>> {
     let mut counts = PartitionMap::default();
-    for topic in room.request::<ListOffsetsRequest>(request)?.topics {
+    for topic in allowance.request::<ListOffsetsRequest>(request)?.topics {
         for partition in topic.partitions {
-            counts.insert(room, &topic.name, partition.partition_index, partition.max_num_offsets.into())?;
+            counts.insert(
+                allowance,
+                &topic.name,
+                partition.partition_index,
+                partition.max_num_offsets.into(),
+            )?;
         }
     }
-    let (starts, ends) = (offsets(room, starts)?, offsets(room, ends)?);
-    let mut response: ListOffsetsResponse = room.response(found, VERSION)?;
+    let (starts, ends) = (offsets(allowance, starts)?, offsets(allowance, ends)?);
+    let mut response: ListOffsetsResponse = allowance.response(found, VERSION)?;
     for topic in &mut response.topics {
         for partition in &mut topic.partitions {
-            room.take(LIST_BYTES)?;
+            allowance.take(LIST_BYTES)?;
             let partition_index = partition.partition_index;
             let of = |map: &PartitionMap<i64>| map.get(&topic.name, partition_index);
             let (mut error_code, mut old_style_offsets) =
@@ -105,15 +113,15 @@ fn combine(
             };
         }
     }
-    room.for_client(call, &response)
+    allowance.for_client(call, &response)
 }
 
 /// The offsets of the partitions without an error.
-fn offsets(room: &mut Room, response: &Frame) -> Result<PartitionMap<i64>> {
+fn offsets(allowance: &mut Allowance, response: &Frame) -> Result<PartitionMap<i64>> {
     let mut offsets = PartitionMap::default();
-    for topic in room.response::<ListOffsetsResponse>(response, VERSION)?.topics {
+    for topic in allowance.response::<ListOffsetsResponse>(response, VERSION)?.topics {
         for partition in topic.partitions.iter().filter(|it| it.error_code.is_none()) {
-            offsets.insert(room, &topic.name, partition.partition_index, partition.offset)?;
+            offsets.insert(allowance, &topic.name, partition.partition_index, partition.offset)?;
         }
     }
     Ok(offsets)

@@ -25,7 +25,7 @@ use crate::{
     memory::{Frame, hurry},
     notices::Notices,
     peer::Head,
-    translation::Room,
+    translation::Allowance,
 };
 
 /// The version for the broker: the first with batches.
@@ -51,10 +51,10 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head, h
     let withheld = Arc::new(OnceLock::new());
     let (header, frame, shared, noted) =
         (call.clone(), request.clone(), connection.shared.clone(), withheld.clone());
-    let translation = move |room: &mut Room| {
-        let mut request = room.request(&frame)?;
-        let withheld = convert(room, &mut request, &shared.notices)?;
-        let translated = room.for_broker(&header, VERSION, &request)?;
+    let translation = move |allowance: &mut Allowance| {
+        let mut request = allowance.request(&frame)?;
+        let withheld = convert(allowance, &mut request, &shared.notices)?;
+        let translated = allowance.for_broker(&header, VERSION, &request)?;
         if withheld.iter().any(Option::is_some) {
             noted.get_or_init(|| withheld);
         }
@@ -72,35 +72,35 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head, h
     }
     let frame = hurry(pool, connection.response(&call)).await?;
     let size = frame.bytes().len();
-    let translation = move |room: &mut Room| {
-        let mut response: ProduceResponse = room.response(&frame, VERSION)?;
+    let translation = move |allowance: &mut Allowance| {
+        let mut response: ProduceResponse = allowance.response(&frame, VERSION)?;
         for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses) {
             partition.error_code = known_error(partition.error_code, NEWEST_OLD_ERROR);
         }
         if let Some((request, withheld)) = request.as_ref().zip(withheld.get()) {
-            add_withheld(room, &mut response.responses, request, withheld)?;
+            add_withheld(allowance, &mut response.responses, request, withheld)?;
         }
-        room.for_client(&call, &response)
+        allowance.for_client(&call, &response)
     };
     connection.answer(size, Arc::new(translation)).await
 }
 
 /// Converts the records, and removes the partitions that have no batch then.
-fn convert(room: &mut Room, request: &mut ProduceRequest, notices: &Notices) -> Result<Withheld> {
+fn convert(allowance: &mut Allowance, request: &mut ProduceRequest, notices: &Notices) -> Result<Withheld> {
     let count = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
-    room.take(count * size_of::<Option<ErrorCode>>())?;
+    allowance.take(count * size_of::<Option<ErrorCode>>())?;
     let mut withheld = Vec::with_capacity(count);
     for topic in &mut request.topic_data {
         for partition in &mut topic.partition_data {
-            withheld.push(match batch(room, std::mem::take(&mut partition.records)) {
+            withheld.push(match batch(allowance, std::mem::take(&mut partition.records)) {
                 Ok(batch) => {
-                    room.take(batch.len())?;
+                    allowance.take(batch.len())?;
                     partition.records = batch.into();
                     None
                 }
                 // Kafka 3 treats a partition without messages as a success.
                 Err(ConvertError::NoMessages) => Some(ErrorCode::NONE),
-                Err(ConvertError::Memory) if !room.is_largest => return Err(Error::Memory),
+                Err(ConvertError::Memory) if !allowance.is_largest => return Err(Error::Memory),
                 Err(error) => {
                     let code = refusal(&error);
                     notices.warn(None, &Error::records(&topic.name, partition.index, error));
@@ -114,10 +114,10 @@ fn convert(room: &mut Room, request: &mut ProduceRequest, notices: &Notices) -> 
     Ok(withheld)
 }
 
-fn batch(room: &Room, records: Records) -> Result<Bytes, ConvertError> {
+fn batch(allowance: &Allowance, records: Records) -> Result<Bytes, ConvertError> {
     match records {
         Records::Bytes(messages) if is_message_set(&messages) => {
-            upgrade(&messages, room.for_records(is_compressed(&messages))?)
+            upgrade(&messages, allowance.for_records(is_compressed(&messages))?)
         }
         Records::Bytes(batch) if !batch.is_empty() => {
             BatchHeader::parse(&batch)?;
@@ -144,15 +144,15 @@ fn refusal(error: &ConvertError) -> ErrorCode {
 }
 
 fn add_withheld(
-    room: &mut Room,
+    allowance: &mut Allowance,
     topics: &mut Vec<TopicProduceResponse>,
     request: &Frame,
     withheld: &Withheld,
 ) -> Result {
-    let request: ProduceRequest = room.request(request)?;
+    let request: ProduceRequest = allowance.request(request)?;
     // A growing list or table needs up to four times the size of its entries.
     let topic_bytes = size_of::<TopicProduceResponse>() + size_of::<(Str, usize)>();
-    room.take(
+    allowance.take(
         4 * (request.topic_data.len() * topic_bytes + withheld.len() * size_of::<PartitionProduceResponse>()),
     )?;
     let mut places: HashMap<Str, usize> = topics.iter().map(|topic| topic.name.clone()).zip(0..).collect();

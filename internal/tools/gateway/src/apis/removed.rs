@@ -24,7 +24,7 @@ use crate::{
     error::{Error, Result},
     memory::Frame,
     peer::Head,
-    translation::Room,
+    translation::Allowance,
 };
 
 /// The APIs whose versions 0 and 1 have the same layout.
@@ -40,7 +40,7 @@ const SAME_LAYOUT: [ApiKey; 6] = [
 const DEFAULT_CONFIG: i8 = 5;
 
 /// Translates a request to the given version, or a response from it.
-pub(super) type Step = fn(&mut Room, &Call, &Frame, i16) -> Result<Vec<u8>>;
+pub(super) type Step = fn(&mut Allowance, &Call, &Frame, i16) -> Result<Vec<u8>>;
 
 /// The oldest version that every Kafka 4 accepts. Requests that only brokers send are left out.
 pub(super) fn oldest_in_kafka_4(key: ApiKey) -> i16 {
@@ -63,10 +63,12 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, mut head: Hea
     let (version, up, down) =
         steps(call.api_key).ok_or(Error::Unsupported(call.api_key, call.api_version))?;
     let header = call.clone();
-    connection.ask(request.bytes().len(), Arc::new(move |room| up(room, &header, &request, version))).await?;
+    connection
+        .ask(request.bytes().len(), Arc::new(move |allowance| up(allowance, &header, &request, version)))
+        .await?;
     let response = connection.response(&call).await?;
     connection
-        .answer(response.bytes().len(), Arc::new(move |room| down(room, &call, &response, version)))
+        .answer(response.bytes().len(), Arc::new(move |allowance| down(allowance, &call, &response, version)))
         .await
 }
 
@@ -91,49 +93,54 @@ pub(super) fn steps(key: ApiKey) -> Option<(i16, Step, Step)> {
     })
 }
 
-fn up<R: Request>(room: &mut Room, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
-    let request: R = room.request(frame)?;
-    room.for_broker(call, version, &request)
+fn up<R: Request>(allowance: &mut Allowance, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
+    let request: R = allowance.request(frame)?;
+    allowance.for_broker(call, version, &request)
 }
 
-fn down<R: Request>(room: &mut Room, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
-    let response: R::Response = room.response(frame, version)?;
-    room.for_client(call, &response)
+fn down<R: Request>(allowance: &mut Allowance, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
+    let response: R::Response = allowance.response(frame, version)?;
+    allowance.for_client(call, &response)
 }
 
 /// Only version 1 lets the client set the time of a commit.
-fn offset_commit_up(room: &mut Room, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
-    let mut request: OffsetCommitRequest = room.request(frame)?;
+fn offset_commit_up(allowance: &mut Allowance, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
+    let mut request: OffsetCommitRequest = allowance.request(frame)?;
     for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         partition.commit_timestamp = -1;
     }
-    room.for_broker(call, version, &request)
+    allowance.for_broker(call, version, &request)
 }
 
 /// Version 0 reports a missing offset as an error.
-fn offset_fetch_down(room: &mut Room, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
-    let mut response: OffsetFetchResponse = room.response(frame, version)?;
+fn offset_fetch_down(allowance: &mut Allowance, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
+    let mut response: OffsetFetchResponse = allowance.response(frame, version)?;
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         if partition.committed_offset == -1 && partition.error_code.is_none() {
             partition.error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         }
     }
-    room.for_client(call, &response)
+    allowance.for_client(call, &response)
 }
 
 /// In version 0, the session timeout also limits a rebalance.
-fn join_group_up(room: &mut Room, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
-    let mut request: JoinGroupRequest = room.request(frame)?;
+fn join_group_up(allowance: &mut Allowance, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
+    let mut request: JoinGroupRequest = allowance.request(frame)?;
     if call.api_version == 0 {
         request.rebalance_timeout_ms = request.session_timeout_ms;
     }
-    room.for_broker(call, version, &request)
+    allowance.for_broker(call, version, &request)
 }
 
-fn describe_configs_down(room: &mut Room, call: &Call, frame: &Frame, version: i16) -> Result<Vec<u8>> {
-    let mut response: DescribeConfigsResponse = room.response(frame, version)?;
+fn describe_configs_down(
+    allowance: &mut Allowance,
+    call: &Call,
+    frame: &Frame,
+    version: i16,
+) -> Result<Vec<u8>> {
+    let mut response: DescribeConfigsResponse = allowance.response(frame, version)?;
     for setting in response.results.iter_mut().flat_map(|resource| &mut resource.configs) {
         setting.is_default = setting.config_source == DEFAULT_CONFIG;
     }
-    room.for_client(call, &response)
+    allowance.for_client(call, &response)
 }

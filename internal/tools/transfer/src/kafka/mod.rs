@@ -18,7 +18,7 @@ mod security;
 mod segment;
 pub mod transactions;
 
-/// Greater offsets and producer ids count as damage. The rest of the range leaves room to go on counting.
+/// Greater offsets and producer ids count as damage. The rest of the range leaves space to go on counting.
 const NUMBER_MAX: i64 = 1 << 62;
 /// The same for leader epochs.
 const EPOCH_MAX: i32 = 1 << 30;

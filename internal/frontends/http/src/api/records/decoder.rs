@@ -7,7 +7,7 @@ use ottla_budget::{Budget, Reservation};
 use ottla_engine::settings::BrokerSettings;
 use ottla_records::Record;
 use ottla_schema::{Framed, Options, Part, SchemaName, SharedRegistry};
-use ottla_search::{Encoding, Host, Place};
+use ottla_search::{Encoding, Host, Scope};
 
 use super::own_schemas::OwnSchemas;
 use crate::{
@@ -146,9 +146,9 @@ impl Decoder {
     }
 
     /// `None` if nothing says how to decode the bytes.
-    pub(super) fn shown(&mut self, place: Place, bytes: &[u8]) -> Option<Result<Decoded, String>> {
+    pub(super) fn shown(&mut self, scope: Scope, bytes: &[u8]) -> Option<Result<Decoded, String>> {
         let (part, encoding) =
-            if place == Place::Key { (Part::Key, self.key_as) } else { (Part::Value, self.value_as) };
+            if scope == Scope::Key { (Part::Key, self.key_as) } else { (Part::Value, self.value_as) };
         let header = self.headers[part as usize].clone();
         if let (None | Some(Encoding::Schema), Some(framed)) =
             (encoding, Framed::of(bytes, header.as_deref()))
@@ -216,14 +216,14 @@ impl Decoder {
 }
 
 impl Host for Decoder {
-    fn decode(&mut self, place: Place, bytes: &[u8]) -> Option<String> {
-        Some(self.shown(place, bytes)?.ok()?.text)
+    fn decode(&mut self, scope: Scope, bytes: &[u8]) -> Option<String> {
+        Some(self.shown(scope, bytes)?.ok()?.text)
     }
 
-    fn has_room(&mut self, bytes: usize) -> bool {
-        let has_room = self.for_matching.grow(bytes, self.schemas.work_bytes_max, &self.memory);
-        self.lacks_memory |= !has_room;
-        has_room
+    fn has_space(&mut self, bytes: usize) -> bool {
+        let has_space = self.for_matching.grow(bytes, self.schemas.work_bytes_max, &self.memory);
+        self.lacks_memory |= !has_space;
+        has_space
     }
 
     fn cannot_parse(&mut self) {

@@ -9,7 +9,7 @@ use base64::{display::Base64Display, engine::general_purpose::STANDARD};
 use ottla_budget::{Budget, Reservation};
 use ottla_records::Record;
 use ottla_schema::SchemaName;
-use ottla_search::{Place, export};
+use ottla_search::{Scope, export};
 
 use super::{
     decoder::UsedSchema,
@@ -78,12 +78,12 @@ fn in_format(
     let mut line = Line { bytes: Vec::new(), held: None, memory: memory.clone(), data_max: data_max(format) };
     let view = judge::view(found.partition, found.record);
     judge.decoder.begin(found.record);
-    let mut decoded = |place, bytes: Option<&[u8]>| {
-        let it = judge.decoder.shown(place, bytes?)?.ok()?;
+    let mut decoded = |scope, bytes: Option<&[u8]>| {
+        let it = judge.decoder.shown(scope, bytes?)?.ok()?;
         Some(if it.is_json || format == Format::Csv { it.text } else { format!("\"{}\"", it.text) })
     };
     let mut decoded =
-        || export::Decoded { key: decoded(Place::Key, view.key), value: decoded(Place::Value, view.value) };
+        || export::Decoded { key: decoded(Scope::Key, view.key), value: decoded(Scope::Value, view.value) };
     let written = match (line.grow(expected_len(found.record, format)), format) {
         (Err(error), _) => Err(error),
         (_, Format::JsonLines) => export::json(&mut line, found.topic, &view, &decoded()),
@@ -131,21 +131,21 @@ impl Line {
         let Found { partition, record, .. } = found;
         let (offset, time) = (record.offset.0, record.timestamp.0);
         write!(self, r#"{{"type":"record","partition":{partition},"offset":{offset},"time":{time}"#)?;
-        self.data("key", Place::Key, record.key, judge)?;
-        self.data("value", Place::Value, record.value, judge)?;
+        self.data("key", Scope::Key, record.key, judge)?;
+        self.data("value", Scope::Value, record.value, judge)?;
         write!(self, r#","headers":["#)?;
         for (index, header) in record.headers.clone().enumerate() {
             let name = String::from_utf8_lossy(header.key);
             write!(self, r#"{}{{"name":"#, if index > 0 { "," } else { "" })?;
             serde_json::to_writer(&mut *self, &*name)?;
-            self.matches(Place::Header, &name, judge)?;
-            self.data("value", Place::Header, header.value, judge)?;
+            self.matches(Scope::Header, &name, judge)?;
+            self.data("value", Scope::Header, header.value, judge)?;
             write!(self, "}}")?;
         }
         writeln!(self, "]}}")
     }
 
-    fn data(&mut self, name: &str, place: Place, data: Option<&[u8]>, judge: &mut Judge) -> io::Result<()> {
+    fn data(&mut self, name: &str, scope: Scope, data: Option<&[u8]>, judge: &mut Judge) -> io::Result<()> {
         let Some(bytes) = data else { return write!(self, r#","{name}":null"#) };
         write!(self, r#","{name}":{{"size":{}"#, bytes.len())?;
         let (shown, text) = (&bytes[..bytes.len().min(self.data_max)], str::from_utf8(bytes));
@@ -154,11 +154,11 @@ impl Line {
             Err(_) => write!(self, r#","base64":"{}""#, Base64Display::new(shown, &STANDARD))?,
         }
         let mut is_cut = bytes.len() > self.data_max;
-        match (place != Place::Header).then(|| judge.decoder.shown(place, bytes)).flatten() {
+        match (scope != Scope::Header).then(|| judge.decoder.shown(scope, bytes)).flatten() {
             Some(Ok(decoded)) => {
                 is_cut |= decoded.text.len() > self.data_max;
                 self.text("decoded", &decoded.text)?;
-                self.matches(place, &decoded.text, judge)?;
+                self.matches(scope, &decoded.text, judge)?;
                 if let Some(UsedSchema { name, format, is_own }) = decoded.schema {
                     match name {
                         SchemaName::Id(_) => write!(self, r#","schema":{{"id":{name}"#)?,
@@ -169,15 +169,15 @@ impl Line {
             }
             failed => {
                 failed.and_then(Result::err).map_or(Ok(()), |error| self.text("decode_error", &error))?;
-                text.map_or(Ok(()), |text| self.matches(place, text, judge))?;
+                text.map_or(Ok(()), |text| self.matches(scope, text, judge))?;
             }
         }
         write!(self, "{}}}", if is_cut { r#","cut":true"# } else { "" })
     }
 
     /// Writes the ranges of bytes that match in a text.
-    fn matches(&mut self, place: Place, text: &str, judge: &mut Judge) -> io::Result<()> {
-        let ranges = judge.query.highlights(place, text.as_bytes(), &mut judge.decoder);
+    fn matches(&mut self, scope: Scope, text: &str, judge: &mut Judge) -> io::Result<()> {
+        let ranges = judge.query.highlights(scope, text.as_bytes(), &mut judge.decoder);
         if !ranges.is_empty() {
             write!(self, r#","matches":"#)?;
             serde_json::to_writer(self, &Vec::from_iter(ranges.iter().map(|it| [it.start, it.end])))?;

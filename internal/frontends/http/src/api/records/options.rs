@@ -4,7 +4,7 @@ use std::{fmt::Write, str::FromStr};
 
 use ottla_engine::{Topic, read::Isolation};
 use ottla_records::{TimestampMs, TopicId};
-use ottla_search::{Case, Encoding, Key, Pattern, Place};
+use ottla_search::{Case, Encoding, Key, Pattern, Scope};
 
 use crate::{api::partitions, reply::Error, request::Query};
 
@@ -207,22 +207,22 @@ fn with_key(query: &Query) -> Result<ottla_search::Query, Error> {
 }
 
 fn conditions(query: &Query) -> Result<ottla_search::Query, Error> {
-    let (place, case) =
+    let (scope, case) =
         (parsed(query, "in")?.unwrap_or_default(), parsed(query, "case")?.unwrap_or_default());
     let exact =
-        [("key", Place::Key), ("header", Place::Header), ("value", Place::Value), ("any", Place::Any)];
-    let exact = exact.map(|(name, place)| {
+        [("key", Scope::Key), ("header", Scope::Header), ("value", Scope::Value), ("any", Scope::Any)];
+    let exact = exact.map(|(name, scope)| {
         (
-            place,
+            scope,
             query.text(name).map(|it| Pattern::text(it, Case::Sensitive).map(Pattern::without_highlights)),
         )
     });
     let smart = [
-        (place, query.text("text").map(|it| Pattern::text(it, case))),
-        (place, query.text("grep").map(|it| Pattern::regex(it, case))),
+        (scope, query.text("text").map(|it| Pattern::text(it, case))),
+        (scope, query.text("grep").map(|it| Pattern::regex(it, case))),
     ];
     let given =
-        exact.into_iter().chain(smart).filter_map(|(place, pattern)| Some(pattern?.map(|it| (place, it))));
+        exact.into_iter().chain(smart).filter_map(|(scope, pattern)| Some(pattern?.map(|it| (scope, it))));
     let patterns = given.collect::<Result<_, _>>().map_err(Error::invalid)?;
     let filter = query.text("filter").map(str::parse).transpose().map_err(Error::invalid)?;
     Ok(ottla_search::Query { key: None, patterns, filter })

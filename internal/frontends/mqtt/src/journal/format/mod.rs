@@ -14,13 +14,13 @@ use ottla_records::{LogId, Offset, TimestampMs};
 pub(crate) use self::routes::{decode_routes, encode_routes};
 pub(crate) use self::session::{decode_session, decode_subscriptions, encode_session, encode_subscriptions};
 use self::values::{
-    backlog, list, offset_after, place, put_backlog, put_bytes, put_list, put_place, put_varint, qos, text,
-    varint,
+    backlog, list, location, offset_after, put_backlog, put_bytes, put_list, put_location, put_varint, qos,
+    text, varint,
 };
 use crate::{
     backlog::Backlog,
     memory::Memory,
-    record::{Message, Place},
+    record::{Location, Message},
 };
 
 /// The first byte of each value, except that of a retained message.
@@ -39,7 +39,7 @@ pub(crate) const ROUTES: &str = "routes";
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Followed {
     pub(crate) topic: Arc<str>,
-    pub(crate) next: Place,
+    pub(crate) next: Location,
     /// See [`Position::checked_from`](crate::hub::Position::checked_from).
     pub(crate) checked_from: Offset,
 }
@@ -95,7 +95,7 @@ pub(crate) fn decode_matches(value: &[u8]) -> Option<Backlog> {
 pub(crate) fn encode_retained(message: &Message) -> Vec<u8> {
     let mut out = Vec::with_capacity(34 + message.body.len());
     out.put_u8(RETAINED_VERSION);
-    put_place(&mut out, &message.place);
+    put_location(&mut out, &message.location);
     out.put_u8(message.qos as u8);
     put_list(&mut out, message.expires, |out, time| out.put_i64(time.0));
     put_bytes(&mut out, &message.body[..message.payload_at]);
@@ -115,10 +115,10 @@ pub(crate) fn expiry_of_retained(value: &[u8]) -> Option<TimestampMs> {
 /// A retained message without its topic and its body, and that body.
 pub(crate) fn retained_head(value: &[u8]) -> Option<(Message, &[u8])> {
     let rest = &mut value.strip_prefix(&[RETAINED_VERSION])?;
-    let (place, qos) = (place(rest)?, qos(rest)?);
+    let (location, qos) = (location(rest)?, qos(rest)?);
     let expires = list(rest, |rest| rest.try_get_i64().ok().map(TimestampMs))?.pop();
     let payload_at = rest.try_get_u32().ok().map(|len| len as usize).filter(|len| *len <= rest.len())?;
-    Some((Message { payload_at, expires, ..Message::retained(place, "", qos, b"") }, rest))
+    Some((Message { payload_at, expires, ..Message::retained(location, "", qos, b"") }, rest))
 }
 
 pub(crate) fn encode_checkpoint(checkpoint: &[Followed]) -> Vec<u8> {
@@ -126,7 +126,7 @@ pub(crate) fn encode_checkpoint(checkpoint: &[Followed]) -> Vec<u8> {
     put_list(&mut out, checkpoint.chunk_by(|one, other| one.topic == other.topic), |out, logs| {
         put_bytes(out, logs[0].topic.as_bytes());
         put_list(out, logs, |out, log| {
-            put_place(out, &log.next);
+            put_location(out, &log.next);
             put_varint(out, log.checked_from.0.cast_unsigned());
         });
     });
@@ -138,7 +138,7 @@ pub(crate) fn decode_checkpoint(value: &[u8]) -> Option<Vec<Followed>> {
     let topics = list(rest, |rest| {
         let topic = Arc::<str>::from(text(rest)?);
         list(rest, |rest| {
-            let next = place(rest)?;
+            let next = location(rest)?;
             let checked_from =
                 if *version == 1 { next.offset } else { offset_after(Offset::ZERO, varint(rest)?)? };
             Some(Followed { topic: topic.clone(), next, checked_from })
@@ -201,8 +201,8 @@ mod tests {
         digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect()
     }
 
-    fn at(offset: i64) -> Place {
-        Place { log: LogId(2), offset: Offset(offset) }
+    fn at(offset: i64) -> Location {
+        Location { log: LogId(2), offset: Offset(offset) }
     }
 
     fn session(value: &str) -> SavedSession {
@@ -210,12 +210,12 @@ mod tests {
         let SavedSession { session, seen, .. } = &saved;
         assert_eq!((session.token, session.expiry, session.left_at), (0xaa, 60, Some(TimestampMs(1000))));
         assert_eq!(session.will.as_ref().map(|it| (&*it.topic, &*it.payload)), Some(("w", &b"by"[..])));
-        let entries = Vec::from_iter(session.queue.entries.iter().map(|it| (it.place, it.id, it.retain)));
+        let entries = Vec::from_iter(session.queue.entries.iter().map(|it| (it.location, it.id, it.retain)));
         assert_eq!(
             (entries, session.queue.entries[0].stage),
             (vec![(at(5), 7, false), (at(6), 0, true)], Stage::Release)
         );
-        assert_eq!((session.queue.backlog.firsts().next(), seen.places()), (Some(at(8)), &[at(41)][..]));
+        assert_eq!((session.queue.backlog.firsts().next(), seen.locations()), (Some(at(8)), &[at(41)][..]));
         assert_eq!((session.receipts.next, session.receipts.open[&9].number), (4, 3));
         saved
     }
@@ -225,7 +225,7 @@ mod tests {
         let SavedSession { session, subscriptions, .. } = session(SESSION_V1);
         let it = &subscriptions[0];
         assert_eq!((&*it.text, it.options.no_local, it.identifier), ("a/#", true, Some(9)));
-        assert_eq!(it.history.as_ref().unwrap().since.places(), [at(40)]);
+        assert_eq!(it.history.as_ref().unwrap().since.locations(), [at(40)]);
         assert!(!session.has_stored_parts && session.queue.backlog.spans()[0].end > Offset(1 << 61));
     }
 
@@ -252,7 +252,7 @@ mod tests {
     fn the_other_values_are_read_and_written_again() {
         let message = decode_retained("a", &unhex(RETAINED_V1)).unwrap();
         assert_eq!(
-            (message.place, message.expires, message.payload()),
+            (message.location, message.expires, message.payload()),
             (at(5), Some(TimestampMs(1000)), &b"on"[..])
         );
         assert_eq!(encode_retained(&message), unhex(RETAINED_V1));

@@ -2,7 +2,7 @@
 
 use super::{
     VERSION,
-    values::{bytes, list, place, put_bytes, put_list, put_place, text},
+    values::{bytes, list, location, put_bytes, put_list, put_location, text},
 };
 use crate::{
     route_history::{FormerRoutes, RouteHistory},
@@ -14,7 +14,7 @@ pub(crate) fn encode_routes(history: &RouteHistory) -> Vec<u8> {
     put_routes(&mut out, &history.current);
     put_list(&mut out, &history.former, |out, former| {
         put_routes(out, &former.routes);
-        put_list(out, former.ends.places(), put_place);
+        put_list(out, former.ends.locations(), put_location);
     });
     out
 }
@@ -23,7 +23,7 @@ pub(crate) fn decode_routes(value: &[u8]) -> Option<RouteHistory> {
     let rest = &mut value.strip_prefix(&[VERSION])?;
     let current = routes(rest)?;
     let former = list(rest, |rest| {
-        Some(FormerRoutes { routes: routes(rest)?, ends: list(rest, place)?.into_iter().collect() })
+        Some(FormerRoutes { routes: routes(rest)?, ends: list(rest, location)?.into_iter().collect() })
     })?;
     rest.is_empty().then_some(RouteHistory { current, former })
 }

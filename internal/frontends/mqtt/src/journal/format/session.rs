@@ -8,7 +8,7 @@ use ottla_records::{Offset, TimestampMs};
 use super::{
     VERSION,
     values::{
-        NUMBER_END, backlog, bytes, flag, list, offset_after, place, positions, put_backlog, put_bytes,
+        NUMBER_END, backlog, bytes, flag, list, location, offset_after, positions, put_backlog, put_bytes,
         put_list, put_positions, put_step, qos, step, text,
     },
     version,
@@ -20,7 +20,7 @@ use crate::{
         share_topic,
     },
     memory::Memory,
-    record::Place,
+    record::Location,
 };
 
 /// The flags of an entry, above its QoS.
@@ -51,12 +51,16 @@ pub(crate) fn encode_session(
         return out;
     }
     out.put_u16(session.queue.last_id);
-    let mut last = Place::NONE;
+    let mut last = Location::NONE;
     put_list(&mut out, entries, |out, entry| put_entry(out, &mut last, entry));
-    put_list(&mut out, session.returned.iter().copied().chain(session.borrowed_ids()), |out, (place, id)| {
-        put_step(out, &mut last, place);
-        out.put_u16(id);
-    });
+    put_list(
+        &mut out,
+        session.returned.iter().copied().chain(session.borrowed_ids()),
+        |out, (location, id)| {
+            put_step(out, &mut last, location);
+            out.put_u16(id);
+        },
+    );
     put_backlog(&mut out, &session.queue.backlog);
     put_positions(&mut out, seen);
     put_list(&mut out, session.saved_scans(), |out, SavedScans { began, first }| {
@@ -135,7 +139,7 @@ pub(crate) fn decode_subscriptions(value: &[u8]) -> Option<(u64, Vec<Subscriptio
     rest.is_empty().then_some((token, subscriptions))
 }
 
-fn put_entry(out: &mut Vec<u8>, last: &mut Place, entry: &Entry) {
+fn put_entry(out: &mut Vec<u8>, last: &mut Location, entry: &Entry) {
     // A borrowed entry is saved as its group has it.
     let (id, (qos, retain)) =
         entry.group.map_or((entry.id, (entry.qos, entry.retain)), |_| (0, entry.original));
@@ -150,7 +154,7 @@ fn put_entry(out: &mut Vec<u8>, last: &mut Place, entry: &Entry) {
     out.put_u8(
         flags.into_iter().fold(qos as u8, |flags, (is_set, flag)| if is_set { flags | flag } else { flags }),
     );
-    put_step(out, last, entry.place);
+    put_step(out, last, entry.location);
     if id != 0 {
         out.put_u16(id);
     }
@@ -194,24 +198,24 @@ fn subscription(rest: &mut &[u8]) -> Option<Subscription> {
     Some(Subscription::new(filter, options, Some(identifier).filter(|id| *id != 0)))
 }
 
-fn entry(place: Place, id: u16, flags: u8) -> Option<Entry> {
+fn entry(location: Location, id: u16, flags: u8) -> Option<Entry> {
     let stage = match flags {
         _ if flags & RELEASE != 0 => Stage::Release,
         _ if flags & FOR_NEW_SUBSCRIPTION != 0 => Stage::PublishRetained,
         _ => Stage::Publish,
     };
-    Some(Entry { id, stage, ..Entry::new(place, None, QoS::from_number(flags & 3)?, flags & RETAIN != 0) })
+    Some(Entry { id, stage, ..Entry::new(location, None, QoS::from_number(flags & 3)?, flags & RETAIN != 0) })
 }
 
 fn queue(rest: &mut &[u8], saved: &mut SavedSession, memory: &Memory) -> Option<()> {
-    let (session, mut last) = (&mut saved.session, Place::NONE);
+    let (session, mut last) = (&mut saved.session, Location::NONE);
     session.has_stored_parts = true;
     session.queue.last_id = rest.try_get_u16().ok()?;
     let entries = list(rest, |rest| {
-        let (flags, place) = (rest.try_get_u8().ok()?, step(rest, &mut last)?);
+        let (flags, location) = (rest.try_get_u8().ok()?, step(rest, &mut last)?);
         let id = if flags & HAS_ID == 0 { 0 } else { rest.try_get_u16().ok()? };
         let topic = if flags & HAS_TOPIC == 0 { None } else { Some(share_topic(text(rest)?, memory)) };
-        Some(Entry { topic, ..entry(place, id, flags)? })
+        Some(Entry { topic, ..entry(location, id, flags)? })
     });
     session.queue.entries = entries?.into();
     session.returned = list(rest, |rest| step(rest, &mut last).zip(rest.try_get_u16().ok()))?.into();
@@ -233,7 +237,7 @@ fn queue(rest: &mut &[u8], saved: &mut SavedSession, memory: &Memory) -> Option<
 fn queue_of_version_1(rest: &mut &[u8], saved: &mut SavedSession) -> Option<()> {
     let mut numbers = 0..;
     saved.subscriptions = list(rest, |rest| {
-        let (subscription, since) = (subscription(rest)?, list(rest, place)?);
+        let (subscription, since) = (subscription(rest)?, list(rest, location)?);
         let history = (!since.is_empty())
             .then(|| Box::new(History { since: since.into_iter().collect(), earlier: None }));
         Some(Subscription { number: numbers.next()?, history, ..subscription })
@@ -241,11 +245,11 @@ fn queue_of_version_1(rest: &mut &[u8], saved: &mut SavedSession) -> Option<()> 
     let queue = &mut saved.session.queue;
     queue.last_id = rest.try_get_u16().ok()?;
     queue.entries =
-        list(rest, |rest| entry(place(rest)?, rest.try_get_u16().ok()?, rest.try_get_u8().ok()?))?.into();
+        list(rest, |rest| entry(location(rest)?, rest.try_get_u16().ok()?, rest.try_get_u8().ok()?))?.into();
     let end = offset_after(Offset::ZERO, NUMBER_END - 1)?;
     let endless =
-        |Place { log, offset }| Span { log, start: offset, end, messages: end.0.abs_diff(offset.0) };
-    queue.backlog = list(rest, place)?.into_iter().map(endless).collect();
-    saved.seen = list(rest, place)?.into_iter().collect();
+        |Location { log, offset }| Span { log, start: offset, end, messages: end.0.abs_diff(offset.0) };
+    queue.backlog = list(rest, location)?.into_iter().map(endless).collect();
+    saved.seen = list(rest, location)?.into_iter().collect();
     Some(())
 }

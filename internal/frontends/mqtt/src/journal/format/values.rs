@@ -6,7 +6,7 @@ use ottla_records::{LogId, Offset};
 
 use crate::{
     backlog::{Backlog, Positions, Span},
-    record::Place,
+    record::Location,
 };
 
 /// Offsets and counters stay below this, so that sums cannot overflow.
@@ -40,29 +40,29 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     out.put_u8(number as u8);
 }
 
-pub(super) fn put_place(out: &mut Vec<u8>, place: &Place) {
-    out.put_u64(place.log.0);
-    out.put_i64(place.offset.0);
+pub(super) fn put_location(out: &mut Vec<u8>, location: &Location) {
+    out.put_u64(location.log.0);
+    out.put_i64(location.offset.0);
 }
 
-/// A place as its distance from the last one, which it then becomes.
-pub(super) fn put_step(out: &mut Vec<u8>, last: &mut Place, place: Place) {
-    if place.log == last.log && place.offset >= last.offset {
-        put_varint(out, place.offset.0.abs_diff(last.offset.0) << 1);
+/// A location as its distance from the last one, which it then becomes.
+pub(super) fn put_step(out: &mut Vec<u8>, last: &mut Location, location: Location) {
+    if location.log == last.log && location.offset >= last.offset {
+        put_varint(out, location.offset.0.abs_diff(last.offset.0) << 1);
     } else {
-        put_varint(out, place.offset.0.cast_unsigned() << 1 | 1);
-        put_varint(out, place.log.0);
+        put_varint(out, location.offset.0.cast_unsigned() << 1 | 1);
+        put_varint(out, location.log.0);
     }
-    *last = place;
+    *last = location;
 }
 
 pub(super) fn put_positions(out: &mut Vec<u8>, positions: &Positions) {
-    let mut last = Place::NONE;
-    put_list(out, positions.places(), |out, place| put_step(out, &mut last, *place));
+    let mut last = Location::NONE;
+    put_list(out, positions.locations(), |out, location| put_step(out, &mut last, *location));
 }
 
 pub(super) fn put_backlog(out: &mut Vec<u8>, backlog: &Backlog) {
-    let mut last = Place::NONE;
+    let mut last = Location::NONE;
     put_list(out, backlog.spans(), |out, span| {
         put_step(out, &mut last, span.first());
         put_varint(out, span.end.0.abs_diff(span.start.0));
@@ -105,29 +105,29 @@ pub(super) fn offset_after(start: Offset, distance: u64) -> Option<Offset> {
     Some(Offset(offset.cast_signed()))
 }
 
-pub(super) fn place(rest: &mut &[u8]) -> Option<Place> {
+pub(super) fn location(rest: &mut &[u8]) -> Option<Location> {
     let log = LogId(rest.try_get_u64().ok()?);
-    Some(Place { log, offset: offset_after(Offset::ZERO, rest.try_get_u64().ok()?)? })
+    Some(Location { log, offset: offset_after(Offset::ZERO, rest.try_get_u64().ok()?)? })
 }
 
-pub(super) fn step(rest: &mut &[u8], last: &mut Place) -> Option<Place> {
+pub(super) fn step(rest: &mut &[u8], last: &mut Location) -> Option<Location> {
     let number = varint(rest)?;
     if number & 1 == 1 {
-        *last = Place { log: LogId(varint(rest)?), offset: Offset::ZERO };
+        *last = Location { log: LogId(varint(rest)?), offset: Offset::ZERO };
     }
     last.offset = offset_after(last.offset, number >> 1)?;
     Some(*last)
 }
 
 pub(super) fn positions(rest: &mut &[u8]) -> Option<Positions> {
-    let mut last = Place::NONE;
+    let mut last = Location::NONE;
     Some(list(rest, |rest| step(rest, &mut last))?.into_iter().collect())
 }
 
 pub(super) fn backlog(rest: &mut &[u8]) -> Option<Backlog> {
-    let mut last = Place::NONE;
+    let mut last = Location::NONE;
     let spans = list(rest, |rest| {
-        let Place { log, offset: start } = step(rest, &mut last)?;
+        let Location { log, offset: start } = step(rest, &mut last)?;
         Some(Span { log, start, end: offset_after(start, varint(rest)?)?, messages: varint(rest)? })
     });
     Some(spans?.into_iter().collect())

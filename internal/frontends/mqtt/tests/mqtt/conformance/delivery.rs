@@ -206,7 +206,7 @@ fn a_repeated_shared_message_keeps_its_identifier() {
 }
 
 #[test]
-fn a_release_does_not_wait_behind_a_message_that_has_no_room() {
+fn a_release_does_not_wait_behind_a_message_that_has_no_space() {
     let broker = start(&setup(&[]));
     let (mut client, mut publisher) = (persistent(&broker, 5, "s"), connect(&broker, "p"));
     client.subscribe("a", 2);

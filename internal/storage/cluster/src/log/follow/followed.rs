@@ -9,7 +9,7 @@
 //! older records.
 //!
 //! Invariant: a read is never older than the search for its aborted transactions. Each answer of the leader has a
-//! [`Revision`], and the follower drops the places that this outdates before it uses the answer.
+//! [`Revision`], and the follower drops the locations that this outdates before it uses the answer.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -90,7 +90,7 @@ impl Followed {
         self.shorten(tail_max);
     }
 
-    /// Drops the places of records that retention or compaction may have removed.
+    /// Drops the locations of records that retention or compaction may have removed.
     pub(super) fn revise(&mut self, told: Revision) {
         let Revision { start, cut, swaps } = self.revision;
         self.excerpt.take_if(|it| told.swaps > swaps || told.start > it.from);
@@ -107,7 +107,7 @@ impl Followed {
     }
 
     /// Drops all places, because a merge has moved one.
-    pub(super) fn forget_places(&mut self) {
+    pub(super) fn forget_locations(&mut self) {
         self.excerpt = None;
         self.trim(self.bounds.high_watermark);
     }

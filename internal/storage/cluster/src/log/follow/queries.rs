@@ -69,7 +69,7 @@ impl ClusterLog {
                 // An object is damaged only if the leader names it again. Otherwise a merge has replaced it.
                 Err(ReadError::Damaged { detail, .. }) if last_damage.as_ref() != Some(&detail) => {
                     last_damage = Some(detail);
-                    self.look_followed(Followed::forget_places)?;
+                    self.look_followed(Followed::forget_locations)?;
                 }
                 Err(error @ (ReadError::Damaged { .. } | ReadError::Failed(_))) => {
                     leader.node.inspect(|node| self.shared.refuse_readers_of(*node));

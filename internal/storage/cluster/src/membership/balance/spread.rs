@@ -318,11 +318,11 @@ fn goal(bound: u64) -> u64 {
     bound + bound / 10
 }
 
-/// Puts each shard into the first bin with room. `None` if one finds no room.
+/// Puts each shard into the first bin with space. `None` if one finds no space.
 fn first_fit(busy: &[(u64, Option<usize>)], bins: usize, capacity: u64) -> Option<Vec<usize>> {
-    let mut room = vec![capacity; bins];
+    let mut space = vec![capacity; bins];
     busy.iter()
-        .map(|(traffic, _)| room.iter().position(|it| it >= traffic).inspect(|bin| room[*bin] -= traffic))
+        .map(|(traffic, _)| space.iter().position(|it| it >= traffic).inspect(|bin| space[*bin] -= traffic))
         .collect()
 }
 

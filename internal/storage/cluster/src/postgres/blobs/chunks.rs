@@ -43,22 +43,22 @@ pub(super) async fn store(
 
     let copy = connection.prepare("COPY chunk FROM STDIN (FORMAT binary)").await?;
     let mut sink = pin!(connection.client.copy_in::<_, Bytes>(&copy).await?);
-    let (mut message, mut number, mut room) = (COPY_HEADER.to_vec(), 0, 0);
+    let (mut message, mut number, mut space) = (COPY_HEADER.to_vec(), 0, 0);
     for mut piece in pieces {
         while !piece.is_empty() {
-            if room == 0 {
+            if space == 0 {
                 if message.len() >= MESSAGE_CHUNKS * CHUNK_BYTES {
                     let next = Vec::with_capacity(message.len());
                     sink.send(std::mem::replace(&mut message, next).into()).await?;
                 }
-                room = left.min(CHUNK_BYTES);
-                begin_row(&mut message, &key, number, room);
-                (number, left) = (number + 1, left - room);
+                space = left.min(CHUNK_BYTES);
+                begin_row(&mut message, &key, number, space);
+                (number, left) = (number + 1, left - space);
             }
-            let len = room.min(piece.len());
+            let len = space.min(piece.len());
             message.extend_from_slice(&piece[..len]);
             piece.advance(len);
-            room -= len;
+            space -= len;
         }
     }
     message.put_i16(-1);

@@ -1,4 +1,4 @@
-//! The reserve: a table that only takes space, so that a full disk has room for the statements of retention.
+//! The reserve: a table that only takes space, so that a full disk has space for the statements of retention.
 //!
 //! The first statement that finds the disk full drops it. Brokers take no records while it is missing.
 
@@ -41,7 +41,7 @@ pub(in crate::postgres) async fn release(connection: &Connection) {
     }
 }
 
-/// The statement that creates an empty reserve. An unlogged table leaves the standbys more room than the primary, and a crash empties it.
+/// The statement that creates an empty reserve. An unlogged table leaves the standbys more space than the primary, and a crash empties it.
 pub(super) fn create(table: &str) -> String {
     format!("CREATE UNLOGGED TABLE {table} (filler text) WITH (fillfactor = 10, autovacuum_enabled = false);")
 }
@@ -83,7 +83,7 @@ async fn grow(connection: &Connection, mut pages: i64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates the reserve in one transaction, if the disk then still has some room.
+/// Creates the reserve in one transaction, if the disk then still has some space.
 async fn renew(connection: &Connection, pages: i64) -> Result<(), Failure> {
     let tables =
         [("reserve", pages), ("margin", pages / 4)].map(|(table, pages)| create(table) + &fill(table, pages));

@@ -248,7 +248,7 @@ impl Shared {
 
     /// Decides whether a batch goes through the bucket, and takes from the allowance if not. Fails if it cannot be relayed.
     fn must_stage(&self, state: &mut StorageState, log: LogId, len: usize) -> Result<bool, AppendError> {
-        // While this broker holds the shard, earlier batches may be pending in its own lanes.
+        // While this broker holds the shard, earlier batches may be pending in its own drafts.
         let is_held = state.shards[Shard::of_log(log).index()].is_some();
         if is_held || state.incarnation.is_none() || *self.stop_phase.borrow() != StopPhase::Serving {
             return Err(AppendError::NotLeader);

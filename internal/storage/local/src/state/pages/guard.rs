@@ -10,7 +10,7 @@ use rusqlite::ffi::{SQLITE_IOERR, SQLITE_IOERR_DATA};
 use super::{
     journal::{self, FRAME, FRAME_HEADER, HEADER},
     ledger::SharedLedger,
-    seal::{BUILT, PAGE, Seal, has_room_for_seal, promises_seals},
+    seal::{BUILT, PAGE, Seal, has_space_for_seal, promises_seals},
     vfs::{IoResult, PlainFile},
 };
 
@@ -155,8 +155,10 @@ impl Guard {
             self.frame.set(Some((header, at + FRAME_HEADER as u64)));
             return file.write(bytes, at);
         }
-        let page =
-            <&[u8; PAGE]>::try_from(bytes).ok().filter(|page| has_room_for_seal(page)).ok_or(SQLITE_IOERR)?;
+        let page = <&[u8; PAGE]>::try_from(bytes)
+            .ok()
+            .filter(|page| has_space_for_seal(page))
+            .ok_or(SQLITE_IOERR)?;
         let sealed = match self.frame.take() {
             Some((header, page_at)) if page_at == at => {
                 let number = journal::number(&header, 0);

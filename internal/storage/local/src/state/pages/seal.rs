@@ -59,7 +59,7 @@ impl Seal {
 }
 
 /// Whether a seal can replace the end of this page without changing the checksum of its frame.
-pub(super) fn has_room_for_seal(page: &[u8; PAGE]) -> bool {
+pub(super) fn has_space_for_seal(page: &[u8; PAGE]) -> bool {
     checksum([0; 2], &page[PAGE - SEAL..]) == [0; 2]
 }
 

@@ -57,7 +57,7 @@ pub(in crate::state) fn guard(db: &Connection) -> Option<&Guard> {
     guard.filter(|guard| guard.has_seals())
 }
 
-/// Leaves room for seals in the pages of an empty database, or of the next copy that `VACUUM INTO` makes.
+/// Leaves space for seals in the pages of an empty database, or of the next copy that `VACUUM INTO` makes.
 pub(in crate::state) fn reserve_seals(db: &Connection) {
     let (control, mut bytes) = (ffi::SQLITE_FCNTL_RESERVE_BYTES, SEAL as c_int);
     // SAFETY: this file control takes a pointer to an integer. It cannot fail.

@@ -29,7 +29,7 @@ const NUMBER_IN_SEAL: usize = PAGE - SEAL + 16;
 /// The pages of a database that may be damaged or missing.
 #[derive(Default)]
 pub(super) struct Pages {
-    places: SortedMap<u32, Place>,
+    locations: SortedMap<u32, Location>,
     /// Whether the pages have checksums.
     pub(super) is_sealed: bool,
     /// The highest commit number anywhere.
@@ -41,7 +41,7 @@ pub(super) struct Pages {
 }
 
 #[derive(Clone)]
-struct Place {
+struct Location {
     file: Arc<dyn DiskFile>,
     at: u64,
     seal: Option<Seal>,
@@ -56,16 +56,16 @@ impl Pages {
                 (1..u32::MAX).zip((0..file.len()? / PAGE as u64).map(|index| index * PAGE as u64))
             {
                 let seal = Seal::of(&read(file.as_ref(), at)?, number);
-                pages.places.insert(number, Place { file: file.clone(), at, seal });
+                pages.locations.insert(number, Location { file: file.clone(), at, seal });
             }
         }
         let has_gap =
             open(&beside(path, "-wal")?)?.map_or(Ok(false), |file| pages.add_journal(&file, mark))?;
-        let newest = pages.places.values().filter_map(|place| Some(place.seal?.commit)).max();
+        let newest = pages.locations.values().filter_map(|location| Some(location.seal?.commit)).max();
         (pages.is_sealed, pages.commits) =
             (newest.is_some(), pages.commits.max(mark).max(newest.unwrap_or(0)));
         let is_exact = pages.check_sum();
-        pages.is_outdated = pages.places.is_empty()
+        pages.is_outdated = pages.locations.is_empty()
             || pages.seal(1).map(|seal| seal.commit).or(newest).unwrap_or(0) < mark.max(newest.unwrap_or(0))
             || !is_exact.unwrap_or(!has_gap);
         pages.has_bad_page = match pages.is_sealed {
@@ -76,13 +76,13 @@ impl Pages {
     }
 
     pub(super) fn numbers(&self) -> impl Iterator<Item = u32> {
-        self.places.keys().copied()
+        self.locations.keys().copied()
     }
 
     /// A page without its seal. `None` if it is missing or damaged.
     pub(super) fn get(&self, number: u32) -> Option<Vec<u8>> {
-        let place = self.places.get(&number)?;
-        let mut page = read(place.file.as_ref(), place.at).ok()?;
+        let location = self.locations.get(&number)?;
+        let mut page = read(location.file.as_ref(), location.at).ok()?;
         if self.is_sealed {
             Seal::of(&page, number)?;
             page.truncate(PAGE - SEAL);
@@ -91,7 +91,7 @@ impl Pages {
     }
 
     fn seal(&self, number: u32) -> Option<Seal> {
-        self.places.get(&number)?.seal
+        self.locations.get(&number)?.seal
     }
 
     /// Returns whether some commits between the file and the end of the journal may be incomplete.
@@ -100,7 +100,8 @@ impl Pages {
         let journal = Journal::read(&|buf, at| read_around_bad_blocks(file.as_ref(), buf, at), u64::MAX)?;
         if journal.last_commit() >= in_file {
             for (number, frame) in &journal.frames {
-                self.places.insert(*number, Place { file: file.clone(), at: frame.at, seal: frame.seal });
+                self.locations
+                    .insert(*number, Location { file: file.clone(), at: frame.at, seal: frame.seal });
             }
         }
         // SQLite stops at the first damaged frame. But the seals still identify the pages after it.
@@ -122,7 +123,7 @@ impl Pages {
         }
         for (number, at, seal) in sealed {
             if seal.commit <= durable && self.seal(number).is_none_or(|known| known.commit < seal.commit) {
-                self.places.insert(number, Place { file: file.clone(), at, seal: Some(seal) });
+                self.locations.insert(number, Location { file: file.clone(), at, seal: Some(seal) });
             }
         }
         Ok(self.commits > 0)
@@ -133,8 +134,8 @@ impl Pages {
     fn check_sum(&mut self) -> Option<bool> {
         let (first, count) = (self.seal(1)?, number_at(&self.get(1)?, 28, 4)? as u32);
         // These may be all that is left of later commits.
-        self.places.retain(|number, place| {
-            *number <= count || place.seal.is_some_and(|it| it.commit > first.commit)
+        self.locations.retain(|number, location| {
+            *number <= count || location.seal.is_some_and(|it| it.commit > first.commit)
         });
         let mut sum = 0_u64;
         for number in (1..=count).filter(|number| *number != LOCK_PAGE) {

@@ -42,7 +42,7 @@ fn an_interrupted_migration_begins_again() {
 }
 
 #[test]
-fn without_room_for_a_copy_a_later_start_migrates() {
+fn without_space_for_a_copy_a_later_start_migrates() {
     if let Some(dir) = in_child() {
         // SAFETY: ignoring a signal has no preconditions.
         unsafe { libc::signal(libc::SIGXFSZ, libc::SIG_IGN) };

@@ -375,7 +375,7 @@ fn a_full_disk_changes_nothing_and_passes() {
         db.request(move |db| set(db, "max_page_count", pages + 4)).await.unwrap();
         let create = |number| {
             let db = db.clone();
-            // There is no room for every other topic.
+            // There is no space for every other topic.
             async move { db.create(numbered(number, if number % 2 == 0 { 5 } else { 5000 })).await }
         };
         together(&db, (1..=6).map(create)).await
@@ -394,16 +394,16 @@ fn a_full_disk_changes_nothing_and_passes() {
 }
 
 #[test]
-fn on_a_full_disk_there_is_room_for_what_deletes() {
+fn on_a_full_disk_there_is_space_for_what_deletes() {
     let fixture = Fixture::new();
     // The file may grow by one page each time that space is freed.
     let pages = Arc::new(AtomicI64::new(0));
-    let make_room = {
+    let make_space = {
         let pages = pages.clone();
         move |purpose| purpose == Purpose::Deletion && pages.fetch_add(1, Ordering::SeqCst) > 0
     };
     let faults = Arc::new(|fault: &str| panic!("{fault}"));
-    let db = StateDb::open_with(&fixture.path(), faults, Arc::new(make_room), Arc::new(|| false)).unwrap();
+    let db = StateDb::open_with(&fixture.path(), faults, Arc::new(make_space), Arc::new(|| false)).unwrap();
     let count = |db: &Connection| Ok(db.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))?);
     pages.store(run(db.request(count)).unwrap(), Ordering::SeqCst);
     let grow = |number| {

@@ -118,16 +118,16 @@ pub fn bootstrap(facts: &Facts, ottla: Commands<'_>) -> Check {
             }
         };
         for (ip, contact) in relevant(contacts) {
-            let place = place(seed, *ip);
+            let location = location(seed, *ip);
             match contact {
                 Contact::Answered(_) if is_one_cluster => {}
                 Contact::Answered(cluster) => {
-                    check.find(&DIFFERENT_CLUSTERS, &place, name(cluster), ottla.run("doctor"))
+                    check.find(&DIFFERENT_CLUSTERS, &location, name(cluster), ottla.run("doctor"))
                 }
                 Contact::Closed(reason) if ip.ip().is_loopback() => {
                     check.find(
                         &UNREACHABLE,
-                        &place,
+                        &location,
                         reason.clone(),
                         format!("ottla serve --listen {}", quoted(seed)),
                     );
@@ -135,15 +135,22 @@ pub fn bootstrap(facts: &Facts, ottla: Commands<'_>) -> Check {
                 Contact::Closed(reason) => {
                     check.find(
                         &UNREACHABLE,
-                        &place,
+                        &location,
                         reason.clone(),
                         format!("nc -vz {} {}", ip.ip(), ip.port()),
                     );
                 }
-                Contact::Failed(error) if is_expiry(facts, seed, error) => check.fail_with(expired(&place)),
+                Contact::Failed(error) if is_expiry(facts, seed, error) => {
+                    check.fail_with(expired(&location))
+                }
                 Contact::Failed(error) => {
                     let (fault, flags) = diagnose(error, &network.protocol);
-                    check.find(fault, &place, failure::in_words(cause(error)), ottla.run("doctor") + &flags);
+                    check.find(
+                        fault,
+                        &location,
+                        failure::in_words(cause(error)),
+                        ottla.run("doctor") + &flags,
+                    );
                 }
             }
         }
@@ -197,7 +204,7 @@ pub fn advertised(facts: &Facts, ottla: Commands<'_>) -> Check {
                 ),
                 Contact::Closed(reason) => (&ADVERTISED_UNREACHABLE, reason.clone(), command()),
                 Contact::Failed(error) if is_expiry(facts, address, error) => {
-                    check.fail_with(expired(&place(address, *ip)));
+                    check.fail_with(expired(&location(address, *ip)));
                     continue;
                 }
                 Contact::Failed(error) => match diagnose(error, &network.protocol) {
@@ -215,7 +222,7 @@ pub fn advertised(facts: &Facts, ottla: Commands<'_>) -> Check {
                     _ => (&ADVERTISED_UNREACHABLE, cause(error).to_string(), command()),
                 },
             };
-            check.find(fault, &subject, format!("{}: {reason}", place(address, *ip)), command);
+            check.find(fault, &subject, format!("{}: {reason}", location(address, *ip)), command);
         }
         let ips = |address: &str| network.visits[address].iter().flatten().map(|(ip, _)| *ip);
         if let Some(dialled) = dialled
@@ -242,8 +249,8 @@ fn is_expiry(Facts { certificates, .. }: &Facts, address: &str, error: &Error) -
         && error.to_string().contains(" expired on ")
 }
 
-fn expired(place: &str) -> String {
-    format!("{place} has an expired certificate")
+fn expired(location: &str) -> String {
+    format!("{location} has an expired certificate")
 }
 
 /// The fault behind a failed first contact, and the flags to try next.
@@ -293,7 +300,7 @@ fn cause(error: &Error) -> &Error {
     chain.find(|it| it.kind() != ErrorKind::Timeout).unwrap_or(error)
 }
 
-fn place(address: &str, ip: SocketAddr) -> String {
+fn location(address: &str, ip: SocketAddr) -> String {
     if address == ip.to_string() { address.into() } else { format!("{address} ({})", ip.ip()) }
 }
 

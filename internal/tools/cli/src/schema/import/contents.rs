@@ -9,12 +9,12 @@ use serde_json::{Map, Value};
 use crate::schema::settings::{IMPORT, READWRITE};
 
 /// A subject, and the number of a version.
-pub type Place = (String, i32);
+pub type SubjectVersion = (String, i32);
 
 /// The empty subject stands for the whole registry.
 #[derive(Default)]
 pub struct Contents {
-    pub versions: SortedMap<Place, Version>,
+    pub versions: SortedMap<SubjectVersion, Version>,
     pub configs: SortedMap<String, Value>,
     pub modes: SortedMap<String, String>,
     /// It includes the ids of permanently deleted schemas, if the source tells them.
@@ -58,7 +58,7 @@ impl Contents {
         self.configs.retain(|subject, _| !is_in_other_context(subject));
         self.modes.retain(|subject, _| !is_in_other_context(subject));
         let live = self.versions.iter().filter(|(_, it)| !it.is_deleted);
-        let latest = SortedMap::from_iter(live.map(|(place, _)| place.clone()));
+        let latest = SortedMap::from_iter(live.map(|(subject_version, _)| subject_version.clone()));
         for reference in self.versions.values_mut().flat_map(|it| &mut it.schema.references) {
             if let (Reference::LATEST, Some(number)) = (reference.version, latest.get(&reference.subject)) {
                 reference.version = *number;
@@ -77,7 +77,7 @@ impl Contents {
 }
 
 /// The versions of a subject up to a number.
-pub fn up_to(subject: &str, number: i32) -> RangeInclusive<Place> {
+pub fn up_to(subject: &str, number: i32) -> RangeInclusive<SubjectVersion> {
     (subject.into(), i32::MIN)..=(subject.into(), number)
 }
 

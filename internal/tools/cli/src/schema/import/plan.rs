@@ -4,7 +4,7 @@ use ottla_cli_base::registry::{BrokerRegistry, Refusal, SCHEMA_BYTES_MAX, Schema
 use ottla_lean::{SortedMap, SortedSet};
 use serde_json::{Value, json};
 
-use super::contents::{Contents, Place};
+use super::contents::{Contents, SubjectVersion};
 use crate::{failure::Result, schema::settings};
 
 #[derive(Default)]
@@ -25,14 +25,16 @@ pub struct Plan<'a> {
 impl<'a> Plan<'a> {
     pub fn new(source: &'a Contents, registry: &BrokerRegistry) -> Result<Self> {
         let present: Vec<Version> = registry.list("/schemas?deleted=true")?;
-        let by_place = SortedMap::from_iter(present.iter().map(|it| ((it.subject.clone(), it.number), it)));
+        let by_subject_version =
+            SortedMap::from_iter(present.iter().map(|it| ((it.subject.clone(), it.number), it)));
         let by_id = SortedMap::from_iter(present.iter().map(|it| (it.id, it)));
-        let only_here = by_place.keys().filter(|it| !source.versions.contains_key(it)).count();
+        let only_here = by_subject_version.keys().filter(|it| !source.versions.contains_key(it)).count();
         let (mut plan, mut firsts) = (Self { only_here, ..Self::default() }, SortedMap::new());
-        let mut available = SortedSet::from_iter(by_place.keys().cloned());
+        let mut available = SortedSet::from_iter(by_subject_version.keys().cloned());
         for version in in_order(source) {
-            let (place, id) = ((version.subject.clone(), version.number), version.id);
-            let (first, here) = (*firsts.entry(id).or_insert(version), by_place.get(&place));
+            let (subject_version, id) = ((version.subject.clone(), version.number), version.id);
+            let (first, here) =
+                (*firsts.entry(id).or_insert(version), by_subject_version.get(&subject_version));
             let conflict = if let Some(here) = here.filter(|it| it.id != id) {
                 Some(format!("has the id {id} in the source, but {} here", here.id))
             } else if !are_alike(&first.schema, &version.schema) {
@@ -50,7 +52,9 @@ impl<'a> Plan<'a> {
             } else {
                 fault(version, &available)
             };
-            plan.conflicts.extend(conflict.map(|it| format!("Version {} of {} {it}.", place.1, place.0)));
+            plan.conflicts.extend(
+                conflict.map(|it| format!("Version {} of {} {it}.", subject_version.1, subject_version.0)),
+            );
             let stored = &by_id.get(&id).unwrap_or(&first).schema;
             if *stored != version.schema {
                 plan.schemas.insert(id, stored.clone());
@@ -59,7 +63,7 @@ impl<'a> Plan<'a> {
                 plan.updated += usize::from(here.is_some());
                 plan.changes.push(version);
             }
-            available.insert(place);
+            available.insert(subject_version);
         }
         // These requests also find an invalid name and a missing permission.
         let changed =
@@ -74,7 +78,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Why the registry would refuse a version.
-fn fault(version: &Version, available: &SortedSet<Place>) -> Option<String> {
+fn fault(version: &Version, available: &SortedSet<SubjectVersion>) -> Option<String> {
     if version.id < 1 || version.number < 1 || version.subject.is_empty() {
         return Some("needs a subject, and an id and a version from 1".into());
     } else if !(1..=SCHEMA_BYTES_MAX).contains(&version.schema.text.len()) {
@@ -84,7 +88,7 @@ fn fault(version: &Version, available: &SortedSet<Place>) -> Option<String> {
     Some(format!("refers to version {number} of {subject}, which is missing or refers back to it"))
 }
 
-fn references(version: &Version) -> impl Iterator<Item = Place> {
+fn references(version: &Version) -> impl Iterator<Item = SubjectVersion> {
     version.schema.references.iter().map(|it| (it.subject.clone(), it.version))
 }
 

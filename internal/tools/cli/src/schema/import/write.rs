@@ -61,8 +61,8 @@ fn copy(plan: &Plan<'_>, source: &Contents, registry: &BrokerRegistry, interrupt
     for (done, version) in plan.changes.iter().enumerate() {
         go_on()?;
         terminal::progress(&format!("Imported {done} of {} versions", plan.changes.len()));
-        let place = format!("version {} of {}", version.number, version.subject);
-        register(version, plan, registry).map_err(|it| Failure::from(it).within(&place))?;
+        let subject_version = format!("version {} of {}", version.number, version.subject);
+        register(version, plan, registry).map_err(|it| Failure::from(it).within(&subject_version))?;
     }
     for (subject, config) in &source.configs {
         go_on()?;

@@ -17,7 +17,7 @@ use crate::harness::{Store, batch};
 /// A request that waits for memory must wake the flusher, which otherwise checks only every 500 ms. Meanwhile
 /// all other producers would wait too.
 #[tokio::test]
-async fn a_request_that_waits_for_room_wakes_the_flusher() {
+async fn a_request_that_waits_for_space_wakes_the_flusher() {
     let root = Path::new("/data");
     let options = Options { arena_bytes: 16 << 20, ..Options::default() };
     let disk = Arc::new(SimDisk::recording(root));
@@ -40,7 +40,7 @@ async fn a_request_that_waits_for_room_wakes_the_flusher() {
 }
 
 /// A batch that does not fit must not fill the free space with zeros before it is refused. Otherwise no other
-/// write finds room meanwhile.
+/// write finds space meanwhile.
 #[tokio::test]
 async fn a_batch_that_does_not_fit_on_the_disk_is_refused_alone() {
     let root = Path::new("/data");
@@ -124,7 +124,7 @@ async fn large_batches_keep_the_write_ahead_log_within_its_limit() {
     store.close();
 }
 
-/// A start must not need another WAL file. A full disk has no room for one, and without a durable log start,
+/// A start must not need another WAL file. A full disk has no space for one, and without a durable log start,
 /// retention frees nothing.
 #[tokio::test]
 async fn a_start_continues_in_the_last_wal_file() {

@@ -1,4 +1,4 @@
-//! Lanes: topics with one writer each, with the progress of their clients.
+//! Workloads: topics with one writer each, with the progress of their clients.
 
 use std::{cell::Cell, rc::Rc, time::UNIX_EPOCH};
 
@@ -12,12 +12,12 @@ use crate::{ordered, queues, schemas, sequence};
 
 /// The retention of each topic.
 pub const RETENTION_BYTES: u64 = 4 << 20;
-/// The number of different keys in a lane.
+/// The number of different keys in a workload.
 const KEYS: u64 = 500;
 /// An upper limit for the bytes that a record adds to its value, if it is alone in its batch.
 const OVERHEAD_BYTES: u64 = 100;
 
-/// The feature that a lane tests, beside an idempotent producer and retention by size.
+/// The feature that a workload tests, beside an idempotent producer and retention by size.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Kind {
     /// None.
@@ -26,13 +26,13 @@ pub enum Kind {
     Stamped,
     /// Compaction instead of retention.
     Compacted,
-    /// A group with the name of the topic reads the lane.
+    /// A group with the name of the topic reads the workload.
     Group(GroupProtocol),
-    /// Each transaction writes to all lanes of this kind.
+    /// Each transaction writes to all workloads of this kind.
     Transactional,
     /// Several partitions with a view.
     Ordered,
-    /// A share group with dead letters reads the lane.
+    /// A share group with dead letters reads the workload.
     Queue,
     /// The broker passes each record on after up to two seconds.
     Scheduled,
@@ -45,7 +45,7 @@ pub enum Kind {
 }
 
 /// A topic with numbered records.
-pub struct Lane {
+pub struct Workload {
     /// The name of the topic.
     pub topic: &'static str,
     /// The feature that it tests.
@@ -54,7 +54,7 @@ pub struct Lane {
     pub compression: Compression,
     /// The size of each value in bytes.
     pub size: usize,
-    /// The id of the schema of a validated lane.
+    /// The id of the schema of a validated workload.
     pub schema: Cell<u32>,
     /// The number of records that the writer has begun to send.
     pub sent: Cell<u64>,
@@ -64,30 +64,30 @@ pub struct Lane {
     pub read: Cell<u64>,
 }
 
-impl Lane {
-    /// The lanes of a run.
+impl Workload {
+    /// The workloads of a run.
     pub fn all() -> Vec<Rc<Self>> {
-        let lane = |topic, kind, compression, size| {
+        let workload = |topic, kind, compression, size| {
             let (schema, sent, acknowledged, read) = Default::default();
             Rc::new(Self { topic, kind, compression, size, schema, sent, acknowledged, read })
         };
         vec![
-            lane("small", Kind::Stamped, Compression::None, 40),
-            lane("large", Kind::Plain, Compression::None, 200_000),
-            lane("gzip", Kind::Plain, Compression::Gzip, 300),
-            lane("zstd", Kind::Plain, Compression::Zstd, 10_000),
-            lane("compacted", Kind::Compacted, Compression::Lz4, 1000),
-            lane("classic", Kind::Group(GroupProtocol::Classic), Compression::Snappy, 1000),
-            lane("consumer", Kind::Group(GroupProtocol::Consumer), Compression::Lz4, 1000),
-            lane("debits", Kind::Transactional, Compression::None, 500),
-            lane("credits", Kind::Transactional, Compression::None, 500),
-            lane("ordered", Kind::Ordered, Compression::None, 2000),
-            lane("jobs", Kind::Queue, Compression::Lz4, 500),
-            lane("later", Kind::Scheduled, Compression::Snappy, 500),
-            lane("validated", Kind::Validated, Compression::Zstd, 1000),
-            lane("posted", Kind::Http, Compression::None, 300),
-            lane("qos1", Kind::Mqtt(1), Compression::None, 5000),
-            lane("qos2", Kind::Mqtt(2), Compression::None, 1000),
+            workload("small", Kind::Stamped, Compression::None, 40),
+            workload("large", Kind::Plain, Compression::None, 200_000),
+            workload("gzip", Kind::Plain, Compression::Gzip, 300),
+            workload("zstd", Kind::Plain, Compression::Zstd, 10_000),
+            workload("compacted", Kind::Compacted, Compression::Lz4, 1000),
+            workload("classic", Kind::Group(GroupProtocol::Classic), Compression::Snappy, 1000),
+            workload("consumer", Kind::Group(GroupProtocol::Consumer), Compression::Lz4, 1000),
+            workload("debits", Kind::Transactional, Compression::None, 500),
+            workload("credits", Kind::Transactional, Compression::None, 500),
+            workload("ordered", Kind::Ordered, Compression::None, 2000),
+            workload("jobs", Kind::Queue, Compression::Lz4, 500),
+            workload("later", Kind::Scheduled, Compression::Snappy, 500),
+            workload("validated", Kind::Validated, Compression::Zstd, 1000),
+            workload("posted", Kind::Http, Compression::None, 300),
+            workload("qos1", Kind::Mqtt(1), Compression::None, 5000),
+            workload("qos2", Kind::Mqtt(2), Compression::None, 1000),
         ]
     }
 
