@@ -3,12 +3,12 @@
 use ottla_records::{LogId, Record};
 
 pub use crate::connection::upgrade::upgrade;
-use crate::{journal::format, memory::Memory, record::Message};
+use crate::{format, journal::load, memory::Memory, record::Message, session_format};
 
 pub fn session(bytes: &[u8]) -> Option<Vec<u8>> {
-    let saved = format::decode_session("client", bytes, &Memory::new(0))?;
+    let saved = session_format::decode_session("client", bytes, &Memory::new(0))?;
     let entries = Vec::from_iter(saved.session.queue.entries.iter());
-    Some(format::encode_session(&saved.session, saved.session.left_at, &entries, &saved.seen))
+    Some(session_format::encode_session(&saved.session, saved.session.left_at, &entries, &saved.seen))
 }
 
 pub fn matches(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -30,13 +30,13 @@ pub fn imported(bytes: &[u8]) -> Option<Vec<u8>> {
 pub fn routes(bytes: &[u8]) -> Option<Vec<u8>> {
     let history = format::decode_routes(bytes)?;
     for route in &history.current.routes {
-        assert!(history.current.has_topic(history.current.location(&route.given_filter).0));
+        assert!(history.current.has_topic(history.current.topic_and_key(&route.given_filter).0));
     }
     Some(format::encode_routes(&history))
 }
 
 pub fn is_state(key: &str, value: &[u8]) -> bool {
-    format::is_valid(key, value)
+    load::is_valid(key, value)
 }
 
 pub fn is_message(record: &Record<'_>) -> bool {
