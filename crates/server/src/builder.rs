@@ -5,7 +5,7 @@ use std::{fmt::Display, path::PathBuf};
 use ottla_storage::Storage;
 
 use crate::{
-    Error, Parts, Server, TemporaryBuilder, cluster,
+    Error, Parts, Server, Temporary, TemporaryBuilder, cluster,
     config::{self, Config, Flags},
 };
 
@@ -106,5 +106,20 @@ impl Builder {
         let has_storage =
             self.parts.storage.is_some() || config.has_data() || cluster::is_configured(&config)?;
         if has_storage { Ok(config) } else { Err(Error::NoStorage) }
+    }
+}
+
+impl Server {
+    /// Begins the configuration of a server. It needs at least a place for the [data](Builder::data).
+    pub fn builder() -> Builder {
+        Builder::default()
+    }
+
+    /// Starts a broker for a test, with a directory of its own and free ports. [`Builder::temporary`] has more options.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn temporary() -> Result<Temporary, Error> {
+        Self::builder().temporary().start().await
     }
 }

@@ -15,9 +15,7 @@ use tokio::{
     sync::{oneshot, watch},
 };
 
-use crate::{
-    Builder, Description, Error, Parts, Temporary, config::Config, listen::dialled, running::Running,
-};
+use crate::{Description, Error, Parts, config::Config, listen::dialled, running::Running};
 
 /// A running broker. It has its own threads, so it works with any executor, and without one.
 ///
@@ -44,19 +42,6 @@ struct ServerThread {
 }
 
 impl Server {
-    /// Begins the configuration of a server. It needs at least a place for the [data](Builder::data).
-    pub fn builder() -> Builder {
-        Builder::default()
-    }
-
-    /// Starts a broker for a test, with a directory of its own and free ports. [`Builder::temporary`] has more options.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn temporary() -> Result<Temporary, Error> {
-        Self::builder().temporary().start().await
-    }
-
     /// Starts a server from a loaded configuration. Most programs use [`builder`](Self::builder) instead.
     ///
     /// # Errors

@@ -26,7 +26,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::cluster::Missing;
+use crate::missing::Missing;
 
 /// Each group and each offset makes a snapshot last this much longer.
 const LIFETIME_PER_GROUP: Duration = Duration::from_millis(10);

@@ -4,12 +4,16 @@
 //! |---|---|
 //! | `server`, `connection`, `peer` | the thread, its listener and its connections |
 //! | `service` | the way of a request: health, admission, endpoint or file |
-//! | `guard`, `login` | the checks of host, origin and password; the sessions of the console |
+//! | `guard`, `login`, `sessions` | the checks of host, origin and password; the sessions of the console |
 //! | `endpoints` | the table of endpoints |
 //! | `request`, `reply` | what a handler gets and returns |
+//! | `body`, `memory` | read a body, and take memory from the budget |
+//! | `services` | the state that all requests share, with that of reports (`observed`) and of `searches` |
 //! | `observe` | metrics, memory, history, findings and connections |
 //! | `api`, `lag` | topics, records, groups and settings; snapshots of the engine's consumer lag |
-//! | `cluster` | the parts of an answer that other brokers have |
+//! | `cluster`, `missing` | the parts of an answer that other brokers have, and its gaps |
+//! | `forward`, `peer_service` | pass a client's request to other brokers, and answer their calls |
+//! | `partitions` | the partitions that a request selects, and those that this broker leads |
 //! | `registry` | the way to the schema registry |
 //! | `console`, `bootstrap` | the files of the console; the address in the commands that it suggests |
 //! | `front` | the address of a temporary server with faults, in front of its brokers |
@@ -18,24 +22,33 @@
 //! the engine, and knows no Kafka requests.
 
 mod api;
+mod body;
 mod bootstrap;
 mod causes;
 mod cluster;
 mod connection;
 mod console;
 mod endpoints;
+mod forward;
 mod front;
 mod guard;
 mod lag;
 mod login;
+mod memory;
+mod missing;
 mod observe;
+mod observed;
+mod partitions;
 mod peer;
+mod peer_service;
 mod registry;
 mod reply;
 mod request;
+mod searches;
 mod server;
 mod service;
 mod services;
+mod sessions;
 mod socket;
 mod status;
 
@@ -45,6 +58,6 @@ pub use front::{FaultCall, FaultRoutes, Front};
 pub use guard::{Access, RemoteAccess};
 #[cfg(feature = "fuzzing")]
 pub use login::fuzzing;
-pub use observe::{files_max, open_files};
+pub use observed::process::{files_max, open_files};
 pub use peer::Port;
 pub use server::{HttpConfig, HttpServer};

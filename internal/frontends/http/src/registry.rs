@@ -7,7 +7,8 @@ use ottla_engine::registry::{self, Call};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    api::{UNCOUNTED_BYTES, complete, try_reserve},
+    api::complete,
+    memory::{UNCOUNTED_BYTES, try_reserve},
     peer::Peer,
     reply::{Answer, Error, Reply},
     request::Caller,

@@ -9,10 +9,10 @@ use ottla_engine::{
     rules::{ANONYMOUS, Client, Operation, ResourceKind},
     schemas::RegistryUser,
 };
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::{endpoints::Endpoint, reply::Error, services::Services};
+use crate::{cluster::calls::Scope, reply::Error, services::Services};
 
 /// The usual and the greatest number of items in a page of a list.
 const PAGE: (usize, usize) = (50, 1000);
@@ -43,25 +43,13 @@ impl Caller {
     }
 }
 
-/// Which brokers a request is for.
-#[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
-pub(crate) enum Scope {
-    Cluster,
-    /// Only this one: the path names it, or another broker has passed the request on.
-    Broker,
-    /// Another broker joins the answers of this many.
-    Part {
-        brokers: usize,
-    },
-}
-
 /// A request to an endpoint.
 pub(crate) struct Request {
     pub(crate) services: Rc<Services>,
     pub(crate) caller: Caller,
     /// The flags with which the caller's `ottla` commands reach this broker.
     pub(crate) command_flags: String,
-    pub(crate) endpoint: &'static Endpoint,
+    pub(crate) method: &'static str,
     pub(crate) path: String,
     pub(crate) scope: Scope,
     /// The variable parts of the path, decoded.

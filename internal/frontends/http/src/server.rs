@@ -14,6 +14,7 @@ use std::{
 use ottla_engine::{Broker, groups::Groups};
 use ottla_lean::task::spawn_local;
 use ottla_network::Passwords;
+use ottla_storage::PeerService;
 use tokio::{
     runtime::{Builder, Runtime},
     sync::mpsc,
@@ -25,7 +26,9 @@ use crate::{
     bootstrap::Bootstrap,
     connection::{self, Answering, CertificateSource},
     guard::Access,
+    observe,
     peer::{Port, Shortage},
+    peer_service,
     service::Service,
     services::Services,
 };
@@ -140,7 +143,8 @@ async fn run(
                 spawn_local(async move { accept(Port::Main, listener.await) });
             }
             Phase::Ready(broker, groups, passwords) => {
-                let services = Services::start(broker, groups, passwords);
+                let services = Services::open(broker, groups, passwords);
+                start_tasks(&services);
                 idle = Some(services.idle());
                 *service.services.borrow_mut() = Ok(services);
             }
@@ -153,4 +157,12 @@ async fn run(
         }
     }
     idle
+}
+
+/// The tasks end when the services are dropped.
+fn start_tasks(services: &Rc<Services>) {
+    spawn_local(observe::sample(Rc::downgrade(services)));
+    let cluster = services.broker().ownership().peers();
+    spawn_local(peer_service::serve(Rc::downgrade(services), cluster.serve(PeerService::Http)));
+    spawn_local(observe::note_departures(Rc::downgrade(services), cluster.changes()));
 }

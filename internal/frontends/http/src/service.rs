@@ -8,24 +8,30 @@ use ottla_engine::{
     registry::Call,
     rules::{Operation, ResourceKind},
 };
+use ottla_storage::Shard;
 use tokio::time::timeout;
 
 use crate::{
-    api::{UNCOUNTED_BYTES, body::read, produce::Reporter, try_reserve},
+    api::produce::Reporter,
+    body::read,
     bootstrap::Bootstrap,
-    cluster::forward,
+    cluster::{PATIENCE, calls::Scope},
     console,
-    endpoints::Endpoint,
+    endpoints::{Endpoint, Owner},
+    forward,
     guard::{Access, header},
     login::{self, User},
+    memory::{UNCOUNTED_BYTES, try_reserve},
     peer::Peer,
     registry,
     reply::{Answer, Error, Reply, holding},
-    request::{Caller, Query, Request, Scope},
+    request::{Caller, Query, Request},
     services::Services,
     status,
 };
 
+/// How long the owner may take for a report. It may itself wait for a third broker.
+const REPORT_PATIENCE: Duration = PATIENCE.saturating_add(Duration::from_millis(700));
 /// The longest body without records, in bytes. The HTTP thread parses such a body itself.
 const SMALL_BODY_BYTES: usize = 64 << 10;
 /// The longest body from a client that has not authenticated. It holds the longest name and password, in escapes.
@@ -130,7 +136,7 @@ impl Service {
             services,
             caller,
             command_flags,
-            endpoint,
+            method: endpoint.method,
             path: path.into(),
             scope: Scope::Cluster,
             names,
@@ -159,7 +165,7 @@ impl Service {
         if endpoint.names_topic() && request.broker().topics().named(&request.names[0]).is_none() {
             let _ = timeout(NEW_TOPIC_WAIT_MAX, request.broker().controller().catch_up()).await;
         }
-        let reply = run(request).await?;
+        let reply = run(endpoint, request).await?;
         Ok(match user {
             Some(user) => reply.until(user.revoked()),
             None => reply,
@@ -168,18 +174,18 @@ impl Service {
 }
 
 /// Runs an admitted request, from a client or from another broker.
-pub(crate) async fn run(mut request: Request) -> Answer {
-    if request.endpoint.method != "GET" {
+pub(crate) async fn run(endpoint: &Endpoint, mut request: Request) -> Answer {
+    if request.method != "GET" {
         // All work that goes on after its client has left keeps the body.
         let slot = timeout(CHANGE_WAIT_MAX, request.services.changes.clone().acquire_owned()).await;
         let slot = slot.ok().and_then(Result::ok);
         let slot = slot.ok_or_else(|| Error::unavailable("too many changes are running; try again"))?;
         request.body = holding(request.body, slot);
         // The client must learn of a change that has happened. So handlers count a long response before they make the change.
-        return forward::dispatch(request).await;
+        return dispatch(endpoint, request).await;
     }
     let memory = request.broker().memory().clone();
-    let reply = forward::dispatch(request).await?;
+    let reply = dispatch(endpoint, request).await?;
     let held = try_reserve(&memory, reply.len().saturating_sub(UNCOUNTED_BYTES))?;
     Ok(reply.holding(held))
 }
@@ -189,4 +195,35 @@ fn check_not_revoked(user: Option<&User>) -> Result<(), Error> {
         return Err(Error::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected"));
     }
     Ok(())
+}
+
+/// Runs the handler on the broker that owns the subject of the request.
+async fn dispatch(endpoint: &Endpoint, mut request: Request) -> Answer {
+    let node = match endpoint.owner() {
+        Owner::Any => None,
+        Owner::Coordinator => forward::owner(&request, Shard::of_name(&request.names[0])),
+        Owner::Named => {
+            let node = named(&request)?;
+            request.names.remove(0);
+            request.scope = Scope::Broker;
+            node
+        }
+    };
+    match node {
+        None => (endpoint.handler)(request).await,
+        Some(node) if request.method == "GET" => forward::pass(&request, node, REPORT_PATIENCE).await,
+        Some(node) => forward::work_at(&request, node).await,
+    }
+}
+
+/// The broker in the path, unless it is this one.
+fn named(request: &Request) -> Result<Option<i32>, Error> {
+    let (broker, name) = (request.broker(), &request.names[0]);
+    match name.parse() {
+        Ok(id) if id == broker.settings().node_id => Ok(None),
+        Ok(id) if request.scope == Scope::Cluster && broker.ownership().view().node(id).is_some() => {
+            Ok(Some(id))
+        }
+        _ => Err(Error::not_found(format!("no running broker has the id {name:?}"))),
+    }
 }

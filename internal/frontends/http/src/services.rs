@@ -5,18 +5,15 @@ use std::{rc::Rc, sync::Arc};
 use ottla_engine::{Broker, BrokerHandle, groups::Groups};
 use ottla_lean::task::spawn_local;
 use ottla_network::Passwords;
-use ottla_storage::PeerService;
 use tokio::sync::Semaphore;
 
 use crate::{
-    api::{body::BodyMemory, records::Searches},
-    cluster::{
-        self,
-        survey::{Survey, Surveys},
-    },
+    body::BodyMemory,
+    cluster::survey::{Survey, Surveys},
     lag::Lag,
-    login::Sessions,
-    observe::{self, Observed, Rates},
+    observed::{Observed, rates::Rates},
+    searches::Searches,
+    sessions::Sessions,
 };
 
 /// How many changes may run at a time.
@@ -42,13 +39,12 @@ pub(crate) struct Services {
 }
 
 impl Services {
-    /// Starts the tasks of the thread.
-    pub(crate) fn start(broker: Arc<Broker>, groups: Groups, passwords: Arc<Passwords>) -> Rc<Self> {
+    pub(crate) fn open(broker: Arc<Broker>, groups: Groups, passwords: Arc<Passwords>) -> Rc<Self> {
         let [lag, cluster_lag] = [(); 2].map(|()| Lag::new(broker.clone(), groups.clone()));
         let searches = Searches::new(&broker);
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
-        let services = Rc::new(Self {
+        Rc::new(Self {
             bodies: BodyMemory::new(handle.broker().memory().clone(), &handle.broker().settings().memory),
             handle,
             groups,
@@ -61,16 +57,11 @@ impl Services {
             searches,
             rates: Rates::default(),
             observed: Observed::default(),
-        });
-        spawn_local(observe::sample(Rc::downgrade(&services)));
-        let cluster = services.broker().ownership().peers();
-        spawn_local(cluster::serve(Rc::downgrade(&services), cluster.serve(PeerService::Http)));
-        spawn_local(observe::note_departures(Rc::downgrade(&services), cluster.changes()));
-        services
+        })
     }
 
     pub(crate) async fn survey(&self) -> Survey {
-        self.surveys.get(self).await
+        self.surveys.get(self.broker(), &self.lag).await
     }
 
     /// Makes lists and metrics show a change of groups.

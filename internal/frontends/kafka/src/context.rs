@@ -1,16 +1,18 @@
 //! The context of requests: everything that handlers have access to.
 
-use std::{net::SocketAddr, rc::Rc, sync::Arc};
+use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{Broker, BrokerHandle, Topics, groups::Groups};
-use ottla_network::Passwords;
-use ottla_protocol::{RequestHeader, Str, Uuid};
+use ottla_network::{Login, Passwords};
+use ottla_protocol::{ErrorCode, RequestHeader, Str, Uuid};
 use ottla_records::TopicId;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    fetch_session::FetchSessions, memory::Memory, session::Session, share_session::ShareSessions,
-    throttle::Throttle,
+    fetch_session::FetchSessions,
+    memory::Memory,
+    session::{Authenticated, Session},
+    share_session::ShareSessions,
 };
 
 /// How this broker identifies itself to clients.
@@ -57,6 +59,24 @@ impl Context {
             .await;
     }
 
+    /// Handles a SASL message of the client, and logs and delays a failure. See [`Session::receive`].
+    pub(crate) async fn authenticate(&self, message: &[u8]) -> Result<Authenticated, ErrorCode> {
+        let Self { session, authentication, peer, .. } = self;
+        // In a box, so that the task of a connection has this state only while it needs it.
+        Box::pin(async {
+            let attempt =
+                authentication.attempt(*peer, Login::Connection, session.listener.failure_delay).await;
+            let received = session.receive(message, self.broker(), &attempt).await;
+            if received.is_err() {
+                let why = "the client did not authenticate: its user, password or token is wrong";
+                self.broker().notices().closed("a failed authentication", *peer, &why);
+            }
+            attempt.end(received.is_ok()).await;
+            received
+        })
+        .await
+    }
+
     /// The host and port under which clients reach this broker.
     pub(crate) fn advertised(&self) -> (Str, i32) {
         match self.session.advertised().or(self.identity.advertise.as_ref()) {
@@ -94,4 +114,40 @@ pub(crate) fn lacks_partitions(
         None => topics.named(name),
     };
     topic.is_none_or(|topic| partitions.any(|index| topic.partition(index).is_none()))
+}
+
+/// The quotas of a connection, and of the request that the context belongs to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Throttle {
+    /// Until when the broker reads nothing from the connection.
+    until: Rc<Cell<Option<Instant>>>,
+    /// `None` if there are no quotas.
+    pub(crate) request: Option<Rc<RequestQuota>>,
+}
+
+/// The quota state of one request.
+#[derive(Debug)]
+pub(crate) struct RequestQuota {
+    pub(crate) client_id: String,
+    /// Whether changes to topics are refused while the client has to wait (KIP-599). Older clients do not know the error.
+    pub(crate) is_strict: bool,
+    /// How long the client has to wait because of its changes to topics.
+    pub(crate) wait: Cell<Duration>,
+}
+
+impl Throttle {
+    /// How much longer the broker reads nothing from the connection.
+    pub(crate) fn left(&self) -> Option<Duration> {
+        let left = self.until.get()?.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            self.until.set(None);
+        }
+        Some(left).filter(|left| !left.is_zero())
+    }
+
+    pub(crate) fn wait(&self, time: Duration) {
+        if time > Duration::ZERO {
+            self.until.set(self.until.get().max(Some(Instant::now() + time)));
+        }
+    }
 }

@@ -5,7 +5,9 @@ use std::ops::RangeInclusive;
 
 use ottla_protocol::{
     ApiKey, EncodeError, RequestFrame, RequestHeader, Response,
-    messages::list_partition_reassignments::ListPartitionReassignmentsRequest,
+    messages::{
+        api_versions_v5::ApiVersion, list_partition_reassignments::ListPartitionReassignmentsRequest,
+    },
 };
 
 use crate::{
@@ -22,9 +24,9 @@ use crate::{
         sasl_authenticate, sasl_handshake, share, streams, sync_group, telemetry, txn_offset_commit,
         unserved, update_features, users, write_txn_markers,
     },
-    memory::{ResponseMemory, own_bytes},
+    memory::ResponseMemory,
     out_of_touch,
-    reply::{Answer, Frame, Reply, RequestError, frame},
+    reply::{Answer, Frame, Reply, RequestError, frame, own_bytes},
     throttle,
 };
 
@@ -96,7 +98,7 @@ impl Api {
             sasl_handshake::handle(context, call, &frame.request()?)
         }),
         Self::new(ApiKey::API_VERSIONS, 0, 5, |context, call, frame| {
-            api_versions::handle(context, call, &frame.request()?)
+            api_versions::handle(context, call, &frame.request()?, supported())
         }),
         Self::new(ApiKey::CREATE_TOPICS, 0, 7, |context, call, frame| {
             Ok(create_topics::handle(context, call, frame.request()?))
@@ -289,9 +291,9 @@ pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Repl
     let handler = match find_api(context, &request.header) {
         Ok(api) => api.handler,
         // Clients send this request first, and may be newer than the broker.
-        Err(_) if key == ApiKey::API_VERSIONS => return api_versions::refuse(call),
+        Err(_) if key == ApiKey::API_VERSIONS => return api_versions::refuse(call, supported()),
         Err(RequestError::UnknownApi) => return unserved::refuse(request, call),
-        Err(RequestError::OutOfTouch) => return out_of_touch::answer(context, request),
+        Err(RequestError::OutOfTouch) => return out_of_touch::answer(context, request, retry),
         Err(error) => return Err(error),
     };
     throttle::start(context, &request.header, request.body.len(), |context| {
@@ -301,6 +303,22 @@ pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Repl
             }
             reply => reply,
         })
+    })
+}
+
+/// Starts a request that has waited for the database. It does not wait again.
+fn retry(context: &Context, request: &RequestFrame) -> Result<Reply, RequestError> {
+    find_api(context, &request.header)?;
+    dispatch(context, request)
+}
+
+/// The table as ApiVersions lists it.
+fn supported() -> impl Iterator<Item = ApiVersion> {
+    Api::TABLE.iter().map(|api| ApiVersion {
+        api_key: api.key,
+        min_version: api.min,
+        max_version: api.max,
+        ..ApiVersion::default()
     })
 }
 
@@ -327,7 +345,7 @@ async fn within_budget(
 ) -> Result<Frame, EncodeError> {
     let mut bytes = LISTING_BYTES;
     loop {
-        let mut space = ResponseMemory::wait(&context, bytes).await;
+        let mut space = ResponseMemory::wait(context.broker(), &context.memory, bytes).await;
         let frame = answer.await?;
         bytes = own_bytes(&frame);
         if !space.try_grow(&context.memory, bytes)

@@ -5,13 +5,8 @@
 use std::sync::Arc;
 
 use ottla_budget::{Budget, MemoryPlan, Reservation};
-use ottla_engine::MemoryFor;
+use ottla_engine::{Broker, MemoryFor};
 use ottla_network::{FrameMemory, Spool};
-
-use crate::{
-    context::Context,
-    reply::{Frame, Part},
-};
 
 /// Up to this many bytes of a response are part of its connection's memory, and never wait.
 pub(crate) const UNCOUNTED_BYTES: usize = 16 << 10;
@@ -81,8 +76,8 @@ pub(crate) struct ResponseMemory {
 
 impl ResponseMemory {
     /// Waits for the memory of a response of this size. The caller must hold no memory for responses.
-    pub(crate) async fn wait(context: &Context, bytes: usize) -> Self {
-        let (mut space, memory) = (Self::default(), &context.memory);
+    pub(crate) async fn wait(broker: &Broker, memory: &Memory, bytes: usize) -> Self {
+        let mut space = Self::default();
         if space.try_grow(memory, bytes) {
             return space;
         }
@@ -96,7 +91,7 @@ impl ResponseMemory {
                 shared = memory.responses.reserve(bytes) => Self { small: None, shared, oversized },
             }
         };
-        context.broker().env().wait_for_memory(MemoryFor::Responses, reserving).await
+        broker.env().wait_for_memory(MemoryFor::Responses, reserving).await
     }
 
     /// Grows to this size, if the memory is free now.
@@ -120,20 +115,15 @@ impl ResponseMemory {
         Self { small: None, shared: memory.responses.try_reserve(bytes), oversized: None }
     }
 
-    /// Makes an encoded response keep the memory that it needs, until it is written.
-    pub(crate) fn attach(mut self, mut frame: Frame) -> Frame {
-        let mut left = own_bytes(&frame);
-        if left > UNCOUNTED_BYTES {
-            if left <= self.bytes() {
-                self.oversized = None;
-            }
-            for reservation in [&mut self.small, &mut self.shared].into_iter().flatten() {
-                reservation.shrink(left);
-                left -= reservation.bytes();
-            }
-            frame.push(Part::Counted(Box::new(self)));
+    /// Returns the memory beyond this size.
+    pub(crate) fn shrink(&mut self, mut left: usize) {
+        if left <= self.bytes() {
+            self.oversized = None;
         }
-        frame
+        for reservation in [&mut self.small, &mut self.shared].into_iter().flatten() {
+            reservation.shrink(left);
+            left -= reservation.bytes();
+        }
     }
 
     /// Whether it holds memory of the share that records use too.
@@ -153,9 +143,4 @@ fn try_add(held: &mut Option<Reservation>, budget: &Budget, bytes: usize) -> boo
         None => *held = Some(more),
     }
     true
-}
-
-/// The size of these parts without their records.
-pub(crate) fn own_bytes<'a>(parts: impl IntoIterator<Item = &'a Part>) -> usize {
-    parts.into_iter().filter(|part| matches!(part, Part::Bytes(_))).map(Part::len).sum()
 }

@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     context::{Call, Context},
-    dispatch::{dispatch, find_api},
     reply::{Reply, RequestError, frame},
 };
 
@@ -31,18 +30,25 @@ const FIND_WAIT_MAX: Duration = Duration::from_secs(10);
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(25);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(crate) fn answer(context: &Context, request: &RequestFrame) -> Result<Reply, RequestError> {
+/// Starts a request after its wait.
+type Retry = fn(&Context, &RequestFrame) -> Result<Reply, RequestError>;
+
+pub(crate) fn answer(context: &Context, request: &RequestFrame, retry: Retry) -> Result<Reply, RequestError> {
     let (api, call) = (request.header.api_key, Call::from(&request.header));
     if !context.may_be_kafkajs(api, call.version) {
         Err(RequestError::OutOfTouch)
     } else if api == ApiKey::FETCH {
         refuse_fetch(call, request.request()?)
     } else {
-        Ok(Reply::First(Box::pin(wait_for_database(context.clone(), request.clone()))))
+        Ok(Reply::First(Box::pin(wait_for_database(context.clone(), request.clone(), retry))))
     }
 }
 
-async fn wait_for_database(context: Context, request: RequestFrame) -> Result<Reply, RequestError> {
+async fn wait_for_database(
+    context: Context,
+    request: RequestFrame,
+    retry: Retry,
+) -> Result<Reply, RequestError> {
     let wait = if request.header.api_key == ApiKey::LEAVE_GROUP { LEAVE_WAIT_MAX } else { FIND_WAIT_MAX };
     let (broker, deadline) = (context.broker(), Instant::now() + wait);
     let is_ready = || {
@@ -53,8 +59,7 @@ async fn wait_for_database(context: Context, request: RequestFrame) -> Result<Re
     while !is_ready() && Instant::now() < deadline && !*context.stopping.borrow() {
         sleep(CHECK_INTERVAL).await;
     }
-    find_api(&context, &request.header)?;
-    dispatch(&context, &request)
+    retry(&context, &request)
 }
 
 /// The answer does not depend on topics or permissions, which may be outdated.

@@ -10,7 +10,10 @@ use ottla_protocol::{ApiKey, DecodeError, EncodeError, Encoder, Piece, Response,
 use ottla_storage::{FileRange, Log, ReadError, ReadOrigin};
 use thiserror::Error;
 
-use crate::{memory::ResponseMemory, metrics};
+use crate::{
+    memory::{ResponseMemory, UNCOUNTED_BYTES},
+    metrics,
+};
 
 /// An error that closes the connection.
 #[derive(Debug, Error)]
@@ -254,4 +257,21 @@ fn finish(api: ApiKey, mut encoder: Encoder, mut externals: Vec<Vec<Part>>) -> F
         }
     }
     parts
+}
+
+/// The size of these parts without their records.
+pub(crate) fn own_bytes<'a>(parts: impl IntoIterator<Item = &'a Part>) -> usize {
+    parts.into_iter().filter(|part| matches!(part, Part::Bytes(_))).map(Part::len).sum()
+}
+
+impl ResponseMemory {
+    /// Makes an encoded response keep the memory that it needs, until it is written.
+    pub(crate) fn attach(mut self, mut frame: Frame) -> Frame {
+        let bytes = own_bytes(&frame);
+        if bytes > UNCOUNTED_BYTES {
+            self.shrink(bytes);
+            frame.push(Part::Counted(Box::new(self)));
+        }
+        frame
+    }
 }

@@ -13,13 +13,12 @@ use tokio::sync::mpsc;
 
 use crate::{
     connection::{self, Limits, Patience},
-    context::{Context, Identity},
+    context::{Context, Identity, Throttle},
     fetch_session::FetchSessions,
     memory::{Memory, OVERSIZED_TOKEN},
     metrics,
     session::{ListenerSecurity, Session},
     share_session::ShareSessions,
-    throttle::Throttle,
 };
 
 /// A bound socket for Kafka's clients.

@@ -18,14 +18,11 @@ use ottla_engine::{
     metrics::{ClientNames, Connection},
     rules::{ANONYMOUS, Client},
 };
-use ottla_network::{Attempt, Login, Probation};
+use ottla_network::{Attempt, Probation};
 use ottla_protocol::{ApiKey, ErrorCode};
 use tokio::time::Instant;
 
-use crate::{
-    context::Context,
-    sasl::{Dialogue, SaslMechanism, Step, TokenCheck},
-};
+use crate::sasl::{Dialogue, SaslMechanism, Step, TokenCheck};
 
 /// The maximum number of requests before the client has authenticated. Clients need five.
 const REQUESTS_MAX: u8 = 16;
@@ -80,7 +77,7 @@ enum SaslState {
 pub(crate) struct Session {
     /// Its entry in the list of connections.
     pub(crate) connection: Arc<Connection>,
-    listener: Arc<ListenerSecurity>,
+    pub(crate) listener: Arc<ListenerSecurity>,
     client: RefCell<Rc<ClientIdentity>>,
     state: RefCell<SaslState>,
     /// The mechanism with which the client became known. `None` if it is not known yet, or need not be.
@@ -102,26 +99,6 @@ pub(crate) struct Authenticated {
     pub(crate) answer: Vec<u8>,
     /// How long the session lasts, if it has begun and has an end.
     pub(crate) lasts: Option<Duration>,
-}
-
-impl Context {
-    /// Handles a SASL message of the client, and logs and delays a failure. See [`Session::receive`].
-    pub(crate) async fn authenticate(&self, message: &[u8]) -> Result<Authenticated, ErrorCode> {
-        let Self { session, authentication, peer, .. } = self;
-        // In a box, so that the task of a connection has this state only while it needs it.
-        Box::pin(async {
-            let attempt =
-                authentication.attempt(*peer, Login::Connection, session.listener.failure_delay).await;
-            let received = session.receive(message, self.broker(), &attempt).await;
-            if received.is_err() {
-                let why = "the client did not authenticate: its user, password or token is wrong";
-                self.broker().notices().closed("a failed authentication", *peer, &why);
-            }
-            attempt.end(received.is_ok()).await;
-            received
-        })
-        .await
-    }
 }
 
 impl Session {
@@ -271,7 +248,7 @@ impl Session {
     ///
     /// # Errors
     /// ILLEGAL_SASL_STATE without a mechanism, SASL_AUTHENTICATION_FAILED if the client is refused.
-    async fn receive(
+    pub(crate) async fn receive(
         &self,
         message: &[u8],
         broker: &Arc<Broker>,

@@ -24,8 +24,6 @@ use ottla_storage::{Log, OffsetKey};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::context::Context;
-
 /// About the memory of a session without its names, and of each of its partitions.
 const SESSION_BYTES: usize = 1024;
 const PARTITION_BYTES: usize = 128;
@@ -91,7 +89,9 @@ impl ShareSessions {
     /// Finds or opens the session of a request, and counts its epoch. A closed session lives until the caller drops it.
     pub(crate) fn begin(
         &self,
-        context: &Context,
+        broker: &Arc<Broker>,
+        peer: SocketAddr,
+        stopping: &watch::Receiver<bool>,
         names: Names,
         epoch: i32,
     ) -> Result<Arc<ShareSession>, ErrorCode> {
@@ -103,8 +103,8 @@ impl ShareSessions {
                 return old.ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND);
             }
             drop(old);
-            let session = Arc::new(ShareSession::open(context, &names, sessions.len())?);
-            sessions.insert(names.clone(), Entry { session, next_epoch: OPENS, peer: context.peer });
+            let session = Arc::new(ShareSession::open(broker.clone(), stopping, &names, sessions.len())?);
+            sessions.insert(names.clone(), Entry { session, next_epoch: OPENS, peer });
         }
         let entry = sessions.get_mut(&names).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
         if epoch != entry.next_epoch {
@@ -127,8 +127,12 @@ impl ShareSessions {
 }
 
 impl ShareSession {
-    fn open(context: &Context, (group, member): &Names, open_sessions: usize) -> Result<Self, ErrorCode> {
-        let broker = context.broker().clone();
+    fn open(
+        broker: Arc<Broker>,
+        stopping: &watch::Receiver<bool>,
+        (group, member): &Names,
+        open_sessions: usize,
+    ) -> Result<Self, ErrorCode> {
         let memory = broker.queues().reserve(SESSION_BYTES + group.len() + member.len()).ok();
         let Some(_memory) = memory.filter(|_| open_sessions < broker.settings().queues.sessions_max) else {
             broker.failures().refused_request(
@@ -143,7 +147,7 @@ impl ShareSession {
             waiter: Arc::default(),
             partitions: Mutex::default(),
             has_reader: AtomicBool::new(true),
-            stopping: context.stopping.clone(),
+            stopping: stopping.clone(),
             broker,
             _memory,
         })

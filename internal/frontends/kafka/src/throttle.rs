@@ -20,52 +20,15 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use ottla_engine::rules::QuotaKind;
 use ottla_protocol::{ApiKey, EncodeError, RequestHeader};
-use tokio::time::Instant;
 
 use crate::{
-    context::Context,
+    context::{Context, RequestQuota},
     reply::{Answer, Frame, Part, Reply, RequestError},
 };
 
 /// The message of THROTTLING_QUOTA_EXCEEDED.
 pub(crate) const QUOTA_EXCEEDED: &str =
     "the client creates or deletes more partitions than its quota allows: wait and retry";
-
-/// The quotas of a connection, and of the request that the context belongs to.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Throttle {
-    /// Until when the broker reads nothing from the connection.
-    until: Rc<Cell<Option<Instant>>>,
-    /// `None` if there are no quotas.
-    request: Option<Rc<RequestQuota>>,
-}
-
-/// The quota state of one request.
-#[derive(Debug)]
-struct RequestQuota {
-    client_id: String,
-    /// Whether changes to topics are refused while the client has to wait (KIP-599). Older clients do not know the error.
-    is_strict: bool,
-    /// How long the client has to wait because of its changes to topics.
-    wait: Cell<Duration>,
-}
-
-impl Throttle {
-    /// How much longer the broker reads nothing from the connection.
-    pub(crate) fn left(&self) -> Option<Duration> {
-        let left = self.until.get()?.saturating_duration_since(Instant::now());
-        if left.is_zero() {
-            self.until.set(None);
-        }
-        Some(left).filter(|left| !left.is_zero())
-    }
-
-    fn wait(&self, time: Duration) {
-        if time > Duration::ZERO {
-            self.until.set(self.until.get().max(Some(Instant::now() + time)));
-        }
-    }
-}
 
 impl Context {
     /// Counts an amount against a quota of the client. Returns how long the client has to wait.

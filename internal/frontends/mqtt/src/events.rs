@@ -1,38 +1,14 @@
 //! Records the connects and disconnects of clients in the topic `mqtt.events.topic`.
 
 use ottla_records::NewRecord;
-use serde_json::json;
 
 use crate::{
-    hub::{Link, split_key},
+    hub::event::Event,
     server::{Server, create_topic},
 };
 
 /// The most events that wait while their topic is created again.
 const WAITING_MAX: usize = 1000;
-
-/// A connect or a disconnect.
-pub(crate) struct Event {
-    client_id: Box<str>,
-    json: String,
-}
-
-impl Event {
-    /// The event of a session with this key. A disconnect has a reason.
-    pub(crate) fn new(key: &str, Link { connection, .. }: &Link, reason: Option<&str>) -> Self {
-        let (user, client_id) = split_key(key);
-        let json = json!({
-            "event": if reason.is_some() { "disconnected" } else { "connected" },
-            "client_id": client_id,
-            "user": user,
-            "address": connection.peer.to_string(),
-            "version": connection.names.lock().version,
-            "connected_at": connection.opened.0,
-            "reason": reason,
-        });
-        Self { client_id: client_id.into(), json: json.to_string() }
-    }
-}
 
 impl Server {
     /// Appends the events. They wait if their topic was deleted.

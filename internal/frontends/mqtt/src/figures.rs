@@ -1,13 +1,14 @@
 //! The figures below `$SYS/broker/`, with Mosquitto's names. They are retained messages of QoS 0 that have no record.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
-use ottla_mqtt_protocol::{QoS, names};
 use tokio::time::sleep;
 
 use crate::{
-    hub::{Entry, Hub, SessionId},
-    record::{Location, Message},
+    hub::{
+        Hub,
+        figures::{Figures, message},
+    },
     server::Server,
 };
 
@@ -18,17 +19,6 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// The counters that have a load, and the minutes over which a load is averaged.
 const LOADS: [&str; 4] = ["messages/received", "messages/sent", "bytes/received", "bytes/sent"];
 const LOAD_MINUTES: [u8; 3] = [1, 5, 15];
-
-/// The last figures.
-#[derive(Default)]
-pub(crate) struct Figures {
-    /// The text of each topic.
-    texts: BTreeMap<String, String>,
-    /// For each of [`LOADS`]: the counter at the last interval, and its averages per minute.
-    loads: [(u64, [f64; 3]); 4],
-    clients_max: usize,
-    uptime: Duration,
-}
 
 impl Server {
     /// Sends the figures to their subscribers, for ever.
@@ -102,18 +92,4 @@ impl Server {
         let metrics = &self.broker().metrics().mqtt;
         [&metrics.received, &metrics.sent, &metrics.bytes_in, &metrics.bytes_out].map(|counter| counter.get())
     }
-}
-
-impl Figures {
-    /// Gives a new subscription the figures that match its filter.
-    pub(crate) fn offer(&self, hub: &mut Hub, id: SessionId, filter: &str) {
-        for (topic, text) in self.texts.iter().filter(|(topic, _)| names::matches(filter, topic)) {
-            let message = message(topic, text).share(&hub.memory);
-            hub.offer_figure(id, Entry::new(Location::NONE, Some(message), QoS::AtMostOnce, true));
-        }
-    }
-}
-
-fn message(topic: &str, text: &str) -> Message {
-    Message::retained(Location::NONE, topic, QoS::AtMostOnce, text.as_bytes())
 }

@@ -2,10 +2,12 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `server` | the start, and the state that all tasks share |
+//! | `start`, `run` | open the server, and start its tasks |
+//! | `server` | the configuration, and the state that all tasks share |
 //! | `standby`, `term` | in a cluster: when this broker runs the server, and until when that may write |
 //! | `connection` | one client: from packets to calls of the hub, and back |
-//! | `access` | passwords and permissions |
+//! | `access`, `permissions` | check passwords and permissions; find the permissions that are filters |
+//! | `wills` | publishes the wills that are due |
 //! | `routes`, `record` | convert messages to records, and back |
 //! | `route_history` | keeps the records of former routes readable |
 //! | `validation` | checks payloads against their schemas |
@@ -17,6 +19,7 @@
 //! | `index`, `indexer` | a temporary database with the retained messages and the disconnected sessions |
 //! | `parking` | moves sessions between the hub and the index |
 //! | `journal` | saves hub and index in a compacted topic, and restores them |
+//! | `format`, `session_format` | the journal's records |
 //! | `operator`, `figures`, `events` | answers for operators, the topics below `$SYS/`, and records of connects |
 //! | `causes` | the conditions that only MQTT has |
 //! | `memory` | the limits of memory |
@@ -32,6 +35,7 @@ mod connection;
 mod events;
 mod figures;
 mod follower;
+mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod hub;
@@ -42,17 +46,23 @@ mod memory;
 mod operator;
 mod outbox;
 mod parking;
+mod permissions;
 mod record;
 mod refill;
 mod refused;
 mod route_history;
 mod routes;
+mod run;
 mod server;
+mod session_format;
 mod standby;
+mod start;
 mod term;
 mod validation;
+mod wills;
 
 pub use journal::imported_logs;
 pub use routes::{Route, RouteError, Routes};
-pub use server::{Listener, ListenerSecurity, Mqtt, MqttConfig, StartError};
+pub use server::{ListenerSecurity, MqttConfig, StartError};
 pub use standby::Handover;
+pub use start::{Listener, Mqtt};

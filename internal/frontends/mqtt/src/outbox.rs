@@ -26,8 +26,7 @@ use tokio::{sync::Notify, task::coop::unconstrained};
 
 use crate::{
     commit::Commit,
-    journal::LogIds,
-    record::{Origin, with_record},
+    record::{LogIds, Origin, with_record},
     term::Term,
 };
 

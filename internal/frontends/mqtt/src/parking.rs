@@ -13,9 +13,9 @@ use crate::{
     commit::Commit,
     hub::{SavedSession, SessionId, watched_hashes},
     index::{Database, IndexError, IndexGuard, ParkedSession},
-    journal::format,
     memory::Memory,
     server::Server,
+    session_format,
 };
 
 /// One read returns at most this many sessions, and stops at this many bytes.
@@ -155,11 +155,11 @@ pub(crate) fn read_without_matches(db: &Database, keys: &[String]) -> rusqlite::
 
 /// `None` if a repair of the journal has left only parts of the session.
 pub(crate) fn decode(parked: &ParkedSession, memory: &Memory) -> Option<SavedSession> {
-    let mut saved = format::decode_session(&parked.key, &parked.value, memory)?;
+    let mut saved = session_format::decode_session(&parked.key, &parked.value, memory)?;
     let session = &mut saved.session;
     session.left_at = (!session.is_group()).then_some(parked.left_at);
     session.queue.backlog.merge(&parked.matches);
-    let parts = parked.parts.iter().filter_map(|(_, value)| format::decode_subscriptions(value));
+    let parts = parked.parts.iter().filter_map(|(_, value)| session_format::decode_subscriptions(value));
     let own = parts.filter(|(token, _)| *token == session.token && session.is_persistent());
     saved.subscriptions.extend(own.flat_map(|(_, subscriptions)| subscriptions));
     Some(saved)

@@ -1,13 +1,16 @@
 //! Converts messages to records, and records to messages. `docs/use/mqtt.md` has the table.
 
-use std::rc::Rc;
+use std::{rc::Rc, sync::Arc};
 
+use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::{Property, Publish, QoS, names};
 use ottla_records::{LogId, NewHeader, NewRecord, Offset, Record, TimestampMs};
 use ottla_storage::TimeJudge;
 
 use crate::memory::{Counted, Memory, Use};
 
+/// Keeps the logs that are created after an import apart from all old ids.
+const CREATED_LATER: u64 = 1 << 62;
 /// Ottla's own headers begin with this.
 const OWN: &str = "mqtt.";
 /// Comes before the name of a user property that would be taken for another header.
@@ -208,4 +211,19 @@ fn number<T: std::str::FromStr>(bytes: &[u8]) -> Option<T> {
 
 fn is_true(bytes: &[u8]) -> bool {
     bytes == b"true" || bytes == b"1"
+}
+
+/// The id in places for each imported log. Empty without an import.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LogIds(pub(crate) Arc<SortedMap<LogId, LogId>>);
+
+impl LogIds {
+    /// The id that locations have for this log of the storage.
+    pub(crate) fn of(&self, log: LogId) -> LogId {
+        if self.0.is_empty() {
+            log
+        } else {
+            self.0.get(&log).copied().unwrap_or(LogId(log.0 | CREATED_LATER))
+        }
+    }
 }

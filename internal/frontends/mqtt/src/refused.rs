@@ -11,8 +11,8 @@ use ottla_records::{NewHeader, NewRecord};
 use tokio::time::timeout;
 
 use crate::{
-    access::Identity,
     commit::Commit,
+    permissions::Identity,
     record::{Origin, with_record},
     server::{Server, create_topic},
 };

@@ -5,7 +5,11 @@ use std::{mem, sync::Arc};
 use ottla_engine::Broker;
 use ottla_lean::SortedSet;
 
-use crate::{backlog::Positions, journal::LogIds, record::Location, routes::Routes};
+use crate::{
+    backlog::Positions,
+    record::{Location, LogIds},
+    routes::Routes,
+};
 
 /// The current routes, and the former ones whose records still exist.
 #[derive(Clone, Debug, PartialEq)]

@@ -13,7 +13,8 @@ use ottla_storage::{Cluster, Shard};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
-    server::{Calls, ListenerSecurity, MqttConfig, Server, Stored},
+    run::{Calls, Stored},
+    server::{ListenerSecurity, MqttConfig, Server},
     term::Term,
 };
 

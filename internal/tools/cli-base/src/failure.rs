@@ -1,10 +1,8 @@
 //! Why a command failed, what to try, and the exit code.
 
-use std::{fmt::Display, io, sync::Mutex};
+use std::{fmt::Display, io};
 
 use ottla_client::ErrorKind;
-
-use crate::terminal;
 
 /// The result of a command, or of one of its steps.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
@@ -37,7 +35,7 @@ pub struct Failure {
     pub exit: Exit,
     /// Empty if there is nothing more to say.
     pub message: String,
-    hint: Option<String>,
+    pub(crate) hint: Option<String>,
 }
 
 impl Failure {
@@ -72,20 +70,6 @@ impl Failure {
     /// Says where it happened.
     pub fn within(self, place: &str) -> Self {
         Self { message: format!("{place}: {}", self.message), ..self }
-    }
-
-    /// Prints the failure, and returns its exit code.
-    pub fn report(self) -> Exit {
-        if !self.message.is_empty() {
-            terminal::note(&format!("ottla: {}", self.message));
-        }
-        if let Some(hint) = &self.hint {
-            terminal::note(&format!("  {hint}"));
-        }
-        if self.is_refused_login() || ["password", "sasl."].iter().any(|word| self.message.contains(word)) {
-            note_backslashes();
-        }
-        self.exit
     }
 
     /// Whether TLS or SASL has failed.
@@ -151,16 +135,5 @@ impl From<ottla_client::Error> for Failure {
             _ => return Self::other(error),
         };
         Self::new(exit, in_words(&error)).hint(hint)
-    }
-}
-
-/// A hint for each credential that had a backslash in its file. A command can read two files, and a refused login does not
-/// tell which of them it came from, so the hints belong to the process.
-pub(crate) static BACKSLASH_HINTS: Mutex<Vec<String>> = Mutex::new(Vec::new());
-
-/// Prints the hints about backslashes. Call it after a failure that a wrong password can cause.
-pub fn note_backslashes() {
-    if let Ok(mut hints) = BACKSLASH_HINTS.lock() {
-        hints.drain(..).for_each(|hint| terminal::note(&format!("  {hint}")));
     }
 }

@@ -8,9 +8,9 @@ use ottla_client::config::Config;
 
 use crate::{
     client_properties::Pair,
-    failure::{BACKSLASH_HINTS, Failure, Result},
+    failure::{Failure, Result},
     properties::{self, Property},
-    terminal,
+    terminal::{self, BACKSLASH_HINTS},
     text::{self, Fallback},
 };
 

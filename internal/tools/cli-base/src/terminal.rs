@@ -4,7 +4,10 @@ use std::{
     borrow::Cow,
     env,
     io::{self, BufRead, IsTerminal, Read, Write},
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -166,6 +169,33 @@ impl Consent {
             Ok(_) if matches!(&*answer.trim().to_lowercase(), "y" | "yes") => Ok(()),
             _ => Err(refused),
         }
+    }
+}
+
+/// A hint for each credential that had a backslash in its file. A command can read two files, and a refused login does not
+/// tell which of them it came from, so the hints belong to the process.
+pub(crate) static BACKSLASH_HINTS: Mutex<Vec<String>> = Mutex::new(Vec::new());
+
+/// Prints the hints about backslashes. Call it after a failure that a wrong password can cause.
+pub fn note_backslashes() {
+    if let Ok(mut hints) = BACKSLASH_HINTS.lock() {
+        hints.drain(..).for_each(|hint| note(&format!("  {hint}")));
+    }
+}
+
+impl Failure {
+    /// Prints the failure, and returns its exit code.
+    pub fn report(self) -> Exit {
+        if !self.message.is_empty() {
+            note(&format!("ottla: {}", self.message));
+        }
+        if let Some(hint) = &self.hint {
+            note(&format!("  {hint}"));
+        }
+        if self.is_refused_login() || ["password", "sasl."].iter().any(|word| self.message.contains(word)) {
+            note_backslashes();
+        }
+        self.exit
     }
 }
 

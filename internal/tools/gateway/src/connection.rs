@@ -1,27 +1,22 @@
 //! A client's connection with its own connection to a broker, and the steps that all APIs share.
 
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc};
 
 use ottla_protocol::{
     RequestHeader, decode_response,
     messages::metadata::{MetadataRequest, MetadataResponse},
 };
-use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::TlsAcceptor;
 
 use crate::{
-    apis::{self, Addresses, FetchHistory},
+    addresses::Addresses,
     error::{Error, Result},
+    fetch_history::FetchHistory,
     memory::{Frame, hurry},
-    peer::{Head, Peer, Socket},
+    peer::{Head, Peer},
     shared::Shared,
     translation::Translation,
 };
 
-/// The time limit for the next request with its response. Usually a peer's own limit ends the connection long before.
-const SILENCE_MAX: Duration = Duration::from_secs(3600);
-/// How long the peers may take to confirm the end of a connection.
-const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 /// The version of the gateway's own Metadata requests.
 const METADATA_VERSION: i16 = 4;
 
@@ -44,71 +39,8 @@ pub(crate) struct Connection {
     /// Whether the client has only asked for versions, or logged in. Such a connection gives way to others if it is idle.
     pub(crate) is_new: bool,
     /// Whether the broker is known to serve this connection.
-    is_admitted: bool,
-    port: usize,
-}
-
-/// Serves a client until one side ends the connection.
-pub(crate) async fn serve(
-    shared: &Arc<Shared>,
-    port: usize,
-    socket: TcpStream,
-    client_address: IpAddr,
-) -> Result {
-    socket.set_nodelay(true).map_err(|_| Error::Ended)?;
-    let addresses = Addresses::new(shared.clone(), socket.local_addr().map_err(|_| Error::Ended)?.ip());
-    let greeting = hurry(Some(&shared.memory.connections), Box::pin(greet(shared, socket)));
-    let (client, first) = timeout(SILENCE_MAX, greeting).await.map_err(|_| Error::Ended)??;
-    let (broker, broker_address) = connect(shared, port).await?;
-    let mut connection = Connection {
-        shared: shared.clone(),
-        client,
-        client_address,
-        broker,
-        broker_address,
-        addresses,
-        fetches: FetchHistory::default(),
-        has_login: false,
-        is_old: false,
-        is_new: true,
-        is_admitted: shared.cluster.links.logs_in,
-        port,
-    };
-    let outcome = connection.run(first).await;
-    // A slow connection has had its time, and others wait for its memory.
-    if !matches!(outcome, Err(Error::Slow)) {
-        let closing = async {
-            tokio::join!(connection.client.close(), connection.broker.close());
-            Ok(())
-        };
-        let _ = timeout(CLOSE_WITHIN, hurry(Some(&shared.memory.connections), closing)).await;
-    }
-    outcome
-}
-
-/// Waits for the first request, so that a mere check of the port costs the cluster nothing.
-async fn greet(shared: &Shared, socket: TcpStream) -> Result<(Peer, Head)> {
-    if !matches!(socket.peek(&mut [0]).await, Ok(1)) {
-        return Err(Error::Ended);
-    }
-    let mut client = Peer::new(Socket::Client(match &shared.tls {
-        Some(config) => Box::new(TlsAcceptor::from(config()).accept(socket).await.map_err(Error::Tls)?),
-        None => Box::new(socket),
-    }));
-    let first = client.head().await?;
-    Ok((client, first))
-}
-
-/// If the port's broker is unknown or down, another one stands in, so that the client can still get metadata.
-async fn connect(shared: &Shared, port: usize) -> Result<(Peer, String)> {
-    let own = shared.cluster.address(port);
-    if let Some(address) = &own {
-        match shared.cluster.connect(address).await {
-            Ok(broker) => return Ok((broker, address.clone())),
-            Err(error) => shared.notices.warn(None, &error),
-        }
-    }
-    shared.cluster.connect_to_any(own.as_deref()).await
+    pub(crate) is_admitted: bool,
+    pub(crate) port: usize,
 }
 
 impl Connection {
@@ -180,12 +112,6 @@ impl Connection {
             ready = hurry(self.is_new.then_some(&self.shared.memory.connections), self.client.ready()) => ready?,
         }
         hurry(Some(&self.shared.memory.connections), self.client.head()).await
-    }
-
-    async fn run(&mut self, mut head: Head) -> Result {
-        loop {
-            head = timeout(SILENCE_MAX, apis::serve(self, head)).await.map_err(|_| Error::Ended)??;
-        }
     }
 
     async fn response_head(&mut self, call: &Call) -> Result<Head> {

@@ -11,10 +11,10 @@ use tokio::{
 
 use crate::{
     cluster::Cluster,
-    connection,
     error::Error,
     memory::Memory,
     notices::Notices,
+    session,
     shared::{Shared, TlsSource},
     translation::Translator,
 };
@@ -149,7 +149,7 @@ async fn accept(shared: Arc<Shared>, port: usize, listener: TcpListener) {
         memory.hand_over();
         let shared = shared.clone();
         spawn(async move {
-            if let Err(error) = connection::serve(&shared, port, socket, client).await {
+            if let Err(error) = session::serve(&shared, port, socket, client).await {
                 shared.notices.warn(Some(client), &error);
             }
             drop(memory);

@@ -13,12 +13,10 @@ use ottla_lean::LeanSort;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{complete, partitions, peers::Peers, topics, waiting};
+use super::{complete, topics, waiting};
 use crate::{
-    cluster::{
-        PATIENCE, forward,
-        leaders::{self, Detail},
-    },
+    cluster::{PATIENCE, calls::Detail, leaders, peers::Peers},
+    forward, partitions,
     reply::{Answer, Error, Reply},
     request::{Request, parse_json},
 };

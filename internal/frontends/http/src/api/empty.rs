@@ -6,7 +6,7 @@ use ottla_storage::BoxFuture;
 
 use super::{complete, done, topics::find};
 use crate::{
-    cluster::leaders::{self, Detail},
+    cluster::{calls::Detail, leaders},
     reply::{Answer, Error},
     request::Request,
 };

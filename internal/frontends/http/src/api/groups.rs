@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 
 use super::{
     Sees, complete, done,
-    peers::Peers,
     positions::{add_ends, ages_ms},
     ranked,
 };
 use crate::{
+    cluster::peers::Peers,
     lag::{LagSnapshot, with_lag},
     reply::{Answer, Error},
     request::{CLUSTER, Query, Request},

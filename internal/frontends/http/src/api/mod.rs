@@ -1,7 +1,6 @@
 //! The JSON API of topics, records, groups, transactions, users and settings. Each handler asks for the same permissions, and
 //! writes the same audit lines, as the matching Kafka request.
 
-pub(crate) mod body;
 pub(crate) mod dead_letters;
 pub(crate) mod empty;
 mod errors;
@@ -9,8 +8,6 @@ pub(crate) mod groups;
 pub(crate) mod offsets;
 pub(crate) mod open_transactions;
 pub(crate) mod operator;
-pub(crate) mod partitions;
-pub(crate) mod peers;
 pub(crate) mod permissions;
 mod positions;
 pub(crate) mod produce;
@@ -22,29 +19,17 @@ pub(crate) mod transactions;
 pub(crate) mod users;
 pub(crate) mod waiting;
 
-use std::{pin::Pin, time::Duration};
+use std::pin::Pin;
 
-use ottla_budget::{Budget, Reservation};
 use ottla_engine::rules::ResourceKind;
 use ottla_lean::LeanSort;
 use serde_json::{Value, json};
-use tokio::{
-    runtime::Handle,
-    task::{JoinHandle, spawn_local},
-    time::sleep,
-};
+use tokio::task::{JoinHandle, spawn_local};
 
 use crate::{
     reply::{Answer, Error, Reply},
     request::Query,
 };
-
-/// Shorter bodies and responses do not count against the budget. So an operator can still see why memory is short.
-pub(crate) const UNCOUNTED_BYTES: usize = 256 << 10;
-/// How often a request asks for memory, and the pause in between.
-const MEMORY_ATTEMPTS: usize = 100;
-pub(crate) const MEMORY_PAUSE: Duration = Duration::from_millis(10);
-const SHORT_OF_MEMORY: &str = "the broker is short of memory; try again, or raise memory.budget";
 
 /// Whether the user may describe a topic or a group.
 type Sees<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
@@ -72,28 +57,4 @@ fn ranked_list(query: &Query, ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Valu
 fn ranked(query: &Query, mut ranks: Vec<Rank<'_>>, item: &dyn Fn(usize) -> Value) -> Result<Value, Error> {
     ranks.lean_sort();
     query.listing(&mut ranks, |rank| item(rank.2))
-}
-
-/// Takes memory from the budget, but leaves a quarter to Kafka clients.
-pub(crate) fn try_reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
-    (bytes <= memory.spare()).then(|| memory.try_reserve(bytes)).flatten().ok_or_else(short_of_memory)
-}
-
-pub(crate) fn short_of_memory() -> Error {
-    Error::unavailable(SHORT_OF_MEMORY)
-}
-
-fn is_short_of_memory(error: &Error) -> bool {
-    error.message == SHORT_OF_MEMORY
-}
-
-/// Like [`try_reserve`], but it blocks for a while if memory is short. So the HTTP thread must not call it.
-fn reserve(memory: &Budget, bytes: usize) -> Result<Reservation, Error> {
-    for _ in 1..MEMORY_ATTEMPTS {
-        if let Ok(held) = try_reserve(memory, bytes) {
-            return Ok(held);
-        }
-        Handle::current().block_on(sleep(MEMORY_PAUSE));
-    }
-    try_reserve(memory, bytes)
 }

@@ -17,16 +17,19 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Rank, UNCOUNTED_BYTES, complete, groups, partitions,
-    peers::Peers,
+    Rank, complete, groups,
     positions::{add_ends, ages_ms},
-    topics, try_reserve,
+    topics,
 };
 use crate::{
     cluster::{
-        Missing,
-        leaders::{self, Detail, Led},
+        calls::Detail,
+        leaders::{self, Led},
+        peers::Peers,
     },
+    memory::{UNCOUNTED_BYTES, try_reserve},
+    missing::Missing,
+    partitions,
     reply::{Answer, Error, Reply},
     request::{Query, Request, parse_json},
 };

@@ -13,9 +13,10 @@ use ottla_storage::Shard;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{complete, done, partitions, peers::Peers, topics::find};
+use super::{complete, done, topics::find};
 use crate::{
-    cluster::{PATIENCE, forward},
+    cluster::{PATIENCE, peers::Peers},
+    forward, partitions,
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Request},
 };

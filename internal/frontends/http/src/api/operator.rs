@@ -4,7 +4,7 @@ use ottla_engine::operator::{OperatorCall, Paging, SessionName, SessionQuery};
 use serde_json::{Value, json};
 
 use crate::{
-    cluster::forward,
+    forward,
     reply::{Answer, Error, Reply},
     request::{Query, Request},
 };

@@ -5,9 +5,10 @@ use ottla_records::Offset;
 
 use crate::{
     cluster::{
-        Missing,
-        leaders::{self, Detail, Lookup},
+        calls::{Detail, Lookup},
+        leaders,
     },
+    missing::Missing,
     reply::Error,
 };
 

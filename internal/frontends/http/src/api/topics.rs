@@ -19,14 +19,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    complete, done,
-    peers::Peers,
-    ranked,
+    complete, done, ranked,
     settings::{self, NewSettings},
 };
 use crate::{
     cluster::{
-        leaders::{self, Detail, Extent},
+        calls::Detail,
+        leaders::{self, Extent},
+        peers::Peers,
         survey::{Others, Survey},
     },
     lag::with_lag,

@@ -13,8 +13,10 @@ use ottla_records::TimestampMs;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{UNCOUNTED_BYTES, complete, done, peers::Peers, ranked_list, try_reserve};
+use super::{complete, done, ranked_list};
 use crate::{
+    cluster::peers::Peers,
+    memory::{UNCOUNTED_BYTES, try_reserve},
     reply::{Answer, Error, Reply},
     request::{Request, parse_json},
 };

@@ -2,7 +2,7 @@
 //!
 //! Brokers of different versions exchange these messages. So add variants and optional fields, but change none.
 
-use std::time::Duration;
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use hyper::StatusCode;
@@ -13,13 +13,9 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
-use super::{
-    Missing,
-    forward::Passed,
-    leaders::{Detail, Lookup},
-};
 use crate::{
-    api::{UNCOUNTED_BYTES, try_reserve},
+    memory::{UNCOUNTED_BYTES, try_reserve},
+    missing::Missing,
     reply::Error,
 };
 
@@ -27,7 +23,7 @@ use crate::{
 pub(crate) const PATIENCE: Duration = Duration::from_millis(1500);
 
 #[derive(Deserialize, Serialize)]
-pub(super) enum Question {
+pub(crate) enum Question {
     Ping,
     Survey,
     Partitions(Vec<Lookup>, Detail),
@@ -49,7 +45,7 @@ pub(crate) fn other_nodes(broker: &Broker) -> Vec<i32> {
 }
 
 /// Sends a question at once. The error says why there is no answer.
-pub(super) fn ask(
+pub(crate) fn ask(
     broker: &Broker,
     node: i32,
     question: &Question,
@@ -81,7 +77,7 @@ pub(super) fn ask(
 }
 
 /// Sends all questions at once, so that the caller can work on its own part meanwhile.
-pub(super) fn ask_each<T: DeserializeOwned>(
+pub(crate) fn ask_each<T: DeserializeOwned>(
     broker: &Broker,
     questions: &mut dyn Iterator<Item = (i32, Question)>,
     patience: Duration,
@@ -116,4 +112,45 @@ fn check_status(node: i32, status: StatusCode, body: &[u8]) -> Result<(), Error>
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let why = body["error"].as_str().unwrap_or(status.as_str());
     Err(Error::new(status, format!("broker {node} has answered: {why}")))
+}
+
+/// Which brokers a request is for.
+#[derive(Clone, Copy, Deserialize, PartialEq, Serialize)]
+pub(crate) enum Scope {
+    Cluster,
+    /// Only this one: the path names it, or another broker has passed the request on.
+    Broker,
+    /// Another broker joins the answers of this many.
+    Part {
+        brokers: usize,
+    },
+}
+
+/// A request between brokers.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Passed {
+    pub(crate) method: String,
+    pub(crate) path: String,
+    pub(crate) query: String,
+    pub(crate) body: Vec<u8>,
+    pub(crate) user: Option<String>,
+    pub(crate) peer: SocketAddr,
+    pub(crate) command_flags: String,
+    pub(crate) checks_permissions: bool,
+    pub(crate) scope: Scope,
+}
+
+/// A topic, a partition, and the offset for [`Detail::UnreadTime`].
+pub(crate) type Lookup = (Arc<str>, usize, i64);
+
+/// The details that a leader looks up besides the [`Extent`](super::leaders::Extent).
+#[derive(Clone, Deserialize, Serialize)]
+pub(crate) enum Detail {
+    None,
+    /// The backlog of this share group.
+    Backlog(String),
+    /// The time of the first batch from the offset on, or -1 if it has none.
+    UnreadTime,
+    /// The first offset with this time or a later one, or else the end.
+    OffsetAt(i64),
 }

@@ -13,33 +13,16 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    Missing, PATIENCE,
-    calls::{Question, ask_each},
+    PATIENCE,
+    calls::{Detail, Lookup, Question, ask_each},
+    peers::Peers,
 };
-use crate::{
-    api::{partitions::led_bounds, peers::Peers},
-    reply::Error,
-};
+use crate::{missing::Missing, partitions::led_bounds, reply::Error};
 
 /// A leader begins to read no further time of a record after the first duration, and gives up on a read after the second.
 const TIMES_PATIENCE: (Duration, Duration) = (Duration::from_millis(150), Duration::from_secs(1));
 /// How long a leader may search its partitions for a time.
 const SEARCH_PATIENCE: Duration = Duration::from_secs(20);
-
-/// A topic, a partition, and the offset for [`Detail::UnreadTime`].
-pub(crate) type Lookup = (Arc<str>, usize, i64);
-
-/// The details that a leader looks up besides the [`Extent`].
-#[derive(Clone, Deserialize, Serialize)]
-pub(crate) enum Detail {
-    None,
-    /// The backlog of this share group.
-    Backlog(String),
-    /// The time of the first batch from the offset on, or -1 if it has none.
-    UnreadTime,
-    /// The first offset with this time or a later one, or else the end.
-    OffsetAt(i64),
-}
 
 /// The offsets and the size of a partition.
 #[derive(Clone, Copy, Default, Deserialize, Serialize)]
@@ -145,7 +128,7 @@ pub(crate) async fn require(broker: &Broker, lookups: &[Lookup], detail: &Detail
 }
 
 /// This broker's answers.
-pub(super) async fn look(
+pub(crate) async fn look(
     broker: &Broker,
     lookups: &[Lookup],
     detail: &Detail,

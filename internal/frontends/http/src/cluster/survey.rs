@@ -20,14 +20,15 @@ use tokio::{
 };
 
 use super::{
-    Missing, PATIENCE,
+    PATIENCE,
     calls::{Question, ask_each},
     leaders::Extent,
     other_nodes,
 };
 use crate::{
     lag::{LIFETIME_IGNORED, Lag, LagSnapshot},
-    services::Services,
+    missing::Missing,
+    observed::rates::Rates,
 };
 
 /// Each broker, and each partition or group, makes a survey last this much longer.
@@ -75,7 +76,7 @@ pub(crate) struct Others {
 
 /// One broker's part of [`Others`].
 #[derive(Default, Deserialize, Serialize)]
-pub(super) struct Share {
+pub(crate) struct Share {
     logs: Vec<(u64, Extent)>,
     rates: Vec<(u64, f32, f32)>,
     /// The id, the kind, the state and the number of members.
@@ -91,10 +92,10 @@ impl Surveys {
     }
 
     /// A recent survey. Callers that wait at the same time share one.
-    pub(crate) async fn get(&self, services: &Services) -> Survey {
-        let (broker, asked) = (services.broker(), Instant::now());
+    pub(crate) async fn get(&self, broker: &Broker, own_lag: &Lag) -> Survey {
+        let asked = Instant::now();
         if !broker.capabilities().moves_shards {
-            return Survey { others: Rc::default(), lag: services.lag.snapshot().await };
+            return Survey { others: Rc::default(), lag: own_lag.snapshot().await };
         }
         let (topic_changes, needs_new) = (*broker.catalog().topic_changes().borrow(), self.is_outdated.get());
         let mut latest = self.latest.lock().await;
@@ -200,10 +201,10 @@ impl Others {
 }
 
 impl Share {
-    pub(super) async fn of(services: &Services) -> Self {
-        let (broker, mut share) = (services.broker(), Self::default());
+    pub(crate) async fn of(broker: &Broker, own_lag: &Lag, rates: &Rates) -> Self {
+        let mut share = Self::default();
         // Without a snapshot, the other figures still help.
-        let lag = timeout(PATIENCE / 2, services.lag.snapshot()).await.unwrap_or_default();
+        let lag = timeout(PATIENCE / 2, own_lag.snapshot()).await.unwrap_or_default();
         for GroupLag { overview: it, topics, .. } in
             lag.groups.iter().filter(|it| it.is_own && it.overview.members > 0)
         {
@@ -215,7 +216,7 @@ impl Share {
             share.logs.extend(
                 topic.partitions.iter().filter_map(|log| Some((log.id().0, Extent::of(broker, log)?))),
             );
-            let (bytes_in, bytes_out) = services.rates.of_topic(topic.id);
+            let (bytes_in, bytes_out) = rates.of_topic(topic.id);
             if let Some(first) = topic.partitions.first().filter(|_| bytes_in + bytes_out > 0.0) {
                 share.rates.push((first.id().0, bytes_in as f32, bytes_out as f32));
             }

@@ -4,7 +4,6 @@
 mod cookie;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod sessions;
 
 use std::{
     net::SocketAddr,
@@ -25,14 +24,13 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;
 
-use self::sessions::Session;
-pub(crate) use self::sessions::Sessions;
 use crate::{
     guard::header,
     peer::Peer,
     reply::{Answer, Error, Reply},
     request::parse_json,
     services::Services,
+    sessions::Session,
 };
 
 /// POST signs in, and DELETE signs out.

@@ -3,8 +3,8 @@
 use ottla_lean::LeanSort;
 use serde_json::{Map, Value, json};
 
-use super::{facts::Facts, memory};
-use crate::{cluster::Answers, reply::Answer, request::Request, services::Services};
+use super::facts::Facts;
+use crate::{cluster::Answers, observed::gauges, reply::Answer, request::Request, services::Services};
 
 /// The fields that the list can be sorted by.
 const SORTS: [&str; 9] = [
@@ -32,7 +32,7 @@ pub(super) fn own(services: &Services) -> Value {
         "bytes_in_rate": bytes_in,
         "bytes_out_rate": bytes_out,
         "connections": facts.gauges.connections.len(),
-        "memory_used": memory::of_budget(&facts.gauges),
+        "memory_used": gauges::of_budget(&facts.gauges),
         "memory_budget": facts.settings.memory_budget,
     })
 }

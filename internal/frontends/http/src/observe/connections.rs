@@ -5,8 +5,8 @@ use std::{collections::BinaryHeap, net::SocketAddr};
 use ottla_engine::metrics::{Connection, Connections};
 use serde_json::{Value, json};
 
-use super::Rates;
 use crate::{
+    observed::rates::Rates,
     reply::{Answer, Error, Reply},
     request::Query,
 };

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{facts::Facts, history::History};
+use super::facts::Facts;
+use crate::observed::history::History;
 
 const DAY_SECONDS: f64 = 86_400.0;
 

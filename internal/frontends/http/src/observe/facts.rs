@@ -2,45 +2,17 @@
 
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{
-    Broker, Topic,
-    metrics::{AdapterMemory, Connection, Metrics},
-    settings::BrokerSettings,
-    transactions::TransactionMetrics,
-};
+use ottla_engine::{Broker, Topic, settings::BrokerSettings, transactions::TransactionMetrics};
 use ottla_records::TimestampMs;
-use ottla_storage::{LogMemory, Shard, StorageMetrics};
+use ottla_storage::{LogMemory, Shard};
 use tokio::time::timeout;
 
-use crate::{api::partitions::led_bounds, lag::LagSnapshot, services::Services};
+use crate::{lag::LagSnapshot, observed::gauges::Gauges, partitions::led_bounds, services::Services};
 
 /// About how much memory the name of a topic and its entries in the broker's tables take.
 const LISTED_BYTES: usize = 464;
 /// How long a report waits for the lag, which needs the disk.
 pub(super) const LAG_PATIENCE: Duration = Duration::from_secs(2);
-
-/// The facts that take no look at each partition.
-pub(super) struct Gauges<'a> {
-    pub(super) counters: &'a Metrics,
-    pub(super) connections: Vec<Arc<Connection>>,
-    pub(super) storage: StorageMetrics,
-    pub(super) adapter: AdapterMemory,
-    /// The memory of responses, conversions and groups.
-    pub(super) shared_bytes: usize,
-}
-
-impl<'a> Gauges<'a> {
-    pub(super) fn of(services: &'a Services) -> Self {
-        let (broker, counters) = (services.broker(), services.broker().metrics());
-        Self {
-            counters,
-            connections: counters.connections.all(),
-            storage: broker.env().storage_metrics(),
-            adapter: counters.adapter_memory.get().map(|measure| measure()).unwrap_or_default(),
-            shared_bytes: broker.memory().used(),
-        }
-    }
-}
 
 pub(super) struct Facts<'a> {
     pub(super) broker: &'a Broker,
@@ -100,7 +72,7 @@ impl<'a> Facts<'a> {
             registry: broker.registry().size(),
             history_bytes: services.observed.history.borrow().bytes()
                 + services.observed.trends.borrow().bytes(),
-            gauges: Gauges::of(services),
+            gauges: Gauges::of(broker),
         }
     }
 

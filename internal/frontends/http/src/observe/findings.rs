@@ -12,8 +12,11 @@ use ottla_engine::{
 use ottla_storage::conditions::{Cause, Severity};
 use serde_json::{Map, Value, json};
 
-use super::{Visible, disk, facts::Facts, history::History};
-use crate::lag::LagSnapshot;
+use super::{disk, facts::Facts};
+use crate::{
+    lag::LagSnapshot,
+    observed::{Visible, history::History},
+};
 
 /// The default of doctor's `--max-lag`.
 const LAG_MAX: i64 = 10_000;

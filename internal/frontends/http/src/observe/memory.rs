@@ -6,12 +6,11 @@ use ottla_engine::{metrics::Connection, rules::ResourceKind};
 use ottla_storage::StorageMemory;
 use serde_json::{Value, json};
 
-use super::{
-    Visible,
-    facts::{Facts, Gauges},
-    process,
+use super::facts::Facts;
+use crate::{
+    observed::{Visible, process},
+    reply::Reply,
 };
-use crate::reply::Reply;
 
 /// How many connections and topics the report lists.
 const TOP: usize = 10;
@@ -27,19 +26,6 @@ pub(super) struct Use {
     pub(super) limit: Option<usize>,
     doc: &'static str,
     in_budget: bool,
-}
-
-/// The sum of the uses that the budget covers.
-pub(super) fn of_budget(gauges: &Gauges<'_>) -> usize {
-    let StorageMemory { records, spare, producers, compaction } = gauges.storage.memory;
-    records
-        + spare
-        + producers
-        + compaction
-        + gauges.adapter.requests
-        + gauges.adapter.small_responses
-        + gauges.shared_bytes
-        + gauges.counters.mqtt.memory_bytes.get()
 }
 
 /// The uses that the broker counts itself.

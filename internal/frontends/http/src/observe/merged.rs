@@ -4,7 +4,7 @@ use ottla_lean::{LeanSort, SortedMap};
 use serde_json::{Value, json};
 
 use super::findings::KIND_ITEMS_MAX;
-use crate::cluster::Missing;
+use crate::missing::Missing;
 
 /// Adds the reports of other brokers to this one's, and a finding for each broker without a report.
 pub(super) fn findings(own: &Value, others: &[(i32, Value)], missing: &Missing) -> Value {

@@ -2,73 +2,47 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `facts`, `process` | read the state of the broker and of its process |
+//! | `facts` | reads the state of the broker |
 //! | `queues` | reads the state of share groups and of waiting records, and writes their metrics |
 //! | `sampler` | reads the counters each second, and sleeps while the broker is idle |
-//! | `rates`, `history` | what the sampler keeps |
-//! | `trends`, `tracks` | the history of each topic and group, and the table that limits its memory |
-//! | `metrics`, `exposition` | the list of metrics, and Prometheus's format |
+//! | `metrics` | the list of metrics |
 //! | `exporters` | the metrics under the names of exporters for Apache Kafka |
 //! | `memory`, `findings`, `disk`, `connections`, `brokers` | one report each |
-//! | `plots`, `merged` | join the histories and the findings of all brokers |
+//! | `merged` | joins the findings of all brokers |
 
 mod brokers;
 mod connections;
 mod disk;
 mod exporters;
-mod exposition;
 mod facts;
 mod findings;
-mod history;
 mod memory;
 mod merged;
 mod metrics;
-mod plots;
-mod process;
 mod queues;
-mod rates;
 mod sampler;
-mod tracks;
-mod trends;
-
-use std::cell::{Cell, RefCell};
 
 use ottla_engine::rules::{Operation, ResourceKind};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-pub use self::process::{files_max, open_files};
+pub(crate) use self::sampler::{note_departures, sample};
 use self::{
-    exporters::{Exporters, jmx, kafka_exporter},
+    exporters::{jmx, kafka_exporter},
     facts::Facts,
     findings::Shared,
-    history::History,
-    metrics::LagSeries,
-    plots::Plots,
     queues::QueueFacts,
-    tracks::Span,
-    trends::{Subject, Trends},
 };
-pub(crate) use self::{plots::note_departures, rates::Rates, sampler::sample};
 use crate::{
     api::topics,
-    cluster::{Missing, forward},
+    cluster::calls::Scope,
+    forward,
+    missing::Missing,
+    observed::{exposition, plots::Plots, tracks::Span, trends::Subject},
     reply::{Answer, Error, Reply},
-    request::{CLUSTER, Request, Scope},
+    request::{CLUSTER, Request},
     services::Services,
 };
-
-/// The state of the reports between requests.
-#[derive(Default)]
-pub(crate) struct Observed {
-    history: RefCell<History>,
-    trends: RefCell<Trends>,
-    lag_series: RefCell<LagSeries>,
-    uncommitted_series: RefCell<LagSeries>,
-    exporters: Exporters,
-    /// When a broker last left the cluster.
-    broker_left: Cell<Option<i64>>,
-}
 
 pub(crate) async fn metrics(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
@@ -179,9 +153,6 @@ pub(crate) async fn close_connection(request: Request) -> Answer {
     request.audit("closed a connection", &peer);
     Ok(reply)
 }
-
-/// Tells whether the user may describe a resource.
-type Visible<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
 
 /// Checks the permission, and wakes the sampler, so that the next report is current.
 fn admit(request: &Request, operation: Operation) -> Result<&Services, Error> {

@@ -10,8 +10,12 @@ use ottla_engine::{
 use ottla_storage::GroupKind;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{exposition::Exposition, facts::LAG_PATIENCE, rates::OTHER};
-use crate::{api::waiting, lag::LagSnapshot};
+use super::facts::LAG_PATIENCE;
+use crate::{
+    api::waiting,
+    lag::LagSnapshot,
+    observed::{exposition::Exposition, rates::OTHER},
+};
 
 /// How long a scrape reads the rows of share groups and the times of their records.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -2,18 +2,22 @@
 
 use std::{
     rc::{Rc, Weak},
+    sync::Arc,
     time::Duration,
 };
 
 use ottla_engine::Broker;
-use tokio::time::{sleep, timeout};
-
-use super::{
-    facts::{self, Gauges},
-    history::Sample,
-    rates::traffic,
+use ottla_storage::ClusterView;
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
 };
-use crate::services::Services;
+
+use super::facts;
+use crate::{
+    observed::{gauges::Gauges, history::Sample, rates::traffic},
+    services::Services,
+};
 
 /// The time between two samples of an idle broker.
 const IDLE_STEP: Duration = Duration::from_secs(60);
@@ -58,7 +62,7 @@ async fn activity(broker: &Broker) {
 async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
     let lag = facts::lag(&services).await;
     count_topics(&services);
-    let (gauges, now) = (Gauges::of(&services), services.broker().clock().monotonic());
+    let (gauges, now) = (Gauges::of(services.broker()), services.broker().clock().monotonic());
     let is_busy = services.rates.advance((now - *last).as_secs_f64(), &gauges.connections);
     *last = now;
     let (topics, plan) = (services.broker().topics(), services.broker().settings().memory);
@@ -73,4 +77,19 @@ async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
 pub(super) fn count_topics(services: &Services) {
     let topics = services.broker().topics();
     services.rates.count(&Vec::from_iter(topics.all().map(|topic| (topic.id, &topic.name, traffic(topic)))));
+}
+
+/// Notes when brokers leave, until the services are dropped.
+pub(crate) async fn note_departures(services: Weak<Services>, mut views: watch::Receiver<Arc<ClusterView>>) {
+    let mut before = views.borrow().clone();
+    while views.changed().await.is_ok() {
+        let (Some(services), view) = (services.upgrade(), views.borrow().clone()) else { return };
+        if view.is_outdated {
+            continue;
+        }
+        if before.nodes.iter().any(|node| view.node(node.id).is_none()) {
+            services.observed.broker_left.set(Some(services.broker().clock().wall().0));
+        }
+        before = view;
+    }
 }

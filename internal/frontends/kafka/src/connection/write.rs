@@ -24,9 +24,9 @@ use tokio::time::{Instant, timeout};
 use super::{Ended, Limits, queue::Queue};
 use crate::{
     context::Context,
-    memory::{ResponseMemory, UNCOUNTED_BYTES, own_bytes},
+    memory::{ResponseMemory, UNCOUNTED_BYTES},
     metrics,
-    reply::{Frame, Origin, Part},
+    reply::{Frame, Origin, Part, own_bytes},
 };
 
 /// Responses are combined up to this size before they are written.

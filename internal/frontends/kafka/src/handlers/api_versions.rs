@@ -18,7 +18,6 @@ use ottla_protocol::{
 use super::features::{Feature, features};
 use crate::{
     context::{Call, Context},
-    dispatch::Api,
     reply::{Reply, RequestError, frame},
 };
 
@@ -29,6 +28,7 @@ pub(crate) fn handle(
     context: &Context,
     call: Call,
     request: &ApiVersionsRequest,
+    apis: impl Iterator<Item = ApiVersion>,
 ) -> Result<Reply, RequestError> {
     let mut response = ApiVersionsResponse::default();
     let names = [&request.client_software_name, &request.client_software_version];
@@ -37,7 +37,7 @@ pub(crate) fn handle(
     } else if expects_other_broker(context, request) {
         response.error_code = ErrorCode::REBOOTSTRAP_REQUIRED;
     } else {
-        response.api_keys = Api::TABLE.iter().map(entry).collect();
+        response.api_keys = apis.collect();
         add_features(context, call, &mut response);
         if request.unknown_tagged_fields.get(KEEP_OFFSETS).is_some() {
             response.unknown_tagged_fields.insert(KEEP_OFFSETS, Bytes::new());
@@ -76,18 +76,13 @@ fn add_features(context: &Context, call: Call, response: &mut ApiVersionsRespons
 }
 
 /// Answers a request in an unsupported version.
-pub(crate) fn refuse(call: Call) -> Result<Reply, RequestError> {
-    let own = Api::TABLE.iter().filter(|api| api.key == ApiKey::API_VERSIONS);
+pub(crate) fn refuse(call: Call, apis: impl Iterator<Item = ApiVersion>) -> Result<Reply, RequestError> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION,
-        api_keys: own.map(entry).collect(),
+        api_keys: apis.filter(|api| api.api_key == ApiKey::API_VERSIONS).collect(),
         ..ApiVersionsResponse::default()
     };
     Ok(Reply::Now(frame(call.correlation_id, 0, &response)?))
-}
-
-fn entry(api: &Api) -> ApiVersion {
-    ApiVersion { api_key: api.key, min_version: api.min, max_version: api.max, ..ApiVersion::default() }
 }
 
 /// Whether a name or version consists of ASCII letters and digits, with `-` and `.` only between them.

@@ -57,7 +57,7 @@ async fn answer(
     context.look_for_topics(topics.map(|it| &it.resource_name)).await;
     let mut bytes = 0;
     loop {
-        let mut space = ResponseMemory::wait(&context, bytes).await;
+        let mut space = ResponseMemory::wait(context.broker(), &context.memory, bytes).await;
         match build(&context, call, &request, &mut space).await? {
             Ok(frame) => return Ok(space.attach(frame)),
             // The response holds nothing while it waits for more, and then begins again.

@@ -83,8 +83,12 @@ async fn answer(context: Context, call: Call, request: MetadataRequest) -> Resul
         }));
     }
     let partitions: usize = found_topics.iter().flatten().map(|topic| topic.partitions.len()).sum();
-    let space =
-        ResponseMemory::wait(&context, found_topics.len() * TOPIC_BYTES + partitions * PARTITION_BYTES).await;
+    let space = ResponseMemory::wait(
+        context.broker(),
+        &context.memory,
+        found_topics.len() * TOPIC_BYTES + partitions * PARTITION_BYTES,
+    )
+    .await;
     let placement = context.placement();
     let topics = found_topics.into_iter().map(|found| match found {
         Ok(topic) => describe(&context, &placement, &topic, operations),

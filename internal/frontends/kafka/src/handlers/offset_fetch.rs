@@ -61,7 +61,7 @@ async fn answer(context: Context, call: Call, request: OffsetFetchRequest) -> Re
     let asked: usize = old.chain(new.map(|topic| topic.partition_indexes.len())).sum();
     let mut bytes = asked * BUILDING_FACTOR * PARTITION_BYTES;
     loop {
-        let space = ResponseMemory::wait(&context, bytes).await;
+        let space = ResponseMemory::wait(context.broker(), &context.memory, bytes).await;
         let (context, listed, require_stable) = (context.clone(), HashSet::new(), request.require_stable);
         let mut fetch = Fetch { context, call, bytes: 0, space: Some(space), listed, require_stable };
         let response = respond(&mut fetch, request.clone()).await;

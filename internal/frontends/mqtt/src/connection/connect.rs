@@ -16,10 +16,10 @@ use super::{
     output::Output, publish::check_name, upgrade::upgrade,
 };
 use crate::{
-    access::Identity,
     commit::Commit,
     hub::{Arrival, Ending, Link, Will},
     memory::Use,
+    permissions::Identity,
     server::{ListenerSecurity, Server},
 };
 

@@ -38,9 +38,9 @@ use tokio::{
 
 use self::{input::Input, output::Output, publish::Answer, throttle::Throttle};
 use crate::{
-    access::Identity,
     hub::{Ending, Link, SessionId},
     memory::Charge,
+    permissions::Identity,
     server::{ListenerSecurity, Server},
     validation::Verdict,
 };

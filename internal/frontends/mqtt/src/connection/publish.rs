@@ -18,13 +18,13 @@ use tokio::{sync::oneshot, time::timeout};
 
 use super::{ALIASES_MAX, Client, Flow, output::Output};
 use crate::{
-    access::Identity,
     causes::{REFUSED_MESSAGES, STUCK_DEVICE},
     commit::Commit,
     figures::SYS,
     hub::Ending,
     memory::Use,
     outbox::Unfit,
+    permissions::Identity,
     record::Origin,
     refused::NotSetAside,
     server::{Server, create_topic},

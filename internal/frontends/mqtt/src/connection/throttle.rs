@@ -12,7 +12,7 @@ use ottla_mqtt_protocol::encode;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::{Client, output::Output};
-use crate::{access::Identity, hub::Pacing, server::Server};
+use crate::{hub::Pacing, permissions::Identity, server::Server};
 
 /// The type of PUBLISH, in the upper bits of its first byte.
 const PUBLISH: u8 = 3;

@@ -6,7 +6,7 @@ use ottla_lean::SortedSet;
 use tokio::sync::Notify;
 
 use super::{Hub, Session, SessionId, Will};
-use crate::{commit::Commit, journal::format};
+use crate::{commit::Commit, format};
 
 /// The changes that the journal has not taken yet.
 #[derive(Default)]

@@ -5,8 +5,8 @@ use std::{rc::Rc, sync::Arc};
 use ottla_mqtt_protocol::Reason;
 use ottla_records::TimestampMs;
 
-use super::{Hub, Link, Session, SessionId, Will};
-use crate::{events::Event, memory::Use};
+use super::{Hub, Link, Session, SessionId, Will, event::Event};
+use crate::memory::Use;
 
 /// The most deadlines that one tick handles.
 const DEADLINES_AT_ONCE: usize = 2000;

@@ -19,6 +19,8 @@ mod catch_up;
 mod changes;
 mod delivery;
 mod dispatch;
+pub(crate) mod event;
+pub(crate) mod figures;
 mod lifetime;
 mod parked;
 mod queue;
@@ -58,10 +60,9 @@ pub(crate) use self::{
     session::{Ending, Link, Pacing, Session, SessionId, Will, split_key},
     subscriptions::{History, Subscription},
 };
-use self::{parked::Parked, refills::Refills, retained::NewRetained};
+use self::{event::Event, parked::Parked, refills::Refills, retained::NewRetained};
 use crate::{
     backlog::Positions,
-    events::Event,
     memory::{Charge, Memory, Use},
     record::Location,
 };

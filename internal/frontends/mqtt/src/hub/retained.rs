@@ -16,8 +16,8 @@ use ottla_records::{LogId, TimestampMs};
 use super::{Entry, Hub, Refill, Session, SessionId, Stage, queue::SharedTopic};
 use crate::{
     backlog::Positions,
+    format,
     index::ScanPage,
-    journal::format,
     memory::{Charge, Counted, Memory, Use},
     record::{Location, Message},
 };

@@ -8,7 +8,7 @@ use rusqlite::Result;
 
 use super::Database;
 use crate::{
-    journal::format::{self, RETAINED},
+    format::{self, RETAINED},
     record::Message,
 };
 

@@ -9,7 +9,7 @@ use rusqlite::{OptionalExtension, Result, params};
 use super::Database;
 use crate::{
     backlog::Backlog,
-    journal::format::{self, MATCHES, RETAINED},
+    format::{self, MATCHES, RETAINED},
     record::Message,
 };
 

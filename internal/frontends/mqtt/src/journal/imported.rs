@@ -1,31 +1,13 @@
 //! An import into a cluster gives the logs new ids, but the locations in the journal have the old ones. So the import adds a record
 //! with both, and the server goes on using the old ids.
 
-use std::{error::Error, sync::Arc};
+use std::error::Error;
 
 use bytes::Bytes;
 use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, LogId, NewRecord, TimestampMs};
 
-use super::format::{IMPORTED, encode_imported};
-
-/// Keeps the logs that are created after an import apart from all old ids.
-const CREATED_LATER: u64 = 1 << 62;
-
-/// The id in places for each imported log. Empty without an import.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LogIds(pub(super) Arc<SortedMap<LogId, LogId>>);
-
-impl LogIds {
-    /// The id that locations have for this log of the storage.
-    pub(crate) fn of(&self, log: LogId) -> LogId {
-        if self.0.is_empty() {
-            log
-        } else {
-            self.0.get(&log).copied().unwrap_or(LogId(log.0 | CREATED_LATER))
-        }
-    }
-}
+use crate::format::{IMPORTED, encode_imported};
 
 /// The batch that an import must append to `__mqtt_state`. `old_ids` has the former id of each new log.
 pub fn imported_logs(

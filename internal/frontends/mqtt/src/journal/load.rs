@@ -8,20 +8,19 @@ use ottla_engine::{
     records::{PageRequest, RecordReader},
 };
 use ottla_lean::SortedMap;
+use ottla_mqtt_protocol::names;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Log, ReadError, TimeJudge};
 
-use super::{
-    LogIds,
-    format::{self, CHECKPOINT, Followed, IMPORTED, RETAINED, ROUTES, SESSION},
-};
 use crate::{
+    format::{self, CHECKPOINT, Followed, IMPORTED, RETAINED, ROUTES, SESSION},
     hub::{SavedSession, Stage, deadline},
     index::{Database, ParkedSession, Row},
     memory::Memory,
-    record::{Location, Message},
+    record::{Location, LogIds, Message},
     route_history::RouteHistory,
     server::{Server, StartError},
+    session_format,
 };
 
 /// How many bytes of the journal are decoded at a time.
@@ -59,11 +58,12 @@ pub(crate) async fn check(
     journal: &Arc<dyn Log>,
 ) -> Result<(LogIds, Option<RouteHistory>), StartError> {
     let (mut offsets, mut ids, mut routes) = (all_offsets(journal), LogIds::default(), None);
+    let reader = reader.for_own_state();
     while !offsets.is_empty() {
         let page = reader.read(journal, request(&offsets), |record| {
             let key = str::from_utf8(record.key?).ok()?;
             Some(match record.value {
-                Some(value) if !format::is_valid(key, value) => Checked::Unknown(key.to_owned()),
+                Some(value) if !is_valid(key, value) => Checked::Unknown(key.to_owned()),
                 Some(value) if key == IMPORTED => {
                     Checked::Ids(LogIds(Arc::new(format::decode_imported(value)?)))
                 }
@@ -102,9 +102,9 @@ impl Server {
         let (now, time) = (self.hub.borrow().now(), broker.time().clone());
         let mut loader =
             Loader { ends: ends.clone(), now, time, checkpoint: Vec::new(), moved: SortedMap::new() };
-        let mut offsets = all_offsets(journal);
+        let (reader, mut offsets) = (broker.reader().for_own_state(), all_offsets(journal));
         while !offsets.is_empty() {
-            let page = broker.reader().read(journal, request(&offsets), |record| {
+            let page = reader.read(journal, request(&offsets), |record| {
                 Some((str::from_utf8(record.key?).ok()?.to_owned(), record.value.map(<[u8]>::to_vec)))
             });
             let page = page.await?;
@@ -152,7 +152,7 @@ impl Loader {
     }
 
     fn parked(&self, key: &str, value: Vec<u8>) -> Option<ParkedSession> {
-        let mut session = format::decode_session(key, &value, &Memory::new(0))?.session;
+        let mut session = session_format::decode_session(key, &value, &Memory::new(0))?.session;
         // The replay can change a group, and the receipts of a client.
         let is_needed = session.left_at.is_none() || session.receipts.has_pending();
         // A client that was connected has left with the crash, whose time is unknown.
@@ -205,6 +205,25 @@ fn request(offsets: &Range<Offset>) -> PageRequest {
         read_bytes: INLINE_BYTES,
         bytes_max: PAGE_BYTES,
         items_max: usize::MAX,
+    }
+}
+
+/// Whether this version knows the key, and can decode the value.
+pub(crate) fn is_valid(key: &str, value: &[u8]) -> bool {
+    if let Some(topic) = key.strip_prefix(RETAINED) {
+        format::retained_head(value).is_some() && names::is_text(topic) && names::is_name(topic)
+    } else if let Some(key) = key.strip_prefix(SESSION) {
+        session_format::decode_session(key, value, &Memory::new(0)).is_some()
+    } else if format::split_subscriptions_key(key).is_some() {
+        session_format::decode_subscriptions(value).is_some()
+    } else if format::hash_of_key(key).is_some() {
+        format::decode_matches(value).is_some()
+    } else if key == ROUTES {
+        format::decode_routes(value).is_some()
+    } else if key == IMPORTED {
+        format::decode_imported(value).is_some()
+    } else {
+        key == CHECKPOINT && format::decode_checkpoint(value).is_some()
     }
 }
 

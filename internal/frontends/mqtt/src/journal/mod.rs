@@ -4,9 +4,8 @@
 //! notes the follower's position, saves what has changed up to then, and ends with that position. A start repeats the records
 //! after it.
 
-pub(crate) mod format;
 mod imported;
-mod load;
+pub(crate) mod load;
 mod restore;
 
 use std::{collections::VecDeque, error::Error, mem};
@@ -18,19 +17,17 @@ use ottla_records::{BatchBuilder, NewRecord, TimestampMs};
 use ottla_storage::Clock;
 use tokio::time::{Instant, sleep_until};
 
-use self::format::{CHECKPOINT, Followed, ROUTES, SESSION};
 pub use self::imported::imported_logs;
-pub(crate) use self::{
-    imported::LogIds,
-    load::{LogEnds, check},
-};
+pub(crate) use self::load::{LogEnds, check};
 use crate::{
     backlog::Positions,
     commit::Commit,
+    format::{self, CHECKPOINT, Followed, ROUTES, SESSION},
     hub::{Hub, SessionId, Subscription, Will, deadline},
     index::{IndexError, ParkedSession, Row},
     record::Location,
     server::Server,
+    session_format,
 };
 
 /// A batch ends when it has this size. A checkpoint adds as much again.
@@ -174,7 +171,7 @@ impl Hub {
     /// A session with all its subscriptions, for the index.
     pub(crate) fn encode_parked(&self, id: SessionId, seen: &Positions) -> ParkedSession {
         let session = &self.sessions[id];
-        let parts = format::encode_subscriptions(
+        let parts = session_format::encode_subscriptions(
             session,
             &session.subscriptions.iter().map(Subscription::part).collect(),
         );
@@ -262,7 +259,7 @@ impl Hub {
             (false, is_kept, session.is_persistent());
         session.recount();
         let session = &self.sessions[id];
-        for (part, value) in format::encode_subscriptions(session, &parts) {
+        for (part, value) in session_format::encode_subscriptions(session, &parts) {
             let key = format::subscriptions_key(&session.key, part);
             batch.parts.push((id, part));
             match value {
@@ -287,7 +284,7 @@ impl Hub {
         entries.retain(|entry| entry.qos != QoS::AtMostOnce);
         let left_at =
             session.left_at.map(|left_at| TimestampMs(self.clock.wall().0 - (self.now().0 - left_at.0)));
-        format::encode_session(session, left_at, &entries, seen)
+        session_format::encode_session(session, left_at, &entries, seen)
     }
 
     fn note_saved(&mut self, batch: &Batch) {

@@ -8,13 +8,10 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{ReadError, conditions::Case};
 use tokio::time::sleep;
 
-use super::{
-    LogEnds,
-    format::{self, Followed},
-    load::BEFORE_REPLAY,
-};
+use super::{LogEnds, load::BEFORE_REPLAY};
 use crate::{
     follower::Purpose,
+    format::{self, Followed},
     hub::{Hub, SavedSession, SessionId, WorkSinceYield},
     index::IndexError,
     parking::{SESSIONS_AT_ONCE, decode, read_due, read_without_matches},

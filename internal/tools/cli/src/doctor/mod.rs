@@ -45,7 +45,7 @@ pub(crate) async fn run(flags: Flags, context: &Context) -> Result {
     let report = judge::all(&facts, &flags, &context.cluster_flags).with(flags.storage_checks);
     terminal::print(&report.render(context.format))?;
     if facts.cluster.is_none() {
-        crate::failure::note_backslashes();
+        crate::terminal::note_backslashes();
         context.unused_profile_hint().iter().for_each(|hint| terminal::note(hint));
     }
     if report.needs_attention() { Err(Failure::new(Exit::NeedsAttention, "")) } else { Ok(()) }

@@ -3,10 +3,9 @@
 //! The old formats cannot express control batches or empty batches, so their consumers never move past these by themselves.
 //! The connection remembers where such a gap ends, and fetches from there whenever the client asks for its start.
 
-use std::{collections::HashMap, hash::BuildHasher, mem, sync::Arc};
+use std::{mem, sync::Arc};
 
 use bytes::Bytes;
-use ottla_budget::{Budget, Reservation};
 use ottla_protocol::{
     ErrorCode, Records,
     messages::fetch::{FetchRequest, FetchResponse},
@@ -18,6 +17,7 @@ use super::{NEWEST_OLD_ERROR, fetched_records::Wanted, known_error, partition_ma
 use crate::{
     connection::{Call, Connection},
     error::{Error, Result},
+    fetch_history::Gaps,
     memory::{Frame, hurry},
     peer::Head,
     shared::Shared,
@@ -32,17 +32,6 @@ const ROTATES_FROM: i16 = 3;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// How often one request is repeated to pass a gap. The client's next request goes on from there.
 const REPEATS_MAX: usize = 32;
-/// This many gaps are part of the memory of a connection.
-const GAPS_INCLUDED: usize = 64;
-/// The memory of a further gap.
-const GAP_BYTES: usize = 128;
-
-/// The state of a connection between fetches.
-#[derive(Default)]
-pub(crate) struct FetchHistory {
-    count: usize,
-    gaps: Arc<Mutex<Gaps>>,
-}
 
 pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head) -> Result {
     let request = connection.request(&call, head).await?;
@@ -199,42 +188,5 @@ fn abilities(version: i16) -> (Option<MessageFormat>, ErrorCode) {
         4 | 5 => (None, NEWEST_OLD_ERROR),
         6..=8 => (None, ErrorCode::KAFKA_STORAGE_ERROR),
         9.. => (None, ErrorCode::UNKNOWN_LEADER_EPOCH),
-    }
-}
-
-/// For each partition, the last range of offsets that had no records for the client.
-#[derive(Default)]
-struct Gaps {
-    /// The key is a hash of the topic and the partition with a secret seed, so all entries have one size.
-    ranges: HashMap<u64, (i64, i64)>,
-    memory: Vec<Reservation>,
-}
-
-impl Gaps {
-    /// The end of the gap that starts at `offset`, or else `offset`.
-    fn skip(&self, topic: &str, partition: i32, offset: i64) -> i64 {
-        self.ranges
-            .get(&self.key(topic, partition))
-            .filter(|(start, _)| *start == offset)
-            .map_or(offset, |(_, end)| *end)
-    }
-
-    fn insert(&mut self, topic: &str, partition: i32, range: (i64, i64), budget: &Budget) {
-        if self.ranges.len() >= GAPS_INCLUDED * (1 + self.memory.len()) {
-            match budget.try_reserve(GAPS_INCLUDED * GAP_BYTES) {
-                Some(more) => self.memory.push(more),
-                // Later fetches find the gaps again.
-                None => self.ranges.clear(),
-            }
-        }
-        self.ranges.insert(self.key(topic, partition), range);
-    }
-
-    fn remove(&mut self, topic: &str, partition: i32) {
-        self.ranges.remove(&self.key(topic, partition));
-    }
-
-    fn key(&self, topic: &str, partition: i32) -> u64 {
-        self.ranges.hasher().hash_one((topic, partition))
     }
 }

@@ -18,7 +18,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_protocol::{ApiKey, ErrorCode, RequestFrame, RequestHeader};
 
-pub(crate) use self::{addresses::Addresses, fetch::FetchHistory};
 use crate::{
     connection::{Call, Connection},
     error::{Error, Result},

@@ -17,7 +17,7 @@ use super::{
     report::Reporter,
 };
 use crate::{
-    api::{UNCOUNTED_BYTES, reserve},
+    memory::{UNCOUNTED_BYTES, reserve},
     reply::Error,
 };
 

@@ -11,7 +11,7 @@ use super::{
     report::Reporter,
 };
 use crate::{
-    api::peers::{Peers, TAKEOVER_PATIENCE},
+    cluster::peers::{Peers, TAKEOVER_PATIENCE},
     reply::Error,
     request::Request,
 };

@@ -28,8 +28,9 @@ use self::{
     delivery::{deliver, is_reachable},
     input::Parser,
 };
-use super::{complete, peers::Peers, topics};
+use super::{complete, topics};
 use crate::{
+    cluster::peers::Peers,
     reply::{Answer, Error, Reply},
     request::Request,
 };

@@ -1,45 +1,23 @@
 //! Decodes keys and values, by a type that the client names or with their schemas. `schema.registry.url` replaces the broker's
 //! own registry.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use ottla_budget::{Budget, Reservation};
-use ottla_engine::settings::BrokerSettings;
 use ottla_records::Record;
-use ottla_schema::{Framed, Options, Part, SchemaName, SharedRegistry};
+use ottla_schema::{Framed, Part, SchemaName};
 use ottla_search::{Encoding, Host, Scope};
 
 use super::own_schemas::OwnSchemas;
 use crate::{
-    api::{reserve, try_reserve},
+    memory::{reserve, try_reserve},
     reply::Error,
+    searches::Schemas,
 };
 
 /// How long a search waits for schemas in total.
 const PATIENCE: Duration = Duration::from_secs(2);
 const LACKS_MEMORY: &str = "this needs a larger memory.budget";
-
-/// The registry of `schema.registry.url`, which all searches share.
-#[derive(Clone)]
-pub(super) struct Schemas {
-    registry: Result<Option<Arc<SharedRegistry>>, ottla_schema::Error>,
-    json_bytes_max: usize,
-    /// The limit for decoding one record, and for matching it.
-    work_bytes_max: usize,
-}
-
-impl Schemas {
-    pub(super) fn new(settings: &BrokerSettings) -> Self {
-        let url = settings.given("schema.registry.url");
-        let registry = url.map(|url| SharedRegistry::new(&url.to_string(), Options::default())).transpose();
-        Self {
-            // No condition: only searches use this registry, and they show the error to their user.
-            registry: registry.inspect_err(|error| tracing::warn!("schema.registry.url: {error}")),
-            json_bytes_max: settings.memory.search_json,
-            work_bytes_max: settings.memory.search_work,
-        }
-    }
-}
 
 /// A key or a value as the user sees it.
 pub(super) struct Decoded {

@@ -17,7 +17,7 @@ use super::{
     options::Format,
 };
 use crate::{
-    api::{short_of_memory, try_reserve},
+    memory::{short_of_memory, try_reserve},
     reply::Error,
 };
 

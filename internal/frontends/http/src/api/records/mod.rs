@@ -3,7 +3,6 @@
 //! | module | contents |
 //! |---|---|
 //! | `options` | the parameters, and the cursor |
-//! | `permits` | how many searches run at a time |
 //! | `source` | the topic, and the partitions of other brokers |
 //! | `search` | merges the matches of all partitions by time |
 //! | `scan` | finds the next matches in one partition, in either direction |
@@ -20,44 +19,42 @@ mod judge;
 mod line;
 mod options;
 mod own_schemas;
-mod permits;
 mod reader;
 mod scan;
 mod search;
 mod sender;
 mod source;
 
-use std::{panic::resume_unwind, sync::Arc, thread, time::Duration};
+use std::{panic::resume_unwind, thread, time::Duration};
 
 use hyper::StatusCode;
-use ottla_budget::Budget;
-use ottla_engine::{Broker, Topic, rules::Operation};
+use ottla_engine::{Topic, rules::Operation};
 use ottla_lean::task::spawn_blocking;
 use ottla_search::Analysis;
 use ottla_storage::Shard;
 use serde_json::Value;
 use tokio::{
     runtime::Handle,
-    sync::Semaphore,
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 
 use self::{
-    decoder::{Decoder, Schemas},
+    decoder::Decoder,
     judge::Judge,
     options::{Format, Options, Purpose},
     own_schemas::OwnSchemas,
-    permits::{SearchPermit, SearchPermits},
     search::{Search, Status},
     sender::Sender,
     source::Source,
 };
-use super::{MEMORY_PAUSE, is_short_of_memory, topics};
+use super::topics;
 use crate::{
-    cluster::forward,
+    forward,
+    memory::{MEMORY_PAUSE, is_short_of_memory},
     reply::{Answer, Error, Reply},
     request::Request,
+    searches::{SearchPermit, Searches},
 };
 
 /// How long a search waits for memory. A client that does not read loses its memory sooner.
@@ -71,17 +68,6 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A search gets about a tenth of a core that another thread wants too.
 const NICENESS: i32 = 10;
-
-/// The state that all searches share.
-#[derive(Clone)]
-pub(crate) struct Searches {
-    permits: SearchPermits,
-    /// Searches take turns, so that together they use one core and the buffers of one step.
-    turn: Arc<Semaphore>,
-    schemas: Schemas,
-    large_lines: Budget,
-    broker: Arc<Broker>,
-}
 
 pub(crate) async fn read(request: Request) -> Answer {
     answer(request, Purpose::Search).await
@@ -151,27 +137,6 @@ fn with_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, Erro
 }
 
 impl Searches {
-    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
-        let settings = broker.settings();
-        Self {
-            permits: SearchPermits::new(settings.memory.searches),
-            turn: Arc::new(Semaphore::new(1)),
-            schemas: Schemas::new(&settings),
-            large_lines: Budget::new(settings.memory.search_lines),
-            broker: broker.clone(),
-        }
-    }
-
-    /// Whether another search may have to wait for a permit, or for the memory of a large line.
-    pub(crate) fn is_short(&self) -> bool {
-        self.permits.are_taken() || self.large_lines.free() < self.broker.workers().record_bytes_max()
-    }
-
-    /// Waits until no step of a search runs.
-    pub(crate) async fn idle(&self) {
-        let _ = self.turn.acquire().await;
-    }
-
     fn start(
         self,
         options: Options,

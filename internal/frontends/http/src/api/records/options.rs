@@ -6,7 +6,7 @@ use ottla_engine::{Topic, read::Isolation};
 use ottla_records::{TimestampMs, TopicId};
 use ottla_search::{Case, Encoding, Key, Pattern, Scope};
 
-use crate::{api::partitions, reply::Error, request::Query};
+use crate::{partitions, reply::Error, request::Query};
 
 const USUAL_LIMIT: usize = 50;
 

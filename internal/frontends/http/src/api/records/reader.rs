@@ -17,7 +17,7 @@ use ottla_storage::ReadError;
 use tokio::runtime::Handle;
 
 use crate::{
-    api::{reserve, try_reserve},
+    memory::{reserve, try_reserve},
     reply::Error,
 };
 

@@ -22,10 +22,7 @@ use super::{
     reader::{Missed, Reader, transaction_mark},
     scan::{Hit, RENEWALS_MAX, Scan},
 };
-use crate::{
-    api::{partitions, reserve},
-    reply::Error,
-};
+use crate::{memory::reserve, partitions, reply::Error};
 
 /// A step ends after this time, or when its lines have a size between these. The size follows the free memory, because a slow
 /// client keeps the lines.

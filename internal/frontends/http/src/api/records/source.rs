@@ -9,11 +9,11 @@ use tokio::time::timeout;
 
 use super::options::{Options, Purpose};
 use crate::{
-    api::{
+    api::topics,
+    cluster::{
+        PATIENCE,
         peers::{Peers, TAKEOVER_PATIENCE},
-        topics,
     },
-    cluster::PATIENCE,
     reply::Error,
     request::Request,
 };

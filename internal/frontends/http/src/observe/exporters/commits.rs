@@ -10,9 +10,9 @@ use ottla_storage::GroupKind;
 use tokio::time::timeout;
 
 use crate::{
-    api::{UNCOUNTED_BYTES, try_reserve},
     lag::LagSnapshot,
-    observe::metrics::is_label,
+    memory::{UNCOUNTED_BYTES, try_reserve},
+    observed::lag_series::is_label,
     reply::Error,
     services::Services,
 };

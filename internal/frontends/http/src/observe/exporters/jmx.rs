@@ -7,9 +7,10 @@ use ottla_storage::{Counter, GroupKind, LogTraffic, Shard};
 use super::scrape::{PartitionGauge, Scrape};
 use crate::{
     lag::LagSnapshot,
-    observe::{
+    observe::{facts, metrics, sampler},
+    observed::{
         exposition::{CONTENT_TYPE, Exposition},
-        facts, metrics, process, sampler,
+        process,
     },
     reply::Reply,
     services::Services,

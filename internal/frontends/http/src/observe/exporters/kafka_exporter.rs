@@ -7,7 +7,7 @@ use super::{
     scrape::{PartitionGauge, Scrape},
 };
 use crate::{
-    observe::exposition::CONTENT_TYPE,
+    observed::exposition::CONTENT_TYPE,
     reply::{Answer, Reply},
     services::Services,
     status,

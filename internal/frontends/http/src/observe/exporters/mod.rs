@@ -8,20 +8,4 @@
 mod commits;
 pub(super) mod jmx;
 pub(super) mod kafka_exporter;
-mod requests;
 mod scrape;
-
-use std::cell::RefCell;
-
-use ottla_lean::SortedSet;
-use tokio::sync::Mutex;
-
-/// The state between scrapes.
-#[derive(Default)]
-pub(super) struct Exporters {
-    recent_requests: RefCell<requests::RecentRequests>,
-    /// The listeners that have had a connection at a scrape. Their series stay when the last one closes.
-    listeners: RefCell<SortedSet<Box<str>>>,
-    /// Held while a scrape reads offsets, because those of the current group are not counted against the budget yet.
-    reading_commits: Mutex<()>,
-}

@@ -7,7 +7,7 @@ use ottla_storage::{ClusterView, Log, LogBounds};
 use tokio::task::yield_now;
 
 use crate::{
-    observe::exposition::{Exposition, Labels},
+    observed::exposition::{Exposition, Labels},
     reply::Lines,
 };
 

@@ -51,7 +51,13 @@ impl Context {
             ));
         }
         self.session.has_share_sessions.set(true);
-        let begun = self.share_sessions.begin(self, (group.into(), member.into()), epoch);
+        let begun = self.share_sessions.begin(
+            self.broker(),
+            self.peer,
+            &self.stopping,
+            (group.into(), member.into()),
+            epoch,
+        );
         begun.map_err(|code| (code, None))
     }
 

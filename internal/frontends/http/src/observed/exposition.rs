@@ -4,48 +4,48 @@ use std::fmt::{Display, Write};
 
 use ottla_storage::Histogram;
 
-pub(super) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-pub(super) type Labels<'a> = &'a [(&'a str, &'a str)];
+pub(crate) type Labels<'a> = &'a [(&'a str, &'a str)];
 
 /// The text of a scrape. Samples belong to the metric that was begun last.
 #[derive(Default)]
-pub(super) struct Exposition {
-    pub(super) text: String,
+pub(crate) struct Exposition {
+    pub(crate) text: String,
     name: &'static str,
 }
 
 impl Exposition {
-    pub(super) fn counter(&mut self, name: &'static str, help: &str) -> &mut Self {
+    pub(crate) fn counter(&mut self, name: &'static str, help: &str) -> &mut Self {
         self.begin(name, "counter", help)
     }
 
-    pub(super) fn gauge(&mut self, name: &'static str, help: &str) -> &mut Self {
+    pub(crate) fn gauge(&mut self, name: &'static str, help: &str) -> &mut Self {
         self.begin(name, "gauge", help)
     }
 
-    pub(super) fn histogram(&mut self, name: &'static str, help: &str) -> &mut Self {
+    pub(crate) fn histogram(&mut self, name: &'static str, help: &str) -> &mut Self {
         self.begin(name, "histogram", help)
     }
 
     /// Writes the only sample.
-    pub(super) fn value(&mut self, value: &dyn Display) {
+    pub(crate) fn value(&mut self, value: &dyn Display) {
         self.sample(&[], value);
     }
 
     /// Writes the only sample, if it is known.
-    pub(super) fn known(&mut self, value: Option<u64>) {
+    pub(crate) fn known(&mut self, value: Option<u64>) {
         if let Some(value) = value {
             self.value(&value);
         }
     }
 
-    pub(super) fn sample(&mut self, labels: Labels<'_>, value: &dyn Display) {
+    pub(crate) fn sample(&mut self, labels: Labels<'_>, value: &dyn Display) {
         self.line("", labels, value);
     }
 
     /// Writes the samples of a histogram, in seconds.
-    pub(super) fn buckets(&mut self, labels: Labels<'_>, histogram: &Histogram) {
+    pub(crate) fn buckets(&mut self, labels: Labels<'_>, histogram: &Histogram) {
         let bounds = Histogram::BOUNDS_MICROS.iter().map(|bound| (f64::from(*bound) / 1e6).to_string());
         let mut total = 0;
         for (bound, count) in bounds.chain(["+Inf".into()]).zip(histogram.counts) {

@@ -1,20 +1,20 @@
-//! The values of a session, and of the parts of its subscriptions.
+//! The journal's values for a session, and for the parts of its subscriptions.
 
 use bytes::{Buf, BufMut};
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_mqtt_protocol::{Options, Properties, QoS, names};
 use ottla_records::{Offset, TimestampMs};
 
-use super::{
-    VERSION,
-    values::{
-        NUMBER_END, backlog, bytes, flag, list, location, offset_after, positions, put_backlog, put_bytes,
-        put_list, put_positions, put_step, qos, step, text,
-    },
-    version,
-};
 use crate::{
     backlog::{Positions, Span},
+    format::{
+        VERSION,
+        values::{
+            NUMBER_END, backlog, bytes, flag, list, location, offset_after, positions, put_backlog,
+            put_bytes, put_list, put_positions, put_step, qos, step, text,
+        },
+        version,
+    },
     hub::{
         Entry, History, Proof, Receipt, SavedScans, SavedSession, Session, Stage, Subscription, Will,
         share_topic,

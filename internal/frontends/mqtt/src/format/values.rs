@@ -10,9 +10,9 @@ use crate::{
 };
 
 /// Offsets and counters stay below this, so that sums cannot overflow.
-pub(super) const NUMBER_END: u64 = 1 << 62;
+pub(crate) const NUMBER_END: u64 = 1 << 62;
 
-pub(super) fn put_list<T>(
+pub(crate) fn put_list<T>(
     out: &mut Vec<u8>,
     items: impl IntoIterator<Item = T>,
     mut put: impl FnMut(&mut Vec<u8>, T),
@@ -26,13 +26,13 @@ pub(super) fn put_list<T>(
     out[at..at + 4].copy_from_slice(&count.to_be_bytes());
 }
 
-pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_u32(bytes.len() as u32);
     out.put_slice(bytes);
 }
 
 /// Seven bits in each byte, the lowest first.
-pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
         out.put_u8(number as u8 | 0x80);
         number >>= 7;
@@ -40,13 +40,13 @@ pub(super) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
     out.put_u8(number as u8);
 }
 
-pub(super) fn put_location(out: &mut Vec<u8>, location: &Location) {
+pub(crate) fn put_location(out: &mut Vec<u8>, location: &Location) {
     out.put_u64(location.log.0);
     out.put_i64(location.offset.0);
 }
 
 /// A location as its distance from the last one, which it then becomes.
-pub(super) fn put_step(out: &mut Vec<u8>, last: &mut Location, location: Location) {
+pub(crate) fn put_step(out: &mut Vec<u8>, last: &mut Location, location: Location) {
     if location.log == last.log && location.offset >= last.offset {
         put_varint(out, location.offset.0.abs_diff(last.offset.0) << 1);
     } else {
@@ -56,12 +56,12 @@ pub(super) fn put_step(out: &mut Vec<u8>, last: &mut Location, location: Locatio
     *last = location;
 }
 
-pub(super) fn put_positions(out: &mut Vec<u8>, positions: &Positions) {
+pub(crate) fn put_positions(out: &mut Vec<u8>, positions: &Positions) {
     let mut last = Location::NONE;
     put_list(out, positions.locations(), |out, location| put_step(out, &mut last, *location));
 }
 
-pub(super) fn put_backlog(out: &mut Vec<u8>, backlog: &Backlog) {
+pub(crate) fn put_backlog(out: &mut Vec<u8>, backlog: &Backlog) {
     let mut last = Location::NONE;
     put_list(out, backlog.spans(), |out, span| {
         put_step(out, &mut last, span.first());
@@ -71,23 +71,23 @@ pub(super) fn put_backlog(out: &mut Vec<u8>, backlog: &Backlog) {
 }
 
 /// Each item takes some bytes, so the count decides no allocation.
-pub(super) fn list<'a, T>(
+pub(crate) fn list<'a, T>(
     rest: &mut &'a [u8],
     mut item: impl FnMut(&mut &'a [u8]) -> Option<T>,
 ) -> Option<Vec<T>> {
     (0..rest.try_get_u32().ok()?).map(|_| item(rest)).collect()
 }
 
-pub(super) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+pub(crate) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = rest.try_get_u32().ok()?;
     rest.split_off(..len as usize)
 }
 
-pub(super) fn text<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
+pub(crate) fn text<'a>(rest: &mut &'a [u8]) -> Option<&'a str> {
     str::from_utf8(bytes(rest)?).ok().filter(|text| names::is_text(text))
 }
 
-pub(super) fn varint(rest: &mut &[u8]) -> Option<u64> {
+pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut number = 0;
     for shift in (0..u64::BITS).step_by(7) {
         let byte = rest.try_get_u8().ok()?;
@@ -100,17 +100,17 @@ pub(super) fn varint(rest: &mut &[u8]) -> Option<u64> {
 }
 
 /// The offset that comes this much later.
-pub(super) fn offset_after(start: Offset, distance: u64) -> Option<Offset> {
+pub(crate) fn offset_after(start: Offset, distance: u64) -> Option<Offset> {
     let offset = start.0.cast_unsigned().checked_add(distance).filter(|offset| *offset < NUMBER_END)?;
     Some(Offset(offset.cast_signed()))
 }
 
-pub(super) fn location(rest: &mut &[u8]) -> Option<Location> {
+pub(crate) fn location(rest: &mut &[u8]) -> Option<Location> {
     let log = LogId(rest.try_get_u64().ok()?);
     Some(Location { log, offset: offset_after(Offset::ZERO, rest.try_get_u64().ok()?)? })
 }
 
-pub(super) fn step(rest: &mut &[u8], last: &mut Location) -> Option<Location> {
+pub(crate) fn step(rest: &mut &[u8], last: &mut Location) -> Option<Location> {
     let number = varint(rest)?;
     if number & 1 == 1 {
         *last = Location { log: LogId(varint(rest)?), offset: Offset::ZERO };
@@ -119,12 +119,12 @@ pub(super) fn step(rest: &mut &[u8], last: &mut Location) -> Option<Location> {
     Some(*last)
 }
 
-pub(super) fn positions(rest: &mut &[u8]) -> Option<Positions> {
+pub(crate) fn positions(rest: &mut &[u8]) -> Option<Positions> {
     let mut last = Location::NONE;
     Some(list(rest, |rest| step(rest, &mut last))?.into_iter().collect())
 }
 
-pub(super) fn backlog(rest: &mut &[u8]) -> Option<Backlog> {
+pub(crate) fn backlog(rest: &mut &[u8]) -> Option<Backlog> {
     let mut last = Location::NONE;
     let spans = list(rest, |rest| {
         let Location { log, offset: start } = step(rest, &mut last)?;
@@ -133,10 +133,10 @@ pub(super) fn backlog(rest: &mut &[u8]) -> Option<Backlog> {
     Some(spans?.into_iter().collect())
 }
 
-pub(super) fn qos(rest: &mut &[u8]) -> Option<QoS> {
+pub(crate) fn qos(rest: &mut &[u8]) -> Option<QoS> {
     QoS::from_number(rest.try_get_u8().ok()?)
 }
 
-pub(super) fn flag(rest: &mut &[u8]) -> Option<bool> {
+pub(crate) fn flag(rest: &mut &[u8]) -> Option<bool> {
     rest.try_get_u8().ok().map(|byte| byte != 0)
 }

@@ -4,7 +4,7 @@ use std::{iter, mem, time::Duration};
 
 use ottla_engine::metrics::{RequestCounts, ThreadTimes};
 
-use crate::observe::exposition::Exposition;
+use super::exposition::Exposition;
 
 /// Quantiles and the idle share cover at least this time, and with frequent scrapes about twice as much at most.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ const IDLE: [&str; 2] = [
 
 /// The counts at two earlier scrapes. Quantiles since the broker's start would hide a slowdown.
 #[derive(Default)]
-pub(super) struct RecentRequests {
+pub(crate) struct RecentRequests {
     older: RequestCounts,
     newer: RequestCounts,
     older_threads: ThreadTimes,
@@ -28,7 +28,7 @@ pub(super) struct RecentRequests {
 }
 
 impl RecentRequests {
-    pub(super) fn write(
+    pub(crate) fn write(
         &mut self,
         out: &mut Exposition,
         current: &RequestCounts,

@@ -9,13 +9,13 @@ use rustix::{
 
 /// The resident memory, in bytes.
 #[derive(Clone, Copy)]
-pub(super) struct Resident {
-    pub(super) total: usize,
+pub(crate) struct Resident {
+    pub(crate) total: usize,
     /// The part that files back: the program, its libraries, and the index of the state database's log.
-    pub(super) files: usize,
+    pub(crate) files: usize,
 }
 
-pub(super) fn resident() -> Option<Resident> {
+pub(crate) fn resident() -> Option<Resident> {
     let text = fs::read_to_string("/proc/self/status").ok()?;
     let bytes =
         |field| Some(text.split_once(field)?.1.split_whitespace().next()?.parse::<usize>().ok()? << 10);
@@ -25,7 +25,7 @@ pub(super) fn resident() -> Option<Resident> {
 /// About how much freed memory the allocator keeps resident. This locks each heap briefly, so scrapes do not call it.
 /// `mapped` is the memory that does not come from the allocator.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
-pub(super) fn freed(resident: Resident, mapped: usize) -> Option<usize> {
+pub(crate) fn freed(resident: Resident, mapped: usize) -> Option<usize> {
     // The numbers of `mallinfo` wrap at 4 GiB, but `mallinfo2` needs glibc 2.33.
     let anonymous = u32::try_from(resident.total.saturating_sub(resident.files + mapped)).ok()?;
     // SAFETY: the call takes no pointers, and the allocator is initialised.
@@ -36,7 +36,7 @@ pub(super) fn freed(resident: Resident, mapped: usize) -> Option<usize> {
 
 /// Other allocators do not tell.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(super) fn freed(_: Resident, _: usize) -> Option<usize> {
+pub(crate) fn freed(_: Resident, _: usize) -> Option<usize> {
     None
 }
 
@@ -51,7 +51,7 @@ pub fn open_files() -> Option<u64> {
 }
 
 /// The bytes that were read from disks and written to them. Reads from the page cache do not count.
-pub(super) fn disk_bytes() -> Option<(u64, u64)> {
+pub(crate) fn disk_bytes() -> Option<(u64, u64)> {
     let text = fs::read_to_string("/proc/self/io").ok()?;
     let bytes = |field: &str| text.lines().find_map(|line| line.strip_prefix(field)?.parse().ok());
     bytes("read_bytes: ").zip(bytes("write_bytes: "))
@@ -62,7 +62,7 @@ pub fn files_max() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-pub(super) fn cpu_seconds() -> f64 {
+pub(crate) fn cpu_seconds() -> f64 {
     let time = clock_gettime(ClockId::ProcessCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }

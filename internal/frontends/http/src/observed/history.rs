@@ -7,8 +7,7 @@ use std::collections::VecDeque;
 use ottla_storage::{Clock, Histogram};
 
 use super::{
-    facts::Gauges,
-    memory,
+    gauges::{self, Gauges},
     plots::{LEVELS, Plots, QUANTILES, rounded},
     process,
     rates::Traffic,
@@ -38,14 +37,14 @@ type Point = [f64; RATES.len() + LEVELS.len() + QUANTILES.len()];
 
 /// The counters and levels at one moment.
 #[derive(Clone, Default)]
-pub(super) struct Sample {
+pub(crate) struct Sample {
     counters: [u64; RATES.len()],
     levels: [Option<u64>; LEVELS.len()],
     produce: Histogram,
 }
 
 impl Sample {
-    pub(super) fn of(
+    pub(crate) fn of(
         gauges: &Gauges<'_>,
         [bytes_in, bytes_out, records_in]: Traffic,
         lag: Option<&LagSnapshot>,
@@ -68,7 +67,7 @@ impl Sample {
                 lag.map(|lag| lag.pairs().fold(0, |sum: u64, (.., lag)| sum.saturating_add_signed(lag))),
                 Some(gauges.connections.len() as u64),
                 process::resident().map(|resident| resident.total as u64),
-                Some(memory::of_budget(gauges) as u64),
+                Some(gauges::of_budget(gauges) as u64),
                 Some(stored_bytes),
             ],
             produce: apis.of("Produce").times.clone(),
@@ -78,7 +77,7 @@ impl Sample {
 
 /// Both ranges.
 #[derive(Default)]
-pub(super) struct History {
+pub(crate) struct History {
     seconds: Steps,
     minutes: Steps,
     /// While the sampler sleeps, its last sample stays true.
@@ -87,21 +86,21 @@ pub(super) struct History {
 
 impl History {
     /// Adds the sample of a second.
-    pub(super) fn record(&mut self, second: u64, sample: Sample, is_idle: bool) {
+    pub(crate) fn record(&mut self, second: u64, sample: Sample, is_idle: bool) {
         self.seconds.record(second, &sample, 1, 600);
         self.minutes.record(second, &sample, 60, 24 * 60);
         self.idle = is_idle.then_some(sample);
     }
 
     /// Fills the time for which the sampler has slept.
-    pub(super) fn wake(&mut self, second: u64) {
+    pub(crate) fn wake(&mut self, second: u64) {
         if let Some(sample) = self.idle.take() {
             self.record(second, sample, false);
         }
     }
 
     /// By how many bytes the topics have grown, and in how many seconds: since the start, or in the last day.
-    pub(super) fn growth(&self) -> Option<(f64, u64)> {
+    pub(crate) fn growth(&self) -> Option<(f64, u64)> {
         let (seconds, minutes) = (&self.seconds, &self.minutes);
         let (oldest, age) = if seconds.points.len() as u64 == seconds.end {
             (seconds.points.front()?, seconds.end - 1)
@@ -112,11 +111,11 @@ impl History {
         (age >= GROWTH_SECONDS_MIN).then_some((grown, age))
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         (self.seconds.points.capacity() + self.minutes.points.capacity()) * size_of::<Point>()
     }
 
-    pub(super) fn report(&mut self, span: Span, clock: &dyn Clock) -> Plots {
+    pub(crate) fn report(&mut self, span: Span, clock: &dyn Clock) -> Plots {
         self.wake(clock.monotonic().as_secs());
         let (steps, step_ms) = match span {
             Span::Short => (&self.seconds, 1000),
@@ -132,7 +131,7 @@ impl History {
 }
 
 /// The date at which the monotonic clock was zero, in milliseconds.
-pub(super) fn date_of_start(clock: &dyn Clock) -> i64 {
+pub(crate) fn date_of_start(clock: &dyn Clock) -> i64 {
     clock.wall().0 - clock.monotonic().as_millis() as i64
 }
 

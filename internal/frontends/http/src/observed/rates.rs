@@ -10,15 +10,15 @@ use ottla_records::TopicId;
 /// How many topics have series of their own.
 const SERIES_MAX: usize = 200;
 /// The label of everything without a series of its own.
-pub(super) const OTHER: &str = "other";
+pub(crate) const OTHER: &str = "other";
 /// A rate is the average over this many samples.
 const WINDOW: usize = 5;
 
 /// Bytes in, bytes out, and records in.
-pub(super) type Traffic = [u64; 3];
+pub(crate) type Traffic = [u64; 3];
 
 /// The counters of a topic.
-pub(super) fn traffic(topic: &Topic) -> Traffic {
+pub(crate) fn traffic(topic: &Topic) -> Traffic {
     topic.partitions.iter().map(|log| log.traffic()).fold([0; 3], |sum, log| {
         [sum[0] + log.bytes_in.get(), sum[1] + log.bytes_out.get(), sum[2] + log.records_in.get()]
     })
@@ -75,18 +75,18 @@ impl Rates {
     }
 
     /// The same for a connection.
-    pub(super) fn of_connection(&self, id: u64) -> (f64, f64) {
+    pub(crate) fn of_connection(&self, id: u64) -> (f64, f64) {
         let tables = self.0.borrow();
         tables.rates(tables.connections.get(&id))
     }
 
     /// The traffic of all topics, including the deleted ones.
-    pub(super) fn total(&self) -> Traffic {
+    pub(crate) fn total(&self) -> Traffic {
         self.0.borrow().total
     }
 
     /// The series by topic name.
-    pub(super) fn series(&self) -> Vec<(Arc<str>, Traffic)> {
+    pub(crate) fn series(&self) -> Vec<(Arc<str>, Traffic)> {
         let tables = self.0.borrow();
         tables
             .topics
@@ -97,7 +97,7 @@ impl Rates {
     }
 
     /// Takes the counters of all topics. If there are too many, those without traffic get no series.
-    pub(super) fn count(&self, counted: &[(TopicId, &Arc<str>, Traffic)]) {
+    pub(crate) fn count(&self, counted: &[(TopicId, &Arc<str>, Traffic)]) {
         let Tables { topics, other, total, .. } = &mut *self.0.borrow_mut();
         let wanted =
             || counted.iter().filter(|(.., traffic)| counted.len() <= SERIES_MAX || *traffic != [0; 3]);
@@ -119,7 +119,7 @@ impl Rates {
     }
 
     /// Takes a sample, this long after the previous one. Returns whether any rate is above zero.
-    pub(super) fn advance(&self, seconds: f64, open: &[Arc<Connection>]) -> bool {
+    pub(crate) fn advance(&self, seconds: f64, open: &[Arc<Connection>]) -> bool {
         let Tables { topics, connections, steps, .. } = &mut *self.0.borrow_mut();
         steps.copy_within(1.., 0);
         steps[WINDOW - 1] = seconds;

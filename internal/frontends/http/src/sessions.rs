@@ -14,19 +14,19 @@ const SESSIONS_MAX: usize = 500;
 const SESSIONS_OF_USER_MAX: usize = 20;
 const TOKEN_BYTES: usize = 32;
 
-pub(super) struct Session {
-    pub(super) user: String,
+pub(crate) struct Session {
+    pub(crate) user: String,
     /// The stored key of the password with which the user has signed in.
-    pub(super) key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
     /// Tells whether the user was removed or disconnected.
-    pub(super) listed: Listed,
+    pub(crate) listed: Listed,
     /// On the monotonic clock.
-    pub(super) started: Duration,
+    pub(crate) started: Duration,
 }
 
 impl Session {
     /// Whether it has neither expired nor been revoked.
-    pub(super) fn lasts(&self, now: Duration) -> bool {
+    pub(crate) fn lasts(&self, now: Duration) -> bool {
         now < self.started + LIFETIME && !self.listed.is_revoked()
     }
 }
@@ -37,7 +37,7 @@ pub(crate) struct Sessions(RefCell<HashMap<String, Rc<Session>>>);
 
 impl Sessions {
     /// Returns the token of the new session. At a limit, the oldest session ends.
-    pub(super) fn start(&self, new: Session) -> Result<String, Error> {
+    pub(crate) fn start(&self, new: Session) -> Result<String, Error> {
         let mut random = [0; TOKEN_BYTES];
         let filled = rustls::crypto::aws_lc_rs::default_provider().secure_random.fill(&mut random);
         filled.map_err(|_| Error::unavailable("the broker gets no random numbers"))?;
@@ -55,11 +55,11 @@ impl Sessions {
         Ok(token)
     }
 
-    pub(super) fn get(&self, token: &str) -> Option<Rc<Session>> {
+    pub(crate) fn get(&self, token: &str) -> Option<Rc<Session>> {
         self.0.borrow().get(token).cloned()
     }
 
-    pub(super) fn end(&self, token: &str) {
+    pub(crate) fn end(&self, token: &str) {
         self.0.borrow_mut().remove(token);
     }
 }

@@ -15,11 +15,17 @@ use tokio::{
     time::timeout,
 };
 
-use super::{PATIENCE, calls::Question, leaders, survey};
 use crate::{
-    api::{UNCOUNTED_BYTES, try_reserve},
+    cluster::{
+        PATIENCE,
+        calls::{Passed, Question},
+        leaders, survey,
+    },
+    endpoints::Endpoint,
+    memory::{UNCOUNTED_BYTES, try_reserve},
     reply::{Answer, Error, Reply, holding},
-    request::parse_json,
+    request::{Caller, Query, Request, parse_json},
+    service,
     services::Services,
     status,
 };
@@ -55,7 +61,7 @@ async fn answer(services: &Rc<Services>, body: &[u8]) -> Answer {
     status::check_cluster(services)?;
     match question {
         Question::Ping => Reply::of(&()),
-        Question::Survey => Reply::of(&survey::Share::of(services).await),
+        Question::Survey => Reply::of(&survey::Share::of(broker, &services.lag, &services.rates).await),
         Question::Partitions(lookups, detail) => Reply::of(&leaders::look(broker, &lookups, &detail).await?),
         Question::Request(passed) => passed.answer(services).await,
     }
@@ -83,4 +89,29 @@ fn refusal(error: &Error) -> Bytes {
 
 fn framed(status: StatusCode, body: &[u8]) -> Bytes {
     [&status.as_u16().to_be_bytes(), body].concat().into()
+}
+
+impl Passed {
+    async fn answer(self, services: &Rc<Services>) -> Answer {
+        if self.checks_permissions && !services.broker().security().checks_permissions() {
+            let me = services.broker().settings().node_id;
+            return Err(Error::forbidden(format!(
+                "broker {me} checks no permissions, so it takes no requests through a broker that does"
+            )));
+        }
+        let (endpoint, names) = Endpoint::find(&self.method, &self.path)?;
+        let request = Request {
+            services: services.clone(),
+            caller: Caller::new(self.user, false, self.peer),
+            command_flags: self.command_flags,
+            method: endpoint.method,
+            path: self.path,
+            scope: self.scope,
+            names,
+            query: Query::parse(&self.query),
+            content_type: String::new(),
+            body: self.body.into(),
+        };
+        service::run(endpoint, request).await
+    }
 }

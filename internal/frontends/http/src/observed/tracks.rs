@@ -8,7 +8,7 @@ use std::{collections::HashMap, ops::RangeInclusive, time::Duration};
 use ottla_lean::LeanSort;
 
 /// The length of a short step.
-pub(super) const STEP_SECONDS: u64 = 5;
+pub(crate) const STEP_SECONDS: u64 = 5;
 /// How many short steps a track keeps. A long step is as long as all of them together.
 const SHORT_STEPS: u64 = 120;
 const LONG_STEPS: u64 = 144;
@@ -19,7 +19,7 @@ const ENTRY_BYTES: usize = 64;
 
 /// How much something needs a track.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Need {
+pub(crate) enum Need {
     Idle,
     /// A topic with traffic, or a group with members.
     Active,
@@ -29,7 +29,7 @@ pub(super) enum Need {
 
 /// The meaning of the values in a track.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Measure {
+pub(crate) enum Measure {
     /// The growth of a counter per second. A long step has the average.
     Rate,
     /// A long step has the greatest value.
@@ -37,24 +37,24 @@ pub(super) enum Measure {
 }
 
 /// The counters and levels of one track at one moment.
-pub(super) struct Reading<const N: usize> {
-    pub(super) key: u64,
-    pub(super) need: Need,
+pub(crate) struct Reading<const N: usize> {
+    pub(crate) key: u64,
+    pub(crate) need: Need,
     /// Counters can be compared only while this number stays the same. With 0, they have started from zero.
-    pub(super) basis: u32,
-    pub(super) values: [u64; N],
+    pub(crate) basis: u32,
+    pub(crate) values: [u64; N],
 }
 
 /// The last ten minutes in short steps, or the last day in long ones.
 #[derive(Clone, Copy)]
-pub(super) enum Span {
+pub(crate) enum Span {
     Short,
     Long,
 }
 
 impl Span {
     /// How many short steps make one of its steps.
-    pub(super) fn stride(self) -> u64 {
+    pub(crate) fn stride(self) -> u64 {
         match self {
             Self::Short => 1,
             Self::Long => SHORT_STEPS,
@@ -62,7 +62,7 @@ impl Span {
     }
 
     /// The numbers of its steps up to the short step `end`. The last long step is unfinished.
-    pub(super) fn steps(self, end: u64) -> RangeInclusive<u64> {
+    pub(crate) fn steps(self, end: u64) -> RangeInclusive<u64> {
         match self {
             Self::Short => end.saturating_sub(SHORT_STEPS - 1).max(1)..=end,
             Self::Long => (end / SHORT_STEPS).saturating_sub(LONG_STEPS - 1)..=end / SHORT_STEPS,
@@ -70,7 +70,7 @@ impl Span {
     }
 }
 
-pub(super) struct Tracks<const N: usize> {
+pub(crate) struct Tracks<const N: usize> {
     measures: [Measure; N],
     tracks: HashMap<u64, Box<Track<N>>>,
     /// The time of the last readings.
@@ -94,28 +94,28 @@ struct Track<const N: usize> {
 }
 
 impl<const N: usize> Tracks<N> {
-    pub(super) const TRACK_BYTES: usize = size_of::<Track<N>>() + ENTRY_BYTES;
+    pub(crate) const TRACK_BYTES: usize = size_of::<Track<N>>() + ENTRY_BYTES;
 
-    pub(super) fn new(measures: [Measure; N]) -> Self {
+    pub(crate) fn new(measures: [Measure; N]) -> Self {
         Self { measures, tracks: HashMap::new(), last: Duration::ZERO, is_crowded: false }
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.tracks.len() * Self::TRACK_BYTES
     }
 
     /// The number of the last short step.
-    pub(super) fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         step_at(self.last)
     }
 
     /// Whether this key may have had a reading that no track has kept.
-    pub(super) fn lacks(&self, key: u64) -> bool {
+    pub(crate) fn lacks(&self, key: u64) -> bool {
         self.is_crowded && !self.tracks.contains_key(&key)
     }
 
     /// A value in a step. It is `None` before the first reading, and NaN if it is unknown.
-    pub(super) fn value(&self, key: u64, at: usize, span: Span, step: u64) -> Option<f32> {
+    pub(crate) fn value(&self, key: u64, at: usize, span: Span, step: u64) -> Option<f32> {
         let Some(track) = self.tracks.get(&key) else { return self.is_crowded.then_some(f32::NAN) };
         if step * span.stride() > self.end() + LATE_STEPS {
             return Some(f32::NAN);
@@ -133,7 +133,7 @@ impl<const N: usize> Tracks<N> {
     }
 
     /// Takes the readings of everything that exists, if a step has ended. The table keeps at most `most` tracks.
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         now: Duration,
         most: usize,
@@ -174,7 +174,7 @@ impl<const N: usize> Tracks<N> {
     }
 
     /// Fills the steps in which nothing has happened.
-    pub(super) fn rest(&mut self, now: Duration) {
+    pub(crate) fn rest(&mut self, now: Duration) {
         let steps = self.steps_until(now);
         if steps.is_empty() {
             return;

@@ -1,30 +1,26 @@
 //! The records of the journal. `docs/internals/formats/mqtt-state.md` describes them.
 
 mod routes;
-mod session;
-mod values;
+pub(crate) mod values;
 
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
 use ottla_lean::SortedMap;
-use ottla_mqtt_protocol::names;
 use ottla_records::{LogId, Offset, TimestampMs};
 
 pub(crate) use self::routes::{decode_routes, encode_routes};
-pub(crate) use self::session::{decode_session, decode_subscriptions, encode_session, encode_subscriptions};
 use self::values::{
     backlog, list, location, offset_after, put_backlog, put_bytes, put_list, put_location, put_varint, qos,
     text, varint,
 };
 use crate::{
     backlog::Backlog,
-    memory::Memory,
     record::{Location, Message},
 };
 
 /// The first byte of each value, except that of a retained message.
-const VERSION: u8 = 2;
+pub(crate) const VERSION: u8 = 2;
 const RETAINED_VERSION: u8 = 1;
 /// The starts of the keys.
 pub(crate) const SESSION: &str = "session:";
@@ -42,25 +38,6 @@ pub(crate) struct Followed {
     pub(crate) next: Location,
     /// See [`Position::checked_from`](crate::hub::Position::checked_from).
     pub(crate) checked_from: Offset,
-}
-
-/// Whether this version knows the key, and can decode the value.
-pub(crate) fn is_valid(key: &str, value: &[u8]) -> bool {
-    if let Some(topic) = key.strip_prefix(RETAINED) {
-        retained_head(value).is_some() && names::is_text(topic) && names::is_name(topic)
-    } else if let Some(key) = key.strip_prefix(SESSION) {
-        decode_session(key, value, &Memory::new(0)).is_some()
-    } else if split_subscriptions_key(key).is_some() {
-        decode_subscriptions(value).is_some()
-    } else if hash_of_key(key).is_some() {
-        decode_matches(value).is_some()
-    } else if key == ROUTES {
-        decode_routes(value).is_some()
-    } else if key == IMPORTED {
-        decode_imported(value).is_some()
-    } else {
-        key == CHECKPOINT && decode_checkpoint(value).is_some()
-    }
 }
 
 pub(crate) fn subscriptions_key(session: &str, part: u32) -> String {
@@ -163,7 +140,7 @@ pub(crate) fn decode_imported(value: &[u8]) -> Option<SortedMap<LogId, LogId>> {
 }
 
 /// The version of a value that has more than one, and the rest.
-fn version(value: &[u8]) -> Option<(u8, &[u8])> {
+pub(crate) fn version(value: &[u8]) -> Option<(u8, &[u8])> {
     value
         .split_first()
         .map(|(version, rest)| (*version, rest))
@@ -175,7 +152,12 @@ mod tests {
     use ottla_mqtt_protocol::QoS;
 
     use super::*;
-    use crate::hub::{SavedSession, Stage};
+    use crate::{
+        hub::{SavedSession, Stage},
+        journal::load::is_valid,
+        memory::Memory,
+        session_format::{decode_session, decode_subscriptions, encode_session, encode_subscriptions},
+    };
 
     /// Values of version 1. Every later version must read them.
     const SESSION_V1: &str = "01 00000000000000aa 0000003c  00000001 00000000000003e8  00000001 00000001 77 0101 00000000 00000002 6279

@@ -8,7 +8,7 @@ use ottla_storage::{Log, LogBounds};
 use crate::reply::Error;
 
 /// One partition, or else all of them.
-pub(super) fn select(topic: &Topic, partition: Option<usize>) -> Result<Range<usize>, Error> {
+pub(crate) fn select(topic: &Topic, partition: Option<usize>) -> Result<Range<usize>, Error> {
     match partition {
         None => Ok(0..topic.partitions.len()),
         Some(index) if index < topic.partitions.len() => Ok(index..index + 1),
@@ -17,7 +17,7 @@ pub(super) fn select(topic: &Topic, partition: Option<usize>) -> Result<Range<us
 }
 
 /// The bounds of a partition that exists, if this broker leads or follows it.
-pub(super) fn readable_bounds(topic: &Topic, partition: usize) -> Option<LogBounds> {
+pub(crate) fn readable_bounds(topic: &Topic, partition: usize) -> Option<LogBounds> {
     known_bounds(&topic.partitions[partition])
 }
 
@@ -27,7 +27,7 @@ pub(crate) fn led_bounds(broker: &Broker, log: &Arc<dyn Log>) -> Option<LogBound
 }
 
 /// The partitions that this broker leads.
-pub(super) fn led(broker: &Broker, topic: &Topic) -> Vec<usize> {
+pub(crate) fn led(broker: &Broker, topic: &Topic) -> Vec<usize> {
     (0..topic.partitions.len()).filter(|it| led_bounds(broker, &topic.partitions[*it]).is_some()).collect()
 }
 

@@ -14,7 +14,7 @@ use tokio::{
 };
 
 use crate::{
-    api::{MEMORY_PAUSE, UNCOUNTED_BYTES, short_of_memory, try_reserve},
+    memory::{MEMORY_PAUSE, UNCOUNTED_BYTES, short_of_memory, try_reserve},
     reply::{Error, holding},
 };
 

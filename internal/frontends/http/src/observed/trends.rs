@@ -27,13 +27,13 @@ const WATCH_TIME: Duration = Duration::from_secs(120);
 const WATCHED_SHARE: usize = 4;
 
 /// The topic or the group of a request. With both, the subject is the group in that topic.
-pub(super) struct Subject<'a> {
-    pub(super) topic: Option<&'a Topic>,
-    pub(super) group: Option<&'a str>,
-    pub(super) visible: Visible<'a>,
+pub(crate) struct Subject<'a> {
+    pub(crate) topic: Option<&'a Topic>,
+    pub(crate) group: Option<&'a str>,
+    pub(crate) visible: Visible<'a>,
 }
 
-pub(super) struct Trends {
+pub(crate) struct Trends {
     /// Bytes in, bytes out and records in. A topic that never had traffic needs no track.
     topics: Tracks<3>,
     /// The committed offsets, and the lag.
@@ -58,12 +58,12 @@ impl Default for Trends {
 }
 
 impl Trends {
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.topics.bytes() + self.pairs.bytes()
     }
 
     /// Takes a sample.
-    pub(super) fn record(
+    pub(crate) fn record(
         &mut self,
         now: Duration,
         plan: &MemoryPlan,
@@ -100,12 +100,12 @@ impl Trends {
     }
 
     /// Fills the time for which the sampler has slept.
-    pub(super) fn wake(&mut self, now: Duration) {
+    pub(crate) fn wake(&mut self, now: Duration) {
         self.topics.rest(now);
         self.pairs.rest(now);
     }
 
-    pub(super) fn report(
+    pub(crate) fn report(
         &mut self,
         subject: &Subject<'_>,
         span: Span,

@@ -2,62 +2,41 @@
 //!
 //! The newest steps of all brokers count as simultaneous, so their clocks need not agree.
 
-use std::{rc::Weak, sync::Arc};
-
 use ottla_lean::SortedMap;
-use ottla_storage::ClusterView;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
-
-use crate::services::Services;
 
 /// The series that show the greatest value in a step.
-pub(super) const LEVELS: [&str; 5] = ["lag", "connections", "resident", "memory_used", "stored_bytes"];
+pub(crate) const LEVELS: [&str; 5] = ["lag", "connections", "resident", "memory_used", "stored_bytes"];
 /// The series of the time for a produce request.
-pub(super) const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
+pub(crate) const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produce_p99_ms", 0.99)];
 /// About the most points of a series that all brokers send together. A larger cluster gets longer steps.
 const POINTS_MAX: usize = 7200;
 
 #[derive(Deserialize, Serialize)]
-pub(super) struct Plots {
-    pub(super) step_ms: i64,
+pub(crate) struct Plots {
+    pub(crate) step_ms: i64,
     /// The end of each step.
-    pub(super) time: Vec<i64>,
-    pub(super) series: SortedMap<String, Vec<Option<f64>>>,
+    pub(crate) time: Vec<i64>,
+    pub(crate) series: SortedMap<String, Vec<Option<f64>>>,
     /// Only for a topic or a group: whether values were lost. If not, `None` in a series means that there was nothing to measure.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) incomplete: Option<bool>,
+    pub(crate) incomplete: Option<bool>,
     /// Whether the current lag leaves something out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) lag_incomplete: bool,
+    pub(crate) lag_incomplete: bool,
     /// When a broker last left the cluster, with its history.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) broker_left: Option<i64>,
+    pub(crate) broker_left: Option<i64>,
 }
 
 /// A value as a report has it. NaN means unknown.
-pub(super) fn rounded(value: f64) -> Option<f64> {
+pub(crate) fn rounded(value: f64) -> Option<f64> {
     (!value.is_nan()).then(|| (value * 1e3).round() / 1e3)
-}
-
-/// Notes when brokers leave, until the services are dropped.
-pub(crate) async fn note_departures(services: Weak<Services>, mut views: watch::Receiver<Arc<ClusterView>>) {
-    let mut before = views.borrow().clone();
-    while views.changed().await.is_ok() {
-        let (Some(services), view) = (services.upgrade(), views.borrow().clone()) else { return };
-        if view.is_outdated {
-            continue;
-        }
-        if before.nodes.iter().any(|node| view.node(node.id).is_none()) {
-            services.observed.broker_left.set(Some(services.broker().clock().wall().0));
-        }
-        before = view;
-    }
 }
 
 impl Plots {
     /// Joins steps, if this many brokers would send too much for a range of this length.
-    pub(super) fn coarsen(&mut self, brokers: usize, range_ms: i64) {
+    pub(crate) fn coarsen(&mut self, brokers: usize, range_ms: i64) {
         let stride = brokers
             .saturating_mul((range_ms / self.step_ms) as usize)
             .div_ceil(POINTS_MAX)
@@ -79,7 +58,7 @@ impl Plots {
     }
 
     /// Adds the histories of other brokers. Without `is_whole`, one is missing, and so no sum is known.
-    pub(super) fn sum(&self, others: &[&Self], is_whole: bool) -> Self {
+    pub(crate) fn sum(&self, others: &[&Self], is_whole: bool) -> Self {
         let all = || others.iter().copied().chain([self]);
         let time = all().max_by_key(|it| it.time.len()).unwrap_or(self).time.clone();
         let value = |name: &str, back: usize| {
