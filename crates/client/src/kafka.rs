@@ -10,10 +10,8 @@ use ottla_lean::{Erased, boxed};
 use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
-    admin::Admin,
     budget::Budget,
     config::{ClientConfig, Config, ConsumerConfig, Dialer, ProducerConfig, Sasl, Tls},
-    consumer::ConsumerBuilder,
     drivers::Drivers,
     error::{Error, ErrorKind},
     jitter::Jitter,
@@ -27,7 +25,6 @@ use crate::{
         pool::{Peer, Pool, Purpose},
         versions::Wanted,
     },
-    producer::ProducerBuilder,
     runtime::Runtime,
 };
 
@@ -110,24 +107,17 @@ impl Kafka {
         self.cluster(&[], self.deadline()).await.map(drop)
     }
 
-    /// Administration: topics, groups, settings, users and permissions.
-    pub fn admin(&self) -> Admin {
-        Admin::new(self.clone())
-    }
-
-    /// A builder for a producer. It starts with this client's defaults for producers.
-    pub fn producer(&self) -> ProducerBuilder {
-        ProducerBuilder::new(self.clone(), self.shared.producer.clone())
-    }
-
     /// Counters and current state of this client and of all its producers and consumers.
     pub fn metrics(&self) -> Metrics {
         self.shared.counters.snapshot(self.shared.budget.fetched() as u64)
     }
 
-    /// A builder for a consumer. It starts with this client's defaults for consumers.
-    pub fn consumer(&self) -> ConsumerBuilder {
-        ConsumerBuilder::new(self.clone(), self.shared.consumer.clone())
+    pub(crate) fn producer_defaults(&self) -> ProducerConfig {
+        self.shared.producer.clone()
+    }
+
+    pub(crate) fn consumer_defaults(&self) -> ConsumerConfig {
+        self.shared.consumer.clone()
     }
 
     /// The running parts. The first call starts them.

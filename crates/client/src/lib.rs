@@ -51,7 +51,7 @@
 //! and `AsyncWrite` of `tokio` 1. If you use them, you need compatible versions of these crates.
 //!
 //! Internal modules: `net` (connections), `metadata` (the known state of the cluster), `runtime` (where the
-//! client's tasks run).
+//! client's tasks run), `partitioner` (the choice of partitions), `forward` (from a fetched record to one to send).
 
 #![deny(missing_docs)]
 
@@ -64,6 +64,7 @@ pub mod consumer;
 mod coordinator;
 mod drivers;
 pub mod error;
+mod forward;
 pub mod guide;
 mod jitter;
 pub mod kafka;
@@ -71,18 +72,19 @@ mod logging;
 mod metadata;
 pub mod metrics;
 mod net;
+mod partitioner;
 pub mod producer;
 mod runtime;
 
 pub use admin::Admin;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use config::security::tls_extension;
 pub use consumer::{Consumer, GroupConsumer, ShareConsumer};
 pub use kafka::{Kafka, KafkaBuilder};
 pub use metrics::Metrics;
 #[doc(hidden)]
 pub use net::link;
-#[cfg(feature = "tls")]
-#[doc(hidden)]
-pub use net::tls::extension as tls_extension;
 pub use producer::{Producer, Record, TransactionalProducer};
 pub use runtime::block_on;
 

@@ -15,7 +15,6 @@ use thiserror::Error;
 
 use crate::crc;
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use crate::walk::Records;
 
 /// The position of the base offset (8 bytes). The CRC does not cover this field, nor the next two.
 pub const BASE_OFFSET_AT: usize = 0;
@@ -388,19 +387,6 @@ impl RecordBatch {
     /// [`BatchError::Crc`] if they do not match the CRC.
     pub fn check_crc(&self) -> Result<(), BatchError> {
         check_crc(&self.header, &self.bytes)
-    }
-
-    /// The records of an uncompressed batch, in the order of their offsets.
-    ///
-    /// # Errors
-    ///
-    /// [`BatchError::Compressed`] if they must be decompressed first, and [`BatchError::RecordCount`] if the
-    /// number of records in the header is negative.
-    pub fn records(&self) -> Result<Records<'_>, BatchError> {
-        match self.header.compression()? {
-            Compression::None => Records::new(&self.header, self.payload()),
-            compression => Err(BatchError::Compressed { compression }),
-        }
     }
 }
 

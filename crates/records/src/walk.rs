@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 
-use crate::batch::{BatchError, BatchHeader, RecordBatch, RecordFault, TimestampType};
+use crate::batch::{BatchError, BatchHeader, Compression, RecordBatch, RecordFault, TimestampType};
 use crate::ids::{Offset, TimestampMs};
 use crate::varint;
 
@@ -308,4 +308,19 @@ fn read_nullable<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordFau
     let (field, rest) = bytes.split_at_checked(length as usize).ok_or(RecordFault::Layout)?;
     *bytes = rest;
     Ok(Some(field))
+}
+
+impl RecordBatch {
+    /// The records of an uncompressed batch, in the order of their offsets.
+    ///
+    /// # Errors
+    ///
+    /// [`BatchError::Compressed`] if they must be decompressed first, and [`BatchError::RecordCount`] if the
+    /// number of records in the header is negative.
+    pub fn records(&self) -> Result<Records<'_>, BatchError> {
+        match self.header().compression()? {
+            Compression::None => Records::new(self.header(), self.payload()),
+            compression => Err(BatchError::Compressed { compression }),
+        }
+    }
 }

@@ -24,9 +24,10 @@ use tokio::sync::{Mutex, watch};
 use crate::{
     connection::Connection,
     cutter::Cutter,
-    faults::{Action, Filter, Hook},
+    faults::{Action, Filter},
     fetch_sessions::FetchSessions,
     groups::Timing,
+    hook::Hook,
     partition_log::PartitionLog,
     port::TcpPort,
     runtime_thread::RuntimeThread,

@@ -1,4 +1,4 @@
-//! Faults on command: [`Filter`] selects requests, [`Action`] says what happens to them, and [`Hook`] counts
+//! Faults on command: [`Filter`] selects requests, [`Action`] says what happens to them, and [`Hook`](crate::Hook) counts
 //! them.
 
 use std::{
@@ -11,8 +11,6 @@ use std::{
 
 use ottla_protocol::{ApiKey, ErrorCode};
 use tokio::sync::watch;
-
-use crate::state::SharedCluster;
 
 /// Selects requests. Each condition is optional.
 ///
@@ -65,7 +63,7 @@ impl Filter {
         Self { partition: Some(partition), ..self }
     }
 
-    /// Only the next `times` matching requests. By default, all until [`Hook::remove`].
+    /// Only the next `times` matching requests. By default, all until [`Hook::remove`](crate::Hook::remove).
     #[must_use]
     pub fn times(self, times: u64) -> Self {
         Self { times: Some(times), ..self }
@@ -118,7 +116,7 @@ pub enum Action {
     Ignore,
     /// Processes the request, and responds after this time.
     Delay(Duration),
-    /// Processes the request, and responds when [`Hook::release`] or [`Hook::remove`] is called.
+    /// Processes the request, and responds when [`Hook::release`](crate::Hook::release) or [`Hook::remove`](crate::Hook::remove) is called.
     Hold,
 }
 
@@ -145,10 +143,10 @@ struct Entry {
 }
 
 #[derive(Debug)]
-struct Progress {
-    hits: AtomicU64,
+pub(crate) struct Progress {
+    pub(crate) hits: AtomicU64,
     /// How often held responses were released.
-    released: watch::Sender<u64>,
+    pub(crate) released: watch::Sender<u64>,
 }
 
 /// The fault that applies to a request.
@@ -160,7 +158,7 @@ pub(crate) struct Hit {
 }
 
 impl Hooks {
-    fn add(&mut self, filter: Filter, action: Action) -> (u64, Arc<Progress>) {
+    pub(crate) fn add(&mut self, filter: Filter, action: Action) -> (u64, Arc<Progress>) {
         self.next_id += 1;
         let progress = Arc::new(Progress { hits: AtomicU64::new(0), released: watch::Sender::new(0) });
         self.hooks.push(Entry { id: self.next_id, filter, action, progress: progress.clone() });
@@ -181,6 +179,10 @@ impl Hooks {
         let released = entry.progress.released.subscribe();
         Some(Hit { filter: entry.filter.clone(), action: entry.action.clone(), released })
     }
+
+    pub(crate) fn remove(&mut self, id: u64) {
+        self.hooks.retain(|entry| entry.id != id);
+    }
 }
 
 impl Hit {
@@ -188,48 +190,6 @@ impl Hit {
     pub(crate) async fn released(mut self) {
         // An error means that the fault was removed.
         let _ = self.released.changed().await;
-    }
-}
-
-/// A handle to a fault. Dropping it does not remove the fault.
-#[derive(Debug)]
-pub struct Hook {
-    shared: Arc<SharedCluster>,
-    id: u64,
-    progress: Arc<Progress>,
-}
-
-impl Hook {
-    pub(crate) fn new(shared: &Arc<SharedCluster>, filter: Filter, action: Action) -> Self {
-        let (id, progress) = shared.state.lock().hooks.add(filter, action);
-        Self { shared: shared.clone(), id, progress }
-    }
-
-    /// The number of requests that the fault has applied to.
-    pub fn hits(&self) -> u64 {
-        self.progress.hits.load(Ordering::Relaxed)
-    }
-
-    /// Waits until the fault has applied to `hits` requests. They count on arrival. When this returns, they
-    /// have also been processed, unless the action prevents that.
-    ///
-    /// # Panics
-    /// After 30 s.
-    #[track_caller]
-    pub fn wait_for_hits(&self, hits: u64) {
-        let met = self.shared.wait_until(|_| self.hits() >= hits);
-        assert!(met, "only {} of {hits} requests arrived", self.hits());
-    }
-
-    /// Releases all responses that are currently held. Later ones are held again.
-    pub fn release(&self) {
-        self.progress.released.send_modify(|times| *times += 1);
-    }
-
-    /// Removes the fault, and releases the responses that it holds.
-    pub fn remove(self) {
-        self.shared.state.lock().hooks.hooks.retain(|entry| entry.id != self.id);
-        self.release();
     }
 }
 

@@ -115,7 +115,8 @@
 //! * Only mistakes in the test cause panics, and they happen in the test's thread.
 
 // Modules:
-// - `cluster` is the test's handle. A request goes from `connection` through `faults` to `handlers`.
+// - `cluster`, `group_control` and `hook` are the test's handles.
+// - A request goes from `connection` through `faults` to `handlers`.
 // - `state` holds each `partition_log`, the `groups` and the `transactions`.
 // - `proxy` is the faulty proxy.
 
@@ -126,11 +127,14 @@ mod connection;
 mod cutter;
 mod faults;
 mod fetch_sessions;
+mod group_control;
 mod groups;
 mod handlers;
+mod hook;
 mod partition_log;
 mod port;
 mod proxy;
+mod refusal;
 mod runtime_thread;
 mod settings;
 mod state;
@@ -143,8 +147,9 @@ pub use ottla_records::{NewHeader, NewRecord, RecordBatch};
 
 pub use crate::{
     cluster::{Broker, Builder, Cluster, Record},
-    faults::{Action, Filter, Hook},
+    faults::{Action, Filter},
     groups::GroupMember,
+    hook::Hook,
     proxy::{Direction, Proxy, ProxyCounts},
     state::Counts,
     versions::KafkaVersion,

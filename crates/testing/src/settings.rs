@@ -8,7 +8,7 @@
 use ottla_lean::SortedMap;
 use ottla_protocol::ErrorCode;
 
-use crate::state::Refusal;
+use crate::refusal::Refusal;
 
 pub(crate) const CLEANUP_POLICY: &str = "cleanup.policy";
 pub(crate) const MAX_MESSAGE_BYTES: &str = "max.message.bytes";

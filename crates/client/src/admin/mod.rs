@@ -183,3 +183,10 @@ fn known<T: Default + Ord>(number: T) -> Option<T> {
 fn unanswered(what: &str) -> Error {
     Error::new(ErrorKind::DataCorruption, format!("the broker's response does not mention {what}"))
 }
+
+impl Kafka {
+    /// Administration: topics, groups, settings, users and permissions.
+    pub fn admin(&self) -> Admin {
+        Admin::new(self.clone())
+    }
+}

@@ -7,7 +7,7 @@ use super::{
     field::Word,
     table::{self, Section, Setting},
 };
-use crate::{error::Error, producer::partitioner::Partitioning};
+use crate::{error::Error, partitioner::Partitioning};
 
 /// Which acknowledgement a record waits for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -173,7 +173,7 @@ impl Word for Compression {
 
 impl Word for Partitioning {
     const WORDS: &'static [(&'static str, Self)] = {
-        use crate::producer::partitioner::{KeyHash::*, Keyless::*};
+        use crate::partitioner::{KeyHash::*, Keyless::*};
         &[
             ("murmur2_random", Self::ByKey { hash: Murmur2, keyless: Sticky }),
             ("murmur2", Self::ByKey { hash: Murmur2, keyless: AsEmptyKey }),

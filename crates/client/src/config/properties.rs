@@ -166,7 +166,7 @@ mod tests {
 
     use super::super::{Acks, Compression, OffsetReset};
     use super::*;
-    use crate::{error::ErrorKind, producer::partitioner::Partitioning};
+    use crate::{error::ErrorKind, partitioner::Partitioning};
 
     fn read(properties: &[(&str, &str)]) -> Config {
         Config::from_properties(properties.iter().copied()).unwrap()

@@ -291,7 +291,7 @@ pub(super) static PRODUCER: &[Setting<ProducerConfig>] = &[
             // Java's values are class names with their package.
             read: |it, text| it.partitioner.read(text.rsplit('.').next().unwrap_or(text)),
             show: |it| it.partitioner.word(),
-            words: crate::producer::partitioner::Partitioning::words,
+            words: crate::partitioner::Partitioning::words,
         },
         what: "Chooses the [partition](crate::producer::partitioner) of records that do not name one.",
         why: "Same as Java. Most existing records with keys were placed by this partitioner.",

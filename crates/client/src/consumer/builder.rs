@@ -95,3 +95,10 @@ impl ConsumerBuilder {
         Consumer::new(self.kafka, Arc::new(self.config))
     }
 }
+
+impl Kafka {
+    /// A builder for a consumer. It starts with this client's defaults for consumers.
+    pub fn consumer(&self) -> ConsumerBuilder {
+        ConsumerBuilder::new(self.clone(), self.consumer_defaults())
+    }
+}

@@ -43,7 +43,6 @@
 //! | `share` | membership in a share group |
 //! | `progress` | acknowledgements, and the offset to commit |
 //! | `record` | records, which refer to the memory of the response |
-//! | `forward` | turning them into records to send |
 //! | `chunk` | the fetched data of one partition, and opening its batches |
 //! | `aborted` | finding the batches of aborted transactions |
 //! | `driver` | the background work: sending requests |
@@ -60,7 +59,6 @@ mod chunk;
 mod driver;
 mod event;
 mod fetch;
-mod forward;
 mod group;
 mod leaders;
 mod offsets;

@@ -151,6 +151,11 @@ impl Record {
         let mark = owned.start();
         Self { batch: Arc::new(owned), mark, offset, timestamp, key: key.map(moved), value: value.map(moved) }
     }
+
+    /// The payload of its batch. The bytes stay in the memory budget.
+    pub(crate) fn charged_payload(&self) -> Bytes {
+        Bytes::from_owner(ChargedPayload(self.batch.clone()))
+    }
 }
 
 impl fmt::Debug for Record {
@@ -394,5 +399,14 @@ impl<'a> RecordRef<'a> {
 impl fmt::Debug for RecordRef<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.to_record().fmt(f)
+    }
+}
+
+/// The payload of a batch, together with its share of the memory budget.
+struct ChargedPayload(Arc<Batch>);
+
+impl AsRef<[u8]> for ChargedPayload {
+    fn as_ref(&self) -> &[u8] {
+        &self.0.payload
     }
 }

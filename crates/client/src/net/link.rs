@@ -5,11 +5,11 @@ use std::sync::Arc;
 use ottla_lean::boxed;
 use tokio::time::{Instant, timeout};
 
-pub use super::stream::Transport;
 use super::{
     connection::ConnectionSettings, connector::Connector, handshake::shake_hands, sasl::session::Session,
     versions::Versions, wire::Wire,
 };
+pub use crate::config::security::dialer::Transport;
 use crate::{
     config::Config,
     error::{Error, ErrorKind},

@@ -1,14 +1,8 @@
 //! The byte stream of a connection.
 
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpStream,
-};
+use tokio::net::TcpStream;
 
-/// Any stream in both directions.
-pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}
+use crate::config::security::dialer::Transport;
 
 /// The byte stream of a connection.
 pub(crate) enum Stream {

@@ -267,3 +267,10 @@ fn log_failures() -> OnFailure {
         });
     })
 }
+
+impl Kafka {
+    /// A builder for a producer. It starts with this client's defaults for producers.
+    pub fn producer(&self) -> ProducerBuilder {
+        ProducerBuilder::new(self.clone(), self.producer_defaults())
+    }
+}

@@ -62,7 +62,7 @@ impl ClassicGroup {
         self.members.is_empty()
     }
 
-    pub(super) fn members(&self) -> impl Iterator<Item = GroupMember> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = GroupMember> {
         self.members.iter().map(|(id, member)| GroupMember {
             id: id.to_string(),
             client_id: member.client_id.to_string(),

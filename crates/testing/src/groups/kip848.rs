@@ -60,7 +60,7 @@ impl ConsumerGroup {
         self.members.is_empty()
     }
 
-    pub(super) fn members(&self) -> impl Iterator<Item = GroupMember> {
+    pub(crate) fn members(&self) -> impl Iterator<Item = GroupMember> {
         self.members.iter().map(|(id, member)| GroupMember {
             id: id.to_string(),
             client_id: member.client_id.to_string(),
@@ -129,7 +129,7 @@ impl ConsumerGroup {
         require(self.member(id)?.epoch == epoch, ErrorCode::STALE_MEMBER_EPOCH)
     }
 
-    pub(super) fn remove(&mut self, id: &str) -> bool {
+    pub(crate) fn remove(&mut self, id: &str) -> bool {
         self.members.remove(id).is_some()
     }
 

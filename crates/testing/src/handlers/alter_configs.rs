@@ -11,8 +11,9 @@ use super::{
 };
 use crate::{
     faults::Asked,
+    refusal::Refusal,
     settings::{Change, Given, Table},
-    state::{ClusterState, Refusal},
+    state::ClusterState,
 };
 
 pub(super) fn asked(request: &AlterConfigsRequest, _: &ClusterState) -> Vec<Asked> {

@@ -11,10 +11,7 @@ use ottla_protocol::{
 };
 
 use super::{Call, Done, create_topics::check_controller};
-use crate::{
-    faults::Asked,
-    state::{ClusterState, Refusal},
-};
+use crate::{faults::Asked, refusal::Refusal, state::ClusterState};
 
 pub(super) fn asked(request: &CreatePartitionsRequest, _: &ClusterState) -> Vec<Asked> {
     request.topics.iter().map(|topic| Asked { topic: topic.name.to_string(), partition: None }).collect()

@@ -16,8 +16,9 @@ use ottla_protocol::{
 use super::{Call, Done};
 use crate::{
     faults::Asked,
+    refusal::Refusal,
     settings,
-    state::{ClusterState, NewTopic, Refusal, Topic},
+    state::{ClusterState, NewTopic, Topic},
     versions::KafkaVersion,
 };
 

@@ -9,10 +9,7 @@ use ottla_protocol::{
 };
 
 use super::{Call, Done, create_topics::check_controller};
-use crate::{
-    faults::Asked,
-    state::{ClusterState, Refusal},
-};
+use crate::{faults::Asked, refusal::Refusal, state::ClusterState};
 
 pub(super) fn asked(request: &DeleteTopicsRequest, state: &ClusterState) -> Vec<Asked> {
     let meant = all(request).filter_map(|topic| name(state, &topic));

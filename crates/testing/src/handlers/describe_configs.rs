@@ -16,8 +16,9 @@ use super::{
 };
 use crate::{
     faults::Asked,
+    refusal::Refusal,
     settings::{self, Kind, Setting, Source},
-    state::{ClusterState, Refusal},
+    state::ClusterState,
 };
 
 pub(super) fn asked(request: &DescribeConfigsRequest, _: &ClusterState) -> Vec<Asked> {

@@ -15,8 +15,9 @@ use super::{
 };
 use crate::{
     faults::Asked,
+    refusal::Refusal,
     settings::{Change, Given, Table},
-    state::{ClusterState, Refusal},
+    state::ClusterState,
 };
 
 /// Kafka's numbers for the types of changes.

@@ -33,7 +33,8 @@ use ottla_protocol::{
 
 use crate::{
     faults::{Action, Asked, Filter, Hit},
-    state::{ClusterState, Refusal, SharedCluster},
+    refusal::Refusal,
+    state::{ClusterState, SharedCluster},
 };
 
 /// What to send on a connection after a request.

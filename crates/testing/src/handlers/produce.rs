@@ -18,8 +18,9 @@ use super::{Call, Done};
 use crate::{
     faults::Asked,
     partition_log::AppendError,
+    refusal::Refusal,
     settings,
-    state::{ClusterState, Refusal, append_time, produce_limits},
+    state::{ClusterState, append_time, produce_limits},
 };
 
 /// The first version that identifies topics by id.

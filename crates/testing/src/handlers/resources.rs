@@ -7,8 +7,9 @@ use ottla_protocol::{ErrorCode, Str};
 use super::Call;
 use crate::{
     faults::Asked,
+    refusal::Refusal,
     settings::{BROKER, Given, Kind, TOPIC, Table},
-    state::{ClusterState, Refusal},
+    state::ClusterState,
 };
 
 const OF_TOPIC: i8 = 2;

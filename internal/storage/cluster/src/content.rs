@@ -7,16 +7,22 @@
 //!
 //! Only the database lists the segments. Pending batches have their offsets, but are not acknowledged yet.
 
-use std::collections::VecDeque;
+use std::{
+    collections::VecDeque,
+    sync::atomic::{AtomicBool, AtomicU64},
+};
 
-use ottla_records::{LeaderEpoch, Offset};
-use ottla_storage::{Aborted, EpochEnd, LogBounds, OpenTransactions, clock_numbers::is_from_clock};
+use ottla_records::{LeaderEpoch, LogId, Offset};
+use ottla_storage::{
+    Aborted, EpochEnd, LogBounds, LogSettings, LogTraffic, OpenTransactions, clock_numbers::is_from_clock,
+};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
+    append::{Answer, Append},
     format::{Note, Run},
     objects::ObjectId,
-    write::{Answer, Append},
 };
 
 /// The memory for a run in the index, with space for its list to grow.
@@ -176,4 +182,24 @@ impl Content {
         self.runs.shrink_to(self.runs.len() * 3 / 2 + 1);
         removed
     }
+}
+
+/// The state that every broker has for a log, whether it leads it or not.
+#[derive(Debug)]
+pub(crate) struct Opened {
+    pub(crate) id: LogId,
+    pub(crate) settings: Mutex<LogSettings>,
+    pub(crate) traffic: LogTraffic,
+    /// One bit for each appender that watches the log.
+    pub(crate) watchers: AtomicU64,
+    pub(crate) is_deleted: AtomicBool,
+}
+
+/// A run, with the facts about its object that a download needs.
+#[derive(Clone, Copy)]
+pub(crate) struct Spot {
+    pub(crate) placed: Placed,
+    pub(crate) object_size: u32,
+    /// Whether the following bytes belong to the same log.
+    pub(crate) is_in_segment: bool,
 }

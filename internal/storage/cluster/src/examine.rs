@@ -8,10 +8,8 @@ use tokio::time::Instant;
 
 use crate::{
     bucket::Bucket,
-    membership::{
-        JoinError, TOKEN_KEY,
-        mark::{Mark, Standing},
-    },
+    mark::{Mark, Standing},
+    membership::{JoinError, TOKEN_KEY},
     meta::Meta,
     objects::{ObjectError, Objects},
 };

@@ -7,7 +7,7 @@ use crate::{
         plan::{Plan, decode_traffic, encode_traffic},
         relayed::{WriteAnswer, WriteCall},
     },
-    membership::mark,
+    mark,
     objects::ObjectId,
 };
 pub use crate::{

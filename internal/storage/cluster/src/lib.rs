@@ -7,6 +7,9 @@
 //! | [`meta`], [`objects`] | the two traits that carry all I/O of logs and membership |
 //! | `postgres`, `s3` | their implementations, and the stores of topics, groups and users |
 //! | `shared`, `content` | the state in memory: shards, logs and their runs |
+//! | `incarnation`, `append`, `intake`, `outbox`, `follower`, `upkeep_state` | the parts of that state; `membership`, `write`, `log` and `upkeep` drive them |
+//! | `assignment` | the broker that should own each shard |
+//! | `mark` | the object that tells copies of the database apart |
 //! | `membership` | incarnations, heartbeats, fencing, and the movement of shards |
 //! | `conditions` | the faults that it reports, with their advice |
 //! | `peers` | calls between brokers |
@@ -23,21 +26,28 @@
 //! - A broker writes only while its row in the table `broker` exists. No clock takes part in that.
 //! - A call to Postgres whose outcome is unknown ends the broker's incarnation. The next incarnation fences it and reads everything again.
 
+mod append;
+mod assignment;
 mod bucket;
 mod cache;
 mod check;
 mod conditions;
 mod content;
 mod examine;
+mod follower;
 pub mod format;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod import;
+mod incarnation;
+mod intake;
 mod log;
+mod mark;
 mod membership;
 pub mod meta;
 pub mod objects;
 mod options;
+mod outbox;
 mod peers;
 mod postgres;
 mod rope;
@@ -45,6 +55,7 @@ mod s3;
 mod shared;
 mod storage;
 mod upkeep;
+mod upkeep_state;
 mod write;
 
 pub use check::{CheckReport, check};
@@ -52,10 +63,10 @@ pub use examine::{BucketFacts, examine_bucket};
 pub use import::{Import, ImportedLog};
 pub use log::ClusterLog;
 pub use membership::JoinError;
-pub use options::{Environment, Options, Spawn};
+pub use options::{Environment, Options, Spawn, StateStores};
 pub use postgres::{
     Blobs, Move, Postgres, PostgresUrlError, ServerFacts,
     import::{Identity, ImportError},
 };
 pub use s3::{S3, S3Error, S3Options, open_bucket};
-pub use storage::{ClusterAppender, ClusterStorage, StateStores};
+pub use storage::{ClusterAppender, ClusterStorage};

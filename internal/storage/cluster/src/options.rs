@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use ottla_budget::WorkerLimits;
-use ottla_storage::{Clock, Node, Random};
+use ottla_storage::{Clock, GroupStore, Node, Random, SchemaStore, SecurityStore, SettingStore, TopicStore};
 
 use crate::{meta::Database, objects::Objects};
 
@@ -81,3 +81,8 @@ impl Options {
         }
     }
 }
+
+/// The stores of everything but logs. All brokers of a cluster share them.
+pub trait StateStores: TopicStore + GroupStore + SettingStore + SecurityStore + SchemaStore {}
+
+impl<T: TopicStore + GroupStore + SettingStore + SecurityStore + SchemaStore> StateStores for T {}

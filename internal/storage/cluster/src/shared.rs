@@ -2,10 +2,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -13,28 +10,30 @@ use ottla_budget::{Budget, ClusterPlan, RecordWorkers, Untaken};
 use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
-    AppendError, BucketMetrics, ClusterView, Copies, Histogram, LogSettings, LogTraffic,
-    PRODUCER_ENTRY_BYTES, Producers, SHARDS, Shard, Tenure, TimeJudge, conditions::Conditions,
+    AppendError, BucketMetrics, ClusterView, Copies, Histogram, PRODUCER_ENTRY_BYTES, Producers, SHARDS,
+    Sender, Shard, Tenure, TimeJudge,
+    conditions::{Case, CommandKind, Conditions},
 };
 use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, RwLock, oneshot, watch},
+    sync::{Notify, oneshot, watch},
     time::sleep,
 };
 
 use crate::{
+    append::Append,
     bucket::Bucket,
     cache::Cache,
-    content::{Content, Placed, RUN_BYTES},
-    log::follow::Follower,
-    membership::Wanted,
-    meta::{Lost, Meta, ObjectRow, Roster, ShardSet},
-    objects::{IncarnationId, ObjectId},
-    options::{Environment, Options},
+    content::{Content, Opened, Placed, RUN_BYTES},
+    follower::Follower,
+    incarnation::Incarnation,
+    intake::{Intake, WriterSignals},
+    meta::{ObjectRow, ShardSet},
+    objects::ObjectId,
+    options::{Environment, Options, StateStores},
+    outbox::Outbox,
     peers::Peers,
-    storage::StateStores,
-    upkeep::{Cleaning, Suspects},
-    write::{Intake, Outbox},
+    upkeep_state::{Cleaning, Suspects},
 };
 
 /// One broker's storage.
@@ -62,10 +61,7 @@ pub(crate) struct Shared {
     pub(crate) view: watch::Sender<Arc<ClusterView>>,
     /// Signals that pending batches have ended, that runs were merged, or that a heartbeat has succeeded.
     pub(crate) progress: Notify,
-    /// Wakes the task that uploads.
-    pub(crate) to_upload: Notify,
-    /// Wakes the task that commits.
-    pub(crate) to_commit: Notify,
+    pub(crate) writer: WriterSignals,
     /// Wakes the task that verifies transactions and writes markers.
     pub(crate) to_verify: Notify,
     /// Asks for the next heartbeat at once.
@@ -86,77 +82,12 @@ pub(crate) enum StopPhase {
     Closed,
 }
 
-/// One membership in the cluster. A broker that joins again gets a new incarnation. The tables call it `life`.
-pub(crate) struct Incarnation {
-    pub(crate) id: IncarnationId,
-    pub(crate) meta: Arc<dyn Meta>,
-    pub(crate) roster: watch::Sender<Arc<Roster>>,
-    pub(crate) wanted: Mutex<Wanted>,
-    /// Changes to logs hold it for reading. A handover holds it for writing, so that no change follows the release.
-    pub(crate) moving: RwLock<()>,
-    /// How many heartbeats have begun, and how many have succeeded. [`Shared::progress`] signals a success.
-    pub(crate) heartbeats_begun: AtomicU64,
-    pub(crate) heartbeats_done: AtomicU64,
-    /// How many commits have succeeded. Each one holds the lock.
-    commits: tokio::sync::Mutex<i64>,
-    /// The number of the last commit with batches.
-    pub(crate) acknowledged_commits: AtomicI64,
-    next_seq: AtomicI64,
-}
-
-impl Incarnation {
-    pub(crate) fn new(id: IncarnationId, meta: Arc<dyn Meta>) -> Self {
-        Self {
-            id,
-            meta,
-            roster: watch::Sender::default(),
-            wanted: Mutex::default(),
-            moving: RwLock::default(),
-            heartbeats_begun: AtomicU64::new(0),
-            heartbeats_done: AtomicU64::new(0),
-            commits: 0.into(),
-            acknowledged_commits: AtomicI64::new(0),
-            next_seq: AtomicI64::new(1),
-        }
-    }
-
-    /// Commits fresh objects, if any. Returns the number of the commit, and the version of topics.
-    pub(crate) async fn commit(&self, objects: &[ObjectRow]) -> Result<(i64, u64), Lost> {
-        let mut commits = self.commits.lock().await;
-        let topics_version = self.meta.commit(objects).await?;
-        *commits += 1;
-        if !objects.is_empty() {
-            self.acknowledged_commits.store(*commits, Ordering::Relaxed);
-        }
-        Ok((*commits, topics_version))
-    }
-
-    pub(crate) async fn last_commit(&self) -> i64 {
-        *self.commits.lock().await
-    }
-
-    pub(crate) fn new_object(&self) -> ObjectId {
-        ObjectId { incarnation: self.id, seq: self.next_seq.fetch_add(1, Ordering::Relaxed) }
-    }
-}
-
 /// A shard that the database has given to this broker.
 #[derive(Clone, Debug)]
 pub(crate) struct Hold {
     pub(crate) epoch: LeaderEpoch,
     /// `None` until the shard is loaded. It ends when a handover begins.
     pub(crate) tenure: Option<Tenure>,
-}
-
-/// The state that every broker has for a log, whether it leads it or not.
-#[derive(Debug)]
-pub(crate) struct Opened {
-    pub(crate) id: LogId,
-    pub(crate) settings: Mutex<LogSettings>,
-    pub(crate) traffic: LogTraffic,
-    /// One bit for each appender that watches the log.
-    pub(crate) watchers: AtomicU64,
-    pub(crate) is_deleted: AtomicBool,
 }
 
 /// An object with runs of this broker's logs.
@@ -232,12 +163,15 @@ impl Shared {
             cleaning: Cleaning::default(),
             suspects: Suspects::default(),
             follower: Follower::default(),
-            peers: Peers::default(),
+            peers: Peers::new(limits.calls),
             state: Mutex::new(state),
             view: watch::Sender::default(),
             progress: Notify::new(),
-            to_upload: Notify::new(),
-            to_commit: Notify::new(),
+            writer: WriterSignals {
+                to_upload: Notify::new(),
+                to_commit: Notify::new(),
+                upload_bytes: limits.upload,
+            },
             to_verify: Notify::new(),
             heartbeat_now: Notify::new(),
             together: watch::Sender::new(ShardSet::EMPTY),
@@ -317,6 +251,23 @@ impl Shared {
         self.cache.forget_segments();
         self.progress.notify_waiters();
     }
+
+    /// Adds the command that tests the database and the bucket.
+    pub(crate) fn with_doctor(&self, case: Case) -> Case {
+        case.with_command(CommandKind::Client, format!("ottla doctor {}", self.storage_flags()))
+    }
+
+    /// Adds the command that looks for damage.
+    pub(crate) fn with_check(&self, case: Case) -> Case {
+        case.with_command(
+            CommandKind::Local,
+            format!("ottla cluster check --records {}", self.storage_flags()),
+        )
+    }
+
+    fn storage_flags(&self) -> &'static str {
+        if self.bucket.is_database() { "--cluster URL" } else { "--cluster URL --bucket URL" }
+    }
 }
 
 impl StorageState {
@@ -379,5 +330,12 @@ impl StorageState {
             self.intake.pending_bytes -= append.memory();
             self.refuse(append, error.clone());
         }
+    }
+
+    /// Answers an append with an error.
+    pub(crate) fn refuse(&mut self, append: Append, error: AppendError) {
+        self.intake.refusals.note(append.log, Sender::of(&append.header), &error);
+        // The connection may be gone.
+        let _ = append.reply.ticket.send(Err(error));
     }
 }

@@ -25,12 +25,13 @@ use tokio::{
 };
 
 use crate::{
-    content::RUN_BYTES,
+    content::{Opened, RUN_BYTES},
+    incarnation::Incarnation,
     log::{ClusterLog, follow},
     membership::{self, JoinError},
     meta::{Condition, Lost},
-    options::{Environment, Options},
-    shared::{Incarnation, Opened, Shared, StopPhase},
+    options::{Environment, Options, StateStores},
+    shared::{Shared, StopPhase},
     upkeep, write,
 };
 
@@ -39,11 +40,6 @@ const SETTLE_MAX: Duration = Duration::from_secs(5);
 /// How long a broker tries to hand over its shards before it stops, and how long it then waits for their new owners.
 const HANDOVER_MAX: Duration = Duration::from_secs(10);
 const SUCCESSORS_MAX: Duration = Duration::from_secs(1);
-
-/// The stores of everything but logs. All brokers of a cluster share them.
-pub trait StateStores: TopicStore + GroupStore + SettingStore + SecurityStore + SchemaStore {}
-
-impl<T: TopicStore + GroupStore + SettingStore + SecurityStore + SchemaStore> StateStores for T {}
 
 /// One broker's [`Storage`] in a cluster.
 pub struct ClusterStorage {
@@ -180,15 +176,15 @@ impl Cluster for Shared {
         body: Bytes,
         patience: Duration,
     ) -> BoxFuture<Result<Bytes, PeerError>> {
-        Shared::ask(self, node, service, body, patience)
+        self.peers.ask(&self.cache, node, service, body, patience)
     }
 
     fn serve(&self, service: PeerService) -> mpsc::Receiver<PeerCall> {
-        Shared::serve(self, service)
+        self.peers.serve(service)
     }
 
     fn answers_calls(&self, node: i32) -> bool {
-        Shared::answers_calls(self, node)
+        self.peers.answers_calls(node)
     }
 
     fn delete_records_at_leader(

@@ -14,7 +14,7 @@ use std::{
 
 use ottla_records::crc::crc32c;
 
-use crate::{file_names::STATE_FILE, wal::ring::path};
+use crate::{file_names::STATE_FILE, wal_files::ring::path};
 
 pub const LENGTHS_FILE: &str = "backup.lengths";
 

@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::{checkpoint, segment::files::parse_dir_name, wal::ring};
+use crate::{checkpoint, segment::files::parse_dir_name, wal_files::ring};
 
 /// Which parts are missing, and whether there is any data.
 #[derive(Debug)]

@@ -106,7 +106,10 @@ pub mod access {
 
 /// The copy of the topics beside the logs.
 pub mod topic_list {
-    pub use crate::topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, TopicList, check_database, write_topic_list};
+    pub use crate::{
+        state::listing::{check_database, write_topic_list},
+        topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, TopicList},
+    };
 }
 
 /// The `.txnindex` file of a segment.
@@ -116,14 +119,18 @@ pub mod txn_index {
 
 /// The files in `wal/`.
 pub mod wal {
-    pub use crate::wal::{
-        format::{AppendEntry, Entry, FileHeader, FileHeaderError, RecordHeader},
-        new_wal::NewWal,
-        replay::{
-            LONGEST_FILE, Record, find_later, read_aligned, read_blocks, read_durable_end, read_header,
-            read_record, salvage_records,
+    pub use crate::{
+        wal::{
+            new_wal::NewWal,
+            replay::{
+                LONGEST_FILE, Record, find_later, read_aligned, read_blocks, read_durable_end, read_header,
+                read_record, salvage_records,
+            },
         },
-        ring::{number_of, path},
+        wal_files::{
+            format::{AppendEntry, Entry, FileHeader, FileHeaderError, RecordHeader},
+            ring::{number_of, path},
+        },
     };
 }
 

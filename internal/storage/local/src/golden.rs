@@ -21,10 +21,8 @@ use crate::{
         rebuild::rebuild,
     },
     state::StateDb,
-    wal::{
-        format::{FileHeader, FileHeaderError, RecordHeader},
-        replay::{read_record, scan},
-    },
+    wal::replay::{read_record, scan},
+    wal_files::format::{FileHeader, FileHeaderError, RecordHeader},
 };
 
 fn golden(part: &str) -> PathBuf {
@@ -59,7 +57,7 @@ fn the_write_ahead_log() {
             written.encode(header.salt, entries.iter(), &mut again);
             assert_eq!(again, bytes[at..at + len], "{} at {at}", path.display());
             for entry in &entries {
-                kinds[usize::from(matches!(entry, crate::wal::format::Entry::LogStart { .. }))] += 1;
+                kinds[usize::from(matches!(entry, crate::wal_files::format::Entry::LogStart { .. }))] += 1;
             }
             at += record.len;
             lsn += 1;

@@ -14,8 +14,11 @@
 //! `ottla-storage-tools` inspects, repairs, copies and imports data directories through [`formats`].
 //!
 //! Modules:
-//! - `store` opens the logs and starts their threads. `state` is the database.
+//! - `store` opens the logs and starts their threads. `state` is the database, and `listing_stores` copies its
+//!   topics into the `topic_list`.
 //! - `retention` deletes old records, `cleaner` compacts logs, and `space` handles a full disk.
+//! - `remover` deletes files. `retention_queue` has the work for `retention`.
+//! - A `log` reads from `segment` and `wal_files`, and reports to `known_damage`.
 //! - `disk` and `system` make the system calls.
 
 mod access_file;
@@ -41,22 +44,28 @@ mod full_disk;
 #[cfg(test)]
 mod golden;
 mod keeper;
+mod known_damage;
+mod listing_stores;
 mod local;
 mod log;
 mod options;
 mod pending_writes;
 mod recovery;
+mod remover;
 mod repair_swap;
 mod retention;
+mod retention_queue;
 mod rewrite_range;
 mod scrub;
 mod segment;
+mod segment_sizes;
 mod space;
 mod state;
 mod store;
 mod system;
 mod topic_list;
 mod wal;
+mod wal_files;
 mod watched_disk;
 mod watermark;
 #[cfg(test)]

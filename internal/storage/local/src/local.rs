@@ -46,14 +46,14 @@ use crate::{
     dir_lock::DirLock,
     faults::{FaultHandler, Faults},
     file_names::{LOCK_FILE, RESERVE_FILE, STATE_FILE},
+    listing_stores::ListingStores,
     options::Options,
     recovery::{KnownLogs, RecoveryError},
     repair_swap,
     space::Space,
-    state::{StateDb, StateError},
+    state::{StateDb, StateError, listing::check_database},
     store::{Environment, LogStore},
     system::mapped_pages::{AwaitSpace, guard_mapped_pages},
-    topic_list::{ListingStores, check_database},
     watched_disk::WatchedDisk,
 };
 

@@ -5,7 +5,7 @@ use std::{num::NonZeroUsize, time::Duration};
 use ottla_budget::WorkerLimits;
 use ottla_storage::PRODUCER_BYTES;
 
-use crate::wal::ring::FILE_LEN;
+use crate::wal_files::ring::FILE_LEN;
 
 /// Options of a store.
 #[derive(Clone, Debug)]

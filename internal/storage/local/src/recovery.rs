@@ -31,10 +31,8 @@ use crate::{
     options::Options,
     rewrite_range::rewrite_range,
     segment::files::{Part, SegmentFiles, parse_dir_name},
-    wal::{
-        replay::{Scan, WalError, scan},
-        ring::path,
-    },
+    wal::replay::{Scan, WalError, scan},
+    wal_files::ring::path,
 };
 
 /// The logs that the state database knows.

@@ -11,11 +11,11 @@ use std::{
 use futures_util::future::BoxFuture;
 use ottla_records::TimestampMs;
 use ottla_storage::{Clock, Random, SeededRandom};
-use ottla_storage_cluster::{ClusterStorage, Environment, JoinError, Options};
+use ottla_storage_cluster::{CheckReport, Environment, JoinError, check};
 use parking_lot::Mutex;
 use tokio::{runtime::Handle, sync::oneshot, task::AbortHandle};
 
-use crate::{SimCluster, SimStores, faults::pause, session::Connections};
+use crate::{SimCluster, connections::Connections, faults::pause};
 
 /// The wall-clock time at which a cluster begins.
 const BEGINNING_MS: i64 = 1_700_000_000_000;
@@ -60,11 +60,6 @@ impl SimHost {
         Self { cluster, runtime: Handle::current(), state: Arc::default() }
     }
 
-    /// Starts the broker's storage.
-    pub async fn open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
-        ClusterStorage::open(self.environment(), Box::new(self.stores()), options).await
-    }
-
     /// The dependencies that [`open`](Self::open) gives to the storage. A test can replace some, such as the clock.
     pub fn environment(&self) -> Environment {
         let (host, spawner, state) = (Arc::new(self.clone()), self.clone(), self.state.clone());
@@ -76,11 +71,6 @@ impl SimHost {
             spawn: Arc::new(move |task| spawner.spawn(task)),
             faults: Arc::new(move |reason| state.lock().stop_reason = Some(reason.into())),
         }
-    }
-
-    /// The stores of this process. They work only while it is a member of the cluster.
-    pub fn stores(&self) -> SimStores {
-        SimStores { host: Some(self.state.clone()), ..self.cluster.stores() }
     }
 
     /// Starts a task that freezes and dies with the process.
@@ -240,5 +230,21 @@ impl Clock for SimHost {
 
     fn with_suspensions(&self) -> Duration {
         self.monotonic() + Duration::from_millis(self.state.lock().skipped_ms.unsigned_abs())
+    }
+}
+
+impl SimCluster {
+    /// A new process for a broker. Its tasks run on the current runtime.
+    pub fn host(&self) -> SimHost {
+        SimHost::new(self.clone())
+    }
+
+    /// Runs [`check`], and reads all records for it.
+    ///
+    /// # Errors
+    /// If a call meets a fault.
+    pub async fn check(&self) -> Result<CheckReport, JoinError> {
+        let host = self.host();
+        check(&host, &host, true).await
     }
 }

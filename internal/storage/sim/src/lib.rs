@@ -6,6 +6,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `tables` | the rows, and the changes that the statements in Postgres make |
+//! | `connections` | the connections of one incarnation |
 //! | `session` | the calls of one incarnation, with their delays and losses |
 //! | `stores` | the stores of topics, groups, settings and users |
 //! | `bucket` | the objects |
@@ -13,6 +14,7 @@
 //! | `faults` | random faults, and flaws that a checker must catch |
 
 mod bucket;
+mod connections;
 mod faults;
 mod host;
 mod session;
@@ -23,8 +25,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_lean::SortedMap;
-use ottla_storage::{Node, SeededRandom};
-use ottla_storage_cluster::{CheckReport, ClusterStorage, JoinError, Options, check};
+use ottla_storage::SeededRandom;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -68,21 +69,6 @@ impl SimCluster {
             began: Instant::now(),
             is_without_bucket: false,
         }
-    }
-
-    /// Starts a broker's storage with the default options.
-    pub async fn open(&self, node: Node) -> Result<ClusterStorage, JoinError> {
-        self.host().open(Options::new(node)).await
-    }
-
-    /// A new process for a broker. Its tasks run on the current runtime.
-    pub fn host(&self) -> SimHost {
-        SimHost::new(self.clone())
-    }
-
-    /// The stores, for a test that is no broker. No fence applies to them.
-    pub fn stores(&self) -> SimStores {
-        SimStores { tables: self.tables.clone(), host: None }
     }
 
     /// Sets the random faults of all later calls.
@@ -182,14 +168,5 @@ impl SimCluster {
             Some(bytes) => objects.insert(key.into(), bytes),
             None => objects.remove(key),
         }
-    }
-
-    /// Runs [`check`], and reads all records for it.
-    ///
-    /// # Errors
-    /// If a call meets a fault.
-    pub async fn check(&self) -> Result<CheckReport, JoinError> {
-        let host = self.host();
-        check(&host, &host, true).await
     }
 }

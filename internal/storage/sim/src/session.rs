@@ -4,10 +4,7 @@
 
 use std::{
     future::{pending, ready},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -26,11 +23,11 @@ use ottla_storage_cluster::{
     },
     objects::{IncarnationId, ObjectId},
 };
-use parking_lot::Mutex;
-use tokio::{sync::Notify, time::sleep};
+use tokio::time::sleep;
 
 use crate::{
     Flaw, SimHost,
+    connections::{Connections, closed},
     faults::{CallOutcome, pause},
     stores::at_once,
     tables::Tables,
@@ -43,57 +40,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// How much too early [`Flaw::EarlyAnswer`] answers.
 const EARLINESS: Duration = Duration::from_millis(300);
 
-/// The connections of an incarnation, as both sides see them.
-#[derive(Debug, Default)]
-pub(crate) struct Connections {
-    pub(crate) incarnation: IncarnationId,
-    pub(crate) hints: Notify,
-    /// The parcels on their way to the broker.
-    parcels: Mutex<Vec<Parcel>>,
-    arrivals: Notify,
-    /// Whether the broker has closed them. Calls on their way may still take effect.
-    is_closed: AtomicBool,
-    /// Whether the server knows that they are closed.
-    is_noticed: AtomicBool,
-    /// Whether the server has ended them.
-    is_terminated: AtomicBool,
-    ending: Notify,
-}
-
 /// A database call. The type of its result is erased.
 type Call = Box<dyn FnOnce(&mut Tables) -> Result<Erased, Lost> + Send>;
-
-impl Connections {
-    pub(crate) fn deliver(&self, parcel: Parcel) {
-        self.parcels.lock().push(parcel);
-        self.arrivals.notify_one();
-    }
-
-    pub(crate) fn close(&self, is_noticed: bool) {
-        if !self.is_closed.swap(true, Ordering::SeqCst) {
-            self.is_noticed.store(is_noticed, Ordering::SeqCst);
-        }
-        self.ending.notify_waiters();
-    }
-
-    pub(crate) fn terminate(&self) {
-        self.is_terminated.store(true, Ordering::SeqCst);
-        self.ending.notify_waiters();
-    }
-
-    /// Whether the server takes them to be open.
-    pub(crate) fn is_visible(&self) -> bool {
-        !self.is_noticed.load(Ordering::SeqCst)
-    }
-
-    pub(crate) fn is_open(&self) -> bool {
-        !self.is_closed.load(Ordering::SeqCst) && !self.is_terminated.load(Ordering::SeqCst)
-    }
-}
-
-pub(crate) fn closed() -> Lost {
-    Lost("the connection is closed".into())
-}
 
 #[derive(Debug)]
 struct Session {

@@ -8,19 +8,25 @@ use futures_util::FutureExt;
 use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
     AccessMark, BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange,
-    GroupListing, GroupStore, IfMarked, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
+    GroupListing, GroupStore, IfMarked, NewTopic, Node, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
     OffsetStore, OffsetTopic, PendingRecord, ProducerIdBlock, QueueChange, QueueStore, Route, RouteSummary,
     SchemaChange, SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore,
     SettingsOwner, ShareKey, ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore,
     TransactionChange, TransactionRow, TransactionStore,
 };
+use ottla_storage_cluster::{ClusterStorage, JoinError, Options};
 use parking_lot::Mutex;
 
-use crate::{host::HostState, session::closed, tables::Tables};
+use crate::{
+    SimCluster,
+    connections::closed,
+    host::{HostState, SimHost},
+    tables::Tables,
+};
 
 type Stored<T> = Result<T, StateStoreError>;
 
-/// The stores of topics, groups, settings, users and schemas of a [`SimCluster`](crate::SimCluster).
+/// The stores of topics, groups, settings, users and schemas of a [`SimCluster`].
 #[derive(Clone, Debug)]
 pub struct SimStores {
     pub(crate) tables: Arc<Mutex<Tables>>,
@@ -350,5 +356,29 @@ impl SchemaStore for SimStores {
             }
             Ok(is_changed)
         })
+    }
+}
+
+impl SimCluster {
+    /// Starts a broker's storage with the default options.
+    pub async fn open(&self, node: Node) -> Result<ClusterStorage, JoinError> {
+        self.host().open(Options::new(node)).await
+    }
+
+    /// The stores, for a test that is no broker. No fence applies to them.
+    pub fn stores(&self) -> SimStores {
+        SimStores { tables: self.tables.clone(), host: None }
+    }
+}
+
+impl SimHost {
+    /// Starts the broker's storage.
+    pub async fn open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
+        ClusterStorage::open(self.environment(), Box::new(self.stores()), options).await
+    }
+
+    /// The stores of this process. They work only while it is a member of the cluster.
+    pub fn stores(&self) -> SimStores {
+        SimStores { host: Some(self.state.clone()), ..self.cluster.stores() }
     }
 }

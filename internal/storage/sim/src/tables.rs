@@ -16,7 +16,7 @@ use ottla_storage_cluster::{
 use ottla_storage_memory::{MemoryGroups, MemorySchemas, MemorySecurity, MemorySettings, MemoryTopics};
 use tokio::time::Instant;
 
-use crate::{Flaw, session::Connections};
+use crate::{Flaw, connections::Connections};
 
 /// The rows in one answer. It is small, so that queries have several pages.
 const PAGE: usize = 16;

@@ -6,7 +6,6 @@ use futures_util::{FutureExt, TryFutureExt, future::BoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::Hidden;
-use crate::net::stream::Transport;
 
 type Dial = dyn Fn(String, u16) -> BoxFuture<'static, io::Result<Box<dyn Transport>>> + Send + Sync;
 
@@ -50,3 +49,8 @@ impl Dialer {
         (self.0.0)(host.to_owned(), port).await
     }
 }
+
+/// Any stream in both directions.
+pub trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Transport for S {}

@@ -1,12 +1,14 @@
 //! The settings of TLS and SASL, and the dialer. They are only data: `net` reads the files and calls the
 //! callbacks.
 
-mod dialer;
+pub(crate) mod dialer;
 #[doc(hidden)]
 pub mod jaas;
 pub(super) mod properties;
 pub(crate) mod sasl;
 pub(crate) mod tls;
+#[cfg(feature = "tls")]
+pub mod tls_extension;
 
 use std::fmt;
 
@@ -19,7 +21,7 @@ pub use tls::Tls;
 pub(crate) struct SecurityConfig {
     pub(crate) tls: Option<Tls>,
     #[cfg(feature = "tls")]
-    pub(crate) tls_extension: Option<std::sync::Arc<dyn crate::tls_extension::TlsExtension>>,
+    pub(crate) tls_extension: Option<std::sync::Arc<dyn tls_extension::TlsExtension>>,
     pub(crate) sasl: Option<Sasl>,
     pub(crate) dialer: Option<Dialer>,
     pub(super) properties: properties::SecurityProperties,

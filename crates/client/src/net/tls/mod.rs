@@ -1,6 +1,5 @@
 //! TLS: the handshake, and a configuration that follows its files.
 
-pub mod extension;
 mod files;
 #[doc(hidden)]
 pub mod pem;
@@ -21,13 +20,12 @@ use tokio::{sync::Mutex, time::Instant};
 use tokio_rustls::TlsConnector;
 
 use self::{
-    extension::TlsExtension,
     files::{Content, Contents},
     verifier::Verifier,
 };
 use super::{address::Address, stream::Stream};
 use crate::{
-    config::Tls,
+    config::{Tls, security::tls_extension::TlsExtension},
     error::{Error, ErrorKind},
     logging::FailureLog,
 };

@@ -4,10 +4,7 @@ pub(crate) mod causes;
 
 use std::time::Duration;
 
-use ottla_storage::conditions::{Case, CommandKind};
 use tokio::time::Instant;
-
-use crate::shared::Shared;
 
 /// Calls that fail for a shorter time are ordinary in a network.
 const LASTING_AFTER: Duration = Duration::from_secs(10);
@@ -34,25 +31,6 @@ impl Outage {
 
     fn is_recent(&self) -> bool {
         self.last.elapsed() < OUTDATED_AFTER
-    }
-}
-
-impl Shared {
-    /// Adds the command that tests the database and the bucket.
-    pub(crate) fn with_doctor(&self, case: Case) -> Case {
-        case.with_command(CommandKind::Client, format!("ottla doctor {}", self.storage_flags()))
-    }
-
-    /// Adds the command that looks for damage.
-    pub(crate) fn with_check(&self, case: Case) -> Case {
-        case.with_command(
-            CommandKind::Local,
-            format!("ottla cluster check --records {}", self.storage_flags()),
-        )
-    }
-
-    fn storage_flags(&self) -> &'static str {
-        if self.bucket.is_database() { "--cluster URL" } else { "--cluster URL --bucket URL" }
     }
 }
 

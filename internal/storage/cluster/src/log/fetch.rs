@@ -8,25 +8,17 @@ use ottla_storage::ReadError;
 
 use crate::{
     cache::{Block, Cache, Segment},
-    content::Placed,
+    content::{Placed, Spot},
     format::Directory,
+    incarnation::Incarnation,
     meta::{Lost, SegmentQuery, SegmentRow},
     objects::{ObjectError, ObjectId},
     rope::Rope,
-    shared::{Incarnation, Shared, StorageState},
+    shared::{Shared, StorageState},
 };
 
 /// A download takes at least this much, if its object has it. Other logs' runs lie beside the wanted one.
 const DOWNLOAD_MIN: usize = 256 << 10;
-
-/// A run, with the facts about its object that a download needs.
-#[derive(Clone, Copy)]
-pub(super) struct Spot {
-    pub(super) placed: Placed,
-    pub(super) object_size: u32,
-    /// Whether the following bytes belong to the same log.
-    pub(super) is_in_segment: bool,
-}
 
 impl StorageState {
     /// The spot of a run. If the object is unknown, a download takes nothing behind the run.

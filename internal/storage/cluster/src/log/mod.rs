@@ -18,13 +18,12 @@ use ottla_storage::{
     OpenTransaction, Read, ReadError, ReadOrigin, ReadRequest, TimeQuery,
 };
 
-use self::{
-    follow::Question,
-    read::{release_unread_bytes, runs_of},
-};
+use self::read::{release_unread_bytes, runs_of};
 use crate::{
-    content::{Content, RUN_BYTES},
-    shared::{Incarnation, Opened, Shared},
+    content::{Content, Opened, RUN_BYTES},
+    follower::wire::Question,
+    incarnation::Incarnation,
+    shared::Shared,
 };
 
 /// The bounds of a log that this broker neither leads nor follows.

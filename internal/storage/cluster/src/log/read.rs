@@ -8,13 +8,11 @@ use ottla_budget::{Reservation, as_own_holder};
 use ottla_records::{BatchHeader, Batches, Offset};
 use ottla_storage::{Log, LogBounds, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest};
 
-use super::{
-    ClusterLog,
-    fetch::{FetchError, Spot},
-};
+use super::{ClusterLog, fetch::FetchError};
 use crate::{
-    content::Placed,
-    shared::{Incarnation, StorageState},
+    content::{Placed, Spot},
+    incarnation::Incarnation,
+    shared::StorageState,
 };
 
 /// The most that one read returns, besides its first batch. Copying this takes less than a millisecond.

@@ -15,8 +15,8 @@ use ottla_storage::{AbortedSearch, FoundRecord, Log, ReadError, TimeQuery};
 use super::ClusterLog;
 use crate::{
     content::{Content, Placed},
+    incarnation::Incarnation,
     meta::{SegmentQuery, SegmentRow},
-    shared::Incarnation,
 };
 
 /// How many segments one query returns.

@@ -18,9 +18,10 @@ use crate::{
         broker_subject,
         causes::{BROKER_LOST, BROKER_SILENT, LEFT_CLUSTER, QUEUE_GROWS},
     },
+    incarnation::Incarnation,
     meta::{BrokerRow, Condition, Lost, Roster},
     objects::IncarnationId,
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);

@@ -8,15 +8,16 @@ use super::{
     Previous, clock,
     error::JoinError,
     heartbeats::DEAD_AFTER,
-    mark::{Mark, Standing},
     restore::{await_other_takeover, take_over},
     server::{Chosen, choose},
     token::check_no_bucket,
 };
 use crate::{
+    incarnation::Incarnation,
+    mark::{Mark, Standing},
     meta::{Condition, Lost, Meta},
     objects::{IncarnationId, ObjectError},
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 /// The time for one attempt. It includes the wait for a frozen predecessor.

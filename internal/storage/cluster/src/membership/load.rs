@@ -14,10 +14,11 @@ use crate::{
     conditions::causes::NOT_LOADED,
     content::{Content, Placed},
     format::{Directory, LogState, Note},
+    incarnation::Incarnation,
     log::fetch::{FetchError, decode_directory},
     meta::{LogRow, Lost, ObjectRow, ShardSet},
     objects::ObjectId,
-    shared::{Incarnation, Shared, StorageState},
+    shared::{Shared, StorageState},
 };
 
 /// How many directories are downloaded at a time.

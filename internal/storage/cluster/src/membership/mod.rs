@@ -5,20 +5,17 @@
 //! | `join`, `error` | becoming a member, with a node id |
 //! | `token` | the identity of the bucket |
 //! | `server` | which server of the database to join |
-//! | `mark` | the object that tells copies of the database apart |
 //! | `restore` | taking over after a restore |
 //! | `heartbeats` | showing that this broker is alive, and fencing those that are not |
 //! | `busy` | heartbeats while the storage's thread is busy |
 //! | `clock` | the database's clock, and the last known time |
 //! | `health` | tests of the bucket |
 //! | `space` | a full database without a bucket |
-//! | `balance` | which broker should have which shard |
-//! | `assignment` | the same without a plan, and the shards of new logs |
+//! | `balance` | reports of traffic, and plans |
 //! | `together` | the shards that one broker must own together |
 //! | `shards` | taking shards and handing them over |
 //! | `load` | reading the logs of a shard |
 
-mod assignment;
 mod balance;
 mod busy;
 mod clock;
@@ -27,7 +24,6 @@ mod health;
 mod heartbeats;
 mod join;
 mod load;
-pub(crate) mod mark;
 mod restore;
 mod server;
 mod shards;
@@ -50,16 +46,14 @@ use tokio::{
 pub use self::error::JoinError;
 use self::health::Health;
 pub(crate) use self::token::{TOKEN_KEY, check_bucket};
-pub(crate) use self::{
-    assignment::log_shards,
-    balance::{Targets, Wanted},
-};
 use crate::{
     conditions::causes::LEFT_CLUSTER,
+    incarnation::Incarnation,
+    mark,
     meta::{Condition, Lost, ShardSet},
     objects::IncarnationId,
     peers,
-    shared::{Incarnation, Shared, StopPhase},
+    shared::{Shared, StopPhase},
     upkeep, write,
 };
 
@@ -145,7 +139,7 @@ async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) ->
         lost = Box::pin(together::offer(shared, &incarnation)) => lost,
         lost = Box::pin(shards::take(shared, &incarnation)) => lost,
         lost = Box::pin(shards::hand_over(shared, &incarnation)) => lost,
-        lost = Box::pin(peers::run(shared, &incarnation)) => lost,
+        lost = Box::pin(peers::run(&shared.peers, &shared.cache, &incarnation)) => lost,
         lost = Box::pin(balance::run(shared, &incarnation)) => lost,
         lost = Box::pin(clock::keep(shared, &*incarnation.meta)) => lost,
         lost = Box::pin(space::watch(shared)) => lost,

@@ -11,9 +11,9 @@ use ottla_storage::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::mark::WATCH_INTERVAL;
 use crate::{
     conditions::causes::RESTORED,
+    mark::WATCH_INTERVAL,
     meta::{Condition, Lost, Meta, ShardSet},
     shared::Shared,
 };

@@ -4,13 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 
-use super::{
-    JoinError, Previous,
-    mark::{INTERVAL, Mark, Standing},
-    restore::may_be_backup,
-    token::check_bucket,
-};
+use super::{JoinError, Previous, restore::may_be_backup, token::check_bucket};
 use crate::{
+    mark::{INTERVAL, Mark, Standing},
     meta::{Lost, Meta},
     objects::{IncarnationId, ObjectError},
     shared::Shared,

@@ -12,8 +12,9 @@ use tokio::{
 use super::load::load;
 use crate::{
     conditions::causes::NOT_LOADED,
+    incarnation::Incarnation,
     meta::{Lost, Roster, ShardSet},
-    shared::{Hold, Incarnation, Shared, StopPhase},
+    shared::{Hold, Shared, StopPhase},
 };
 
 /// The pause before shards are loaded again that could not be loaded.
@@ -88,7 +89,7 @@ pub(super) async fn hand_over(shared: &Shared, incarnation: &Incarnation) -> Res
         }
         shared.end_tenures(&leaving);
         shared.state.lock().intake.is_hurried = true;
-        shared.to_upload.notify_one();
+        shared.writer.to_upload.notify_one();
         let committed = || {
             shared.wait_for(|state| !state.intake.placed_bytes.keys().any(|shard| leaving.contains(*shard)))
         };

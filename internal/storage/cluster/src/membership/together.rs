@@ -8,8 +8,9 @@ use std::convert::Infallible;
 use ottla_storage::Shard;
 
 use crate::{
+    incarnation::Incarnation,
     meta::{BrokerRow, Condition, Lost, Roster, ShardSet},
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 impl Roster {

@@ -5,8 +5,6 @@ use std::sync::Arc;
 use ottla_lean::SortedMap;
 use parking_lot::Mutex;
 
-use crate::shared::Shared;
-
 /// One message at a time may exceed the limits if it has this size. Otherwise a small budget would never pass it.
 const LARGE_BYTES: usize = 256 << 10;
 
@@ -36,7 +34,7 @@ impl CallMemory {
         self.0.lock().values().sum()
     }
 
-    fn take(&self, queue: Queue, bytes: usize, limit: usize) -> Option<CallReservation> {
+    pub(super) fn take(&self, queue: Queue, bytes: usize, limit: usize) -> Option<CallReservation> {
         // A stuck service leaves memory for the others. Calls leave memory for replies, whose work is done already.
         let (own_max, total_max) = match queue {
             Queue::UnsentCalls | Queue::Service(_) => (limit / 2, limit / 4 * 3),
@@ -58,14 +56,5 @@ impl CallMemory {
 impl Drop for CallReservation {
     fn drop(&mut self) {
         self.memory.0.lock().entry(self.queue).and_modify(|bytes| *bytes -= self.bytes);
-    }
-}
-
-impl Shared {
-    /// Takes the memory for a message. `None` if its queue is full.
-    pub(super) fn reservation_in(&self, queue: Queue, bytes: usize) -> Option<CallReservation> {
-        let reservation = self.peers.memory.take(queue, bytes, self.limits.calls)?;
-        self.cache.set_call_bytes(self.peers.bytes());
-        Some(reservation)
     }
 }

@@ -23,10 +23,11 @@ use self::{
     message::{MESSAGE_BYTES, Message, MessageKind},
 };
 use crate::{
+    cache::Cache,
     conditions::{Outage, broker_subject},
+    incarnation::Incarnation,
     meta::{Lost, Parcel, Roster},
     objects::IncarnationId,
-    shared::{Incarnation, Shared},
 };
 
 /// A statement takes no further message when it has this size.
@@ -40,6 +41,7 @@ pub(crate) struct Peers {
     state: Arc<Mutex<PeersState>>,
     to_send: Notify,
     memory: CallMemory,
+    bytes_max: usize,
 }
 
 #[derive(Default)]
@@ -73,21 +75,26 @@ impl Drop for PendingCall {
     }
 }
 
-impl Shared {
+impl Peers {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { bytes_max, ..Self::default() }
+    }
+
     /// See [`Cluster::ask`](ottla_storage::Cluster::ask).
     pub(crate) fn ask(
         &self,
+        cache: &Cache,
         node: i32,
         service: PeerService,
         body: Bytes,
         patience: Duration,
     ) -> BoxFuture<Outcome> {
-        let mut state = self.peers.state.lock();
+        let mut state = self.state.lock();
         let number = state.last_number + 1;
         let call = Message { kind: MessageKind::Call(service as u8), number, body };
         let receiver = if call.body.len() > PEER_BYTES_MAX {
             Err("the call is too large")
-        } else if let Some(reservation) = self.reservation_in(Queue::UnsentCalls, call.memory()) {
+        } else if let Some(reservation) = self.reservation_in(cache, Queue::UnsentCalls, call.memory()) {
             state.receiver(node).map(|receiver| (receiver, reservation))
         } else {
             Err("too many calls wait for the database")
@@ -101,8 +108,8 @@ impl Shared {
         state.pending.insert(number, (receiver, sender));
         state.unsent.push_back((receiver, call, reservation));
         drop(state);
-        self.peers.to_send.notify_one();
-        let (pending, began) = (PendingCall { state: self.peers.state.clone(), number }, Instant::now());
+        self.to_send.notify_one();
+        let (pending, began) = (PendingCall { state: self.state.clone(), number }, Instant::now());
         Box::pin(async move {
             match timeout(patience.saturating_sub(began.elapsed()), outcome).await {
                 Ok(outcome) => outcome.unwrap_or(Err(PeerError::Unanswered)),
@@ -116,14 +123,14 @@ impl Shared {
 
     /// See [`Cluster::serve`](ottla_storage::Cluster::serve).
     pub(crate) fn serve(&self, service: PeerService) -> mpsc::Receiver<PeerCall> {
-        let (sender, calls) = mpsc::channel(self.limits.calls / MESSAGE_BYTES);
-        self.peers.state.lock().services.insert(service as u8, sender);
+        let (sender, calls) = mpsc::channel(self.bytes_max / MESSAGE_BYTES);
+        self.state.lock().services.insert(service as u8, sender);
         calls
     }
 
     /// See [`Cluster::answers_calls`](ottla_storage::Cluster::answers_calls).
     pub(crate) fn answers_calls(&self, node: i32) -> bool {
-        let state = self.peers.state.lock();
+        let state = self.state.lock();
         let answers = |it: &Arc<Incarnation>| {
             it.roster.borrow().brokers.iter().any(|row| row.node.id == node && row.answers_calls)
         };
@@ -131,23 +138,28 @@ impl Shared {
     }
 
     /// Queues the reply to a call. If there is no memory even to say so, the caller waits until its patience ends.
-    fn reply(&self, caller: IncarnationId, mut reply: Message) {
+    fn reply(&self, cache: &Cache, caller: IncarnationId, mut reply: Message) {
         let queue = if reply.kind == MessageKind::Answer { Queue::Answers } else { Queue::Failures };
         let reservation = (reply.body.len() <= PEER_BYTES_MAX)
-            .then(|| self.reservation_in(queue, reply.memory()))
+            .then(|| self.reservation_in(cache, queue, reply.memory()))
             .flatten();
         let reservation = reservation.or_else(|| {
             (reply.kind, reply.body) = (MessageKind::Silence, Bytes::new());
-            self.reservation_in(Queue::Failures, reply.memory())
+            self.reservation_in(cache, Queue::Failures, reply.memory())
         });
         if let Some(reservation) = reservation {
-            self.peers.state.lock().unsent.push_back((caller, reply, reservation));
-            self.peers.to_send.notify_one();
+            self.state.lock().unsent.push_back((caller, reply, reservation));
+            self.to_send.notify_one();
         }
     }
-}
 
-impl Peers {
+    /// Takes the memory for a message. `None` if its queue is full.
+    fn reservation_in(&self, cache: &Cache, queue: Queue, bytes: usize) -> Option<CallReservation> {
+        let reservation = self.memory.take(queue, bytes, self.bytes_max)?;
+        cache.set_call_bytes(self.bytes());
+        Some(reservation)
+    }
+
     /// The memory of all waiting calls and replies.
     pub(crate) fn bytes(&self) -> usize {
         self.memory.bytes()
@@ -227,19 +239,18 @@ impl PeersState {
 }
 
 /// Carries calls and answers until the incarnation ends.
-pub(crate) async fn run(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+pub(crate) async fn run(peers: &Peers, cache: &Cache, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     tokio::select! {
         biased;
-        lost = receive(shared, incarnation) => lost,
-        lost = send(shared, incarnation) => lost,
-        never = fail_calls_to_the_dead(&shared.peers, incarnation) => Ok(never),
+        lost = receive(peers, cache, incarnation) => lost,
+        lost = send(peers, cache, incarnation) => lost,
+        never = fail_calls_to_the_dead(peers, incarnation) => Ok(never),
     }
 }
 
-async fn send(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let peers = &shared.peers;
+async fn send(peers: &Peers, cache: &Cache, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     loop {
-        shared.cache.set_call_bytes(peers.bytes());
+        cache.set_call_bytes(peers.bytes());
         let (messages, mut parcels) = (peers.state.lock().take_unsent(), SortedMap::new());
         for (receiver, message, _reservation) in messages {
             message.encode(parcels.entry(receiver).or_default());
@@ -252,14 +263,14 @@ async fn send(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, 
     }
 }
 
-async fn receive(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+async fn receive(peers: &Peers, cache: &Cache, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let mut replies = FuturesUnordered::new();
     loop {
         let mut arriving = pin!(incarnation.meta.receive_parcels());
         let parcels = loop {
             tokio::select! {
                 biased;
-                Some((caller, reply)) = replies.next() => shared.reply(caller, reply),
+                Some((caller, reply)) = replies.next() => peers.reply(cache, caller, reply),
                 parcels = &mut arriving => break parcels?,
             }
         };
@@ -267,13 +278,13 @@ async fn receive(shared: &Shared, incarnation: &Incarnation) -> Result<Infallibl
             let mut rest = &bytes[..];
             while let Some(message) = Message::decode(&mut rest) {
                 let MessageKind::Call(service) = message.kind else {
-                    shared.peers.finish_call(message);
+                    peers.finish_call(message);
                     continue;
                 };
                 let number = message.number;
-                let handed = match shared.reservation_in(Queue::Service(service), message.memory()) {
+                let handed = match peers.reservation_in(cache, Queue::Service(service), message.memory()) {
                     Some(reservation) => {
-                        shared.peers.hand_to_service(service, node, message.body).map(|it| (it, reservation))
+                        peers.hand_to_service(service, node, message.body).map(|it| (it, reservation))
                     }
                     None => Err("it is busy"),
                 };
@@ -282,9 +293,11 @@ async fn receive(shared: &Shared, incarnation: &Incarnation) -> Result<Infallibl
                         let _reservation = reservation;
                         (sender, await_reply(number, answered).await)
                     }),
-                    Err(why) => {
-                        shared.reply(sender, Message { kind: MessageKind::Refusal, number, body: why.into() })
-                    }
+                    Err(why) => peers.reply(
+                        cache,
+                        sender,
+                        Message { kind: MessageKind::Refusal, number, body: why.into() },
+                    ),
                 }
             }
         }

@@ -11,7 +11,7 @@ use super::{
     session::Session,
 };
 use crate::{
-    membership::{Targets, log_shards},
+    assignment::{log_shards, targets::Targets},
     meta::{Lost, StoredPlan},
 };
 

@@ -19,7 +19,7 @@ use super::{
     transactions,
 };
 use crate::{
-    membership::Targets,
+    assignment::targets::Targets,
     meta::{
         BrokerRow, Change, Condition, LogRow, Lost, MarkerRow, Meta, ObjectRow, Parcel, Roster, SegmentQuery,
         SegmentRow, ShardSet, StoredPlan,

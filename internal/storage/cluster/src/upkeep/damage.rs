@@ -3,45 +3,23 @@
 
 use std::{convert::Infallible, mem, sync::Arc, time::Duration};
 
-use ottla_lean::{SortedMap, SortedSet, boxed};
+use ottla_lean::{SortedMap, boxed};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{Log, ReadError, ReadRequest, conditions::Case};
-use parking_lot::Mutex;
-use tokio::{
-    sync::Notify,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 use crate::{conditions::causes::OBJECTS_DAMAGED, log::ClusterLog, objects::ObjectId, shared::Shared};
 
-const SUSPECTS_MAX: usize = 4096;
 /// The pause between two rounds. Each round reads one of the known locations again, which limits the downloads.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The shortest time until a known location is read again.
 const RECHECK_AFTER: Duration = Duration::from_secs(10);
-
-/// The locations where damage is suspected.
-#[derive(Default)]
-pub(crate) struct Suspects {
-    locations: Mutex<SortedSet<(LogId, Offset)>>,
-    added: Notify,
-}
 
 /// The first damage that was confirmed in a log.
 struct Confirmed {
     offset: Offset,
     case: Case,
     read_at: Instant,
-}
-
-impl Suspects {
-    pub(crate) fn add(&self, log: LogId, offset: Offset) {
-        let mut locations = self.locations.lock();
-        if locations.len() < SUSPECTS_MAX {
-            locations.insert((log, offset));
-            self.added.notify_one();
-        }
-    }
 }
 
 /// Suspects all runs in an object that is no segment.

@@ -19,10 +19,11 @@ use super::{
 use crate::{
     content::{Placed, RUN_BYTES},
     format::Directory,
+    incarnation::Incarnation,
     log::fetch::FetchError,
     meta::{Lost, ObjectRow, SegmentRow},
     objects::ObjectId,
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 /// The pause when there is nothing to merge, and when the index is filling up.

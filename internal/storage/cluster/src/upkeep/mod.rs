@@ -22,12 +22,9 @@ use std::{convert::Infallible, sync::Arc};
 
 use ottla_budget::as_own_holder;
 
-pub(crate) use self::{compact::Cleaning, damage::Suspects, retention::delete_records};
+pub(crate) use self::retention::delete_records;
 
-use crate::{
-    meta::Lost,
-    shared::{Incarnation, Shared},
-};
+use crate::{incarnation::Incarnation, meta::Lost, shared::Shared};
 
 /// Runs all upkeep until the incarnation ends.
 pub(crate) async fn run(shared: &Arc<Shared>, incarnation: &Incarnation) -> Result<Infallible, Lost> {

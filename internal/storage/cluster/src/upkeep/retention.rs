@@ -13,9 +13,10 @@ use tokio::time::sleep;
 use super::save::{Snapshot, save};
 use crate::{
     content::Content,
+    incarnation::Incarnation,
     log::ClusterLog,
     meta::{Lost, SegmentQuery},
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 /// How many logs one round looks at, and how many segments of each.

@@ -9,8 +9,9 @@ use ottla_storage::Shard;
 use crate::{
     content::Placed,
     format::{Directory, LogState},
+    incarnation::Incarnation,
     meta::{Change, LogRow, Lost, ObjectRow, SegmentRow},
-    shared::{Incarnation, Shared, StorageState},
+    shared::{Shared, StorageState},
 };
 
 /// How many objects one statement drops.

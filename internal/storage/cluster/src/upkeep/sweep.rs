@@ -11,10 +11,11 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     conditions::causes::NOT_DELETED,
-    membership::mark,
+    incarnation::Incarnation,
+    mark,
     meta::Lost,
     objects::{IncarnationId, ObjectError, ObjectId},
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 const PAUSE_MIN: Duration = Duration::from_millis(500);

@@ -10,19 +10,13 @@
 //!
 //! Invariant: a batch that has its offsets is committed, unless the incarnation ends. So nothing is ever undone.
 
-mod allowance;
-mod intake;
-mod outbox;
 mod relay;
 mod sequencer;
 mod transactions;
 mod writer;
 
 pub(crate) use self::{
-    intake::Intake,
-    outbox::Outbox,
     relay::{relay_batches, serve_relays},
-    sequencer::{Answer, Append},
     transactions::follow_transactions,
     writer::{commit_objects, upload_objects},
 };

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use bytes::BytesMut;
-use ottla_records::{BatchHeader, BatchMut, LeaderEpoch, LogId, Offset, ProducerInstance};
+use ottla_records::{BatchHeader, BatchMut, LogId, Offset, ProducerInstance};
 use ottla_storage::{
     AppendError, Appended, Produced, Sender, Sequenced, Stamp, Ticket,
     conditions::{
@@ -12,90 +12,12 @@ use ottla_storage::{
     },
 };
 
-use super::{
-    intake::{APPEND_BYTES, Pending, Way},
-    outbox::Reply,
-};
 use crate::{
-    content::Content,
-    shared::{Opened, Shared, StopPhase, StorageState},
+    append::{Answer, Append, Terms},
+    content::{Content, Opened},
+    intake::{Pending, Way},
+    shared::{Shared, StopPhase, StorageState},
 };
-
-/// A batch that has no offsets yet.
-#[derive(Debug)]
-pub(crate) struct Append {
-    log: LogId,
-    pub(super) header: BatchHeader,
-    bytes: BytesMut,
-    stamp: Stamp,
-    reply: Reply,
-    view_batch: Option<Box<ViewBatch>>,
-    terms: Terms,
-}
-
-/// Further conditions for the batch of a producer that keeps to its zone.
-#[derive(Debug, Default)]
-pub(super) struct Terms {
-    /// The leader epoch that the relay has seen. In a later one, another owner may have appended the batches behind this one.
-    pub(super) epoch: Option<LeaderEpoch>,
-    /// The answer if the log lacks the producer's previous batch.
-    pub(super) gap_error: Option<AppendError>,
-    /// Whether earlier batches of its producer can be with another relay.
-    pub(super) may_overtake: bool,
-    /// Whether it must stay out of the database, which may be in another zone.
-    pub(super) must_upload: bool,
-}
-
-/// The copy of a batch for the view of its ordered topic.
-#[derive(Debug)]
-struct ViewBatch {
-    log: LogId,
-    header: BatchHeader,
-    bytes: BytesMut,
-}
-
-impl Append {
-    /// Copies a batch. `None` if the bytes are not one.
-    fn new(
-        appender: Option<usize>,
-        log: LogId,
-        order_view: Option<LogId>,
-        batch: &[u8],
-        stamp: Stamp,
-        terms: Terms,
-    ) -> Option<(Self, Ticket)> {
-        let mut bytes = BytesMut::from(batch);
-        let mut copy = BatchMut::parse(&mut bytes).ok()?;
-        stamp.apply(&mut copy);
-        let (header, (ticket, answer)) = (*copy.header(), Ticket::new());
-        let view_batch = order_view.map(|log| {
-            let mut bytes = bytes.clone();
-            let mut view_batch = BatchMut::parse(&mut bytes).expect("it was parsed above");
-            view_batch.remove_sequence();
-            Box::new(ViewBatch { log, header: *view_batch.header(), bytes })
-        });
-        Some((
-            Self { log, header, bytes, stamp, reply: Reply { appender, ticket }, view_batch, terms },
-            answer,
-        ))
-    }
-
-    fn copies(&self) -> usize {
-        1 + usize::from(self.view_batch.is_some())
-    }
-
-    pub(crate) fn memory(&self) -> usize {
-        (self.bytes.len() + APPEND_BYTES) * self.copies()
-    }
-}
-
-/// The answer for a pending batch.
-#[derive(Debug)]
-pub(crate) struct Answer {
-    pub(crate) reply: Reply,
-    pub(super) appended: Appended,
-    pub(crate) sender: Option<Sender>,
-}
 
 impl Shared {
     /// Appends a batch for the engine.
@@ -226,7 +148,7 @@ impl Shared {
         let way = if append.terms.must_upload {
             Way::Large
         } else {
-            state.intake.choose_way(self, queued, &header, append.copies())
+            state.intake.choose_way(queued, &header, append.copies(), self.limits.inline, &self.bucket)
         };
         if self.bucket.is_failing() && (way != Way::Small || state.runs >= self.limits.runs) {
             return Err(AppendError::Unavailable);
@@ -245,7 +167,7 @@ impl Shared {
             state.forgotten_producers += forgotten as u64;
             self.conditions.raise(&TOO_MANY_PRODUCERS, Case::of_broker(&FORGOTTEN_PRODUCERS));
         }
-        state.intake.add(self, way, queue, batch, answers);
+        state.intake.add(&self.writer, way, queue, batch, answers);
         if let Some(view_batch) = append.view_batch.take() {
             let view_batch = state.take_offsets(
                 view_batch.log,
@@ -253,7 +175,13 @@ impl Shared {
                 view_batch.bytes,
                 way,
             );
-            state.intake.add(self, way, queue, Pending { is_view_batch: true, ..view_batch }, answers);
+            state.intake.add(
+                &self.writer,
+                way,
+                queue,
+                Pending { is_view_batch: true, ..view_batch },
+                answers,
+            );
         }
         Ok((Appended { base_offset, log_start, append_time, duplicate: false }, header.next_offset()))
     }
@@ -295,12 +223,5 @@ impl StorageState {
         let ProducerInstance { id, epoch } = ProducerInstance::of(header);
         header.is_transactional()
             && !(self.producers.is_pinned(log, id) && self.producers.epoch(log, id) == Some(epoch))
-    }
-
-    /// Answers an append with an error.
-    pub(crate) fn refuse(&mut self, append: Append, error: AppendError) {
-        self.intake.refusals.note(append.log, Sender::of(&append.header), &error);
-        // The connection may be gone.
-        let _ = append.reply.ticket.send(Err(error));
     }
 }

@@ -15,8 +15,9 @@ use ottla_storage::{Admission, AppendError, Ticket};
 use tokio::time::timeout;
 
 use crate::{
+    incarnation::Incarnation,
     meta::{Lost, MarkerRow},
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 /// How often a broker with open transactions looks for markers.

@@ -8,13 +8,13 @@ use ottla_records::Outcome;
 use ottla_storage::{BucketMetrics, Counter, REMEMBERED_BATCHES, Shard};
 use tokio::time::{Instant, sleep_until};
 
-use super::intake::{Draft, Pending};
 use crate::{
     content::Placed,
     format::{Directory, Note, Run},
+    incarnation::Incarnation,
+    intake::{Draft, Pending, Sealed},
     meta::{Lost, ObjectRow},
-    rope::Rope,
-    shared::{Incarnation, Shared, StorageState},
+    shared::{Shared, StorageState},
 };
 
 /// How many uploads run at a time.
@@ -28,18 +28,6 @@ const ROW_BYTES: usize = 256 << 10;
 /// A row has a copy of its directory up to this length. The next owner must download longer ones.
 const DIRECTORY_COPY_MAX: usize = 16 << 10;
 
-/// A fresh object.
-#[derive(Debug)]
-pub(super) struct Sealed {
-    row: ObjectRow,
-    directory: Directory,
-    batches: Rope,
-    /// For each run, the length and the number of its records without markers.
-    traffic: Vec<(u64, u64)>,
-    /// The memory of its batches while they are pending.
-    memory: usize,
-}
-
 /// Uploads the large draft when it is full or old enough. Hands the objects on in order.
 pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -> Infallible {
     let mut uploads = FuturesOrdered::new();
@@ -49,7 +37,7 @@ pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -
             biased;
             Some(sealed) = uploads.next() => {
                 shared.state.lock().intake.uploaded.push(sealed);
-                shared.to_commit.notify_one();
+                shared.writer.to_commit.notify_one();
             }
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
                 // A later batch may have put it off.
@@ -58,7 +46,7 @@ pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -
                     uploads.extend(draft.map(|draft| upload(shared, seal(shared, incarnation, draft))));
                 }
             }
-            () = shared.to_upload.notified() => {}
+            () = shared.writer.to_upload.notified() => {}
         }
     }
 }
@@ -98,7 +86,7 @@ async fn upload(shared: &Shared, mut sealed: Sealed) -> Sealed {
 /// Commits the small draft and the finished uploads, one statement at a time.
 pub(crate) async fn commit_objects(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     loop {
-        shared.to_commit.notified().await;
+        shared.writer.to_commit.notified().await;
         let began = Instant::now();
         let (small, uploaded) = {
             let intake = &mut shared.state.lock().intake;
@@ -128,7 +116,7 @@ pub(crate) async fn commit_objects(shared: &Shared, incarnation: &Incarnation) -
             state.commit_times.record(began.elapsed());
             state.intake.allowance.note_commit(began.elapsed());
             if has_uploads && state.intake.release_held(&mut state.logs) {
-                shared.to_commit.notify_one();
+                shared.writer.to_commit.notify_one();
             }
             state.outbox.send();
         }

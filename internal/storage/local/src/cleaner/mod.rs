@@ -44,9 +44,11 @@ pub(crate) use self::{pacer::Pacer, plan::Closed, team::CleanerTeam};
 use crate::{
     arena::Arena,
     faults::Faults,
-    log::{LocalLog, Readers},
-    retention::{Logs, RetentionQueue},
-    segment::{files::SegmentFiles, remover::Removals, run_writer::RunWriter},
+    flusher::run_writer::RunWriter,
+    log::{LocalLog, Logs, Readers},
+    remover::Removals,
+    retention_queue::RetentionQueue,
+    segment::files::SegmentFiles,
     system::system,
 };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::wal::ring::Pressure;
+use crate::wal_files::ring::Pressure;
 
 /// When the next checkpoint is due, and which WAL files it must free.
 pub(crate) struct CheckpointSchedule {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::segment_sync::SegmentSync;
 use crate::{
     checkpoint::{Checkpoints, Increment, LogCheckpoint},
-    flusher::{Dirty, FlushQueue},
+    flusher::queue::{Dirty, FlushQueue},
     log::LocalLog,
     wal::{inbox::WalInbox, sequencer::SLICE},
 };

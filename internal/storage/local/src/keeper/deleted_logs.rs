@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_records::LogId;
 
-use crate::wal::ring::Pressure;
+use crate::wal_files::ring::Pressure;
 
 /// How often the write-ahead log switches to a new file only to release deleted logs.
 const NEXT_FILE_INTERVAL: Duration = Duration::from_secs(60);

@@ -34,14 +34,14 @@ use crate::{
     clock_file::ClockFile,
     faults::Faults,
     full_disk::is_full,
-    retention::RetentionSchedule,
+    remover::Removals,
+    retention_queue::RetentionSchedule,
     scrub::ScrubState,
-    segment::remover::Removals,
     wal::{
         durable_end::DurableEnd,
         inbox::{Control, WalInbox},
-        ring::Ring,
     },
+    wal_files::ring::Ring,
 };
 
 /// How long the keeper sleeps if nothing wakes it.
@@ -209,9 +209,12 @@ mod tests {
     use crate::{
         arena::Arena,
         checkpoint::Checkpoints,
-        flusher::{Dirty, FlushQueue, Flusher},
+        flusher::{
+            Flusher,
+            queue::{Dirty, FlushQueue},
+        },
         segment::files::SegmentFiles,
-        wal::{
+        wal_files::{
             format::FileHeader,
             ring::{self, FILE_LEN, RingLengths, WalFile},
         },

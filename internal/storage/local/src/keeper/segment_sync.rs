@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 use ottla_storage::{Disk, DiskFile, SyncError};
 
 use crate::{
-    flusher::Dirty,
+    flusher::queue::Dirty,
     segment::files::{Part, SegmentFiles},
 };
 
@@ -86,13 +86,12 @@ mod tests {
 
     use super::*;
     use crate::{
-        log::{LocalLog, Readers, view::LogView},
-        segment::{
-            ActiveSegment,
-            padding::PaddedLogs,
-            rolling::UnflushedBatch,
+        flusher::{
+            padded_logs::PaddedLogs,
             writer::{SegmentWriter, WriteMode},
         },
+        log::{LocalLog, Readers, view::LogView},
+        segment::{ActiveSegment, rolling::UnflushedBatch},
         write_errors::WriteErrors,
     };
 

@@ -14,7 +14,7 @@ use ottla_storage::{DiskFile, ReadError};
 use super::{LocalLog, LogFile, Readers, epochs::Epochs};
 use crate::{
     bad_blocks::read_around_bad_blocks,
-    scrub::DamagedFile,
+    known_damage::DamagedFile,
     segment::{
         Segment,
         files::Part,

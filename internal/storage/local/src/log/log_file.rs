@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::Readers;
 use crate::{
     bad_blocks::is_bad_block,
-    scrub::KnownDamage,
+    known_damage::KnownDamage,
     segment::{Segment, files::Part},
     system::is_cached,
 };

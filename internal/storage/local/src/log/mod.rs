@@ -14,6 +14,7 @@ mod verify;
 pub(crate) mod view;
 
 use std::{
+    collections::HashMap,
     fmt,
     sync::{
         Arc,
@@ -280,3 +281,6 @@ impl Log for LocalLog {
         self.has_settings.store(true, Ordering::Release);
     }
 }
+
+/// The logs of a store.
+pub(crate) type Logs = Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>;

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     faults::Faults,
+    known_damage::KnownDamage,
     log::{
         LocalLog, LogFile,
         content::{SegmentError, check_crc},
@@ -30,7 +31,6 @@ use crate::{
         tail,
         view::{Location, LogView},
     },
-    scrub::KnownDamage,
     segment::{
         Segment,
         files::{Part, SegmentFiles},

@@ -14,7 +14,7 @@ use super::{
     content::{WRONG_CRC, set_epoch},
     view::{Location, TailEntry},
 };
-use crate::{arena::Piece, bad_blocks::is_bad_block, scrub::DamagedFile, segment::files::Part};
+use crate::{arena::Piece, bad_blocks::is_bad_block, known_damage::DamagedFile, segment::files::Part};
 
 /// The most bytes of the write-ahead log to read at once, unless one batch is longer.
 const WINDOW: u64 = 256 << 10;

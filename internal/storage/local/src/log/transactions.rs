@@ -15,7 +15,7 @@ use ottla_storage::{Aborted, AbortedSearch, Log, OpenTransactions, ReadError};
 use super::{LocalLog, Readers};
 use crate::{
     bad_blocks::is_bad_block,
-    scrub::DamagedFile,
+    known_damage::DamagedFile,
     segment::{
         checked::TRUST_PERIOD,
         files::{Part, file_name},

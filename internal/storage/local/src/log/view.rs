@@ -13,7 +13,7 @@ use ottla_storage::{Aborted, AbortedSearch, LogBounds};
 use crate::{
     log::{epochs::Epochs, transactions::LogTransactions},
     segment::{ActiveSegment, Segment, rolling::is_too_late, txn_index::TxnIndex},
-    wal::ring::WalFile,
+    wal_files::ring::WalFile,
 };
 
 /// Memory for one unflushed batch, besides its bytes.

@@ -21,10 +21,8 @@ use crate::{
         rebuild::{extend_indexes, rebuild},
         swap,
     },
-    wal::{
-        format::{AppendEntry, Entry},
-        replay::Replayed,
-    },
+    wal::replay::Replayed,
+    wal_files::format::{AppendEntry, Entry},
 };
 
 #[derive(Debug)]

@@ -3,24 +3,24 @@
 use std::{io, sync::Arc, time::Duration};
 
 use ottla_storage::{
-    BLOCK, Clock, Log, LogSettings,
+    BLOCK, Clock, Log,
     conditions::{Case, Conditions, causes::RETENTION_FAILS},
 };
 
 use super::{
-    EMPTIED_BYTES, RetentionQueue,
+    EMPTIED_BYTES,
+    large_segments::FREE_PARTS,
     oldest::{ExpendableLog, Oldest},
-    segment_sizes::SegmentSizes,
 };
 use crate::{
     causes::DISK_LIMIT,
     log::{LocalLog, Readers},
-    segment::{
-        files::SegmentFiles,
-        remover::{Removals, disk_bytes},
-    },
+    remover::{Removals, disk_bytes},
+    retention_queue::{RetentionQueue, is_expendable},
+    segment::files::SegmentFiles,
+    segment_sizes::SegmentSizes,
     space::bytes_to_recover,
-    wal::ring::FILE_LEN,
+    wal_files::ring::FILE_LEN,
 };
 
 /// How long a file system may take to report freed space. btrfs waits for its next commit.
@@ -102,11 +102,6 @@ impl LogBytes {
     }
 }
 
-/// Whether the limit may delete records of a log with these settings.
-pub(super) fn is_expendable(settings: &LogSettings) -> bool {
-    settings.is_expendable && settings.kept_from.is_none()
-}
-
 impl DiskLimit {
     pub(crate) fn new(
         files: Arc<SegmentFiles>,
@@ -163,10 +158,15 @@ impl DiskLimit {
         // Quiet logs keep their few records. Together, these take at most a sixteenth of the space.
         let spared_bytes = (space / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
         let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
-        let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
         // Producers get the rest of the free space during a copy.
         let copy_bytes = (free + temporary) / 3 * 2;
         let oldest = Oldest { readers, files: &self.files, now: self.clock.wall(), sizes, copy_bytes };
+        let is_waiting = logs.iter().any(|log| oldest.waits_for_transaction(log));
+        // The other logs must not fill the disk while a transaction stays open.
+        if expected > limit + headroom / 2 && free > size / FREE_PARTS {
+            logs.retain(|log| !oldest.waits_for_transaction(log));
+        }
+        let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
         oldest.choose(&mut logs, |more| {
             let left = expected.saturating_sub(freed);
             // The newest records may lie in a large segment, and find no space for their copy. It must not fill the disk.
@@ -180,7 +180,9 @@ impl DiskLimit {
             self.recent.get_or_insert(first).bytes += freed;
         }
         // Another check follows a copy, and may delete more.
-        if logs.iter().all(|log| log.shortened.is_none()) {
+        if is_waiting {
+            self.report(expected.saturating_sub(bytes.pending + limit));
+        } else if logs.iter().all(|log| log.shortened.is_none()) {
             self.report(expected.saturating_sub(freed + bytes.pending + limit));
         }
         Ok(logs)

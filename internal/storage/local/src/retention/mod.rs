@@ -12,32 +12,28 @@ mod disk_limit;
 mod expired;
 mod large_segments;
 mod oldest;
-mod queue;
-mod segment_sizes;
 
-use std::{collections::HashMap, io, ops::Range, sync::Arc};
+use std::{io, ops::Range, sync::Arc};
 
-use ottla_records::{LogId, Offset, TimestampMs};
+use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Clock, Log, TimeJudge,
     conditions::{Case, Conditions, causes::RETENTION_FAILS},
     log_deletion,
 };
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-pub(crate) use self::{
-    disk_limit::DiskLimit,
-    queue::{RetentionQueue, RetentionSchedule},
-};
-use self::{expired::Expired, queue::Work};
+pub(crate) use self::disk_limit::DiskLimit;
+use self::expired::Expired;
 use crate::{
     cleaner::Cleaner,
     faults::Faults,
-    flusher::FlushQueue,
+    flusher::queue::FlushQueue,
     full_disk::is_full,
-    log::{LocalLog, Readers, view::LogView},
-    segment::{Segment, remover::Removals},
+    log::{LocalLog, Logs, Readers, view::LogView},
+    remover::Removals,
+    retention_queue::{RetentionQueue, Work},
+    segment::Segment,
     wal::inbox::{Control, WalInbox},
 };
 
@@ -47,9 +43,6 @@ const EMPTIED_BYTES: u64 = 1 << 20;
 /// A timestamp this far in the future counts as a fault.
 const FAR_AHEAD_DAYS: i64 = 7;
 const DAY_MS: i64 = 86_400_000;
-
-/// The logs of a store.
-pub(crate) type Logs = Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>;
 
 /// The retention thread.
 pub(crate) struct Retention {

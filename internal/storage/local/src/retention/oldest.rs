@@ -3,15 +3,17 @@
 use std::{cmp::Reverse, collections::BinaryHeap, io, sync::Arc};
 
 use ottla_records::TimestampMs;
+use ottla_storage::Log;
 
-use super::{large_segments::LargeSegment, segment_sizes::SegmentSizes};
+use super::large_segments::LargeSegment;
 use crate::{
     log::{LocalLog, Readers},
+    remover::disk_bytes,
     segment::{
         Segment,
         files::{Part, SegmentFiles},
-        remover::disk_bytes,
     },
+    segment_sizes::SegmentSizes,
 };
 
 /// A smaller segment is not worth a copy.
@@ -94,6 +96,13 @@ impl Oldest<'_> {
             (log.chosen, log.bytes) = (end - usize::from(kept.is_some()), log.bytes.saturating_sub(bytes));
             candidates.extend(self.next_of(number, log));
         }
+    }
+
+    /// Whether an open transaction keeps the first segment of a log from being shortened.
+    pub(super) fn waits_for_transaction(&self, log: &ExpendableLog) -> bool {
+        log.closed > 0
+            && self.kept_bytes(log, 0).is_some()
+            && Some(log.log.bounds().last_stable) < log.log.with(|view| view.end_of(&log.segments[0]))
     }
 
     /// How much of a segment stays, if it holds most of its log and is much larger than the limit would have made it.

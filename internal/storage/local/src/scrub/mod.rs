@@ -4,14 +4,11 @@
 //! |---|---|
 //! | `scrubber` | the thread: its rounds, its rate, and the segments |
 //! | `wal` | its check of the WAL |
-//! | `known_damage` | the list of damaged records |
 //! | `progress` | the file that lets a restart continue the round |
-//! | `uncached_file`, `signal` | reading past the page cache, and waiting |
+//! | `uncached_file` | reading past the page cache |
 
-mod known_damage;
 mod progress;
 mod scrubber;
-mod signal;
 mod uncached_file;
 mod wal;
 
@@ -28,17 +25,13 @@ use ottla_records::TimestampMs;
 use ottla_storage::{Counter, Damage, DamageReport, Disk, Log};
 use parking_lot::Mutex;
 
-use self::known_damage::DamagedRange;
 pub use self::progress::{Progress, SCRUB_FILE};
-pub(crate) use self::{
-    known_damage::{DamagedFile, KnownDamage},
-    scrubber::Scrubber,
-    uncached_file::UncachedFile,
-};
+pub(crate) use self::{scrubber::Scrubber, uncached_file::UncachedFile};
 use crate::{
+    known_damage::{DamagedRange, KnownDamage},
+    log::Logs,
     repair_swap::Failure,
-    retention::Logs,
-    wal::ring::Ring,
+    wal_files::ring::Ring,
     watermark::{CHECKPOINT_MARK, WAL_MARK, Watermark},
 };
 

@@ -11,8 +11,11 @@ use bytes::{Buf, BufMut};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Access, Disk, FileKind};
 
-use super::known_damage::{DamagedFile, DamagedRange, ENTRIES_MAX};
-use crate::{segment::files::Part, watermark::open_or_create};
+use crate::{
+    known_damage::{DamagedFile, DamagedRange, ENTRIES_MAX},
+    segment::files::Part,
+    watermark::open_or_create,
+};
 
 pub const SCRUB_FILE: &str = "scrub";
 

@@ -18,20 +18,19 @@ use ottla_storage::{
     conditions::{Case, Conditions},
 };
 
-use super::{
-    DamagedFile, Progress, ScrubState, UncachedFile, known_damage::DamagedRange, uncached_file::BeforeRead,
-};
+use super::{Progress, ScrubState, UncachedFile, uncached_file::BeforeRead};
 use crate::{
     arena::Arena,
     causes::UNREADABLE,
-    log::{LocalLog, Readers},
-    retention::Logs,
+    known_damage::{DamagedFile, DamagedRange},
+    log::{LocalLog, Logs, Readers},
     segment::{
         Segment,
         files::{Part, SegmentFiles},
     },
     system::system,
-    wal::{durable_end::DurableEnd, inbox::WalInbox, ring::Ring},
+    wal::{durable_end::DurableEnd, inbox::WalInbox},
+    wal_files::ring::Ring,
     watermark::unless_full,
 };
 

@@ -9,18 +9,16 @@ use std::{
 
 use ottla_storage::{BLOCK, Damage, DiskFile, Log, conditions::Case};
 
-use super::{
-    DamagedFile, Scrubber, UncachedFile,
-    known_damage::{DamagedRange, wal_file_name},
-};
+use super::{Scrubber, UncachedFile};
 use crate::{
     causes::DISK_UNRELIABLE,
+    known_damage::{DamagedFile, DamagedRange, wal_file_name},
     log::read_batch,
     wal::{
-        format::{FileHeader, RecordHeader},
         inbox::Control,
         replay::{read_aligned, read_header, read_record},
     },
+    wal_files::format::{FileHeader, RecordHeader},
 };
 
 impl Scrubber {

@@ -7,7 +7,6 @@
 
 pub(crate) mod checked;
 pub(crate) mod cleaned;
-mod direct;
 pub(crate) mod files;
 pub(crate) mod freeing;
 pub(crate) mod headers;
@@ -16,17 +15,13 @@ pub(crate) mod index_writer;
 pub(crate) mod padding;
 mod read_ahead_range;
 pub(crate) mod rebuild;
-pub(crate) mod remover;
 pub(crate) mod rolling;
-pub(crate) mod round;
-pub(crate) mod run_writer;
 pub(crate) mod seal;
 pub(crate) mod swap;
 pub(crate) mod txn_index;
 pub(crate) mod verify;
 pub(crate) mod walk;
 pub(crate) mod writeback;
-pub(crate) mod writer;
 
 use std::{
     io,

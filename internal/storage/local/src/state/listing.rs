@@ -1,13 +1,17 @@
-//! Reads the content of the topic list from the database.
+//! Reads the content of the topic list from the database, and compares the database with the file.
 
-use std::{path::Path, sync::mpsc};
+use std::{io, path::Path, sync::mpsc};
 
 use ottla_records::LogId;
-use ottla_storage::TopicRow;
+use ottla_storage::{Disk, TopicRow};
 use rusqlite::Connection;
 
 use super::{ReadOnlyStateDb, StateDb, StateError, error::RequestError, schema, topics};
-use crate::topic_list::{Facts, TopicList};
+use crate::{
+    disk::{RealDisk, replace_file},
+    file_names::STATE_FILE,
+    topic_list::{Facts, TOPIC_LIST, TopicList, format, read},
+};
 
 impl StateDb {
     /// Reads the list from a database that no broker is using.
@@ -56,4 +60,39 @@ pub(super) fn stored_cluster_id(db: &Connection) -> rusqlite::Result<Option<Stri
 
 fn complete_list(rows: &[TopicRow], next_log: LogId, facts: Facts) -> TopicList {
     TopicList { facts, complete_below: Some(next_log), ..TopicList::of_rows(rows) }
+}
+
+/// Durably writes the list of the database `state` into the directory `dir`.
+pub fn write_topic_list(state: &Path, dir: &Path) -> Result<(), StateError> {
+    let text = StateDb::read_topic_list(state)?.encode();
+    replace_file(&RealDisk::new(false), dir, TOPIC_LIST, &text).map_err(|error| unusable(dir, error))
+}
+
+/// Fails if the list shows that a database with this next log id and cluster id is outdated, or belongs to another broker.
+pub fn check_database(
+    disk: &dyn Disk,
+    dir: &Path,
+    next_log: LogId,
+    cluster_id: Option<&str>,
+) -> Result<(), StateError> {
+    let bytes = read(disk, dir).map_err(|error| unusable(dir, error))?;
+    let what = match cluster_id.zip(format::cluster_id(&bytes)) {
+        Some((own, listed)) if own != listed => {
+            format!(
+                "it belongs to another broker: its cluster id is {own:?}, but {TOPIC_LIST} has {listed:?}"
+            )
+        }
+        _ if format::last_next_log(&bytes) <= next_log => return Ok(()),
+        _ => format!("it is older than the logs: it does not list the newest partitions of {TOPIC_LIST}"),
+    };
+    Err(StateError::Damaged { path: dir.join(STATE_FILE), what })
+}
+
+pub(crate) fn unusable(dir: &Path, error: io::Error) -> StateError {
+    StateError::Io { path: dir.join(TOPIC_LIST), error }
+}
+
+/// The intact lines of the list in a data directory.
+pub(super) fn load_file(dir: &Path) -> Result<TopicList, StateError> {
+    Ok(TopicList::parse(&read(&RealDisk::new(false), dir).map_err(|error| unusable(dir, error))?))
 }

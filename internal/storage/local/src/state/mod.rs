@@ -16,7 +16,7 @@ mod error;
 mod expiry;
 mod files;
 mod groups;
-mod listing;
+pub(crate) mod listing;
 mod mark;
 mod offsets;
 mod open;

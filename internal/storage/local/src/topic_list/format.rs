@@ -43,7 +43,7 @@ impl Facts {
     }
 
     /// The facts of both.
-    pub(super) fn and(&self, other: &Self) -> Self {
+    pub(crate) fn and(&self, other: &Self) -> Self {
         Self {
             cluster_id: other.cluster_id.as_ref().or(self.cluster_id.as_ref()).cloned(),
             has_users: self.has_users || other.has_users,
@@ -88,15 +88,15 @@ impl TopicList {
             .fold(self.complete_below.unwrap_or(LogId(0)), LogId::max)
     }
 
-    pub(super) fn count_logs(&self) -> usize {
+    pub(crate) fn count_logs(&self) -> usize {
         self.topics.values().map(|topic| topic.logs.len()).sum()
     }
 
-    pub(super) fn live_topics(&self) -> impl Iterator<Item = (&TopicId, &ListedTopic)> {
+    pub(crate) fn live_topics(&self) -> impl Iterator<Item = (&TopicId, &ListedTopic)> {
         self.topics.iter().filter(|(_, topic)| !topic.is_deleted)
     }
 
-    pub(super) fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         let mut text = String::new();
         let mut add = |line: String| text += &format!("{:08x} {line}\n", crc32c::crc32c(line.as_bytes()));
         for (id, topic) in &self.topics {
@@ -159,7 +159,7 @@ impl TopicList {
 }
 
 /// [`TopicList::next_log`] according to the last line that has a log id. A start thus need not wait for the other lines.
-pub(super) fn last_next_log(bytes: &[u8]) -> LogId {
+pub(crate) fn last_next_log(bytes: &[u8]) -> LogId {
     lines(bytes)
         .rev()
         .map(|line| TopicList::parse(line).next_log())
@@ -168,7 +168,7 @@ pub(super) fn last_next_log(bytes: &[u8]) -> LogId {
 }
 
 /// The cluster id, without parsing the other lines.
-pub(super) fn cluster_id(bytes: &[u8]) -> Option<String> {
+pub(crate) fn cluster_id(bytes: &[u8]) -> Option<String> {
     let is_cluster = |line: &&[u8]| line.get(8..).is_some_and(|content| content.starts_with(b" cluster "));
     lines(bytes).rev().filter(is_cluster).find_map(|line| TopicList::parse(line).facts.cluster_id)
 }

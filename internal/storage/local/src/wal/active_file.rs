@@ -11,7 +11,7 @@ use std::{
 
 use ottla_storage::DiskFile;
 
-use super::ring::{Ring, WalFile};
+use crate::wal_files::ring::{Ring, WalFile};
 
 /// After this many buffered bytes, the system starts to write them. The next sync is then short.
 const WRITEBACK_BYTES: u64 = 1 << 20;

@@ -9,11 +9,10 @@ use tokio::sync::oneshot;
 
 use super::{
     deliveries::refuse,
-    doorbell::Doorbell,
     intake::{Intake, Parcel},
     sequencer::{LogState, Sequencer},
 };
-use crate::log::LocalLog;
+use crate::{log::LocalLog, wal_files::doorbell::Doorbell};
 
 /// Requests to the WAL thread, other than appends.
 #[derive(Debug)]

@@ -21,8 +21,8 @@ use crate::{
     log::LocalLog,
     segment::{ActiveSegment, SegmentEnd},
     space::Space,
-    wal::inbox::WalInbox,
-    wal::{doorbell::Doorbell, sequencer::Placed},
+    wal::{inbox::WalInbox, sequencer::Placed},
+    wal_files::doorbell::Doorbell,
 };
 
 /// A batch of this size gets a parcel of its own, so that it can bypass the WAL without another copy.

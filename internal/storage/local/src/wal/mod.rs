@@ -3,13 +3,10 @@
 pub(crate) mod active_file;
 pub(crate) mod bypass;
 mod deliveries;
-pub(crate) mod doorbell;
 pub(crate) mod durable_end;
-pub(crate) mod format;
 pub(crate) mod inbox;
 pub(crate) mod intake;
 pub(crate) mod new_wal;
 pub(crate) mod replay;
-pub(crate) mod ring;
 pub(crate) mod sequencer;
 pub(crate) mod writer;

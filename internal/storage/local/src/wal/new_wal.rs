@@ -11,7 +11,7 @@ use ottla_storage::{BLOCK, Disk, Random};
 
 use crate::{
     arena::Piece,
-    wal::{
+    wal_files::{
         doorbell::Doorbell,
         format::{AppendEntry, Entry, RecordHeader},
         ring::{NoSpace, Ring, RingLengths, WalFile, record_len},

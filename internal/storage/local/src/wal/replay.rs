@@ -20,7 +20,7 @@ use thiserror::Error;
 
 use crate::{
     arena::Piece,
-    wal::{
+    wal_files::{
         format::{AppendEntry, Entry, FileHeader, FileHeaderError, MAX_RECORD_LEN, RecordHeader, VERSION},
         ring::{Spare, WalFile, number_of, path},
     },

@@ -27,7 +27,7 @@ use tokio::sync::oneshot;
 use crate::{
     arena::{Arena, Piece},
     faults::Faults,
-    flusher::FlushQueue,
+    flusher::queue::FlushQueue,
     full_disk::is_full,
     log::{LocalLog, view::TailEntry},
     segment::SegmentEnd,
@@ -36,11 +36,13 @@ use crate::{
         bypass::Bypass,
         deliveries::{deliver, deliveries_for, notify_watchers, refuse},
         durable_end::DurableEnd,
-        format::{AppendEntry, Entry, RecordHeader, VERSION},
         inbox::{Control, WalInbox},
         intake::{Append, Intake, Parcel},
-        ring::{NoSpace, Ring, WalFile, record_len},
         sequencer::{Decision, Placed, Sequencer},
+    },
+    wal_files::{
+        format::{AppendEntry, Entry, RecordHeader, VERSION},
+        ring::{NoSpace, Ring, WalFile, record_len},
     },
 };
 

@@ -2,8 +2,10 @@
 
 use ottla_storage::{Aborted, FoundRecord};
 
-use super::wire::{Answer, Request, Updates, Wire, decode, encode};
-use crate::log::fetch::Spot;
+use crate::{
+    content::Spot,
+    follower::wire::{Answer, Request, Updates, Wire, decode, encode},
+};
 
 pub fn follower_request(bytes: &[u8]) -> Option<Vec<u8>> {
     recode::<Request>(bytes)

@@ -16,11 +16,13 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{
-    CHECK_INTERVAL, TAIL_MAX,
-    wire::{self, Answer, Poll, Query, Question, Request, Revision, Update, Updates, Wire},
+use super::{CHECK_INTERVAL, TAIL_MAX};
+use crate::{
+    content::Content,
+    follower::wire::{self, Answer, Poll, Query, Question, Request, Revision, Update, Updates, Wire},
+    log::ClusterLog,
+    shared::Shared,
 };
-use crate::{content::Content, log::ClusterLog, shared::Shared};
 
 /// A session ends when its follower has not polled for this long.
 const SESSION_IDLE_MAX: Duration = Duration::from_secs(10);
@@ -59,7 +61,7 @@ struct Sessions<'a> {
 }
 
 pub(super) async fn answer_followers(shared: &Arc<Shared>) {
-    let mut calls = shared.serve(PeerService::Reads);
+    let mut calls = shared.peers.serve(PeerService::Reads);
     let Some(first) = calls.recv().await else { return };
     let (appender, mut deliveries) = shared.state.lock().outbox.add_appender();
     let questions = Arc::new(Semaphore::new(QUESTIONS_MAX));

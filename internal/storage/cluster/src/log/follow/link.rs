@@ -13,12 +13,15 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::{
-    CHECK_INTERVAL, POLL_PATIENCE, Waiters,
-    followed::Followed,
-    wire::{self, Poll, Request, Updates},
+use super::{CHECK_INTERVAL, POLL_PATIENCE};
+use crate::{
+    follower::{
+        Waiters,
+        followed::Followed,
+        wire::{self, Poll, Request, Updates},
+    },
+    shared::Shared,
 };
-use crate::shared::Shared;
 
 /// The least time between two polls for which no caller waits. It limits the load on the database.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -112,8 +115,10 @@ impl Link<'_> {
             wanted: waiters.keys().copied().collect(),
         };
         let body = wire::encode(&Request::Poll(poll));
-        self.polls
-            .push_back((self.shared.ask(self.leader, PeerService::Reads, body, POLL_PATIENCE), waiters));
+        self.polls.push_back((
+            self.shared.peers.ask(&self.shared.cache, self.leader, PeerService::Reads, body, POLL_PATIENCE),
+            waiters,
+        ));
     }
 
     fn apply(&self, updates: Updates, mut waiters: Waiters) {

@@ -3,41 +3,36 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `followed` | a log as its follower has it in memory |
 //! | `link` | the follower's long poll to one leader |
 //! | `queries` | the follower's questions about older records |
 //! | `leader` | the answers to both |
 //! | `recall` | the shards whose readers wait for a follower that has left |
-//! | `wire` | the bytes of the calls |
 //!
 //! Followed logs are not in [`StorageState`](crate::shared::StorageState), so appends and upkeep never see them.
 
-mod followed;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod leader;
 mod link;
 mod queries;
 mod recall;
-mod wire;
 
 use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::{ClusterCall, Following, PeerService, Shard, StateStoreError, Tenure};
-use parking_lot::Mutex;
 use tokio::{
-    sync::{Notify, Semaphore, oneshot},
+    sync::oneshot,
     time::{Instant, sleep_until, timeout},
 };
 
-pub(super) use self::wire::Question;
-use self::{followed::Followed, wire::Request};
 use crate::{
-    meta::ShardSet,
-    objects::IncarnationId,
+    follower::{
+        Queue, Table,
+        followed::Followed,
+        wire::{self, Request},
+    },
     shared::{Shared, StopPhase},
 };
 
@@ -47,50 +42,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_PATIENCE: Duration = Duration::from_secs(4);
 /// The most runs and aborted transactions that a follower keeps from the end of a log.
 const TAIL_MAX: usize = 256;
-/// How many questions of a follower are pending at a time.
-const QUERIES_MAX: usize = 32;
 /// After a failure, a leader sends no readers to a follower for this long.
 const REFUSAL_TIME: Duration = Duration::from_secs(10);
 /// How long a leader relies on a follower's consent to take readers, and how long it waits for that.
 const CONSENT_TIME: Duration = Duration::from_millis(100);
 const CONSENT_PATIENCE: Duration = Duration::from_millis(500);
-
-/// The state of a broker as a follower. Nothing takes the storage's lock while it holds `table`.
-pub(crate) struct Follower {
-    table: Mutex<Table>,
-    /// Signals an entry in [`Table::new_links`].
-    to_link: Notify,
-    queries: Semaphore,
-}
-
-#[derive(Default)]
-struct Table {
-    logs: SortedMap<LogId, Followed>,
-    /// One entry for each leader whose link runs or is about to.
-    queues: SortedMap<i32, Queue>,
-    new_links: Vec<(i32, Arc<Notify>)>,
-    /// When this broker last failed to read a log of each leader.
-    failed_at: SortedMap<i32, Instant>,
-    /// Whether each other broker takes this one's readers, and until when that counts.
-    consents: SortedMap<i32, (bool, Instant)>,
-    /// The shards that need a new epoch when each follower leaves.
-    recalls: SortedMap<IncarnationId, ShardSet>,
-}
-
-/// The callers of [`Shared::follow_log`] whose poll has not been sent.
-#[derive(Default)]
-struct Queue {
-    waiters: Waiters,
-    wake: Arc<Notify>,
-}
-
-type Waiters = SortedMap<LogId, Vec<oneshot::Sender<Following>>>;
-
-impl Default for Follower {
-    fn default() -> Self {
-        Self { table: Mutex::default(), to_link: Notify::new(), queries: Semaphore::new(QUERIES_MAX) }
-    }
-}
 
 /// Follows logs and answers followers until the storage closes.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -177,8 +133,10 @@ impl Shared {
         if let Some((consents, _)) = known.filter(|(_, until)| Instant::now() < *until) {
             return consents;
         }
-        let answer =
-            self.ask(node, PeerService::Reads, wire::encode(&Request::Consent), CONSENT_PATIENCE).await;
+        let answer = self
+            .peers
+            .ask(&self.cache, node, PeerService::Reads, wire::encode(&Request::Consent), CONSENT_PATIENCE)
+            .await;
         let answer = answer.ok().and_then(|bytes| wire::decode::<bool>(&bytes));
         let time = match answer {
             Some(true) => CONSENT_TIME,

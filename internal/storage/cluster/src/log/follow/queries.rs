@@ -6,14 +6,16 @@ use ottla_records::Offset;
 use ottla_storage::{AbortedSearch, Leader, Log, PeerService, Read, ReadError, ReadRequest, Shard};
 use tokio::time::timeout;
 
-use super::{
-    followed::Followed,
-    wire::{self, Answer, Query, Question, Request, Wire},
-};
-use crate::log::{
-    ClusterLog,
-    fetch::Spot,
-    read::{DOWNLOADED_RUNS_MAX, Plan, select},
+use crate::{
+    content::Spot,
+    follower::{
+        followed::Followed,
+        wire::{self, Answer, Query, Question, Request, Wire},
+    },
+    log::{
+        ClusterLog,
+        read::{DOWNLOADED_RUNS_MAX, Plan, select},
+    },
 };
 
 /// The leader may need several downloads for an answer.
@@ -141,7 +143,7 @@ impl ClusterLog {
         let body = wire::encode(&Request::Query(Query { log: self.id(), epoch: leader.epoch, question }));
         let call = async {
             let _turn = self.shared.follower.queries.acquire().await;
-            self.shared.ask(node, PeerService::Reads, body, QUERY_PATIENCE).await
+            self.shared.peers.ask(&self.shared.cache, node, PeerService::Reads, body, QUERY_PATIENCE).await
         };
         let answer = timeout(QUERY_PATIENCE, call).await.ok().and_then(Result::ok);
         let Some(answer) = answer.and_then(|bytes| wire::decode::<Answer<T>>(&bytes)) else {

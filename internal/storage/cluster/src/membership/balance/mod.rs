@@ -1,16 +1,10 @@
 //! Balances the brokers by traffic and by partitions. Each broker reports its traffic, and one stores a plan.
 //!
-//! | module | contents |
-//! |---|---|
-//! | `spread` | which shards to move |
-//! | `planner` | when to move them |
-//! | `targets` | the owners that follow from a plan and the living brokers |
+//! `planner` decides when to move shards, and [`assignment`](crate::assignment) decides which.
 //!
 //! A plan only steers claims and handovers. So a wrong or missing plan never costs data.
 
 mod planner;
-mod spread;
-mod targets;
 
 use std::convert::Infallible;
 
@@ -19,12 +13,13 @@ use ottla_records::LeaderEpoch;
 use ottla_storage::{SHARDS, Shard};
 use tokio::time::{Instant, sleep, timeout_at};
 
-pub(crate) use self::targets::{Targets, Wanted};
-use self::{planner::Planner, targets::all_follow_plans};
+use self::planner::Planner;
 use crate::{
+    assignment::targets::{Targets, all_follow_plans},
     format::plan::{Plan, decode_traffic, encode_traffic},
+    incarnation::Incarnation,
     meta::{Lost, Meta, Roster},
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 /// After this many checks without a new owner, each report covers all shards of its broker.

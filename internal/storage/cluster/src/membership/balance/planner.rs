@@ -5,8 +5,10 @@
 
 use ottla_storage::SHARDS;
 
-use super::targets::Targets;
-use crate::format::plan::{Plan, PlannedShard};
+use crate::{
+    assignment::targets::Targets,
+    format::plan::{Plan, PlannedShard},
+};
 
 /// An absent broker keeps its shards in the plan for this many checks, so that a restart moves no other shard.
 const ABSENCE_CHECKS: u32 = 5;

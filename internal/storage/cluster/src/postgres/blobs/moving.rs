@@ -17,7 +17,8 @@ use tokio_postgres::Row;
 use super::{Blobs, fact, pool::create_tables};
 use crate::{
     bucket::Bucket,
-    membership::{JoinError, TOKEN_KEY, mark::Mark},
+    mark::Mark,
+    membership::{JoinError, TOKEN_KEY},
     meta::{Lost, Meta},
     objects::{IncarnationId, NO_BUCKET_TOKEN, ObjectError, ObjectId, Objects, new_token},
     postgres::{

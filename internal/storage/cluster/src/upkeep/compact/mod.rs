@@ -28,71 +28,25 @@ use ottla_budget::UnreadableBatch;
 use ottla_lean::SortedMap;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    CleanerPace, Log, ReadError, StorageMetrics,
+    CleanerPace, Log, ReadError,
     compaction::CLEANER_PAUSE_MIN,
     conditions::{Case, causes::COMPACTION_FAILS},
 };
-use parking_lot::Mutex;
-use tokio::{
-    sync::watch,
-    time::{Instant, timeout},
-};
+use tokio::time::Instant;
 
 use self::plan::LogPlan;
 use crate::{
     content::Content,
+    incarnation::Incarnation,
     log::{ClusterLog, fetch::FetchError},
     meta::{Lost, SegmentQuery, SegmentRow},
-    shared::{Incarnation, Shared},
+    shared::Shared,
 };
 
 /// The longest pause while a log waits for a segment or for its next round.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
 /// How many segments one query returns.
 const PAGE: usize = 1000;
-
-/// The cleaner's pace, memory and metrics. They outlast an incarnation of the broker.
-#[derive(Default)]
-pub(crate) struct Cleaning {
-    /// The cleaner waits until this is set.
-    pace: watch::Sender<Option<CleanerPace>>,
-    reserved: Arc<AtomicUsize>,
-    metrics: Mutex<StorageMetrics>,
-}
-
-impl Cleaning {
-    pub(crate) fn set_pace(&self, pace: CleanerPace) {
-        self.pace.send_if_modified(|old| old.replace(pace) != Some(pace));
-    }
-
-    /// The memory for merging that the current round has, or waits for.
-    pub(super) fn reserved(&self) -> usize {
-        self.reserved.load(Ordering::Relaxed)
-    }
-
-    /// Metrics in which only the fields of compaction are set.
-    pub(crate) fn metrics(&self) -> StorageMetrics {
-        let mut metrics = self.metrics.lock().clone();
-        metrics.memory.compaction = self.reserved();
-        metrics
-    }
-
-    /// Waits for a time that depends on the pace, or until the pace changes. Returns the pace.
-    async fn pause(&self, time: impl FnOnce(CleanerPace) -> Duration) -> CleanerPace {
-        let mut changes = self.pace.subscribe();
-        let pace = loop {
-            if let Some(pace) = *changes.borrow_and_update() {
-                break pace;
-            }
-            let _ = changes.changed().await;
-        };
-        let time = time(pace);
-        if !time.is_zero() {
-            let _ = timeout(time, changes.changed()).await;
-        }
-        self.pace.borrow().unwrap_or(pace)
-    }
-}
 
 /// Cleans the compacted logs that this broker serves. Each pass gives every log one round.
 pub(super) async fn keep_compacting(

@@ -21,8 +21,9 @@ use super::{
     source::Source,
 };
 use crate::{
+    incarnation::Incarnation,
     meta::SegmentRow,
-    shared::{Incarnation, Shared},
+    shared::Shared,
     upkeep::save::{Addition, Snapshot, save},
 };
 

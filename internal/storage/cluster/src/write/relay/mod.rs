@@ -4,7 +4,7 @@
 //! 2. `sender` *stages* large batches: it uploads them as they are. It then calls their owners. Small batches travel in the call.
 //! 3. `receiver` downloads the staged batches on the owner, and appends them like any others.
 //!
-//! `admin` passes on the other requests that clients send to a leader. `first_batches` keeps the order of a producer that
+//! `admin` passes on the other requests that clients send to a leader. `intake::first_batches` keeps the order of a producer that
 //! changes relays before its log knows it.
 //!
 //! Invariants:
@@ -13,7 +13,6 @@
 //! - An owner never waits for memory that only another broker can free.
 
 mod admin;
-mod first_batches;
 mod queue;
 mod receiver;
 mod sender;
@@ -22,7 +21,6 @@ use std::time::Duration;
 
 use ottla_storage::{AppendError, PeerError, PeerService};
 
-pub(super) use self::queue::RelayQueue;
 pub(crate) use self::{receiver::serve_relays, sender::relay_batches};
 use crate::{
     format::relayed::{WriteAnswer, WriteCall},
@@ -39,7 +37,7 @@ impl Shared {
         owner: i32,
         call: &WriteCall,
     ) -> impl Future<Output = Result<WriteAnswer, AppendError>> + Send + use<> {
-        let answer = self.ask(owner, PeerService::Writes, call.encode(), ANSWER_MAX);
+        let answer = self.peers.ask(&self.cache, owner, PeerService::Writes, call.encode(), ANSWER_MAX);
         async {
             match answer.await.map(|bytes| WriteAnswer::decode(&bytes)) {
                 Ok(Ok(WriteAnswer::Refused(error))) => Err(error),

@@ -1,190 +1,21 @@
-//! The batches that this broker relays, from their append to the owner's answer.
-//!
-//! Invariant: the unsent batches of a log are, in order, in `ready` and in the stages. A small batch whose log has a batch in a
-//! stage joins that stage, but is not uploaded. In an ordered topic, this holds for its view.
+//! Queues the batches that this broker relays.
 
-use std::{
-    collections::VecDeque,
-    ops::RangeInclusive,
-    sync::{Arc, atomic::Ordering},
-};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use ottla_lean::SortedMap;
-use ottla_records::{BatchHeader, LogId, ProducerId, crc::crc32c};
-use ottla_storage::{
-    AppendError, Appended, Produced, REMEMBERED_BATCHES, Sender, Shard, Ticket, TicketSender, follows,
-};
-use tokio::{sync::Notify, time::Instant};
+use ottla_records::{BatchHeader, LogId, crc::crc32c};
+use ottla_storage::{AppendError, Produced, Sender, Shard, Ticket};
 
-use super::first_batches::FirstBatches;
 use crate::{
+    append::Terms,
+    content::Opened,
     format::relayed::{Payload, RelayedBatch},
-    shared::{Opened, Shared, StopPhase, StorageState},
-    write::{
-        intake::{APPEND_BYTES, Intake, SMALL_BYTES_MAX},
-        sequencer::Terms,
+    intake::{
+        Intake, SMALL_BYTES_MAX,
+        relay_queue::{BatchKey, Unanswered, Unsent},
     },
+    shared::{Shared, StopPhase, StorageState},
 };
-
-/// Identifies a relayed batch.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct BatchKey {
-    /// Its log, or its topic's view.
-    pub(super) queue: LogId,
-    producer: ProducerId,
-    number: u64,
-}
-
-/// A batch whose producer waits.
-#[derive(Debug)]
-struct Unanswered {
-    log: LogId,
-    header: BatchHeader,
-    is_staged: bool,
-    ticket: TicketSender,
-}
-
-/// A batch that waits for its call.
-#[derive(Debug)]
-pub(super) struct Unsent {
-    pub(super) key: BatchKey,
-    pub(super) owner: i32,
-    pub(super) batch: RelayedBatch,
-}
-
-/// The batches that wait for one upload.
-#[derive(Debug, Default)]
-pub(super) struct Stage {
-    number: u64,
-    pub(super) batches: Vec<Unsent>,
-    /// The bytes to upload, by their owners.
-    pub(super) pieces: SortedMap<i32, Vec<Bytes>>,
-    pub(super) bytes: usize,
-    /// When the first batch came, and when the last. `None` once the upload has begun.
-    pub(super) times: Option<(Instant, Instant)>,
-    /// Whether a producer probably sends nothing more until it gets an answer.
-    pub(super) has_full_window: bool,
-}
-
-impl Stage {
-    pub(super) fn is_full(&self, shared: &Shared) -> bool {
-        self.bytes + self.batches.len() * APPEND_BYTES >= shared.limits.upload
-    }
-}
-
-/// The unanswered staged batches of a log.
-#[derive(Debug, Default)]
-struct StagedBatches {
-    count: usize,
-    /// The number of the last one's stage.
-    last_stage: u64,
-}
-
-/// The batches that this broker relays.
-#[derive(Debug, Default)]
-pub(crate) struct RelayQueue {
-    unanswered: SortedMap<BatchKey, Unanswered>,
-    staged: SortedMap<LogId, StagedBatches>,
-    /// The small batches that wait for no upload.
-    pub(super) ready: Vec<Unsent>,
-    pub(super) stages: VecDeque<Stage>,
-    /// The lengths of the unanswered batches of both kinds.
-    inline_bytes: usize,
-    pub(crate) staged_bytes: usize,
-    next_number: u64,
-    pub(in crate::write) first_batches: FirstBatches,
-    /// Wakes the sender.
-    pub(super) changed: Arc<Notify>,
-}
-
-impl RelayQueue {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.unanswered.is_empty()
-    }
-
-    /// The bytes of a staged batch need no memory after their upload.
-    pub(crate) fn memory(&self) -> usize {
-        let uploading: usize = self.stages.iter().map(|stage| stage.bytes).sum();
-        uploading + self.inline_bytes + self.unanswered.len() * APPEND_BYTES
-    }
-
-    pub(super) fn has_staged(&self, queue: LogId) -> bool {
-        self.staged.contains_key(&queue)
-    }
-
-    fn of_producers(&self, queue: LogId, ids: RangeInclusive<i64>) -> impl Iterator<Item = &Unanswered> {
-        let key = |id: &i64, number| BatchKey { queue, producer: ProducerId(*id), number };
-        self.unanswered.range(key(ids.start(), 0)..=key(ids.end(), u64::MAX)).map(|(_, batch)| batch)
-    }
-
-    fn of_queue(&self, queue: LogId) -> impl Iterator<Item = &Unanswered> {
-        self.of_producers(queue, i64::MIN..=i64::MAX)
-    }
-
-    /// Whether an earlier batch of this batch's producer is unanswered.
-    fn has_earlier(&self, queue: LogId, log: LogId, later: &BatchHeader) -> bool {
-        self.of_producers(queue, later.producer_id.0..=later.producer_id.0).any(|it| {
-            (it.log, it.header.producer_epoch) == (log, later.producer_epoch)
-                && follows(later.base_sequence, it.header.base_sequence)
-        })
-    }
-
-    fn add_inline(&mut self, unsent: Unsent, len: usize) {
-        self.inline_bytes += len;
-        let last_stage = self.staged.get(&unsent.key.queue).map(|staged| staged.last_stage);
-        match self.stages.iter_mut().find(|stage| Some(stage.number) == last_stage) {
-            Some(stage) => stage.batches.push(unsent),
-            None => self.ready.push(unsent),
-        }
-    }
-
-    fn add_staged(&mut self, shared: &Shared, unsent: Unsent, bytes: Bytes) {
-        let (now, BatchKey { queue, number, .. }) = (Instant::now(), unsent.key);
-        let filling = self.stages.pop_back_if(|stage| stage.times.is_some() && !stage.is_full(shared));
-        let mut stage = filling.unwrap_or_else(|| Stage { number, ..Stage::default() });
-        let staged = self.staged.entry(queue).or_default();
-        *staged = StagedBatches { count: staged.count + 1, last_stage: stage.number };
-        self.staged_bytes += bytes.len();
-        stage.bytes += bytes.len();
-        stage.times = Some((stage.times.map_or(now, |(first, _)| first), now));
-        stage.has_full_window |= self.of_queue(queue).nth(REMEMBERED_BATCHES - 1).is_some();
-        stage.pieces.entry(unsent.owner).or_default().push(bytes);
-        stage.batches.push(unsent);
-        self.stages.push_back(stage);
-    }
-}
-
-impl Intake {
-    /// Answers the producer of a relayed batch.
-    pub(super) fn answer_relayed(&mut self, key: BatchKey, result: Result<Appended, AppendError>) {
-        let relay = &mut self.relay;
-        let Some(Unanswered { log, header, is_staged, ticket }) = relay.unanswered.remove(&key) else {
-            return;
-        };
-        if is_staged {
-            relay.staged_bytes -= header.length;
-            match relay.staged.get_mut(&key.queue).filter(|staged| staged.count > 1) {
-                Some(staged) => staged.count -= 1,
-                None => _ = relay.staged.remove(&key.queue),
-            }
-        } else {
-            relay.inline_bytes -= header.length;
-        }
-        if let Err(error) = &result {
-            self.refusals.note(log, Sender::of(&header), error);
-        }
-        // The connection may be gone.
-        let _ = ticket.send(result);
-    }
-
-    /// Fails all relayed batches, at the end of an incarnation.
-    pub(in crate::write) fn fail_relayed(&mut self) {
-        while let Some((key, _)) = self.relay.unanswered.first_key_value() {
-            self.answer_relayed(*key, Err(AppendError::Moved));
-        }
-    }
-}
 
 impl Shared {
     /// Appends a batch if this broker serves its log, and relays it otherwise.
@@ -213,7 +44,7 @@ impl Shared {
     fn relay(&self, log: LogId, order_view: Option<LogId>, batch: &Produced) -> Result<Ticket, AppendError> {
         batch.check_size(self.limits.pending)?;
         let leader = self.view.borrow().leader(Shard::of_log(log));
-        let is_peer = |node: &i32| *node != self.options.node.id && self.answers_calls(*node);
+        let is_peer = |node: &i32| *node != self.options.node.id && self.peers.answers_calls(*node);
         let owner = leader.node.filter(is_peer).ok_or(AppendError::NotLeader)?;
         // The copy frees the frame of the request.
         let (bytes, crc) = (Bytes::copy_from_slice(&batch.bytes), crc32c(&batch.bytes));
@@ -238,7 +69,11 @@ impl Shared {
             batch: RelayedBatch { log, order_view, epoch, stamp, gap_error, payload },
         };
         if is_staged {
-            relay.add_staged(self, unsent(Payload::Staged { len: bytes.len() as u32, crc }), bytes);
+            relay.add_staged(
+                self.limits.upload,
+                unsent(Payload::Staged { len: bytes.len() as u32, crc }),
+                bytes,
+            );
         } else {
             relay.add_inline(unsent(Payload::Inline(bytes)), header.length);
         }

@@ -18,9 +18,9 @@ use tokio::{
 
 use super::{ANSWER_MAX, admin};
 use crate::{
+    append::Terms,
     format::relayed::{Payload, RelayedBatch, Shipment, WriteAnswer, WriteCall},
     shared::{Shared, StopPhase, StorageState},
-    write::sequencer::Terms,
 };
 
 /// A call is refused if its batches are not appended after this time.
@@ -58,7 +58,7 @@ impl Turn {
     }
 }
 
-/// Counts bytes in [`Intake::received_bytes`](crate::write::Intake::received_bytes) until it is dropped.
+/// Counts bytes in [`Intake::received_bytes`](crate::intake::Intake::received_bytes) until it is dropped.
 struct Received<'a>(&'a Shared, usize);
 
 impl<'a> Received<'a> {
@@ -86,7 +86,8 @@ struct Receiver<'a> {
 
 /// Answers the calls of relays until the storage is closed.
 pub(crate) async fn serve_relays(shared: Arc<Shared>) {
-    let (mut calls, mut stop_phase) = (shared.serve(PeerService::Writes), shared.stop_phase.subscribe());
+    let (mut calls, mut stop_phase) =
+        (shared.peers.serve(PeerService::Writes), shared.stop_phase.subscribe());
     let staged = Budget::new(shared.limits.relayed);
     let mut receiver = Receiver { shared: &shared, staged, waiting: Vec::new(), last_download: None };
     let mut running = FuturesUnordered::new();

@@ -17,13 +17,14 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use super::queue::{BatchKey, Unsent};
 use crate::{
     format::relayed::{Shipment, WriteAnswer, WriteCall},
+    incarnation::Incarnation,
+    intake::relay_queue::{BatchKey, Unsent},
     meta::Lost,
     objects::ObjectId,
     rope::Rope,
-    shared::{Incarnation, Shared},
+    shared::Shared,
     write::writer::{UPLOADS_MAX, upload_time},
 };
 
@@ -120,7 +121,12 @@ async fn keep_sending(shared: &Shared, incarnation: &Incarnation, used: &Arc<Use
 fn next_upload(shared: &Shared, running: usize) -> Option<Instant> {
     let state = shared.state.lock();
     let stage = state.intake.relay.stages.get(running).filter(|_| running < UPLOADS_MAX)?;
-    Some(upload_time(shared, stage.times?, stage.is_full(shared), running == 0 && stage.has_full_window))
+    Some(upload_time(
+        shared,
+        stage.times?,
+        stage.is_full(shared.limits.upload),
+        running == 0 && stage.has_full_window,
+    ))
 }
 
 /// Closes a stage for large batches. Returns their bytes, sorted by owner, so that each owner needs one download.

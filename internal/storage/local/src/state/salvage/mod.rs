@@ -27,13 +27,18 @@ use rusqlite::Connection;
 
 use self::{losses::Losses, pages::Pages};
 use super::{
-    ReadOnlyStateDb, StateError, error::RequestError, listing, rebuild::write_sealed, schema,
-    topics::next_log_id, transactions,
+    ReadOnlyStateDb, StateError,
+    error::RequestError,
+    listing::{self, write_topic_list},
+    rebuild::write_sealed,
+    schema,
+    topics::next_log_id,
+    transactions,
 };
 use crate::{
     disk::RealDisk,
     file_names::STATE_FILE,
-    topic_list::{self, TopicList, write_topic_list},
+    topic_list::TopicList,
     watermark::{STATE_MARK, Watermark},
 };
 
@@ -57,7 +62,7 @@ impl Salvage {
         let pages = Watermark::read(&RealDisk::new(false), &dir.join(STATE_MARK))
             .and_then(|mark| Pages::open(&path, mark.unwrap_or(0)))
             .map_err(|error| StateError::Io { path: path.clone(), error })?;
-        Self::build(dir, &pages, &topic_list::load(dir)?, found, now).map_err(temporary)
+        Self::build(dir, &pages, &listing::load_file(dir)?, found, now).map_err(temporary)
     }
 
     /// The new database.

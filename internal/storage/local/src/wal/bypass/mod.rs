@@ -2,7 +2,7 @@
 //!
 //! 1. The WAL thread holds back the log's appends. When a thread is free, it looks up the offsets that they will get.
 //! 2. That thread of [`threads`] writes the log's tail and the run to the segment, and syncs it. Short runs of several logs
-//!    share such a [round](crate::segment::round).
+//!    share such a [round](crate::flusher::round).
 //! 3. An ordinary commit takes the offsets, and records each batch's header and its place in the segment.
 //! 4. That commit publishes and acknowledges the batches. The later appends go on.
 //!
@@ -33,9 +33,9 @@ use super::{
 };
 use crate::{
     arena::{Arena, Piece},
+    flusher::run_writer::RUN_BATCHES,
     full_disk::is_full,
     log::LocalLog,
-    segment::run_writer::RUN_BATCHES,
 };
 
 /// By default, a run starts when this many bytes wait for one log.

@@ -15,13 +15,14 @@ use parking_lot::{Condvar, Mutex};
 use crate::{
     arena::Piece,
     faults::panicked,
+    flusher::{round::NewBatches, run_writer::RunWriter},
     log::LocalLog,
-    segment::{rolling::UnflushedBatch, round::NewBatches, run_writer::RunWriter},
+    segment::rolling::UnflushedBatch,
     wal::{
-        doorbell::Doorbell,
         intake::{Append, Parcel},
         sequencer::Placed,
     },
+    wal_files::doorbell::Doorbell,
 };
 
 /// Batches for the end of a log.

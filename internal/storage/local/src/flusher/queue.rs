@@ -1,0 +1,170 @@
+//! The flusher's work queue, and the dirty marks for the next checkpoint.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use ottla_records::{LogId, Offset};
+use ottla_storage::Log;
+use parking_lot::{Condvar, Mutex};
+
+use crate::{log::LocalLog, retention_queue::RetentionQueue};
+
+/// The flusher's work queue, which the other threads fill.
+#[derive(Debug, Default)]
+pub(crate) struct FlushQueue {
+    pub(super) state: Mutex<FlushQueueState>,
+    pub(super) wake: Condvar,
+    /// Learns how fast the logs grow, and limits the size of their segments.
+    pub(crate) retention: Arc<RetentionQueue>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FlushQueueState {
+    pub(super) logs: Vec<Arc<LocalLog>>,
+    pub(super) new_bytes: usize,
+    /// The flusher wakes at this many new bytes.
+    pub(super) wake_bytes: usize,
+    /// Whether a request waits for space in the arena. Then any new byte wakes the flusher.
+    space_wanted: bool,
+    /// Whether the flusher must check all logs at once.
+    pub(super) check_now: bool,
+    /// Logs whose active segment has only deleted records.
+    pub(super) to_leave: Vec<Arc<LocalLog>>,
+    /// Everything in WAL files before this sequence must move into segments.
+    pub(super) wanted_before: u64,
+    /// Everything in WAL files before this sequence is in segments.
+    pub(super) done_before: u64,
+    pub(super) dirty: Dirty,
+    /// Whether compaction waits for a checkpoint.
+    checkpoint_wanted: bool,
+    pub(super) stop: bool,
+}
+
+impl FlushQueueState {
+    /// Whether the flusher has work to do.
+    pub(super) fn is_due(&self) -> bool {
+        let enough = if self.space_wanted { 1 } else { self.wake_bytes };
+        self.stop
+            || self.check_now
+            || !self.to_leave.is_empty()
+            || self.new_bytes >= enough
+            || self.wanted_before > self.done_before
+    }
+}
+
+/// The changes that the next checkpoint must make durable.
+#[derive(Debug, Default)]
+pub(crate) struct Dirty {
+    /// Logs whose checkpointed state has changed.
+    pub(crate) logs: HashMap<LogId, Arc<LocalLog>>,
+    /// Segments that were written to.
+    pub(crate) segments: HashSet<(LogId, Offset)>,
+    /// Logs whose directories have new entries.
+    pub(crate) dirs: HashSet<LogId>,
+    /// Whether there may be new log directories.
+    pub(crate) root: bool,
+    /// How many bytes have bypassed the WAL.
+    pub(crate) bypassed_bytes: u64,
+}
+
+impl FlushQueue {
+    /// Queues a log that has unflushed batches.
+    pub(crate) fn push(&self, log: Arc<LocalLog>) {
+        self.state.lock().logs.push(log);
+    }
+
+    /// Reports `bytes` more that wait to be flushed.
+    pub(crate) fn add_bytes(&self, bytes: usize) {
+        self.retention.add_growth(bytes as u64);
+        let mut state = self.state.lock();
+        let was_due = state.is_due();
+        state.new_bytes += bytes;
+        if !was_due && state.is_due() {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Reports whether a request waits for space in the arena.
+    pub(super) fn space_wanted(&self, wanted: bool) {
+        let mut state = self.state.lock();
+        state.space_wanted = wanted;
+        if wanted {
+            state.check_now = true;
+            self.wake.notify_one();
+        }
+    }
+
+    /// Requests that everything in WAL files before `sequence` moves into segments. Returns whether that is
+    /// done.
+    pub(crate) fn flush_before(&self, sequence: u64) -> bool {
+        let mut state = self.state.lock();
+        if state.wanted_before < sequence {
+            state.wanted_before = sequence;
+            self.wake.notify_one();
+        }
+        state.done_before >= sequence
+    }
+
+    /// Requests that the next records of a log go into a new segment, because all others are deleted.
+    /// Retention is told when that is done.
+    pub(crate) fn leave_segment(&self, log: Arc<LocalLog>) {
+        self.state.lock().to_leave.push(log);
+        self.wake.notify_one();
+    }
+
+    /// Requests a checkpoint that includes this log.
+    pub(crate) fn want_checkpoint(&self, log: &Arc<LocalLog>) {
+        self.mark_changed(log);
+        self.state.lock().checkpoint_wanted = true;
+    }
+
+    /// Whether a checkpoint was requested since the last call.
+    pub(crate) fn take_checkpoint_wanted(&self) -> bool {
+        std::mem::take(&mut self.state.lock().checkpoint_wanted)
+    }
+
+    /// Takes the marks for a checkpoint to make durable.
+    pub(crate) fn take_dirty(&self) -> Dirty {
+        std::mem::take(&mut self.state.lock().dirty)
+    }
+
+    /// Marks a log whose checkpointed state has visibly changed. The next checkpoint records it.
+    pub(crate) fn mark_changed(&self, log: &Arc<LocalLog>) {
+        self.state.lock().dirty.logs.insert(log.id(), log.clone());
+    }
+
+    /// Counts bytes that have bypassed the WAL.
+    pub(crate) fn add_bypassed(&self, bytes: u64) {
+        self.retention.add_growth(bytes);
+        self.state.lock().dirty.bypassed_bytes += bytes;
+    }
+
+    /// How many bytes have bypassed the WAL since the last checkpoint.
+    pub(crate) fn bypassed_bytes(&self) -> u64 {
+        self.state.lock().dirty.bypassed_bytes
+    }
+
+    /// Tells the flusher to stop.
+    pub(crate) fn stop(&self) {
+        self.state.lock().stop = true;
+        self.wake.notify_one();
+    }
+}
+
+impl FlushQueue {
+    /// Marks a segment whose files were written to.
+    pub(crate) fn mark_written(&self, log: LogId, base: Offset) {
+        self.state.lock().dirty.segments.insert((log, base));
+    }
+
+    /// Marks a new segment. The first segment of a log also marks the log's directory as new. This holds even
+    /// if the directory existed: a failed attempt or a killed broker may have left it unsynced.
+    pub(crate) fn mark_created(&self, log: LogId, base: Offset, is_first: bool) {
+        let mut state = self.state.lock();
+        state.dirty.segments.insert((log, base));
+        state.dirty.dirs.insert(log);
+        state.dirty.root |= is_first;
+    }
+}

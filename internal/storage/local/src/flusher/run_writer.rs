@@ -1,0 +1,241 @@
+//! Writes runs of batches to the end of a log, and begins new segments. It keeps the two rules in `flusher`.
+//!
+//! Several threads have such a writer. Each holds the lock of a log's files while it writes a run.
+
+use std::{io, mem, sync::Arc};
+
+use ottla_records::Offset;
+use ottla_storage::{DiskFile, Log, LogSettings};
+
+use super::writer::{SegmentWriter, WriteMode};
+use crate::{
+    flusher::queue::FlushQueue,
+    log::{LocalLog, batch_to_flush, note_flushed_damage, view::LogView},
+    segment::{
+        ActiveSegment, Segment,
+        files::{Part, SegmentFiles},
+        padding::Padding,
+        rolling::{UnflushedBatch, needs_new_segment},
+    },
+};
+
+/// Runs past the page cache are this many times longer, because fewer and larger writes are cheaper there.
+const DIRECT_RUNS: usize = 4;
+/// The most batches in one run, which is one `pwritev` call.
+pub(crate) const RUN_BATCHES: usize = 1024;
+
+/// One thread's writer.
+pub(crate) struct RunWriter {
+    pub(crate) flush_queue: Arc<FlushQueue>,
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) writer: SegmentWriter,
+    pub(crate) run_bytes: usize,
+}
+
+impl RunWriter {
+    /// The settings for writing the segments of a log. The limit for the whole disk may lower `segment.bytes`.
+    pub(crate) fn settings(&self, log: &LocalLog) -> LogSettings {
+        let settings = log.settings();
+        LogSettings { segment_bytes: self.flush_queue.retention.segment_bytes(log, &settings), ..settings }
+    }
+
+    /// Calls [`flush_log`](Self::flush_log) for each log.
+    pub(crate) fn flush_logs(&mut self, due: &[(Arc<LocalLog>, usize)]) -> io::Result<()> {
+        due.iter().try_for_each(|(log, keep)| self.flush_log(log, *keep))
+    }
+
+    /// Flushes a log until fewer than `keep` bytes wait. If `keep` is 0, it flushes all that wait now.
+    pub(crate) fn flush_log(&mut self, log: &Arc<LocalLog>, keep: usize) -> io::Result<()> {
+        let mode = WriteMode { is_awaited: log.is_recently_read(), is_shared: false };
+        let run_bytes = if mode.is_awaited { self.run_bytes } else { self.run_bytes * DIRECT_RUNS };
+        // Later batches wait for the next call. Otherwise a busy log would keep the others waiting.
+        let end = log.bounds().high_watermark;
+        loop {
+            let mut padding = log.lock_files();
+            if log.is_deleted() {
+                let dropped = log.with(|view| view.flushed(usize::MAX));
+                drop(dropped);
+                return Ok(());
+            }
+            let run = log.with(|view| {
+                let more = view.flushed_end < end && view.tail_bytes >= keep;
+                if more { view.run(run_bytes, RUN_BATCHES) } else { Vec::new() }
+            });
+            if run.is_empty() {
+                return Ok(());
+            }
+            let read = run.iter().map(batch_to_flush).collect::<io::Result<Vec<_>>>()?;
+            let appended_at = log.with(|view| view.appended_at);
+            let batches =
+                Vec::from_iter(run.into_iter().zip(&read).map(|(entry, (bytes, _))| UnflushedBatch {
+                    base: entry.base,
+                    next: entry.next,
+                    max_timestamp: entry.max_timestamp,
+                    appended_at,
+                    bytes,
+                }));
+            let written = self.write_run(log, &batches, mode, &mut padding);
+            for (batch, _) in batches.iter().zip(&read).filter(|(_, (_, is_intact))| !is_intact) {
+                note_flushed_damage(log, batch.base..batch.next);
+            }
+            written?;
+            self.index_aborted(log)?;
+        }
+    }
+
+    /// Closes the active segment, so that its records can be compacted or deleted. Returns `false` if it is empty or busy.
+    pub(crate) fn close_segment(&mut self, log: &Arc<LocalLog>) -> io::Result<bool> {
+        let mut padding = log.lock_files();
+        let (active, end) = log.with(|view| (view.active, view.flushed_end));
+        if active.is_some_and(|active| active.len > 0) && !log.is_bypassing() && !log.is_deleted() {
+            *padding = None;
+            return self.roll(log, active, end).map(|_| true);
+        }
+        Ok(false)
+    }
+
+    /// Drops the deleted records of a log that are in no segment yet. If all others are deleted too, the next
+    /// ones go into a new segment.
+    pub(crate) fn leave_segment(&self, log: &Arc<LocalLog>) {
+        let mut padding = log.lock_files();
+        if log.is_bypassing() {
+            return;
+        }
+        self.trim(log, &mut padding);
+        let dropped = log.with(|view| {
+            let deleted = view.tail.iter().take_while(|entry| entry.next <= view.log_start).count();
+            let dropped = view.flushed(deleted);
+            // The next segment must not get the name of one that is being removed.
+            let is_next = view.active.is_some_and(|active| active.base == view.flushed_end);
+            if view.flushed_end <= view.log_start && !is_next {
+                view.active = None;
+            }
+            dropped
+        });
+        drop(dropped);
+        self.flush_queue.mark_changed(log);
+    }
+
+    /// Cuts the padding off the active segments. Unless `all` is set, it skips those that were written since the last call.
+    pub(crate) fn trim_padded(&self, all: bool) {
+        for log in self.writer.padded.all() {
+            let Some(mut padding) = (if all { Some(log.lock_files()) } else { log.try_lock_files() }) else {
+                continue;
+            };
+            if padding.as_mut().is_some_and(|padding| mem::take(&mut padding.is_in_use)) && !all {
+                continue;
+            }
+            self.trim(&log, &mut padding);
+            self.writer.padded.remove(log.id());
+        }
+    }
+
+    fn trim(&self, log: &LocalLog, padding: &mut Option<Padding>) {
+        if let Some(Padding { start, .. }) = padding.take() {
+            self.cut(log, start);
+        }
+    }
+
+    /// Removes the bytes of a run that will not be committed. Otherwise a repair could take them for records.
+    pub(crate) fn discard_run(&self, log: &LocalLog) {
+        let mut padding = log.lock_files();
+        *padding = None;
+        self.cut(log, 0);
+    }
+
+    /// Shortens the active segment to `len`, but not below its published length. If that fails, the next start does it.
+    fn cut(&self, log: &LocalLog, len: u64) {
+        let Some(active) = log.with(|view| view.active).filter(|_| !log.is_deleted()) else { return };
+        let len = len.max(active.len);
+        let cut = |file: Arc<dyn DiskFile>| if file.len()? > len { file.set_len(len) } else { Ok(()) };
+        if let Err(error) = self.files.get(log.id(), active.base, Part::Log).and_then(cut) {
+            tracing::debug!(log = log.id().0, "cannot cut a segment to its last complete batch: {error}");
+        }
+    }
+
+    /// Writes a run of the tail into as many segments as it needs.
+    fn write_run(
+        &mut self,
+        log: &Arc<LocalLog>,
+        mut batches: &[UnflushedBatch<'_>],
+        mode: WriteMode,
+        padding: &mut Option<Padding>,
+    ) -> io::Result<()> {
+        let settings = self.settings(log);
+        while let Some(first) = batches.first() {
+            let active = self.segment_for(log, &settings, first, padding)?;
+            let (written, reached) = self.writer.append(log, &active, &settings, batches, mode, padding)?;
+            self.flush_queue.mark_written(log.id(), active.base);
+            let flushed = log.with(|view| {
+                view.publish(reached);
+                // The flusher may find the tail empty as soon as this lock is free, and allow a checkpoint.
+                self.flush_queue.mark_changed(log);
+                view.flushed(written)
+            });
+            drop(flushed);
+            batches = &batches[written..];
+        }
+        Ok(())
+    }
+
+    /// Moves the aborted transactions whose markers are in segments into the indexes of these segments.
+    fn index_aborted(&self, log: &Arc<LocalLog>) -> io::Result<()> {
+        while let Some((index, aborted)) = log.with(LogView::next_to_index) {
+            let file = self.files.get_or_create(log.id(), index.base, Part::TxnIndex)?;
+            let longer = index.append(file.as_ref(), &aborted)?;
+            match index.entries {
+                0 => self.flush_queue.mark_created(log.id(), index.base, false),
+                _ => self.flush_queue.mark_written(log.id(), index.base),
+            }
+            log.with(|view| view.indexed(longer));
+            self.flush_queue.mark_changed(log);
+        }
+        Ok(())
+    }
+
+    /// The active segment, or a new one if the batch does not fit.
+    pub(super) fn segment_for(
+        &mut self,
+        log: &Arc<LocalLog>,
+        settings: &LogSettings,
+        batch: &UnflushedBatch<'_>,
+        padding: &mut Option<Padding>,
+    ) -> io::Result<ActiveSegment> {
+        match log.with(|view| view.active) {
+            Some(active) if !needs_new_segment(&active, settings, batch) => Ok(active),
+            active => {
+                *padding = None;
+                self.roll(log, active, batch.base)
+            }
+        }
+    }
+
+    /// Closes the active segment, if there is one, and begins a new one at `base`.
+    fn roll(
+        &mut self,
+        log: &Arc<LocalLog>,
+        active: Option<ActiveSegment>,
+        base: Offset,
+    ) -> io::Result<ActiveSegment> {
+        if let Some(mut closing) = active {
+            self.writer.close(log.id(), &mut closing)?;
+            let closed = log.with(|view| view.segments.last().cloned());
+            if let Some(closed) = closed {
+                closed.publish(&closing);
+            }
+            self.flush_queue.mark_written(log.id(), closing.base);
+        }
+        if let Err(error) = self.files.create(log.id(), base) {
+            // The next segment may begin at a later offset. A start would then look for the records in between here.
+            return self.files.remove(log.id(), base, &mut drop).and(Err(error));
+        }
+        self.flush_queue.mark_created(log.id(), base, active.is_none());
+        let fresh = ActiveSegment::empty(base);
+        log.with(|view| {
+            view.active = Some(fresh);
+            view.segments.push(Arc::new(Segment::active(log.id(), &fresh)));
+        });
+        self.flush_queue.mark_changed(log);
+        Ok(fresh)
+    }
+}

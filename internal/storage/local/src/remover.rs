@@ -1,0 +1,406 @@
+//! The remover: deletes the files of deleted logs and expired segments, and frees their space in small steps.
+//!
+//! It has its own thread, because deleting files can take long. The keeper must meanwhile prepare WAL files.
+//! Otherwise, deleting a topic with many partitions would stall all producers.
+
+use std::{
+    collections::{HashMap, VecDeque},
+    io,
+    sync::Arc,
+    time::Duration,
+};
+
+use ottla_records::LogId;
+use ottla_storage::{BLOCK, Disk, DiskFile, Log};
+use parking_lot::{Condvar, Mutex};
+
+use crate::{
+    faults::Faults,
+    full_disk::is_full,
+    log::LocalLog,
+    segment::{Segment, files::SegmentFiles, freeing::Freeing},
+    wal_files::ring::Ring,
+};
+
+/// How long the remover leaves the disk to others after each freed piece.
+const FREEING_PAUSE: Duration = Duration::from_millis(3);
+/// The same for each freed MiB, while less than [`SMALL_BACKLOG`] bytes wait.
+const RELAXED_PAUSE: Duration = Duration::from_millis(10);
+const SMALL_BACKLOG: u64 = 256 << 20;
+/// How long the remover waits before it checks files in use again, or a disk that was full.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Limits the wait for space, because a reader may keep a removed file open for long.
+const SPACE_PAUSES: usize = 500;
+/// How many deleted logs share one sync.
+const LOGS_AT_ONCE: usize = 64;
+
+/// About how much space the files of a segment take.
+pub(crate) fn disk_bytes(segment: &Segment) -> u64 {
+    [segment.len(), segment.index_len(), segment.time_index_len()]
+        .iter()
+        .map(|len| len.next_multiple_of(BLOCK as u64))
+        .sum()
+}
+
+/// The remover's work queue, and its results.
+#[derive(Debug, Default)]
+pub(crate) struct Removals {
+    state: Mutex<RemovalsState>,
+    wake: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct RemovalsState {
+    logs: VecDeque<Arc<LocalLog>>,
+    /// Each with its [`disk_bytes`].
+    segments: VecDeque<(Arc<Segment>, u64)>,
+    /// Files that have lost their names, with their lengths.
+    files: Vec<(Arc<dyn DiskFile>, u64)>,
+    /// For each log, the length of the segment that a cleaner is writing. It will replace at least as many bytes, or be discarded.
+    copy_bytes: HashMap<LogId, u64>,
+    /// The length of the queued segments and files in bytes.
+    queued_bytes: u64,
+    /// Bytes of removed files that still occupy disk space.
+    unfreed_bytes: u64,
+    gone: Vec<LogId>,
+    /// Whether the disk is full. Then all space is freed at once, whatever this costs.
+    hurry: bool,
+    stop: bool,
+}
+
+impl Removals {
+    /// Queues a deleted log whose files must be removed. Nothing may be appended to it any more.
+    pub(crate) fn remove_log(&self, log: Arc<LocalLog>) {
+        self.state.lock().logs.push_back(log);
+        self.wake.notify_one();
+    }
+
+    /// Queues segments whose files must be removed. No reader may be able to find them any more.
+    pub(crate) fn remove_segments(&self, segments: Vec<Arc<Segment>>) {
+        let mut state = self.state.lock();
+        for segment in segments {
+            let bytes = disk_bytes(&segment);
+            state.queued_bytes += bytes;
+            state.segments.push_back((segment, bytes));
+        }
+        self.wake.notify_one();
+    }
+
+    /// Queues files that have lost their names, so that their space is freed.
+    pub(crate) fn free(&self, files: impl Iterator<Item = Arc<dyn DiskFile>>) {
+        let files = Vec::from_iter(files.map(|file| (file.clone(), file.len().unwrap_or(0))));
+        let mut state = self.state.lock();
+        state.queued_bytes += files.iter().map(|(_, len)| len).sum::<u64>();
+        state.files.extend(files);
+        self.wake.notify_one();
+    }
+
+    /// Sets the length of the segment that a cleaner is writing for a log.
+    pub(crate) fn set_copy_bytes(&self, log: LogId, bytes: u64) {
+        let copies = &mut self.state.lock().copy_bytes;
+        match bytes {
+            0 => copies.remove(&log),
+            _ => copies.insert(log, bytes),
+        };
+    }
+
+    /// How many of the used bytes of the disk will soon be free: removed segments, and the cleaner's copy.
+    pub(crate) fn temporary_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        state.queued_bytes + state.unfreed_bytes + state.copy_bytes.values().sum::<u64>()
+    }
+
+    /// Whether the disk has enough free bytes. If only removed files are in the way, hurries the remover, and waits for at
+    /// most [`SPACE_PAUSES`] calls of `pause`. `space` returns the free bytes and the size; `wanted` gets the size.
+    pub(crate) fn make_space(
+        &self,
+        wanted: impl Fn(u64) -> u64,
+        mut pause: impl FnMut() -> io::Result<()>,
+        space: impl Fn() -> io::Result<(u64, u64)>,
+    ) -> io::Result<bool> {
+        // In this order, bytes that are freed meanwhile are not missed.
+        let (unfreed, (mut free, size)) = (self.unfreed_bytes(), space()?);
+        let wanted = wanted(size);
+        let pauses = if free.saturating_add(unfreed) >= wanted { SPACE_PAUSES } else { 0 };
+        for _ in 0..pauses {
+            if free >= wanted {
+                break;
+            }
+            self.hurry();
+            pause()?;
+            free = space()?.0;
+        }
+        Ok(free >= wanted)
+    }
+
+    /// How many bytes of removed segments still occupy disk space.
+    fn unfreed_bytes(&self) -> u64 {
+        let state = self.state.lock();
+        state.queued_bytes + state.unfreed_bytes
+    }
+
+    /// Returns the deleted logs whose removal became durable since the last call.
+    pub(crate) fn take_gone(&self) -> Vec<LogId> {
+        std::mem::take(&mut self.state.lock().gone)
+    }
+
+    /// Makes the remover free all space at once.
+    pub(crate) fn hurry(&self) {
+        self.state.lock().hurry = true;
+        self.wake.notify_one();
+    }
+
+    /// Stops the remover. The next start removes what is left.
+    pub(crate) fn stop(&self) {
+        self.state.lock().stop = true;
+        self.wake.notify_one();
+    }
+}
+
+/// The remover thread.
+pub(crate) struct Remover {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) files: Arc<SegmentFiles>,
+    pub(crate) logs: Arc<Mutex<HashMap<LogId, Arc<LocalLog>>>>,
+    pub(crate) removals: Arc<Removals>,
+    pub(crate) ring: Arc<Ring>,
+    pub(crate) faults: Faults,
+    /// Removed files that still occupy disk space.
+    pub(crate) freeing: Freeing,
+}
+
+impl Remover {
+    /// Runs until it is told to stop, or until the disk fails.
+    pub(crate) fn run(mut self) {
+        while self.faults.first().is_none() {
+            let backlog = self.freeing.bytes();
+            let pause = match (self.freeing.step(), self.freeing.is_empty()) {
+                (true, _) if backlog < SMALL_BACKLOG => {
+                    Some(FREEING_PAUSE.max(RELAXED_PAUSE * ((backlog - self.freeing.bytes()) >> 20) as u32))
+                }
+                (true, _) => Some(FREEING_PAUSE),
+                (false, false) => Some(RETRY_PAUSE),
+                (false, true) => None,
+            };
+            if !self.wait(pause) {
+                return;
+            }
+            match self.remove_some() {
+                Ok(()) => {}
+                Err(error) if is_full(&error) => {
+                    self.freeing.finish();
+                    self.pause();
+                }
+                Err(error) => {
+                    self.faults.report(&format!("removing old files failed: {error}"));
+                    self.ring.stop();
+                }
+            }
+        }
+    }
+
+    /// Waits for work, for at most this long. Returns `false` when the remover must stop.
+    fn wait(&mut self, at_most: Option<Duration>) -> bool {
+        let mut state = self.removals.state.lock();
+        state.unfreed_bytes = self.freeing.bytes();
+        let is_idle = state.logs.is_empty()
+            && state.segments.is_empty()
+            && state.files.is_empty()
+            && !state.hurry
+            && !state.stop;
+        match at_most {
+            Some(at_most) if is_idle => drop(self.removals.wake.wait_for(&mut state, at_most)),
+            None if is_idle => self.removals.wake.wait(&mut state),
+            _ => {}
+        }
+        let (hurry, stop) = (state.hurry, state.stop);
+        // The queued segments can only be freed in the next round.
+        state.hurry &= !state.segments.is_empty();
+        // Network threads need the lock to delete a log, and freeing space takes long.
+        drop(state);
+        if hurry {
+            self.freeing.finish();
+        }
+        !stop
+    }
+
+    fn pause(&self) {
+        let mut state = self.removals.state.lock();
+        if !state.stop {
+            self.removals.wake.wait_for(&mut state, RETRY_PAUSE);
+        }
+    }
+
+    /// Removes expired segments and some of the deleted logs. After an error, the next call tries the same
+    /// ones again.
+    fn remove_some(&mut self) -> io::Result<()> {
+        let files = std::mem::take(&mut self.removals.state.lock().files);
+        for (file, len) in files {
+            self.freeing.add(file);
+            let mut state = self.removals.state.lock();
+            state.queued_bytes -= len;
+            state.unfreed_bytes = self.freeing.bytes();
+        }
+        loop {
+            let Some((segment, bytes)) = self.removals.state.lock().segments.front().cloned() else { break };
+            self.files.remove(segment.log(), segment.base(), &mut |file| self.freeing.add(file))?;
+            let mut state = self.removals.state.lock();
+            state.segments.pop_front();
+            state.queued_bytes -= bytes;
+            state.unfreed_bytes = self.freeing.bytes();
+        }
+        let logs: Vec<_> = self.removals.state.lock().logs.iter().take(LOGS_AT_ONCE).cloned().collect();
+        if logs.is_empty() {
+            return Ok(());
+        }
+        for log in &logs {
+            // Wait for a write in progress. Later writers find that the log is deleted. Release the lock at once, or the
+            // flusher and all producers could wait for the removal.
+            drop(log.lock_files());
+            self.files.remove_log(log.id(), &mut |file| self.freeing.add(file))?;
+            // In this order, the limit for the whole disk always knows that these bytes will be free.
+            self.removals.state.lock().unfreed_bytes = self.freeing.bytes();
+            self.logs.lock().remove(&log.id());
+        }
+        self.disk.sync_dir(self.files.root())?;
+        let mut state = self.removals.state.lock();
+        state.logs.drain(..logs.len());
+        state.gone.extend(logs.iter().map(|log| log.id()));
+        drop(state);
+        self.ring.wake();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        num::NonZeroUsize,
+        path::Path,
+        sync::{
+            atomic::{AtomicBool, Ordering},
+            mpsc,
+        },
+        thread,
+    };
+
+    use ottla_records::Offset;
+    use ottla_storage::{Access, FileKind, LogSettings, ManualClock, SeededRandom};
+    use ottla_testing_internal::SimDisk;
+
+    use super::*;
+    use crate::{
+        closing_file::ClosingFile,
+        log::{Readers, view::LogView},
+        segment::files::Part,
+        wal_files::ring::RingLengths,
+    };
+
+    fn remover() -> Remover {
+        remover_on(&SimDisk::recording(Path::new("/data")))
+    }
+
+    fn remover_on(disk: &SimDisk) -> Remover {
+        let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+        let ring = Ring::new(
+            disk.clone(),
+            "/data/wal".into(),
+            Arc::new(SeededRandom::new(1)),
+            RingLengths { file_len: 0, max_bytes: 0 },
+            Arc::default(),
+            (Vec::new(), Vec::new()),
+        );
+        Remover {
+            files: Arc::new(SegmentFiles::new(disk.clone(), "/data/logs".into(), NonZeroUsize::MIN)),
+            disk,
+            logs: Arc::default(),
+            removals: Arc::default(),
+            ring: Arc::new(ring),
+            faults: Faults::new(Arc::new(|_| {})),
+            freeing: Freeing::default(),
+        }
+    }
+
+    #[test]
+    fn the_cleaner_waits_for_the_space_of_replaced_files() {
+        for (wanted, is_read, expected) in [
+            (0, false, (true, 0)),
+            (100, false, (true, 2)),
+            (101, false, (false, 0)),
+            (100, true, (false, SPACE_PAUSES)),
+        ] {
+            let mut remover = remover();
+            let file =
+                remover.disk.open(Path::new("/data/old"), Access::CreateNew, FileKind::Cached).unwrap();
+            file.set_len(100).unwrap();
+            let (removals, open, _reader) =
+                (remover.removals.clone(), Arc::downgrade(&file), is_read.then(|| file.clone()));
+            removals.free([file].into_iter());
+            let mut pauses = 0;
+            let pause = || {
+                pauses += 1;
+                remover.wait(Some(Duration::ZERO));
+                remover.remove_some()
+            };
+            let space = || Ok((if open.strong_count() == 0 { 100 } else { 0 }, 1000));
+            let has_space = removals.make_space(|_| wanted, pause, space).unwrap();
+            assert_eq!((has_space, pauses), expected);
+        }
+    }
+
+    /// The flusher may have picked the log just before its deletion. If the flusher waits, producers wait too.
+    #[test]
+    fn a_slow_removal_does_not_block_a_writer_of_its_log() {
+        let disk = SimDisk::recording(Path::new("/data"));
+        let mut remover = remover_on(&disk);
+        let (id, readers) = (
+            LogId(1),
+            Arc::new(Readers::new(
+                remover.files.clone(),
+                Arc::new(ManualClock::at(0)),
+                Arc::default(),
+                Default::default(),
+            )),
+        );
+        let log = Arc::new(LocalLog::new(id, LogView::empty(Offset(0)), LogSettings::default(), readers));
+        for dir in [remover.files.root(), &remover.files.dir(id)] {
+            disk.create_dir(dir).unwrap();
+        }
+        disk.open(&remover.files.path(id, Offset(0), Part::Log), Access::CreateNew, FileKind::Cached)
+            .unwrap();
+        log.delete();
+        remover.removals.remove_log(log.clone());
+        disk.hold_removals();
+        let (locked, is_locked) = mpsc::channel();
+        thread::scope(|scope| {
+            let removing = scope.spawn(|| remover.remove_some().unwrap());
+            while !disk.holds_a_write() {
+                assert!(!removing.is_finished());
+                thread::yield_now();
+            }
+            scope.spawn(|| {
+                drop(log.lock_files());
+                locked.send(()).unwrap();
+            });
+            let outcome = is_locked.recv_timeout(Duration::from_secs(30));
+            disk.release_removals();
+            outcome.unwrap();
+        });
+    }
+
+    /// On a full disk, the remover may free gigabytes at once. A network thread that deletes a log must not
+    /// wait for that.
+    #[test]
+    fn a_log_can_be_deleted_while_space_is_freed_in_a_hurry() {
+        let mut remover = remover();
+        let (removals, was_free) = (remover.removals.clone(), Arc::new(AtomicBool::new(false)));
+        let closed = {
+            let (removals, was_free) = (removals.clone(), was_free.clone());
+            move || was_free.store(removals.state.try_lock().is_some(), Ordering::SeqCst)
+        };
+        remover.freeing.add(Arc::new(ClosingFile(closed)));
+        removals.hurry();
+        assert!(remover.wait(None));
+        assert!(remover.freeing.is_empty() && was_free.load(Ordering::SeqCst));
+    }
+}
