@@ -26,7 +26,10 @@ fn data() -> TempDir {
         }
     }
     let dir = tempfile::tempdir().unwrap();
-    copy(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../internal/storage/local/tests/golden/v1"), dir.path());
+    copy(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../../internal/storage/local/tests/golden/v1"),
+        dir.path(),
+    );
     dir
 }
 

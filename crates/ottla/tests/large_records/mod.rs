@@ -9,7 +9,10 @@ use std::{env, fs};
 
 use ottla_protocol::ErrorCode;
 use ottla_records::Compression;
-use ottla_testing_internal::{eventually, mqtt::client::Client};
+use ottla_testing_internal::{
+    Signal, eventually,
+    mqtt::client::{Client, Message},
+};
 use serde_json::json;
 
 use self::writers::Writer;
@@ -33,6 +36,20 @@ fn smallest_budget() {
 #[test]
 fn default_budget() {
     cross(256, 4, &Web::start);
+}
+
+#[test]
+fn mqtt_starts_with_a_retained_message_from_a_larger_budget() {
+    let mqtt = ["--mqtt", "127.0.0.1:0", "--memory"];
+    let web = Web::start(&[&mqtt[..], &["1GiB", "--set", "mqtt.max.packet.bytes=25000000"]].concat());
+    for (topic, bytes) in [("large", 24_000_000), ("small", 3)] {
+        writers::device(&web, topic).publish(&Message::retained(topic, "x".repeat(bytes), 1));
+    }
+    web.broker.stop(Signal::TERM);
+    let web = Web::start_in(web.dir, &[&mqtt[..], &["32MiB", "--listen", "127.0.0.1:0"]].concat());
+    let mut subscriber = writers::device(&web, "subscriber");
+    subscriber.subscribe("small", 1);
+    assert_eq!(subscriber.take().text(), "xxx");
 }
 
 mod cluster {

@@ -25,8 +25,8 @@ pub(crate) static DISK_LIMIT: Cause = Cause {
     code: "disk-limit-exceeded",
     severity: Severity::Warning,
     what: "The broker cannot keep the disk below log.retention.disk.percent.",
-    why: "Only exempt records, such as those of compacted topics, and other files remain. The broker deletes all other \
-          records soon after they arrive, and the disk can still fill up.",
+    why: "Only exempt records, such as those of compacted topics, and other files remain, or a large segment waits for an \
+          open transaction. The broker deletes all other records soon after they arrive, and the disk can still fill up.",
     fix: "Enlarge the disk, remove other files, delete exempt records, or raise the limit. This shows how much the \
           broker's files take:",
     command: Command::on_data_dir("du -h -d 1"),

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 pub use self::{
     connections::{ClientNames, Connection, ConnectionUsage, Connections, Listed},
-    mqtt::{Gauge, MqttMetrics},
+    mqtt::{Gauge, MqttMetrics, RefusedMessage},
     requests::{ApiCounts, RequestCounts, TopicFailures},
     threads::{NetworkThreads, ThreadTimes},
     window::ProduceWindow,

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_budget::{INLINE_BYTES, JobError, RecordTooLarge, RecordWorkers, Worker};
+use ottla_budget::{INLINE_BYTES, JobError, RecordTooLarge, RecordWorkers, Worker, WorkerLimits};
 use ottla_records::{BatchHeader, Compression, ConvertError, Offset, Record, RecordBatch};
 use ottla_storage::{
     Log, Read, ReadError, ReadPiece,
@@ -61,6 +61,12 @@ enum AttemptError {
 impl RecordReader {
     pub(crate) fn new(workers: RecordWorkers, conditions: Conditions) -> Self {
         Self { workers, conditions }
+    }
+
+    /// A reader for loading the broker's own state, which it may have written with a larger budget.
+    pub fn for_own_state(&self) -> Self {
+        let limits = WorkerLimits { large: u32::MAX as usize, ..self.workers.limits() };
+        Self::new(RecordWorkers::new(limits), self.conditions.clone())
     }
 
     /// Reads a page from the start of the offsets. `convert` may copy its record once, and must not wait.

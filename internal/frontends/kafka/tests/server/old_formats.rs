@@ -269,7 +269,7 @@ fn a_consumer_that_reads_nothing_holds_no_worker_and_loses_its_memory() {
     }
     let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() }];
     let topics = vec![FetchTopic { topic: "a".into(), partitions, ..FetchTopic::default() }];
-    stalled.send(3, &FetchRequest { topics, ..FetchRequest::default() });
+    let _unanswered = stalled.send(3, &FetchRequest { topics, ..FetchRequest::default() });
     assert!(eventually(|| broker.broker().memory().used() >= 2 << 20));
     // Both need the large pool. The result of the second is far larger than its batch.
     for offset in [0, 1] {

@@ -92,6 +92,7 @@ fn a_producer_shows_that_a_usual_downtime_was_a_wrong_clock() {
             let right = run.clock.wall().0 - ahead;
             run.judge.note_appended(TimestampMs(right));
             assert_eq!(run.codes(), expected);
+            run.set(-2 * MINUTE);
             run.pass(5 * HOUR);
             assert!(!run.deletes(right, 6 * HOUR));
         }

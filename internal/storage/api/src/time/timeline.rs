@@ -302,10 +302,15 @@ impl Timeline {
             if rest > TOLERANCE {
                 let undone = rest.min(jump.size);
                 (jump.size, jump.until) = (jump.size - undone, jump.until.min(self.uptime));
-                (rest, ends_downtime) = (rest - undone, jump.is_downtime && jump.size <= USUAL_DOWNTIME);
+                // Only a step that undoes most of a downtime shows that its rest is real.
+                (rest, ends_downtime) =
+                    (rest - undone, jump.is_downtime && jump.size <= USUAL_DOWNTIME.min(undone));
+                if ends_downtime {
+                    jump.size = 0;
+                }
             }
         }
-        self.jumps.retain(|jump| jump.size > if jump.is_downtime { USUAL_DOWNTIME } else { TOLERANCE });
+        self.jumps.retain(|jump| jump.size > TOLERANCE);
         if rest > TOLERANCE {
             self.set_back = (bounded(self.set_back.0 + rest), self.uptime);
         }

@@ -19,7 +19,7 @@ const CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);
 /// Limits the wait for a checkpoint, which may find the disk full.
 const CHECKPOINT_PAUSES: u32 = 1500;
 /// The limit waits for a transaction or a compaction while more than one part in this many of the disk is free.
-const FREE_PARTS: u64 = 32;
+pub(super) const FREE_PARTS: u64 = 32;
 
 /// A segment of which only the end stays.
 pub(super) struct LargeSegment {

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use ottla_records::{Compression, Offset, Record, RecordBatch};
 use ottla_search::{Analysis, Headers, Query};
+use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 use super::decoder::Decoder;
 use crate::reply::Error;
 
-/// The longest time for one window of records. Other searches wait meanwhile.
+/// The most CPU time for one window of records. Other searches wait meanwhile.
 const WINDOW_TIME_MAX: Duration = Duration::from_secs(10);
 /// The clock is read after this many bytes.
 const CHECK_BYTES: usize = 16 << 10;
@@ -32,7 +33,9 @@ pub(super) struct Judge {
     pub(super) analysis: Option<Analysis>,
     /// The partition and the offset of the first record that needed too much memory.
     pub(super) too_large: Option<(usize, i64)>,
+    /// The window cannot be late before this. Reading the CPU time is dearer.
     deadline: Instant,
+    cpu_deadline: Duration,
     unchecked_bytes: usize,
     is_late: bool,
     /// The first offset of the last batch in this window, and whether the query has ruled it out.
@@ -47,6 +50,7 @@ impl Judge {
             analysis,
             too_large: None,
             deadline: Instant::now(),
+            cpu_deadline: Duration::ZERO,
             unchecked_bytes: 0,
             is_late: false,
             batch: None,
@@ -60,13 +64,19 @@ impl Judge {
 
     pub(super) fn begin_window(&mut self) {
         (self.deadline, self.batch) = (Instant::now() + WINDOW_TIME_MAX, None);
+        self.cpu_deadline = cpu_time() + WINDOW_TIME_MAX;
+    }
+
+    /// Waiting for a worker or a core is not the fault of the query.
+    fn is_past_deadline(&self) -> bool {
+        Instant::now() > self.deadline && cpu_time() > self.cpu_deadline
     }
 
     /// Whether one search through its whole batch shows that a record needs no verdict.
     pub(super) fn rules_out(&mut self, record: &Record<'_>, batch: &RecordBatch) -> bool {
         let header = batch.header();
         if self.batch.is_none_or(|(first, _)| first != header.base_offset) {
-            self.is_late = Instant::now() > self.deadline;
+            self.is_late = self.is_past_deadline();
             let is_plain =
                 header.compression() == Ok(Compression::None) && self.decoder.decodes_only_own_schemas();
             let is_suited = is_plain && header.length <= BATCH_BYTES_MAX && !self.is_late;
@@ -88,7 +98,7 @@ impl Judge {
         let view = view(partition, record);
         self.unchecked_bytes += 16 + view.key.map_or(0, <[u8]>::len) + view.value.map_or(0, <[u8]>::len);
         if self.unchecked_bytes > CHECK_BYTES {
-            (self.unchecked_bytes, self.is_late) = (0, Instant::now() > self.deadline);
+            (self.unchecked_bytes, self.is_late) = (0, self.is_past_deadline());
         }
         (self.decoder.lacks_memory, self.decoder.is_unparsed) = (false, false);
         self.decoder.begin(record);
@@ -115,6 +125,10 @@ impl Judge {
         }
         Ok(())
     }
+}
+
+fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 pub(super) fn view<'a>(
