@@ -3,13 +3,13 @@
 
 mod changes;
 mod configurations;
+mod delivery;
 mod followers;
 mod http;
 mod http_admin;
 mod http_view;
 mod kafka;
 mod kafkajs;
-mod lanes;
 mod measured;
 mod registry;
 mod relays;

@@ -53,7 +53,7 @@ fn without_space_for_a_copy_a_later_start_migrates() {
     }
     let fixture = older();
     let output =
-        again("migration::without_room_for_a_copy_a_later_start_migrates", &fixture.dir).output().unwrap();
+        again("migration::without_space_for_a_copy_a_later_start_migrates", &fixture.dir).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_eq!((summary(&fixture.path()), &*names(&fixture)), ((6, 3), "state.db"));
     drop(fixture.open());

@@ -10,7 +10,7 @@ use ottla_protocol::{
     },
 };
 use ottla_simulator::simulate;
-use ottla_storage::LogBounds;
+use ottla_storage::{LogBounds, Random, SeededRandom};
 use ottla_storage_cluster::Options;
 use serde_json::{Value, json};
 
@@ -87,11 +87,18 @@ fn a_record_that_is_too_large_for_the_storage_is_reported_and_lets_later_ones_pa
     let site = Site::new();
     // An ordered topic then takes batches of 512 KiB.
     let member = site.join(1, &[], |node| Options { memory_bytes: 3 << 20, ..Options::new(node) });
-    create(&member, "now", 1, json!({"order.view": "view"}));
     create(&member, "later", 1, json!({"schedule.target": "now"}));
-    for bytes in [700_000, 600_000, 1] {
-        until(|| produce(&member, "later", vec![json!({"value": "x".repeat(bytes)})]));
+    let random = SeededRandom::new(1);
+    // No codec makes such text fit.
+    let text = |bytes| String::from_iter((0..bytes).map(|_| char::from(33 + (random.next_u64() % 94) as u8)));
+    for bytes in [700_000, 690_000, 1] {
+        until(|| produce(&member, "later", vec![json!({"value": text(bytes)})]));
     }
+    create(&member, "now", 1, json!({"order.view": "view"}));
+    assert!(
+        !produce(&member, "later", vec![json!({"value": text(700_000)})]),
+        "the target's limit is known now"
+    );
     until(|| bounds(&member, "now") == Some((0, 1)));
     let findings = member.get("/api/v1/findings").1;
     assert!(findings.contains("too large to reach their topic: now"), "{findings}");
