@@ -6,7 +6,6 @@ mod acls;
 mod all_brokers;
 mod alter_configs;
 mod configs;
-mod coordinators;
 mod copied_ids;
 mod describe;
 mod describe_groups;

@@ -8,10 +8,13 @@ use std::{cmp::Ordering, iter, sync::Arc};
 
 use futures_util::future::join_all;
 use ottla_lean::{Erased, LeanSort, SortedMap, SortedSet, boxed};
-use ottla_protocol::{ErrorCode, Str};
+use ottla_protocol::{
+    ErrorCode, Str,
+    messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse},
+};
 use tokio::{sync::Semaphore, time::Instant};
 
-use super::{coordinators::FindCoordinator, unanswered};
+use super::{check, unanswered};
 use crate::{
     coordinator::KeyType,
     error::{Error, ErrorKind},
@@ -383,4 +386,44 @@ pub(super) fn spread<T>(told: impl IntoIterator<Item = (Partition, T)>) -> Vec<(
 /// The name used in errors.
 pub(super) fn partition_name((topic, partition): &Partition) -> String {
     format!("partition {partition} of topic {topic}")
+}
+
+/// All keys of a call have the same type.
+struct FindCoordinator;
+
+impl SplitRequest for FindCoordinator {
+    type Key = String;
+    type Question = KeyType;
+    type Request = FindCoordinatorRequest;
+    type Answer = i32;
+
+    const VERSION_MIN: i16 = 0;
+    // KIP-699, Kafka 3.0.
+    const SEVERAL_FROM: Option<i16> = Some(4);
+    // Even with ids of 32 KiB, a request fits into Ottla's smallest budget.
+    const PART_MAX: usize = 200;
+
+    fn name(key: &String) -> String {
+        format!("the coordinator of {key}")
+    }
+
+    fn request(part: &[(&String, &KeyType)]) -> FindCoordinatorRequest {
+        if let [(key, key_type)] = part {
+            return key_type.request(key);
+        }
+        let coordinator_keys = part.iter().map(|(key, _)| key.as_str().into()).collect();
+        FindCoordinatorRequest { coordinator_keys, key_type: *part[0].1 as i8, ..Default::default() }
+    }
+
+    fn answers(told: FindCoordinatorResponse, part: &[(&String, &KeyType)]) -> Result<Answers<Self>, Error> {
+        let answer = |key: &str, code, reason: Option<&str>, node| {
+            let doing = || format!("finding the coordinator of {}", part[0].1.name(key));
+            (key.to_owned(), check(code, reason, doing).map(|()| node))
+        };
+        if let [(key, _)] = part {
+            return Ok(vec![answer(key, told.error_code, told.error_message.as_deref(), told.node_id)]);
+        }
+        let found = told.coordinators.iter();
+        Ok(found.map(|it| answer(&it.key, it.error_code, it.error_message.as_deref(), it.node_id)).collect())
+    }
 }

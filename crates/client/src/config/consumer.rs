@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{
     ClientConfig, Fault, GroupConfig,
-    field::Word,
-    table::{self, Section, Setting},
+    field::{Field, Word},
+    table::{self, I32_MAX, I32_MAX_BYTES, Section, Setting},
 };
 use crate::error::Error;
 
@@ -107,7 +107,7 @@ impl ConsumerConfig {
 
 impl Section for ConsumerConfig {
     fn settings() -> &'static [Setting<Self>] {
-        table::CONSUMER
+        CONSUMER
     }
 }
 
@@ -128,6 +128,85 @@ impl Word for OffsetReset {
         ("end", Self::Latest),
     ];
 }
+
+pub(super) static CONSUMER: &[Setting<ConsumerConfig>] = &[
+    Setting {
+        name: "isolation_level",
+        java: Some("isolation.level"),
+        librdkafka: &[],
+        field: Field::Word {
+            read: |it, text| it.isolation_level.read(text),
+            show: |it| it.isolation_level.word(),
+            words: IsolationLevel::words,
+        },
+        what: "Whether to read the records of open and aborted transactions. librdkafka's default is \
+               `read_committed`.",
+        why: "Same as Java. Reading does not wait for open transactions.",
+    },
+    Setting {
+        name: "fetch_min_bytes",
+        java: Some("fetch.min.bytes"),
+        librdkafka: &[],
+        field: Field::Bytes { at: |it| &mut it.fetch_min_bytes, range: 0..=I32_MAX_BYTES },
+        what: "How many bytes a broker waits for before it responds.",
+        why: "Same as Java and librdkafka. Records arrive as soon as possible.",
+    },
+    Setting {
+        name: "fetch_max_bytes",
+        java: Some("fetch.max.bytes"),
+        librdkafka: &[],
+        field: Field::Bytes { at: |it| &mut it.fetch_max_bytes, range: 1..=I32_MAX_BYTES },
+        what: "Maximum bytes of records in one response. A larger first batch is still returned.",
+        why: "An eighth of the memory budget, so that it has space for the responses of several brokers.",
+    },
+    Setting {
+        name: "fetch_max_wait",
+        java: Some("fetch.max.wait.ms"),
+        librdkafka: &["fetch.wait.max.ms"],
+        field: Field::Time { at: |it| &mut it.fetch_max_wait, ms: 0..=I32_MAX },
+        what: "How long a broker waits for `fetch_min_bytes`.",
+        why: "Same as Java and librdkafka. It causes two requests a second while there are no new records.",
+    },
+    Setting {
+        name: "max_partition_fetch_bytes",
+        java: Some("max.partition.fetch.bytes"),
+        librdkafka: &["fetch.message.max.bytes"],
+        field: Field::Bytes { at: |it| &mut it.max_partition_fetch_bytes, range: 1..=I32_MAX_BYTES },
+        what: "Maximum bytes of records per partition in one response. A larger first batch is still \
+               returned.",
+        why: "Same as Java and librdkafka. One partition cannot fill the whole response.",
+    },
+    Setting {
+        name: "offset_reset",
+        java: Some("auto.offset.reset"),
+        librdkafka: &[],
+        field: Field::Word {
+            read: |it, text| it.offset_reset.read(text),
+            show: |it| it.offset_reset.word(),
+            words: OffsetReset::words,
+        },
+        what: "Where to continue if the position is not in the log. With `none`, the caller gets an error. The \
+               default of Java and librdkafka is `latest`. A group without a committed offset starts at the end \
+               with `latest`, and otherwise at the first record.",
+        why: "The other values silently skip records or read them twice.",
+    },
+    Setting {
+        name: "report_partition_ends",
+        java: None,
+        librdkafka: &["enable.partition.eof"],
+        field: Field::Flag { at: |it| &mut it.report_partition_ends },
+        what: "Whether `next_event` reports when the consumer has reached the end of a partition.",
+        why: "Same as librdkafka. Most programs only wait for more records.",
+    },
+    Setting {
+        name: "check_crcs",
+        java: Some("check.crcs"),
+        librdkafka: &[],
+        field: Field::Flag { at: |it| &mut it.check_crcs },
+        what: "Whether to check the CRC of each batch. librdkafka's default is `false`.",
+        why: "Same as Java. It detects records that a disk or a network card has damaged.",
+    },
+];
 
 #[cfg(test)]
 mod tests {

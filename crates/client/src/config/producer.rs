@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::{
     ClientConfig, Fault,
-    field::Word,
-    table::{self, Section, Setting},
+    field::{Field, Word},
+    table::{self, I32_MAX, I32_MAX_BYTES, Section, Setting},
 };
 use crate::{error::Error, partitioner::Partitioning};
 
@@ -152,7 +152,7 @@ impl ProducerConfig {
 
 impl Section for ProducerConfig {
     fn settings() -> &'static [Setting<Self>] {
-        table::PRODUCER
+        PRODUCER
     }
 }
 
@@ -191,6 +191,148 @@ impl Word for Partitioning {
         ]
     };
 }
+
+pub(super) static PRODUCER: &[Setting<ProducerConfig>] = &[
+    Setting {
+        name: "linger",
+        java: Some("linger.ms"),
+        librdkafka: &["queue.buffering.max.ms"],
+        field: Field::Time { at: |it| &mut it.linger, ms: 0..=I32_MAX },
+        what: "How long a batch waits for more records.",
+        why: "Same as Java and librdkafka. Records that are sent shortly after each other share a batch.",
+    },
+    Setting {
+        name: "batch_size",
+        java: Some("batch.size"),
+        librdkafka: &[],
+        field: Field::Bytes { at: |it| &mut it.batch_size, range: 0..=I32_MAX_BYTES },
+        what: "The size, before compression, at which a batch is full. A larger record gets its own batch.",
+        why: "Four times Java's default, for fewer requests and better compression. The memory budget holds \
+              a thousand such batches.",
+    },
+    Setting {
+        name: "max_request_size",
+        java: Some("max.request.size"),
+        librdkafka: &["message.max.bytes"],
+        field: Field::Bytes { at: |it| &mut it.max_request_size, range: 1000..=I32_MAX_BYTES },
+        what: "The maximum size of one record before compression, and of all batches in one request.",
+        why: "Same as Java. By default, brokers accept batches of up to 1,048,588 bytes \
+              (`message.max.bytes`).",
+    },
+    Setting {
+        name: "compression",
+        java: Some("compression.type"),
+        librdkafka: &["compression.codec"],
+        field: Field::Word {
+            read: |it, text| it.compression.read(text),
+            show: |it| it.compression.word(),
+            words: Compression::words,
+        },
+        what: "How record batches are compressed.",
+        why: "Same as Java and librdkafka. Only you know whether CPU or network is scarce.",
+    },
+    Setting {
+        name: "gzip_level",
+        java: Some("compression.gzip.level"),
+        librdkafka: &[],
+        field: Field::Level { at: |it| &mut it.gzip_level, range: 1..=9, or: Some(-1) },
+        what: "Compression level of gzip (KIP-390). -1 is gzip's own default.",
+        why: "Same as Java.",
+    },
+    Setting {
+        name: "lz4_level",
+        java: Some("compression.lz4.level"),
+        librdkafka: &[],
+        field: Field::Level { at: |it| &mut it.lz4_level, range: 1..=17, or: None },
+        what: "Compression level of lz4 (KIP-390).",
+        why: "Same as Java.",
+    },
+    Setting {
+        name: "zstd_level",
+        java: Some("compression.zstd.level"),
+        librdkafka: &[],
+        field: Field::Level { at: |it| &mut it.zstd_level, range: -131_072..=22, or: None },
+        what: "Compression level of zstd (KIP-390).",
+        why: "Same as Java and zstd itself.",
+    },
+    Setting {
+        name: "acks",
+        java: Some("acks"),
+        librdkafka: &["request.required.acks"],
+        field: Field::Word {
+            read: |it, text| it.acks.read(text),
+            show: |it| it.acks.word(),
+            words: Acks::words,
+        },
+        what: "Which acknowledgement a record waits for: of all in-sync replicas (`all`), of the leader only \
+               (`1`), or none (`0`). Values other than `all` require `idempotence` to be off.",
+        why: "Same as Java and librdkafka. An acknowledged record survives the failure of its leader.",
+    },
+    Setting {
+        name: "idempotence",
+        java: Some("enable.idempotence"),
+        librdkafka: &[],
+        field: Field::Flag { at: |it| &mut it.idempotence },
+        what: "Whether brokers detect records that are sent twice, so that each is written once and in order \
+               (KIP-98). librdkafka's default is `false`.",
+        why: "Same as Java. Without idempotence, every retry may write a duplicate.",
+    },
+    Setting {
+        name: "delivery_timeout",
+        java: Some("delivery.timeout.ms"),
+        librdkafka: &["message.timeout.ms"],
+        field: Field::Time { at: |it| &mut it.delivery_timeout, ms: 1..=I32_MAX },
+        what: "The time limit for delivering a record, from `send` on. Retries are limited by this time, not \
+               by number.",
+        why: "Same as Java. It is longer than the restart of a broker.",
+    },
+    Setting {
+        name: "max_wait",
+        java: Some("max.block.ms"),
+        librdkafka: &[],
+        field: Field::Time { at: |it| &mut it.max_wait, ms: 0..=I32_MAX },
+        what: "How long a send may wait for metadata and for space in the memory budget.",
+        why: "Same as Java.",
+    },
+    Setting {
+        name: "drop_grace",
+        java: None,
+        librdkafka: &[],
+        field: Field::Time { at: |it| &mut it.drop_grace, ms: 0..=I32_MAX },
+        what: "How long a dropped producer that was not closed keeps sending the records that it has \
+               accepted.",
+        why: "Enough for one more attempt, and short enough for the shutdown of a service.",
+    },
+    Setting {
+        name: "transactional_id",
+        java: Some("transactional.id"),
+        librdkafka: &[],
+        field: Field::MaybeText { at: |it| &mut it.transactional_id },
+        what: "The name of a transactional producer. A new producer fences earlier ones with the same name.",
+        why: "Only the program knows which instances replace each other.",
+    },
+    Setting {
+        name: "transaction_timeout",
+        java: Some("transaction.timeout.ms"),
+        librdkafka: &[],
+        field: Field::Time { at: |it| &mut it.transaction_timeout, ms: 0..=I32_MAX },
+        what: "After this time, the coordinator aborts a transaction and fences its producer.",
+        why: "Same as Java. After a crash, readers of committed records can wait this long.",
+    },
+    Setting {
+        name: "partitioner",
+        java: Some("partitioner.class"),
+        librdkafka: &["partitioner"],
+        field: Field::Word {
+            // Java's values are class names with their package.
+            read: |it, text| it.partitioner.read(text.rsplit('.').next().unwrap_or(text)),
+            show: |it| it.partitioner.word(),
+            words: Partitioning::words,
+        },
+        what: "Chooses the [partition](crate::producer::partitioner) of records that do not name one.",
+        why: "Same as Java. Most existing records with keys were placed by this partitioner.",
+    },
+];
 
 #[cfg(test)]
 mod tests {

@@ -4,8 +4,11 @@
 use std::{env, fs, path::Path};
 
 use super::{
+    client::CLIENT,
+    consumer::CONSUMER,
     field::Field,
-    table::{CLIENT, CONSUMER, PRODUCER, Section, Setting},
+    producer::PRODUCER,
+    table::{Section, Setting},
     unsupported::{Handling, UNSUPPORTED},
 };
 

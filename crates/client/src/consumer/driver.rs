@@ -25,7 +25,8 @@ use tracing::Instrument;
 
 use super::{
     fetch::{Asked, FIRST_VERSION, isolation_level},
-    offsets::{CHECK_FROM, Check, Listing, ONE_OFFSET_FROM, check_request, listing_request},
+    offsets::{CHECK_FROM, ONE_OFFSET_FROM, check_request, listing_request},
+    partition::{Check, Listing},
     state::{ConsumerState, Step},
 };
 use crate::{

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::{
     fetch::place,
-    partition::{Key, LookupTarget, Partition, Phase, Position},
+    partition::{Check, Key, Listing, LookupTarget, Partition, Phase, Position},
     state::ConsumerState,
 };
 use crate::{
@@ -40,21 +40,7 @@ const LATEST: i64 = -1;
 /// The protocol's number for the beginning of a partition.
 const EARLIEST: i64 = -2;
 
-/// An offset to look up.
-#[derive(Clone, Debug)]
-pub(super) struct Listing {
-    key: Key,
-    generation: u64,
-    phase: Phase,
-    leader_epoch: i32,
-}
-
 impl Listing {
-    pub(super) fn of(key: &Key, partition: &Partition) -> Self {
-        let Partition { generation, phase, leadership, .. } = *partition;
-        Self { key: key.clone(), generation, phase, leader_epoch: leadership.epoch }
-    }
-
     /// The number that the protocol uses for the requested position.
     fn timestamp(&self) -> i64 {
         match self.phase {
@@ -64,22 +50,6 @@ impl Listing {
             | Phase::CheckingCommit { .. } => EARLIEST,
             _ => LATEST,
         }
-    }
-}
-
-/// A position to validate after a change of the leader (KIP-320).
-#[derive(Clone, Debug)]
-pub(super) struct Check {
-    key: Key,
-    generation: u64,
-    position: Position,
-    leader_epoch: i32,
-}
-
-impl Check {
-    pub(super) fn of(key: &Key, partition: &Partition) -> Self {
-        let Partition { generation, position, leadership, .. } = *partition;
-        Self { key: key.clone(), generation, position, leader_epoch: leadership.epoch }
     }
 }
 

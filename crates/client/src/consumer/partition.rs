@@ -307,3 +307,35 @@ impl Partition {
         (self.failures, self.not_before, self.told) = (0, None, None);
     }
 }
+
+/// An offset to look up.
+#[derive(Clone, Debug)]
+pub(super) struct Listing {
+    pub(super) key: Key,
+    pub(super) generation: u64,
+    pub(super) phase: Phase,
+    pub(super) leader_epoch: i32,
+}
+
+impl Listing {
+    pub(super) fn of(key: &Key, partition: &Partition) -> Self {
+        let Partition { generation, phase, leadership, .. } = *partition;
+        Self { key: key.clone(), generation, phase, leader_epoch: leadership.epoch }
+    }
+}
+
+/// A position to validate after a change of the leader (KIP-320).
+#[derive(Clone, Debug)]
+pub(super) struct Check {
+    pub(super) key: Key,
+    pub(super) generation: u64,
+    pub(super) position: Position,
+    pub(super) leader_epoch: i32,
+}
+
+impl Check {
+    pub(super) fn of(key: &Key, partition: &Partition) -> Self {
+        let Partition { generation, position, leadership, .. } = *partition;
+        Self { key: key.clone(), generation, position, leader_epoch: leadership.epoch }
+    }
+}

@@ -11,8 +11,7 @@ use tokio::time::Instant;
 
 use super::{
     chunk::Chunk,
-    offsets::{Check, Listing},
-    partition::{Item, Key, Partition, Phase, Position, StartAt},
+    partition::{Check, Item, Key, Listing, Partition, Phase, Position, StartAt},
     progress::Progress,
     session::Session,
 };

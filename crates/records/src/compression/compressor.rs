@@ -3,9 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use thiserror::Error;
 
-use super::{Encode, EncodeFault, Level, Lz4Checksum};
+use super::{CompressError, Encode, EncodeFault, Level, Lz4Checksum};
 use crate::batch::{BatchHeader, COMPRESSION_MASK, Compression, HEADER_SIZE, SIZE_MAX, seal};
 use crate::memory::Memory;
 
@@ -68,44 +67,6 @@ impl Compressor {
 impl fmt::Debug for Compressor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Compressor").field("level", &self.level).finish_non_exhaustive()
-    }
-}
-
-/// Why a batch could not be compressed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[non_exhaustive]
-pub enum CompressError {
-    /// This build does not include the codec.
-    #[error(
-        "this program was built without {compression}: enable the feature `{compression}`, or use another codec"
-    )]
-    FeatureOff {
-        /// The codec. The feature has the same name.
-        compression: Compression,
-    },
-    /// The batch would exceed the maximum of its length field.
-    #[error("the compressed record batch would have {size} bytes, which is too large: make smaller batches")]
-    TooLarge {
-        /// The size that the batch would have, in bytes.
-        size: usize,
-    },
-    /// The library failed. The only possible cause is a lack of memory.
-    #[error("{compression} could not compress the record batch: {reason}")]
-    Failed {
-        /// The codec.
-        compression: Compression,
-        /// The error message of the library.
-        reason: &'static str,
-    },
-}
-
-impl CompressError {
-    fn new(compression: Compression, fault: EncodeFault) -> Self {
-        let reason = match fault {
-            EncodeFault::Failed(reason) => reason,
-            EncodeFault::Memory => "there is not enough memory for the result",
-        };
-        Self::Failed { compression, reason }
     }
 }
 

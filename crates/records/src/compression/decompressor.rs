@@ -5,7 +5,7 @@ use std::fmt;
 use ottla_lean::resize_zeroed;
 use thiserror::Error;
 
-use super::{Decode, DecodeLimits, Lz4Checksum};
+use super::{Decode, DecodeLimits, Fault, Lz4Checksum};
 use crate::batch::Compression;
 
 /// The maximum size of the pieces in [`Decompressor::decompress`].
@@ -301,25 +301,6 @@ pub enum DecompressError {
         /// The operation that failed.
         reason: &'static str,
     },
-}
-
-/// An error of a [`Decode`].
-#[derive(Debug)]
-#[cfg_attr(
-    not(all(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")),
-    allow(dead_code, reason = "not every codec reports all of them")
-)]
-pub(super) enum Fault {
-    /// The result does not fit into the limits.
-    TooLarge,
-    /// The data is incomplete.
-    CutOff,
-    /// The data is invalid.
-    Damaged(String),
-    /// The number of bytes after the end of the data.
-    Trailing(usize),
-    /// The library failed for this reason.
-    Failed(&'static str),
 }
 
 /// No compression.

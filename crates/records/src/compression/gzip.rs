@@ -5,8 +5,7 @@ use std::io::{self, Read};
 use flate2::bufread::GzDecoder;
 use flate2::{Compress, FlushCompress, Status};
 
-use super::decompressor::Fault;
-use super::{Decode, DecodeLimits, Encode, EncodeFault, Level};
+use super::{Decode, DecodeLimits, Encode, EncodeFault, Fault, Level};
 use crate::memory::Memory;
 
 /// The window size that every gzip reader supports: 2^15 bytes.

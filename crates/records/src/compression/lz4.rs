@@ -19,9 +19,8 @@ use lz4_flex::block::{
 use ottla_lean::resize_zeroed;
 use twox_hash::XxHash32;
 
-use super::decompressor::Fault;
 use super::lz4_high::{Searcher, TABLES_SIZE};
-use super::{Block, Decode, DecodeLimits, Encode, EncodeFault, Level, Lz4Checksum, take, take_array};
+use super::{Block, Decode, DecodeLimits, Encode, EncodeFault, Fault, Level, Lz4Checksum, take, take_array};
 use crate::batch::Compression;
 use crate::memory::Memory;
 

@@ -37,13 +37,17 @@ mod snappy_large;
 #[cfg(feature = "zstd")]
 mod zstd;
 
-pub use compressor::{CompressError, Compressor};
+pub use compressor::Compressor;
 pub(crate) use compressor::{encoder_size, encoder_within};
 pub use decompressor::{DecompressError, Decompressor, Pieces};
 pub use level::{Level, LevelError};
 
-use crate::memory::{Memory, OutOfMemory};
-use decompressor::Fault;
+use thiserror::Error;
+
+use crate::{
+    batch::Compression,
+    memory::{Memory, OutOfMemory},
+};
 
 /// The encoder of a codec. It keeps its tables between batches.
 ///
@@ -80,6 +84,44 @@ impl From<OutOfMemory> for EncodeFault {
     }
 }
 
+/// Why a batch could not be compressed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum CompressError {
+    /// This build does not include the codec.
+    #[error(
+        "this program was built without {compression}: enable the feature `{compression}`, or use another codec"
+    )]
+    FeatureOff {
+        /// The codec. The feature has the same name.
+        compression: Compression,
+    },
+    /// The batch would exceed the maximum of its length field.
+    #[error("the compressed record batch would have {size} bytes, which is too large: make smaller batches")]
+    TooLarge {
+        /// The size that the batch would have, in bytes.
+        size: usize,
+    },
+    /// The library failed. The only possible cause is a lack of memory.
+    #[error("{compression} could not compress the record batch: {reason}")]
+    Failed {
+        /// The codec.
+        compression: Compression,
+        /// The error message of the library.
+        reason: &'static str,
+    },
+}
+
+impl CompressError {
+    fn new(compression: Compression, fault: EncodeFault) -> Self {
+        let reason = match fault {
+            EncodeFault::Failed(reason) => reason,
+            EncodeFault::Memory => "there is not enough memory for the result",
+        };
+        Self::Failed { compression, reason }
+    }
+}
+
 /// The decoder of a codec, which reads the bytes that it was created with.
 trait Decode: Send {
     /// Writes the next bytes into `piece` and returns their number: 0 only after the last byte. `piece` has
@@ -88,6 +130,25 @@ trait Decode: Send {
 
     /// The memory for its blocks and windows in bytes; 0 if they never exceed 32 KiB.
     fn allocated(&self) -> usize;
+}
+
+/// An error of a [`Decode`].
+#[derive(Debug)]
+#[cfg_attr(
+    not(all(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")),
+    allow(dead_code, reason = "not every codec reports all of them")
+)]
+enum Fault {
+    /// The result does not fit into the limits.
+    TooLarge,
+    /// The data is incomplete.
+    CutOff,
+    /// The data is invalid.
+    Damaged(String),
+    /// The number of bytes after the end of the data.
+    Trailing(usize),
+    /// The library failed for this reason.
+    Failed(&'static str),
 }
 
 /// The limits for a [`Decode`].

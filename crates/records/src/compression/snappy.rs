@@ -9,9 +9,8 @@
 use ottla_lean::resize_zeroed;
 use snap::raw;
 
-use super::decompressor::Fault;
 use super::snappy_large::LargeBlock;
-use super::{Block, Decode, DecodeLimits, Encode, EncodeFault, take, take_array};
+use super::{Block, Decode, DecodeLimits, Encode, EncodeFault, Fault, take, take_array};
 use crate::memory::Memory;
 
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";

@@ -4,8 +4,7 @@
 //! A block is its decompressed size, followed by elements. An element is a literal, or a copy of earlier bytes. Nearly all
 //! encoders copy only from the last 64 KiB, so a window of the recent bytes suffices.
 
-use super::decompressor::Fault;
-use super::{take, take_array};
+use super::{Fault, take, take_array};
 
 const WINDOW_MIN: usize = 64 << 10;
 /// The maximum length of a copy.

@@ -15,9 +15,7 @@ use zstd_safe::{
     get_frame_content_size,
 };
 
-use super::compressor::CompressError;
-use super::decompressor::Fault;
-use super::{Decode, DecodeLimits, Encode, EncodeFault, KEPT_MAX, Level};
+use super::{CompressError, Decode, DecodeLimits, Encode, EncodeFault, Fault, KEPT_MAX, Level};
 use crate::batch::Compression;
 use crate::memory::Memory;
 

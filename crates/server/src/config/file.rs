@@ -16,8 +16,8 @@ use toml::{
 };
 
 use super::{
-    ConfigError, Place,
-    layer::{Layer, Placed},
+    ConfigError, Place, Placed,
+    layer::Layer,
     mqtt::DeclaredRoute,
     topics::{self, DeclaredTopic},
     values::separator,

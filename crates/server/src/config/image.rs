@@ -9,11 +9,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{
-    ConfigError, DeclaredTopic, Host, Place,
-    layer::{Layer, Placed},
-    topics,
-};
+use super::{ConfigError, DeclaredTopic, Host, Place, Placed, layer::Layer, topics};
 
 const IMAGE: &str = "OTTLA_IMAGE";
 const CREATE_TOPICS: &str = "KAFKA_CREATE_TOPICS";

@@ -15,8 +15,9 @@ use ottla_lean::LeanSort;
 use ottla_text::properties::{self, Property};
 
 use super::{
-    ConfigError, Place,
-    layer::{Layer, Placed, of_listener},
+    ConfigError, Place, Placed,
+    layer::Layer,
+    listeners::of_listener,
     references::{REFERENCES_MAX, Reference},
 };
 

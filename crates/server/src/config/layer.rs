@@ -2,34 +2,25 @@
 //!
 //! Invariants: every setting in a layer exists, has its main name, and occurs once.
 
-use std::{fmt, path::PathBuf};
+use std::{
+    ffi::{OsStr, OsString},
+    path::PathBuf,
+};
 
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, SettingError, nearest};
+use ottla_lean::LeanSort;
 
 use super::{
-    ConfigError, Flags, Place, http,
+    ConfigError, Flags, Place, Placed, http,
+    listeners::of_listener,
     mqtt::{self, DeclaredRoute},
     references::Reference,
     topics::DeclaredTopic,
+    variables::{ADMIN_PASSWORD, PREFIX},
 };
 
 /// The names in the file that are not broker settings.
 const PLAIN_KEYS: [&str; 4] = ["data", "listen", "advertise", "memory"];
-
-/// A value with the place where it was given.
-#[derive(Clone)]
-pub struct Placed<T> {
-    pub value: T,
-    /// The place where it was given.
-    pub place: Place,
-}
-
-/// Leaves out the value, which can be a secret.
-impl<T> fmt::Debug for Placed<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Placed").field("place", &self.place).finish_non_exhaustive()
-    }
-}
 
 /// All values from one source.
 #[derive(Debug, Default)]
@@ -156,6 +147,38 @@ impl Layer {
     }
 }
 
+/// Collects the variables with settings into a layer. All others are ignored.
+pub fn of_variables(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Result<Layer, ConfigError> {
+    let is_ours =
+        |name: &OsStr| name.as_encoded_bytes().starts_with(PREFIX.as_bytes()) || name == ADMIN_PASSWORD;
+    let mut ours: Vec<_> = variables.into_iter().filter(|(name, _)| is_ours(name)).collect();
+    // The same error for the same variables, whatever their order.
+    ours.lean_sort();
+    let mut layer = Layer::default();
+    for (name, value) in ours {
+        let place = Place::Variable(name.to_string_lossy().into_owned());
+        let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else {
+            return Err(ConfigError::new(place, "the name or the value of this variable is not UTF-8"));
+        };
+        // Two underscores stand for one, as in Kafka's container image. Names of listeners can have them.
+        let name = name
+            .strip_prefix(PREFIX)
+            .unwrap_or(ottla_engine::ADMIN_PASSWORD)
+            .to_ascii_lowercase()
+            .replace('_', ".")
+            .replace("..", "_");
+        match name.as_str() {
+            "listen" => {
+                for address in value.split(',') {
+                    layer.give(&name, address.trim().into(), place.clone())?;
+                }
+            }
+            _ => layer.give(&name, value.into(), place)?,
+        }
+    }
+    Ok(layer)
+}
+
 fn set_once<T>(slot: &mut Option<Placed<T>>, name: &str, given: Placed<T>) -> Result<(), ConfigError> {
     match slot {
         Some(earlier) => Err(twice(name, &earlier.place, given.place)),
@@ -168,14 +191,6 @@ fn set_once<T>(slot: &mut Option<Placed<T>>, name: &str, given: Placed<T>) -> Re
 
 fn twice(name: &str, earlier: &Place, place: Place) -> ConfigError {
     ConfigError::new(place, format!("{name} is set twice, first by {earlier}; set it once"))
-}
-
-/// Splits `listener.name.LISTENER.SETTING`. Kafka also allows a mechanism before the setting. Here the
-/// value then counts for all mechanisms of the listener.
-pub fn of_listener(name: &str) -> Option<(&str, &str)> {
-    let (listener, own) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    let mechanisms = ["plain.", "scram-sha-256.", "scram-sha-512.", "oauthbearer."];
-    Some((listener, mechanisms.iter().find_map(|it| own.strip_prefix(it)).unwrap_or(own)))
 }
 
 /// Finds a secret in a setting whose value clients and logs can see.

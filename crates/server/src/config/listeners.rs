@@ -12,9 +12,8 @@ use std::{
 use ottla_engine::settings::BrokerSettings;
 
 use super::{
-    ConfigError, Host,
+    ConfigError, Host, Placed,
     address::{AddressError, HostPort},
-    layer::Placed,
 };
 
 /// The default port of Kafka clients.
@@ -197,6 +196,14 @@ pub fn advertised(given: Placed<String>, listeners: &[Listener]) -> Result<Vec<A
         .map(read)
         .collect::<Result<_, _>>()
         .map_err(|fault| ConfigError::new(given.place, fault))
+}
+
+/// Splits `listener.name.LISTENER.SETTING`. Kafka also allows a mechanism before the setting. Here the
+/// value then counts for all mechanisms of the listener.
+pub fn of_listener(name: &str) -> Option<(&str, &str)> {
+    let (listener, own) = name.strip_prefix("listener.name.")?.split_once('.')?;
+    let mechanisms = ["plain.", "scram-sha-256.", "scram-sha-512.", "oauthbearer."];
+    Some((listener, mechanisms.iter().find_map(|it| own.strip_prefix(it)).unwrap_or(own)))
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod layer;
 mod listeners;
 mod memory;
 mod mqtt;
+mod placed;
 mod references;
 mod show;
 pub(crate) mod temporary;
@@ -49,9 +50,10 @@ pub use show::show;
 pub use topics::DeclaredTopic;
 pub use values::apply;
 
-use layer::{Layer, Placed};
+use layer::Layer;
 use listeners::{advertised, default_listeners, listeners};
 use memory::{COST_PER_BYTE, HostMemory, file_cost};
+use placed::Placed;
 use references::Reference;
 
 const DEFAULT_DATA: &str = "ottla-data";
@@ -357,7 +359,7 @@ impl Layered {
             (Some(path), Some(bytes)) => parse_file(path, bytes)?,
             _ => Layer::default(),
         };
-        Ok(Self { layers: vec![file, variables::of_variables(variables)?, layer::of_flags(args)?] })
+        Ok(Self { layers: vec![file, layer::of_variables(variables)?, layer::of_flags(args)?] })
     }
 
     /// Puts the layers over the defaults and checks the result.

@@ -6,7 +6,7 @@ use ottla_engine::settings::BrokerSettings;
 use ottla_lean::SortedMap;
 use ottla_mqtt::{Route, Routes};
 
-use super::{ConfigError, Host, Listener, Place, layer::Placed, listeners};
+use super::{ConfigError, Host, Listener, Place, Placed, listeners};
 
 /// The setting with the addresses.
 pub const LISTEN: &str = "mqtt.listen";

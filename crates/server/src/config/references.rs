@@ -7,7 +7,7 @@ use std::fmt;
 
 use ottla_engine::settings::{BROKER, Setting};
 
-use super::{Config, ConfigError, Place, layer::of_listener, variables};
+use super::{Config, ConfigError, Place, listeners::of_listener, variables};
 
 /// The most references that messages name.
 pub const REFERENCES_MAX: usize = 20;

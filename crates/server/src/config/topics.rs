@@ -7,7 +7,7 @@ use ottla_engine::{
     settings::{BROKER, Setting, TOPIC, TopicSettings, Value},
 };
 
-use super::{ConfigError, Place, layer::Placed, values};
+use super::{ConfigError, Place, Placed, values};
 
 /// The key of a topic that is not one of its settings.
 const PARTITIONS: &str = "partitions";

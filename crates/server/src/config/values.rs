@@ -3,7 +3,7 @@
 use ottla_engine::settings::{BROKER, BrokerSettings, Kind, Setting, SettingError, TOPIC, Value};
 use ottla_text::{home, units};
 
-use super::layer::of_listener;
+use super::listeners::of_listener;
 
 /// Like [`BrokerSettings::apply`], but the value may have a unit, and a path may start with `~`.
 ///

@@ -10,7 +10,9 @@ use bytes::Bytes;
 
 use super::{
     Answer, Cause, Change, ClassicEffects, ClassicGroup, GroupState, Joining, Phase, Preparing, Protocol,
-    Rebalance, Refusal, member::Member, requests, sessions::Expiry,
+    Rebalance, Refusal,
+    member::{Expiry, Member},
+    requests,
 };
 use crate::{MemberId, Token};
 

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 
-use super::{Protocol, sessions::Expiry};
+use super::Protocol;
 use crate::{InstanceId, Token};
 
 /// A member that has joined. Its id is the key under which [`Members`](super::members::Members) holds it.
@@ -46,4 +46,14 @@ impl Member {
     pub(super) fn waits_for_group(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }
+}
+
+/// When a session ends.
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// The end of the session. `None` if it has passed but the member stays because it waits for an answer
+    /// (see [`Member::waits_for_group`]).
+    pub(super) ends: Option<Duration>,
+    /// The time of its entry in the heap.
+    pub(super) noted: Option<Duration>,
 }

@@ -16,7 +16,10 @@ use std::{ops::Bound::Included, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_lean::SortedMap;
 
-use super::{Protocol, member::Member, sessions::Expiry};
+use super::{
+    Protocol,
+    member::{Expiry, Member},
+};
 use crate::{InstanceId, MemberId, Token};
 
 #[derive(Debug, Default)]

@@ -1,6 +1,10 @@
 //! Estimates how much memory a classic group holds.
 
-use super::{ClassicGroup, Joining, Protocol, Syncing, member::Member, members::Members, sessions::Expiry};
+use super::{
+    ClassicGroup, Joining, Protocol, Syncing,
+    member::{Expiry, Member},
+    members::Members,
+};
 use crate::{
     InstanceId, MemberId,
     memory::{COUNTS_BYTES, shared_bytes, sorted_bytes},

@@ -17,7 +17,7 @@
 //! | `leaving` | members that leave |
 //! | `heartbeats` | heartbeats, and offset commits, which count as heartbeats |
 //! | `deadlines`, `sessions` | timeouts of the group's states and of members' sessions |
-//! | `stored` | the state that survives a restart |
+//! | `change`, `stored` | the state that survives a restart |
 //! | `describe` | describing, deleting and closing the group |
 //! | `memory` | how much memory a group holds |
 //!
@@ -49,6 +49,7 @@
 #![doc = include_str!("states.md")]
 
 mod answers;
+mod change;
 mod deadlines;
 mod describe;
 mod heartbeats;
@@ -70,14 +71,15 @@ mod tests;
 use std::{fmt, sync::Arc, time::Duration};
 
 pub use answers::{Answer, ClassicEffects, Joined, RosterEntry, Synced};
+pub use change::{Change, Stored, StoredMember};
 pub use describe::{DescribedMember, Description};
 pub use rebalance::{Cause, Rebalance};
 pub use refusal::Refusal;
 pub(crate) use requests::kept;
 pub use requests::{Claim, Joining, Leaving, Protocol, Syncing};
 pub use settings::ClassicSettings;
+pub use stored::InvalidStored;
 pub(crate) use stored::shared_protocol;
-pub use stored::{Change, InvalidStored, Stored, StoredMember};
 
 use self::{
     members::Members,

@@ -14,18 +14,8 @@ use std::{cmp::Reverse, collections::BinaryHeap, time::Duration};
 
 use ottla_lean::SortedMap;
 
-use super::members::Members;
+use super::{member::Expiry, members::Members};
 use crate::MemberId;
-
-/// When a session ends.
-#[derive(Debug, Default)]
-pub(super) struct Expiry {
-    /// The end of the session. `None` if it has passed but the member stays because it waits for an answer
-    /// (see [`Member::waits_for_group`](super::member::Member::waits_for_group)).
-    ends: Option<Duration>,
-    /// The time of its entry in the heap.
-    noted: Option<Duration>,
-}
 
 /// The sessions of a group's members and of reserved member ids (KIP-394).
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use super::{
     group::{ConsumerGroup, Member},
     heartbeat::Membership,
     request::{Heartbeat, Pattern},
-    stored::{Change, MemberState},
+    stored::{Change, ClassicMember, MemberState},
     topics::Topics,
 };
 use crate::{
@@ -25,22 +25,6 @@ use crate::{
 
 /// The protocol type of classic groups of consumers.
 pub const PROTOCOL_TYPE: &str = "consumer";
-
-/// Additional data of a member that uses the classic protocol.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClassicMember {
-    pub session_timeout: Duration,
-    /// The protocols it supports, in its order of preference. There is at least one.
-    pub protocols: Arc<[Protocol]>,
-}
-
-impl ClassicMember {
-    /// The protocol to return to the member. Any of its protocols will do, because no member assigns
-    /// partitions.
-    pub(super) fn protocol(&self) -> Option<&Protocol> {
-        self.protocols.first()
-    }
-}
 
 impl ConsumerGroup {
     /// Handles a JoinGroup request. It is answered at once.

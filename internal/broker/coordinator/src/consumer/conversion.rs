@@ -9,11 +9,11 @@ use std::{collections::HashSet, time::Duration};
 use ottla_lean::LeanSort;
 
 use super::{
-    classic_members::{ClassicMember, PROTOCOL_TYPE},
+    classic_members::PROTOCOL_TYPE,
     embedded::{EmbeddedProtocol, identified},
     group::{ConsumerGroup, Member},
     settings::ConsumerSettings,
-    stored::{CurrentRow, GroupRow, MemberRow, Stored},
+    stored::{ClassicMember, CurrentRow, GroupRow, MemberRow, Stored},
     topics::{Topics, sorted},
 };
 use crate::{

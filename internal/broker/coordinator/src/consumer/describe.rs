@@ -1,51 +1,18 @@
 //! Describes a group for ConsumerGroupDescribe and ListGroups.
 
-use std::{fmt, sync::Arc};
+use std::sync::Arc;
 
 use ottla_lean::LeanSort;
 use ottla_records::{PartitionIndex, TopicId};
 
 use super::{
-    group::{ConsumerGroup, Member},
+    group::{ConsumerGroup, GroupState, Member},
     topics::Topics,
 };
 use crate::{
     GroupEpoch, InstanceId, MemberEpoch, MemberId,
     assignor::{Assignor, Partitions},
 };
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum GroupState {
-    /// The group has no members.
-    Empty,
-    /// A new target assignment is needed and not computed yet.
-    Assigning,
-    /// Some members have not reached their target assignments yet.
-    Reconciling,
-    /// All members have reached their target assignments.
-    Stable,
-    /// The group was deleted.
-    Dead,
-}
-
-impl GroupState {
-    /// Its name in responses.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::Assigning => "Assigning",
-            Self::Reconciling => "Reconciling",
-            Self::Stable => "Stable",
-            Self::Dead => "Dead",
-        }
-    }
-}
-
-impl fmt::Display for GroupState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.name())
-    }
-}
 
 /// The current state of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]

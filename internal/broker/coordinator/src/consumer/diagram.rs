@@ -2,7 +2,7 @@
 //!
 //! The tests check that no step makes another change, and that each of these changes occurs.
 
-use super::{describe::GroupState, stored::MemberState};
+use super::{group::GroupState, stored::MemberState};
 
 /// A state of a group and the next state.
 pub(super) type GroupChange = (GroupState, GroupState);

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    fmt,
     sync::Arc,
     time::Duration,
 };
@@ -11,16 +12,48 @@ use thiserror::Error;
 
 use super::{
     deadlines::Deadlines,
-    describe::GroupState,
     request::{Answer, Heartbeat},
     settings::ConsumerSettings,
-    stored::{Change, CurrentRow, GroupRow, MemberRow, MemberState, Stored},
+    stored::{Change, CurrentRow, GroupRow, MemberRow, MemberState, Stored, StoredMember},
     topics::{Subscriptions, Topics, sorted},
 };
 use crate::{
     Effects, GroupEpoch, InstanceId, MemberEpoch, MemberId,
     assignor::{AssignedGroup, AssignedTopic, Assignment, Assignor, TopicPartition},
 };
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum GroupState {
+    /// The group has no members.
+    Empty,
+    /// A new target assignment is needed and not computed yet.
+    Assigning,
+    /// Some members have not reached their target assignments yet.
+    Reconciling,
+    /// All members have reached their target assignments.
+    Stable,
+    /// The group was deleted.
+    Dead,
+}
+
+impl GroupState {
+    /// Its name in responses.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
+            Self::Stable => "Stable",
+            Self::Dead => "Dead",
+        }
+    }
+}
+
+impl fmt::Display for GroupState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
 
 /// A consumer group. `now` always comes from the same monotonic clock.
 #[derive(Debug)]
@@ -444,6 +477,21 @@ impl ConsumerGroup {
         member.revoke_by = must_revoke.then(|| now.saturating_add(member.row.rebalance_timeout));
         self.deadlines.watch(id, member.ends());
     }
+
+    /// The current rows of a member, for a store that keeps them together.
+    pub fn stored_member(&self, id: &MemberId) -> Option<StoredMember<'_>> {
+        self.members.get(id).map(Member::stored)
+    }
+
+    /// The current row of the group, and the epoch of its target assignment.
+    pub fn stored_group(&self) -> (GroupRow, GroupEpoch) {
+        (self.row, self.assignment_epoch)
+    }
+
+    /// The regular expressions that members subscribe to, each with the topics it matches.
+    pub fn stored_patterns(&self) -> impl Iterator<Item = (&Arc<str>, &[Arc<str>])> {
+        self.patterns().map(|text| (text, self.subscriptions.resolved(text).unwrap_or_default()))
+    }
 }
 
 impl Member {
@@ -462,5 +510,9 @@ impl Member {
     pub(super) fn ends(&self) -> Duration {
         let sooner = [self.revoke_by, self.answer_by].into_iter().flatten().min();
         sooner.map_or(self.session_ends, |by| by.min(self.session_ends))
+    }
+
+    fn stored(&self) -> StoredMember<'_> {
+        StoredMember { row: &self.row, target: &self.target, current: &self.current }
     }
 }

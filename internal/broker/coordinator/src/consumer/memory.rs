@@ -3,9 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    classic_members::ClassicMember,
     group::{ConsumerGroup, Member},
-    stored::{CurrentRow, MemberRow},
+    stored::{ClassicMember, CurrentRow, MemberRow},
 };
 use crate::{
     InstanceId, MemberEpoch, MemberId,

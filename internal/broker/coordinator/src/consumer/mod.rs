@@ -94,13 +94,13 @@ mod tests;
 pub mod topics;
 
 pub use self::{
-    classic_members::{ClassicMember, PROTOCOL_TYPE},
-    describe::{DescribedTopic, GroupDescription, GroupState, MemberDescription},
+    classic_members::PROTOCOL_TYPE,
+    describe::{DescribedTopic, GroupDescription, MemberDescription},
     embedded::{EmbeddedProtocol, NamedPartitions, Subscription},
-    group::ConsumerGroup,
+    group::{ConsumerGroup, GroupState},
     offsets::{CommitVia, Commits, OffsetRefusal},
     request::{Accepted, Answer, Heartbeat, Invalid, Pattern, Refusal},
     settings::ConsumerSettings,
-    stored::{Change, CurrentRow, GroupRow, MemberRow, MemberState, Stored, StoredMember},
+    stored::{Change, ClassicMember, CurrentRow, GroupRow, MemberRow, MemberState, Stored, StoredMember},
     topics::{TopicInfo, Topics},
 };

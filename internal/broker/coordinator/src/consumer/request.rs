@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use thiserror::Error;
 
-use super::{classic_members::ClassicMember, settings::ConsumerSettings};
+use super::{settings::ConsumerSettings, stored::ClassicMember};
 use crate::{
     InstanceId, MemberEpoch, MemberId,
     assignor::{Assignment, Assignor},

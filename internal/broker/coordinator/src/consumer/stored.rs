@@ -1,4 +1,4 @@
-//! The stored rows of a group, their changes, and a group restored from its rows.
+//! The stored rows of a group, and their changes.
 //!
 //! The rows are small, so that a heartbeat only writes rows of its own member. Sessions and other deadlines
 //! are not stored: they start again.
@@ -7,17 +7,14 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_lean::SortedMap;
 
-use super::{
-    classic_members::ClassicMember,
-    group::{ConsumerGroup, Member},
-};
 use crate::{
     GroupEpoch, InstanceId, MemberEpoch, MemberId,
     assignor::{Assignment, Assignor, Partitions, TopicPartition},
+    classic::Protocol,
 };
 
 /// A row that a step has changed. After the step, the group has its new content: see
-/// [`ConsumerGroup::stored_group`], [`ConsumerGroup::stored_member`] and [`ConsumerGroup::stored_patterns`].
+/// the methods `stored_group`, `stored_member` and `stored_patterns` of [`ConsumerGroup`](super::ConsumerGroup).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// The row of the group itself.
@@ -68,6 +65,22 @@ pub struct MemberRow {
     pub rebalance_timeout: Duration,
     /// Additional data of a member that uses the classic protocol.
     pub classic: Option<ClassicMember>,
+}
+
+/// Additional data of a member that uses the classic protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClassicMember {
+    pub session_timeout: Duration,
+    /// The protocols it supports, in its order of preference. There is at least one.
+    pub protocols: Arc<[Protocol]>,
+}
+
+impl ClassicMember {
+    /// The protocol to return to the member. Any of its protocols will do, because no member assigns
+    /// partitions.
+    pub(super) fn protocol(&self) -> Option<&Protocol> {
+        self.protocols.first()
+    }
 }
 
 /// A member's progress toward its target.
@@ -143,27 +156,4 @@ pub struct StoredMember<'a> {
     pub row: &'a MemberRow,
     pub target: &'a Assignment,
     pub current: &'a CurrentRow,
-}
-
-impl ConsumerGroup {
-    /// The current rows of a member, for a store that keeps them together.
-    pub fn stored_member(&self, id: &MemberId) -> Option<StoredMember<'_>> {
-        self.members.get(id).map(Member::stored)
-    }
-
-    /// The current row of the group, and the epoch of its target assignment.
-    pub fn stored_group(&self) -> (GroupRow, GroupEpoch) {
-        (self.row, self.assignment_epoch)
-    }
-
-    /// The regular expressions that members subscribe to, each with the topics it matches.
-    pub fn stored_patterns(&self) -> impl Iterator<Item = (&Arc<str>, &[Arc<str>])> {
-        self.patterns().map(|text| (text, self.subscriptions.resolved(text).unwrap_or_default()))
-    }
-}
-
-impl Member {
-    fn stored(&self) -> StoredMember<'_> {
-        StoredMember { row: &self.row, target: &self.target, current: &self.current }
-    }
 }

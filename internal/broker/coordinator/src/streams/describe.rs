@@ -5,22 +5,14 @@ use std::sync::Arc;
 use ottla_lean::SortedMap;
 use ottla_records::PartitionIndex;
 
-use super::{Endpoint, Member, Role, StreamsGroup, Tasks, Topology, plan::Plan};
+use super::{
+    Endpoint, Member, Role, StreamsGroup, Tasks, Topology, group::GroupState, plan::Plan,
+    request::EndpointPartitions,
+};
 use crate::{
     GroupEpoch, MemberEpoch, MemberId,
     consumer::{DescribedTopic, MemberDescription, Topics},
 };
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GroupState {
-    Empty,
-    /// A topic is missing or wrongly partitioned, or memory is short, so the members get no tasks.
-    NotReady,
-    Assigning,
-    Reconciling,
-    Stable,
-    Dead,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
@@ -34,27 +26,6 @@ pub struct Description {
     pub members: Vec<MemberDescription>,
     /// The same members with their tasks, in the same order.
     pub details: Vec<Member>,
-}
-
-/// The input partitions of some tasks, by topic.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct EndpointPartitions {
-    pub active: SortedMap<Arc<str>, Vec<i32>>,
-    pub standby: SortedMap<Arc<str>, Vec<i32>>,
-}
-
-impl GroupState {
-    /// Its name in responses.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::NotReady => "NotReady",
-            Self::Assigning => "Assigning",
-            Self::Reconciling => "Reconciling",
-            Self::Stable => "Stable",
-            Self::Dead => "Dead",
-        }
-    }
 }
 
 impl StreamsGroup {

@@ -6,7 +6,7 @@ use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Client, GroupState, Member, MemberRow, Topology,
+    Client, Member, MemberRow, Topology,
     assignor::assign,
     member::{Holders, TASK_BYTES},
     plan::Plan,
@@ -51,6 +51,31 @@ pub struct Changed {
     pub group: bool,
     /// These include removed members.
     pub members: SortedSet<MemberId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GroupState {
+    Empty,
+    /// A topic is missing or wrongly partitioned, or memory is short, so the members get no tasks.
+    NotReady,
+    Assigning,
+    Reconciling,
+    Stable,
+    Dead,
+}
+
+impl GroupState {
+    /// Its name in responses.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::NotReady => "NotReady",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
+            Self::Stable => "Stable",
+            Self::Dead => "Dead",
+        }
+    }
 }
 
 #[derive(Debug)]

@@ -9,20 +9,11 @@ use std::{
 use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
-use super::topology::entry_bytes;
+use super::topology::{Task, entry_bytes};
 use crate::{InstanceId, MemberEpoch};
 
 /// Approximately how many bytes a task takes in one map or set.
 pub(super) const TASK_BYTES: usize = 64;
-
-/// Stored as text, such as `0_3`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-pub struct Task {
-    /// An index into the sorted subtopologies.
-    pub subtopology: usize,
-    pub partition: u32,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -90,21 +81,6 @@ pub struct Member {
 pub(super) struct Holders {
     active: SortedSet<Task>,
     in_process: SortedSet<(Task, Arc<str>)>,
-}
-
-impl From<Task> for String {
-    fn from(task: Task) -> Self {
-        format!("{}_{}", task.subtopology, task.partition)
-    }
-}
-
-impl TryFrom<String> for Task {
-    type Error = std::num::ParseIntError;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        let (subtopology, partition) = text.split_once('_').unwrap_or_default();
-        Ok(Self { subtopology: subtopology.parse()?, partition: partition.parse()? })
-    }
 }
 
 impl MemberRow {

@@ -35,9 +35,9 @@ mod tests;
 mod topology;
 
 pub use self::{
-    describe::{Description, EndpointPartitions, GroupState},
-    group::{Changed, GroupRow, StreamsGroup, StreamsSettings},
-    member::{Client, Endpoint, Member, MemberRow, Role, Task, Tasks},
-    request::{Accepted, Heartbeat, NamedTask, OwnedTasks, Refusal, Status},
-    topology::{InternalTopic, InternalTopics, Subtopology, Topology},
+    describe::Description,
+    group::{Changed, GroupRow, GroupState, StreamsGroup, StreamsSettings},
+    member::{Client, Endpoint, Member, MemberRow, Role, Tasks},
+    request::{Accepted, EndpointPartitions, Heartbeat, OwnedTasks, Refusal, Status},
+    topology::{InternalTopic, InternalTopics, NamedTask, Subtopology, Task, Topology},
 };

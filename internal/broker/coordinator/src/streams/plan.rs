@@ -1,14 +1,10 @@
 //! Computes how many tasks a topology has, and how many partitions its internal topics need.
 
-use std::{collections::BinaryHeap, sync::Arc};
-
-use ottla_lean::SortedMap;
-
-use super::{InternalTopic, InternalTopics, Status, Subtopology, Topology};
+use super::{
+    InternalTopic, InternalTopics, Status, Subtopology, Topology,
+    topology::{Counts, inherit_counts},
+};
 use crate::consumer::Topics;
-
-/// Numbers of partitions, by topic.
-pub(super) type Counts = SortedMap<Arc<str>, u32>;
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
@@ -73,29 +69,6 @@ impl Plan {
             obstacle: (!missing.is_empty()).then_some(Status::MissingInternal(missing)),
         })
     }
-}
-
-/// Gives each repartition topic without a count the greatest count among the inputs of its writers. A join on a foreign key
-/// forms a cycle. The greatest counts spread first, so one visit to each subtopology is enough even then.
-pub(super) fn inherit_counts(topology: &Topology, of_source: impl Fn(&str) -> u32) -> Counts {
-    let (readers, mut counts) = (topology.readers(), Counts::new());
-    for it in &topology.subtopologies {
-        counts.extend(it.sources.iter().map(|name| (name.clone(), of_source(name))));
-        counts.extend(
-            it.repartition_sources.iter().filter_map(|(name, it)| Some((name.clone(), it.partitions?))),
-        );
-    }
-    let mut queue = BinaryHeap::from_iter(
-        readers.iter().filter_map(|(name, reader)| Some((*counts.get(*name)?, *reader))),
-    );
-    let mut unvisited = Vec::from_iter(topology.subtopologies.iter().map(Some));
-    while let Some((count, index)) = queue.pop() {
-        for sink in unvisited[index].take().into_iter().flat_map(|it| &it.repartition_sinks) {
-            let count = *counts.entry(sink.clone()).or_insert(count);
-            queue.extend(readers.get(sink).map(|reader| (count, *reader)));
-        }
-    }
-    counts
 }
 
 /// Adapts inherited counts to the topics that they are joined with.

@@ -5,11 +5,9 @@ use std::{sync::Arc, time::Duration};
 use ottla_lean::SortedMap;
 use thiserror::Error;
 
-use super::{Client, Endpoint, EndpointPartitions, InternalTopics, Role, Tasks, Topology};
+use super::{Client, Endpoint, InternalTopics, Role, Tasks, Topology, topology::NamedTask};
 use crate::{MemberEpoch, MemberId, consumer};
 
-/// A task as members name it: the id of a subtopology, and a partition.
-pub type NamedTask = (Arc<str>, i32);
 /// The id of a subtopology, and the partitions of it that a member runs in one role.
 pub type OwnedTasks = (Arc<str>, Role, Vec<i32>);
 
@@ -46,6 +44,13 @@ pub struct Accepted {
     pub endpoints_version: i32,
     /// `None` if the member knows this version.
     pub endpoints: Option<SortedMap<Endpoint, EndpointPartitions>>,
+}
+
+/// The input partitions of some tasks, by topic.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct EndpointPartitions {
+    pub active: SortedMap<Arc<str>, Vec<i32>>,
+    pub standby: SortedMap<Arc<str>, Vec<i32>>,
 }
 
 /// A condition of the group that members learn from accepted heartbeats. Kafka Streams processes no record while it has one.

@@ -1,14 +1,42 @@
 //! The topology of an application. All its parts are sorted, so the order in a request does not matter.
 
-use std::sync::Arc;
+use std::{collections::BinaryHeap, sync::Arc};
 
 use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 
-use super::{NamedTask, Task, plan::inherit_counts};
-
 /// Descriptions repeat the id of a subtopology for each task. Kafka Streams uses small numbers as ids.
 const ID_BYTES_MAX: usize = 255;
+
+/// Stored as text, such as `0_3`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct Task {
+    /// An index into the sorted subtopologies.
+    pub subtopology: usize,
+    pub partition: u32,
+}
+
+impl From<Task> for String {
+    fn from(task: Task) -> Self {
+        format!("{}_{}", task.subtopology, task.partition)
+    }
+}
+
+impl TryFrom<String> for Task {
+    type Error = std::num::ParseIntError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let (subtopology, partition) = text.split_once('_').unwrap_or_default();
+        Ok(Self { subtopology: subtopology.parse()?, partition: partition.parse()? })
+    }
+}
+
+/// A task as members name it: the id of a subtopology, and a partition.
+pub type NamedTask = (Arc<str>, i32);
+
+/// Numbers of partitions, by topic.
+pub(super) type Counts = SortedMap<Arc<str>, u32>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topology {
@@ -117,4 +145,27 @@ impl Subtopology {
     pub(super) fn internal_topics(&self) -> impl Iterator<Item = (&Arc<str>, &InternalTopic)> {
         self.repartition_sources.iter().chain(&self.changelogs)
     }
+}
+
+/// Gives each repartition topic without a count the greatest count among the inputs of its writers. A join on a foreign key
+/// forms a cycle. The greatest counts spread first, so one visit to each subtopology is enough even then.
+pub(super) fn inherit_counts(topology: &Topology, of_source: impl Fn(&str) -> u32) -> Counts {
+    let (readers, mut counts) = (topology.readers(), Counts::new());
+    for it in &topology.subtopologies {
+        counts.extend(it.sources.iter().map(|name| (name.clone(), of_source(name))));
+        counts.extend(
+            it.repartition_sources.iter().filter_map(|(name, it)| Some((name.clone(), it.partitions?))),
+        );
+    }
+    let mut queue = BinaryHeap::from_iter(
+        readers.iter().filter_map(|(name, reader)| Some((*counts.get(*name)?, *reader))),
+    );
+    let mut unvisited = Vec::from_iter(topology.subtopologies.iter().map(Some));
+    while let Some((count, index)) = queue.pop() {
+        for sink in unvisited[index].take().into_iter().flat_map(|it| &it.repartition_sinks) {
+            let count = *counts.entry(sink.clone()).or_insert(count);
+            queue.extend(readers.get(sink).map(|reader| (count, *reader)));
+        }
+    }
+    counts
 }

@@ -2,7 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `session` | a session, and the link to its connection |
+//! | `session` | a session, its subscriptions, and the link to its connection |
 //! | `lifetime` | how sessions begin, change their connection and end; wills |
 //! | `parked` | the sessions that are on the disk, and the records that match their filters |
 //! | `subscriptions` | subscribing |
@@ -53,12 +53,11 @@ pub(crate) use self::{
     dispatch::{PROMPT_MS, WorkSinceYield},
     lifetime::{Arrival, deadline},
     parked::{SavedSession, watched_hashes},
-    queue::{Entry, Queue, Stage},
+    queue::{Entry, Queue, SessionId, Stage},
     receipts::{Proof, Receipt, Receipts},
     refills::{Need, Refill},
     retained::{SavedScans, share_topic},
-    session::{Ending, Link, Pacing, Session, SessionId, Will, split_key},
-    subscriptions::{History, Subscription},
+    session::{Ending, History, Link, Pacing, Session, Subscription, Will, split_key},
 };
 use self::{event::Event, parked::Parked, refills::Refills, retained::NewRetained};
 use crate::{

@@ -9,7 +9,6 @@ use ottla_lean::LeanSort;
 use ottla_mqtt_protocol::QoS;
 use ottla_records::LogId;
 
-use super::SessionId;
 use crate::{
     backlog::Backlog,
     memory::{Charge, Counted, Memory, Use},
@@ -20,6 +19,10 @@ use crate::{
 pub(super) const WAITING_MAX: usize = 1000;
 /// A connected client always has space for this many, so that others cannot take all memory from it.
 pub(super) const WAITING_MIN: usize = 16;
+
+/// The number of a session while it exists.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub(crate) struct SessionId(pub(super) u32);
 
 /// The entries of a session, in the order of sending.
 #[derive(Debug)]

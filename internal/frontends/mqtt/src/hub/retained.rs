@@ -13,12 +13,16 @@ use ottla_lean::SortedMap;
 use ottla_mqtt_protocol::QoS;
 use ottla_records::{LogId, TimestampMs};
 
-use super::{Entry, Hub, Refill, Session, SessionId, Stage, queue::SharedTopic};
+use super::{
+    Entry, Hub, Refill, Session, SessionId, Stage,
+    queue::SharedTopic,
+    session::{Scans, SharedPositions},
+};
 use crate::{
     backlog::Positions,
     format,
     index::ScanPage,
-    memory::{Charge, Counted, Memory, Use},
+    memory::{Charge, Memory, Use},
     record::{Location, Message},
 };
 
@@ -29,7 +33,6 @@ const TOPIC_BYTES: usize = 80;
 const FILTERS_AT_ONCE: usize = 128;
 
 type Rows = SortedMap<String, Option<Vec<u8>>>;
-type SharedPositions = Rc<Counted<Positions>>;
 
 /// The changes that the index has not taken yet, with the keys and values of the journal.
 pub(crate) struct NewRetained {
@@ -40,15 +43,6 @@ pub(crate) struct NewRetained {
     /// Set while a start repeats several logs, one after the other. It has the last retained record for the hash of each
     /// topic, so that an older one in a later log does not replace it.
     pub(crate) replayed: Option<HashMap<u64, (LogId, TimestampMs)>>,
-}
-
-/// The subscriptions of a session that have yet to get retained messages, in their order. There is at least one.
-#[derive(Debug, Default)]
-pub(super) struct Scans {
-    /// Each filter, with the follower's position at its SUBSCRIBE.
-    filters: VecDeque<(Rc<str>, SharedPositions)>,
-    /// The topic with which the first one continues.
-    from: Option<String>,
 }
 
 /// The scans of a session in the journal. The subscriptions tell which of them have one.
@@ -104,12 +98,6 @@ impl NewRetained {
         let new = bytes(&value);
         self.charge.replace(self.rows.insert(key, value).as_ref().map_or(0, bytes), new);
         self.may_exist = true;
-    }
-}
-
-impl Scans {
-    pub(super) fn bytes(&self) -> usize {
-        size_of::<Self>() + self.filters.capacity() * size_of::<(Rc<str>, SharedPositions)>()
     }
 }
 

@@ -1,4 +1,4 @@
-//! A session, and the link to its connection.
+//! A session, its subscriptions, and the link to its connection.
 
 use std::{
     borrow::Cow, cell::Cell, collections::VecDeque, net::SocketAddr, ops::Range, rc::Rc, sync::Arc,
@@ -6,17 +6,23 @@ use std::{
 };
 
 use ottla_engine::metrics::Connection;
-use ottla_mqtt_protocol::{Properties, Publish, QoS, Reason, names::SHARED};
+use ottla_mqtt_protocol::{Options, Properties, Publish, QoS, Reason, names::SHARED};
 use ottla_records::TimestampMs;
 use tokio::time::Instant;
 
-use super::{Entry, Queue, Receipts, Subscription, retained::Scans};
+use super::{Entry, Queue, Receipts, queue::SessionId};
 use crate::{
+    backlog::Positions,
     commit::Commit,
-    memory::{Charge, Memory, Use},
+    memory::{Charge, Counted, Memory, Use},
     record::Location,
 };
 
+/// The memory of a subscription besides its text, and of a level of its filter in the tree.
+const SUBSCRIPTION_BYTES: usize = 208;
+const LEVEL_BYTES: usize = 144;
+/// The journal saves this many subscriptions together.
+const PART_SUBSCRIPTIONS: u32 = 16;
 /// The memory of a session in the hub's tables, besides its own.
 const TABLE_BYTES: usize = 112;
 
@@ -24,10 +30,6 @@ const TABLE_BYTES: usize = 112;
 pub(crate) fn split_key(key: &str) -> (&str, &str) {
     key.split_once('\0').unwrap_or_default()
 }
-
-/// The number of a session while it exists.
-#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub(crate) struct SessionId(pub(super) u32);
 
 /// The state of a client. A shared subscription is a session too: it has members instead of a connection.
 #[derive(Debug)]
@@ -265,5 +267,83 @@ impl Link {
 impl std::fmt::Debug for Link {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Link").field("window", &self.window).finish_non_exhaustive()
+    }
+}
+
+/// A filter of a session.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct Subscription {
+    /// The filter as the client has written it, so perhaps with `$share/GROUP/`.
+    pub(crate) text: Rc<str>,
+    pub(crate) options: Options,
+    pub(crate) identifier: Option<u32>,
+    /// Counts the subscriptions of its session, and decides its part in the journal.
+    pub(crate) number: u32,
+    /// Whether it has yet to get some retained messages.
+    pub(crate) is_scanning: bool,
+    pub(crate) history: Option<Box<History>>,
+    /// The session of the shared subscription.
+    pub(crate) group: Option<SessionId>,
+}
+
+/// How a subscription applies to the backlog that its session had when the subscription began or changed.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub(crate) struct History {
+    /// It does not apply to the records before these.
+    pub(crate) since: Positions,
+    /// It had this QoS for the records before these.
+    pub(crate) earlier: Option<(QoS, Positions)>,
+}
+
+impl Subscription {
+    pub(crate) fn new(text: &str, options: Options, identifier: Option<u32>) -> Self {
+        Self {
+            text: text.into(),
+            options,
+            identifier,
+            number: 0,
+            is_scanning: false,
+            history: None,
+            group: None,
+        }
+    }
+
+    pub(crate) fn part(&self) -> u32 {
+        self.number / PART_SUBSCRIPTIONS
+    }
+
+    /// Its options for a record of the backlog. `None` if it began later.
+    pub(super) fn options_at(&self, location: Location) -> Option<Options> {
+        let Some(History { since, earlier }) = self.history.as_deref() else { return Some(self.options) };
+        let earlier = earlier.as_ref().filter(|(_, until)| until.covers(location));
+        (!since.covers(location))
+            .then(|| Options { qos: earlier.map_or(self.options.qos, |it| it.0), ..self.options })
+    }
+
+    /// Its own memory, and the most that its filter can add to the tree.
+    pub(super) fn bytes(&self) -> (u32, u32) {
+        let history = self.history.as_deref().map_or(0, |History { since, earlier }| {
+            let until = earlier.as_ref().map_or(&[][..], |(_, until)| until.locations());
+            size_of::<History>() + size_of_val(since.locations()) + size_of_val(until)
+        });
+        let (text, levels) = (self.text.len(), self.text.split('/').count());
+        ((SUBSCRIPTION_BYTES + text + history) as u32, (LEVEL_BYTES * levels + text) as u32)
+    }
+}
+
+pub(super) type SharedPositions = Rc<Counted<Positions>>;
+
+/// The subscriptions of a session that have yet to get retained messages, in their order. There is at least one.
+#[derive(Debug, Default)]
+pub(super) struct Scans {
+    /// Each filter, with the follower's position at its SUBSCRIBE.
+    pub(super) filters: VecDeque<(Rc<str>, SharedPositions)>,
+    /// The topic with which the first one continues.
+    pub(super) from: Option<String>,
+}
+
+impl Scans {
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.filters.capacity() * size_of::<(Rc<str>, SharedPositions)>()
     }
 }

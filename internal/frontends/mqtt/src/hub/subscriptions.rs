@@ -1,82 +1,16 @@
-//! The subscriptions of sessions, and the tree that finds them for a message.
+//! Changes the subscriptions of sessions, and the tree that finds them for a message.
 
-use std::rc::Rc;
+use ottla_mqtt_protocol::{QoS, Reason, Shape, names};
 
-use ottla_mqtt_protocol::{Options, QoS, Reason, Shape, names};
-
-use super::{Hub, Session, SessionId};
+use super::{
+    Hub, Session, SessionId,
+    session::{History, Subscription},
+};
 use crate::{
     backlog::{Positions, Span},
     memory::Use,
     record::Location,
 };
-
-/// The memory of a subscription besides its text, and of a level of its filter in the tree.
-const SUBSCRIPTION_BYTES: usize = 208;
-const LEVEL_BYTES: usize = 144;
-/// The journal saves this many subscriptions together.
-const PART_SUBSCRIPTIONS: u32 = 16;
-
-/// A filter of a session.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Subscription {
-    /// The filter as the client has written it, so perhaps with `$share/GROUP/`.
-    pub(crate) text: Rc<str>,
-    pub(crate) options: Options,
-    pub(crate) identifier: Option<u32>,
-    /// Counts the subscriptions of its session, and decides its part in the journal.
-    pub(crate) number: u32,
-    /// Whether it has yet to get some retained messages.
-    pub(crate) is_scanning: bool,
-    pub(crate) history: Option<Box<History>>,
-    /// The session of the shared subscription.
-    pub(crate) group: Option<SessionId>,
-}
-
-/// How a subscription applies to the backlog that its session had when the subscription began or changed.
-#[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct History {
-    /// It does not apply to the records before these.
-    pub(crate) since: Positions,
-    /// It had this QoS for the records before these.
-    pub(crate) earlier: Option<(QoS, Positions)>,
-}
-
-impl Subscription {
-    pub(crate) fn new(text: &str, options: Options, identifier: Option<u32>) -> Self {
-        Self {
-            text: text.into(),
-            options,
-            identifier,
-            number: 0,
-            is_scanning: false,
-            history: None,
-            group: None,
-        }
-    }
-
-    pub(crate) fn part(&self) -> u32 {
-        self.number / PART_SUBSCRIPTIONS
-    }
-
-    /// Its options for a record of the backlog. `None` if it began later.
-    pub(super) fn options_at(&self, location: Location) -> Option<Options> {
-        let Some(History { since, earlier }) = self.history.as_deref() else { return Some(self.options) };
-        let earlier = earlier.as_ref().filter(|(_, until)| until.covers(location));
-        (!since.covers(location))
-            .then(|| Options { qos: earlier.map_or(self.options.qos, |it| it.0), ..self.options })
-    }
-
-    /// Its own memory, and the most that its filter can add to the tree.
-    fn bytes(&self) -> (u32, u32) {
-        let history = self.history.as_deref().map_or(0, |History { since, earlier }| {
-            let until = earlier.as_ref().map_or(&[][..], |(_, until)| until.locations());
-            size_of::<History>() + size_of_val(since.locations()) + size_of_val(until)
-        });
-        let (text, levels) = (self.text.len(), self.text.split('/').count());
-        ((SUBSCRIPTION_BYTES + text + history) as u32, (LEVEL_BYTES * levels + text) as u32)
-    }
-}
 
 impl Session {
     /// Notes that the journal must save a part of its subscriptions.

@@ -12,52 +12,54 @@ use super::{
 };
 use crate::{Difference, Direction, Steps, TooCostly, format::DIFFERENCES_MAX};
 
-pub(super) fn differences(
-    new: &Definition,
-    old: &Definition,
-    direction: Direction,
-    steps: &mut Steps,
-) -> Result<Vec<Difference>, TooCostly> {
-    if new.package != old.package {
-        let reason = format!(
-            "it is {:?} in the new schema and {:?} in the old one; keep the package",
-            new.package, old.package
-        );
-        return Ok(vec![Difference { path: "package".into(), reason }]);
-    }
-    let (reader, writer, ages) = match direction {
-        Direction::Backward => (&new.schema, &old.schema, ("new", "old")),
-        Direction::Forward => (&old.schema, &new.schema, ("old", "new")),
-    };
-    let mut comparison = Comparison { reader, writer, ages, pending: Vec::new(), found: Vec::new() };
-    for written in writer.own_messages() {
-        steps.take(1)?;
-        match reader.message(&written.name).filter(|it| reader.file_of(&it.name) == Some(0)) {
-            Some(read) => comparison.pending.push((read, written)),
-            None => comparison.found.push(Difference {
-                path: written.name.clone(),
-                reason: match direction {
-                    Direction::Backward => "the new schema lacks this message; keep it".into(),
-                    Direction::Forward => {
-                        "the old schema lacks this message; define it in a referenced file".into()
-                    }
-                },
-            }),
+impl Definition {
+    pub fn differences(
+        &self,
+        old: &Self,
+        direction: Direction,
+        steps: &mut Steps,
+    ) -> Result<Vec<Difference>, TooCostly> {
+        if self.package != old.package {
+            let reason = format!(
+                "it is {:?} in the new schema and {:?} in the old one; keep the package",
+                self.package, old.package
+            );
+            return Ok(vec![Difference { path: "package".into(), reason }]);
         }
-    }
-    comparison.pending.reverse();
-    let mut seen = HashSet::new();
-    while comparison.found.len() < DIFFERENCES_MAX
-        && let Some((read, written)) = comparison.pending.pop()
-    {
-        if seen.insert((&read.name, &written.name)) {
-            steps.take((1 + read.fields.len() + written.fields.len()) as u64)?;
-            comparison.fields(read, written);
-            comparison.oneofs(read, written);
+        let (reader, writer, ages) = match direction {
+            Direction::Backward => (&self.schema, &old.schema, ("new", "old")),
+            Direction::Forward => (&old.schema, &self.schema, ("old", "new")),
+        };
+        let mut comparison = Comparison { reader, writer, ages, pending: Vec::new(), found: Vec::new() };
+        for written in writer.own_messages() {
+            steps.take(1)?;
+            match reader.message(&written.name).filter(|it| reader.file_of(&it.name) == Some(0)) {
+                Some(read) => comparison.pending.push((read, written)),
+                None => comparison.found.push(Difference {
+                    path: written.name.clone(),
+                    reason: match direction {
+                        Direction::Backward => "the new schema lacks this message; keep it".into(),
+                        Direction::Forward => {
+                            "the old schema lacks this message; define it in a referenced file".into()
+                        }
+                    },
+                }),
+            }
         }
+        comparison.pending.reverse();
+        let mut seen = HashSet::new();
+        while comparison.found.len() < DIFFERENCES_MAX
+            && let Some((read, written)) = comparison.pending.pop()
+        {
+            if seen.insert((&read.name, &written.name)) {
+                steps.take((1 + read.fields.len() + written.fields.len()) as u64)?;
+                comparison.fields(read, written);
+                comparison.oneofs(read, written);
+            }
+        }
+        comparison.found.truncate(DIFFERENCES_MAX);
+        Ok(comparison.found)
     }
-    comparison.found.truncate(DIFFERENCES_MAX);
-    Ok(comparison.found)
 }
 
 struct Comparison<'a> {

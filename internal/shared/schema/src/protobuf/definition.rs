@@ -9,13 +9,13 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use prost_types::FileDescriptorProto;
 
 use super::{
-    built_in, check, compare, descriptor, encode, indexes,
+    built_in, check, descriptor, encode, indexes,
     print::{Style, print},
     schema::{File, Message, Schema},
     validate,
 };
 use crate::{
-    Difference, Direction, Import, SCHEMA_BYTES_MAX, Steps, TooCostly,
+    Import, SCHEMA_BYTES_MAX,
     error::Invalid,
     json::{Json, node::Node},
 };
@@ -77,15 +77,6 @@ impl Definition {
 
     pub fn serialized(&self) -> Option<String> {
         Some(STANDARD.encode(&self.descriptor))
-    }
-
-    pub fn differences(
-        &self,
-        old: &Self,
-        direction: Direction,
-        steps: &mut Steps,
-    ) -> Result<Vec<Difference>, TooCostly> {
-        compare::differences(self, old, direction, steps)
     }
 
     pub fn validate(&self, payload: &[u8]) -> Result<(), String> {

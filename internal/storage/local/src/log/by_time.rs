@@ -25,7 +25,7 @@ use ottla_storage::{DiskFile, FoundRecord, Log, ReadError, TimeQuery};
 use super::{
     LocalLog, LogFile,
     content::{SegmentError, WRONG_CRC, ends_too_late, header_at},
-    read::Readers,
+    readers::Readers,
     seek::Seek,
     tail,
     view::TailEntry,

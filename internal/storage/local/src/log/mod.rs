@@ -6,6 +6,7 @@ pub(crate) mod epochs;
 mod log_file;
 mod read;
 mod read_ahead;
+mod readers;
 mod reread;
 mod seek;
 mod tail;
@@ -33,7 +34,7 @@ use parking_lot::{Mutex, MutexGuard};
 use self::view::{LogView, TAIL_ENTRY_COST};
 pub(crate) use self::{
     log_file::LogFile,
-    read::Readers,
+    readers::Readers,
     tail::{batch_to_flush, note_flushed_damage, read_batch},
 };
 use crate::segment::padding::Padding;

@@ -7,35 +7,28 @@
 //!
 //! When they have no reads to do, reader threads also rebuild damaged indexes.
 
-use std::{collections::VecDeque, fmt, io, sync::Arc, thread::JoinHandle};
+use std::{io, sync::Arc, thread::JoinHandle};
 
 use bytes::Bytes;
-use ottla_budget::{RecordWorkers, UNTAKEN_BYTES_PER_READER, Untaken, WorkerLimits};
+use ottla_budget::{UNTAKEN_BYTES_PER_READER, Untaken};
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{
-    Clock, DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece,
-    ReadRequest,
+    DiskFile, FileRange, Log, LogBounds, LogSettings, Read, ReadError, ReadOrigin, ReadPiece, ReadRequest,
 };
-use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use crate::{
     faults::Faults,
-    known_damage::KnownDamage,
     log::{
         LocalLog, LogFile,
         content::{SegmentError, check_crc},
         epochs::Epochs,
-        reread::SegmentOrigin,
+        readers::{Readers, Request},
         seek::{FoundBatch, SCAN, Seek},
         tail,
         view::{Location, LogView},
     },
-    segment::{
-        Segment,
-        files::{Part, SegmentFiles},
-        rebuild::rebuild_closed,
-    },
+    segment::{Segment, files::Part, rebuild::rebuild_closed},
 };
 
 /// Ranges of at least this many bytes are sent from the file. For shorter ones a copy is cheaper.
@@ -49,9 +42,6 @@ const COPY_MAX: u64 = 1 << 20;
 /// The most empty batches that one read skips.
 const EMPTY_BATCHES_MAX: usize = 10_000;
 
-/// A read for somebody who waits for the answer.
-type Request = Box<dyn FnOnce(&Readers, &Arc<Untaken>) + Send>;
-
 /// Work for a reader thread.
 enum Job {
     Answer(Request),
@@ -59,44 +49,7 @@ enum Job {
     Rebuild(Arc<Segment>, LogSettings),
 }
 
-/// The reader threads and what they read from.
-pub(crate) struct Readers {
-    pub(super) files: Arc<SegmentFiles>,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) damage: Arc<KnownDamage>,
-    pub(crate) workers: RecordWorkers,
-    queue: Mutex<Queue>,
-    wake: Condvar,
-}
-
-#[derive(Default)]
-struct Queue {
-    requests: VecDeque<Request>,
-    /// Segments with a range to read ahead, and the epochs of their logs.
-    ahead: VecDeque<(Arc<Segment>, Epochs)>,
-    /// Closed segments whose indexes must be rebuilt.
-    rebuilds: VecDeque<(Arc<Segment>, LogSettings)>,
-    stopped: bool,
-}
-
 impl Readers {
-    /// Creates readers of these files. Starts no thread yet.
-    pub(crate) fn new(
-        files: Arc<SegmentFiles>,
-        clock: Arc<dyn Clock>,
-        damage: Arc<KnownDamage>,
-        workers: WorkerLimits,
-    ) -> Self {
-        Self {
-            files,
-            clock,
-            damage,
-            workers: RecordWorkers::new(workers),
-            queue: Mutex::default(),
-            wake: Condvar::new(),
-        }
-    }
-
     /// Starts a reader thread.
     pub(crate) fn spawn(self: &Arc<Self>, number: usize, faults: &Faults) -> io::Result<JoinHandle<()>> {
         let (readers, others) = (self.clone(), self.clone());
@@ -106,12 +59,6 @@ impl Readers {
             drop(unanswered);
         };
         faults.spawn(&format!("reader-{number}"), move || readers.run(), abandon)
-    }
-
-    /// Stops the reader threads after the queued reads. Later requests are refused.
-    pub(crate) fn stop(&self) {
-        self.queue.lock().stopped = true;
-        self.wake.notify_all();
     }
 
     fn run(&self) {
@@ -141,21 +88,6 @@ impl Readers {
                 Job::Ahead(segment, epochs) => self.read_ahead(segment, epochs),
                 Job::Rebuild(segment, settings) => self.rebuild(&segment, &settings),
             }
-        }
-    }
-
-    /// Queues a segment for read-ahead. Reads have precedence.
-    pub(super) fn queue_read_ahead(&self, segment: Arc<Segment>, epochs: Epochs) {
-        self.queue.lock().ahead.push_back((segment, epochs));
-        self.wake.notify_one();
-    }
-
-    /// Queues the indexes of a segment for a rebuild, unless the flusher is still writing to them.
-    pub(super) fn want_rebuild(&self, log: &LocalLog, segment: &Arc<Segment>) {
-        let active = log.with(|view| view.active.is_some_and(|active| active.base == segment.base()));
-        if !active && segment.claim_rebuild() {
-            self.queue.lock().rebuilds.push_back((segment.clone(), log.settings()));
-            self.wake.notify_one();
         }
     }
 
@@ -423,17 +355,21 @@ fn after_empty_batch(read: &Read, request: ReadRequest) -> Option<Offset> {
     (next < read.bounds.high_watermark.min(request.end)).then_some(next)
 }
 
-impl fmt::Debug for Readers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Readers").field("files", &self.files).finish_non_exhaustive()
-    }
-}
-
 /// The result of a lookup: the records, or where to read them.
 enum Lookup {
     Read(Read),
     Wal,
     Segment(SegmentLocation),
+}
+
+/// The batch of a segment at which a read began.
+pub(super) struct SegmentOrigin {
+    pub(super) segment: Arc<Segment>,
+    /// The position and the base offset of the batch.
+    pub(super) at: u64,
+    pub(super) base: Offset,
+    /// The `.log` file, if the read returned a range of it. Those bytes stay available after a deletion.
+    pub(super) file: Option<Arc<dyn DiskFile>>,
 }
 
 /// A segment and its log at one moment. The segment may grow afterwards.

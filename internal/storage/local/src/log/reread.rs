@@ -5,27 +5,18 @@ use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use ottla_records::Offset;
-use ottla_storage::{DiskFile, Log as _, ReadError, ReadOrigin};
+use ottla_storage::{Log as _, ReadError, ReadOrigin};
 
 use super::{
     LocalLog,
     content::{SegmentError, check_crc},
-    read::{LARGE_BATCH, Readers},
+    read::{LARGE_BATCH, SegmentOrigin},
+    readers::Readers,
     seek::Seek,
     tail,
     view::{Location, TailEntry},
 };
 use crate::segment::{Segment, files::Part, headers::Headers, may_follow};
-
-/// The batch of a segment at which a read began.
-pub(super) struct SegmentOrigin {
-    pub(super) segment: Arc<Segment>,
-    /// The position and the base offset of the batch.
-    pub(super) at: u64,
-    pub(super) base: Offset,
-    /// The `.log` file, if the read returned a range of it. Those bytes stay available after a deletion.
-    pub(super) file: Option<Arc<dyn DiskFile>>,
-}
 
 /// Where the requested bytes begin.
 enum StartPoint {

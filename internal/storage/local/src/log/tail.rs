@@ -12,7 +12,7 @@ use ottla_storage::{BLOCK, Read, ReadError, ReadPiece, ReadRequest};
 use super::{
     LocalLog,
     content::{WRONG_CRC, set_epoch},
-    view::{Location, TailEntry},
+    view::{Location, LogView, TailEntry},
 };
 use crate::{arena::Piece, bad_blocks::is_bad_block, known_damage::DamagedFile, segment::files::Part};
 
@@ -211,4 +211,11 @@ fn damaged(entry: &TailEntry) -> io::Error {
     let message =
         format!("the write-ahead log is damaged in file {:010}.wal at {}", entry.wal.number, entry.at);
     io::Error::new(io::ErrorKind::InvalidData, message)
+}
+
+impl LogView {
+    /// Reads the batches that are in no segment yet from the WAL.
+    pub fn read_tail(&self) -> impl Iterator<Item = io::Result<Bytes>> {
+        self.tail.iter().map(read_batch)
+    }
 }

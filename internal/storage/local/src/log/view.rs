@@ -4,7 +4,7 @@
 //! The WAL thread adds durable batches, the flusher moves them into segments, and the keeper removes old
 //! segments. Each holds the log's lock for a moment only. There is no I/O here.
 
-use std::{collections::VecDeque, io, sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
@@ -92,11 +92,6 @@ impl LogView {
             checkpointed_segment: None,
             is_swapping: false,
         }
-    }
-
-    /// Reads the batches that are in no segment yet from the WAL.
-    pub fn read_tail(&self) -> impl Iterator<Item = io::Result<Bytes>> {
-        self.tail.iter().map(super::read_batch)
     }
 
     pub(crate) fn bounds(&self) -> LogBounds {

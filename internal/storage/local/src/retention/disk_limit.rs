@@ -8,7 +8,7 @@ use ottla_storage::{
 };
 
 use super::{
-    EMPTIED_BYTES,
+    EMPTIED_BYTES, SETTING,
     large_segments::FREE_PARTS,
     oldest::{ExpendableLog, Oldest},
 };
@@ -25,7 +25,6 @@ use crate::{
 
 /// How long a file system may take to report freed space. btrfs waits for its next commit.
 const FREEING_DELAY: Duration = Duration::from_secs(30);
-pub(super) const SETTING: &str = "log.retention.disk.percent";
 
 /// `log.retention.disk.percent`.
 pub(crate) struct DiskLimit {

@@ -12,7 +12,7 @@ use std::{
 
 use ottla_storage::Log;
 
-use super::{Retention, disk_limit::SETTING};
+use super::{Retention, SETTING};
 use crate::{cleaner::Closed, full_disk::is_full, log::LocalLog, segment::Segment};
 
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(20);

@@ -37,6 +37,7 @@ use crate::{
     wal::inbox::{Control, WalInbox},
 };
 
+const SETTING: &str = "log.retention.disk.percent";
 /// A quiet log whose records were all deleted keeps its active segment, unless it has at least this many bytes.
 const EMPTIED_BYTES: u64 = 1 << 20;
 
@@ -110,9 +111,8 @@ impl Retention {
                 }
             }
         }
-        let still_fails = |case: &Case| {
-            case.subject == disk_limit::SETTING || failing.iter().any(|name| **name == case.subject)
-        };
+        let still_fails =
+            |case: &Case| case.subject == SETTING || failing.iter().any(|name| **name == case.subject);
         self.conditions.retain(&RETENTION_FAILS, &still_fails);
         self.finish(moves);
     }
@@ -201,9 +201,7 @@ impl Retention {
         let starts = Vec::from_iter(
             logs.iter().filter_map(|it| Some((&it.log, self.close(&it.log, it.last_chosen()?)?))),
         );
-        let moves = starts
-            .into_iter()
-            .map(|(log, start)| self.move_log_start(log.clone(), start, disk_limit::SETTING));
+        let moves = starts.into_iter().map(|(log, start)| self.move_log_start(log.clone(), start, SETTING));
         self.finish(moves.collect());
         self.shorten_all(logs.into_iter().filter_map(|log| log.shortened).collect());
     }

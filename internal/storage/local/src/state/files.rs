@@ -13,7 +13,7 @@ use std::{
 
 use rusqlite::{Connection, OpenFlags};
 
-use super::{error::StateError, pages::vfs};
+use super::{beside, error::StateError, pages::vfs};
 
 /// Outside WAL mode, SQLite may skip the write of a free page, which then has no seal. This statement prevents that.
 pub(super) const WRITE_FREE_PAGES: &str = "PRAGMA secure_delete = ON";
@@ -79,18 +79,6 @@ pub(super) fn copy_owner(database: &Path, file: &Path) {
         let _ = chown(file, None, Some(found.gid()));
         let _ = chown(file, Some(found.uid()), None);
     }
-}
-
-/// The path of the file that SQLite keeps beside the database under this suffix. SQLite follows symbolic
-/// links first, so the file is beside the link's target.
-pub(super) fn beside(path: &Path, suffix: &str) -> io::Result<PathBuf> {
-    let mut name = match fs::canonicalize(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_path_buf(),
-        target => target?,
-    }
-    .into_os_string();
-    name.push(suffix);
-    Ok(name.into())
 }
 
 /// Makes the directory entry of the file durable. SQLite does that only for its journals.

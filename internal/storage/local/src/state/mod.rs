@@ -38,8 +38,8 @@ mod transactions;
 mod writer;
 
 use std::{
-    fmt, io,
-    path::Path,
+    fmt, fs, io,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         mpsc::{self, Sender},
@@ -318,4 +318,16 @@ impl fmt::Debug for StateDb {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StateDb").field("faults", &self.faults).finish_non_exhaustive()
     }
+}
+
+/// The path of the file that SQLite keeps beside the database under this suffix. SQLite follows symbolic
+/// links first, so the file is beside the link's target.
+fn beside(path: &Path, suffix: &str) -> io::Result<PathBuf> {
+    let mut name = match fs::canonicalize(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => path.to_path_buf(),
+        target => target?,
+    }
+    .into_os_string();
+    name.push(suffix);
+    Ok(name.into())
 }

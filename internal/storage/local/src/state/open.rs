@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags, TransactionBehavior, config::DbConfig};
 
 use super::{
-    check,
+    beside, check,
     error::{RequestError, StateError},
-    files::{self, beside, connect},
+    files::{self, connect},
     mark::CommitMark,
     pages::{
         self, Depth, SharedLedger,

@@ -28,9 +28,10 @@ use rusqlite::{
 };
 
 use super::{
+    beside,
     check::{self, StateProblem},
     error::{RequestError, StateError},
-    files::{self, beside, connect, uri},
+    files::{self, connect, uri},
     groups,
     mark::CommitMark,
     offsets,

@@ -8,8 +8,9 @@ use std::{
 use rusqlite::{Connection, OpenFlags};
 
 use super::{
+    beside,
     error::StateError,
-    files::{self, beside, connect},
+    files::{self, connect},
     pages::{self, Depth, seal::PAGE, vfs},
     schema,
 };

@@ -17,7 +17,7 @@ use ottla_storage_local::formats::{
 use super::{
     error::RepairError,
     segments::{FoundSegment, Run},
-    transactions::TransactionPlan,
+    transaction_plan::TransactionPlan,
     wal::{LogRecords, WalBatch},
 };
 

@@ -19,6 +19,7 @@ mod stage;
 mod state;
 #[cfg(test)]
 mod tests;
+mod transaction_plan;
 mod transactions;
 mod wal;
 

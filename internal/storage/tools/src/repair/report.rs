@@ -8,7 +8,7 @@ use ottla_storage_local::formats::segment::{Part, file_name};
 use super::{
     StorePlan,
     log::{LogPlan, LostRange},
-    transactions::{Guess, UnknownOutcome},
+    transaction_plan::{Guess, UnknownOutcome},
 };
 
 /// The changes of a repair, one in each line.

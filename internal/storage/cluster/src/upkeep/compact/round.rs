@@ -5,11 +5,11 @@
 
 use std::{mem, ops::Range};
 
-use ottla_budget::{CompactionPlan, Reservation};
+use ottla_budget::Reservation;
 use ottla_lean::task::spawn_blocking;
 use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
-    CleanerPace, Log, LogSettings,
+    Log, LogSettings,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter, retention_period},
 };
 use tokio::time::Instant;
@@ -18,7 +18,7 @@ use super::{
     Counted, Served, Stop,
     output::Output,
     plan::{LogPlan, time_of},
-    source::Source,
+    source::{Round, Source},
 };
 use crate::{
     incarnation::Incarnation,
@@ -26,16 +26,6 @@ use crate::{
     shared::Shared,
     upkeep::save::{Addition, Snapshot, save},
 };
-
-/// The state that the steps of a round share.
-pub(super) struct Round<'a> {
-    pub(super) shared: &'a Shared,
-    pub(super) incarnation: &'a Incarnation,
-    pub(super) served: &'a Served,
-    pub(super) sizes: CompactionPlan,
-    /// When the last download or upload was allowed.
-    allowed_at: Instant,
-}
 
 /// The keys of the new records, with the memory of their round.
 struct Mapped {
@@ -107,19 +97,6 @@ pub(super) async fn clean(
 }
 
 impl Round<'_> {
-    /// Waits until this many bytes may be read or written.
-    pub(super) async fn allow(&mut self, bytes: usize) -> Result<(), Stop> {
-        let wait = |pace: CleanerPace| pace.time_for(bytes).saturating_sub(self.allowed_at.elapsed());
-        self.shared.cleaning.pause(wait).await;
-        self.allowed_at = Instant::now();
-        self.served.look(|_| ())
-    }
-
-    /// Whether the segment with this end is deleted. A round can take so long that its object is gone too.
-    pub(super) fn is_deleted(&self, end: Offset) -> Result<bool, Stop> {
-        self.served.look(|content| end <= content.start)
-    }
-
     /// Maps the keys of these offsets, as far as they fit. An error comes with the base of its segment.
     async fn map_keys(
         &mut self,

@@ -3,11 +3,41 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use ottla_budget::CompactionPlan;
 use ottla_records::{Batches, LeaderEpoch, Offset, RecordBatch, crc::crc32c};
-use ottla_storage::{AbortedSearch, Log, compaction::BatchVisibility};
+use ottla_storage::{AbortedSearch, CleanerPace, Log, compaction::BatchVisibility};
+use tokio::time::Instant;
 
-use super::{Stop, round::Round};
-use crate::{format::Run, log::fetch::FetchError, meta::SegmentRow, objects::ObjectId};
+use super::{Served, Stop};
+use crate::{
+    format::Run, incarnation::Incarnation, log::fetch::FetchError, meta::SegmentRow, objects::ObjectId,
+    shared::Shared,
+};
+
+/// The state that the steps of a round share.
+pub(super) struct Round<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) incarnation: &'a Incarnation,
+    pub(super) served: &'a Served,
+    pub(super) sizes: CompactionPlan,
+    /// When the last download or upload was allowed.
+    pub(super) allowed_at: Instant,
+}
+
+impl Round<'_> {
+    /// Waits until this many bytes may be read or written.
+    pub(super) async fn allow(&mut self, bytes: usize) -> Result<(), Stop> {
+        let wait = |pace: CleanerPace| pace.time_for(bytes).saturating_sub(self.allowed_at.elapsed());
+        self.shared.cleaning.pause(wait).await;
+        self.allowed_at = Instant::now();
+        self.served.look(|_| ())
+    }
+
+    /// Whether the segment with this end is deleted. A round can take so long that its object is gone too.
+    pub(super) fn is_deleted(&self, end: Offset) -> Result<bool, Stop> {
+        self.served.look(|content| end <= content.start)
+    }
+}
 
 /// The runs of a segment that are left to download.
 pub(super) struct Source {

@@ -23,7 +23,7 @@ use crate::{
     bad_blocks::read_around_bad_blocks,
     disk::RealDisk,
     scrub::{Pace, UncachedFile},
-    state::files::beside,
+    state::beside,
 };
 
 /// How many pages are read at a time.

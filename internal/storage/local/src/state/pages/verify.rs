@@ -18,7 +18,7 @@ use super::{
 use crate::{
     bad_blocks::read_around_bad_blocks,
     disk::RealDisk,
-    state::{error::StateError, files::beside},
+    state::{beside, error::StateError},
 };
 
 /// The most pages that a quick verification reads: 16 MiB.

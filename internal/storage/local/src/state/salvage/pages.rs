@@ -13,7 +13,7 @@ use crate::{
     bad_blocks::read_around_bad_blocks,
     disk::RealDisk,
     state::{
-        files::beside,
+        beside,
         pages::{
             journal::{FRAME_HEADER, HEADER, Journal},
             seal::{APPLICATION_ID, LOCK_PAGE, PAGE, SEAL, Seal, term},

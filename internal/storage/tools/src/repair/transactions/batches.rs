@@ -2,12 +2,8 @@
 
 use std::io;
 
-use bytes::Bytes;
 use ottla_lean::SortedMap;
-use ottla_records::{
-    BatchHeader, LeaderEpoch, Offset, Outcome, ProducerInstance, TimestampMs,
-    control::{abort_batch, commit_batch},
-};
+use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome};
 use ottla_storage_local::formats::{
     segment::{Part, SegmentFiles},
     txn_index::MARKER_MAX,
@@ -16,6 +12,7 @@ use ottla_storage_local::formats::{
 use crate::repair::{
     error::{RepairError, failed},
     log::{LogPlan, Source},
+    transaction_plan::RestoredMarker,
 };
 
 /// Calls `each` with the transactional batches from the log start on, including `markers`. A marker has an outcome.
@@ -61,19 +58,4 @@ pub(super) fn for_each(
         }
     }
     Ok(())
-}
-
-/// A marker that takes the place of a lost one.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::repair) struct RestoredMarker {
-    pub(super) producer: ProducerInstance,
-    pub(super) outcome: Outcome,
-    pub(super) timestamp: TimestampMs,
-}
-
-impl RestoredMarker {
-    pub(in crate::repair) fn to_batch(self, offset: Offset, epoch: LeaderEpoch) -> Bytes {
-        let batch = if self.outcome == Outcome::Commit { commit_batch } else { abort_batch };
-        batch(offset, epoch, self.timestamp, (self.producer.id, self.producer.epoch), epoch.0)
-    }
 }

@@ -9,29 +9,14 @@ use ottla_records::{BatchHeader, Offset, Outcome, ProducerInstance};
 use ottla_storage_local::formats::segment::SegmentFiles;
 
 use super::{
-    TransactionEpochs,
-    batches::{self, RestoredMarker},
+    TransactionEpochs, batches,
     recorded::{Recorded, RecordedTransactions},
 };
-use crate::repair::{error::RepairError, log::LogPlan};
-
-/// A transaction whose commit or abort marker was lost.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::repair) struct UnknownOutcome {
-    pub(in crate::repair) producer: ProducerInstance,
-    /// The offset of its last record before the loss.
-    pub(in crate::repair) last: Offset,
-    pub(in crate::repair) guess: Guess,
-}
-
-/// The outcome that a repair assumes for such a transaction.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::repair) enum Guess {
-    /// It has certainly ended, and gets an abort marker.
-    Aborted,
-    /// It may have continued, so the next marker of its producer counts.
-    Continued,
-}
+use crate::repair::{
+    error::RepairError,
+    log::LogPlan,
+    transaction_plan::{Guess, RestoredMarker, UnknownOutcome},
+};
 
 /// Sets the markers and the unknown outcomes of a log.
 pub(super) fn restore(

@@ -11,17 +11,11 @@ mod without_id;
 
 use std::collections::HashSet;
 
-use ottla_lean::SortedMap;
-use ottla_records::{Offset, ProducerEpoch, ProducerId};
+use ottla_records::{ProducerEpoch, ProducerId};
 use ottla_storage_local::formats::{recovery::LogTransactions, segment::SegmentFiles};
 
 pub(crate) use self::undecided::aborted_row;
-pub(super) use self::{
-    batches::RestoredMarker,
-    lost_markers::{Guess, UnknownOutcome},
-    undecided::abort_undecided,
-    without_id::end_without_id,
-};
+pub(super) use self::{undecided::abort_undecided, without_id::end_without_id};
 use super::{
     error::RepairError,
     log::{LogPlan, Source},
@@ -29,20 +23,6 @@ use super::{
 
 /// Transactions that have an epoch of their own, as with `transaction.version` 2. It identifies them in all partitions.
 pub(super) type TransactionEpochs = HashSet<(ProducerId, ProducerEpoch)>;
-
-/// How to repair the transactions of a log.
-#[derive(Debug, Default)]
-pub(super) struct TransactionPlan {
-    /// The transactions in the checkpoint.
-    pub(super) saved: LogTransactions,
-    /// Whether any segment has a transactional batch.
-    pub(super) is_in_segments: bool,
-    /// The segments whose `.txnindex` is missing or damaged.
-    pub(super) damaged: Vec<Offset>,
-    /// The markers that take the place of lost offsets.
-    pub(super) markers: SortedMap<Offset, RestoredMarker>,
-    pub(super) unknown_outcomes: Vec<UnknownOutcome>,
-}
 
 /// Finds the missing and damaged indexes of a log.
 pub(super) fn check_indexes(files: &SegmentFiles, log: &mut LogPlan) -> Result<(), RepairError> {

@@ -1,0 +1,82 @@
+//! The state that the reader threads share, and their queue of work.
+
+use std::{collections::VecDeque, fmt, sync::Arc};
+
+use ottla_budget::{RecordWorkers, Untaken, WorkerLimits};
+use ottla_storage::{Clock, LogSettings};
+use parking_lot::{Condvar, Mutex};
+
+use super::{LocalLog, epochs::Epochs};
+use crate::{
+    known_damage::KnownDamage,
+    segment::{Segment, files::SegmentFiles},
+};
+
+/// A read for somebody who waits for the answer.
+pub(super) type Request = Box<dyn FnOnce(&Readers, &Arc<Untaken>) + Send>;
+
+/// The reader threads and what they read from.
+pub(crate) struct Readers {
+    pub(super) files: Arc<SegmentFiles>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) damage: Arc<KnownDamage>,
+    pub(crate) workers: RecordWorkers,
+    pub(super) queue: Mutex<Queue>,
+    pub(super) wake: Condvar,
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    pub(super) requests: VecDeque<Request>,
+    /// Segments with a range to read ahead, and the epochs of their logs.
+    pub(super) ahead: VecDeque<(Arc<Segment>, Epochs)>,
+    /// Closed segments whose indexes must be rebuilt.
+    pub(super) rebuilds: VecDeque<(Arc<Segment>, LogSettings)>,
+    pub(super) stopped: bool,
+}
+
+impl fmt::Debug for Readers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Readers").field("files", &self.files).finish_non_exhaustive()
+    }
+}
+
+impl Readers {
+    /// Creates readers of these files. Starts no thread yet.
+    pub(crate) fn new(
+        files: Arc<SegmentFiles>,
+        clock: Arc<dyn Clock>,
+        damage: Arc<KnownDamage>,
+        workers: WorkerLimits,
+    ) -> Self {
+        Self {
+            files,
+            clock,
+            damage,
+            workers: RecordWorkers::new(workers),
+            queue: Mutex::default(),
+            wake: Condvar::new(),
+        }
+    }
+
+    /// Stops the reader threads after the queued reads. Later requests are refused.
+    pub(crate) fn stop(&self) {
+        self.queue.lock().stopped = true;
+        self.wake.notify_all();
+    }
+
+    /// Queues a segment for read-ahead. Reads have precedence.
+    pub(super) fn queue_read_ahead(&self, segment: Arc<Segment>, epochs: Epochs) {
+        self.queue.lock().ahead.push_back((segment, epochs));
+        self.wake.notify_one();
+    }
+
+    /// Queues the indexes of a segment for a rebuild, unless the flusher is still writing to them.
+    pub(super) fn want_rebuild(&self, log: &LocalLog, segment: &Arc<Segment>) {
+        let active = log.with(|view| view.active.is_some_and(|active| active.base == segment.base()));
+        if !active && segment.claim_rebuild() {
+            self.queue.lock().rebuilds.push_back((segment.clone(), log.settings()));
+            self.wake.notify_one();
+        }
+    }
+}
