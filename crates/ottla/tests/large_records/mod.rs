@@ -1,6 +1,6 @@
 //! Every writer against every reader, with records just below and above the largest that the broker opens.
 //!
-//! With the default budget, each codec gets only one writer, unless `OTTLA_ALL_WRITERS` is set. `.ci/long` sets it.
+//! Each codec gets only one writer, unless `OTTLA_ALL_WRITERS` is set. `.ci/long` sets it.
 
 mod readers;
 mod writers;
@@ -74,8 +74,7 @@ fn cross(budget_mib: usize, batch_parts: usize, start: &dyn Fn(&[&str]) -> Web) 
         "--memory {budget_mib}MiB --mqtt 127.0.0.1:0 --set mqtt.topic=t --set message.max.bytes=100000000"
     );
     let mut run = Run::new(start(&Vec::from_iter(args.split(' '))));
-    let (budget, has_all) =
-        (budget_mib << 20, budget_mib == 32 || env::var_os("OTTLA_ALL_WRITERS").is_some());
+    let (budget, has_all) = (budget_mib << 20, env::var_os("OTTLA_ALL_WRITERS").is_some());
     let record_bytes_max = (budget / 8).max(8 << 20);
     for (codec, sample) in CODECS.into_iter().zip(Writer::ALL.into_iter().cycle()) {
         let name = if codec == Compression::None { "uncompressed" } else { codec.name() };

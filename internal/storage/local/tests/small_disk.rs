@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, ProducerInstance, TimestampMs};
+use ottla_records::{BatchBuilder, LogId, NewRecord, Offset, ProducerInstance, Sequence, TimestampMs};
 use ottla_storage::{
     Access, BLOCK, CleanerPace, Clock, Compaction, Disk, DiskFile, FileKind, Log, LogSettings, ManualClock,
     SeededRandom, Storage, SyncError,
@@ -310,8 +310,11 @@ async fn a_new_limit_keeps_the_newer_half_of_each_log_or_what_the_free_space_all
 async fn other_logs_do_not_fill_the_disk_while_a_large_segment_waits_for_a_transaction() {
     let mut small = SmallStore::new(2, &unlimited());
     small.write(0, 9 * BATCHES).await;
-    let open = fixture::transactions::batch(ProducerInstance::new(1, 0), 0);
-    small.store.append(&small.logs[0], open).await.unwrap();
+    let ProducerInstance { id, epoch } = ProducerInstance::new(1, 0);
+    let mut open = BatchBuilder::new().producer(id, epoch, Sequence(0)).transactional();
+    open.push(&NewRecord { timestamp: small.clock.wall(), ..NewRecord::default() }).unwrap();
+    small.store.append(&small.logs[0], open.build().unwrap()).await.unwrap();
+    small.write(0, 1).await;
     let mut small = small.restart(|_| {});
     for _ in 0..10 {
         small.write(1, BATCHES).await;
