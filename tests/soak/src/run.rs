@@ -32,6 +32,8 @@ const LOG_LINES: usize = 15;
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// The shortest time under load before the first fault.
 const HEALTHY_TIME_MIN: Duration = Duration::from_secs(30);
+/// The load sends invalid records on purpose. The refusal of a valid one fails its writer.
+const INTENDED_CONDITION: &str = "condition=refused-schema";
 
 /// Performs a run and prints its summary. Returns whether it has passed.
 pub async fn run(options: &Options) -> Result<bool> {
@@ -171,7 +173,12 @@ impl Run<'_> {
         let is_fault =
             |line: &String| line.contains("condition=") && (line.contains("WARN") || line.contains("ERROR"));
         for (broker, earlier) in self.brokers.iter().zip(earlier_lines) {
-            for line in broker.log_lines().skip(*earlier).filter(is_fault) {
+            for line in broker
+                .log_lines()
+                .skip(*earlier)
+                .filter(is_fault)
+                .filter(|it| !it.contains(INTENDED_CONDITION))
+            {
                 report.check(Err(anyhow!("broker {} raised a condition without a fault: {line}", broker.id)));
             }
         }

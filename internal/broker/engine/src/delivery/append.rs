@@ -186,8 +186,10 @@ impl Delivery {
         topic: &Topic,
         bytes: usize,
     ) -> Result<Vec<Joined>, AnyError> {
-        let (store, now) = (self.env.storage.groups(), self.env.clock.wall());
+        let store = self.env.storage.groups();
         let mut due = store.pending_records(&summary.route, self.due_until(summary), bytes).await?;
+        // An earlier reading of the clock could precede the due time of a record.
+        let now = self.env.clock.wall();
         let bytes_max = self.writer.batch_bytes_max(topic).min(topic.settings.max_message_bytes as usize);
         let memory = due.iter().map(|it| 2 * it.1.batch.len()).sum();
         let job = move |_: &mut Worker| Ok::<_, Infallible>(join(mem::take(&mut due), bytes_max, now));
