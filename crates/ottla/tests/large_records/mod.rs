@@ -5,7 +5,7 @@
 mod readers;
 mod writers;
 
-use std::{env, fs};
+use std::fs;
 
 use ottla_protocol::ErrorCode;
 use ottla_records::Compression;
@@ -74,7 +74,7 @@ fn cross(budget_mib: usize, batch_parts: usize, start: &dyn Fn(&[&str]) -> Web) 
         "--memory {budget_mib}MiB --mqtt 127.0.0.1:0 --set mqtt.topic=t --set message.max.bytes=100000000"
     );
     let mut run = Run::new(start(&Vec::from_iter(args.split(' '))));
-    let (budget, has_all) = (budget_mib << 20, env::var_os("OTTLA_ALL_WRITERS").is_some());
+    let (budget, has_all) = (budget_mib << 20, readers::is_long_run());
     let record_bytes_max = (budget / 8).max(8 << 20);
     for (codec, sample) in CODECS.into_iter().zip(Writer::ALL.into_iter().cycle()) {
         let name = if codec == Compression::None { "uncompressed" } else { codec.name() };
@@ -158,7 +158,7 @@ impl Run {
         self.answer_next(REJECT);
         let error = format!("the record at offset {offset} needs a memory.budget of at least");
         for (topic, offset) in [("t", offset), ("dlq.q", self.letters - 1)] {
-            let lines = readers::search(&self.web, topic, offset);
+            let lines = readers::search(&self.web, topic, offset, false);
             assert!(lines.contains(&error), "{topic}: {lines:.2000}");
         }
         // The subscriber skips only that record.

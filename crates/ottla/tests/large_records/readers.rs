@@ -1,6 +1,6 @@
 //! The readers that can begin at any offset. Each reads the last record of a topic.
 
-use std::io::read_to_string;
+use std::{env, io::read_to_string};
 
 use bytes::Bytes;
 use ottla_protocol::{
@@ -16,12 +16,20 @@ use crate::http::web::Web;
 
 const ANY_MEMORY: usize = usize::MAX / 2;
 
+pub fn is_long_run() -> bool {
+    env::var_os("OTTLA_ALL_WRITERS").is_some()
+}
+
 pub fn check_stored(web: &Web, topic: &str, offset: i64, codec: Compression, value: &str) {
     check_unopened(web, topic, offset, codec, value);
     // A consumer from before Kafka 0.11.
     let converted = upgrade(&fetch(web, 3, topic, offset), ANY_MEMORY).unwrap();
     check_value(&RecordBatch::parse(converted).unwrap(), value);
-    let lines = search(web, topic, offset);
+    // A debug build needs seconds to write a long line.
+    let is_full = value.len() <= 8 << 20 || is_long_run();
+    let lines = search(web, topic, offset, is_full);
+    assert!(lines.contains(&format!(r#""size":{}"#, value.len())), "{lines:.2000}");
+    let value = if is_full { value } else { &value[..1000] };
     let text = lines.split_once(r#""value":"#).and_then(|it| it.1.split_once(r#""text":""#));
     assert!(text.is_some_and(|it| it.1.starts_with(value)), "{lines:.2000}");
 }
@@ -41,8 +49,9 @@ pub fn check_unopened(web: &Web, topic: &str, offset: i64, codec: Compression, v
     assert_eq!((found.error_code, found.timestamp), (ErrorCode::NONE, timestamp));
 }
 
-pub fn search(web: &Web, topic: &str, offset: i64) -> String {
-    let path = format!("/api/v1/topics/{topic}/records?order=oldest&partition=0&offset={offset}&full=true");
+pub fn search(web: &Web, topic: &str, offset: i64, is_full: bool) -> String {
+    let path =
+        format!("/api/v1/topics/{topic}/records?order=oldest&partition=0&offset={offset}&full={is_full}");
     read_to_string(web.request("GET", &path, &[], &[]).body_mut().as_reader()).unwrap()
 }
 
