@@ -92,7 +92,7 @@ impl Filter {
     }
 }
 
-/// What happens to a request.
+/// The effect of a fault on a request.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Action {

@@ -1,4 +1,4 @@
-//! The requirements for ordered topics: their rows, and the view batches of their batches.
+//! The requirements for ordered topics: their rows, and the batches of their views.
 
 use std::sync::Arc;
 

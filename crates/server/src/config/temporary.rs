@@ -9,7 +9,7 @@ const BROKERS_MAX: usize = 32;
 /// The settings that name the storage of a real cluster.
 const CLUSTER: [&str; 2] = ["cluster.database", "cluster.bucket"];
 
-/// What a temporary server consists of.
+/// The parts of a temporary server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub brokers: usize,

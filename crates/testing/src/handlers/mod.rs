@@ -37,7 +37,7 @@ use crate::{
     state::{ClusterState, SharedCluster},
 };
 
-/// What to send on a connection after a request.
+/// The answer that a connection gives to a request.
 #[derive(Debug)]
 pub(crate) enum Answer {
     /// These bytes.
@@ -261,7 +261,7 @@ fn admit(
     (Call { node, version, correlation_id, client_id, fault }, hit)
 }
 
-/// What to send if a fault prevents the processing of the request.
+/// Returns the answer if a fault keeps the request from its handler.
 fn unserved(hit: &Option<Hit>) -> Option<Answer> {
     match hit.as_ref()?.action {
         Action::LoseRequest => Some(Answer::Close),

@@ -99,7 +99,7 @@ struct InHand {
     capacity: usize,
 }
 
-/// What the sink's thread is waiting for.
+/// The event for which the sink's thread waits.
 #[derive(Clone, Copy, Default, Eq, PartialEq)]
 enum Waits {
     /// It is not waiting.
