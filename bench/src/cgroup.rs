@@ -4,7 +4,7 @@
 //! broker that it starts. The cgroup is a child of the one that the benchmark was in, so other limits stay.
 
 use std::{
-    fs,
+    fmt, fs,
     path::{Path, PathBuf},
     process,
 };
@@ -13,6 +13,22 @@ use ottla_bench_harness::{
     disk::Device,
     failure::{Doing, Result},
 };
+
+/// The most that may be written in a second.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Rates {
+    /// Megabytes.
+    pub mb_per_s: u64,
+    /// Operations. `None` for any number.
+    pub writes_per_s: Option<u64>,
+}
+
+impl fmt::Display for Rates {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} MB/s", self.mb_per_s)?;
+        self.writes_per_s.map_or(Ok(()), |writes| write!(f, " and {writes} writes a second"))
+    }
+}
 
 /// A limit on writes to a disk. Dropping it removes the cgroup, so all brokers must have ended before.
 pub struct WriteLimit {
@@ -35,7 +51,8 @@ pub enum Version {
 
 impl WriteLimit {
     /// Limits the writes of this process and of its future children to the disk of `device`.
-    pub fn enter(device: &Device, bytes_per_s: u64) -> Result<WriteLimit> {
+    pub fn enter(device: &Device, rates: Rates) -> Result<WriteLimit> {
+        let bytes_per_s = rates.mb_per_s * 1_000_000;
         let disk = device.disk_number().doing("find the disk")?;
         let memberships = fs::read_to_string("/proc/self/cgroup").doing("read /proc/self/cgroup")?;
         let (version, parent) = current(&memberships).ok_or("this process is in no cgroup")?;
@@ -46,6 +63,9 @@ impl WriteLimit {
         match version {
             Version::V1 => {
                 set(&limit.own, "blkio.throttle.write_bps_device", &format!("{disk} {bytes_per_s}"))?;
+                if let Some(writes) = rates.writes_per_s {
+                    set(&limit.own, "blkio.throttle.write_iops_device", &format!("{disk} {writes}"))?;
+                }
             }
             Version::V2 => {
                 if !limit.own.join("io.max").exists() {
@@ -53,7 +73,8 @@ impl WriteLimit {
                     set(&limit.parent, "cgroup.subtree_control", "+io")?;
                     limit.enabled_io = true;
                 }
-                set(&limit.own, "io.max", &format!("{disk} wbps={bytes_per_s}"))?;
+                let writes = rates.writes_per_s.map_or("max".to_owned(), |writes| writes.to_string());
+                set(&limit.own, "io.max", &format!("{disk} wbps={bytes_per_s} wiops={writes}"))?;
             }
         }
         Ok(limit)

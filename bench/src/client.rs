@@ -8,13 +8,14 @@ use std::{
 };
 
 use ottla_bench_harness::{
-    broker::Broker,
+    broker::{Broker, Kind},
     failure::{Doing, Result},
 };
 
 use crate::{
     frames::{
         self, groups,
+        settings::{self, Resource},
         transactions::{self, Identity},
     },
     rows::Context,
@@ -122,12 +123,24 @@ impl Topic {
 /// Apache Kafka acknowledges CreateTopics before the partitions can be written to, and a broker that has just
 /// started may refuse requests. So every step is repeated until it succeeds or the time is over.
 pub fn create_topic(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<()> {
+    if broker.kind() == Kind::Floor {
+        // The floor accepts any topic.
+        return until_done(context, broker, "does not listen", |addr| TcpStream::connect(addr).map(|_| None));
+    }
     if broker.is_borrowed() {
         assert!(topic.name.starts_with(&broker.scoped("")), "{} may be another user's topic", topic.name);
         context.delete_later(broker.addr(), &topic.name);
     }
     let what = format!("did not create topic {}", topic.name);
     until_done(context, broker, &what, |addr| try_create(addr, topic))
+}
+
+/// Changes a setting of a topic.
+pub fn alter_topic(addr: SocketAddr, name: &str, setting: &str, value: &str) -> Result<()> {
+    let what = format!("set {setting} of topic {name}");
+    let mut client = Client::connect(addr, TOPIC_TIMEOUT).doing(&what)?;
+    let answer = client.call(&settings::alter(Resource::Topic, name, &[(setting, value)])).doing(&what)?;
+    Ok(groups::expect_none(&what, settings::read_altered(&answer).doing(&what)?)?)
 }
 
 /// Deletes a topic, if it exists.

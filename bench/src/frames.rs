@@ -38,6 +38,8 @@ pub use self::{
 const PRODUCE: (i16, i16) = (0, 9);
 const FETCH: (i16, i16) = (1, 12);
 
+/// The length of the response that [`produced`] encodes.
+pub const PRODUCED_LEN: usize = 51;
 /// The position of the API version in a request.
 const VERSION_AT: usize = 6;
 /// The position of the correlation id in a request: after the length of the frame, the API key and the
@@ -161,6 +163,30 @@ pub fn read_produced(response: &[u8]) -> Result<(i32, i16, i64), Malformed> {
     r.skip_string()?;
     r.expect_array(1)?;
     Ok((r.i32()?, r.i16()?, r.i64()?))
+}
+
+/// The floor's response to [`produce`]: success at offset 0, for a topic with an empty name.
+pub fn produced(request: &[u8]) -> Result<[u8; PRODUCED_LEN], Malformed> {
+    let mut r = Reader { bytes: request, at: 4 };
+    if (r.i16()?, r.i16()?) != PRODUCE {
+        return Err(Malformed);
+    }
+    let correlation_id = r.slice(4)?;
+    let client_id_len = r.i16()?.max(0);
+    r.skip(client_id_len as usize)?;
+    r.skip_tags()?;
+    r.skip_string()?; // transactional id
+    r.skip(6)?; // acks, timeout
+    r.expect_array(1)?;
+    r.skip_string()?;
+    r.expect_array(1)?;
+    let mut response = [0; PRODUCED_LEN];
+    response[3] = PRODUCED_LEN as u8 - 4;
+    response[4..8].copy_from_slice(correlation_id);
+    response[9..12].copy_from_slice(&[2, 1, 2]); // one topic, its name, one partition
+    response[12..16].copy_from_slice(r.slice(4)?);
+    response[42] = 1; // no errors of single records
+    Ok(response)
 }
 
 /// The response to [`fetch`], without its records.

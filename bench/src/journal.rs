@@ -1,7 +1,7 @@
 //! Writes the raw figures, and keeps finished runs for `--resume`. Both files have one JSON object per run.
 //!
 //! Invariant: a file of kept runs has the figures of one binary, one machine and one set of options. It has no
-//! failed run, and no run of a `--broker`, whose binary and settings are not known.
+//! failed run, and no run of a `--broker` or a `--baseline`, whose binary can differ in the next call.
 
 use std::{
     fs::{self, File},

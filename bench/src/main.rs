@@ -1,4 +1,4 @@
-//! Compares Ottla with Apache Kafka under the same load, and prints tables.
+//! Compares Ottla with Apache Kafka and with the floor (`floor/`) under the same load, and prints tables.
 //!
 //! This file prepares the brokers and the directory, and decides where the results go. `runner.rs` has the order
 //! of the runs, `rows/` the rows, `generator.rs` the load, `harness/` the processes of the brokers, and `report/`
@@ -10,6 +10,7 @@
 mod calls;
 mod cgroup;
 mod client;
+mod floor;
 mod frames;
 mod generator;
 mod journal;
@@ -17,6 +18,7 @@ mod options;
 mod report;
 mod rows;
 mod runner;
+mod stops;
 mod tls;
 mod trace;
 
@@ -46,11 +48,20 @@ use crate::{
     options::{Command, Options},
     report::Results,
     rows::{Context, Row, Trait},
+    stops::Sleeper,
 };
 
 fn main() -> ExitCode {
+    let args = Vec::from_iter(std::env::args().skip(1));
+    if let [flag, mode, addr, dir] = &args[..]
+        && flag == floor::FLAG
+    {
+        let Err(error) = floor::run(mode, addr, Path::new(dir));
+        eprintln!("{error}");
+        return ExitCode::FAILURE;
+    }
     let home = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let options = match options::parse(std::env::args().skip(1), &home) {
+    let options = match options::parse(args, &home) {
         Ok(Command::Run(options)) => *options,
         Ok(Command::Help) => {
             print!("{}", options::HELP);
@@ -91,9 +102,9 @@ fn run(options: Options) -> Result<bool> {
     let scratch = Scratch::create(&options.dir)?;
     let options = Options { dir: scratch.dir.clone(), ..options };
     let device = Device::of(&options.dir).doing("find the disk")?;
-    let write_limit = options.disk_limit_mb_per_s.map(|rate| {
+    let write_limit = options.disk_limit.map(|rates| {
         let device = device.as_ref().ok_or("the data directory is not on a single block device")?;
-        WriteLimit::enter(device, rate * 1_000_000)
+        WriteLimit::enter(device, rates)
     });
     let write_limit = write_limit.transpose().doing("--disk-limit (see README.md)")?;
     let limits = disk::limits(&options.dir, Duration::from_secs(1)).doing("measure the disk")?;
@@ -101,8 +112,8 @@ fn run(options: Options) -> Result<bool> {
     if let Some(version) = options.resume.then(kafka::java_version).flatten() {
         machine.lines.push(("Apache Kafka", format!("{} on {version}", kafka::VERSION)));
     }
-    if let Some((limit, rate)) = write_limit.as_ref().zip(options.disk_limit_mb_per_s) {
-        machine.lines.push(("limit on writes", format!("{rate} MB/s, by cgroup {:?}", limit.version)));
+    if let Some((limit, rates)) = write_limit.as_ref().zip(options.disk_limit) {
+        machine.lines.push(("limit on writes", format!("{rates}, by cgroup {:?}", limit.version)));
     }
     machine.lines.extend(binary.as_ref().map(|binary| ("Ottla", binary.describe())));
     for (what, value) in &machine.lines {
@@ -110,9 +121,22 @@ fn run(options: Options) -> Result<bool> {
     }
     let mut results = Results::new(rows::mib(options.memory_bytes()));
     let mut journal = Journal::open(&options, &machine, binary, &mut results)?;
+    // Kept runs do not depend on the baseline, so the journal must not see this line.
+    if let Some(baseline) = &installed.baseline {
+        machine.lines.push(("baseline", Binary::identify(baseline.binary())?.describe()));
+    }
     let leftovers = Mutex::default();
-    let mut context =
-        Context { options, installed, older_kafka, device, interrupted, shared: None, leftovers };
+    let mut context = Context {
+        options,
+        installed,
+        older_kafka,
+        device,
+        interrupted,
+        shared: None,
+        floor: None,
+        sleeper: Sleeper::start(),
+        leftovers,
+    };
     runner::measure(&mut context, &chosen, &mut journal, &mut results)?;
 
     let options = &context.options;
@@ -149,11 +173,11 @@ fn install(options: &Options, chosen: &[&Row]) -> Result<(Installed, Option<Kafk
     let old = chosen.iter().any(|row| starts_kafka(row) && row.has(Trait::OldKafka));
     // Kept runs belong to a binary, even if this call does not start it.
     let ottla = options.kinds.contains(&Kind::Ottla) || options.resume;
+    let install = |binary| Ottla::install(binary, &options.memory, &options.ottla_settings, home);
     let installed = Installed {
         kafka: new.then(|| Kafka::install(settings, home)).transpose()?,
-        ottla: ottla
-            .then(|| Ottla::install(options.ottla.as_deref(), &options.memory, &options.ottla_settings, home))
-            .transpose()?,
+        ottla: ottla.then(|| install(options.ottla.as_deref())).transpose()?,
+        baseline: options.baseline.as_deref().map(|path| install(Some(path))).transpose()?,
     };
     Ok((
         installed,

@@ -7,37 +7,38 @@ use std::{
 
 use ottla_bench_harness::broker::Kind;
 
-use crate::rows;
+use crate::{cgroup::Rates, rows};
 
 /// The output of `--help`.
 pub const HELP: &str = "\
-ottla-bench: compares Ottla with Apache Kafka under the same load
+ottla-bench: compares Ottla with Apache Kafka, and with the floor: a server that only makes requests durable
 
-  --rows NAME,…       only these rows (default: all)
+  --rows NAME,…       only these rows (default: all); latencies and throughputs name the two halves of --quick
   --list              print the names of the rows
-  --only NAME,…       start only these brokers: ottla, kafka, kafka-flush
+  --only NAME,…       start only these brokers: ottla, floor, kafka, kafka-flush
+  --baseline PATH     also measure this binary of Ottla, such as an older one
   --broker NAME=HOST:PORT,PID
                       measure a broker that runs on this machine, and start only those of --only; may be repeated
-  --write-results     write RESULTS.md and its plots; implies --resume and 3 passes
-  --output DIR        where they go (default: the directory of the benchmark)
+  --write-results     write the measured rows to RESULTS.md; implies --resume and 3 passes
+  --output DIR        where that page and its plots are (default: the directory of the benchmark)
   --resume            keep finished runs, and skip those that were kept for this binary, machine and options
   --threads           also print the CPU time of each thread of Ottla and of a --broker
-  --seconds N         length of every round (default 2.5, but 10 for a burst and 60 for a sustained row)
+  --seconds N         length of every round (default 2.5, but 10 for a burst or a fixed load, and 60 for a sustained row)
   --long-seconds N    length of the measured round of a sustained row
   --rounds N          rounds per row; all but the last are for warming up (default 2)
   --passes N          repeat everything and report medians (default 1)
   --fresh             start a new Apache Kafka for every row
-  --quick             six rows in short rounds: an overview in about two minutes
-  --full              20 GB in the row start, and 8 GB in cold-fetch and catch-up (default 2 GB each)
+  --quick             the rows of the write path in 3 short passes without Kafka: about 15 minutes
+  --full              20 GB in the row start, and 8 GB of cold data (default 2 GB each)
   --kill-gb N         this many GB in the row start
-  --cold-gb N         this many GB in the rows cold-fetch and catch-up
+  --cold-gb N         this many GB of cold data, in the rows cold-fetch, catch-up and during-deletion
   --groups N          this many groups in the rows idle-groups and group-restart (default 10000)
   --ottla PATH        the broker to measure (default: built from this checkout)
   --memory SIZE       Ottla's memory budget (default 256MiB)
   --ottla-set K=V     an additional setting of Ottla; may be repeated
   --kafka-set K=V     an additional setting of Apache Kafka; may be repeated
   --dir PATH          where data goes (default: .cache/run in the directory of the benchmark)
-  --disk-limit N      limit writes to the disk of --dir to N MB/s, with a cgroup (needs root)
+  --disk-limit N[,W]  limit writes to the disk of --dir to N MB/s, and to W operations a second (needs root)
   --json PATH         where raw figures go, one JSON object per line (default: .cache/figures.jsonl)
   --verify            check the CRC of all fetched data (costs CPU time of the generator)
   --strace            an additional round under strace in each produce row; its counts are in the raw figures
@@ -58,6 +59,8 @@ pub struct Options {
     pub seconds: f64,
     /// The length of the measured round of a burst in seconds.
     pub burst_seconds: f64,
+    /// The length of the measured round of a fixed load in seconds.
+    pub fixed_seconds: f64,
     /// The length of the measured round of a sustained row in seconds.
     pub long_seconds: f64,
     /// Whether every row gets a new Apache Kafka.
@@ -76,6 +79,8 @@ pub struct Options {
     pub cold_bytes: u64,
     /// The Ottla binary. `None` builds it.
     pub ottla: Option<PathBuf>,
+    /// Another binary of Ottla, to compare with.
+    pub baseline: Option<PathBuf>,
     /// Ottla's memory budget, as passed on the command line.
     pub memory: String,
     /// Additional settings of Ottla, each as `name=value`.
@@ -84,8 +89,8 @@ pub struct Options {
     pub kafka_settings: Vec<String>,
     /// The directory for all data.
     pub dir: PathBuf,
-    /// The limit on writes to the disk, in MB/s.
-    pub disk_limit_mb_per_s: Option<u64>,
+    /// The limit on writes to the disk.
+    pub disk_limit: Option<Rates>,
     /// The file for the raw figures.
     pub json: PathBuf,
     /// Whether to write RESULTS.md.
@@ -113,9 +118,8 @@ pub struct Running {
     pub pid: u32,
 }
 
-/// The brokers that the benchmark can start.
-pub const STARTED: [Kind; 3] = [Kind::Kafka, Kind::KafkaFlush, Kind::Ottla];
-const QUICK_ROWS: &str = "burst,small-batches,one-in-flight,hot-fetch,delivery,commits";
+/// The brokers that the benchmark starts by default.
+pub const STARTED: [Kind; 4] = [Kind::Kafka, Kind::KafkaFlush, Kind::Floor, Kind::Ottla];
 
 /// The command that the user gave.
 #[derive(Debug, PartialEq)]
@@ -137,6 +141,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         running: Vec::new(),
         seconds: 2.5,
         burst_seconds: 10.0,
+        fixed_seconds: 10.0,
         long_seconds: 60.0,
         fresh: false,
         rounds: 2,
@@ -146,11 +151,12 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         hot_bytes: 1 << 30,
         cold_bytes: 2_000_000_000,
         ottla: None,
+        baseline: None,
         memory: "256MiB".to_owned(),
         ottla_settings: Vec::new(),
         kafka_settings: Vec::new(),
         dir: home.join(".cache/run"),
-        disk_limit_mb_per_s: None,
+        disk_limit: None,
         json: home.join(".cache/figures.jsonl"),
         write_results: false,
         output: home.to_owned(),
@@ -159,7 +165,16 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         verify: false,
         strace: false,
     };
-    let (mut only, mut passes, mut long_seconds, mut quick) = (None, None, None, false);
+    let args = Vec::from_iter(args);
+    // `--quick` only changes defaults, so its position does not matter.
+    let quick = args.iter().any(|arg| arg == "--quick");
+    if quick {
+        options.rows = row_names(&rows::QUICK.map(|(name, _)| name).join(","))?;
+        (options.seconds, options.burst_seconds, options.fixed_seconds, options.long_seconds) =
+            (1.5, 4.0, 4.0, 10.0);
+        (options.hot_bytes, options.cold_bytes, options.kill_bytes) = (256 << 20, 1_000_000_000, 300_000_000);
+    }
+    let (mut only, mut passes, mut long_seconds) = (None, None, None);
     let is_round = |seconds: f64| (0.2..=3600.0).contains(&seconds);
     let mut args = args.into_iter();
     while let Some(arg) = args.next() {
@@ -175,11 +190,8 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
             "--fresh" => options.fresh = true,
             "--rounds" => options.rounds = number(&arg, &value()?, |n| (1..=100).contains(&n))?,
             "--passes" => passes = Some(number(&arg, &value()?, |n| (1..=100).contains(&n))?),
-            "--quick" => {
-                (options.rows, options.rounds, quick) = (row_names(QUICK_ROWS)?, 2, true);
-                options.set_seconds(1.5);
-                options.hot_bytes = 256 << 20;
-            }
+            "--quick" => {}
+            "--baseline" => options.baseline = Some(value()?.into()),
             "--full" => (options.kill_bytes, options.cold_bytes) = (20_000_000_000, 8_000_000_000),
             "--kill-gb" => options.kill_bytes = gigabytes(&arg, &value()?)?,
             "--cold-gb" => options.cold_bytes = gigabytes(&arg, &value()?)?,
@@ -193,9 +205,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
             "--ottla-set" => options.ottla_settings.push(setting(&arg, value()?)?),
             "--kafka-set" => options.kafka_settings.push(setting(&arg, value()?)?),
             "--dir" => options.dir = value()?.into(),
-            "--disk-limit" => {
-                options.disk_limit_mb_per_s = Some(number(&arg, &value()?, |n| (10..=100_000).contains(&n))?);
-            }
+            "--disk-limit" => options.disk_limit = Some(rates(&arg, &value()?)?),
             "--json" => options.json = value()?.into(),
             "--write-results" => (options.write_results, options.resume) = (true, true),
             "--output" => options.output = value()?.into(),
@@ -207,14 +217,15 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         }
     }
     options.long_seconds = long_seconds.unwrap_or(options.long_seconds);
-    options.passes = passes.unwrap_or(if options.write_results { 3 } else { 1 });
+    options.passes = passes.unwrap_or(if options.write_results || quick { 3 } else { 1 });
     let is_started = |kind: &Kind| match &only {
         Some(only) => only.contains(kind),
-        None => options.running.is_empty() && !(quick && *kind == Kind::KafkaFlush),
+        None => options.running.is_empty() && !(quick && kind.is_kafka()),
     };
     let running = options.running.iter().map(|running| running.kind);
-    options.kinds = STARTED.into_iter().filter(is_started).chain(running).collect();
-    if options.disk_limit_mb_per_s.is_some() && !options.running.is_empty() {
+    let baseline = options.baseline.as_ref().map(|_| Kind::Baseline);
+    options.kinds = STARTED.into_iter().filter(is_started).chain(baseline).chain(running).collect();
+    if options.disk_limit.is_some() && !options.running.is_empty() {
         return Err("--disk-limit cannot limit a --broker".to_owned());
     }
     Ok(Command::Run(Box::new(options)))
@@ -224,11 +235,12 @@ impl Options {
     /// Describes every option that changes the figures, without any path.
     pub fn summary(&self) -> String {
         let mut text = format!(
-            "Rounds of {} s, bursts of {} s, and sustained rounds of {} s; {} rounds per row, of which the last \
-             counts; {} MiB of hot data, {} GB of cold data, and {} GB before SIGKILL; {} groups; Ottla with \
-             `--memory {}`",
+            "Rounds of {} s, bursts of {} s, fixed loads of {} s, and sustained rounds of {} s; {} rounds per row, \
+             of which the last counts; {} MiB of hot data, {} GB of cold data, and {} GB before SIGKILL; {} groups; \
+             Ottla with `--memory {}`",
             self.seconds,
             self.burst_seconds,
+            self.fixed_seconds,
             self.long_seconds,
             self.rounds,
             self.hot_bytes >> 20,
@@ -242,8 +254,8 @@ impl Options {
                 text += &format!("; `--{flag}`");
             }
         }
-        if let Some(limit) = self.disk_limit_mb_per_s {
-            text += &format!("; `--disk-limit {limit}`");
+        if let Some(limit) = self.disk_limit {
+            text += &format!("; the disk limited to {limit}");
         }
         for (name, settings) in [("Ottla", &self.ottla_settings), ("Kafka", &self.kafka_settings)] {
             for setting in settings {
@@ -259,7 +271,8 @@ impl Options {
     }
 
     fn set_seconds(&mut self, seconds: f64) {
-        (self.seconds, self.burst_seconds, self.long_seconds) = (seconds, seconds, seconds);
+        (self.seconds, self.burst_seconds, self.fixed_seconds, self.long_seconds) =
+            (seconds, seconds, seconds, seconds);
     }
 }
 
@@ -279,11 +292,24 @@ fn gigabytes(arg: &str, text: &str) -> Result<u64, String> {
     Ok((number::<f64>(arg, text, |n| (0.3..=1000.0).contains(&n))? * 1e9) as u64)
 }
 
+fn rates(arg: &str, text: &str) -> Result<Rates, String> {
+    let (megabytes, writes) = text.split_once(',').map_or((text, None), |(left, right)| (left, Some(right)));
+    Ok(Rates {
+        mb_per_s: number(arg, megabytes, |n| (10..=100_000).contains(&n))?,
+        writes_per_s: writes
+            .map(|text| number(arg, text, |n| (100..=10_000_000).contains(&n)))
+            .transpose()?,
+    })
+}
+
 fn row_names(list: &str) -> Result<Vec<&'static str>, String> {
     let known = rows::ALL.iter().map(|row| row.name);
     let hint = format!("the rows are {}", Vec::from_iter(known.clone()).join(", "));
     let mut asked = Vec::new();
-    for name in list.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+    let expand = |name| {
+        rows::QUICK.into_iter().find(|(set, _)| *set == name).map_or(name, |(_, rows)| rows).split(',')
+    };
+    for name in list.split(',').map(str::trim).filter(|name| !name.is_empty()).flat_map(expand) {
         asked.push(rows::find(name).ok_or_else(|| format!("--rows: there is no row {name}; {hint}"))?.name);
     }
     if asked.is_empty() {
@@ -294,7 +320,7 @@ fn row_names(list: &str) -> Result<Vec<&'static str>, String> {
 
 fn kind(name: &str) -> Result<Kind, String> {
     let found = STARTED.into_iter().find(|kind| kind.name() == name);
-    found.ok_or_else(|| format!("--only {name}: it must be ottla, kafka or kafka-flush"))
+    found.ok_or_else(|| format!("--only {name}: it must be ottla, floor, kafka or kafka-flush"))
 }
 
 fn running(text: &str, others: &[Running]) -> Result<Running, String> {
@@ -304,7 +330,10 @@ fn running(text: &str, others: &[Running]) -> Result<Running, String> {
     if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
         return Err(wrong("a name consists of letters, digits, dots, hyphens and underscores"));
     }
-    if kind(name).is_ok() || others.iter().any(|other| other.kind.name() == name) {
+    if kind(name).is_ok()
+        || name == Kind::Baseline.name()
+        || others.iter().any(|other| other.kind.name() == name)
+    {
         return Err(wrong("another column has this name"));
     }
     let pid = pid.parse().map_err(|_| wrong("the process id must be a number"))?;
@@ -352,6 +381,22 @@ mod tests {
     }
 
     #[test]
+    fn quick_changes_only_defaults() {
+        let quick = check("--quick").unwrap();
+        assert_eq!((quick.rows.len(), quick.passes, quick.kinds), (17, 3, vec![Kind::Floor, Kind::Ottla]));
+        let own = check("--rows steady --seconds 7 --only ottla --baseline old --quick").unwrap();
+        assert_eq!((own.rows, own.fixed_seconds), (vec!["steady"], 7.0));
+        assert_eq!(own.kinds, [Kind::Ottla, Kind::Baseline]);
+    }
+
+    #[test]
+    fn a_disk_limit_may_have_operations() {
+        let limit = |line| check(line).unwrap().disk_limit.unwrap().to_string();
+        assert_eq!(limit("--disk-limit 300"), "300 MB/s");
+        assert_eq!(limit("--disk-limit 125,3000"), "125 MB/s and 3000 writes a second");
+    }
+
+    #[test]
     fn numbers_have_ranges() {
         assert_eq!(check("--seconds 3").unwrap().long_seconds, 3.0);
         assert_eq!(check("--long-seconds 9 --seconds 3").unwrap().long_seconds, 9.0);
@@ -364,6 +409,7 @@ mod tests {
             "--kill-gb NaN",
             "--groups 0",
             "--disk-limit 0",
+            "--disk-limit 125,",
         ] {
             assert!(check(line).unwrap_err().contains("must be a number in the valid range"), "{line}");
         }
@@ -371,7 +417,7 @@ mod tests {
 
     #[test]
     fn errors_for_invalid_options_name_the_valid_values() {
-        assert!(check("--only both").unwrap_err().contains("ottla, kafka or kafka-flush"));
+        assert!(check("--only both").unwrap_err().contains("ottla, floor, kafka or kafka-flush"));
         assert!(check("--seconds").unwrap_err().contains("needs a value"));
         assert!(check("--fast").unwrap_err().contains("--help"));
         assert!(check("--kafka-set x").unwrap_err().contains("name=value"));

@@ -2,6 +2,7 @@
 //!
 //! A pass measures one broker after the other, so that an Apache Kafka can serve many rows once it is warm. The
 //! order of the brokers changes from pass to pass, so that a machine that becomes slower or faster favours none.
+//! Without Kafka, all brokers run a row before the next row begins, so that a ratio compares the same minute.
 
 use std::time::{Duration, Instant};
 
@@ -41,9 +42,14 @@ pub fn measure(
     let mut steps = plan(chosen, &context.options.kinds, context.options.passes);
     steps.retain(|step| !results.has(step));
     let (mut number, started) = (0, Instant::now());
+    let mut append_rates = Vec::new();
     for turn in steps.chunk_by(|a, b| (a.pass, a.kind) == (b.pass, b.kind)) {
-        let needs_rate = turn.iter().any(|step| step.row.has(Trait::Disk));
-        let append_rate = needs_rate.then(|| append_rate(context, turn[0].kind)).transpose()?;
+        let key = (turn[0].pass, turn[0].kind);
+        if turn.iter().any(|step| step.row.has(Trait::Disk)) && append_rates.iter().all(|(of, _)| *of != key)
+        {
+            append_rates.push((key, append_rate(context, turn[0].kind)?));
+        }
+        let append_rate = append_rates.iter().find(|(of, _)| *of == key).map(|(_, rate)| *rate);
         for step in turn {
             number += 1;
             let (minutes, row, kind) =
@@ -80,6 +86,9 @@ pub fn plan(chosen: &[&'static Row], kinds: &[Kind], passes: u32) -> Vec<Step> {
             steps.extend(due.map(|row| Step { pass, row, kind }));
         }
     }
+    if !kinds.iter().any(|kind| kind.is_kafka()) {
+        steps.sort_by_key(|step| (step.pass, rows.iter().position(|row| row.name == step.row.name)));
+    }
     steps
 }
 
@@ -101,6 +110,7 @@ fn append_rate(context: &Context, kind: Kind) -> Result<f64> {
 /// that refer to the durable write use the faster of the two results, which is the stricter limit.
 fn run(context: &mut Context, step: &Step, append_rate: Option<f64>) -> Result<Figures> {
     let started = Instant::now();
+    context.floor = step.row.floor();
     if !(step.kind.is_kafka() && step.row.has(Trait::Shared)) || context.options.fresh {
         context.end_shared()?;
     } else if context.shared.is_none() {
@@ -132,6 +142,7 @@ fn run(context: &mut Context, step: &Step, append_rate: Option<f64>) -> Result<F
         figures.set("append_mb_per_s", rate / 1e6);
         figures.set_ratio("share_of_disk", "mb_per_s", "append_mb_per_s");
     }
+    figures.set("unix_s", (context.now_ms() / 1000) as f64);
     figures.set("run_seconds", started.elapsed().as_secs_f64());
     Ok(figures)
 }
@@ -158,6 +169,15 @@ mod tests {
             "1 kafka burst",
         ];
         assert_eq!(check(&["start", "burst"], &[Kind::Kafka, Kind::Ottla], 2), expected);
+    }
+
+    #[test]
+    fn without_kafka_the_brokers_take_turns_within_a_row() {
+        let steps = check(&["sustained", "steady", "start"], &[Kind::Floor, Kind::Ottla], 1);
+        assert_eq!(
+            steps,
+            ["0 floor sustained", "0 ottla sustained", "0 floor steady", "0 ottla steady", "0 ottla start"]
+        );
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub fn run(options: &Options, home: &Path, interrupted: &AtomicBool) -> Result<R
     let bench = home.parent().ok_or("the bench's folder has no parent")?;
     let wants = |kind| options.brokers.contains(&kind);
     let installed = Installed {
+        baseline: None,
         kafka: wants(Kind::Kafka).then(|| Kafka::install(&options.kafka_settings, bench)).transpose()?,
         ottla: wants(Kind::Ottla)
             .then(|| {

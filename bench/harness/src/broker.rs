@@ -33,6 +33,10 @@ pub enum Kind {
     KafkaFlush,
     /// Ottla.
     Ottla,
+    /// Another binary of Ottla, to compare with.
+    Baseline,
+    /// A server that only makes requests durable.
+    Floor,
     /// A broker that the user has started, and its name.
     Running(&'static str),
 }
@@ -44,8 +48,15 @@ impl Kind {
             Kind::Kafka => "kafka",
             Kind::KafkaFlush => "kafka-flush",
             Kind::Ottla => "ottla",
+            Kind::Baseline => "baseline",
+            Kind::Floor => "floor",
             Kind::Running(name) => name,
         }
+    }
+
+    /// Whether this is an Ottla that the benchmark starts.
+    pub fn is_ottla(self) -> bool {
+        matches!(self, Kind::Ottla | Kind::Baseline)
     }
 
     /// Whether this is an Apache Kafka that the benchmark starts.
@@ -60,6 +71,8 @@ pub struct Installed {
     pub kafka: Option<Kafka>,
     /// Ottla, if it is measured.
     pub ottla: Option<Ottla>,
+    /// The other binary of Ottla, if there is one.
+    pub baseline: Option<Ottla>,
 }
 
 /// A second listener of a broker, with TLS.
@@ -118,9 +131,10 @@ impl Prepared {
                 })?;
                 Ok(prepared.with_args(&["--override", "log.flush.interval.messages=1"]))
             }
-            Kind::Running(name) => Err(format!("the benchmark cannot start {name}").into()),
-            Kind::Ottla => {
-                let ottla = installed.ottla.as_ref().expect("installed");
+            Kind::Floor | Kind::Running(_) => Err(format!("{} is not installed", kind.name()).into()),
+            Kind::Ottla | Kind::Baseline => {
+                let ottla = if kind == Kind::Ottla { &installed.ottla } else { &installed.baseline };
+                let ottla = ottla.as_ref().expect("installed");
                 Prepared::with(kind, parent, keystore, |dir, addr, tls| Ok(ottla.prepare(dir, addr, tls)))
             }
         }
@@ -133,7 +147,8 @@ impl Prepared {
         })
     }
 
-    fn with(
+    /// The same for any program. `command` gets the directory, the address, and the address for TLS.
+    pub fn with(
         kind: Kind,
         parent: &Path,
         keystore: Option<String>,

@@ -14,7 +14,8 @@ use std::{
 
 use rustix::fs::{Advice, OFlags};
 
-const ALIGNMENT: usize = 4096;
+/// O_DIRECT needs addresses, positions and lengths that are multiples of this.
+pub const ALIGNMENT: usize = 4096;
 const MIB: usize = 1 << 20;
 
 /// Counters of a block device since the machine was started.
@@ -179,6 +180,17 @@ pub fn read_direct(paths: &[PathBuf], time: Duration) -> io::Result<(u64, Durati
     Ok((total, started.elapsed()))
 }
 
+/// Opens a file for writing with `flags`, and with O_DIRECT if the file system has it. Also returns whether it has.
+pub fn open_direct(path: &Path, flags: OFlags) -> io::Result<(File, bool)> {
+    match open(path, OFlags::DIRECT | flags, true) {
+        Ok(file) => Ok((file, true)),
+        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::INVAL.raw_os_error()) => {
+            Ok((open(path, flags, true)?, false))
+        }
+        Err(error) => Err(error),
+    }
+}
+
 fn limits_in(path: &Path, time: Duration) -> io::Result<Limits> {
     const SIZE: usize = 64 * MIB;
     let (file, direct) = zeroed(path, SIZE)?;
@@ -239,13 +251,7 @@ fn zeroed(path: &Path, size: usize) -> io::Result<(File, bool)> {
         file.write_all(&zeros)?;
     }
     file.sync_all()?;
-    match open(path, OFlags::DIRECT | OFlags::DSYNC, true) {
-        Ok(file) => Ok((file, true)),
-        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::INVAL.raw_os_error()) => {
-            Ok((open(path, OFlags::DSYNC, true)?, false))
-        }
-        Err(error) => Err(error),
-    }
+    open_direct(path, OFlags::DSYNC)
 }
 
 /// Overwrites blocks of 4 KiB for `time`. Returns the median and the 99th percentile of their durations.
@@ -288,21 +294,22 @@ fn find(stats: &str, major: u32, minor: u32) -> Option<(String, Counters)> {
 }
 
 /// Memory whose address is valid for O_DIRECT.
-struct Aligned {
+pub struct Aligned {
     memory: Vec<u8>,
     start: usize,
     len: usize,
 }
 
 impl Aligned {
-    fn new(len: usize) -> Aligned {
+    /// Memory with zeros.
+    pub fn new(len: usize) -> Aligned {
         let memory = vec![0; len + ALIGNMENT];
         let start = memory.as_ptr().align_offset(ALIGNMENT);
         Aligned { memory, start, len }
     }
 
     /// Memory with bytes that a disk cannot compress.
-    fn noise(len: usize) -> Aligned {
+    pub fn noise(len: usize) -> Aligned {
         let mut aligned = Aligned::new(len);
         let mut state = 1_u64;
         aligned.bytes().fill_with(|| {
@@ -312,7 +319,8 @@ impl Aligned {
         aligned
     }
 
-    fn bytes(&mut self) -> &mut [u8] {
+    /// The memory.
+    pub fn bytes(&mut self) -> &mut [u8] {
         &mut self.memory[self.start..self.start + self.len]
     }
 }

@@ -29,7 +29,7 @@ impl Ottla {
         home: &Path,
     ) -> Result<Ottla> {
         let binary = match binary {
-            Some(path) => path.canonicalize().doing(format_args!("--ottla {}", path.display()))?,
+            Some(path) => path.canonicalize().doing(format_args!("find {}", path.display()))?,
             None => build(home)?,
         };
         let mut settings = vec![

@@ -12,6 +12,10 @@ use std::{
     time::Duration,
 };
 
+/// The columns of /proc/stat for user, nice, system, interrupts and soft interrupts.
+const BUSY: [usize; 5] = [1, 2, 3, 6, 7];
+const STOLEN: [usize; 1] = [8];
+
 /// The user and system CPU time of a process. It includes threads that have ended.
 pub fn cpu(pid: u32) -> io::Result<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
@@ -29,9 +33,19 @@ pub fn own_cpu() -> Duration {
 
 /// The time for which any core of the machine was busy. It includes the kernel's threads and interrupts.
 pub fn machine_cpu() -> io::Result<Duration> {
-    let ticks = busy_ticks(&fs::read_to_string("/proc/stat")?)
-        .ok_or_else(|| io::Error::other("/proc/stat has no CPU times"))?;
-    Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+    machine_time(&BUSY)
+}
+
+/// The time for which the host of a virtual machine ran something else while a core had work, for all cores.
+pub fn stolen() -> io::Result<Duration> {
+    machine_time(&STOLEN)
+}
+
+/// The bytes that a process or a thread has read from disks. `task` is its directory in /proc.
+pub fn bytes_read(task: &str) -> io::Result<u64> {
+    let counters = fs::read_to_string(format!("/proc/{task}/io"))?;
+    let bytes = counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok());
+    bytes.ok_or_else(|| io::Error::other(format!("/proc/{task}/io has no read_bytes")))
 }
 
 /// The memory of a process in bytes.
@@ -103,10 +117,15 @@ fn cpu_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-fn busy_ticks(stat: &str) -> Option<u64> {
+fn machine_time(columns: &[usize]) -> io::Result<Duration> {
+    let ticks = machine_ticks(&fs::read_to_string("/proc/stat")?, columns)
+        .ok_or_else(|| io::Error::other("/proc/stat has no CPU times"))?;
+    Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
+}
+
+fn machine_ticks(stat: &str, columns: &[usize]) -> Option<u64> {
     let fields: Vec<&str> = stat.lines().next()?.split_ascii_whitespace().collect();
-    // User, nice, system, interrupts and soft interrupts.
-    [1, 2, 3, 6, 7].into_iter().map(|at| fields.get(at)?.parse::<u64>().ok()).sum()
+    columns.iter().map(|&at| fields.get(at)?.parse::<u64>().ok()).sum()
 }
 
 fn memory_of(status: &str) -> Option<Memory> {
@@ -131,8 +150,9 @@ mod tests {
 
     #[test]
     fn idle_waiting_and_stolen_time_are_not_busy() {
-        assert_eq!(busy_ticks("cpu  1 2 4 100 200 8 16 400 0 0\ncpu0 1"), Some(31));
-        assert_eq!(busy_ticks("cpu  1 2"), None);
+        let stat = "cpu  1 2 4 100 200 8 16 400 0 0\ncpu0 1";
+        assert_eq!((machine_ticks(stat, &BUSY), machine_ticks(stat, &STOLEN)), (Some(31), Some(400)));
+        assert_eq!(machine_ticks("cpu  1 2", &BUSY), None);
     }
 
     #[test]

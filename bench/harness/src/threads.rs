@@ -29,6 +29,11 @@ impl Threads {
         Ok(Threads(threads))
     }
 
+    /// The id of a thread with this name.
+    pub fn id_of(&self, name: &str) -> Option<u32> {
+        self.0.iter().find(|(_, thread)| thread.0 == name).map(|(id, _)| *id)
+    }
+
     /// The increase since `earlier`, by name. It lacks the threads that have ended.
     pub fn since(&self, earlier: &Threads) -> BTreeMap<String, Named> {
         let mut names = BTreeMap::<String, Named>::new();

@@ -4,7 +4,7 @@ use super::{
     Results,
     numbers::digits,
     verdict::Required::{
-        self, AtLeast, AtMost, BelowP50, Budget, Durable, Floor, Limit, OfSteadyRate, OrDurable,
+        self, AtLeast, AtMost, BelowP50, Budget, Durable, Limit, Minimum, OfFloor, OfSteadyRate, OrDurable,
     },
 };
 use crate::rows::latency;
@@ -25,9 +25,16 @@ const CPU_PER_REQUEST: Shown = ("broker CPU per request", "broker_cpu_us_per_req
 const GENERATOR: Shown = ("generator cores", "generator_cores", "");
 const PER_FLUSH: Shown = ("acknowledgements per device flush", "acks_per_flush", "");
 const DURABLE_WRITE: Shown = ("durable 4 KiB write by itself, p50", "durable_4k_p50_ms", "ms");
+const WRITTEN: Shown = ("written to the device per request", "disk_kib_per_request", "KiB");
+const WRITTEN_PER_BYTE: Shown = ("bytes written to the device per byte produced", "disk_bytes_per_byte", "");
+const STOPS: [Shown; 2] = [
+    ("machine stopped", "stopped_percent", "% of the time"),
+    ("stolen time", "stolen_percent", "% of a core"),
+];
 const SHARE_OF_DISK: Shown = ("share of the disk", "share_of_disk", "");
 
 /// A line of a table.
+#[derive(Clone)]
 pub struct Line {
     /// The text of its first column.
     pub what: String,
@@ -46,13 +53,16 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
     let mut t = Lines::default();
     let is_fast = results.append_rate().is_some_and(|rate| rate.median >= FAST_DISK);
     match row {
-        "sustained" | "sustained-wide" | "sustained-large" | "burst" | "burst-large" => {
-            bulk(&mut t, row, is_fast)
-        }
+        "sustained" | "sustained-wide" | "sustained-widest" | "sustained-expiring" | "sustained-large"
+        | "burst" | "burst-large" => bulk(&mut t, row, is_fast),
         "small-batches" => {
             small(&mut t);
             t.require(REQUESTS, AtLeast(2.0)).aim = Some(AtLeast(3.0));
             t.require(CPU_PER_REQUEST, AtMost(0.6));
+            t.also(REQUESTS, OfFloor(0.8)).aim = Some(OfFloor(0.9));
+            for (what, prefix) in [("8 connections", "8."), ("2 connections", "2.")] {
+                t.case(what, prefix).show(&[REQUESTS, P50, P99, CPU_PER_REQUEST]);
+            }
         }
         "one-in-flight" => {
             t.show(&[DURABLE_WRITE]);
@@ -60,6 +70,10 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
             t.require(P50, Durable(0.08)).aim = Some(AtMost(1.0));
             t.case("100 B", "100b.").show(&[REQUESTS, P50, P99, P999, CPU_PER_REQUEST]);
             t.require(P50, Durable(0.12));
+            t.also(P50, OfFloor(1.3)).aim = Some(OfFloor(1.05));
+            t.require(CPU_PER_REQUEST, OfFloor(2.0)).aim = Some(OfFloor(1.3));
+            // One block, and the record's later copy in its segment.
+            t.require(WRITTEN, Limit(4.5));
         }
         "not-durable" => {
             small(&mut t);
@@ -69,6 +83,27 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
             small(&mut t);
             t.require(REQUESTS, AtLeast(1.5));
             t.require(("rate in the first second", "first_second_requests_per_s", "/s"), OfSteadyRate(1.5));
+        }
+        "steady" | "steady-wide" => {
+            t.show(&[
+                REQUESTS,
+                P50,
+                P99,
+                P999,
+                CPU_PER_REQUEST,
+                WRITTEN_PER_BYTE,
+                ("writes to the device", "disk_writes_per_s", "/s"),
+            ]);
+            t.require(P99, OfFloor(2.5)).aim = Some(OfFloor(1.2));
+            if row == "steady" {
+                t.require(P50, OfFloor(1.3));
+            }
+        }
+        "followed" => {
+            let consumed = ("share consumed when the producers end", "consumed_share", "");
+            t.case("5,000 of 1 KiB a second", "steady.").show(&[P50, P99, CPU_PER_REQUEST, consumed]);
+            t.case("16 KiB, 16 x 5", "").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, consumed]);
+            t.require(THROUGHPUT, AtLeast(2.0)).aim = Some(AtLeast(3.0));
         }
         "latency" => {
             t.show(&[("highest rate that was kept up", "highest_rate_per_s", "/s")]);
@@ -97,13 +132,13 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
         }
         "cold-fetch" => {
             t.show(&[THROUGHPUT, ("O_DIRECT reads of the same files", "direct_mb_per_s", "MB/s")]);
-            t.require(("share of that rate", "share_of_direct", ""), Floor(0.8)).aim = Some(Floor(0.95));
+            t.require(("share of that rate", "share_of_direct", ""), Minimum(0.8)).aim = Some(Minimum(0.95));
             t.show(&[("read from the device meanwhile", "disk_read_mb", "MB"), CPU_PER_GB]);
         }
-        "catch-up" => {
-            disturbance(&mut t);
-            t.case("consumer", "consumer.").show(&[THROUGHPUT]);
-        }
+        "catch-up" => background(&mut t, "consumed"),
+        "during-compaction" => background(&mut t, "compacted"),
+        "during-scrubbing" => background(&mut t, "scrubbed"),
+        "during-deletion" => background(&mut t, "deleted"),
         "tls" => encrypted(&mut t),
         "commits" => commits(&mut t),
         "transactions" | "old-transactions" => {
@@ -116,7 +151,7 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
                 ("transactions per device flush", "acks_per_flush", ""),
             ]);
         }
-        "compaction" | "during-compaction" => compaction(&mut t, row),
+        "compaction" => compaction(&mut t),
         "start" => start(&mut t),
         "idle" => {
             t.require(("resident memory", "idle_resident_mib", "MiB"), Limit(16.0));
@@ -162,11 +197,24 @@ impl Lines {
         self
     }
 
+    /// Adds lines. The stops of the machine follow the last latency.
     fn show(&mut self, shown: &[Shown]) -> &mut Lines {
-        for &one in shown {
-            self.line(one);
+        let last_latency = shown.iter().rfind(|it| [P50, P99, P999].contains(it));
+        for one in shown {
+            self.line(*one);
+            if Some(one) == last_latency {
+                self.show(&STOPS);
+            }
         }
         self
+    }
+
+    /// Repeats the line of a figure, with a second requirement.
+    fn also(&mut self, shown: Shown, required: Required) -> &mut Line {
+        let line = Line { required: Some(required), aim: None, ..self.line(shown).clone() };
+        let index = 1 + self.all.iter().position(|it| it.figure == line.figure).expect("just added");
+        self.all.insert(index, line);
+        &mut self.all[index]
     }
 
     fn require(&mut self, shown: Shown, required: Required) -> &mut Line {
@@ -197,16 +245,27 @@ fn bulk(t: &mut Lines, row: &str, is_fast: bool) {
         P999,
         CPU_PER_GB,
         ("CPU per GB with the kernel's threads", "machine_cpu_ms_per_gb", "ms"),
-        ("bytes written to the device per byte produced", "disk_bytes_per_byte", ""),
+        WRITTEN_PER_BYTE,
     ]);
     match row {
         "sustained" => {
-            t.require(SHARE_OF_DISK, Floor(0.75)).aim = Some(Floor(0.95));
+            t.require(SHARE_OF_DISK, Minimum(0.75)).aim = Some(Minimum(0.95));
             t.require(CPU_PER_GB, Limit(2500.0)).aim = Some(Limit(1200.0));
+            t.also(CPU_PER_GB, OfFloor(2.0)).aim = Some(OfFloor(1.4));
+            t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(0.95));
         }
-        "sustained-wide" => t.require(SHARE_OF_DISK, Floor(0.55)).aim = Some(Floor(0.9)),
+        "sustained-wide" => {
+            t.require(SHARE_OF_DISK, Minimum(0.55)).aim = Some(Minimum(0.9));
+            t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(0.95));
+        }
+        "sustained-widest" => t.require(THROUGHPUT, OfFloor(0.7)).aim = Some(OfFloor(0.95)),
+        "sustained-expiring" => {
+            t.require(WRITTEN_PER_BYTE, Limit(1.15)).aim = Some(Limit(1.02));
+            t.show(&[("length of all files at the end", "stored_mb", "MB")]);
+        }
         "sustained-large" => {
-            t.require(SHARE_OF_DISK, Floor(0.85));
+            t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(1.0));
+            t.require(SHARE_OF_DISK, Minimum(0.85));
         }
         "burst" if is_fast => {
             t.require(THROUGHPUT, AtLeast(3.0));
@@ -224,17 +283,18 @@ fn small(t: &mut Lines) {
     t.show(&[REQUESTS, P50, P99, P999, CPU_PER_REQUEST, GENERATOR, PER_FLUSH]);
 }
 
-fn disturbance(t: &mut Lines) {
-    t.show(&[("producers' p99, quiet", "quiet.p99_ms", "ms"), ("producers' p99, busy", "busy.p99_ms", "ms")]);
-    t.require(("p99 busy / quiet", "p99_ratio", ""), Limit(1.3)).aim = Some(Limit(1.1));
-    t.show(&[("requests while busy", "busy.requests", "")]);
+fn background(t: &mut Lines, done: &str) {
+    t.case("quiet", "quiet.").show(&[P50, P99]);
+    t.case("busy", "busy.").show(&[P50, P99, ("requests", "requests", "")]);
+    t.case("", "").require(("p99 busy / quiet", "p99_ratio", ""), Limit(2.0)).aim = Some(Limit(1.2));
+    t.case(&format!("{done} while busy"), "work_").show(&[("data", "mb", "MB"), THROUGHPUT]);
 }
 
 fn encrypted(t: &mut Lines) {
     t.case("produce without TLS", "plain.").show(&[THROUGHPUT]);
     t.case("produce", "produce.").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
     t.require(CPU_PER_GB, AtMost(0.5));
-    t.case("produce", "").require(("share of the rate without TLS", "share_of_plain", ""), Floor(0.9));
+    t.case("produce", "").require(("share of the rate without TLS", "share_of_plain", ""), Minimum(0.9));
     t.case("fetch", "fetch.").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, GENERATOR]);
     t.require(THROUGHPUT, AtLeast(1.5));
     t.require(CPU_PER_GB, AtMost(0.5));
@@ -249,23 +309,25 @@ fn commits(t: &mut Lines) {
     ] {
         t.case(what, prefix).show(&[REQUESTS, P50, P99, CPU_PER_REQUEST, PER_FLUSH]).require(shown, required);
     }
+    t.show(&[WRITTEN]);
+    // The limit allows for the writes of other programs.
+    t.case("unchanged offset, 1 connection", "unchanged.").show(&[P50]).require(WRITTEN, Limit(0.01));
 }
 
-fn compaction(t: &mut Lines, row: &str) {
+fn compaction(t: &mut Lines) {
     for (what, prefix) in [("values of 100 B", "100b."), ("values of 1 KiB", "1k.")] {
         t.case(what, prefix);
-        if row == "compaction" {
-            t.require(("cleaning", "mb_per_s", "MB/s"), AtLeast(2.0));
-            t.show(&[("share that stays", "surviving_share", ""), CPU_PER_GB]);
-        } else {
-            disturbance(t);
-        }
+        t.require(("cleaning", "mb_per_s", "MB/s"), AtLeast(2.0));
+        t.show(&[("share that stays", "surviving_share", ""), CPU_PER_GB]);
     }
 }
 
 fn start(t: &mut Lines) {
     let first = ("first acknowledgement", "first_ack_ms", "ms");
-    t.case("empty", "empty.").show(&[first, ("CPU", "cpu_ms", "ms")]).require(first, AtMost(0.033));
+    t.case("empty", "empty.")
+        .show(&[first, ("first response", "first_answer_ms", "ms"), ("CPU", "cpu_ms", "ms")])
+        .show(&STOPS);
+    t.require(first, AtMost(0.033)).aim = Some(Limit(10.0));
     t.case("after SIGKILL, evicted, 1,000 partitions", "killed.").require(first, AtMost(0.1));
     t.case("after SIGKILL", "killed.");
     t.show(&[("until all partitions answer", "all_partitions_ms", "ms"), ("data", "data_gb", "GB")]);
@@ -295,10 +357,9 @@ fn idle_groups(t: &mut Lines) {
     t.show(&[
         ("heartbeats", "heartbeats_per_s", "/s"),
         ("broker CPU per heartbeat", "heartbeat_cpu_us", "us"),
-        ("heartbeat, p50", "heartbeat_p50_ms", "ms"),
-        ("heartbeat, p99", "heartbeat_p99_ms", "ms"),
     ]);
-    t.require(("resident memory per group", "resident_kib_per_group", "KiB"), Limit(8.0));
+    t.case("heartbeat", "heartbeat_").show(&[P50, P99]);
+    t.case("", "").require(("resident memory per group", "resident_kib_per_group", "KiB"), Limit(8.0));
     t.show(&[("anonymous memory per group", "anonymous_kib_per_group", "KiB")]);
 }
 
@@ -328,7 +389,7 @@ fn old_clients(t: &mut Lines) {
 fn ordered_costs(t: &mut Lines) {
     for (what, figure, unit, required) in [
         ("100 B, 1 x 1, p50", "one.p50_ms", "ms", Some(Limit(1.1))),
-        ("100 B, 64 x 1, requests", "100b.requests_per_s", "/s", Some(Floor(0.7))),
+        ("100 B, 64 x 1, requests", "100b.requests_per_s", "/s", Some(Minimum(0.7))),
         ("16 KiB, 16 x 5, throughput", "16k.mb_per_s", "MB/s", None),
         ("16 KiB, bytes written to the device per byte produced", "16k.disk_bytes_per_byte", "", None),
         ("16 KiB, bytes in segments per byte produced", "stored_per_byte", "", None),
@@ -361,6 +422,7 @@ fn schedule(t: &mut Lines) {
     for (what, prefix) in [("few wait", "few."), ("a million wait", "million.")] {
         t.case(what, prefix).show(&[("late by, p50", "p50_ms", "ms")]);
         t.require(("late by, p99", "p99_ms", "ms"), Limit(100.0)).aim = Some(Limit(20.0));
+        t.show(&STOPS);
         t.show(&[("resident memory", "resident_mib", "MiB"), ("anonymous memory", "anonymous_mib", "MiB")]);
     }
     t.case("", "million.").show(&[("scheduling the million", "records_per_s", "/s")]);
@@ -375,7 +437,7 @@ fn scale(t: &mut Lines) {
     t.case("1 KiB over 1,000 partitions", "1k.").show(&[REQUESTS, P99]);
     t.case("1 KiB over 10,000 partitions", "10k.").show(&[REQUESTS, P99]);
     t.case("1 KiB", "")
-        .require(("rate over 10,000 divided by rate over 1,000", "rate_10k_to_1k", ""), Floor(0.8));
+        .require(("rate over 10,000 divided by rate over 1,000", "rate_10k_to_1k", ""), Minimum(0.8));
     for (what, prefix) in [("one busy partition", "busy."), ("9,999 slow partitions beside it", "slow.")] {
         t.case(what, prefix).show(&[THROUGHPUT, P99]).require(("maximum", "max_ms", "ms"), Limit(1000.0));
     }

@@ -2,8 +2,10 @@
 //!
 //! `lines.rs` chooses the figures and their requirements, `verdict.rs` judges them, and `table.rs` prints them.
 //! `page.rs` writes RESULTS.md, with the parts of `summary.rs`, `threads.rs` and `plots.rs`.
+//! `newer.rs` adds single rows to that page.
 
 mod lines;
+mod newer;
 mod numbers;
 mod page;
 mod plots;
@@ -14,10 +16,15 @@ mod threads;
 mod verdict;
 
 use ottla_bench_harness::broker::Kind;
+use time::OffsetDateTime;
 
 use self::numbers::Spread;
 pub use self::{page::write_page, table::tables};
-use crate::{options::STARTED, rows::Figures, runner::Step};
+use crate::{
+    options::STARTED,
+    rows::{Figures, Row},
+    runner::Step,
+};
 
 /// The figures of one run of a row, or the reason why there are none.
 pub type Run = Result<Figures, String>;
@@ -91,6 +98,19 @@ impl Results {
         self.spread(row, kind, figure).map(|spread| spread.median)
     }
 
+    /// When these rows ran, such as "on 2026-12-30".
+    fn days(&self, rows: &[&Row]) -> String {
+        let runs = self.runs.iter().filter(|(step, _)| rows.iter().any(|row| row.name == step.row.name));
+        let times = runs.filter_map(|(_, run)| run.as_ref().ok()?.0.get("unix_s"));
+        let days =
+            times.filter_map(|&time| Some(OffsetDateTime::from_unix_timestamp(time as i64).ok()?.date()));
+        match days.clone().min().zip(days.max()) {
+            Some((first, last)) if first == last => format!("on {first}"),
+            Some((first, last)) => format!("from {first} to {last}"),
+            None => "on an unknown day".to_owned(),
+        }
+    }
+
     /// The disk's rate of durable appends in MB/s, over its measurements before Ottla's runs.
     fn append_rate(&self) -> Option<Spread> {
         let ottla = self.runs.iter().filter(|(step, _)| step.kind == Kind::Ottla);
@@ -108,6 +128,8 @@ fn label(kind: Kind) -> &'static str {
         Kind::Kafka => "Kafka",
         Kind::KafkaFlush => "Kafka with flush",
         Kind::Ottla => "Ottla",
+        Kind::Baseline => "baseline",
+        Kind::Floor => "floor",
         Kind::Running(name) => name,
     }
 }

@@ -1,6 +1,6 @@
 //! Writes RESULTS.md and its plots.
 
-use std::{fs, path::Path};
+use std::{fs, io, path::Path};
 
 use ottla_bench_harness::{
     failure::{Doing, Result},
@@ -8,7 +8,7 @@ use ottla_bench_harness::{
 };
 
 use super::{
-    Results, plots, summary,
+    Results, newer, plots, summary,
     table::{markdown, tables},
     threads,
 };
@@ -18,17 +18,38 @@ use crate::{
     runner,
 };
 
-/// Replaces the page and the plots in the output directory.
+/// Replaces the page in the output directory if all rows have all their runs. Otherwise, it adds to the page.
 pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Result<()> {
+    let (path, all) = (options.output.join("RESULTS.md"), Vec::from_iter(&rows::ALL));
+    let is_complete = missing(results, &all, options.passes).is_empty();
+    let text = match fs::read_to_string(&path) {
+        Ok(page) if !is_complete => newer::add_rows(page, results, machine, options),
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(error).doing(format_args!("read {}", path.display()));
+        }
+        _ => whole_page(results, &all, machine, options)?,
+    };
+    fs::write(&path, text.trim_end().to_owned() + "\n").doing(format_args!("write {}", path.display()))?;
+    eprintln!("wrote {}", path.display());
+    Ok(())
+}
+
+/// Replaces the plots, and returns the text of the page.
+fn whole_page(
+    results: &Results,
+    all: &[&'static Row],
+    machine: &Machine,
+    options: &Options,
+) -> Result<String> {
     let dir = &options.output;
     fs::create_dir_all(dir.join("plots")).doing(format_args!("create {}/plots", dir.display()))?;
     let overview = image(dir, "summary", "Ottla against Kafka in the main rows", plots::summary(results))?;
     let throughput = image(dir, "throughput", "Throughput of producing", plots::throughput(results))?;
     let latency = image(dir, "latency", "Latency at a fixed load", plots::latency(results))?;
-    let all = Vec::from_iter(&rows::ALL);
     let mut text = format!(
         "# Results\n\n\
-         `ottla-bench --write-results` wrote this page from one binary. [README.md](README.md) describes the rows and the method.\n\
+         `ottla-bench --write-results` wrote this page. All figures from *Summary* to *Rows* are of the binary in *Setup*, and\n\
+         were measured {days}. [README.md](README.md) describes the rows and the method.\n\
          [ANALYSIS.md](ANALYSIS.md) explains the figures that miss their requirements.\n\n\
          {missing}\
          ## Summary\n\n\
@@ -50,21 +71,19 @@ pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Re
          ## Rows\n\n\
          *C x F* means C connections with F requests in flight on each. A requirement such as ≥ 2x refers to Kafka with its defaults.\n\n\
          {throughput}{latency}{tables}",
-        missing = missing(results, &all, options.passes),
+        days = results.days(all),
+        missing = missing(results, all, options.passes),
         summary = summary::table(results),
         setup = setup(results, machine, options),
         verdicts = summary::verdicts(results),
         ceilings = threads::ceilings(results),
-        tables = tables(results, &all, false),
+        tables = tables(results, all, false),
     );
     if results.any_failed() {
         let failures = results.failures().replace(&*options.dir.to_string_lossy(), "DIR");
         text += &format!("## Failures\n\n```\n{}\n```\n", failures.trim_end());
     }
-    let path = dir.join("RESULTS.md");
-    fs::write(&path, text.trim_end().to_owned() + "\n").doing(format_args!("write {}", path.display()))?;
-    eprintln!("wrote {}", path.display());
-    Ok(())
+    Ok(text)
 }
 
 /// Writes a plot, and returns its paragraph. Without a plot, it removes that of an earlier page.

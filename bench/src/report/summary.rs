@@ -8,8 +8,10 @@ use super::{
     numbers::{digits, with_unit},
     table::{cell, markdown},
 };
-use crate::{options::STARTED, rows};
+use crate::rows;
 
+/// The brokers in the summary.
+const COLUMNS: [Kind; 3] = [Kind::Kafka, Kind::KafkaFlush, Kind::Ottla];
 /// The row, the figure and the description of the figures that the summary always has.
 const ALWAYS: [(&str, &str, &str); 11] = [
     ("sustained", "mb_per_s", "batches of 16 KiB, sustained"),
@@ -25,11 +27,14 @@ const ALWAYS: [(&str, &str, &str); 11] = [
     ("idle", "idle_resident_mib", "memory when idle"),
 ];
 /// The main figures of the other rows that measure Kafka. The summary has those in which Ottla loses.
-const IF_LOST: [(&str, &str, &str); 29] = [
+const IF_LOST: [(&str, &str, &str); 32] = [
     ("burst", "mb_per_s", "batches of 16 KiB, in a burst"),
     ("burst-large", "mb_per_s", "batches of 1 MB, in a burst"),
     ("one-in-flight", "100b.p50_ms", "one request of 100 B at a time, p50"),
     ("not-durable", "p50_ms", "one request without durability, p50"),
+    ("steady", "p99_ms", "p99 at 5,000 batches of 1 KiB a second"),
+    ("steady-wide", "p99_ms", "p99 at 3,000 batches of 16 KiB a second"),
+    ("followed", "mb_per_s", "batches of 16 KiB, with consumers"),
     ("latency", "10000.p50_ms", "p50 at 10,000 requests a second"),
     ("latency", "10000.p99_ms", "p99 at 10,000 requests a second"),
     ("delivery", "delivered_p50_ms", "from producer to consumer, p50"),
@@ -43,7 +48,7 @@ const IF_LOST: [(&str, &str, &str); 29] = [
     ("many-partitions", "requests_per_s", "requests to 1,000 partitions"),
     ("compaction", "100b.mb_per_s", "compaction, values of 100 B"),
     ("compaction", "1k.mb_per_s", "compaction, values of 1 KiB"),
-    ("during-compaction", "100b.busy.p99_ms", "p99 during compaction"),
+    ("during-compaction", "busy.p99_ms", "p99 during compaction"),
     ("start", "killed.first_ack_ms", "start after SIGKILL"),
     ("rebalance", "classic.first_ms", "500 members join a group"),
     ("idle-groups", "heartbeat_cpu_us", "CPU time per heartbeat"),
@@ -97,7 +102,7 @@ pub fn table(results: &Results) -> String {
         let unit = line.expect("a headline has a line").unit;
         let median = |kind| results.median(headline.row, kind, headline.figure);
         let mut cells = vec![headline.what.to_owned()];
-        cells.extend(STARTED.map(|kind| median(kind).map_or("–".to_owned(), |value| with_unit(value, unit))));
+        cells.extend(COLUMNS.map(|kind| median(kind).map_or("–".to_owned(), |value| with_unit(value, unit))));
         cells.push(match headline.advantage(results, Kind::Kafka) {
             Some(times) if times < 1.0 => format!("**{}x worse**", digits(1.0 / times)),
             Some(times) => format!("{}x better", digits(times)),
@@ -105,7 +110,7 @@ pub fn table(results: &Results) -> String {
         });
         body.push(cells);
     }
-    markdown(&[&[""][..], &STARTED.map(label), &["Ottla against Kafka"]].concat(), &body)
+    markdown(&[&[""][..], &COLUMNS.map(label), &["Ottla against Kafka"]].concat(), &body)
 }
 
 /// How many requirements are met, and a table of the others.
@@ -119,9 +124,16 @@ pub fn verdicts(results: &Results) -> String {
             match verdict.met {
                 Some(true) => met += 1,
                 Some(false) => {
-                    let [kafka, ottla] =
-                        [Kind::Kafka, Kind::Ottla].map(|kind| cell(results, row, kind, &line));
-                    missed.push(vec![format!("[{row}](#{row})"), line.what, kafka, ottla, verdict.words]);
+                    let [kafka, floor, ottla] =
+                        [Kind::Kafka, Kind::Floor, Kind::Ottla].map(|kind| cell(results, row, kind, &line));
+                    missed.push(vec![
+                        format!("[{row}](#{row})"),
+                        line.what,
+                        kafka,
+                        floor,
+                        ottla,
+                        verdict.words,
+                    ]);
                 }
                 None => {}
             }
@@ -131,7 +143,10 @@ pub fn verdicts(results: &Results) -> String {
     if missed.is_empty() {
         return count + "\n";
     }
-    format!("{count} It misses these:\n\n{}", markdown(&["row", "", "Kafka", "Ottla", "required"], &missed))
+    format!(
+        "{count} It misses these:\n\n{}",
+        markdown(&["row", "", "Kafka", "floor", "Ottla", "required"], &missed)
+    )
 }
 
 #[cfg(test)]

@@ -16,7 +16,8 @@ pub fn colour(kind: Kind) -> &'static str {
         Kind::Kafka => "#d97a1e",
         Kind::KafkaFlush => "#9a6fd8",
         Kind::Ottla => "#1a9e96",
-        Kind::Running(_) => "#4a8fe0",
+        Kind::Floor => "#59a14f",
+        Kind::Baseline | Kind::Running(_) => "#4a8fe0",
     }
 }
 

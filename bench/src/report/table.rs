@@ -42,7 +42,7 @@ pub fn cell(results: &Results, row: &str, kind: Kind, line: &Line) -> String {
 }
 
 /// The table of a row. It has no line without figures, and no empty column.
-fn table(results: &Results, row: &str) -> String {
+pub fn table(results: &Results, row: &str) -> String {
     let kinds = results.kinds(row);
     let others = Vec::from_iter(kinds.iter().copied().filter(|kind| *kind != Kind::Ottla));
     let mut headings = vec![String::new()];
@@ -107,6 +107,22 @@ mod tests {
             &both("sustained", &[], &[("share_of_disk", 0.75)]),
             "| 0.750 | ≥ 0.75: yes | ≥ 0.95: **no** |",
         );
+    }
+
+    #[test]
+    fn a_rate_must_reach_its_share_of_the_floor_and_a_time_must_stay_below_its_multiple() {
+        let with_floor = |row, figure, ottla| {
+            Results::new(256.0).with(row, Kind::Floor, &[(figure, 1.0)]).with(
+                row,
+                Kind::Ottla,
+                &[(figure, ottla)],
+            )
+        };
+        check(
+            &with_floor("small-batches", "requests_per_s", 0.85),
+            "≥ 0.8x the floor: yes | ≥ 0.9x the floor: **no**",
+        );
+        check(&with_floor("steady", "p99_ms", 2.0), "≤ 2.5x the floor: yes | ≤ 1.2x the floor: **no**");
     }
 
     #[test]

@@ -24,8 +24,10 @@ pub enum Required {
     OrDurable(f64, f64),
     /// At most the duration of a durable 4 KiB write plus this many milliseconds.
     Durable(f64),
+    /// No worse than the floor's figure multiplied by this factor.
+    OfFloor(f64),
     /// At least this value.
-    Floor(f64),
+    Minimum(f64),
     /// At most this value, in the unit of the line.
     Limit(f64),
     /// At most the memory budget plus this many MiB.
@@ -71,7 +73,12 @@ impl Required {
             Required::Durable(plus) => {
                 (format!("≤ durable write + {plus} ms{}", in_ms(durable(plus))), false, durable(plus))
             }
-            Required::Floor(floor) => (format!("≥ {floor}"), true, Some(floor)),
+            Required::Minimum(least) => (format!("≥ {least}"), true, Some(least)),
+            Required::OfFloor(times) => {
+                let limit = results.median(row, Kind::Floor, &line.figure).map(|floor| times * floor);
+                let is_rate = line.figure.ends_with("_per_s");
+                (format!("{} {times}x the floor", if is_rate { '≥' } else { '≤' }), is_rate, limit)
+            }
             Required::Limit(limit) => (format!("≤ {}", with_unit(limit, line.unit)), false, Some(limit)),
             Required::Budget(plus) => {
                 let limit = results.budget_mib + plus;

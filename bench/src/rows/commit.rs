@@ -30,9 +30,10 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     create_topic(context, &mut broker, &topic)?;
     await_groups(context, &mut broker)?;
     let cases = [
-        Case { prefix: "simple.", connections: 64, members: false },
-        Case { prefix: "member.", connections: 64, members: true },
-        Case { prefix: "one.", connections: 1, members: false },
+        Case { prefix: "simple.", connections: 64, members: false, advances: true },
+        Case { prefix: "member.", connections: 64, members: true, advances: true },
+        Case { prefix: "one.", connections: 1, members: false, advances: true },
+        Case { prefix: "unchanged.", connections: 1, members: true, advances: false },
     ];
     for case in cases {
         rounds(context, &broker, &topic, &case, &mut figures)
@@ -48,6 +49,8 @@ struct Case {
     connections: usize,
     /// Whether each connection joins its group and commits as a member.
     members: bool,
+    /// Whether each commit has a new offset. Otherwise, all repeat the first one, as an idle consumer does.
+    advances: bool,
 }
 
 fn rounds(
@@ -68,7 +71,14 @@ fn rounds(
     }
     // The first case warms up the code for the others.
     for time in context.rounds(broker, figures.0.is_empty()) {
-        let (outcome, used) = round(context, broker, topic, &names, &templates, time)?;
+        let (outcome, used) = round(
+            context,
+            broker,
+            topic,
+            &names,
+            Commits { templates: templates.clone(), advances: case.advances },
+            time,
+        )?;
         figures.set_round(case.prefix, &outcome, &used);
     }
     Ok(())
@@ -79,18 +89,19 @@ fn round(
     broker: &Broker,
     topic: &Topic,
     names: &[String],
-    templates: &[Template],
+    work: Commits,
     time: Duration,
 ) -> Result<(Outcome, Used)> {
     context.settle()?;
-    let work = Commits { templates: templates.to_vec() };
+    let advances = work.advances;
     let mut generator = Generator::connect(broker.addr(), names.len(), 1, work, &context.interrupted)?;
     let before = Reading::take(context, broker)?;
     let outcome = generator.run(Until::Elapsed(time))?;
     let used = Reading::take(context, broker)?.since(before);
     generator.drain()?;
     for (connection, group) in names.iter().enumerate() {
-        check_committed(broker, topic, group, connection, generator.answered(connection))?;
+        let commits = if advances { generator.answered(connection) } else { 1 };
+        check_committed(broker, topic, group, connection, commits)?;
     }
     Ok((outcome, used))
 }
@@ -173,6 +184,14 @@ fn partition(connection: usize, sequence: u64) -> i32 {
 /// Commits that differ in partition and offset. Group and member are different for each connection.
 struct Commits {
     templates: Vec<Template>,
+    advances: bool,
+}
+
+impl Commits {
+    /// The offset of a request, which also decides its partition.
+    fn offset(&self, sequence: u64) -> u64 {
+        if self.advances { sequence } else { 0 }
+    }
 }
 
 impl Work for Commits {
@@ -182,13 +201,13 @@ impl Work for Commits {
 
     fn prepare(&mut self, connection: usize, sequence: u64, head: &mut [u8]) -> bool {
         let template = &self.templates[connection];
-        template.patch(head, sequence as i32, partition(connection, sequence));
-        template.patch_offset(head, sequence as i64);
+        template.patch(head, sequence as i32, partition(connection, self.offset(sequence)));
+        template.patch_offset(head, self.offset(sequence) as i64);
         true
     }
 
     fn check(&mut self, connection: usize, sequence: u64, seen: &[u8]) -> std::result::Result<u64, String> {
-        let due = partition(connection, sequence);
+        let due = partition(connection, self.offset(sequence));
         match groups::read_committed(seen) {
             Ok((partition, frames::NONE)) if partition == due => Ok(0),
             Ok((partition, code)) => {
@@ -215,7 +234,7 @@ mod tests {
 
     #[test]
     fn an_error_code_in_a_response_is_an_error() {
-        let mut work = Commits { templates: Vec::new() };
+        let mut work = Commits { templates: Vec::new(), advances: true };
         let answer = |partition: u8, code: u8| {
             [&[0; 9][..], &[0; 4], &[2, 2, b't', 2, 0, 0, 0, partition, 0, code]].concat()
         };

@@ -5,6 +5,7 @@
 use std::{
     fs,
     net::SocketAddr,
+    process::Command,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, AtomicU32, Ordering},
@@ -22,8 +23,10 @@ use ottla_bench_harness::{
 
 use crate::{
     client::{Topic, create_topic, delete_topic},
+    floor,
     options::Options,
     rows::blame,
+    stops::Sleeper,
     tls,
 };
 
@@ -46,6 +49,10 @@ pub struct Context {
     pub interrupted: Arc<AtomicBool>,
     /// An Apache Kafka that is warmed up, and serves one row after the other.
     pub shared: Option<Broker>,
+    /// How the floor writes in the current row.
+    pub floor: Option<floor::Mode>,
+    /// Notices the stops of the machine.
+    pub sleeper: Sleeper,
     /// The topics to delete after the current row.
     pub leftovers: Mutex<Vec<(SocketAddr, String)>>,
 }
@@ -62,7 +69,7 @@ impl Context {
             let prefix = format!("ottla-bench-{:x}-", self.now_ms());
             return Ok(Broker::borrow(kind, running.addr, running.pid, &self.options.dir, prefix));
         }
-        Prepared::new(&self.installed, kind, &self.options.dir)?.start()
+        self.prepare(kind)?.start()
     }
 
     /// The same with a broker that supports clients from before Kafka 0.11.
@@ -87,6 +94,19 @@ impl Context {
         };
         broker.use_tls(true);
         Ok(broker)
+    }
+
+    /// A new broker with an empty data directory, which has not started yet.
+    pub fn prepare(&self, kind: Kind) -> Result<Prepared> {
+        let Some(mode) = self.floor.filter(|_| kind == Kind::Floor) else {
+            return Prepared::new(&self.installed, kind, &self.options.dir);
+        };
+        Prepared::with(kind, &self.options.dir, None, |dir, addr, _| {
+            // This name stays valid if a build replaces the program.
+            let mut command = Command::new("/proc/self/exe");
+            command.args([floor::FLAG, mode.name(), &addr.to_string()]).arg(dir);
+            Ok(command)
+        })
     }
 
     /// Runs `work` with a broker that has already created a topic.
@@ -176,6 +196,17 @@ impl Context {
         Duration::from_secs_f64(self.options.burst_seconds)
     }
 
+    /// The length of the measured round of a fixed load.
+    pub fn fixed_round(&self) -> Duration {
+        Duration::from_secs_f64(self.options.fixed_seconds)
+    }
+
+    /// How long a fixed load runs before that round.
+    pub fn fixed_warm_up(&self, kind: Kind) -> Duration {
+        let is_compiled = kind.is_ottla() || kind == Kind::Floor || self.shared.is_some();
+        self.fixed_round() / 2 * (self.options.rounds - 1) * if is_compiled { 1 } else { JIT_ROUNDS }
+    }
+
     /// The length of the measured round of a sustained row. A Kafka that syncs each batch has no dirty pages
     /// whose effect must fade, so a third is enough.
     pub fn long_round(&self, kind: Kind) -> Duration {
@@ -187,7 +218,7 @@ impl Context {
     pub fn warm_ups(&self, broker: &Broker, new_code: bool) -> Vec<Duration> {
         let rounds = self.options.rounds - 1;
         let (rounds, time) = match broker.kind() {
-            Kind::Ottla => (rounds, self.round() / 2),
+            Kind::Ottla | Kind::Baseline | Kind::Floor => (rounds, self.round() / 2),
             _ if rounds > 0 && (new_code || self.shared.is_none()) => (rounds + JIT_ROUNDS, self.round()),
             _ => (rounds, self.round()),
         };

@@ -1,8 +1,12 @@
-//! Fetching data from memory and from the disk, and the effect of a reader of old data on producers.
+//! Fetching data from memory and from the disk.
 
 use std::{
     fs,
-    time::{Duration, Instant},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use ottla_bench_harness::{
@@ -12,14 +16,10 @@ use ottla_bench_harness::{
 };
 
 use crate::{
-    client::{Topic, create_topic},
+    client::Topic,
     frames::{self, Batch, Template},
     generator::{Outcome, Until, Work},
-    rows::{
-        Context, Figures, Used, blame, load,
-        paced::{self, Disturbance},
-        produce,
-    },
+    rows::{Context, Figures, Used, blame, load, produce},
 };
 
 const PARTITIONS: i32 = 4;
@@ -37,13 +37,15 @@ pub struct Filled {
 }
 
 /// Fetches in which each connection reads its own partitions one after the other.
-struct Reads {
+pub struct Reads {
     template: Template,
     batch_bytes: u64,
     batch_records: i64,
     end_offset: i64,
     /// Whether a connection starts again after its last partition.
     endless: bool,
+    /// For consumers that wait for new records: whether they are to end.
+    done: Option<Arc<AtomicBool>>,
     verify: bool,
     positions: Vec<Position>,
 }
@@ -57,6 +59,26 @@ struct Position {
 }
 
 impl Reads {
+    /// A connection for each partition, which reads copies of `batch` as they arrive, until `done` is set.
+    pub fn following(topic: &Topic, batch: &Batch, verify: bool, done: Arc<AtomicBool>) -> Reads {
+        let start = |partition| Position {
+            partition,
+            first_partition: partition,
+            last_partition: partition,
+            offset: 0,
+        };
+        Reads {
+            template: frames::fetch(&topic.name, FETCH_BYTES, 100),
+            batch_bytes: batch.bytes.len() as u64,
+            batch_records: batch.records.into(),
+            end_offset: i64::MAX,
+            endless: false,
+            done: Some(done),
+            verify,
+            positions: (0..topic.partitions).map(start).collect(),
+        }
+    }
+
     fn new(filled: &Filled, connections: i32, endless: bool, verify: bool) -> Reads {
         let share = PARTITIONS / connections;
         let positions = (0..connections)
@@ -73,6 +95,7 @@ impl Reads {
             batch_records: filled.batch_records,
             end_offset: filled.end_offset,
             endless,
+            done: None,
             verify,
             positions,
         }
@@ -98,7 +121,7 @@ impl Work for Reads {
         }
         self.template.patch(head, sequence as i32, position.partition);
         self.template.patch_offset(head, position.offset);
-        true
+        !self.done.as_ref().is_some_and(|done| done.load(Ordering::Relaxed))
     }
 
     fn check(&mut self, connection: usize, _sequence: u64, seen: &[u8]) -> std::result::Result<u64, String> {
@@ -112,6 +135,9 @@ impl Work for Reads {
         }
         if fetched.partition != partition {
             return Err(wrong(format!("partition {} answered", fetched.partition)));
+        }
+        if fetched.records_len == 0 && self.done.is_some() {
+            return Ok(0);
         }
         let whole = fetched.records_len as u64 / self.batch_bytes;
         if whole == 0 {
@@ -165,7 +191,7 @@ pub fn measure_hot(
     let filled = fill(context, broker, "hot", context.options.hot_bytes)?;
     let mut run = || -> Result<()> {
         context.settle()?;
-        fetch(context, broker, Reads::new(&filled, 1, false, context.options.verify), Until::Done)?;
+        read_once(context, broker, &filled)?;
         for &(connections, prefix) in cases {
             for time in context.warm_ups(broker, broker.tls().is_some()) {
                 fetch(context, broker, endless(context, &filled, connections), Until::Elapsed(time))?;
@@ -191,8 +217,7 @@ pub fn cold(context: &Context, kind: Kind) -> Result<Figures> {
             evict(context, &broker)?;
             figures.set("direct_mb_per_s", direct(&broker)?);
             evict(context, &broker)?;
-            let reads = Reads::new(&filled, 1, false, context.options.verify);
-            let (outcome, used) = fetch(context, &broker, reads, Until::Done)?;
+            let (outcome, used) = read_once(context, &broker, &filled)?;
             figures.set_round("", &outcome, &used);
             figures.set_ratio("share_of_direct", "mb_per_s", "direct_mb_per_s");
         }
@@ -203,33 +228,9 @@ pub fn cold(context: &Context, kind: Kind) -> Result<Figures> {
     Ok(figures)
 }
 
-/// The row `catch-up`. It alternates between a quiet time and a consumer that reads a topic from the disk.
-pub fn catch_up(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    let filled = fill(context, &mut broker, "cold", context.options.cold_bytes)?;
-    let paced = Topic::on(&broker, "paced", paced::PARTITIONS);
-    create_topic(context, &mut broker, &paced)?;
-    let mut run = || -> Result<()> {
-        // This warms up the producers' partitions, while the broker finishes its writes.
-        paced::during(context, broker.addr(), &paced, || context.pause(Duration::from_secs(2)))?;
-        let mut disturbance = Disturbance::new();
-        let end = Instant::now() + 3 * context.round();
-        while Instant::now() < end {
-            evict(context, &broker)?;
-            disturbance.turn(context, broker.addr(), &paced, context.round() / 2, || {
-                let reads = Reads::new(&filled, 1, false, context.options.verify);
-                let (outcome, used) = fetch(context, &broker, reads, Until::Done)?;
-                figures.set_round("consumer.", &outcome, &used);
-                Ok(outcome.elapsed)
-            })?;
-        }
-        disturbance.report("", &mut figures);
-        Ok(())
-    };
-    run().map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+/// Reads a whole topic on one connection.
+pub fn read_once(context: &Context, broker: &Broker, filled: &Filled) -> Result<(Outcome, Used)> {
+    fetch(context, broker, Reads::new(filled, 1, false, context.options.verify), Until::Done)
 }
 
 fn endless(context: &Context, filled: &Filled, connections: i32) -> Reads {
@@ -252,7 +253,8 @@ fn fetch(context: &Context, broker: &Broker, reads: Reads, until: Until) -> Resu
     load(context, broker, connections, 1, reads, until)
 }
 
-fn evict(context: &Context, broker: &Broker) -> Result<()> {
+/// Removes the broker's files from the page cache.
+pub fn evict(context: &Context, broker: &Broker) -> Result<()> {
     context.settle()?;
     disk::evict(&broker.data()).doing("evict the data from the page cache")
 }

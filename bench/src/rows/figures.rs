@@ -14,6 +14,7 @@ use ottla_bench_harness::{
 use crate::{
     generator::Outcome,
     rows::{Context, mib},
+    stops::{Mark, Stops},
 };
 
 /// The figures of threads are named with the prefix of their round, this word, the name of the threads, a dot
@@ -76,12 +77,19 @@ impl Figures {
         }
     }
 
+    /// Adds the stops of the machine during the latencies that have this prefix.
+    pub fn set_stops(&mut self, prefix: &str, stops: Stops) {
+        self.set(format!("{prefix}stopped_percent"), stops.stopped_percent);
+        self.set(format!("{prefix}stolen_percent"), stops.stolen_percent);
+    }
+
     /// Adds the results of a round. `prefix` comes before each name.
     pub fn set_round(&mut self, prefix: &str, outcome: &Outcome, used: &Used) {
         let seconds = outcome.elapsed.as_secs_f64();
         let requests = outcome.requests as f64;
         let gigabytes = outcome.bytes as f64 / 1e9;
         self.set_latencies(prefix, &outcome.latency);
+        self.set_stops(prefix, used.stops);
         self.set_threads(prefix, used, seconds, requests, outcome.bytes as f64);
         let mut set = |name: &str, value: f64| self.set(format!("{prefix}{name}"), value);
         set("seconds", seconds);
@@ -107,6 +115,8 @@ impl Figures {
             set("disk_flushes", disk.flushes as f64);
             set("disk_write_mb", disk.bytes_written as f64 / 1e6);
             set("disk_bytes_per_byte", disk.bytes_written as f64 / outcome.bytes as f64);
+            set("disk_kib_per_request", disk.bytes_written as f64 / 1024.0 / requests);
+            set("disk_writes_per_s", disk.writes as f64 / seconds);
             set("disk_read_mb", disk.bytes_read as f64 / 1e6);
         }
     }
@@ -144,10 +154,12 @@ pub struct Reading {
     own_cpu: Duration,
     machine_cpu: Duration,
     threads: Threads,
+    stops: Mark,
     disk: Option<Counters>,
 }
 
 /// The CPU time and disk operations of a round.
+#[derive(Clone)]
 pub struct Used {
     /// The CPU time of the broker.
     pub broker_cpu: Duration,
@@ -157,6 +169,8 @@ pub struct Used {
     pub machine_cpu: Duration,
     /// The CPU time of the broker's threads, by name.
     pub threads: BTreeMap<String, Named>,
+    /// The stops of the machine.
+    pub stops: Stops,
     /// The duration of the sync that ended the round, if there was one.
     pub final_sync: Option<Duration>,
     /// The operations of the whole device, including those of other programs.
@@ -170,7 +184,14 @@ impl Reading {
             context.device.as_ref().map(Device::counters).transpose().doing("read the disk's counters")?;
         let machine_cpu = process::machine_cpu().doing("read the machine's CPU time")?;
         let (broker_cpu, threads) = (broker.cpu()?, broker.threads()?);
-        Ok(Reading { broker_cpu, own_cpu: process::own_cpu(), machine_cpu, threads, disk })
+        Ok(Reading {
+            broker_cpu,
+            own_cpu: process::own_cpu(),
+            machine_cpu,
+            threads,
+            stops: context.sleeper.mark()?,
+            disk,
+        })
     }
 
     /// The increase since `earlier`.
@@ -180,6 +201,7 @@ impl Reading {
             broker_cpu,
             machine_cpu: self.machine_cpu.saturating_sub(earlier.machine_cpu),
             threads: with_ended(self.threads.since(&earlier.threads), broker_cpu),
+            stops: self.stops.since(earlier.stops),
             final_sync: None,
             own_cpu: self.own_cpu - earlier.own_cpu,
             disk: self.disk.zip(earlier.disk).map(|(now, then)| now.since(then)),

@@ -2,10 +2,14 @@
 
 use ottla_bench_harness::{broker::Kind, failure::Result};
 
-use self::Trait::{Disk, Flush, Java, KafkaOnce, OldKafka, OnlyOttla, Shared, Starts};
-use crate::rows::{
-    Context, Figures, commit, compaction, encrypted, fetch, groups, growth, java, latency, old_clients,
-    ordered, partitions, produce, queue, rebalance, schedule, start, transactions, wake,
+use self::Trait::{Disk, Floor, Flush, Java, KafkaOnce, OldKafka, OnlyOttla, Shared, Starts};
+use crate::{
+    floor::Mode::{self, Append, Ring, Spaced},
+    rows::{
+        Context, Figures, background, commit, compaction, encrypted, fetch, followed, groups, growth, java,
+        latency, old_clients, ordered, partitions, produce, queue, rebalance, schedule, start, transactions,
+        wake,
+    },
 };
 
 /// One load, and its figures.
@@ -29,11 +33,13 @@ pub enum Trait {
     Shared,
     /// It also measures Apache Kafka with a sync for each batch.
     Flush,
+    /// It also measures the floor, in this mode.
+    Floor(Mode),
     /// It compares the throughput with the disk's rate of appending.
     Disk,
     /// It must start the broker, because it restarts it, or needs its settings, its files or a new process.
     Starts,
-    /// It compares Ottla with itself.
+    /// It does not measure Apache Kafka.
     OnlyOttla,
     /// Apache Kafka runs only in the first pass, because it takes long.
     KafkaOnce,
@@ -45,25 +51,35 @@ pub enum Trait {
 
 /// All rows, in the order of the results.
 #[rustfmt::skip]
-pub static ALL: [Row; 34] = [
-    row("sustained", None, produce::sustained, &[Shared, Flush, Disk],
+pub static ALL: [Row; 41] = [
+    row("sustained", None, produce::sustained, &[Shared, Flush, Disk, Floor(Append)],
         "Batches of 16 KiB to 16 partitions, 16 x 5, until they are on the disk"),
-    row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk],
+    row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk, Floor(Append)],
         "Batches of 16 KiB to 256 partitions, 16 x 5, until they are on the disk"),
-    row("sustained-large", None, produce::sustained_large, &[Shared, Flush, Disk],
+    row("sustained-widest", None, produce::sustained_widest, &[Starts, OnlyOttla, Disk, Floor(Append)],
+        "Batches of 16 KiB to 10,000 partitions, 16 x 5, until they are on the disk"),
+    row("sustained-expiring", None, produce::sustained_expiring, &[Starts, OnlyOttla, Disk],
+        "Batches of 16 KiB to 16 partitions, 16 x 5, while retention deletes as much"),
+    row("sustained-large", None, produce::sustained_large, &[Shared, Flush, Disk, Floor(Append)],
         "Batches of 1 MB to 4 partitions, 4 x 5, until they are on the disk"),
     row("burst", Some('a'), produce::burst, &[Shared, Flush, Disk],
         "A burst of batches of 16 KiB to 16 partitions, 16 x 5"),
     row("burst-large", Some('b'), produce::burst_large, &[Shared, Flush, Disk],
         "A burst of batches of 1 MB to 4 partitions, 4 x 5"),
-    row("small-batches", Some('c'), produce::small_batches, &[Shared, Flush],
-        "One record of 100 B per request to 16 partitions, 64 x 1"),
-    row("one-in-flight", Some('d'), produce::one_in_flight, &[Shared, Flush],
+    row("small-batches", Some('c'), produce::small_batches, &[Shared, Flush, Floor(Ring)],
+        "One record of 100 B per request to 16 partitions, 64 x 1, 8 x 1 and 2 x 1"),
+    row("one-in-flight", Some('d'), produce::one_in_flight, &[Shared, Flush, Floor(Ring)],
         "One produce request at a time"),
     row("not-durable", Some('q'), produce::not_durable, &[Shared, Starts],
         "One record of 100 B at a time, and Ottla with `durability=os`"),
-    row("latency", None, latency::run, &[Shared, Flush],
+    row("steady", None, latency::steady, &[Shared, Floor(Spaced)],
+        "5,000 batches of 1 KiB a second to 16 partitions"),
+    row("steady-wide", None, latency::steady_wide, &[Shared, Floor(Spaced)],
+        "3,000 batches of 16 KiB a second to 256 partitions"),
+    row("latency", None, latency::rising, &[Shared, Flush],
         "Batches of 1 KiB to 16 partitions at fixed rates, timed from when they were due"),
+    row("followed", None, followed::run, &[Shared],
+        "The loads of `steady` and `burst`, with a consumer on each partition"),
     row("delivery", Some('h'), wake::run, &[Shared, Flush],
         "One record to a consumer whose fetch waits"),
     row("java-producer", None, java::producer, &[Shared, Flush, Java],
@@ -74,8 +90,8 @@ pub static ALL: [Row; 34] = [
         "Fetches of 1 MiB from the page cache"),
     row("cold-fetch", Some('g'), fetch::cold, &[Shared, Starts],
         "Fetches of 1 MiB from the disk, 1 x 1"),
-    row("catch-up", None, fetch::catch_up, &[Shared, Starts],
-        "1,000 batches of 16 KiB a second, while a consumer reads from the disk"),
+    row("catch-up", None, background::catch_up, &[Shared, Starts],
+        "The load of `steady-wide`, while a consumer reads from the disk"),
     row("tls", Some('p'), encrypted::run, &[Shared, Starts],
         "TLS 1.3: batches of 16 KiB, 16 x 5, and fetches of 1 MiB, 4 x 1"),
     row("commits", Some('k'), commit::run, &[Shared],
@@ -88,8 +104,12 @@ pub static ALL: [Row; 34] = [
         "Batches of 1 KiB to 1,000 partitions, 16 x 5"),
     row("compaction", Some('v'), compaction::speed, &[Starts],
         "Compaction of 256 MiB, of which a quarter stays"),
-    row("during-compaction", Some('w'), compaction::disturbance, &[Starts, KafkaOnce],
-        "1,000 batches of 16 KiB a second, while the broker compacts"),
+    row("during-compaction", Some('w'), background::compaction, &[Starts, KafkaOnce],
+        "The load of `steady-wide`, while the broker compacts"),
+    row("during-scrubbing", None, background::scrubbing, &[Starts, OnlyOttla],
+        "The load of `steady-wide`, while the broker scrubs"),
+    row("during-deletion", None, background::deletion, &[Starts, OnlyOttla],
+        "The load of `steady-wide`, while the broker deletes segments and a topic"),
     row("start", Some('i'), start::run, &[Starts, KafkaOnce],
         "From the start of the process to the first acknowledged record"),
     row("idle", Some('j'), start::idle, &[Starts, KafkaOnce],
@@ -116,6 +136,19 @@ pub static ALL: [Row; 34] = [
         "Ten times the topics, groups, connections and bytes in a record"),
 ];
 
+/// The rows of `--quick`, in two sets whose names `--rows` accepts.
+pub const QUICK: [(&str, &str); 2] = [
+    (
+        "latencies",
+        "small-batches,one-in-flight,steady,steady-wide,followed,catch-up,commits,during-compaction,\
+         during-scrubbing,during-deletion,start",
+    ),
+    (
+        "throughputs",
+        "sustained,sustained-wide,sustained-widest,sustained-expiring,sustained-large,cold-fetch",
+    ),
+];
+
 /// The row with this name or letter.
 pub fn find(name: &str) -> Option<&'static Row> {
     ALL.iter().find(|row| row.name == name || row.letter.is_some_and(|letter| name.chars().eq([letter])))
@@ -127,10 +160,16 @@ impl Row {
         self.traits.contains(&wanted)
     }
 
+    /// How the floor writes, if the row measures it.
+    pub fn floor(&self) -> Option<Mode> {
+        Mode::ALL.into_iter().find(|&mode| self.has(Floor(mode)))
+    }
+
     /// Whether the row measures this broker.
     pub fn measures(&self, kind: Kind) -> bool {
         match kind {
-            Kind::Ottla => true,
+            Kind::Ottla | Kind::Baseline => true,
+            Kind::Floor => self.floor().is_some(),
             Kind::Kafka => !self.has(OnlyOttla),
             Kind::KafkaFlush => self.has(Flush),
             Kind::Running(_) => !self.has(Starts),

@@ -4,12 +4,14 @@
 //! all dirty pages are written to the disk. Otherwise, a broker that acknowledges from the page cache would
 //! leave its writes to the next round.
 
+mod background;
 mod commit;
 mod compaction;
 mod context;
 mod encrypted;
 mod fetch;
 mod figures;
+mod followed;
 mod groups;
 mod growth;
 mod java;
@@ -35,7 +37,7 @@ use ottla_bench_harness::{
 pub use self::{
     context::Context,
     figures::{Figures, Reading, THREAD, Used},
-    list::{ALL, Row, Trait, find},
+    list::{ALL, QUICK, Row, Trait, find},
 };
 use crate::{
     client::{Topic, create_topic},
@@ -89,6 +91,17 @@ pub fn load(
     let used = Reading::take(context, broker)?.since(before);
     generator.drain()?;
     Ok((outcome, used))
+}
+
+/// Lets `work` add the figures of a row, and then adds the broker's totals.
+fn measure(
+    mut broker: Broker,
+    work: impl FnOnce(&mut Broker, &mut Figures) -> Result<()>,
+) -> Result<Figures> {
+    let mut figures = Figures::default();
+    work(&mut broker, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
+    figures.set_totals(&broker)?;
+    Ok(figures)
 }
 
 /// Adds the end of the broker's log to an error that the broker may have caused.

@@ -104,7 +104,7 @@ fn check_view_end(broker: &Broker, topic: &Topic) -> Result<()> {
 /// The row `ordered-group`.
 pub fn group(context: &Context, kind: Kind) -> Result<Figures> {
     let topic = match kind {
-        Kind::Ottla => Topic { view: Some(VIEW), ..Topic::new(TOPIC, MEMBERS as i32) },
+        Kind::Ottla | Kind::Baseline => Topic { view: Some(VIEW), ..Topic::new(TOPIC, MEMBERS as i32) },
         _ => Topic::new(TOPIC, 1),
     };
     let topic = Topic { retention_bytes: None, ..topic };

@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 
 use ottla_bench_harness::{
-    broker::{Broker, Kind, Prepared},
-    failure::Result,
+    broker::{Broker, Kind},
+    disk,
+    failure::{Doing, Result},
     process,
 };
 
@@ -94,7 +95,8 @@ pub struct Case {
     prefix: &'static str,
     /// The number of partitions that the topic needs.
     pub partitions: i32,
-    batch: Batch,
+    /// The batch of each request.
+    pub batch: Batch,
     connections: usize,
     in_flight: usize,
     measured: Duration,
@@ -158,6 +160,35 @@ pub fn sustained_wide(context: &Context, kind: Kind) -> Result<Figures> {
     one(context, kind, Case { partitions: 256, ..Case::usual(context, "") }.sustained(context, kind))
 }
 
+/// The row `sustained-widest`. The first write to each partition is not measured.
+pub fn sustained_widest(context: &Context, kind: Kind) -> Result<Figures> {
+    let case = Case { partitions: 10_000, ..Case::usual(context, "") }.sustained(context, kind);
+    super::measure(context.start(kind)?, |broker, figures| {
+        let topic = Topic::on(broker, "rows", case.partitions);
+        create_topic(context, broker, &topic)?;
+        touch(context, broker, &topic, &case)?;
+        rounds(context, broker, &topic, &case, figures)
+    })
+}
+
+/// The row `sustained-expiring`. Each partition keeps only one small segment.
+pub fn sustained_expiring(context: &Context, kind: Kind) -> Result<Figures> {
+    let case = Case::usual(context, "").sustained(context, kind);
+    super::measure(context.start(kind)?, |broker, figures| {
+        let topic = Topic {
+            segment_bytes: 8 << 20,
+            retention_bytes: Some(128 << 20),
+            ..Topic::on(broker, "rows", case.partitions)
+        };
+        create_topic(context, broker, &topic)?;
+        rounds(context, broker, &topic, &case, figures)?;
+        let files = disk::files(&broker.data()).doing("list the data")?;
+        let bytes: u64 = files.iter().filter_map(|path| path.metadata().ok()).map(|it| it.len()).sum();
+        figures.set("stored_mb", bytes as f64 / 1e6);
+        Ok(())
+    })
+}
+
 /// The row `sustained-large`.
 pub fn sustained_large(context: &Context, kind: Kind) -> Result<Figures> {
     one(context, kind, Case::large(context).sustained(context, kind))
@@ -175,7 +206,15 @@ pub fn burst_large(context: &Context, kind: Kind) -> Result<Figures> {
 
 /// The row `small-batches`.
 pub fn small_batches(context: &Context, kind: Kind) -> Result<Figures> {
-    one(context, kind, Case::small(context))
+    super::measure(context.start(kind)?, |broker, figures| {
+        let small = Case::small(context);
+        let topic = Topic::on(broker, "rows", small.partitions);
+        create_topic(context, broker, &topic)?;
+        for (prefix, connections) in [("", small.connections), ("8.", 8), ("2.", 2)] {
+            rounds(context, broker, &topic, &Case { prefix, connections, ..small.clone() }, figures)?;
+        }
+        Ok(())
+    })
 }
 
 /// The row `one-in-flight`.
@@ -233,9 +272,9 @@ pub fn many_partitions(context: &Context, kind: Kind) -> Result<Figures> {
 /// The row `not-durable`. Both brokers acknowledge a record when the operating system has it.
 pub fn not_durable(context: &Context, kind: Kind) -> Result<Figures> {
     let mut broker = match kind {
-        Kind::Ottla => Prepared::new(&context.installed, kind, &context.options.dir)?
-            .with_args(&["--set", "durability=os"])
-            .start()?,
+        Kind::Ottla | Kind::Baseline => {
+            context.prepare(kind)?.with_args(&["--set", "durability=os"]).start()?
+        }
         _ => context.start(kind)?,
     };
     let case = Case { in_flight: 1, ..Case::of_one_partition(context, Batch::single(100, context.now_ms())) };

@@ -42,14 +42,18 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
         create_topic(context, broker, &Topic { schedule_target: Some(TARGET), ..Topic::new(SOURCE, 1) })?;
         let (mut clients, mut figures) = (Clients::connect(context, broker)?, Figures::default());
         for time in context.rounds(broker, false) {
+            let mark = context.sleeper.mark()?;
             figures.set_latencies("few.", clients.measure(time)?);
+            figures.set_stops("few.", context.sleeper.since(mark)?);
         }
         set_memory(context, broker, "few.", &mut figures)?;
         let started = Instant::now();
         clients.fill()?;
         figures.set("million.records_per_s", WAITING as f64 / started.elapsed().as_secs_f64());
         set_memory(context, broker, "million.", &mut figures)?;
+        let mark = context.sleeper.mark()?;
         figures.set_latencies("million.", clients.measure(context.round())?);
+        figures.set_stops("million.", context.sleeper.since(mark)?);
         figures.set_totals(broker)?;
         Ok(figures)
     })

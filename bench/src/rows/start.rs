@@ -26,8 +26,12 @@ use crate::{
 const WIDE: i32 = 1000;
 /// How long a start may take.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// The pause between two attempts to connect or to send a record.
-const RETRY: Duration = Duration::from_millis(1);
+/// The shortest pause between two attempts to connect or to send a record. Later pauses take a thousandth of the
+/// time since the start, up to the longest pause.
+const RETRY_MIN: Duration = Duration::from_micros(100);
+const RETRY_MAX: Duration = Duration::from_millis(1);
+/// How often Ottla starts on an empty directory.
+const EMPTY_STARTS: u32 = 9;
 
 /// The row `start`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
@@ -58,14 +62,19 @@ pub fn idle(context: &Context, kind: Kind) -> Result<Figures> {
 fn empty(context: &Context, kind: Kind, figures: &mut Figures) -> Result<()> {
     let topic = Topic::new("first", 1);
     let mut starts = Vec::new();
-    for _ in 0..context.options.rounds {
-        let mut broker = context.start(kind)?;
+    for _ in 0..if kind.is_ottla() { EMPTY_STARTS } else { context.options.rounds } {
+        let prepared = context.prepare(kind)?;
+        // Otherwise, the broker's first sync would wait for the deletion of the previous directory.
+        context.settle()?;
+        let mark = context.sleeper.mark()?;
+        let mut broker = prepared.start()?;
         let answered = first_answer(context, &mut broker)?;
         let acknowledged = first_acknowledgement(context, &mut broker, &topic, true)?;
-        starts.push((acknowledged, answered, broker.cpu()?));
+        starts.push((acknowledged, answered, broker.cpu()?, context.sleeper.since(mark)?));
     }
-    starts.sort_unstable();
-    let (acknowledged, answered, cpu) = starts[starts.len() / 2];
+    starts.sort_unstable_by_key(|(acknowledged, ..)| *acknowledged);
+    let (acknowledged, answered, cpu, stops) = starts[starts.len() / 2];
+    figures.set_stops("empty.", stops);
     figures.set("empty.first_ack_ms", acknowledged.as_secs_f64() * 1e3);
     figures.set("empty.first_answer_ms", answered.as_secs_f64() * 1e3);
     figures.set("empty.cpu_ms", cpu.as_secs_f64() * 1e3);
@@ -195,6 +204,6 @@ pub fn retry(
             )
             .into());
         }
-        std::thread::sleep(RETRY);
+        std::thread::sleep((broker.started().elapsed() / 1000).clamp(RETRY_MIN, RETRY_MAX));
     }
 }

@@ -49,9 +49,8 @@ fn rounds(context: &Context, broker: &Broker, topic: &Topic, figures: &mut Figur
         let used = Reading::take(context, broker)?.since(before);
         let records = delivered.len() as f64;
         for (prefix, histogram) in [("delivered_", &delivered), ("ack_", &acknowledged)] {
-            for (name, quantile) in [("p50_ms", 0.5), ("p99_ms", 0.99), ("p999_ms", 0.999)] {
-                figures.set(format!("{prefix}{name}"), histogram.value_at_quantile(quantile) as f64 / 1e6);
-            }
+            figures.set_latencies(prefix, histogram);
+            figures.set_stops(prefix, used.stops);
         }
         figures.set("records", records);
         figures.set_threads("", &used, time.as_secs_f64(), records, 0.0);

@@ -1,4 +1,4 @@
-//! The speed of compaction, and its effect on producers.
+//! The speed of compaction.
 //!
 //! Each round fills a new topic, and only then turns compaction on. So both brokers clean the same segments.
 
@@ -10,23 +10,15 @@ use std::{
 };
 
 use ottla_bench_harness::{
-    broker::{Broker, Kind, Prepared},
+    broker::{Broker, Kind},
     failure::{Doing, Result},
 };
 
 use crate::{
-    client::{Client, Topic, create_topic},
-    frames::{
-        self, Template,
-        compaction::Keyed,
-        groups::expect_none,
-        settings::{self, Resource},
-    },
+    client::{Topic, alter_topic, create_topic},
+    frames::{self, Template, compaction::Keyed, groups::expect_none},
     generator::{Until, Work},
-    rows::{
-        Context, Figures, Reading, blame, load,
-        paced::{self, Disturbance},
-    },
+    rows::{Context, Figures, Reading, load},
 };
 
 /// The length of the closed segments that a round cleans.
@@ -34,7 +26,7 @@ const BYTES: u64 = 256 << 20;
 /// How often a key occurs in them on average.
 const VERSIONS: u64 = 4;
 /// The prefix of the figures, and the length of a value.
-const CASES: [(&str, usize); 2] = [("100b.", 100), ("1k.", 1 << 10)];
+pub const CASES: [(&str, usize); 2] = [("100b.", 100), ("1k.", 1 << 10)];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The row `compaction`.
@@ -59,47 +51,18 @@ pub fn speed(context: &Context, kind: Kind) -> Result<Figures> {
     })
 }
 
-/// The row `during-compaction`.
-pub fn disturbance(context: &Context, kind: Kind) -> Result<Figures> {
-    with_cleaner(context, kind, |broker, figures| {
-        let paced = Topic::new("paced", paced::PARTITIONS);
-        create_topic(context, broker, &paced)?;
-        let mut turn = |disturbance: &mut Disturbance, number, value_len| {
-            let topic = prepare(context, broker, number, value_len)?;
-            disturbance.turn(context, broker.addr(), &paced, Duration::from_secs(1), || {
-                Ok(Duration::from_secs_f64(clean_all(context, broker, &topic)?.seconds))
-            })
-        };
-        turn(&mut Disturbance::new(), 0, CASES[0].1)?;
-        for (prefix, value_len) in CASES {
-            let mut disturbance = Disturbance::new();
-            let end = Instant::now() + 2 * context.round();
-            for number in (1..).take_while(|_| Instant::now() < end) {
-                turn(&mut disturbance, number, value_len)?;
-            }
-            disturbance.report(prefix, figures);
-        }
-        Ok(())
-    })
-}
-
 /// Runs `work` with a new broker whose cleaner looks for work often.
-fn with_cleaner(
+pub fn with_cleaner(
     context: &Context,
     kind: Kind,
     work: impl FnOnce(&mut Broker, &mut Figures) -> Result<()>,
 ) -> Result<Figures> {
     let option = if kind.is_kafka() { "--override" } else { "--set" };
-    let prepared = Prepared::new(&context.installed, kind, &context.options.dir)?;
-    let mut broker = prepared.with_args(&[option, "log.cleaner.backoff.ms=100"]).start()?;
-    let mut figures = Figures::default();
-    work(&mut broker, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.prepare(kind)?.with_args(&[option, "log.cleaner.backoff.ms=100"]).start()?, work)
 }
 
 /// Creates a topic with [`BYTES`] in closed segments, which are on the disk and in the page cache.
-fn prepare(context: &Context, broker: &mut Broker, number: u32, value_len: usize) -> Result<Topic> {
+pub fn prepare(context: &Context, broker: &mut Broker, number: u32, value_len: usize) -> Result<Topic> {
     let topic = Topic::new(&format!("table-{number:04}-{value_len:04}"), 1);
     fill(context, broker, &topic, value_len, BYTES)?;
     // Ottla cleans only up to its last checkpoint. It has to write a new one for this small topic.
@@ -124,7 +87,7 @@ fn fill(context: &Context, broker: &mut Broker, topic: &Topic, value_len: usize,
 }
 
 /// Cleans a topic of [`prepare`], which must take one round.
-fn clean_all(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<logged::Round> {
+pub fn clean_all(context: &Context, broker: &Broker, topic: &Topic) -> Result<logged::Round> {
     let round = clean(context, broker, topic)?;
     let surviving = round.bytes_after * VERSIONS as f64;
     if [round.bytes_before, surviving].iter().any(|bytes| (bytes / BYTES as f64 - 1.0).abs() > 0.05) {
@@ -136,18 +99,16 @@ fn clean_all(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<lo
 }
 
 /// Turns compaction on, and waits for the end of the first round.
-fn clean(context: &Context, broker: &mut Broker, topic: &Topic) -> Result<logged::Round> {
-    let mut client = Client::connect(broker.addr(), TIMEOUT).doing("connect")?;
-    let request = settings::alter(Resource::Topic, &topic.name, &[("cleanup.policy", "compact")]);
-    let response = client.call(&request).doing("set cleanup.policy")?;
-    expect_none(&topic.name, settings::read_altered(&response).doing("set cleanup.policy")?)?;
+fn clean(context: &Context, broker: &Broker, topic: &Topic) -> Result<logged::Round> {
+    alter_topic(broker.addr(), &topic.name, "cleanup.policy", "compact")?;
     let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         let log = fs::read_to_string(broker.dir().join("log")).doing("read the broker's log")?;
         if let Some(round) = logged::round(broker.kind(), &log, &topic.name) {
             return Ok(round);
         }
-        broker.check_alive()?;
+        // This fails if the broker has ended.
+        broker.memory()?;
         context.pause(Duration::from_millis(10))?;
     }
     Err(format!("the broker has logged no cleaning of {}", topic.name).into())

@@ -107,9 +107,8 @@ fn idle_in(context: &Context, broker: &Broker, figures: &mut Figures) -> Result<
     figures.set("heartbeat_cpu_percent", used.broker_cpu.as_secs_f64() / time.as_secs_f64() * 1e2);
     figures.set("heartbeat_cpu_us", used.broker_cpu.as_secs_f64() * 1e6 / answered);
     figures.set("generator_heartbeat_cpu_us", used.own_cpu.as_secs_f64() * 1e6 / answered);
-    for (name, quantile) in [("p50_ms", 0.5), ("p99_ms", 0.99)] {
-        figures.set(format!("heartbeat_{name}"), latency.value_at_quantile(quantile) as f64 / 1e6);
-    }
+    figures.set_latencies("heartbeat_", &latency);
+    figures.set_stops("heartbeat_", used.stops);
 
     let (after, _) = broker.memory()?;
     let kib = |after: u64, before: u64| (after as f64 - before as f64) / 1024.0 / count;

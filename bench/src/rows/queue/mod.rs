@@ -148,6 +148,7 @@ fn deliver(
     const PRODUCER: usize = 1;
     context.settle()?;
     let request = frames::produce(&topic.name, &Batch::single(100, context.now_ms())).frame();
+    let mark = context.sleeper.mark()?;
     let (mut latency, started) = (latencies(), Instant::now());
     while started.elapsed() < time {
         group.fetch(MEMBER)?;
@@ -169,6 +170,7 @@ fn deliver(
         }
     }
     figures.set_latencies("waiting.", &latency);
+    figures.set_stops("waiting.", context.sleeper.since(mark)?);
     figures.set("waiting.records", latency.len() as f64);
     group.finish()
 }

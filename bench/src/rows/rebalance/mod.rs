@@ -74,7 +74,7 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     create_topic(context, &mut broker, &topic)?;
     await_groups(context, &mut broker)?;
     // A round waits 26 s for heartbeats, and Ottla has no code to warm up.
-    let rounds = if kind == Kind::Ottla { 1 } else { context.options.rounds };
+    let rounds = if kind.is_ottla() { 1 } else { context.options.rounds };
     let mut both = || -> Result<()> {
         for round in 1..=rounds {
             let group = broker.scoped(&format!("classic-{round}"));

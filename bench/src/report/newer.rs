@@ -1,0 +1,105 @@
+//! Adds single rows to an existing RESULTS.md.
+//!
+//! Invariant: no figure of the full run changes, and no table mixes two runs. A newer row has a section of its
+//! own at the end of the page, which names its day, binary, machine and options.
+
+use ottla_bench_harness::machine::Machine;
+
+use super::{Results, table::table};
+use crate::{options::Options, rows};
+
+const HEADING: &str = "\n## Newer measurements\n";
+const INTRODUCTION: &str = "\nThese rows were measured by themselves. Each names its day and its binary. The summary, the requirements and the plots above\n\
+    do not include them.\n";
+const SECTION: &str = "\n### ";
+
+/// Returns `page` with the rows of this call. A row with a failed run is left out, so its earlier figures stay.
+pub fn add_rows(mut page: String, results: &Results, machine: &Machine, options: &Options) -> String {
+    let setup =
+        Vec::from_iter(machine.lines.iter().map(|(what, value)| format!("{what}: {value}"))).join("; ");
+    for row in options.rows.iter().filter_map(|name| rows::find(name)) {
+        let kinds = results.kinds(row.name);
+        if kinds.is_empty() || kinds.iter().any(|&kind| results.failed(row.name, kind)) {
+            eprintln!("not written, because a run failed or none ran: {}", row.name);
+            continue;
+        }
+        let title = match options.disk_limit {
+            Some(rates) => format!("{} at {rates}", row.name),
+            None => format!("{} by itself", row.name),
+        };
+        let body = format!(
+            "{}. Measured {}.\n\n{}\n<details><summary>Binary, machine and options</summary>\n\n\
+             {setup}.\n\nPasses: {}. {}\n\n</details>\n",
+            row.title,
+            results.days(&[row]),
+            table(results, row.name),
+            options.passes,
+            options.summary(),
+        );
+        page = with_section(&page, row.name, &title, &body);
+    }
+    page
+}
+
+/// Adds or replaces the section with this title, and links to it from the row's section of the full run.
+fn with_section(page: &str, row: &str, title: &str, body: &str) -> String {
+    let (full, newer) = page.split_once(HEADING).unwrap_or((page, ""));
+    let section = format!("{title}\n\n{body}");
+    let mut sections = Vec::from_iter(newer.split(SECTION).skip(1));
+    let mut full = full.to_owned();
+    if let Some(old) = sections.iter_mut().find(|old| old.lines().next() == Some(title)) {
+        *old = &section;
+    } else {
+        sections.push(&section);
+        let (heading, anchor) =
+            (format!("{SECTION}{row}\n"), title.to_lowercase().replace(' ', "-").replace('/', ""));
+        full = full.replace(&heading, &format!("{heading}\nNewer figures: [{title}](#{anchor}).\n"));
+    }
+    format!("{full}{HEADING}{INTRODUCTION}{SECTION}{}", sections.join(SECTION))
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_bench_harness::broker::Kind;
+
+    use super::*;
+    use crate::{options, runner::Step};
+
+    const PAGE: &str = "# Results\n\n### steady\n\nKafka's figures\n\n### steady-wide\n\nmore\n";
+
+    fn check(page: &str, line: &str, binary: &str, results: &Results) -> String {
+        let parsed = options::parse(line.split(' ').map(str::to_owned), "/bench".as_ref());
+        let Ok(options::Command::Run(options)) = parsed else { panic!("{line}") };
+        add_rows(page.to_owned(), results, &Machine { lines: vec![("Ottla", binary.to_owned())] }, &options)
+    }
+
+    fn on_day(day: f64) -> Results {
+        Results::new(256.0).with(
+            "steady",
+            Kind::Ottla,
+            &[("p99_ms", 1.0), ("unix_s", (day - 1.0) * 86_400.0)],
+        )
+    }
+
+    #[test]
+    fn a_row_replaces_only_its_own_section() {
+        let page = check(PAGE, "--rows steady", "first", &on_day(1.0));
+        let page = check(&page, "--rows steady --disk-limit 125", "second", &on_day(2.0));
+        let page = check(&page, "--rows steady", "third", &on_day(3.0));
+        let (full, newer) = page.split_once(HEADING).unwrap();
+        let links = "Newer figures: [steady at 125 MB/s](#steady-at-125-mbs).\n\n\
+                     Newer figures: [steady by itself](#steady-by-itself).\n\nKafka";
+        assert_eq!(full, PAGE.replace("Kafka", links));
+        let [_, plain, limited] = Vec::from_iter(newer.split(SECTION))[..] else { panic!("{newer}") };
+        assert!(plain.contains("on 1970-01-03") && plain.contains("Ottla: third"), "{plain}");
+        assert!(limited.contains("on 1970-01-02") && limited.contains("Ottla: second"), "{limited}");
+    }
+
+    #[test]
+    fn a_failed_row_is_not_written() {
+        let mut results = on_day(1.0);
+        results
+            .add(Step { pass: 0, row: rows::find("steady").unwrap(), kind: Kind::Floor }, Err(String::new()));
+        assert_eq!(check(PAGE, "--rows steady", "first", &results), PAGE);
+    }
+}

@@ -1,0 +1,69 @@
+//! The row `followed`: producing while each partition has a consumer that reads the new records.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
+};
+
+use ottla_bench_harness::{
+    broker::{Broker, Kind},
+    failure::Result,
+};
+
+use crate::{
+    client::{Topic, create_topic, latest_offsets},
+    frames::Batch,
+    generator::{Generator, Until},
+    rows::{
+        Context, Figures,
+        fetch::Reads,
+        paced::{self, SMALL},
+        produce::{self, Case},
+    },
+};
+
+/// The row `followed`.
+pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
+    super::measure(context.start(kind)?, |broker, figures| {
+        let topic = Topic::on(broker, "steady", SMALL.partitions);
+        let share = follow(context, broker, &topic, &SMALL.batch(context), |broker| {
+            paced::measure(context, broker, &topic, SMALL, "steady.", figures)
+        })?;
+        figures.set("steady.consumed_share", share);
+
+        let case = Case::usual(context, "").lasting(context.burst());
+        let topic = Topic::on(broker, "full", case.partitions);
+        let share = follow(context, broker, &topic, &case.batch, |broker| {
+            produce::rounds(context, broker, &topic, &case, figures)
+        })?;
+        figures.set("consumed_share", share);
+        Ok(())
+    })
+}
+
+/// Creates a topic, and consumes it while `produce` sends copies of `batch`. Returns the share of the records
+/// that the consumers had when the producers ended.
+fn follow(
+    context: &Context,
+    broker: &mut Broker,
+    topic: &Topic,
+    batch: &Batch,
+    produce: impl FnOnce(&mut Broker) -> Result<()>,
+) -> Result<f64> {
+    create_topic(context, broker, topic)?;
+    let done = Arc::new(AtomicBool::new(false));
+    let reads = Reads::following(topic, batch, context.options.verify, Arc::clone(&done));
+    let mut generator =
+        Generator::connect(broker.addr(), topic.partitions as usize, 1, reads, &context.interrupted)?;
+    let consumed = thread::scope(|scope| {
+        let consumers = scope.spawn(|| generator.run(Until::Done));
+        let produced = produce(broker);
+        done.store(true, Ordering::Relaxed);
+        produced.and(consumers.join().expect("the consumers do not panic"))
+    })?;
+    let batches = latest_offsets(broker.addr(), topic)?.iter().sum::<i64>() / i64::from(batch.records);
+    Ok(consumed.bytes as f64 / batch.bytes.len() as f64 / batches as f64)
+}
