@@ -201,4 +201,6 @@ async fn run(
 }
 
 #[cfg(test)]
+mod old_programs;
+#[cfg(test)]
 mod tests;

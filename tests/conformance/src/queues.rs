@@ -69,7 +69,7 @@ async fn routes(store: &dyn GroupStore) {
         |(due, batch): (i64, &'static str)| PendingRecord { due: TimestampMs(due), batch: batch.into() };
     let records = [(30, "last"), (10, "one"), (10, "two"), (20, "three")].map(record);
     let added = [(&late, &records[..]), (&dead, &records[..1])]
-        .map(|(route, it)| QueueChange::Add(route.clone(), it.into()));
+        .map(|(route, it)| QueueChange::Add(route.to_row(), it.into()));
     store.change_queues(added.into()).await.unwrap();
     let summary = |route: &Route, records, bytes, due| RouteSummary {
         route: route.clone(),
@@ -85,21 +85,21 @@ async fn routes(store: &dyn GroupStore) {
     assert_eq!(due(&late, 30, 5).await.1, records[1..3]);
     let (numbers, found) = due(&late, 29, 100).await;
     assert_eq!(found, records[1..]);
-    let letters = QueueChange::Remove(dead.clone(), due(&dead, 30, 0).await.0);
-    let twice = QueueChange::Remove(late.clone(), numbers);
+    let letters = QueueChange::Remove(dead.to_row(), due(&dead, 30, 0).await.0);
+    let twice = QueueChange::Remove(late.to_row(), numbers);
     store.change_queues(vec![twice.clone(), twice, letters.clone(), letters]).await.unwrap();
     assert_eq!(store.routes().await.unwrap(), [summary(&late, 1, 4, 30)]);
 
     let [other, renamed] = ["x\0", "y"].map(|it| Route { source: it.into(), ..late.clone() });
-    let (numbers, add) = (due(&late, 30, 0).await.0, QueueChange::Add(other.clone(), records[1..2].into()));
+    let (numbers, add) = (due(&late, 30, 0).await.0, QueueChange::Add(other.to_row(), records[1..2].into()));
     let changes = vec![
         add.clone(),
-        QueueChange::Rename(late.clone(), renamed.clone()),
-        QueueChange::Remove(other.clone(), numbers.clone()),
+        QueueChange::Rename(late.to_row(), renamed.to_row()),
+        QueueChange::Remove(other.to_row(), numbers.clone()),
     ];
     store.change_queues(changes).await.unwrap();
     let move_from = |route: &Route| {
-        store.change_queues(vec![QueueChange::Take(route.clone(), numbers.clone()), add.clone()])
+        store.change_queues(vec![QueueChange::Take(route.to_row(), numbers.clone()), add.clone()])
     };
     assert!(matches!(move_from(&late).await, Err(StateStoreError::Refused(_))));
     assert_eq!(store.routes().await.unwrap(), [summary(&other, 1, 3, 10), summary(&renamed, 1, 4, 30)]);

@@ -210,7 +210,7 @@ impl Copier<'_> {
     fn copy_groups(&mut self) -> Result<usize> {
         let (source, mut count) = (self.source, 0);
         let topics: HashSet<_> = source.topics.iter().map(|topic| topic.id).collect();
-        source.groups(|id, group, mut offsets| -> Result {
+        source.groups(self.now, |id, group, mut offsets| -> Result {
             count += 1;
             if let Some(group) = group {
                 let bytes =
@@ -255,11 +255,11 @@ impl Copier<'_> {
                 if records.len() < ROWS_AT_ONCE && bytes <= BYTES_AT_ONCE {
                     return Ok(());
                 }
-                let add = QueueChange::Add(route.clone(), mem::take(&mut records));
+                let add = QueueChange::Add(route.to_row(), mem::take(&mut records));
                 self.change_queues(mem::take(&mut bytes), vec![add])
             })?;
             if !records.is_empty() {
-                self.change_queues(bytes, vec![QueueChange::Add(route, records)])?;
+                self.change_queues(bytes, vec![QueueChange::Add(route.to_row(), records)])?;
             }
         }
         if count > 0 {

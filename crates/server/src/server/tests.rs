@@ -54,26 +54,6 @@ async fn a_server_takes_a_storage_and_the_last_value_of_a_setting() {
 }
 
 #[tokio::test]
-#[expect(deprecated)]
-async fn a_program_for_release_0_3_still_uses_the_broker() {
-    let server = Server::builder()
-        .storage(Box::new(MemoryStorage::new(MemoryOptions::default())))
-        .start()
-        .await
-        .unwrap();
-    let broker = server.broker();
-    let topic = broker.get_or_create_with("t", Some(2)).await.unwrap();
-    broker.add_partitions("t", 3, false).await.unwrap();
-    assert_eq!(broker.topics().partitions(), 3);
-    assert!(broker.leads_all(&topic) && broker.cluster().is_none() && !broker.checks_permissions());
-    let producer = broker.init_transactions("id", None, Duration::from_secs(9)).await.unwrap();
-    assert_eq!(broker.describe_transaction("id").await.unwrap().unwrap().record().producer, producer);
-    assert_eq!(broker.lanes().await.unwrap().len(), 0);
-    broker.delete(topic.id).await.unwrap();
-    assert_eq!(broker.topics().partitions(), 0);
-}
-
-#[tokio::test]
 async fn no_part_of_the_broker_outlives_a_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let server =

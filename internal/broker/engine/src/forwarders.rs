@@ -8,22 +8,23 @@ use ottla_budget::{Budget, Reservation};
 use ottla_coordinator::{
     assignor::TopicPartition,
     share::{Acknowledgement, Holder},
-    transaction::{Adding, Imported, Transaction},
+    transaction::{Adding, Imported, Refusal, Transaction},
 };
 use ottla_records::{
-    BatchHeader, LeaderEpoch, Marker, Offset, Outcome, ProducerId, ProducerInstance, TimestampMs, TopicId,
+    BatchError, BatchHeader, LeaderEpoch, Marker, Offset, Outcome, ProducerId, ProducerInstance, TopicId,
 };
 use ottla_security::{
     Acl, AclFilter, Client, Credential, Mechanism, Operation, QuotaChange, QuotaKind, Quotas, Reason,
     ResourceKind,
 };
-use ottla_storage::{Cluster, ClusterView, Log, Route, RouteRow, RouteSummary, Shard, StateStoreError};
+use ottla_storage::{Cluster, ClusterView, LaneSummary, Log, RouteSummary, Shard, StateStoreError};
 use serde_json::Value;
+use thiserror::Error;
 use tokio::sync::{Notify, mpsc, watch};
 
 use crate::{
     AddPartitionsError, AlterError, Broker, CreateError, DeleteError, LogDir, MemoryFor, Notices,
-    OwnTopicError, SecurityError, Topic, TopicBatch, TopicRequest, Topics, UserChange,
+    OwnTopicError, SecurityError, Topic, TopicBatch, TopicRequest, Topics, UserChange, WriteError,
     delivery::Obstacle,
     groups::Groups,
     operator::{MqttCall, OperatorCall, OperatorError},
@@ -266,9 +267,9 @@ impl Broker {
 
     #[deprecated = "use delivery().waiting"]
     pub async fn lanes(&self) -> Result<Vec<LaneStatus>, StateStoreError> {
-        let status = |RouteSummary { route, records, bytes, first_due }| LaneStatus {
-            summary: LaneSummary { lane: route.to_row(), records, bytes, first_due },
-            obstacle: self.delivery().target_of(&route).err(),
+        let status = |it: RouteSummary| LaneStatus {
+            obstacle: self.delivery().target_of(&it.route).err(),
+            summary: it.into(),
         };
         let routes = self.storage().groups().routes().await?;
         Ok(routes.into_iter().filter(|it| it.route.topic().is_some()).map(status).collect())
@@ -279,22 +280,6 @@ impl Broker {
 pub struct LaneStatus {
     pub summary: LaneSummary,
     pub obstacle: Option<Obstacle>,
-}
-
-/// A [`RouteSummary`] with the fields of release 0.3.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct LaneSummary {
-    pub lane: RouteRow,
-    pub records: u64,
-    pub bytes: u64,
-    pub first_due: TimestampMs,
-}
-
-impl LaneSummary {
-    pub fn disk_bytes(&self) -> u64 {
-        let Self { lane, records, bytes, first_due } = self.clone();
-        RouteSummary { route: Route::from_row(lane), records, bytes, first_due }.disk_bytes()
-    }
 }
 
 /// A [`Queue`] with the signatures of release 0.3.
@@ -333,6 +318,43 @@ impl ReleasedQueue {
 
     pub fn may_rest(&self, _: &Broker) -> Option<Offset> {
         self.0.may_rest()
+    }
+}
+
+/// A [`WriteError`] with the variants of release 0.3, which programs may match without a wildcard.
+#[derive(Debug, Error)]
+pub enum ProduceError {
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error("{}", WriteError::Internal)]
+    Internal,
+    #[error("{}", WriteError::View(.0.clone()))]
+    View(String),
+    #[error("{}", WriteError::ViewMissing)]
+    ViewMissing,
+    #[error("{}", WriteError::CopyToOrdered)]
+    CopyToOrdered,
+    #[error("{}", WriteError::TooLargeForBudget { bytes: *bytes, limit: *limit })]
+    TooLargeForTwin { bytes: usize, limit: usize },
+    #[error("{}", WriteError::UnknownPartition(*.0))]
+    UnknownPartition(i32),
+    #[error("{}", WriteError::SchedulesFull)]
+    SchedulesFull,
+    #[error("{}", WriteError::NeedsWorker)]
+    Unvalidated,
+    #[error(transparent)]
+    Transaction(#[from] Refusal),
+}
+
+impl Topic {
+    #[deprecated = "use check_takes_records"]
+    #[inline]
+    pub fn check_writable(&self) -> Result<(), ProduceError> {
+        self.check_takes_records().map_err(|error| match error {
+            WriteError::View(topic) => ProduceError::View(topic),
+            WriteError::ViewMissing => ProduceError::ViewMissing,
+            _ => ProduceError::Internal,
+        })
     }
 }
 

@@ -69,6 +69,7 @@ pub use catalog::{
 pub use controller::{Controller, OwnTopicError, TOPICS_PER_BATCH, TopicBatch};
 pub use env::Env;
 pub use followed::Followed;
+pub use forwarders::ProduceError;
 pub use live_settings::LiveSettings;
 /// The state machines of groups, with the types of their requests and answers.
 pub use ottla_coordinator as coordinator;
@@ -92,7 +93,7 @@ pub use offsets_topic::{OffsetsTopic, REFRESH_INTERVAL};
 pub use ottla_settings as settings;
 pub use ownership::{LogDir, Ownership};
 pub use partitioner::partition_for;
-pub use records::{ProduceError, Reach};
+pub use records::{Reach, WriteError};
 pub use refused::{Refused, RefusedFor, RefusedRecords, without_record};
 use settings::names;
 pub use topics::{PARTITIONS_MAX, Topic, Topics, TrimError, topic_bytes};

@@ -46,7 +46,7 @@ impl WaitingRecords {
                 None => Destination::Cancelled,
             };
             let unique = format!("#{:x}", self.env.random.next_u64());
-            Some(QueueChange::Rename(route, Route { source: unique.into(), destination }))
+            Some(QueueChange::Rename(route.to_row(), Route { source: unique.into(), destination }.to_row()))
         };
         let renamed = async {
             let store = self.env.storage.groups();

@@ -1,7 +1,7 @@
 //! The one place where errors of the engine become Kafka's error codes.
 
 use ottla_engine::{
-    AddPartitionsError, AlterError, CreateError, DeleteError, ProduceError, SecurityError,
+    AddPartitionsError, AlterError, CreateError, DeleteError, SecurityError, WriteError,
     coordinator::{classic, consumer, share, streams, transaction::Refusal},
     groups::GroupError,
     transactions::TransactionError,
@@ -13,24 +13,23 @@ use ottla_records::{
 };
 use ottla_storage::{AppendError, ReadError, StateStoreError};
 
-pub(crate) fn produce(error: &ProduceError) -> ErrorCode {
+pub(crate) fn produce(error: &WriteError) -> ErrorCode {
     match error {
-        ProduceError::Internal
-        | ProduceError::View(_)
-        | ProduceError::ViewMissing
-        | ProduceError::CopyToOrdered => ErrorCode::INVALID_TOPIC_EXCEPTION,
-        ProduceError::TooLargeForBudget { .. }
-        | ProduceError::TooLargeForTarget { .. }
-        | ProduceError::TooLargeToOpen { .. }
-        | ProduceError::NoMemory => ErrorCode::MESSAGE_TOO_LARGE,
-        ProduceError::UnknownPartition(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-        ProduceError::SchedulesFull => ErrorCode::POLICY_VIOLATION,
-        ProduceError::InvalidRecords(_) => ErrorCode::INVALID_RECORD,
+        WriteError::Internal | WriteError::View(_) | WriteError::ViewMissing | WriteError::CopyToOrdered => {
+            ErrorCode::INVALID_TOPIC_EXCEPTION
+        }
+        WriteError::TooLargeForBudget { .. }
+        | WriteError::TooLargeForTarget { .. }
+        | WriteError::TooLargeToOpen { .. }
+        | WriteError::NoMemory => ErrorCode::MESSAGE_TOO_LARGE,
+        WriteError::UnknownPartition(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        WriteError::SchedulesFull => ErrorCode::POLICY_VIOLATION,
+        WriteError::InvalidRecords(_) => ErrorCode::INVALID_RECORD,
         // Clients send the batch again.
-        ProduceError::CannotValidate(_) | ProduceError::NeedsWorker => ErrorCode::REQUEST_TIMED_OUT,
-        ProduceError::Convert(error) => unconverted(error),
-        ProduceError::Batch(error) => batch(error),
-        ProduceError::Transaction(refusal) => transaction(&(*refusal).into()),
+        WriteError::CannotValidate(_) | WriteError::NeedsWorker => ErrorCode::REQUEST_TIMED_OUT,
+        WriteError::Convert(error) => unconverted(error),
+        WriteError::Batch(error) => batch(error),
+        WriteError::Transaction(refusal) => transaction(&(*refusal).into()),
     }
 }
 

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_engine::{
-    Broker, BrokerHandle, ProduceError, Reach, Refused, RefusedFor, Topic, partition_for,
+    Broker, BrokerHandle, Reach, Refused, RefusedFor, Topic, WriteError, partition_for,
     records::{self, PreparedBatch},
     schemas::ValidationError,
 };
@@ -104,7 +104,7 @@ pub(crate) enum Unfit {
     /// It is larger than the `max.message.bytes` of this topic.
     TooLarge(Arc<str>),
     /// It is too large for the target of the topic's schedule.
-    Undeliverable(Box<ProduceError>),
+    Undeliverable(Box<WriteError>),
     Schema(ValidationError),
 }
 
@@ -348,7 +348,7 @@ impl Outbox {
                 &batch.bytes,
                 records::Origin::Messages,
             ) {
-                Err(ProduceError::NeedsWorker) => {}
+                Err(WriteError::NeedsWorker) => {}
                 prepared => return self.submit(&batch, prepared),
             }
         }
@@ -358,7 +358,7 @@ impl Outbox {
     }
 
     /// Hands a batch to the storage, and finishes its commit when the outcome is known.
-    fn submit(&self, batch: &SealedBatch, prepared: Result<PreparedBatch<'_>, ProduceError>) {
+    fn submit(&self, batch: &SealedBatch, prepared: Result<PreparedBatch<'_>, WriteError>) {
         let started = self.term.permit(batch.log()).map(|permit| {
             (permit, prepared.and_then(|it| self.handle.appender().append(it, None, Reach::Led)))
         });

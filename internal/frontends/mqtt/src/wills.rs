@@ -35,7 +35,7 @@ impl Server {
                 hub.due_wills.extend(will.is_promised().then_some(will));
                 continue;
             };
-            if let Err(error) = topic.check_writable() {
+            if let Err(error) = topic.check_takes_records() {
                 self.report_will_without_topic(name, &error);
                 continue;
             }

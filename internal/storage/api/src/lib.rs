@@ -52,7 +52,7 @@ pub use cluster::{
 pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;
 pub use damage::{Damage, DamageReport};
-pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, SyncError};
+pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, StartedWrite, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{
     AppendError, Appended, Appender, BoxFuture, Delivery, DeliveryReceiver, EpochEnd, FileRange, FoundRecord,
@@ -90,3 +90,10 @@ pub use topics::{
     CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, ProducerIdBlock, TopicRow, TopicState, TopicStore,
 };
 pub use transactions::{TransactionChange, TransactionRow, TransactionStore};
+
+// Programs for release 0.3 use these names with `Server::broker` and `Parts::storage`.
+#[doc(hidden)]
+pub use {
+    ottla_budget::{Budget, Reservation, Waiter},
+    queues::{LaneSummary, PENDING_RECORDS_MAX as FORWARDS_MAX, PendingRecord as Forward, RouteRow as Lane},
+};

@@ -148,17 +148,19 @@ pub enum QueueChange {
     },
     /// Sets [`ShareRow::log`] in all rows of a partition.
     NoteLog(OffsetKey, (Offset, Offset)),
-    Add(Route, Vec<PendingRecord>),
+    Add(RouteRow, Vec<PendingRecord>),
     /// Deletes the records with these numbers, if they have this route.
-    Remove(Route, Vec<i64>),
+    Remove(RouteRow, Vec<i64>),
     /// Like `Remove`, but the store refuses all changes of the call if one of the records is gone. It must be the call's first change.
-    Take(Route, Vec<i64>),
+    Take(RouteRow, Vec<i64>),
     /// Gives all records of the first route to the second, which must be empty. The time does not depend on their number.
-    Rename(Route, Route),
+    Rename(RouteRow, RouteRow),
 }
 
 /// The store of queues. Every change is durable when its call returns. Changes and claims take effect in the order of the calls, also
 /// among the changes of groups, and even if their futures are dropped.
+///
+/// A store must implement `routes` and `pending_records`, or else `lanes` and `forwards`. Each pair calls the other by default.
 #[async_trait]
 pub trait QueueStore: Send + Sync + 'static {
     /// Makes these changes in order, either all or none.
@@ -183,7 +185,9 @@ pub trait QueueStore: Send + Sync + 'static {
     async fn shared_topics(&self) -> Result<Vec<TopicId>, StateStoreError>;
 
     /// The routes that have records, in the order of their rows.
-    async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError>;
+    async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
+        Ok(self.lanes().await?.into_iter().map(Into::into).collect())
+    }
 
     /// The records of a route that are due by `time`, with their numbers: by due time, and then in the order of their arrival. It
     /// returns at most [`PENDING_RECORDS_MAX`], and ends with the one that exceeds `bytes`.
@@ -192,11 +196,55 @@ pub trait QueueStore: Send + Sync + 'static {
         route: &Route,
         time: TimestampMs,
         bytes: usize,
-    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError>;
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        self.forwards(&route.to_row(), time, bytes).await
+    }
+
+    /// [`routes`](Self::routes) with the name and the types of release 0.3.
+    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
+        Ok(self.routes().await?.into_iter().map(Into::into).collect())
+    }
+
+    /// [`pending_records`](Self::pending_records) with the name and the types of release 0.3.
+    async fn forwards(
+        &self,
+        row: &RouteRow,
+        time: TimestampMs,
+        bytes: usize,
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        self.pending_records(&Route::from_row(row.clone()), time, bytes).await
+    }
 }
 
 /// The most records that [`QueueStore::pending_records`] returns.
 pub const PENDING_RECORDS_MAX: usize = 2000;
+
+/// A [`RouteSummary`] with the fields of release 0.3.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LaneSummary {
+    pub lane: RouteRow,
+    pub records: u64,
+    pub bytes: u64,
+    pub first_due: TimestampMs,
+}
+
+impl LaneSummary {
+    pub fn disk_bytes(&self) -> u64 {
+        RouteSummary::from(self.clone()).disk_bytes()
+    }
+}
+
+impl From<RouteSummary> for LaneSummary {
+    fn from(RouteSummary { route, records, bytes, first_due }: RouteSummary) -> Self {
+        Self { lane: route.to_row(), records, bytes, first_due }
+    }
+}
+
+impl From<LaneSummary> for RouteSummary {
+    fn from(LaneSummary { lane, records, bytes, first_due }: LaneSummary) -> Self {
+        Self { route: Route::from_row(lane), records, bytes, first_due }
+    }
+}
 
 #[cfg(test)]
 mod tests {

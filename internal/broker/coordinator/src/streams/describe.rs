@@ -1,8 +1,7 @@
 //! Describes a group to operators, and its endpoints to its members.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use ottla_lean::SortedMap;
 use ottla_records::PartitionIndex;
 
 use super::{
@@ -21,7 +20,7 @@ pub struct Description {
     pub assignment_epoch: GroupEpoch,
     pub topology: Arc<Topology>,
     /// The number of partitions that each topic needs, if it can be computed.
-    pub partitions: SortedMap<Arc<str>, u32>,
+    pub partitions: BTreeMap<Arc<str>, u32>,
     /// The members as consumers of the partitions of their active tasks, sorted by id.
     pub members: Vec<MemberDescription>,
     /// The same members with their tasks, in the same order.
@@ -69,8 +68,8 @@ impl StreamsGroup {
         counts.fold(self.endpoints_hash, |hash, count| hash.wrapping_add(*count)) as i32 & i32::MAX
     }
 
-    pub(super) fn endpoints(&self) -> SortedMap<Endpoint, EndpointPartitions> {
-        let mut endpoints = SortedMap::<_, EndpointPartitions>::new();
+    pub(super) fn endpoints(&self) -> BTreeMap<Endpoint, EndpointPartitions> {
+        let mut endpoints = BTreeMap::<_, EndpointPartitions>::new();
         for Member { row, .. } in self.members.values() {
             if let (Some(endpoint), Some(plan)) = (&row.endpoint, &self.plan) {
                 endpoints.entry(endpoint.clone()).or_default().add(&row.assigned(), &self.row.topology, plan);

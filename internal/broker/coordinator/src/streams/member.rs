@@ -1,6 +1,7 @@
 //! A member, and its steps towards its target: it first revokes the tasks that it loses, and then gets those that are free.
 
 use std::{
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
     time::Duration,
@@ -23,7 +24,7 @@ pub enum Role {
     Standby,
 }
 
-pub type Tasks = SortedMap<Task, Role>;
+pub type Tasks = BTreeMap<Task, Role>;
 
 /// The address at which a process answers interactive queries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -45,7 +46,7 @@ pub struct MemberRow {
     pub process: Arc<str>,
     pub rack: Option<Arc<str>>,
     pub endpoint: Option<Endpoint>,
-    pub tags: SortedMap<Arc<str>, Arc<str>>,
+    pub tags: BTreeMap<Arc<str>, Arc<str>>,
     pub target: Tasks,
     pub(super) rebalance_timeout_ms: u32,
     pub(super) epoch: i32,
@@ -68,8 +69,8 @@ pub struct Member {
     pub client: Client,
     pub row: MemberRow,
     /// The positions in the changelogs that the member has reported.
-    pub offsets: SortedMap<Task, i64>,
-    pub end_offsets: SortedMap<Task, i64>,
+    pub offsets: BTreeMap<Task, i64>,
+    pub end_offsets: BTreeMap<Task, i64>,
     pub(super) session_ends: Duration,
     pub(super) revoke_by: Option<Duration>,
     /// Whether it has had an answer since it joined, or since the group was loaded.

@@ -14,7 +14,7 @@
 //! | `describe` | descriptions, and the partitions of each endpoint |
 //!
 //! Epochs and reconciliation work as in [`consumer`](crate::consumer). The types that derive `Serialize` are stored, so their
-//! fields are a format.
+//! fields are a format. Heartbeats, answers and descriptions use `BTreeMap`, because programs see them through `Server::groups`.
 //!
 //! Invariants:
 //! - No task is active in two members. A member holds a task until it confirms that it has revoked it.

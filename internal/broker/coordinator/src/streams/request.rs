@@ -1,8 +1,7 @@
 //! The heartbeats of members and their answers.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_lean::SortedMap;
 use thiserror::Error;
 
 use super::{Client, Endpoint, InternalTopics, Role, Tasks, Topology, topology::NamedTask};
@@ -25,7 +24,7 @@ pub struct Heartbeat {
     pub endpoint: Option<Endpoint>,
     /// The value of the last answer.
     pub endpoints_version: i32,
-    pub tags: Option<SortedMap<Arc<str>, Arc<str>>>,
+    pub tags: Option<BTreeMap<Arc<str>, Arc<str>>>,
     pub offsets: Option<Vec<(NamedTask, i64)>>,
     pub end_offsets: Option<Vec<(NamedTask, i64)>>,
     /// Whether the member asks all others to stop.
@@ -43,14 +42,14 @@ pub struct Accepted {
     pub assignment: Option<Tasks>,
     pub endpoints_version: i32,
     /// `None` if the member knows this version.
-    pub endpoints: Option<SortedMap<Endpoint, EndpointPartitions>>,
+    pub endpoints: Option<BTreeMap<Endpoint, EndpointPartitions>>,
 }
 
 /// The input partitions of some tasks, by topic.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct EndpointPartitions {
-    pub active: SortedMap<Arc<str>, Vec<i32>>,
-    pub standby: SortedMap<Arc<str>, Vec<i32>>,
+    pub active: BTreeMap<Arc<str>, Vec<i32>>,
+    pub standby: BTreeMap<Arc<str>, Vec<i32>>,
 }
 
 /// A condition of the group that members learn from accepted heartbeats. Kafka Streams processes no record while it has one.

@@ -1,6 +1,6 @@
 //! Tests of plans and assignments, and a model of members that lose answers, crash and return.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::TopicId;
@@ -33,7 +33,7 @@ impl Topics for Existing {
     }
 }
 
-fn names(text: &str) -> SortedSet<Arc<str>> {
+fn names(text: &str) -> BTreeSet<Arc<str>> {
     text.split_whitespace().map(Arc::from).collect()
 }
 

@@ -1,6 +1,9 @@
 //! The topology of an application. All its parts are sorted, so the order in a request does not matter.
 
-use std::{collections::BinaryHeap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, BinaryHeap},
+    sync::Arc,
+};
 
 use ottla_lean::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
@@ -36,7 +39,7 @@ impl TryFrom<String> for Task {
 pub type NamedTask = (Arc<str>, i32);
 
 /// Numbers of partitions, by topic.
-pub(super) type Counts = SortedMap<Arc<str>, u32>;
+pub(super) type Counts = BTreeMap<Arc<str>, u32>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topology {
@@ -49,15 +52,15 @@ pub struct Topology {
 pub struct Subtopology {
     pub id: Arc<str>,
     /// The topics that it reads and that the user creates.
-    pub sources: SortedSet<Arc<str>>,
+    pub sources: BTreeSet<Arc<str>>,
     pub repartition_sources: InternalTopics,
-    pub repartition_sinks: SortedSet<Arc<str>>,
+    pub repartition_sinks: BTreeSet<Arc<str>>,
     pub changelogs: InternalTopics,
     /// Sets of its inputs that must have the same number of partitions.
-    pub copartitioned: SortedSet<SortedSet<Arc<str>>>,
+    pub copartitioned: BTreeSet<BTreeSet<Arc<str>>>,
 }
 
-pub type InternalTopics = SortedMap<Arc<str>, InternalTopic>;
+pub type InternalTopics = BTreeMap<Arc<str>, InternalTopic>;
 
 /// A topic that the broker creates for the application.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +68,7 @@ pub struct InternalTopic {
     /// `None` if the broker computes the number.
     pub partitions: Option<u32>,
     pub replication_factor: Option<i16>,
-    pub settings: SortedMap<Arc<str>, Arc<str>>,
+    pub settings: BTreeMap<Arc<str>, Arc<str>>,
 }
 
 /// Approximately how many bytes a text takes as an entry of a small map.

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{context::Delivery, copies, routes::Obstacle};
 use crate::{
-    ProduceError, Reach, Topic, TopicRequest,
+    Reach, Topic, TopicRequest, WriteError,
     records::{BatchAppender, Origin},
     settings::DEAD_LETTERS_ENABLE,
 };
@@ -207,7 +207,7 @@ impl Delivery {
         for (batch, numbers) in self.due_batches(appending.summary, topic, bytes).await? {
             appending.bytes += batch.len();
             match appender.write(topic, partition, &batch, Origin::DELIVERY, Reach::Led).await {
-                Err(ProduceError::TooLargeForBudget { bytes, limit }) if numbers.len() == 1 => {
+                Err(WriteError::TooLargeForBudget { bytes, limit }) if numbers.len() == 1 => {
                     let text = format!(
                         "a record of {bytes} bytes waits for this topic, whose batches may have {limit}. The other records pass it. \
                          The broker tries it once a minute, also after a restart"
@@ -225,8 +225,8 @@ impl Delivery {
     async fn postpone(&self, route: &Route, number: i64, batch: Bytes) -> Result<(), StateStoreError> {
         let due = TimestampMs(self.env.clock.wall().0.saturating_add(POSTPONEMENT.as_millis() as i64));
         let changes = vec![
-            QueueChange::Take(route.clone(), vec![number]),
-            QueueChange::Add(route.clone(), vec![PendingRecord { due, batch }]),
+            QueueChange::Take(route.to_row(), vec![number]),
+            QueueChange::Add(route.to_row(), vec![PendingRecord { due, batch }]),
         ];
         self.env.storage.groups().change_queues(changes).await?;
         self.waiting.changed.notify_one();
@@ -244,7 +244,7 @@ impl Delivery {
                     Err(error) => self.report(route, &error),
                 }
             }
-            removals.extend((!appended.is_empty()).then(|| QueueChange::Remove(route.clone(), appended)));
+            removals.extend((!appended.is_empty()).then(|| QueueChange::Remove(route.to_row(), appended)));
         }
         if removals.is_empty() {
             return Ok(false);

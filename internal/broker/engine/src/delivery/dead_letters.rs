@@ -71,7 +71,7 @@ impl Delivery {
             if self.waiting.is_full() && self.target_of(&route).is_err() {
                 return Ok(false);
             }
-            letters = Some(QueueChange::Add(route, self.build_letters(queue, &mut dead).await?));
+            letters = Some(QueueChange::Add(route.to_row(), self.build_letters(queue, &mut dead).await?));
         }
         if let Some(written) = queue.finish(dead, letters) {
             written.await?;

@@ -19,7 +19,7 @@ use super::{
     letter::{self, Letter},
 };
 use crate::{
-    Followed, ProduceError, Reach, Topic,
+    Followed, Reach, Topic, WriteError,
     queues::Progress,
     read::Isolation,
     records::{BatchAppender, Origin, Page, PageRequest, Unreadable},
@@ -56,7 +56,7 @@ pub enum ResendError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error(transparent)]
-    Produce(#[from] ProduceError),
+    Produce(#[from] WriteError),
     #[error(transparent)]
     Append(#[from] AppendError),
     #[error(transparent)]

@@ -77,7 +77,7 @@ impl Delivery {
             return Err(Obstacle::WrongPrefix(prefix.clone()));
         }
         let topic = self.catalog.topics().named(name).cloned().ok_or(Obstacle::Missing)?;
-        topic.check_writable().map_err(|error| Obstacle::ReadOnly(error.to_string()))?;
+        topic.check_takes_records().map_err(|error| Obstacle::ReadOnly(error.to_string()))?;
         match topic.settings.schedule_target {
             Some(_) => Err(Obstacle::Scheduled),
             None if has_dead_letters && !topic.settings.takes_dead_letters => Err(Obstacle::NotEnabled),
@@ -107,14 +107,14 @@ impl Delivery {
         }
         // The broker that has added them may know newer topics and settings.
         self.controller.catch_up().await?;
-        let mut changes = vec![QueueChange::Take(route.clone(), records.iter().map(|it| it.0).collect())];
+        let mut changes = vec![QueueChange::Take(route.to_row(), records.iter().map(|it| it.0).collect())];
         match (&route.destination, self.moves_to(route)) {
             (Destination::Cancelled, _) => {}
             (_, None) => return Ok(()),
             (&Destination::DeadLetters { partition, .. }, Some(topic)) => {
                 let route =
                     Route { destination: Destination::DeadLetters { topic, partition }, ..route.clone() };
-                changes.push(QueueChange::Add(route, records.into_iter().map(|it| it.1).collect()));
+                changes.push(QueueChange::Add(route.to_row(), records.into_iter().map(|it| it.1).collect()));
             }
             (_, Some(topic)) => {
                 let (choose, mut chosen) = (self.partitioner(&topic), Vec::new());
@@ -153,7 +153,7 @@ pub(super) fn add_scheduled(
             Some(partition) => Destination::Scheduled { topic: target.clone(), partition },
             None => Destination::Unpartitioned { topic: target.clone() },
         };
-        QueueChange::Add(Route { source: source.clone(), destination }, records)
+        QueueChange::Add(Route { source: source.clone(), destination }.to_row(), records)
     };
     by_partition.into_iter().map(add).collect()
 }

@@ -8,10 +8,10 @@ use std::{fmt, sync::Arc};
 use bytes::Bytes;
 use ottla_coordinator::transaction::Refusal;
 use ottla_records::{BatchHeader, ProducerInstance};
-use ottla_storage::{Appender, Stamp, Ticket};
+use ottla_storage::{Appender, BoxFuture, Stamp, Ticket};
 
 use super::{
-    error::ProduceError,
+    error::WriteError,
     origin::Origin,
     writer::{PreparedBatch, RecordWriter},
 };
@@ -40,6 +40,11 @@ impl BatchAppender {
         Self { writer, storage }
     }
 
+    /// See [`Appender::commit_task`].
+    pub fn commit_task(&self) -> Option<BoxFuture<()>> {
+        self.storage.commit_task()
+    }
+
     /// Waits until this many more bytes can be appended.
     pub async fn ready(&self, bytes: usize) {
         self.writer.env.wait_for_memory(MemoryFor::Records, self.storage.ready(bytes)).await;
@@ -53,7 +58,7 @@ impl BatchAppender {
         input: &Bytes,
         origin: Origin<'_>,
         reach: Reach,
-    ) -> Result<Ticket, ProduceError> {
+    ) -> Result<Ticket, WriteError> {
         let batch = self.writer.prepare(topic, partition, input, origin).await?;
         self.ready(batch.size()).await;
         self.append(batch, None, reach)
@@ -66,7 +71,7 @@ impl BatchAppender {
         batch: PreparedBatch<'_>,
         mut lock: Option<&mut TransactionLock>,
         reach: Reach,
-    ) -> Result<Ticket, ProduceError> {
+    ) -> Result<Ticket, WriteError> {
         let (env, PreparedBatch { topic, partition, log, mut produced, _memory }) = (&self.writer.env, batch);
         // The mirror's markers for gaps look transactional, but have no transaction.
         if produced.header.is_transactional()

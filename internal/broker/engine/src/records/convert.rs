@@ -12,7 +12,7 @@ use ottla_records::{
     convert::{is_compressed, is_message_set, usual_memory, usual_recompression_memory},
 };
 
-use super::{error::ProduceError, origin::CodecRule};
+use super::{error::WriteError, origin::CodecRule};
 use crate::{
     schemas::{ValidationError, Validator},
     settings::EffectiveTopicSettings,
@@ -52,7 +52,7 @@ impl Conversion {
     pub(super) async fn run(
         mut self: Box<Self>,
         workers: &RecordWorkers,
-    ) -> Result<(Converted, Option<Box<JobMemory>>), ProduceError> {
+    ) -> Result<(Converted, Option<Box<JobMemory>>), WriteError> {
         let (size, size_max, is_old) = (self.input.len(), self.limits.size_max, is_message_set(&self.input));
         let is_plain_old = is_old && !is_compressed(&self.input);
         // Uncompressed messages may be smaller as a batch.
@@ -94,7 +94,7 @@ impl Conversion {
             }
     }
 
-    fn convert(&mut self, worker: &mut Worker) -> Result<Converted, ProduceError> {
+    fn convert(&mut self, worker: &mut Worker) -> Result<Converted, WriteError> {
         // The size of a batch that the broker has built counts only with its final codec.
         let any_size = ProduceLimits { size_max: usize::MAX, ..self.limits };
         let batch = match self.rule {
@@ -151,25 +151,25 @@ impl Conversion {
     }
 
     /// Opens each record of a topic with schemas or a schedule, and checks its size, its schemas and its due time.
-    fn check_each_record(&mut self, worker: &mut Worker, batch: &Bytes) -> Result<(), ProduceError> {
+    fn check_each_record(&mut self, worker: &mut Worker, batch: &Bytes) -> Result<(), WriteError> {
         let Some(validator) = &mut self.validator else { return Ok(()) };
         let memory = if worker.is_last_attempt() { usize::MAX } else { worker.bytes_left() };
         let (mut index, mut invalid, mut failure, limit) = (0, Vec::new(), None, self.target_bytes_max);
         worker.read_produced(batch, &self.limits, &mut |record| {
             failure = match record.map(|record| (record, size_alone(record))) {
-                Err(error) => Some(ProduceError::TooLargeToOpen { index, budget_bytes: error.budget_bytes }),
+                Err(error) => Some(WriteError::TooLargeToOpen { index, budget_bytes: error.budget_bytes }),
                 // If the compressed batch fits, the delivery compresses the record too.
                 Ok((_, bytes)) if bytes.min(batch.len()) > limit => {
-                    Some(ProduceError::TooLargeForTarget { bytes, limit })
+                    Some(WriteError::TooLargeForTarget { bytes, limit })
                 }
-                Ok((_, bytes)) if validator.memory_for(bytes) > memory => Some(ProduceError::NoMemory),
+                Ok((_, bytes)) if validator.memory_for(bytes) > memory => Some(WriteError::NoMemory),
                 Ok((record, _)) => match validator.check(record) {
                     Ok(()) => None,
                     Err(ValidationError::Invalid(why)) => {
                         invalid.push((index, why));
                         None
                     }
-                    Err(error) => Some(ProduceError::CannotValidate(error.to_string())),
+                    Err(error) => Some(WriteError::CannotValidate(error.to_string())),
                 },
             };
             index += 1;
@@ -183,12 +183,13 @@ impl Conversion {
         if invalid.is_empty() {
             failure.map_or(Ok(()), Err)
         } else {
-            Err(ProduceError::InvalidRecords(invalid))
+            Err(WriteError::InvalidRecords(invalid))
         }
     }
 }
 
-/// The size of an uncompressed batch with only this record.
+/// The size of an uncompressed batch with only this record. `BatchBuilder::would_be_size` would need a list of the headers, which
+/// can take 16 times the record's memory.
 fn size_alone(record: &Record<'_>) -> usize {
     let number = |value: usize| (2 * value + 1).ilog2() as usize / 7 + 1;
     let field = |bytes: Option<&[u8]>| bytes.map_or(1, |it| number(it.len()) + it.len());
@@ -196,4 +197,24 @@ fn size_alone(record: &Record<'_>) -> usize {
     // The attributes and the two deltas take a byte each.
     let body = 3 + field(record.key) + field(record.value) + number(record.headers.len()) + headers;
     HEADER_SIZE + number(body) + body
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_records::{BatchBuilder, NewHeader, NewRecord, RecordBatch};
+
+    use super::*;
+
+    #[test]
+    fn the_size_of_a_record_alone_agrees_with_the_builder() {
+        let bytes = [0; 8200];
+        for (length, headers) in (0..70).chain(8180..8200).flat_map(|it| [(it, 0), (it, 1), (it, 64)]) {
+            let value = Some(&bytes[..length]);
+            let (headers, mut builder) = (vec![NewHeader { key: "k", value }; headers], BatchBuilder::new());
+            builder.push(&NewRecord { value, headers: &headers, ..NewRecord::default() }).unwrap();
+            let batch = RecordBatch::parse(builder.build().unwrap()).unwrap();
+            let record = batch.records().unwrap().next().unwrap().unwrap();
+            assert_eq!(size_alone(&record), batch.header().length);
+        }
+    }
 }

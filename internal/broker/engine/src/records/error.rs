@@ -9,7 +9,7 @@ use crate::RefusedFor;
 
 /// Why a batch is not appended.
 #[derive(Debug, Error)]
-pub enum ProduceError {
+pub enum WriteError {
     /// Only [`try_prepare`](super::RecordWriter::try_prepare) returns this. The batch may be valid.
     #[error("a worker must prepare the batch")]
     NeedsWorker,
@@ -53,7 +53,7 @@ pub enum ProduceError {
     Transaction(#[from] Refusal),
 }
 
-impl ProduceError {
+impl WriteError {
     /// The kind of refusal, for a batch that the broker has built.
     pub fn refused_for(&self) -> RefusedFor {
         match self {
@@ -79,7 +79,7 @@ impl ProduceError {
     }
 }
 
-impl From<ConvertError> for ProduceError {
+impl From<ConvertError> for WriteError {
     fn from(error: ConvertError) -> Self {
         match error {
             ConvertError::Batch(error) => Self::Batch(error),
@@ -89,7 +89,7 @@ impl From<ConvertError> for ProduceError {
     }
 }
 
-impl JobError for ProduceError {
+impl JobError for WriteError {
     fn needs_memory(&self) -> bool {
         matches!(self, Self::NoMemory)
     }

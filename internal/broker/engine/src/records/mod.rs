@@ -20,7 +20,7 @@ mod reader;
 mod writer;
 
 pub use appender::{BatchAppender, Reach};
-pub use error::ProduceError;
+pub use error::WriteError;
 pub use origin::Origin;
 pub use page::{Page, PageRequest, Unreadable};
 pub use reader::RecordReader;

@@ -2,8 +2,8 @@
 
 use std::{ops::Range, sync::Arc};
 
-use ottla_budget::RecordTooLarge;
-use ottla_records::{ConvertError, Offset};
+use ottla_budget::UnreadableBatch;
+use ottla_records::Offset;
 use thiserror::Error;
 
 use crate::read::Isolation;
@@ -47,20 +47,12 @@ impl<T> Page<T> {
 pub struct Unreadable {
     pub offsets: Range<Offset>,
     pub(super) log: Arc<str>,
-    pub(super) fault: Fault,
-}
-
-#[derive(Clone, Debug, Error)]
-pub(super) enum Fault {
-    #[error(transparent)]
-    TooLarge(RecordTooLarge),
-    #[error("the batch at offset {0} is invalid: {1}")]
-    Invalid(Offset, ConvertError),
+    pub(super) fault: UnreadableBatch,
 }
 
 impl Unreadable {
     /// Whether a larger budget would help. If so, the reader has raised the condition.
     pub fn is_too_large(&self) -> bool {
-        matches!(self.fault, Fault::TooLarge(_))
+        matches!(self.fault, UnreadableBatch::TooLarge(_))
     }
 }

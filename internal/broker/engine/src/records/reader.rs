@@ -9,21 +9,22 @@ use std::{
     sync::Arc,
 };
 
-use ottla_budget::{INLINE_BYTES, JobError, RecordTooLarge, RecordWorkers, Worker, WorkerLimits};
+use ottla_budget::{
+    DECODER_BYTES, INLINE_BYTES, JobError, RecordTooLarge, RecordWorkers, UnreadableBatch, Worker,
+    WorkerLimits,
+};
 use ottla_records::{BatchHeader, Compression, ConvertError, Offset, Record, RecordBatch};
 use ottla_storage::{
     Log, Read, ReadError, ReadPiece,
     conditions::{Case, Conditions},
 };
 
-use super::page::{Fault, Page, PageRequest, Unreadable};
+use super::page::{Page, PageRequest, Unreadable};
 use crate::{
     failures::RECORD_TOO_LARGE,
     read::{Covered, VisibleRead, read_visible},
 };
 
-/// The usual memory beside the stored bytes. Java's zstd has a window of 2 MiB.
-const CODEC_BYTES: usize = 3 << 20;
 /// The overhead of a record and of a header in a page, in bytes.
 const RECORD_BYTES: usize = 128;
 const HEADER_BYTES: usize = 5;
@@ -160,7 +161,7 @@ impl RecordReader {
 
     /// The first job fits into the reserve for small jobs, which no writer holds. See [`Read::release_arena`].
     fn usual_bytes(&self, stored_bytes: usize) -> usize {
-        (stored_bytes + CODEC_BYTES).min(self.workers.limits().small)
+        (stored_bytes + DECODER_BYTES).min(self.workers.limits().small)
     }
 }
 
@@ -230,7 +231,7 @@ impl Cursor {
                 Ok(()) => {}
                 Err(ConvertError::Memory) => return Err(AttemptError::NeedsLargerJob),
                 Err(error) => {
-                    let fault = Fault::Invalid(header.base_offset, error);
+                    let fault = UnreadableBatch::Invalid(header.base_offset, error);
                     flow = self.report(header.base_offset..header.next_offset(), fault, visitor);
                 }
             }
@@ -239,18 +240,23 @@ impl Cursor {
     }
 
     fn report_too_large(&mut self, error: RecordTooLarge, visitor: &mut Visitor<'_>) -> ControlFlow<()> {
-        self.report(error.offset..error.next, Fault::TooLarge(error), visitor)
+        self.report(error.offset..error.next, UnreadableBatch::TooLarge(error), visitor)
     }
 
     /// Tells the visitor of unreadable records, if it wants any of them.
-    fn report(&mut self, offsets: Range<Offset>, fault: Fault, visitor: &mut Visitor<'_>) -> ControlFlow<()> {
+    fn report(
+        &mut self,
+        offsets: Range<Offset>,
+        fault: UnreadableBatch,
+        visitor: &mut Visitor<'_>,
+    ) -> ControlFlow<()> {
         let offsets = offsets.start.max(self.rest.start)..offsets.end.min(self.rest.end);
         self.rest.start = self.rest.start.max(offsets.end);
         if offsets.is_empty() {
             return ControlFlow::Continue(());
         }
         let log = self.log.name();
-        if let Fault::TooLarge(error) = &fault {
+        if let UnreadableBatch::TooLarge(error) = &fault {
             self.reader.conditions.raise(&RECORD_TOO_LARGE, Case::of_log(&log, error));
         }
         visitor(Err(Unreadable { offsets, log, fault }))

@@ -13,7 +13,7 @@ use ottla_storage::{Log, Produced, Stamp};
 
 use super::{
     convert::{Conversion, must_check_compressed},
-    error::ProduceError,
+    error::WriteError,
     origin::{Checks, CodecRule, Origin},
 };
 use crate::{Catalog, Env, Topic, WaitingRecords, schemas::Validator, topics::Order};
@@ -46,9 +46,9 @@ impl RecordWriter {
         partition: i32,
         input: &Bytes,
         origin: Origin<'_>,
-    ) -> Result<PreparedBatch<'a>, ProduceError> {
+    ) -> Result<PreparedBatch<'a>, WriteError> {
         let checks = match (self.try_prepare(topic, partition, input, origin), origin.checks()) {
-            (Err(ProduceError::NeedsWorker), Some(checks)) => checks,
+            (Err(WriteError::NeedsWorker), Some(checks)) => checks,
             (prepared, _) => return prepared,
         };
         let log = topic.writable_log(partition, origin)?;
@@ -71,14 +71,15 @@ impl RecordWriter {
         })
     }
 
-    /// Like [`prepare`](Self::prepare), but returns [`ProduceError::NeedsWorker`] instead of waiting.
+    /// Like [`prepare`](Self::prepare), but returns [`WriteError::NeedsWorker`] instead of waiting. `prepare` repeats these
+    /// checks, because the topic, the known schemas or the size of the schedules may have changed meanwhile.
     pub fn try_prepare<'a>(
         &self,
         topic: &'a Topic,
         partition: i32,
         input: &Bytes,
         origin: Origin<'_>,
-    ) -> Result<PreparedBatch<'a>, ProduceError> {
+    ) -> Result<PreparedBatch<'a>, WriteError> {
         let log = topic.writable_log(partition, origin)?;
         let Some(checks) = origin.checks() else {
             return Ok(PreparedBatch {
@@ -90,16 +91,16 @@ impl RecordWriter {
             });
         };
         if topic.settings.schedule_target.is_some() && self.waiting.is_full() {
-            return Err(ProduceError::SchedulesFull);
+            return Err(WriteError::SchedulesFull);
         }
         let limits = self.limits_for(topic, checks);
         if needs_codec(topic, input, origin)
             || (checks.codec == CodecRule::AnyThatFits && input.len() > limits.size_max)
         {
-            return Err(ProduceError::NeedsWorker);
+            return Err(WriteError::NeedsWorker);
         }
         let checked = if checks.records && may_validate(topic) {
-            self.check_with_ids(topic, input, &limits).ok_or(ProduceError::NeedsWorker)?
+            self.check_with_ids(topic, input, &limits).ok_or(WriteError::NeedsWorker)?
         } else {
             check_produced(input, &limits)
         };
@@ -125,10 +126,10 @@ impl RecordWriter {
     }
 
     /// Checks that the topic's schedule, if it has one, can deliver an uncompressed batch of this size.
-    pub fn check_deliverable(&self, topic: &Topic, bytes: usize) -> Result<(), ProduceError> {
+    pub fn check_deliverable(&self, topic: &Topic, bytes: usize) -> Result<(), WriteError> {
         // Every budget allows small batches, which saves them the lookup.
         let limit = if bytes <= INLINE_BYTES { bytes } else { self.target_bytes_max(topic) };
-        if bytes <= limit { Ok(()) } else { Err(ProduceError::TooLargeForTarget { bytes, limit }) }
+        if bytes <= limit { Ok(()) } else { Err(WriteError::TooLargeForTarget { bytes, limit }) }
     }
 
     /// `None` if the topic takes any record.
@@ -191,11 +192,11 @@ impl RecordWriter {
 
     /// Blames the budget for a large batch if a higher `max.message.bytes` would not help.
     #[cold]
-    fn explain(&self, topic: &Topic, error: ProduceError) -> ProduceError {
+    fn explain(&self, topic: &Topic, error: WriteError) -> WriteError {
         let limit = self.batch_bytes_max(topic);
         match error {
-            ProduceError::Batch(BatchError::TooLarge { size, .. }) if size > limit => {
-                ProduceError::TooLargeForBudget { bytes: size, limit }
+            WriteError::Batch(BatchError::TooLarge { size, .. }) if size > limit => {
+                WriteError::TooLargeForBudget { bytes: size, limit }
             }
             error => error,
         }
@@ -221,25 +222,25 @@ impl Topic {
     /// # Errors
     /// If it is internal or a view.
     #[inline]
-    pub fn check_writable(&self) -> Result<(), ProduceError> {
+    pub fn check_takes_records(&self) -> Result<(), WriteError> {
         match &self.order {
-            _ if self.is_internal => Err(ProduceError::Internal),
-            Order::View => Err(ProduceError::View(self.given.viewed_name().unwrap_or_default().into())),
-            Order::Topic(view) if view.get().is_none() => Err(ProduceError::ViewMissing),
+            _ if self.is_internal => Err(WriteError::Internal),
+            Order::View => Err(WriteError::View(self.given.viewed_name().unwrap_or_default().into())),
+            Order::Topic(view) if view.get().is_none() => Err(WriteError::ViewMissing),
             _ => Ok(()),
         }
     }
 
     /// The log of a partition, if it takes batches of this origin.
     #[inline]
-    pub fn writable_log(&self, partition: i32, origin: Origin<'_>) -> Result<&Arc<dyn Log>, ProduceError> {
+    pub fn writable_log(&self, partition: i32, origin: Origin<'_>) -> Result<&Arc<dyn Log>, WriteError> {
         match origin {
             Origin::Journal => {}
-            Origin::Mirror { .. } if self.order_view().is_some() => return Err(ProduceError::CopyToOrdered),
-            _ => self.check_writable()?,
+            Origin::Mirror { .. } if self.order_view().is_some() => return Err(WriteError::CopyToOrdered),
+            _ => self.check_takes_records()?,
         }
         let Some(log) = self.partition(partition) else {
-            return Err(ProduceError::UnknownPartition(partition));
+            return Err(WriteError::UnknownPartition(partition));
         };
         Ok(log)
     }

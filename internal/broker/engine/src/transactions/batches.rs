@@ -57,7 +57,7 @@ impl Transactions {
         let own = || {
             batches()
                 .filter(|(topic, _, header)| {
-                    topic.check_writable().is_ok() && ProducerInstance::of(header) == sender
+                    topic.check_takes_records().is_ok() && ProducerInstance::of(header) == sender
                 })
                 .filter_map(|(topic, index, header)| {
                     Some((partition_of(topic, index), topic.partition(index)?, header))

@@ -5,7 +5,7 @@ use std::slice;
 
 use hyper::StatusCode;
 use ottla_engine::{
-    Broker, ProduceError,
+    Broker, WriteError,
     delivery::{Letter, ResendError},
     rules::{Operation, ResourceKind},
 };
@@ -167,7 +167,7 @@ fn to_error(broker: &Broker, error: ResendError) -> Error {
         ResendError::Unreadable(error) if error.is_too_large() => Error::new(StatusCode::CONFLICT, error),
         ResendError::Unreadable(error) => Error::new(StatusCode::INTERNAL_SERVER_ERROR, error),
         ResendError::Read(error) => error.into(),
-        ResendError::Produce(error @ ProduceError::CannotValidate(_)) => Error::unavailable(error),
+        ResendError::Produce(error @ WriteError::CannotValidate(_)) => Error::unavailable(error),
         ResendError::Produce(error) => Error::invalid(error),
         ResendError::Append(error) => error.into(),
     }

@@ -17,7 +17,7 @@ use std::{iter, sync::Arc, vec};
 
 use bytes::Bytes;
 use ottla_engine::{
-    ProduceError, Reach, RefusedFor, Topic, Topics,
+    Reach, RefusedFor, Topic, Topics, WriteError,
     records::Origin,
     rules::{Operation, ResourceKind},
     transactions::TransactionLock,
@@ -263,7 +263,7 @@ impl Producing {
                         self.lock(),
                         reach(context, topic, partition.index),
                     ),
-                    Err(ProduceError::NeedsWorker) => return None,
+                    Err(WriteError::NeedsWorker) => return None,
                     Err(error) => Err(error),
                 };
                 appended.map_err(|error| self.refuse(context, topic, partition.index, batch, error))
@@ -304,7 +304,7 @@ impl Producing {
         let batch = match context.broker().writer().prepare(topic, partition.index, records, origin).await {
             Ok(batch) => batch,
             // The later batches of an idempotent producer must not overtake this one.
-            Err(ProduceError::CannotValidate(why))
+            Err(WriteError::CannotValidate(why))
                 if BatchHeader::parse(records).is_ok_and(|it| it.has_producer_id()) =>
             {
                 return Err(RequestError::Resend(why));
@@ -357,11 +357,11 @@ impl Producing {
         topic: &Topic,
         partition: i32,
         batch: &Bytes,
-        error: ProduceError,
+        error: WriteError,
     ) -> Refusal {
         let refusal = match error {
-            ProduceError::Transaction(refused) => transaction::refusal(self.call, refused.into()),
-            ProduceError::Batch(BatchError::Record { index, fault }) => {
+            WriteError::Transaction(refused) => transaction::refusal(self.call, refused.into()),
+            WriteError::Batch(BatchError::Record { index, fault }) => {
                 let (batch, limits) =
                     (RecordBatch::parse(batch.clone()).ok(), context.broker().writer().limits(topic));
                 let all = || {
@@ -370,10 +370,10 @@ impl Producing {
                 };
                 invalid(all, self.to_name)
             }
-            ProduceError::Convert(ref error) if let ConvertError::Records(faults) = &**error => {
+            WriteError::Convert(ref error) if let ConvertError::Records(faults) = &**error => {
                 invalid(|| faults.iter().copied(), self.to_name)
             }
-            ProduceError::InvalidRecords(ref records) if let Some((index, why)) = records.first() => {
+            WriteError::InvalidRecords(ref records) if let Some((index, why)) = records.first() => {
                 let why = format!("record {index} of a batch for partition {partition}: {why}");
                 let connection = &context.session.connection;
                 let client = connection.names.lock().client_id.clone().unwrap_or_default();
@@ -426,7 +426,7 @@ fn invalid<I: Iterator<Item = (u32, RecordFault)>>(all: impl Fn() -> I, to_name:
     }
 }
 
-fn refusal(error: &ProduceError) -> Refusal {
+fn refusal(error: &WriteError) -> Refusal {
     Refusal::new(errors::produce(error), error.to_string())
 }
 

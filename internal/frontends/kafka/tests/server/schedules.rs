@@ -2,10 +2,17 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
 
-use std::path::Path;
+use std::{
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
-use ottla_engine::partition_for;
+use ottla_engine::{partition_for, read::Isolation, records::PageRequest};
 use ottla_protocol::{
     ErrorCode,
     messages::{
@@ -15,12 +22,13 @@ use ottla_protocol::{
     },
 };
 use ottla_records::{
-    BatchBuilder, Compression, NewHeader, NewRecord, RecordBatch, TimestampMs, batch::HEADER_SIZE,
+    BatchBuilder, Compression, NewHeader, NewRecord, Offset, RecordBatch, TimestampMs, batch::HEADER_SIZE,
     convert::recompress,
 };
 use ottla_storage::{
     Clock, Destination, LogBounds, PendingRecord, QueueChange, Random, Route, SeededRandom, SystemClock,
 };
+use ottla_storage_memory::{MemoryOptions, MemoryStorage};
 use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::{
@@ -115,6 +123,56 @@ fn records_arrive_when_they_are_due_also_after_a_restart() {
     create(&mut client, "now", 1);
     assert_eq!(records(&mut client, "now", 2), [format!("past {past}"), format!("soon {soon}")]);
     assert!(clock.wall().0 >= soon);
+}
+
+/// Each reading advances the wall clock by one step.
+struct SteppingClock {
+    wall_ms: AtomicI64,
+    step_ms: AtomicI64,
+    system: SystemClock,
+}
+
+impl Clock for SteppingClock {
+    fn wall(&self) -> TimestampMs {
+        TimestampMs(self.wall_ms.fetch_add(self.step_ms.load(Ordering::SeqCst), Ordering::SeqCst))
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.system.monotonic()
+    }
+}
+
+#[test]
+fn no_record_gets_a_timestamp_before_its_due_time() {
+    let system = SystemClock::new();
+    let start = system.wall().0;
+    let clock = Arc::new(SteppingClock { wall_ms: start.into(), step_ms: 0.into(), system });
+    let setup = Setup { clock: clock.clone(), ..Setup::default() };
+    let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
+    create(&mut broker.client(), "now", 1);
+    let later = create_with(&mut broker.client(), "later", 1, &[("schedule.target", "now")]);
+    let all = Vec::from_iter((1..=100).map(|it| (None, "x", start + it)));
+    produce(&mut broker.client(), 9, &later, 0, &scheduled(&all));
+    assert!(eventually(|| waiting(&broker) == 100));
+    // From now on, a record becomes due between any two readings of the clock.
+    clock.step_ms.store(1, Ordering::SeqCst);
+    assert!(eventually(|| bounds(&broker, "now", 0).high_watermark.0 == 100));
+
+    let log = broker.broker().topics().named("now").unwrap().partitions[0].clone();
+    let request = PageRequest {
+        offsets: Offset(0)..Offset(100),
+        isolation: Isolation::Uncommitted,
+        read_bytes: 1 << 20,
+        bytes_max: 1 << 20,
+        items_max: 100,
+    };
+    let delays = broker
+        .broker()
+        .reader()
+        .read(&log, request, move |it| Some(it.timestamp.0 - all[it.offset.0 as usize].2));
+    let delays =
+        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(delays).unwrap().items;
+    assert_eq!(delays.iter().filter(|it| **it >= 0).count(), 100, "{delays:?}");
 }
 
 #[test]
@@ -339,8 +397,10 @@ fn a_dead_letter_does_not_wait_for_a_clock_that_has_moved_back() {
     create_with(&mut broker.client(), "dlq.jobs", 1, &[("errors.deadletterqueue.group.enable", "true")]);
     let destination = Destination::DeadLetters { topic: "dlq.jobs".into(), partition: 0 };
     let route = Route { source: "workers".into(), destination };
-    let add =
-        QueueChange::Add(route, vec![PendingRecord { due: TimestampMs(NEVER), batch: batch(&["letter"]) }]);
+    let add = QueueChange::Add(
+        route.to_row(),
+        vec![PendingRecord { due: TimestampMs(NEVER), batch: batch(&["letter"]) }],
+    );
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(broker.storage().groups().change_queues(vec![add])).unwrap();
     drop(broker);

@@ -350,7 +350,7 @@ impl Client {
             };
         };
         topic
-            .check_writable()
+            .check_takes_records()
             .map_err(|error| (RefusedFor::Topic, (Reason::NOT_AUTHORIZED, format!("{name}: {error}"))))?;
         if verdict.is_none()
             && let Some(validator) = server.broker().writer().validator(topic).filter(|it| it.reads_schemas())

@@ -17,7 +17,7 @@ use super::{
 /// A statement whose first four parameters name a route.
 macro_rules! with_route {
     ($text:expr, $route:expr $(, $parameter:expr)* $(,)?) => {{
-        let row = $route.to_row();
+        let row = &$route;
         sql!($text, row.topic.to_string(), row.partition, row.has_dead_letters, bytea(&row.source) $(, $parameter)*)
     }};
 }
@@ -112,7 +112,7 @@ impl QueueStore for Postgres {
                      WHERE lane = (SELECT number FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)) AND due <= $5
                      ORDER BY due, number LIMIT $6) earliest) counted
              WHERE bytes_before <= $7 ORDER BY due, number",
-            route,
+            route.to_row(),
             time.0,
             limit(PENDING_RECORDS_MAX),
             limit(bytes),
@@ -169,7 +169,6 @@ fn statements(change: QueueChange) -> Vec<Sql> {
         QueueChange::Remove(route, numbers) => remove(&route, 0, numbers),
         QueueChange::Take(route, numbers) => remove(&route, numbers.len(), numbers),
         QueueChange::Rename(from, to) => {
-            let to = to.to_row();
             vec![with_route!(
                 "UPDATE lane SET topic = $5, partition = $6, has_dead_letters = $7, source = $8
                  WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)",
@@ -184,7 +183,7 @@ fn statements(change: QueueChange) -> Vec<Sql> {
 }
 
 /// The division refuses the change if fewer than `least` of the records are there. The `+ 0` keeps the planner from scanning all records of the route.
-fn remove(route: &Route, least: usize, numbers: Vec<i64>) -> Vec<Sql> {
+fn remove(route: &RouteRow, least: usize, numbers: Vec<i64>) -> Vec<Sql> {
     let delete = "WITH gone AS (
             DELETE FROM forward WHERE number = ANY($5)
             AND lane + 0 = (SELECT number FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)) RETURNING length(batch)),

@@ -108,27 +108,24 @@ pub(super) fn topics(db: &Connection) -> Result<Vec<TopicId>, RequestError> {
     Ok(select.query_map([], |row| row.get(0).map(TopicId))?.collect::<Result<_, _>>()?)
 }
 
-pub(super) fn number_of(db: &Connection, route: &Route) -> rusqlite::Result<Option<i64>> {
+pub(super) fn number_of(db: &Connection, route: &RouteRow) -> rusqlite::Result<Option<i64>> {
     let sql = "SELECT number FROM lanes WHERE topic = ?1 AND partition_index = ?2 AND has_dead_letters = ?3 AND source = ?4";
-    let route = route.to_row();
     let values = params![&*route.topic, route.partition, route.has_dead_letters, &*route.source];
     db.prepare_cached(sql)?.query_row(values, |row| row.get(0)).optional()
 }
 
-fn rename(db: &Connection, from: &Route, to: &Route) -> Result<(), RequestError> {
+fn rename(db: &Connection, from: &RouteRow, to: &RouteRow) -> Result<(), RequestError> {
     let sql = "UPDATE lanes SET topic = ?1, partition_index = ?2, has_dead_letters = ?3, source = ?4 WHERE number = ?5";
-    let to = to.to_row();
     let values = params![&*to.topic, to.partition, to.has_dead_letters, &*to.source, number_of(db, from)?];
     Ok(db.execute(sql, values).map(drop)?)
 }
 
 /// Adds to the totals of a route, and returns its number. A route without records has no row.
-fn count(db: &Connection, route: &Route, records: i64, bytes: i64) -> Result<i64, RequestError> {
+fn count(db: &Connection, route: &RouteRow, records: i64, bytes: i64) -> Result<i64, RequestError> {
     let mut add = db.prepare_cached(
         "INSERT INTO lanes (topic, partition_index, has_dead_letters, records, bytes, source) VALUES (?1, ?2, ?3, ?4, ?5, ?6)
          ON CONFLICT DO UPDATE SET records = records + ?4, bytes = bytes + ?5 RETURNING number",
     )?;
-    let route = route.to_row();
     let values =
         params![&*route.topic, route.partition, route.has_dead_letters, records, bytes, &*route.source];
     let number = add.query_row(values, |row| row.get(0))?;
@@ -136,7 +133,7 @@ fn count(db: &Connection, route: &Route, records: i64, bytes: i64) -> Result<i64
     Ok(number)
 }
 
-fn add(db: &Connection, route: &Route, records: &[PendingRecord]) -> Result<(), RequestError> {
+fn add(db: &Connection, route: &RouteRow, records: &[PendingRecord]) -> Result<(), RequestError> {
     schema::require_version_7(db)?;
     let number =
         count(db, route, records.len() as i64, records.iter().map(|it| it.batch.len() as i64).sum())?;
@@ -145,7 +142,7 @@ fn add(db: &Connection, route: &Route, records: &[PendingRecord]) -> Result<(), 
 }
 
 /// Returns how many of the records were there.
-fn remove(db: &Connection, route: &Route, numbers: &[i64]) -> Result<usize, RequestError> {
+fn remove(db: &Connection, route: &RouteRow, numbers: &[i64]) -> Result<usize, RequestError> {
     let Some(route_number) = number_of(db, route)? else { return Ok(0) };
     let mut delete =
         db.prepare_cached("DELETE FROM forwards WHERE number = ?1 AND lane = ?2 RETURNING length(batch)")?;

@@ -37,7 +37,9 @@ use super::{
     offsets,
     open::WritableDb,
     pages::{self, Depth, vfs},
-    queues, registry, schema, security, settings, topics, transactions,
+    queues, registry,
+    repeats::Repeats,
+    schema, security, settings, topics, transactions,
 };
 
 /// The content of a state database, except for groups.
@@ -296,7 +298,7 @@ impl ReadOnlyStateDb {
         mut show: impl FnMut(PendingRecord) -> Result<(), E>,
     ) -> Result<(), E> {
         let failed = |error: rusqlite::Error| self.failed(error.into());
-        let number = queues::number_of(&self.db, route).map_err(failed)?;
+        let number = queues::number_of(&self.db, &route.to_row()).map_err(failed)?;
         let select = "SELECT due, batch FROM forwards WHERE lane = ?1 ORDER BY due, number";
         let mut select = self.db.prepare_cached(select).map_err(failed)?;
         let records = select.query_map([number], |row| {
@@ -356,7 +358,8 @@ impl ReadOnlyStateDb {
         }
         let mut from = None;
         loop {
-            let page = offsets::page(db, id, from, PAGE).map_err(|failure| self.failed(failure))?;
+            let page = offsets::page(db, &Repeats::default(), id, from, PAGE)
+                .map_err(|failure| self.failed(failure))?;
             for row in &page.rows {
                 show(GroupPart::Offset(row))?;
             }

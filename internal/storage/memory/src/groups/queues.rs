@@ -36,9 +36,9 @@ impl Queues {
         })
     }
 
-    fn has(&self, route: &Route, number: i64) -> bool {
+    fn has(&self, route: &RouteRow, number: i64) -> bool {
         self.routes
-            .get(&route.to_row())
+            .get(route)
             .zip(self.dues.get(&number))
             .is_some_and(|(records, due)| records.contains_key(&(*due, number)))
     }
@@ -61,18 +61,18 @@ impl Queues {
                     self.last_number += 1;
                     self.dues.insert(self.last_number, record.due);
                     self.routes
-                        .entry(route.to_row())
+                        .entry(route.clone())
                         .or_default()
                         .insert((record.due, self.last_number), record);
                 }
             }
             QueueChange::Rename(from, to) => {
-                let records = self.routes.remove(&from.to_row());
-                self.routes.extend(records.map(|it| (to.to_row(), it)));
+                let records = self.routes.remove(&from);
+                self.routes.extend(records.map(|it| (to, it)));
             }
             QueueChange::Remove(route, mut numbers) | QueueChange::Take(route, mut numbers) => {
                 numbers.retain(|number| self.has(&route, *number));
-                let records = self.routes.entry(route.to_row()).or_default();
+                let records = self.routes.entry(route).or_default();
                 for number in numbers {
                     self.dues.remove(&number).and_then(|due| records.remove(&(due, number)));
                 }

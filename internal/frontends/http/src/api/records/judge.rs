@@ -33,9 +33,7 @@ pub(super) struct Judge {
     pub(super) analysis: Option<Analysis>,
     /// The partition and the offset of the first record that needed too much memory.
     pub(super) too_large: Option<(usize, i64)>,
-    /// The window cannot be late before this. Reading the CPU time is dearer.
-    deadline: Instant,
-    cpu_deadline: Duration,
+    deadline: CpuDeadline,
     unchecked_bytes: usize,
     is_late: bool,
     /// The first offset of the last batch in this window, and whether the query has ruled it out.
@@ -49,8 +47,7 @@ impl Judge {
             decoder,
             analysis,
             too_large: None,
-            deadline: Instant::now(),
-            cpu_deadline: Duration::ZERO,
+            deadline: CpuDeadline::after(Duration::ZERO),
             unchecked_bytes: 0,
             is_late: false,
             batch: None,
@@ -63,20 +60,14 @@ impl Judge {
     }
 
     pub(super) fn begin_window(&mut self) {
-        (self.deadline, self.batch) = (Instant::now() + WINDOW_TIME_MAX, None);
-        self.cpu_deadline = cpu_time() + WINDOW_TIME_MAX;
-    }
-
-    /// Waiting for a worker or a core is not the fault of the query.
-    fn is_past_deadline(&self) -> bool {
-        Instant::now() > self.deadline && cpu_time() > self.cpu_deadline
+        (self.deadline, self.batch) = (CpuDeadline::after(WINDOW_TIME_MAX), None);
     }
 
     /// Whether one search through its whole batch shows that a record needs no verdict.
     pub(super) fn rules_out(&mut self, record: &Record<'_>, batch: &RecordBatch) -> bool {
         let header = batch.header();
         if self.batch.is_none_or(|(first, _)| first != header.base_offset) {
-            self.is_late = self.is_past_deadline();
+            self.is_late = self.deadline.has_passed();
             let is_plain =
                 header.compression() == Ok(Compression::None) && self.decoder.decodes_only_own_schemas();
             let is_suited = is_plain && header.length <= BATCH_BYTES_MAX && !self.is_late;
@@ -98,7 +89,7 @@ impl Judge {
         let view = view(partition, record);
         self.unchecked_bytes += 16 + view.key.map_or(0, <[u8]>::len) + view.value.map_or(0, <[u8]>::len);
         if self.unchecked_bytes > CHECK_BYTES {
-            (self.unchecked_bytes, self.is_late) = (0, self.is_past_deadline());
+            (self.unchecked_bytes, self.is_late) = (0, self.deadline.has_passed());
         }
         (self.decoder.lacks_memory, self.decoder.is_unparsed) = (false, false);
         self.decoder.begin(record);
@@ -127,6 +118,23 @@ impl Judge {
     }
 }
 
+/// Limits the CPU time of the current thread. Waiting for a worker or a core is not the fault of the query.
+struct CpuDeadline {
+    /// It cannot pass before this. Reading the CPU time is dearer.
+    earliest: Instant,
+    cpu_time: Duration,
+}
+
+impl CpuDeadline {
+    fn after(time: Duration) -> Self {
+        Self { earliest: Instant::now() + time, cpu_time: cpu_time() + time }
+    }
+
+    fn has_passed(&self) -> bool {
+        Instant::now() > self.earliest && cpu_time() > self.cpu_time
+    }
+}
+
 fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
@@ -142,5 +150,29 @@ pub(super) fn view<'a>(
         key: record.key,
         value: record.value,
         headers: record.headers.clone().map(|it| (String::from_utf8_lossy(it.key), it.value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{hint, thread};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_work_of_its_own_thread_makes_a_search_late() {
+        const LIMIT: Duration = Duration::from_millis(100);
+        let work = || {
+            let end = cpu_time() + LIMIT;
+            while cpu_time() <= end {
+                hint::spin_loop();
+            }
+        };
+        let deadline = CpuDeadline::after(LIMIT);
+        tokio::time::advance(100 * LIMIT).await;
+        thread::spawn(work).join().unwrap();
+        assert!(!deadline.has_passed());
+        work();
+        assert!(deadline.has_passed());
     }
 }

@@ -2,7 +2,7 @@
 //! any number of batches, which must continue its log without a gap.
 
 use ottla_engine::{
-    ProduceError, Topic,
+    Topic, WriteError,
     records::Origin,
     rules::{Operation, ResourceKind},
 };
@@ -65,7 +65,7 @@ fn append(
     topic: &Topic,
     partition: i32,
     batches: &[RecordBatch],
-) -> Result<Vec<Ticket>, ProduceError> {
+) -> Result<Vec<Ticket>, WriteError> {
     // A request without batches must learn of a wrong partition too.
     topic.writable_log(partition, Origin::Mirror { is_first: true })?;
     let mut prepared = Vec::with_capacity(batches.len());
@@ -81,7 +81,7 @@ fn split(batches: Batches, batches_left: &mut usize) -> Result<Vec<RecordBatch>,
     let invalid = |why: String| Refusal::new(ErrorCode::INVALID_RECORD, why);
     let (mut all, mut offsets) = (Vec::new(), 0);
     for batch in batches {
-        let batch = batch.map_err(|error| refusal(&ProduceError::Batch(error)))?;
+        let batch = batch.map_err(|error| refusal(&WriteError::Batch(error)))?;
         *batches_left = batches_left
             .checked_sub(1)
             .ok_or_else(|| invalid(format!("a request may have {BATCHES_MAX} batches")))?;

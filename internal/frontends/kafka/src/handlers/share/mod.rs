@@ -81,7 +81,7 @@ impl Context {
             QueueError::Read(error @ ReadError::Deleted) => return refusal(errors::read(error), error),
             QueueError::Read(error) => errors::read(error),
             // These limits have their own conditions.
-            QueueError::NoMemory => {
+            QueueError::NoMemory | QueueError::LanesFull => {
                 return refusal(ErrorCode::KAFKA_STORAGE_ERROR, error);
             }
             QueueError::Store(_) => ErrorCode::KAFKA_STORAGE_ERROR,

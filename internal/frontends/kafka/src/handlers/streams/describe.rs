@@ -1,6 +1,6 @@
 //! StreamsGroupDescribe (89), versions 0 and 1: the topology, members and tasks of streams groups.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_engine::{
     coordinator::{
@@ -10,7 +10,6 @@ use ottla_engine::{
     groups::GroupDescription,
     rules::{Operation, ResourceKind},
 };
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     ErrorCode, Str,
     messages::{
@@ -141,7 +140,7 @@ fn member(member: &MemberDescription, details: &Member, topology: &Topology) -> 
     }
 }
 
-fn pairs(pairs: &SortedMap<Arc<str>, Arc<str>>) -> Vec<KeyValue> {
+fn pairs(pairs: &BTreeMap<Arc<str>, Arc<str>>) -> Vec<KeyValue> {
     pairs
         .iter()
         .map(|(key, value)| KeyValue {

@@ -1,6 +1,6 @@
 //! StreamsGroupHeartbeat (88), versions 0 and 1: a thread of Kafka Streams joins its group, gets its tasks, or leaves.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use ottla_engine::{
     coordinator::{
@@ -9,7 +9,6 @@ use ottla_engine::{
     },
     rules::{Operation, ResourceKind},
 };
-use ottla_lean::SortedMap;
 use ottla_protocol::{
     Str,
     messages::streams_group_heartbeat::{
@@ -143,7 +142,7 @@ fn offsets(sent: &[TaskOffset]) -> Vec<(NamedTask, i64)> {
     sent.iter().map(|it| ((it.subtopology_id.as_str().into(), it.partition), it.offset)).collect()
 }
 
-fn partitions(topics: SortedMap<Arc<str>, Vec<i32>>) -> Vec<TopicPartition> {
+fn partitions(topics: BTreeMap<Arc<str>, Vec<i32>>) -> Vec<TopicPartition> {
     topics
         .into_iter()
         .map(|(name, partitions)| TopicPartition {

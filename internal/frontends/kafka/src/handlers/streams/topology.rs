@@ -1,12 +1,15 @@
 //! Reads the topology of a heartbeat.
 
-use std::sync::Arc;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use ottla_engine::{
     NAME_LEN_MAX,
     coordinator::streams::{InternalTopic, InternalTopics, Refusal, Subtopology, Topology},
 };
-use ottla_lean::{LeanSort, SortedMap, SortedSet};
+use ottla_lean::LeanSort;
 use ottla_protocol::messages::streams_group_heartbeat::{self as wire, KeyValue, TopicInfo};
 
 pub(super) fn read(sent: &wire::Topology) -> Result<Arc<Topology>, Refusal> {
@@ -15,7 +18,7 @@ pub(super) fn read(sent: &wire::Topology) -> Result<Arc<Topology>, Refusal> {
     Ok(Arc::new(Topology { epoch: sent.epoch, subtopologies }))
 }
 
-pub(super) fn read_pairs(pairs: &[KeyValue]) -> SortedMap<Arc<str>, Arc<str>> {
+pub(super) fn read_pairs(pairs: &[KeyValue]) -> BTreeMap<Arc<str>, Arc<str>> {
     pairs.iter().map(|it| (it.key.as_str().into(), it.value.as_str().into())).collect()
 }
 
@@ -40,7 +43,7 @@ fn subtopology(sent: &wire::Subtopology) -> Result<Subtopology, Refusal> {
             .iter()
             .map(|index| at(&sources, index))
             .chain(internal)
-            .collect::<Option<SortedSet<_>>>()
+            .collect::<Option<BTreeSet<_>>>()
     });
     let out_of_range = || Refusal::InvalidTopology("a copartition group has an index without a topic".into());
     Ok(Subtopology {
