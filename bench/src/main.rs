@@ -1,4 +1,4 @@
-//! Compares Ottla with Apache Kafka and with the floor (`floor/`) under the same load, and prints tables.
+//! Compares Ottla with Apache Kafka and with the floor (`floor/`) under the same load.
 //!
 //! This file prepares the brokers and the directory, and decides where the results go. `runner.rs` has the order
 //! of the runs, `rows/` the rows, `generator.rs` the load, `harness/` the processes of the brokers, and `report/`

@@ -116,6 +116,7 @@ impl<T> Log<T> {
         self.last_start = Instant::now();
         let mut commit = mem::replace(&mut self.next, self.spare.pop().unwrap_or_else(Commit::new));
         let len = commit.padded_len();
+        commit.memory.bytes()[commit.len..len].fill(0);
         let (position, bytes) = (self.reserve(len as u64)?, &commit.memory.bytes()[..len]);
         commit.is_durable = len <= self.settings.blocking_bytes_max;
         if commit.is_durable {

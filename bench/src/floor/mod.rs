@@ -29,8 +29,9 @@ use crate::frames;
 
 /// The first argument of the floor's process. The mode, the address and the directory follow.
 pub const FLAG: &str = "--serve-floor";
-/// The size of a connection's buffer, and so of the longest request.
-const INPUT: usize = 2 << 20;
+/// A connection's buffer doubles from the first size to the second, which limits the length of a request.
+const INPUT_MIN: usize = 16 << 10;
+const INPUT_MAX: usize = 2 << 20;
 /// The tokens of epoll that are not the index of a connection.
 const LISTENER: u64 = u64::MAX;
 const COMPLETIONS: u64 = u64::MAX - 1;
@@ -110,10 +111,10 @@ fn serve(listener: &TcpListener, mut log: Log<Response>) -> io::Result<Infallibl
                     let (stream, _) = listener.accept()?;
                     stream.set_nodelay(true)?;
                     epoll::add(&poll, &stream, EventData::new_u64(connections.len() as u64), EventFlags::IN)?;
-                    connections.push(Some(Connection { stream, input: vec![0; INPUT], len: 0 }));
+                    connections.push(Some(Connection { stream, input: vec![0; INPUT_MIN], len: 0 }));
                 }
                 COMPLETIONS => log.collect(&mut durable)?,
-                index if log.has_space(INPUT) => {
+                index if log.has_space(INPUT_MAX) => {
                     let index = index as usize;
                     connections[index].take_if(|it| it.receive(index, &mut log).is_err());
                 }
@@ -148,6 +149,9 @@ impl Connection {
         match self.stream.read(&mut self.input[self.len..])? {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             read => self.len += read,
+        }
+        if self.len == self.input.len() {
+            self.input.resize(INPUT_MAX.min(2 * self.len), 0);
         }
         let mut rest = &self.input[..self.len];
         while let Some(&length) = rest.first_chunk()

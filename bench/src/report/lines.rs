@@ -85,6 +85,7 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
             t.require(("rate in the first second", "first_second_requests_per_s", "/s"), OfSteadyRate(1.5));
         }
         "steady" | "steady-wide" => {
+            t.show(&[DURABLE_WRITE]);
             t.show(&[
                 REQUESTS,
                 P50,
@@ -284,6 +285,7 @@ fn small(t: &mut Lines) {
 }
 
 fn background(t: &mut Lines, done: &str) {
+    t.show(&[DURABLE_WRITE]);
     t.case("quiet", "quiet.").show(&[P50, P99]);
     t.case("busy", "busy.").show(&[P50, P99, ("requests", "requests", "")]);
     t.case("", "").require(("p99 busy / quiet", "p99_ratio", ""), Limit(2.0)).aim = Some(Limit(1.2));

@@ -15,14 +15,15 @@ const SECTION: &str = "\n### ";
 
 /// Returns `page` with the rows of this call. A row with a failed run is left out, so its earlier figures stay.
 pub fn add_rows(mut page: String, results: &Results, machine: &Machine, options: &Options) -> String {
-    let setup =
-        Vec::from_iter(machine.lines.iter().map(|(what, value)| format!("{what}: {value}"))).join("; ");
     for row in options.rows.iter().filter_map(|name| rows::find(name)) {
         let kinds = results.kinds(row.name);
         if kinds.is_empty() || kinds.iter().any(|&kind| results.failed(row.name, kind)) {
             eprintln!("not written, because a run failed or none ran: {}", row.name);
             continue;
         }
+        let has_kafka = kinds.iter().any(|kind| kind.is_kafka());
+        let lines = machine.lines.iter().filter(|(what, _)| has_kafka || *what != "Apache Kafka");
+        let setup = Vec::from_iter(lines.map(|(what, value)| format!("{what}: {value}"))).join("; ");
         let title = match options.disk_limit {
             Some(rates) => format!("{} at {rates}", row.name),
             None => format!("{} by itself", row.name),

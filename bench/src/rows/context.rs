@@ -203,8 +203,8 @@ impl Context {
 
     /// How long a fixed load runs before that round.
     pub fn fixed_warm_up(&self, kind: Kind) -> Duration {
-        let is_compiled = kind.is_ottla() || kind == Kind::Floor || self.shared.is_some();
-        self.fixed_round() / 2 * (self.options.rounds - 1) * if is_compiled { 1 } else { JIT_ROUNDS }
+        let needs_no_jit = kind.is_ottla() || kind == Kind::Floor || self.shared.is_some();
+        self.fixed_round() / 2 * (self.options.rounds - 1) * if needs_no_jit { 1 } else { JIT_ROUNDS }
     }
 
     /// The length of the measured round of a sustained row. A Kafka that syncs each batch has no dirty pages
