@@ -85,7 +85,7 @@ pub mod state {
     pub use crate::state::{
         Contents, GroupPart, ReadOnlyStateDb, TransactionPart,
         adoption::{AdoptedState, AdoptingDb, GroupOffsets, PLACEHOLDER},
-        edit,
+        edit, move_to_repeat,
         salvage::{FoundLogs, Salvage},
     };
 }

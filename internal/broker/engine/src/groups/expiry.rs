@@ -88,7 +88,11 @@ async fn expire(groups: &Groups, group: &str, which: Expirable, expiry: Expiry) 
                         (group.machine.subscription(&step.context.settings), step.topics());
                     let is_free =
                         |id: &TopicId| view.name(*id).is_some_and(|name| !subscription.may_have(&name));
-                    Expirable::OfTopics(topics.into_iter().filter(is_free).collect())
+                    let free: Vec<_> = topics.into_iter().filter(is_free).collect();
+                    if free.is_empty() {
+                        return Ok(None);
+                    }
+                    Expirable::OfTopics(free)
                 }
                 _ => return Ok(None),
             };

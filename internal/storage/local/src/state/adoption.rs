@@ -14,7 +14,9 @@ use super::{
     error::{RequestError, StateError},
     offsets,
     open::WritableDb,
-    queues, registry, security, settings, topics, transactions,
+    queues, registry,
+    repeats::Repeats,
+    security, settings, topics, transactions,
 };
 
 /// The id of the deleted topic that has the new logs until they are complete.
@@ -115,7 +117,7 @@ impl AdoptingDb {
                 topics::insert(db, topic)?;
             }
             for (group, rows) in &state.offsets {
-                offsets::commit(db, group, rows)?;
+                offsets::commit(db, &Repeats::default(), group, rows)?;
             }
             for row in state.transactions.iter().cloned() {
                 transactions::change(db, &TransactionChange { row, partitions: Vec::new(), offsets: None })?;

@@ -1,17 +1,19 @@
 //! Finds expired committed offsets, in SQL (KIP-211). [`Expiry`] defines the rule.
 
 use ottla_lean::SortedSet;
-use ottla_records::{PartitionIndex, TopicId};
+use ottla_records::{PartitionIndex, TimestampMs, TopicId};
 use ottla_storage::{Expirable, Expired, ExpiringGroups, Expiry, OffsetKey};
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::{
     error::RequestError,
-    groups::{limit, number, page_after},
+    groups::{limit, page_after},
     offsets::delete_of,
+    repeats::Repeats,
 };
 
-/// Looks for expired offsets in some of the groups without members, after the group `after`.
+/// Looks for expired offsets in some of the groups without members, after the group `after`. It uses only the stored
+/// times, so [`expire`] may keep offsets whose commit was repeated.
 pub(super) fn find(
     db: &Connection,
     expiry: Expiry,
@@ -44,79 +46,53 @@ pub(super) fn find(
 /// Deletes some of a group's expired offsets.
 pub(super) fn expire(
     db: &Connection,
+    repeats: &Repeats,
     group: &str,
     which: &Expirable,
     expiry: Expiry,
     max: usize,
 ) -> Result<Expired, RequestError> {
-    let mut expired = match which {
-        Expirable::OfMemberless => of_memberless(db, group, expiry, max)?,
-        Expirable::OfTopics(topics) => of_topics(db, group, topics, expiry, max)?,
-    };
-    let more = expired.len() > max;
-    expired.truncate(max);
-    if let (Some(number), false) = (number(db, group)?, expired.is_empty()) {
-        delete_of(db, number, &expired)?;
-    }
-    Ok(Expired { deleted: expired, more })
-}
-
-/// Returns up to `max + 1` expired offsets of a group without members.
-fn of_memberless(
-    db: &Connection,
-    group: &str,
-    expiry: Expiry,
-    max: usize,
-) -> Result<Vec<OffsetKey>, RequestError> {
+    let mut expired = Expired::default();
     let mut select = db.prepare_cached(
-        "SELECT number, empty_since FROM groups WHERE id = ?1
-         AND NOT EXISTS (SELECT 1 FROM group_members WHERE group_number = number)",
+        "SELECT number, empty_since, EXISTS (SELECT 1 FROM group_members WHERE group_number = number)
+         FROM groups WHERE id = ?1",
     )?;
-    let found = select.query_row([group], |row| Ok((row.get(0)?, row.get(1)?))).optional()?;
-    let Some((number, empty_since)): Option<(i64, Option<i64>)> = found else { return Ok(Vec::new()) };
+    let found = select.query_row([group], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?))).optional()?;
+    let Some((group, empty_since, has_members)): Option<(i64, Option<i64>, bool)> = found else {
+        return Ok(expired);
+    };
+    let (empty_since, topics) = match which {
+        Expirable::OfMemberless if has_members => return Ok(expired),
+        Expirable::OfMemberless => (empty_since, None),
+        Expirable::OfTopics(topics) => (None, Some(topics.iter().collect::<SortedSet<_>>())),
+    };
     let mut select = db.prepare_cached(
-        "SELECT id, partition_index FROM group_offsets CROSS JOIN offset_topics ON number = topic_number
+        "SELECT id, partition_index, topic_number, committed_at, expires_at
+         FROM group_offsets CROSS JOIN offset_topics ON number = topic_number
          WHERE group_number = ?1 AND coalesce(expires_at <= ?2, coalesce(?4, committed_at) <= ?3)
          AND (topic_number, partition_index) NOT IN
-         (SELECT topic_number, partition_index FROM pending_offsets WHERE group_number = ?1) LIMIT ?5",
+         (SELECT topic_number, partition_index FROM pending_offsets WHERE group_number = ?1)",
     )?;
-    let limit = limit(max.saturating_add(1));
-    let keys = select
-        .query_map(params![number, expiry.now.0, expiry.cutoff().0, empty_since, limit], |row| {
-            Ok(OffsetKey { topic: TopicId(row.get(0)?), partition: PartitionIndex(row.get(1)?) })
-        })?;
-    Ok(keys.collect::<Result<_, _>>()?)
-}
-
-/// Returns up to `max + 1` expired offsets of these topics.
-fn of_topics(
-    db: &Connection,
-    group: &str,
-    topics: &[TopicId],
-    expiry: Expiry,
-    max: usize,
-) -> Result<Vec<OffsetKey>, RequestError> {
-    let mut expired = Vec::new();
-    let Some(group) = number(db, group)? else { return Ok(expired) };
-    let mut select = db.prepare_cached(
-        "SELECT partition_index FROM group_offsets WHERE group_number = ?1
-         AND topic_number = (SELECT number FROM offset_topics WHERE id = ?2)
-         AND coalesce(expires_at <= ?3, committed_at <= ?4)
-         AND (topic_number, partition_index) NOT IN
-         (SELECT topic_number, partition_index FROM pending_offsets WHERE group_number = ?1) LIMIT ?5",
-    )?;
-    for topic in topics.iter().collect::<SortedSet<_>>() {
-        let limit = limit((max - expired.len()).saturating_add(1));
-        let (now, cutoff) = (expiry.now.0, expiry.cutoff().0);
-        let keys = select.query_map(params![group, topic.0, now, cutoff, limit], |row| {
-            Ok(OffsetKey { topic: *topic, partition: PartitionIndex(row.get(0)?) })
-        })?;
-        for key in keys {
-            expired.push(key?);
+    let mut rows = select.query(params![group, expiry.now.0, expiry.cutoff().0, empty_since])?;
+    while let Some(row) = rows.next()? {
+        let key = OffsetKey { topic: TopicId(row.get(0)?), partition: PartitionIndex(row.get(1)?) };
+        let (row_key, committed_at) = ((group, row.get(2)?, key.partition), TimestampMs(row.get(3)?));
+        let expires_at = row.get::<_, Option<i64>>(4)?.map(TimestampMs);
+        let counts_from_commit = empty_since.is_none() || expires_at.is_some();
+        if topics.as_ref().is_some_and(|topics| !topics.contains(&&key.topic))
+            || (counts_from_commit && !repeats.has_expired(row_key, committed_at, expires_at, expiry))
+        {
+            continue;
         }
-        if expired.len() > max {
+        if expired.deleted.len() == max {
+            expired.more = true;
             break;
         }
+        expired.deleted.push(key);
+    }
+    drop(rows);
+    if !expired.deleted.is_empty() {
+        delete_of(db, group, &expired.deleted)?;
     }
     Ok(expired)
 }

@@ -8,7 +8,7 @@
 //!
 //! Any SQLite shell can read the file while the broker runs.
 //!
-//! Architecture invariant: this module reads no clock, and knows only the ids of logs.
+//! Architecture invariant: this module reads no wall clock, and knows only the ids of logs.
 
 pub(crate) mod adoption;
 mod check;
@@ -26,6 +26,7 @@ mod read_only;
 mod reader;
 mod rebuild;
 mod registry;
+mod repeats;
 pub(crate) mod salvage;
 mod schema;
 mod security;
@@ -49,7 +50,7 @@ use std::{
 
 use ottla_lean::Erased;
 use ottla_records::LogId;
-use ottla_storage::{Damage, StateStoreError, TopicRow};
+use ottla_storage::{Clock, Damage, StateStoreError, TopicRow};
 use parking_lot::Mutex;
 use rusqlite::Connection;
 use tokio::sync::oneshot;
@@ -59,6 +60,7 @@ pub use self::{
     error::StateError,
     open::edit,
     read_only::{Contents, GroupPart, ReadOnlyStateDb, TransactionPart},
+    repeats::move_to_repeat,
 };
 
 use self::{
@@ -66,6 +68,7 @@ use self::{
     open::{WritableDb, open_reader, open_second},
     pages::PageScrubber,
     reader::run_reader,
+    repeats::Repeats,
     writer::{Job, MakeSpace, Work, Writer, run_checkpointer},
 };
 use crate::{
@@ -82,10 +85,26 @@ pub struct StateDb {
     /// `None` once it is closed.
     threads: Mutex<Option<Threads>>,
     faults: Faults,
+    repeats: Arc<Repeats>,
     /// `None` if the pages have no seals yet.
     scrubber: Option<PageScrubber>,
     /// The error that has kept this start from adding checksums.
     pub(crate) why_no_checksums: Option<String>,
+}
+
+/// The topics and ids that a database had when it was opened.
+pub(crate) struct FoundTopics {
+    pub(crate) topics: Vec<TopicRow>,
+    pub(crate) next_log: LogId,
+    pub(crate) cluster_id: Option<String>,
+}
+
+impl FoundTopics {
+    fn read(db: &Connection) -> Result<Self, RequestError> {
+        let db = db.unchecked_transaction()?;
+        let next_log = LogId(topics::next_log_id(&db)?.cast_unsigned());
+        Ok(Self { topics: topics::load(&db)?, next_log, cluster_id: listing::stored_cluster_id(&db)? })
+    }
 }
 
 struct Threads {
@@ -107,7 +126,7 @@ impl StateDb {
     /// `faults` is called at most once, from a thread of the database. After that, nothing is written any
     /// more, and all requests fail with [`StateStoreError::Failed`].
     pub fn open(path: &Path, faults: FaultHandler) -> Result<Self, StateError> {
-        Self::open_with(path, faults, Arc::new(|_| false), Arc::new(|| false))
+        Self::start(WritableDb::open(path)?, path, faults, Arc::new(|_| false), Arc::new(|| false))
     }
 
     /// Like [`open`](Self::open), but adds no checksums to an older file. The release that wrote it can then still use it.
@@ -115,14 +134,16 @@ impl StateDb {
         Self::start(WritableDb::open_in_place(path)?, path, faults, Arc::new(|_| false), Arc::new(|| false))
     }
 
-    /// Like [`open`](Self::open), with functions that free space on a full disk.
+    /// Like [`open`](Self::open), with functions that free space on a full disk. Also returns the facts that recovery needs.
     pub(crate) fn open_with(
         path: &Path,
         faults: FaultHandler,
         make_space: MakeSpace,
         await_space: AwaitSpace,
-    ) -> Result<Self, StateError> {
-        Self::start(WritableDb::open(path)?, path, faults, make_space, await_space)
+    ) -> Result<(Self, FoundTopics), StateError> {
+        let file = WritableDb::open(path)?;
+        let found = FoundTopics::read(&file.db).map_err(|failure| StateError::of_request(path, failure))?;
+        Ok((Self::start(file, path, faults, make_space, await_space)?, found))
     }
 
     fn start(
@@ -157,7 +178,21 @@ impl StateDb {
         let reader = spawn("state-reader", Box::new(move || run_reader(third, &read_queue, &beside)))?;
         let threads = Mutex::new(Some(Threads { reader, writing: [writer, checkpointer] }));
         let queues = Mutex::new(Some(Queues { writer: jobs, reader: reads }));
-        Ok(Self { queues, threads, faults, scrubber, why_no_checksums })
+        Ok(Self { queues, threads, faults, repeats: Arc::default(), scrubber, why_no_checksums })
+    }
+
+    /// Keeps the times of [repeated commits](repeats) in memory. A broker must call this before its first request, because its
+    /// expiry must allow for the repeats of earlier runs.
+    pub(crate) fn with_repeats(mut self, clock: Arc<dyn Clock>) -> Self {
+        let repeats = Arc::new(Repeats::new(clock));
+        self.repeats = repeats.clone();
+        drop(self.request(move |db| {
+            if !db.prepare("SELECT 1 FROM group_offsets")?.exists([])? {
+                repeats.note_none_lost();
+            }
+            Ok(())
+        }));
+        self
     }
 
     /// The damage that requests and the scrubber have found.
@@ -181,21 +216,6 @@ impl StateDb {
     /// Reads all topics without changing the database. A broker may be using it.
     pub fn read_topics(path: &Path) -> Result<Vec<TopicRow>, StateError> {
         Ok(ReadOnlyStateDb::open(path)?.contents()?.topics)
-    }
-
-    /// Reads all topics, the next log id and the cluster id from a database that this process has open. SQLite
-    /// locates the files in the same way as for the broker's own connections. So recovery learns of every
-    /// topic that the broker loads later.
-    pub(crate) fn read_open_topics(
-        path: &Path,
-    ) -> Result<(Vec<TopicRow>, LogId, Option<String>), StateError> {
-        let db = open_reader(path)?;
-        let read = db.unchecked_transaction().map_err(RequestError::from);
-        let read = read.and_then(|db| {
-            let next_log = LogId(topics::next_log_id(&db)?.cast_unsigned());
-            Ok((topics::load(&db)?, next_log, listing::stored_cluster_id(&db)?))
-        });
-        read.map_err(|failure| StateError::of_request(path, failure))
     }
 
     /// Completes the pending requests and closes the file. Later requests fail. Waits for the threads, so a

@@ -12,27 +12,37 @@ use rusqlite::{Connection, OptionalExtension, Row, params};
 use super::{
     error::RequestError,
     groups::{delete_if_empty, limit, number, number_or_new},
+    repeats::{REPEAT_DELAY_MAX_MS, Repeats, RowKey},
 };
 
 /// From how many groups the offsets of a topic are deleted in one transaction.
 pub(super) const GROUPS_STEP: i64 = 1000;
 
-/// Stores offsets of a group.
-pub(super) fn commit(db: &Connection, group: &str, offsets: &[OffsetRow]) -> Result<(), RequestError> {
+/// Stores offsets of a group. It changes no page if all of them are [repeats](Repeats).
+pub(super) fn commit(
+    db: &Connection,
+    repeats: &Repeats,
+    group: &str,
+    offsets: &[OffsetRow],
+) -> Result<(), RequestError> {
     let Some(first) = offsets.first() else { return Ok(()) };
     let group = number_or_new(db, group)?;
     delete_pending(db, group, offsets.iter().map(|row| row.key))?;
     let mut topic = (first.key.topic, topic_number_or_new(db, first)?);
     let mut put = db.prepare_cached(
-        "INSERT OR REPLACE INTO group_offsets (group_number, topic_number, partition_index, offset, leader_epoch,
-         metadata, committed_at, expires_at) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8)",
+        "INSERT INTO group_offsets (group_number, topic_number, partition_index, offset, leader_epoch,
+         metadata, committed_at, expires_at) VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8)
+         ON CONFLICT DO UPDATE SET offset = ?4, leader_epoch = ?5, metadata = ?6, committed_at = ?7, expires_at = ?8
+         WHERE NOT (offset = ?4 AND leader_epoch IS ?5 AND metadata = ?6 AND ?7 - committed_at BETWEEN 0 AND ?9
+         AND min(expires_at + (?7 - committed_at), 9223372036854775807) IS ?8)",
     )?;
-    for row in offsets {
+    // Writes a row unless it is a repeat within this delay. Returns its key if it is one.
+    let mut write = |row: &OffsetRow, delay_max_ms: i64| -> Result<Option<RowKey>, RequestError> {
         // Consecutive rows mostly have the same topic.
         if topic.0 != row.key.topic {
             topic = (row.key.topic, topic_number_or_new(db, row)?);
         }
-        put.execute(params![
+        let changed = put.execute(params![
             group,
             topic.1,
             row.key.partition.0,
@@ -41,13 +51,32 @@ pub(super) fn commit(db: &Connection, group: &str, offsets: &[OffsetRow]) -> Res
             row.metadata,
             row.committed_at.0,
             row.expires_at.map(TimestampMs::get),
+            delay_max_ms,
         ])?;
+        let key = (group, topic.1, row.key.partition);
+        if changed > 0 {
+            repeats.note_written(key, row.committed_at);
+        }
+        Ok((changed == 0).then_some(key))
+    };
+    for (index, row) in offsets.iter().enumerate() {
+        let repeat = write(row, REPEAT_DELAY_MAX_MS)?;
+        if !repeat.is_some_and(|key| repeats.remember(key, row.committed_at)) {
+            // Write all rows. Otherwise each would reach the longest delay at another time, and need its own sync.
+            let written = usize::from(index == 0 && repeat.is_none());
+            return offsets.iter().skip(written).try_for_each(|row| write(row, -1).map(drop));
+        }
     }
     Ok(())
 }
 
 /// Reads a group's offsets for these partitions, in the given order.
-pub(super) fn read(db: &Connection, group: &str, keys: &[OffsetKey]) -> Result<Vec<OffsetRow>, RequestError> {
+pub(super) fn read(
+    db: &Connection,
+    repeats: &Repeats,
+    group: &str,
+    keys: &[OffsetKey],
+) -> Result<Vec<OffsetRow>, RequestError> {
     let Some(group) = number(db, group)? else { return Ok(Vec::new()) };
     let mut select = db.prepare_cached(
         "SELECT offset, leader_epoch, metadata, committed_at, expires_at FROM group_offsets
@@ -62,7 +91,9 @@ pub(super) fn read(db: &Connection, group: &str, keys: &[OffsetKey]) -> Result<V
         let Some((number, name)) = &topic else { continue };
         let mut rows = select.query(params![group, number, key.partition.0])?;
         if let Some(row) = rows.next()? {
-            found.push(offset_row(*key, name.clone(), row, 0)?);
+            found.push(
+                repeats.apply((group, *number, key.partition), offset_row(*key, name.clone(), row, 0)?),
+            );
         }
     }
     Ok(found)
@@ -71,6 +102,7 @@ pub(super) fn read(db: &Connection, group: &str, keys: &[OffsetKey]) -> Result<V
 /// Reads a page of a group's offsets.
 pub(super) fn page(
     db: &Connection,
+    repeats: &Repeats,
     group: &str,
     from: Option<OffsetCursor>,
     max: usize,
@@ -100,7 +132,7 @@ pub(super) fn page(
         }
         if let Some((_, OffsetTopic { id, name })) = &topic {
             let key = OffsetKey { topic: *id, partition };
-            page.rows.push(offset_row(key, name.clone(), row, 2)?);
+            page.rows.push(repeats.apply((group, number, partition), offset_row(key, name.clone(), row, 2)?));
         }
     }
     Ok(page)

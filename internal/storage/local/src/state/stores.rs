@@ -115,8 +115,9 @@ impl GroupStore for StateDb {
 #[async_trait]
 impl OffsetStore for StateDb {
     fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>> {
-        let group = group.to_owned();
-        Box::pin(self.request(move |db| offsets::commit(db, &group, &offsets)))
+        let (group, repeats) = (group.to_owned(), self.repeats.clone());
+        // A repeat also goes through the writer, because the commit that it repeats may not be durable yet.
+        Box::pin(self.request(move |db| offsets::commit(db, &repeats, &group, &offsets)))
     }
 
     async fn read_offsets(
@@ -124,8 +125,8 @@ impl OffsetStore for StateDb {
         group: &str,
         keys: Vec<OffsetKey>,
     ) -> Result<Vec<OffsetRow>, StateStoreError> {
-        let group = group.to_owned();
-        self.read(move |db| offsets::read(db, &group, &keys)).await
+        let (group, repeats) = (group.to_owned(), self.repeats.clone());
+        self.read(move |db| offsets::read(db, &repeats, &group, &keys)).await
     }
 
     async fn read_offset_page(
@@ -134,8 +135,8 @@ impl OffsetStore for StateDb {
         from: Option<OffsetCursor>,
         max: usize,
     ) -> Result<OffsetPage, StateStoreError> {
-        let group = group.to_owned();
-        self.read(move |db| offsets::page(db, &group, from, max)).await
+        let (group, repeats) = (group.to_owned(), self.repeats.clone());
+        self.read(move |db| offsets::page(db, &repeats, &group, from, max)).await
     }
 
     async fn has_offsets(&self, group: &str) -> Result<bool, StateStoreError> {
@@ -184,8 +185,8 @@ impl OffsetStore for StateDb {
         expiry: Expiry,
         max: usize,
     ) -> BoxFuture<Result<Expired, StateStoreError>> {
-        let group = group.to_owned();
-        Box::pin(self.delete(move |db| expiry::expire(db, &group, &which, expiry, max)))
+        let (group, repeats) = (group.to_owned(), self.repeats.clone());
+        Box::pin(self.delete(move |db| expiry::expire(db, &repeats, &group, &which, expiry, max)))
     }
 }
 

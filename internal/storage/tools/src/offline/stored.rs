@@ -22,7 +22,7 @@ use ottla_storage_local::{
         directory::{DataDirParts, DirLock, state_file},
         recovery::{RecoveringLog, known_logs, replay},
         segment::{BatchList, Cleaned, Found, Part, Walk, swap},
-        state::{GroupOffsets, GroupPart, ReadOnlyStateDb, TransactionPart},
+        state::{GroupOffsets, GroupPart, ReadOnlyStateDb, TransactionPart, move_to_repeat},
     },
 };
 
@@ -147,9 +147,11 @@ impl StoredData {
         Ok(offsets)
     }
 
-    /// Calls `each` with the id of every group, its row and members if it has a row, and its offsets.
+    /// Calls `each` with the id of every group, its row and members if it has a row, and its offsets. The broker does not
+    /// store the times of repeated commits, so each offset has the latest time that is possible until `now`.
     pub fn groups<E: From<StateError>>(
         &self,
+        now: TimestampMs,
         mut each: impl FnMut(&str, Option<StoredGroup>, Vec<OffsetRow>) -> Result<(), E>,
     ) -> Result<(), E> {
         let (mut id, mut group, mut offsets) = (None::<String>, None::<StoredGroup>, Vec::new());
@@ -162,7 +164,7 @@ impl StoredData {
                     group = row.map(|row| StoredGroup { row: row.clone(), members: Vec::new() });
                 }
                 GroupPart::Member(row) => group.iter_mut().for_each(|group| group.members.push(row.clone())),
-                GroupPart::Offset(row) => offsets.push(row.clone()),
+                GroupPart::Offset(row) => offsets.push(move_to_repeat(row.clone(), now)),
             }
             Ok(())
         })?;

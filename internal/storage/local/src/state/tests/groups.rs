@@ -8,7 +8,7 @@ use ottla_storage::{
 
 use super::*;
 
-fn offset(topic: u32, partition: i32, offset: i64) -> OffsetRow {
+pub(super) fn offset(topic: u32, partition: i32, offset: i64) -> OffsetRow {
     let topic = numbered(topic, 1);
     OffsetRow {
         key: OffsetKey { topic: topic.id, partition: PartitionIndex(partition) },

@@ -5,6 +5,7 @@ mod groups;
 mod migration;
 mod model;
 mod registry;
+mod repeats;
 
 use std::{
     collections::HashSet,
@@ -403,7 +404,8 @@ fn on_a_full_disk_there_is_space_for_what_deletes() {
         move |purpose| purpose == Purpose::Deletion && pages.fetch_add(1, Ordering::SeqCst) > 0
     };
     let faults = Arc::new(|fault: &str| panic!("{fault}"));
-    let db = StateDb::open_with(&fixture.path(), faults, Arc::new(make_space), Arc::new(|| false)).unwrap();
+    let (db, _) =
+        StateDb::open_with(&fixture.path(), faults, Arc::new(make_space), Arc::new(|| false)).unwrap();
     let count = |db: &Connection| Ok(db.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))?);
     pages.store(run(db.request(count)).unwrap(), Ordering::SeqCst);
     let grow = |number| {
