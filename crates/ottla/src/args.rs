@@ -3,11 +3,12 @@
 
 use std::{
     any::TypeId,
+    env,
     path::{Path, PathBuf},
 };
 
 use clap::{
-    Parser, Subcommand,
+    FromArgMatches, Parser, Subcommand,
     builder::{PathBufValueParser, TypedValueParser},
 };
 use ottla_cli::home;
@@ -117,6 +118,17 @@ pub struct ServeArgs {
 const NOT_TEMPORARY: [&str; 4] = ["data", "cluster", "bucket", "show_config"];
 /// The value of `--mqtt` without an address. No argument can contain it.
 const NO_ADDRESS: &str = "\0";
+
+impl ServeArgs {
+    /// The flags, if the command line is a valid `ottla serve`. This saves the milliseconds that describing all commands takes.
+    /// Errors and help come from [`Args`].
+    pub fn of_process() -> Option<Self> {
+        let mut words = env::args_os().skip(1).peekable();
+        words.peek().filter(|command| *command == "serve")?;
+        let command = with_home_paths(<Self as clap::Args>::augment_args(clap::Command::new("serve")));
+        Self::from_arg_matches(&command.try_get_matches_from(words).ok()?).ok()
+    }
+}
 
 impl From<ServeArgs> for Flags {
     fn from(args: ServeArgs) -> Self {

@@ -49,6 +49,9 @@ fn main() -> ExitCode {
     glibc::resolve_names_without_plugins();
     glibc::limit_heaps();
     ottla_storage_local::handle_bus_errors();
+    if let Some(args) = ServeArgs::of_process() {
+        return serve(args);
+    }
     let matches = args::with_home_paths(Args::command())
         .try_get_matches()
         .inspect_err(temporary::report_wrong_flags)

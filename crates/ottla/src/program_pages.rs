@@ -3,9 +3,15 @@
 //! The start touches small parts all over the binary, and Linux maps the pages around each of them. That makes 22 MiB resident, of
 //! which a running broker uses about half. Unmapped pages stay in the page cache until the system needs the space.
 
+use std::time::Duration;
+
+/// Clients that have waited for the start get their first answers within this time. Unmapping would delay them by milliseconds.
+const DELAY: Duration = Duration::from_millis(100);
+
 /// Unmaps the pages of the binary. Those that the broker still uses return at their next use. A debug build keeps them, because they
 /// may hold the breakpoints of a debugger.
-pub fn unmap() {
+pub async fn unmap_soon() {
+    tokio::time::sleep(DELAY).await;
     #[cfg(target_os = "linux")]
     if !cfg!(debug_assertions) {
         // SAFETY: the callback has the required signature, and ignores the data pointer.

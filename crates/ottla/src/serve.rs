@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_engine::LogLevels;
+use ottla_lean::task::spawn;
 use ottla_network::runtime::block_on;
 use ottla_server::{Error, Parts, Server, config::Config};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -40,7 +41,7 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>) -> Result<(), Error
     log::report_dropped_lines(server.broker());
     start_output::print(server.description(), server.broker());
     service::report_ready();
-    program_pages::unmap();
+    spawn(program_pages::unmap_soon());
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}

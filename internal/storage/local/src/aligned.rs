@@ -34,9 +34,12 @@ impl Memory {
 
     /// Memory that returns to the system when it is dropped. It is resident, so writes cause no page faults.
     pub(crate) fn mapped(len: usize) -> Self {
+        let flags = MapFlags::PRIVATE;
+        // This is quicker than a fault for each page.
+        #[cfg(target_os = "linux")]
+        let flags = flags | MapFlags::POPULATE;
         // SAFETY: without an address, the call replaces no other mapping.
-        let mapped =
-            unsafe { mmap_anonymous(null_mut(), len, ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE) };
+        let mapped = unsafe { mmap_anonymous(null_mut(), len, ProtFlags::READ | ProtFlags::WRITE, flags) };
         let layout = || Layout::array::<u8>(len).expect("a batch is far below isize::MAX bytes");
         let start: *mut u8 = mapped.unwrap_or_else(|_| handle_alloc_error(layout())).cast();
         for page in (0..len).step_by(BLOCK) {

@@ -48,10 +48,11 @@ use crate::{
     file_names::{LOCK_FILE, RESERVE_FILE, STATE_FILE},
     listing_stores::ListingStores,
     options::Options,
+    parent_dirs::sync_parents_during,
     recovery::{KnownLogs, RecoveryError},
     repair_swap,
     space::Space,
-    state::{StateDb, StateError, listing::check_database},
+    state::{FoundTopics, StateDb, StateError, listing::check_database},
     store::{Environment, LogStore},
     system::mapped_pages::{AwaitSpace, guard_mapped_pages},
     watched_disk::WatchedDisk,
@@ -161,7 +162,8 @@ impl LocalStorage {
             Ok(())
         };
         refuse_if(parts.has_data)?;
-        if !parts.missing.is_empty() {
+        let is_first_start = !parts.missing.is_empty();
+        if is_first_start {
             // Read the topics before anything is changed. If they cannot be read yet, as in a database that
             // an interrupted first start left, they are checked again after the database is open.
             refuse_if(StateDb::read_topics(&path).is_ok_and(|topics| !topics.is_empty()))?;
@@ -181,10 +183,18 @@ impl LocalStorage {
             let space = space.clone();
             Arc::new(move || space.await_space_for_page())
         };
-        let (state, (topics, next_log, cluster_id)) = guard_mapped_pages(await_space.clone(), || {
-            let state = StateDb::open_with(&path, handler.clone(), make_space, await_space)?;
-            Ok::<_, StateError>((Arc::new(state), StateDb::read_open_topics(&path)?))
-        })?;
+        let open_state = || {
+            guard_mapped_pages(await_space.clone(), || {
+                StateDb::open_with(&path, handler.clone(), make_space, await_space)
+            })
+        };
+        let (state, FoundTopics { topics, next_log, cluster_id }) = if is_first_start {
+            sync_parents_during(dir, open_state)
+                .map_err(|error| RecoveryError::Io { path: dir.into(), error })??
+        } else {
+            open_state()?
+        };
+        let state = Arc::new(state.with_repeats(environment.clock.clone()));
         refuse_if(!topics.is_empty())?;
         check_database(environment.disk.as_ref(), dir, next_log, cluster_id.as_deref())?;
         if let Some(why) = &state.why_no_checksums {

@@ -126,10 +126,13 @@ fn recover_from(
     let unknown = unknown_logs(files, checkpoint, known)?;
     let Replay { logs, producers, wal, entries: replayed } =
         replay(disk, &checkpoints, &wal_dir, known, options, now)?;
-    make_found_durable(disk, files, &wal_dir, &checkpoints, &wal)?;
+    let first_incarnation = checkpoints.is_new() && wal.live.is_empty();
+    // No run writes a WAL file or a segment before its checkpoint is durable.
+    if !first_incarnation {
+        make_found_durable(disk, files, &wal_dir, &checkpoints, &wal)?;
+    }
     let unwritten_files =
         if checkpoints.is_new() || checkpoint.clean { 0 } else { clear_write_errors(files, &logs) };
-    let first_incarnation = checkpoints.is_new() && wal.live.is_empty();
     // Even a directory that was shut down cleanly may be a copy, whose original has gone on.
     let epoch =
         if first_incarnation { checkpoint.epoch } else { lowest_epoch(now).max(checkpoint.epoch + 1) };

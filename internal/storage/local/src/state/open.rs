@@ -21,7 +21,7 @@ use super::{
         journal::{FRAME_HEADER, HEADER},
         vfs,
     },
-    rebuild::Replacement,
+    rebuild::{Replacement, create_empty},
     schema,
 };
 use crate::{disk::RealDisk, rewrite_range::rewrite_range};
@@ -61,7 +61,12 @@ impl WritableDb {
         let failed = |error| StateError::of(path, &error);
         let mark = Arc::new(CommitMark::read(path)?);
         files::refuse_emptied(path, mark.found())?;
-        sync_found(path, sync_file).and_then(|()| files::hide(path)).map_err(io)?;
+        // An empty file or a link may be a mount, or lead to another disk. Its tables are created in the file itself.
+        if fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            create_empty(path)?;
+        } else {
+            sync_found(path, sync_file).and_then(|()| files::hide(path)).map_err(io)?;
+        }
         let has_journal = beside(path, "-wal").and_then(fs::exists).map_err(io)?;
         let db = connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
         // A repair needs the files of a refused database as they were.
@@ -89,13 +94,15 @@ impl WritableDb {
         };
         opened.share_ledger(&opened.db);
         overwrite_uncommitted(&opened, version, path)?;
-        rewrite_wal(&mut opened.db, path)?;
+        if has_journal {
+            rewrite_wal(&mut opened.db, path)?;
+        }
         opened.commit(&mut |db| schema::migrate(db, version, opened.ledger.is_some())).map_err(failed)?;
+        files::sync_parent(path).map_err(io)?;
         // Only now are the commits of a killed broker known to be durable.
         if let Some(commits) = opened.ledger.as_ref().map(|ledger| ledger.lock().commits()) {
             opened.mark.raise(commits).map_err(io)?;
         }
-        files::sync_parent(path).map_err(io)?;
         Ok(opened)
     }
 
@@ -159,10 +166,13 @@ pub fn edit(path: &Path, sql: &str) -> Result<(), StateError> {
         .map_err(|failure| StateError::of_request(path, failure))
 }
 
-/// Opens another connection to a database that is already open.
+/// Opens another connection to a database that is already open. It makes no commits, and the defaults sync its checkpoints. It does
+/// not parse the schema yet, because that would delay the start.
 pub(super) fn open_second(path: &Path) -> Result<Connection, StateError> {
     let db = connect(path, path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-    make_durable(&db, path)?;
+    // The read opens the -wal file, while descriptors are certain to be free.
+    db.execute_batch("PRAGMA fullfsync = ON; PRAGMA user_version")
+        .map_err(|error| StateError::of(path, &error))?;
     Ok(db)
 }
 
@@ -260,4 +270,33 @@ fn rewrite_wal(db: &mut Connection, path: &Path) -> Result<(), StateError> {
     };
     written.map_err(|error| StateError::Io { path: name, error })?;
     transaction.rollback().map_err(|error| StateError::of(path, &error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_embedded_database_is_the_result_of_the_migrations() {
+        let dir = tempfile::tempdir().unwrap();
+        let [embedded, migrated] = ["embedded", "migrated"].map(|name| dir.path().join(name));
+        create_empty(&embedded).unwrap();
+        fs::write(&migrated, "").unwrap();
+        drop(WritableDb::open(&migrated).unwrap());
+        let [found, expected] = [&embedded, &migrated].map(|path| {
+            let sql = "SELECT concat_ws(' ', name, rootpage, sql) FROM sqlite_schema
+                UNION ALL SELECT key || quote(value) FROM meta UNION ALL SELECT quote(user_version) FROM pragma_user_version";
+            let db = Connection::open(path).unwrap();
+            Vec::from_iter(db.prepare(sql).unwrap().query_map([], |row| row.get::<_, String>(0)).unwrap().map(Result::unwrap))
+        });
+        assert_eq!(found, expected, "run `gzip -9n < {}/migrated > empty.db.gz`", dir.keep().display());
+    }
+
+    #[test]
+    fn a_second_connection_syncs_by_default() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.db");
+        let (_first, second) = (WritableDb::open(&path).unwrap(), open_second(&path).unwrap());
+        assert_eq!(second.pragma_query_value(None, "synchronous", |row| row.get(0)), Ok(2));
+    }
 }

@@ -18,6 +18,8 @@ const BATCH: usize = 64;
 
 /// Runs until all senders are gone, or until the database fails.
 pub(super) fn run_reader(db: Connection, jobs: &Receiver<Job>, faults: &Faults) {
+    // This parses the schema beside the rest of the start. The first request meets an error again.
+    drop(db.prepare("SELECT 1 FROM meta"));
     while let Ok(first) = jobs.recv() {
         let mut batch = vec![first];
         batch.extend(jobs.try_iter().take(BATCH - 1));

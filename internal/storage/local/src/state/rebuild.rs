@@ -1,10 +1,14 @@
-//! Writes the rows of a database into a new file whose pages have seals. The pages of an older format have no space for them.
+//! Writes new files whose pages have seals: an empty database, or a copy of the rows of another one. The pages of an older format have
+//! no space for seals.
 
 use std::{
     fs,
+    io::{self, IoSlice},
     path::{Path, PathBuf},
 };
 
+use ottla_records::{Compression, Decompressor};
+use ottla_storage::{Access, Disk, FileKind};
 use rusqlite::{Connection, OpenFlags};
 
 use super::{
@@ -14,6 +18,27 @@ use super::{
     pages::{self, Depth, seal::PAGE, vfs},
     schema,
 };
+use crate::disk::RealDisk;
+
+/// An empty database in the newest format. Running the migrations would take milliseconds. A test of `open` keeps both the same.
+const EMPTY_GZIP: &[u8] = include_bytes!("empty.db.gz");
+const EMPTY_BYTES_MAX: usize = 1 << 20;
+
+/// Creates a missing database with all its tables. It needs no journal and only one sync, because the file gets its name when it
+/// is durable. The caller syncs the directory.
+pub(super) fn create_empty(path: &Path) -> Result<(), StateError> {
+    let new = Replacement::begin(path)?;
+    let create = || {
+        let mut pages = Vec::new();
+        Decompressor::new()
+            .decompress(Compression::Gzip, EMPTY_GZIP, EMPTY_BYTES_MAX, &mut pages)
+            .map_err(io::Error::other)?;
+        let file = RealDisk::new(false).open(&new.copy, Access::CreateNew, FileKind::Durable)?;
+        file.write_all_at(&[IoSlice::new(&pages)], 0)?;
+        fs::rename(&new.copy, path)
+    };
+    create().map_err(|error| StateError::Io { path: path.into(), error })
+}
 
 /// Writes a durable, single file in the newest format. It counts its commits from `commits` on.
 pub(super) fn write_sealed(from: &Connection, target: &Path, commits: u64) -> Result<(), StateError> {
@@ -46,11 +71,16 @@ pub(super) struct Replacement {
 }
 
 impl Replacement {
-    pub(super) fn write(db: &Connection, path: &Path) -> Result<Self, StateError> {
+    fn begin(path: &Path) -> Result<Self, StateError> {
         let name = |suffix| beside(path, suffix).map_err(|error| StateError::Io { path: path.into(), error });
         let replacement = Self { original: name("")?, copy: name(".migrating")? };
         // An interrupted start may have left one.
         replacement.remove_copy();
+        Ok(replacement)
+    }
+
+    pub(super) fn write(db: &Connection, path: &Path) -> Result<Self, StateError> {
+        let replacement = Self::begin(path)?;
         write_sealed(db, &replacement.copy, 1)?;
         files::copy_owner(path, &replacement.copy);
         Ok(replacement)
