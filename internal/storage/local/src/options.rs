@@ -24,6 +24,7 @@ pub struct Options {
     /// A log with this many bytes outside of segments is flushed at once.
     pub run_bytes: usize,
     /// Only runs of at least this many bytes are written past the page cache, unless several logs share a round.
+    /// A quarter of it is enough while background work gives way to commits.
     pub direct_min_bytes: usize,
     /// If this many bytes wait for one log, they bypass the WAL (`wal.bypass.bytes`). Tests use less than a block:
     /// then every batch of that size does, even a single one. `None` adapts to the disk.

@@ -17,16 +17,14 @@ use parking_lot::{Condvar, Mutex};
 use crate::{
     faults::Faults,
     full_disk::is_full,
+    gate::Backlog,
     log::LocalLog,
     segment::{Segment, files::SegmentFiles, freeing::Freeing},
     wal_files::ring::Ring,
 };
 
-/// How long the remover leaves the disk to others after each freed piece.
-const FREEING_PAUSE: Duration = Duration::from_millis(3);
-/// The same for each freed MiB, while less than [`SMALL_BACKLOG`] bytes wait.
-const RELAXED_PAUSE: Duration = Duration::from_millis(10);
-const SMALL_BACKLOG: u64 = 256 << 20;
+/// With this many bytes left to free, space is more urgent than disk time.
+const URGENT_BYTES: u64 = 2 << 30;
 /// How long the remover waits before it checks files in use again, or a disk that was full.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Limits the wait for space, because a reader may keep a removed file open for long.
@@ -150,6 +148,11 @@ impl Removals {
         self.wake.notify_one();
     }
 
+    fn is_urgent(&self) -> bool {
+        let state = self.state.lock();
+        state.hurry || state.stop
+    }
+
     /// Stops the remover. The next start removes what is left.
     pub(crate) fn stop(&self) {
         self.state.lock().stop = true;
@@ -173,12 +176,8 @@ impl Remover {
     /// Runs until it is told to stop, or until the disk fails.
     pub(crate) fn run(mut self) {
         while self.faults.first().is_none() {
-            let backlog = self.freeing.bytes();
-            let pause = match (self.freeing.step(), self.freeing.is_empty()) {
-                (true, _) if backlog < SMALL_BACKLOG => {
-                    Some(FREEING_PAUSE.max(RELAXED_PAUSE * ((backlog - self.freeing.bytes()) >> 20) as u32))
-                }
-                (true, _) => Some(FREEING_PAUSE),
+            let pause = match (self.free_piece(), self.freeing.is_empty()) {
+                (true, _) => Some(Duration::ZERO),
                 (false, false) => Some(RETRY_PAUSE),
                 (false, true) => None,
             };
@@ -195,6 +194,26 @@ impl Remover {
                     self.faults.report(&format!("removing old files failed: {error}"));
                     self.ring.stop();
                 }
+            }
+        }
+    }
+
+    /// Frees one piece in a turn. Returns `false` if no file can be freed now.
+    fn free_piece(&mut self) -> bool {
+        // A file system with a journal discards the blocks later.
+        let turn = self.files.gate.untimed_turn(Backlog::of(self.freeing.bytes(), 0..URGENT_BYTES));
+        self.freeing.step(turn.is_some())
+    }
+
+    /// Adds a removed file, and frees older ones if too many are open.
+    fn add(&mut self, file: Arc<dyn DiskFile>) {
+        self.freeing.add(file);
+        while self.freeing.is_full() {
+            if self.removals.is_urgent() {
+                return self.freeing.finish();
+            }
+            if !self.free_piece() {
+                return;
             }
         }
     }
@@ -236,14 +255,14 @@ impl Remover {
     fn remove_some(&mut self) -> io::Result<()> {
         let files = std::mem::take(&mut self.removals.state.lock().files);
         for (file, len) in files {
-            self.freeing.add(file);
+            self.add(file);
             let mut state = self.removals.state.lock();
             state.queued_bytes -= len;
             state.unfreed_bytes = self.freeing.bytes();
         }
         loop {
             let Some((segment, bytes)) = self.removals.state.lock().segments.front().cloned() else { break };
-            self.files.remove(segment.log(), segment.base(), &mut |file| self.freeing.add(file))?;
+            self.files.clone().remove(segment.log(), segment.base(), &mut |file| self.add(file))?;
             let mut state = self.removals.state.lock();
             state.segments.pop_front();
             state.queued_bytes -= bytes;
@@ -257,7 +276,7 @@ impl Remover {
             // Wait for a write in progress. Later writers find that the log is deleted. Release the lock at once, or the
             // flusher and all producers could wait for the removal.
             drop(log.lock_files());
-            self.files.remove_log(log.id(), &mut |file| self.freeing.add(file))?;
+            self.files.clone().remove_log(log.id(), &mut |file| self.add(file))?;
             // In this order, the limit for the whole disk always knows that these bytes will be free.
             self.removals.state.lock().unfreed_bytes = self.freeing.bytes();
             self.logs.lock().remove(&log.id());
@@ -318,6 +337,16 @@ mod tests {
             ring: Arc::new(ring),
             faults: Faults::new(Arc::new(|_| {})),
             freeing: Freeing::default(),
+        }
+    }
+
+    #[test]
+    fn few_removed_files_stay_open() {
+        let mut remover = remover();
+        for number in 0..300 {
+            let path = Path::new("/data").join(number.to_string());
+            remover.add(remover.disk.open(&path, Access::CreateNew, FileKind::Cached).unwrap());
+            assert!(!remover.freeing.is_full() && !remover.freeing.is_empty());
         }
     }
 

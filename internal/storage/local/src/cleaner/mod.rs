@@ -45,6 +45,7 @@ use crate::{
     arena::Arena,
     faults::Faults,
     flusher::run_writer::RunWriter,
+    gate::{Backlog, Turn},
     log::{LocalLog, Logs, Readers},
     remover::Removals,
     retention_queue::RetentionQueue,
@@ -54,6 +55,8 @@ use crate::{
 
 /// The longest pause while a log waits for a checkpoint.
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(500);
+/// Passes grow longer if the cleaner falls behind. After this time, it hardly waits at the gate.
+const LONG_PASS: Duration = Duration::from_secs(60);
 
 /// A cleaner thread, or the cleaner of the retention thread.
 pub(crate) struct Cleaner {
@@ -71,6 +74,7 @@ pub(crate) struct Cleaner {
     pub(crate) arena: Arena,
     /// When `max.compaction.lag.ms` last closed a segment of each log.
     pub(crate) closed_at: HashMap<LogId, Duration>,
+    pub(crate) pass_began: Duration,
     pub(crate) pacer: Arc<Pacer>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: Arc<TimeJudge>,
@@ -86,7 +90,7 @@ impl Cleaner {
         system().lower_priority();
         let (mut pause, team) = (Duration::MAX, self.team.clone());
         while let Some(pace) = self.pacer.pause(pause) {
-            pause = Duration::MAX;
+            (pause, self.pass_began) = (Duration::MAX, self.clock.monotonic());
             let mut logs =
                 Vec::from_iter(self.logs.lock().values().filter(|log| log.is_compacted()).cloned());
             let mut failed = team.failed.lock();
@@ -130,6 +134,19 @@ impl Cleaner {
     /// Waits until this many bytes may be read or written. Retention must keep up with producers, so only the stop affects it.
     fn allow(&self, bytes: usize) -> io::Result<()> {
         if self.number.is_some() { self.pacer.allow(bytes) } else { self.pacer.sleep(Duration::ZERO) }
+    }
+
+    /// Waits at the gate. Retention copies only when the disk is nearly full, so it does not wait.
+    fn turn(&self) -> Option<Turn<'_>> {
+        self.files.gate.turn(self.backlog())
+    }
+
+    fn backlog(&self) -> Backlog {
+        if self.number.is_none() {
+            return Backlog::URGENT;
+        }
+        let elapsed = self.clock.monotonic().saturating_sub(self.pass_began);
+        Backlog::of(elapsed.as_secs(), 0..LONG_PASS.as_secs()).min(Backlog::HIGH)
     }
 
     /// Runs a round if one is due, and returns the time until the next visit.

@@ -10,17 +10,18 @@ use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{Access, DiskFile, FileKind, LogSettings};
 
 use super::Cleaner;
-use crate::segment::{
-    ActiveSegment, Segment,
-    cleaned::Cleaned,
-    files::Part,
-    index_writer::{add_batch, add_time_entry},
-    seal::Seal,
-    swap,
+use crate::{
+    gate::PIECE,
+    segment::{
+        ActiveSegment, Segment,
+        cleaned::Cleaned,
+        files::Part,
+        index_writer::{add_batch, add_time_entry},
+        seal::Seal,
+        swap,
+    },
 };
 
-/// How many bytes go to the disk at a time. A commit of the WAL may have to wait for them.
-const PIECE: usize = 256 << 10;
 /// The cleaner leaves this many free bytes to producers, or a sixteenth of a small disk.
 const FREE_MIN: u64 = 64 << 20;
 /// How often the cleaner looks whether the replaced segments have been freed.
@@ -107,10 +108,15 @@ impl<'a> Output<'a> {
         };
         self.count_copy();
         let mut files = [self.batches, self.offsets, self.times, state];
+        let turn = self.cleaner.turn();
         files.iter_mut().try_for_each(NewFile::write)?;
         // The first sync then commits the blocks of all four files.
         files.iter().try_for_each(|new| new.file.start_writeback(0, new.written))?;
-        files.iter().try_for_each(|new| new.file.sync())?;
+        drop(turn);
+        for new in &files {
+            let _turn = self.cleaner.turn();
+            new.file.sync()?;
+        }
         Ok(Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned)))
     }
 
@@ -122,17 +128,21 @@ impl<'a> Output<'a> {
             .set_copy_bytes(self.log, files.iter().map(|it| it.written + it.pending.len() as u64).sum());
     }
 
-    /// Sends a piece to the disk as soon as the previous one has arrived.
+    /// Sends a piece to the disk as soon as the previous one has arrived. During a turn, it also waits for this one.
     fn write_piece(&mut self) -> io::Result<()> {
         self.cleaner.allow(PIECE)?;
         check_space(self.cleaner)?;
         self.count_copy();
-        let at = self.batches.written;
+        let (at, turn) = (self.batches.written, self.cleaner.turn());
         [&mut self.batches, &mut self.offsets, &mut self.times].into_iter().try_for_each(NewFile::write)?;
         if let Some(previous) = at.checked_sub(PIECE as u64) {
             self.batches.file.wait_writeback(previous, PIECE as u64)?;
         }
-        Ok(self.batches.file.start_writeback(at, PIECE as u64)?)
+        self.batches.file.start_writeback(at, PIECE as u64)?;
+        if turn.is_some() {
+            self.batches.file.wait_writeback(at, PIECE as u64)?;
+        }
+        Ok(())
     }
 }
 

@@ -9,7 +9,7 @@ use ottla_storage::{
 };
 
 use super::Cleaner;
-use crate::{full_disk::is_full, log::LocalLog, segment::Segment};
+use crate::{full_disk::is_full, gate::Backlog, log::LocalLog, segment::Segment};
 
 /// A closed segment.
 pub(crate) struct Closed {
@@ -85,7 +85,7 @@ impl Cleaner {
         let is_overdue = compaction.is_overdue(first, wall_time)
             && self.closed_at.get(&log.id()).is_none_or(|at| Some(now - *at) >= compaction.max_lag);
         if is_overdue || is_old || bytes > settings.segment_bytes.into() {
-            self.writer.flush_log(log, 0)?;
+            self.writer.flush_log(log, 0, &|| Backlog::HALF)?;
         }
         if is_overdue && self.writer.close_segment(log)? {
             self.closed_at.insert(log.id(), now);

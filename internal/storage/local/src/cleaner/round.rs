@@ -8,6 +8,7 @@ use std::{
     io::{self, ErrorKind},
     ops::Range,
     sync::Arc,
+    time::Duration,
 };
 
 use ottla_budget::UnreadableBatch;
@@ -24,12 +25,15 @@ use super::{
     replace::Replacement,
     source::Source,
 };
-use crate::{log::LocalLog, segment::cleaned::Cleaned};
+use crate::{arena::Loan, log::LocalLog, segment::cleaned::Cleaned};
 
 /// The most segments that become one. Their files are open during the swap.
 const MERGED_MAX: usize = 8;
 /// The usual memory for buffers and codecs.
 pub(super) const BUFFER_BYTES: usize = 4 << 20;
+/// A round takes memory from busy producers in steps of this many bytes, with a pause before each.
+const LOAN_STEP: usize = 1 << 20;
+const LOAN_PAUSE: Duration = Duration::from_millis(30);
 
 /// The second half of a round.
 struct Rewrite<'a> {
@@ -55,7 +59,7 @@ impl Cleaner {
         let began = self.clock.monotonic();
         let mut keys = KeyMap::new(&dirty, share.map_bytes(), &self.random.next_16());
         share.keep(keys.bytes());
-        let loan = self.arena.loan(keys.bytes() + BUFFER_BYTES);
+        let loan = self.borrow(keys.bytes() + BUFFER_BYTES)?;
         let mut filter = RecordFilter::new(&self.readers.workers, BUFFER_BYTES);
         for closed in &plan.segments {
             let (start, base) = (dirty.start, closed.segment.base());
@@ -101,6 +105,19 @@ impl Cleaner {
             log.name()
         );
         Ok(mapped_end < dirty.end)
+    }
+
+    /// Borrows memory from the arena. If that is well filled, a sudden loan would stop the producers until all logs are flushed.
+    fn borrow(&self, bytes: usize) -> io::Result<Vec<Loan>> {
+        let mut loans = Vec::new();
+        for lent in (0..bytes).step_by(LOAN_STEP) {
+            let is_tight = self.arena.held() + (bytes - lent) > self.arena.limit() / 2;
+            if lent > BUFFER_BYTES && is_tight && !self.files.gate.is_open(self.backlog()) {
+                self.pacer.sleep(LOAN_PAUSE)?;
+            }
+            loans.push(self.arena.loan(LOAN_STEP.min(bytes - lent)));
+        }
+        Ok(loans)
     }
 
     fn map_keys(

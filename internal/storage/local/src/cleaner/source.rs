@@ -59,7 +59,7 @@ impl<'a> Source<'a> {
             cleaner,
             log,
             closed,
-            file: cleaner.readers.open_log(&closed.segment)?,
+            file: cleaner.readers.open_log(&closed.segment)?.with_backlog(cleaner.backlog()),
             seal: Seal::EMPTY,
             log_start,
             at: 0,

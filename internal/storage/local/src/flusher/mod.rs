@@ -28,6 +28,7 @@ use crate::{
     arena::Arena,
     faults::{Faults, panicked},
     full_disk::is_full,
+    gate::{Backlog, Gate},
     log::{LocalLog, view::TAIL_ENTRY_COST},
     retention_queue::RetentionQueue,
     wal_files::ring::Ring,
@@ -37,12 +38,15 @@ use crate::{
 const WAKE_RUNS: usize = 2;
 /// How long the flusher sleeps if nothing wakes it. This is also the interval at which it trims padding.
 const IDLE: Duration = Duration::from_millis(500);
+/// The interval of trimming while the gate is closed. A trim reads and rewrites a block, which is wasted if the next run follows soon.
+const BUSY_TRIM_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The flusher thread.
 pub(crate) struct Flusher {
     pub(crate) flush_queue: Arc<FlushQueue>,
     pub(crate) arena: Arena,
     pub(crate) ring: Arc<Ring>,
+    pub(crate) gate: Arc<Gate>,
     pub(crate) faults: Faults,
     pub(crate) clock: Arc<dyn Clock>,
     /// How long the flusher pauses when the disk is full.
@@ -51,7 +55,7 @@ pub(crate) struct Flusher {
     pub(crate) run_bytes: usize,
     /// Learns of closed segments.
     pub(crate) retention: Arc<RetentionQueue>,
-    /// Each writer serves its own share of the logs. They run in parallel when several have work.
+    /// Each writer serves its own share of the logs. They run in parallel while the gate is open.
     pub(crate) writers: Vec<RunWriter>,
 }
 
@@ -71,13 +75,14 @@ impl Flusher {
         let mut unflushed: HashMap<LogId, Arc<LocalLog>> = HashMap::new();
         let mut trimmed_at = self.clock.monotonic();
         while let Some(before) = self.wait(&mut unflushed) {
-            if self.clock.monotonic() >= trimmed_at + IDLE {
+            let interval = if self.gate.is_open(Backlog::NONE) { IDLE } else { BUSY_TRIM_INTERVAL };
+            if self.clock.monotonic() >= trimmed_at + interval {
                 self.trim_padded(false);
                 trimmed_at = self.clock.monotonic();
             }
             self.leave_segments();
             match self.flush(&mut unflushed, before) {
-                Ok(()) => self.done(before),
+                Ok(()) => {}
                 Err(error) if is_full(&error) => self.disk_is_full(),
                 // The unwritten batches are still due.
                 Err(error) if is_temporary(&error) => self.pause(),
@@ -93,7 +98,10 @@ impl Flusher {
     }
 
     fn trim_padded(&self, all: bool) {
-        self.writers.iter().take(1).for_each(|writer| writer.trim_padded(all));
+        self.writers
+            .iter()
+            .take(1)
+            .for_each(|writer| writer.trim_padded(all, &|| backlog(&self.arena, &self.ring, 0)));
     }
 
     /// Waits for work. `None` when the flusher must stop.
@@ -147,10 +155,12 @@ impl Flusher {
                 due.push((log.clone(), self.run_bytes));
             }
         }
-        self.flush_all(due)?;
+        self.flush_all(due, entries)?;
+        self.done(before);
         let waiting = self.arena.held() + entries * TAIL_ENTRY_COST;
-        if waiting > self.arena.limit() / 2 {
-            self.flush_all(unflushed.values().map(|log| (log.clone(), 0)).collect())?;
+        // The next round empties the older WAL files, which also serves the next checkpoint. If they are empty, the rest must go.
+        if waiting > self.arena.limit() / 2 && self.flush_queue.flush_before(self.ring.pressure().active) {
+            self.flush_all(unflushed.values().map(|log| (log.clone(), 0)).collect(), entries)?;
         }
         unflushed.retain(|_, log| !log.is_deleted() && log.with(|view| !view.tail.is_empty()));
         Ok(())
@@ -169,10 +179,24 @@ impl Flusher {
         }
     }
 
-    /// Flushes these logs with all writers.
-    fn flush_all(&mut self, due: Vec<Due>) -> io::Result<()> {
+    /// Flushes these logs one by one through the gate, or with all writers once it is open. All tails together have this many `entries`.
+    fn flush_all(&mut self, mut due: Vec<Due>, entries: usize) -> io::Result<()> {
+        let backlog = || backlog(&self.arena, &self.ring, entries);
+        while !self.gate.is_open(backlog())
+            && let Some((log, keep)) = due.pop()
+        {
+            let writer = writer_of(&log, self.writers.len());
+            self.writers[writer].flush_log(&log, keep, &backlog)?;
+        }
         flush_in_parallel(&mut self.writers, due)
     }
+}
+
+/// How close producers are to waiting for memory, or for a WAL file.
+fn backlog(arena: &Arena, ring: &Ring, entries: usize) -> Backlog {
+    let (waiting, limit) = ((arena.held() + entries * TAIL_ENTRY_COST) as u64, arena.limit() as u64);
+    let most = if waiting < limit { Backlog::HIGH } else { Backlog::URGENT };
+    Backlog::of(waiting, limit * 3 / 8..limit * 7 / 8).min(most).max(ring.backlog())
 }
 
 /// Divides these logs among the writers, which run in parallel. If there are several errors, returns a fatal
@@ -280,7 +304,7 @@ mod tests {
                 view.push(TailEntry { base: Offset(base), next: Offset(base + 1), ..first.clone() });
             }
         });
-        writer.flush_log(&log, 0).unwrap();
+        writer.flush_log(&log, 0, &|| Backlog::NONE).unwrap();
         // The new segment takes a little.
         assert!(log.memory().state < before + 1024, "{:?}", log.memory());
     }
@@ -295,7 +319,7 @@ mod tests {
         let flush_queue = writer.flush_queue.clone();
         disk.hold_writes(&root.join("1"));
         thread::scope(|scope| {
-            let run = scope.spawn(|| writer.flush_log(&log, 0));
+            let run = scope.spawn(|| writer.flush_log(&log, 0, &|| Backlog::NONE));
             while !disk.holds_a_write() {
                 thread::yield_now();
             }
@@ -321,7 +345,7 @@ mod tests {
         let (tell, seen_empty) = mpsc::channel();
         disk.hold_writes(&root.join("1"));
         thread::scope(|scope| {
-            scope.spawn(|| writer.flush_log(&log, 0).unwrap());
+            scope.spawn(|| writer.flush_log(&log, 0, &|| Backlog::NONE).unwrap());
             while !disk.holds_a_write() {
                 thread::yield_now();
             }
@@ -381,7 +405,7 @@ mod tests {
         let disk = SimDisk::recording(root);
         disk.create_dir(&root.join("1")).unwrap();
         let (log, mut writer) = log_with_a_batch(&disk, root, LOG);
-        writer.flush_log(&log, 0).unwrap();
+        writer.flush_log(&log, 0, &|| Backlog::NONE).unwrap();
         let dirty = writer.flush_queue.take_dirty();
         assert!(dirty.root && dirty.dirs.contains(&LOG));
     }

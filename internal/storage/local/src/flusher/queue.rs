@@ -107,6 +107,11 @@ impl FlushQueue {
         state.done_before >= sequence
     }
 
+    /// The WAL files before this sequence are in segments, or soon will be.
+    pub(crate) fn wanted_before(&self) -> u64 {
+        self.state.lock().wanted_before
+    }
+
     /// Requests that the next records of a log go into a new segment, because all others are deleted.
     /// Retention is told when that is done.
     pub(crate) fn leave_segment(&self, log: Arc<LocalLog>) {

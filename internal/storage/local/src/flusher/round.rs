@@ -12,6 +12,7 @@ use ottla_storage::{DiskFile, Log};
 
 use super::{run_writer::RunWriter, writer::WriteMode};
 use crate::{
+    gate::Backlog,
     log::LocalLog,
     segment::{ActiveSegment, files::Part, rolling::UnflushedBatch},
 };
@@ -29,6 +30,8 @@ impl RunWriter {
     /// Writes the tail of each log, and then as many of its new batches as fit into one segment. All records of these logs are
     /// durable in segments afterwards. The caller publishes the new batches.
     pub(crate) fn write_round(&mut self, runs: &[NewBatches<'_>]) -> io::Result<Vec<Written>> {
+        let bytes = runs.iter().flat_map(|run| &run.batches).map(|batch| batch.bytes.len()).sum();
+        let _commit = self.files.gate.begin_commit(bytes);
         let written = self.try_round(runs);
         // After an error, some writes may still be pending. The next round must not carry them out.
         self.writer.direct.cancel();
@@ -36,7 +39,7 @@ impl RunWriter {
     }
 
     fn try_round(&mut self, runs: &[NewBatches<'_>]) -> io::Result<Vec<Written>> {
-        runs.iter().try_for_each(|run| self.flush_log(run.log, 0))?;
+        runs.iter().try_for_each(|run| self.flush_log(run.log, 0, &|| Backlog::URGENT))?;
         // A log is in one round at a time, and other threads take one such lock at a time. So this cannot deadlock.
         let mut locks = Vec::from_iter(runs.iter().map(|run| run.log.lock_files()));
         let (mut written, mut segments, mut bytes) = (Vec::with_capacity(runs.len()), Vec::new(), 0);
@@ -51,6 +54,7 @@ impl RunWriter {
             let mode = WriteMode {
                 is_awaited: log.is_recently_read() || log.watchers() != 0,
                 is_shared: runs.len() > 1,
+                has_turn: false,
             };
             let (count, reached) = self.writer.append(log, &active, &settings, batches, mode, padding)?;
             written.push(Some((count, reached)));

@@ -5,11 +5,12 @@
 use std::{io, mem, sync::Arc};
 
 use ottla_records::Offset;
-use ottla_storage::{DiskFile, Log, LogSettings};
+use ottla_storage::{BLOCK, DiskFile, Log, LogSettings};
 
 use super::writer::{SegmentWriter, WriteMode};
 use crate::{
     flusher::queue::FlushQueue,
+    gate::{Backlog, Turn},
     log::{LocalLog, batch_to_flush, note_flushed_damage, view::LogView},
     segment::{
         ActiveSegment, Segment,
@@ -39,18 +40,26 @@ impl RunWriter {
         LogSettings { segment_bytes: self.flush_queue.retention.segment_bytes(log, &settings), ..settings }
     }
 
-    /// Calls [`flush_log`](Self::flush_log) for each log.
+    /// Calls [`flush_log`](Self::flush_log) for each log, without waiting at the gate.
     pub(crate) fn flush_logs(&mut self, due: &[(Arc<LocalLog>, usize)]) -> io::Result<()> {
-        due.iter().try_for_each(|(log, keep)| self.flush_log(log, *keep))
+        due.iter().try_for_each(|(log, keep)| self.flush_log(log, *keep, &|| Backlog::URGENT))
     }
 
     /// Flushes a log until fewer than `keep` bytes wait. If `keep` is 0, it flushes all that wait now.
-    pub(crate) fn flush_log(&mut self, log: &Arc<LocalLog>, keep: usize) -> io::Result<()> {
-        let mode = WriteMode { is_awaited: log.is_recently_read(), is_shared: false };
-        let run_bytes = if mode.is_awaited { self.run_bytes } else { self.run_bytes * DIRECT_RUNS };
+    pub(crate) fn flush_log(
+        &mut self,
+        log: &Arc<LocalLog>,
+        keep: usize,
+        backlog: &dyn Fn() -> Backlog,
+    ) -> io::Result<()> {
+        let (is_awaited, gate) = (log.is_recently_read(), self.files.gate.clone());
+        let run_bytes = if is_awaited { self.run_bytes } else { self.run_bytes * DIRECT_RUNS };
         // Later batches wait for the next call. Otherwise a busy log would keep the others waiting.
         let end = log.bounds().high_watermark;
+        let has_more = |view: &mut LogView| view.flushed_end < end && view.tail_bytes >= keep;
         loop {
+            let turn = if log.with(has_more) { gate.turn(backlog()) } else { None };
+            let mode = WriteMode { is_awaited, is_shared: false, has_turn: turn.is_some() };
             let mut padding = log.lock_files();
             if log.is_deleted() {
                 let dropped = log.with(|view| view.flushed(usize::MAX));
@@ -58,8 +67,11 @@ impl RunWriter {
                 return Ok(());
             }
             let run = log.with(|view| {
-                let more = view.flushed_end < end && view.tail_bytes >= keep;
-                if more { view.run(run_bytes, RUN_BATCHES) } else { Vec::new() }
+                // A short remainder would cost an operation of its own. A write also repeats up to a block.
+                let piece =
+                    turn.as_ref().map(Turn::bytes).filter(|piece| view.tail_bytes > piece + piece / 2);
+                let bytes = piece.map_or(run_bytes, |piece| run_bytes.min(piece - BLOCK));
+                if has_more(view) { view.run(bytes, RUN_BATCHES) } else { Vec::new() }
             });
             if run.is_empty() {
                 return Ok(());
@@ -117,8 +129,9 @@ impl RunWriter {
     }
 
     /// Cuts the padding off the active segments. Unless `all` is set, it skips those that were written since the last call.
-    pub(crate) fn trim_padded(&self, all: bool) {
+    pub(crate) fn trim_padded(&self, all: bool, backlog: &dyn Fn() -> Backlog) {
         for log in self.writer.padded.all() {
+            let _turn = self.files.gate.turn(backlog());
             let Some(mut padding) = (if all { Some(log.lock_files()) } else { log.try_lock_files() }) else {
                 continue;
             };

@@ -43,13 +43,15 @@ pub(crate) struct WriteMode {
     pub(crate) is_awaited: bool,
     /// Whether the runs of other logs are written and synced with it. Then even a short one goes past the page cache.
     pub(crate) is_shared: bool,
+    /// Whether the writer has a turn at the gate. Then the run must reach the disk before the turn ends.
+    pub(crate) has_turn: bool,
 }
 
 /// Writes to active segments. The caller holds the lock of the log's files.
 pub(crate) struct SegmentWriter {
     files: Arc<SegmentFiles>,
     pub(super) padded: Arc<PaddedLogs>,
-    /// Outside a shared round, only runs of at least this many bytes go past the page cache.
+    /// Outside a shared round or a turn, only runs of at least this many bytes go past the page cache.
     direct_min: u64,
     pub(super) direct: DirectWrites,
     /// Ranges on their way to the disk: log, segment, position, length. This holds no open files, because
@@ -89,8 +91,10 @@ impl SegmentWriter {
         let batches = &batches[..count_fitting(active, settings, batches)];
         let bytes: u64 = batches.iter().map(|batch| batch.bytes.len() as u64).sum();
         let run = Run { log: log.id(), active, batches, end: active.len + bytes };
+        // The sync of a checkpoint would write cached runs all at once.
+        let direct_min = if mode.has_turn { self.direct_min / 4 } else { self.direct_min };
         let is_direct = !mode.is_awaited
-            && (mode.is_shared || bytes >= self.direct_min)
+            && (mode.is_shared || bytes >= direct_min)
             && self.files.disk().writes_direct()
             && (padding.is_some() || self.padded.add(log));
         if is_direct {
@@ -103,7 +107,11 @@ impl SegmentWriter {
                 (padding.start, padding.last_block) = (run.end, None);
             }
             // Short runs are left to the next sync, which writes several of them at once.
-            self.write_cached(&run, !mode.is_shared && bytes >= WRITEBACK_BYTES.min(self.direct_min / 2))?;
+            self.write_cached(
+                &run,
+                mode,
+                !mode.is_shared && bytes >= WRITEBACK_BYTES.min(self.direct_min / 2),
+            )?;
         }
         if !mode.is_shared {
             self.direct.finish()?;
@@ -125,13 +133,13 @@ impl SegmentWriter {
     }
 
     /// Writes a run through the page cache.
-    fn write_cached(&mut self, run: &Run<'_>, write_back: bool) -> io::Result<()> {
+    fn write_cached(&mut self, run: &Run<'_>, mode: WriteMode, write_back: bool) -> io::Result<()> {
         let &Run { log, active: &ActiveSegment { base, len: at, .. }, batches, end } = run;
         let file = self.files.get(log, base, Part::Log)?;
         file.write_all_at(&Vec::from_iter(batches.iter().map(|batch| IoSlice::new(batch.bytes))), at)?;
         if write_back {
             self.files.writeback().run(&[log], || file.start_writeback(at, end - at))?;
-            self.wait_for_older((log, base, at, end - at))?;
+            self.wait_for_older((log, base, at, end - at), if mode.has_turn { 0 } else { UNWRITTEN_BYTES })?;
         }
         Ok(())
     }
@@ -160,12 +168,12 @@ impl SegmentWriter {
         Ok(())
     }
 
-    /// Records a range that was sent to the disk, and waits for ranges that were sent long before. So a sync
+    /// Records a range that was sent to the disk, and waits until at most `bytes_max` are pending. So a sync
     /// never has much left to write.
-    fn wait_for_older(&mut self, sent: (LogId, Offset, u64, u64)) -> io::Result<()> {
+    fn wait_for_older(&mut self, sent: (LogId, Offset, u64, u64), bytes_max: u64) -> io::Result<()> {
         self.unwritten_bytes += sent.3;
         self.unwritten.push_back(sent);
-        while self.unwritten_bytes > UNWRITTEN_BYTES {
+        while self.unwritten_bytes > bytes_max {
             let Some((log, base, at, len)) = self.unwritten.pop_front() else { break };
             self.unwritten_bytes -= len;
             match self.files.get(log, base, Part::Log) {

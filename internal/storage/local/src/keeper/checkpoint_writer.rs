@@ -14,6 +14,7 @@ use super::segment_sync::SegmentSync;
 use crate::{
     checkpoint::{Checkpoints, Increment, LogCheckpoint},
     flusher::queue::{Dirty, FlushQueue},
+    gate::Backlog,
     log::LocalLog,
     wal::{inbox::WalInbox, sequencer::SLICE},
 };
@@ -42,12 +43,17 @@ impl CheckpointWriter {
         let mut logs = Vec::from_iter(self.logs.lock().values().cloned());
         logs.retain(|log| log.with(|view| !view.tail.is_empty()));
         self.unsaved.logs.extend(logs.into_iter().map(|log| (log.id(), log)));
-        self.write(replay_from, true)
+        self.write(replay_from, true, &|| Backlog::URGENT)
     }
 
     /// Syncs what was written to segments, and records their lengths. Replay will begin with the WAL file
     /// that has sequence `replay_from`.
-    pub(super) fn write(&mut self, replay_from: u64, clean: bool) -> io::Result<()> {
+    pub(super) fn write(
+        &mut self,
+        replay_from: u64,
+        clean: bool,
+        backlog: &dyn Fn() -> Backlog,
+    ) -> io::Result<()> {
         let unsaved = &mut self.unsaved;
         unsaved.merge(self.flush_queue.take_dirty());
         // Take the lengths before the sync, so that the sync covers at least these bytes.
@@ -63,7 +69,7 @@ impl CheckpointWriter {
         unsaved.segments.extend(later.segments.iter().copied());
         unsaved.dirs.extend(later.dirs.iter().copied());
         unsaved.root |= later.root;
-        let synced = self.segments.sync(unsaved);
+        let synced = self.segments.sync(unsaved, backlog);
         unsaved.logs.extend(later.logs.iter().map(|(id, log)| (*id, log.clone())));
         synced?;
         self.changed_logs = changed.len();

@@ -34,6 +34,7 @@ use crate::{
     clock_file::ClockFile,
     faults::Faults,
     full_disk::is_full,
+    gate::Backlog,
     remover::Removals,
     retention_queue::RetentionSchedule,
     scrub::ScrubState,
@@ -124,6 +125,11 @@ impl Keeper {
         if self.deleted_logs.need_next_file(&pressure, now) {
             self.inbox.send(Control::NextFile);
         }
+        // Use the flush that the arena has needed anyway. A further one would write short runs.
+        let flushed = self.checkpoint_writer.flush_queue.wanted_before();
+        if flushed > self.first_needed() {
+            self.schedule.request_if_due(flushed, now);
+        }
         self.schedule.update(&pressure, self.deleted_logs.need_checkpoint(pressure.active), now);
         self.schedule.limit_bypassed(self.checkpoint_writer.flush_queue.bypassed_bytes(), &pressure, now);
         let first_needed = self.first_needed();
@@ -170,6 +176,8 @@ impl Keeper {
     fn checkpoint(&mut self, sequence: u64, now: Duration) -> io::Result<()> {
         // Syncing many files takes long, and the WAL thread needs new files meanwhile.
         let (ring, is_done) = (&self.ring, AtomicBool::new(false));
+        // The ring grows until the checkpoint is complete, and its zeros cost more than these small writes.
+        let backlog = || ring.backlog().max(Backlog::HIGH);
         let written = thread::scope(|scope| {
             let growing = thread::Builder::new().name("keeper".into()).spawn_scoped(scope, || {
                 while !is_done.load(Ordering::Acquire) && !ring.is_stopped() {
@@ -178,7 +186,8 @@ impl Keeper {
                 }
                 Ok(())
             });
-            let written = catch_unwind(AssertUnwindSafe(|| self.checkpoint_writer.write(sequence, false)));
+            let written =
+                catch_unwind(AssertUnwindSafe(|| self.checkpoint_writer.write(sequence, false, &backlog)));
             is_done.store(true, Ordering::Release);
             ring.wake();
             // If the system has no thread left, the ring only grows later.
@@ -292,6 +301,7 @@ mod tests {
             (vec![in_use(1), in_use(2)], Vec::new()),
         ));
         let flusher = Flusher {
+            gate: Arc::default(),
             clock: Arc::new(ManualClock::at(0)),
             flush_queue: keeper.checkpoint_writer.flush_queue.clone(),
             arena: Arena::new(1 << 20),

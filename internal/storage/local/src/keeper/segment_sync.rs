@@ -6,11 +6,14 @@ use ottla_storage::{Disk, DiskFile, SyncError};
 
 use crate::{
     flusher::queue::Dirty,
+    gate::Backlog,
     segment::files::{Part, SegmentFiles},
 };
 
 /// Up to this many files are synced one by one. For more, one call syncs the whole file system.
 const SINGLE_SYNCS: usize = 16;
+/// How many segments one turn at the gate writes back. Each has only a few changed pages.
+const SEGMENTS_IN_TURN: usize = 4;
 
 /// Syncs segment files and their directories.
 pub(crate) struct SegmentSync {
@@ -20,9 +23,9 @@ pub(crate) struct SegmentSync {
 
 impl SegmentSync {
     /// Makes everything in `dirty` durable.
-    pub(super) fn sync(&self, dirty: &Dirty) -> io::Result<()> {
+    pub(super) fn sync(&self, dirty: &Dirty, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
         // The system may have reported a failed write-back to the flusher. A sync does not report it again.
-        let synced = self.sync_files(dirty).and_then(|()| self.files.writeback().check());
+        let synced = self.sync_files(dirty, backlog).and_then(|()| self.files.writeback().check());
         if synced.is_err() {
             // The file system also reports the failure, once. Read that now, or it stops the next run.
             let _ = self.disk.sync_fs(self.files.root());
@@ -30,26 +33,46 @@ impl SegmentSync {
         synced
     }
 
-    fn sync_files(&self, dirty: &Dirty) -> io::Result<()> {
+    fn sync_files(&self, dirty: &Dirty, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
         if dirty.segments.len() + dirty.dirs.len() > SINGLE_SYNCS {
+            self.write_back(dirty, backlog);
+
             let synced = self.disk.sync_fs(self.files.root());
             if !matches!(synced, Ok(false)) {
                 // Linux before 5.8 reports no failed write-back here, and later versions report only those
                 // since the start. Each file reports its own failures, whatever the range. A range of one
                 // byte avoids waiting for what the flusher is writing now. The other indexes are only hints.
-                let written =
-                    self.for_each_file(dirty, &[Part::Log, Part::TxnIndex], |file| file.wait_writeback(0, 1));
+                let written = self.for_each_file(dirty, &[Part::Log, Part::TxnIndex], backlog, |file| {
+                    file.wait_writeback(0, 1)
+                });
                 return synced.map_err(io::Error::from).and(written);
             }
         }
-        self.for_each_file(dirty, &Part::ALL, |file| file.sync())?;
+        self.for_each_file(dirty, &Part::ALL, backlog, |file| file.sync())?;
         for log in &dirty.dirs {
+            let _turn = self.files.gate.turn(backlog());
             match self.disk.sync_dir(&self.files.dir(*log)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 done => done?,
             }
         }
         if dirty.root { Ok(self.disk.sync_dir(self.files.root())?) } else { Ok(()) }
+    }
+
+    /// Writes the cached pages of the files in turns, so that the sync of the file system has little left to do.
+    fn write_back(&self, dirty: &Dirty, backlog: &dyn Fn() -> Backlog) {
+        for some in Vec::from_iter(&dirty.segments).chunks(SEGMENTS_IN_TURN) {
+            let Some(_turn) = self.files.gate.turn(backlog()) else { continue };
+            for write in [<dyn DiskFile>::start_writeback, <dyn DiskFile>::wait_writeback] {
+                for &&(log, base) in some {
+                    for file in Part::ALWAYS.into_iter().flat_map(|part| self.files.get(log, base, part)) {
+                        // The check after the sync reports a failure.
+                        let _ =
+                            self.files.writeback().run(&[log], || write(file.as_ref(), 0, u32::MAX.into()));
+                    }
+                }
+            }
+        }
     }
 
     /// Calls `act` with these files of each segment that was written to, and returns the first error. Skips
@@ -59,11 +82,13 @@ impl SegmentSync {
         &self,
         dirty: &Dirty,
         parts: &[Part],
+        backlog: &dyn Fn() -> Backlog,
         act: impl Fn(&dyn DiskFile) -> Result<(), SyncError>,
     ) -> io::Result<()> {
         let mut result = Ok(());
         for (log, base) in &dirty.segments {
             for part in parts {
+                let _turn = self.files.gate.turn(backlog());
                 let done = match self.files.get(*log, *base, *part) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                     Err(error) => Err(error),
@@ -114,7 +139,7 @@ mod tests {
         let (log, base) = (LogId(1), Offset(0));
         sync.files.create(log, base).unwrap();
         let dirty = Dirty { segments: HashSet::from([(log, base)]), ..Dirty::default() };
-        sync.sync(&dirty).unwrap();
+        sync.sync(&dirty, &|| Backlog::NONE).unwrap();
         let mut writer = SegmentWriter::new(sync.files.clone(), Arc::new(PaddedLogs::new(0)), u64::MAX);
         let readers = Arc::new(Readers::new(
             sync.files.clone(),
@@ -132,14 +157,15 @@ mod tests {
             appended_at: TimestampMs(1),
             bytes,
         };
-        let (active, mode) = (ActiveSegment::empty(base), WriteMode { is_awaited: true, is_shared: false });
+        let (active, mode) =
+            (ActiveSegment::empty(base), WriteMode { is_awaited: true, is_shared: false, has_turn: false });
         // The first call starts the write-back, the second one waits for it.
         failing.fail_after(1);
         writer
             .append(&written, &active, &LogSettings::default(), &[batch], mode, &mut Default::default())
             .unwrap_err();
         sync.files.get(log, base, Part::Log).unwrap().sync().expect("the system reports it once");
-        sync.sync(&dirty).unwrap_err();
+        sync.sync(&dirty, &|| Backlog::NONE).unwrap_err();
     }
 
     /// Many files are synced by one call for the whole file system, which does not report every failure.
@@ -149,11 +175,11 @@ mod tests {
         let failing = FailingDisk::new(Arc::new(disk), Failure::UnsyncedAsFull, u64::MAX);
         let sync = segment_sync(Arc::new(failing.clone()));
         let dirty = create_segments(&sync, SINGLE_SYNCS + 1);
-        sync.sync(&dirty).unwrap();
+        sync.sync(&dirty, &|| Backlog::NONE).unwrap();
         // The sync of the file system succeeds, and a file checked after it has an error.
         for file in [1, dirty.segments.len() as u64] {
             failing.fail_after(file);
-            sync.sync(&dirty).unwrap_err();
+            sync.sync(&dirty, &|| Backlog::NONE).unwrap_err();
         }
     }
 
@@ -162,7 +188,7 @@ mod tests {
     fn a_checkpoint_of_many_files_syncs_the_file_system_of_the_logs() {
         let disk = WriteErrors::new(Arc::new(SimDisk::recording(Path::new(ROOT))));
         let sync = segment_sync(Arc::new(disk.clone()));
-        sync.sync(&create_segments(&sync, SINGLE_SYNCS + 1)).unwrap();
+        sync.sync(&create_segments(&sync, SINGLE_SYNCS + 1), &|| Backlog::NONE).unwrap();
         assert_eq!(disk.synced(), [Path::new(ROOT).join("logs")]);
     }
 
@@ -177,9 +203,9 @@ mod tests {
                 disk.add(sync.files.path(*log, *base, Part::Log));
             }
             disk.add(sync.files.root().to_path_buf());
-            sync.sync(&dirty).unwrap_err();
+            sync.sync(&dirty, &|| Backlog::NONE).unwrap_err();
             assert_eq!(disk.unseen(), 0);
-            segment_sync(Arc::new(disk)).sync(&dirty).unwrap();
+            segment_sync(Arc::new(disk)).sync(&dirty, &|| Backlog::NONE).unwrap();
         }
     }
 

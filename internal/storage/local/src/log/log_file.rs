@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use super::Readers;
 use crate::{
     bad_blocks::is_bad_block,
+    gate::{Backlog, Gate},
     known_damage::KnownDamage,
     segment::{Segment, files::Part},
     system::is_cached,
@@ -21,6 +22,8 @@ use crate::{
 const LOADED_BEFORE: u64 = 128 << 10;
 /// The kernel's read-ahead may load this many bytes after the end of a read.
 const LOADED_AFTER: u64 = 16 << 20;
+/// Shorter reads, such as those of a search, do not wait at the gate.
+const GATED_READ_MIN: usize = 64 << 10;
 
 /// A read-only file for one request, or for one pass over the segment.
 #[derive(Debug)]
@@ -28,6 +31,8 @@ pub(crate) struct LogFile {
     pub(super) segment: Arc<Segment>,
     pub(super) inner: Arc<dyn DiskFile>,
     damage: Arc<KnownDamage>,
+    gate: Arc<Gate>,
+    backlog: Backlog,
     /// How many bytes the reader will probably need after its first read. One question to the system covers them too.
     expected_bytes: u64,
     /// The checked parts of this range were found in the page cache.
@@ -54,6 +59,8 @@ impl Readers {
             segment: segment.clone(),
             inner,
             damage: self.damage.clone(),
+            gate: self.files.gate.clone(),
+            backlog: Backlog::HALF,
             expected_bytes,
             examined: Mutex::default(),
         }
@@ -66,6 +73,11 @@ impl Readers {
 }
 
 impl LogFile {
+    /// Sets how urgent the reads are at the gate.
+    pub(crate) fn with_backlog(self, backlog: Backlog) -> Self {
+        Self { backlog, ..self }
+    }
+
     /// Whether a range was checked, and has been in the page cache since.
     pub(super) fn is_trusted(&self, from: u64, to: u64) -> bool {
         self.forget_evicted(from, to - from);
@@ -89,6 +101,23 @@ impl LogFile {
     /// Lets the scrubber examine the segment soon.
     pub(crate) fn suspect(&self) {
         self.damage.suspect(self.segment.log(), self.segment.base());
+    }
+
+    fn read_in_turns(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        let mut done = 0;
+        while done < buf.len() {
+            let turn = self.gate.untimed_turn(self.backlog);
+            let end = turn.as_ref().map_or(buf.len(), |turn| buf.len().min(done + turn.bytes()));
+            let piece = &mut buf[done..end];
+            // After a miss in the page cache, the kernel would read far ahead.
+            self.inner.start_reading(at + done as u64, piece.len() as u64)?;
+            let read = self.inner.read_at(piece, at + done as u64)?;
+            done += read;
+            if read < piece.len() {
+                break;
+            }
+        }
+        Ok(done)
     }
 
     /// Forgets the checked ranges with evicted pages that a read of `len` bytes at `at` may load.
@@ -118,7 +147,10 @@ impl LogFile {
 impl DiskFile for LogFile {
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.forget_evicted(at, buf.len() as u64);
-        let read = self.inner.read_at(buf, at);
+        // Even a read of cached bytes can make the kernel load later ones.
+        let is_cold = || !is_cached(self.inner.as_ref(), at..self.segment.len().min(at + LOADED_AFTER));
+        let is_gated = buf.len() >= GATED_READ_MIN && !self.gate.is_open(self.backlog) && is_cold();
+        let read = if is_gated { self.read_in_turns(buf, at) } else { self.inner.read_at(buf, at) };
         if read.as_ref().is_err_and(is_bad_block) {
             self.suspect();
         }
@@ -131,6 +163,9 @@ impl DiskFile for LogFile {
     }
 
     fn start_reading(&self, at: u64, len: u64) -> io::Result<()> {
+        if !self.gate.is_open(self.backlog) {
+            return Ok(());
+        }
         self.forget_evicted(at, len);
         self.inner.start_reading(at, len)
     }

@@ -17,7 +17,7 @@ pub(super) type Request = Box<dyn FnOnce(&Readers, &Arc<Untaken>) + Send>;
 
 /// The reader threads and what they read from.
 pub(crate) struct Readers {
-    pub(super) files: Arc<SegmentFiles>,
+    pub(crate) files: Arc<SegmentFiles>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) damage: Arc<KnownDamage>,
     pub(crate) workers: RecordWorkers,

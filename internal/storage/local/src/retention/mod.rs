@@ -30,6 +30,7 @@ use crate::{
     faults::Faults,
     flusher::queue::FlushQueue,
     full_disk::is_full,
+    gate::Backlog,
     log::{LocalLog, Logs, Readers, view::LogView},
     remover::Removals,
     retention_queue::{RetentionQueue, Work},
@@ -127,7 +128,7 @@ impl Retention {
         };
         if settings.retention_age.is_some()
             && log.with(is_due)
-            && let Err(error) = self.cleaner.writer.flush_log(log, 0)
+            && let Err(error) = self.cleaner.writer.flush_log(log, 0, &|| Backlog::HALF)
             && !is_full(&error)
         {
             self.faults.report(&format!("writing a segment failed: {error}"));

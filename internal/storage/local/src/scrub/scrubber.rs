@@ -22,6 +22,7 @@ use super::{Progress, ScrubState, UncachedFile, uncached_file::BeforeRead};
 use crate::{
     arena::Arena,
     causes::UNREADABLE,
+    gate::Backlog,
     known_damage::{DamagedFile, DamagedRange},
     log::{LocalLog, Logs, Readers},
     segment::{
@@ -111,12 +112,14 @@ impl Scrubber {
         logs
     }
 
-    /// Limits reads to `rate` bytes per second.
+    /// Limits reads to `rate` bytes per second, and makes them wait at the gate.
     pub(super) fn pace(&self, rate: f64) -> BeforeRead {
-        let state = self.state.clone();
+        let (state, gate) = (self.state.clone(), self.files.gate.clone());
         Box::new(move |bytes| {
             state.bytes.add(bytes as u64);
-            state.damage.signal.sleep(Duration::from_secs_f64(bytes.max(READ_COST_MIN) as f64 / rate))
+            state.damage.signal.sleep(Duration::from_secs_f64(bytes.max(READ_COST_MIN) as f64 / rate))?;
+            drop(gate.untimed_turn(Backlog::NONE));
+            Ok(())
         })
     }
 

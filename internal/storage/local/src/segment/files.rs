@@ -14,7 +14,10 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{Access, Disk, DiskFile, FileKind};
 use parking_lot::Mutex;
 
-use crate::segment::{Segment, writeback::Writeback};
+use crate::{
+    gate::Gate,
+    segment::{Segment, writeback::Writeback},
+};
 
 /// One of the files of a segment.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -60,6 +63,8 @@ pub struct SegmentFiles {
     /// `.log` files that are also open for writing past the page cache.
     direct: Mutex<LruCache<(LogId, Offset), Arc<dyn DiskFile>>>,
     writeback: Writeback,
+    /// Background work on these files gives way to commits here.
+    pub(crate) gate: Arc<Gate>,
 }
 
 /// The most files to keep open for writing past the page cache. Only files with many writes need this.
@@ -125,6 +130,7 @@ impl SegmentFiles {
             open: Mutex::new(open),
             direct: Mutex::new(LruCache::new(direct_max.max(1))),
             writeback: Writeback::default(),
+            gate: Arc::default(),
         }
     }
 

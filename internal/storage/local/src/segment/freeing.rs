@@ -9,12 +9,14 @@ use std::{collections::VecDeque, sync::Arc};
 
 use ottla_storage::DiskFile;
 
-/// Bytes to free at a time. Files are cut only at multiples of this. The pages before a cut may still be on
+use crate::system::{is_cached, system};
+
+/// Bytes to free at a time. Cached files are cut only at multiples of this. The pages before a cut may still be on
 /// their way to a client (`sendfile`), and the system fills the rest of a partly cut page with zeros. No page
 /// is larger than this.
 const PIECE: u64 = 4 << 20;
-/// Above this many bytes, files are freed at once: space is then more urgent than disk time.
-const BYTES_MAX: u64 = 2 << 30;
+/// Bytes to free in a turn at the gate, if the cut hits no cached page. A discard can take a millisecond for each MiB.
+const SHORT_PIECE: u64 = 512 << 10;
 /// The most files that may wait, because each holds a descriptor.
 const FILES_MAX: usize = 128;
 
@@ -32,17 +34,18 @@ impl Freeing {
         let len = file.len().unwrap_or(0);
         self.bytes += len;
         self.files.push_back((file, len));
-        while self.bytes > BYTES_MAX || self.files.len() > FILES_MAX {
-            let Some(at) = self.unused() else { break };
-            self.drop_at(at);
-        }
     }
 
-    /// Frees one piece. Returns `false` if all files are in use, or none is left.
-    pub(crate) fn step(&mut self) -> bool {
+    /// Whether the caller must free files before it adds more.
+    pub(crate) fn is_full(&self) -> bool {
+        self.files.len() > FILES_MAX
+    }
+
+    /// Frees one piece, which is a short one if that is wanted and safe. Returns `false` if all files are in use, or none is left.
+    pub(crate) fn step(&mut self, is_short: bool) -> bool {
         let Some(at) = self.unused() else { return false };
         let (file, len) = &mut self.files[at];
-        let left = len.saturating_sub(1) / PIECE * PIECE;
+        let left = next_cut(file.as_ref(), *len, is_short);
         if left > 0 && !has_name(file.as_ref()) && file.set_len(left).is_ok() {
             self.bytes -= *len - left;
             *len = left;
@@ -81,6 +84,14 @@ impl Freeing {
     }
 }
 
+/// The length of a file after its next piece is freed.
+fn next_cut(file: &dyn DiskFile, len: u64, is_short: bool) -> u64 {
+    let [long, short] = [PIECE, SHORT_PIECE].map(|piece| len.saturating_sub(1) / piece * piece);
+    let Some(descriptor) = file.as_fd().filter(|_| is_short) else { return long };
+    system().evict(descriptor, long, PIECE);
+    if is_cached(file, short..short + 1) { long } else { short }
+}
+
 /// Whether a removed file may still have a name.
 fn has_name(file: &dyn DiskFile) -> bool {
     file.as_fd().is_some_and(|fd| !rustix::fs::fstat(fd).is_ok_and(|about| about.st_nlink == 0))
@@ -113,15 +124,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let ((first, watched), (second, _)) = (file(&dir, "first", 2 * PIECE + 7), file(&dir, "second", 10));
         let mut freeing = Freeing::default();
-        assert!(!freeing.step());
+        assert!(!freeing.step(false));
         freeing.add(first);
         freeing.add(second);
         for left in [2 * PIECE, PIECE] {
-            assert!(freeing.step());
+            assert!(freeing.step(false));
             assert_eq!(watched.metadata().unwrap().len(), left);
         }
-        assert!(freeing.step() && !freeing.is_empty(), "the second one is left");
-        assert!(freeing.step() && freeing.is_empty());
+        assert!(freeing.step(false) && !freeing.is_empty(), "the second one is left");
+        assert!(freeing.step(false) && freeing.is_empty());
         assert_eq!(freeing.bytes, 0);
     }
 
@@ -132,14 +143,38 @@ mod tests {
         let mut freeing = Freeing::default();
         freeing.add(read.clone());
         freeing.add(file(&dir, "other", 10).0);
-        assert!(freeing.step(), "the other one is freed");
-        assert!(!freeing.step());
+        assert!(freeing.step(false), "the other one is freed");
+        assert!(!freeing.step(false));
         freeing.finish();
         assert_eq!(watched.metadata().unwrap().len(), 2 * PIECE);
         drop(read);
         assert!(!freeing.is_empty(), "it is still open");
-        assert!(freeing.step());
+        assert!(freeing.step(false));
         assert_eq!(watched.metadata().unwrap().len(), PIECE);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_short_cut_spares_the_pages_that_a_client_has_yet_to_receive() {
+        use std::{
+            io::{IoSlice, Read},
+            os::unix::net::UnixStream,
+        };
+
+        let dir = tempfile::tempdir().unwrap();
+        let (file, watched) = file(&dir, "sent", 2 * PIECE);
+        assert_eq!(next_cut(file.as_ref(), 2 * PIECE, true), 2 * PIECE - SHORT_PIECE);
+        file.write_all_at(&[IoSlice::new(&vec![7; PIECE as usize])], PIECE).unwrap();
+        file.sync().unwrap();
+        // Otherwise the broker does not use `sendfile`.
+        if is_cached(file.as_ref(), PIECE..2 * PIECE) {
+            let ((sender, mut client), mut bytes) = (UnixStream::pair().unwrap(), [0; 8192]);
+            rustix::fs::sendfile(&sender, &watched, Some(&mut (2 * PIECE - SHORT_PIECE)), bytes.len())
+                .unwrap();
+            file.set_len(next_cut(file.as_ref(), 2 * PIECE, true)).unwrap();
+            client.read_exact(&mut bytes).unwrap();
+            assert!(bytes == [7; 8192]);
+        }
     }
 
     #[test]
@@ -152,22 +187,7 @@ mod tests {
         fs::remove_file(&path).unwrap();
         let mut freeing = Freeing::default();
         freeing.add(file);
-        assert!(freeing.step() && freeing.is_empty());
+        assert!(freeing.step(false) && freeing.is_empty());
         assert_eq!((freeing.bytes, fs::metadata(&link).unwrap().len()), (0, 3 * PIECE));
-    }
-
-    #[test]
-    fn not_much_waits() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut freeing = Freeing::default();
-        for name in ["a", "b", "c"] {
-            freeing.add(file(&dir, name, BYTES_MAX / 2).0);
-        }
-        assert_eq!((freeing.files.len(), freeing.bytes), (2, BYTES_MAX));
-        freeing.finish();
-        for number in 0..2 * FILES_MAX {
-            freeing.add(file(&dir, &number.to_string(), 1).0);
-        }
-        assert_eq!(freeing.files.len(), FILES_MAX);
     }
 }

@@ -5,6 +5,8 @@
 //!
 //! The WAL thread takes files from the ring, and the keeper returns them. If there is none, the WAL thread
 //! waits at its doorbell, unless the disk is full.
+//!
+//! An empty ring can begin with a short file, so that the first record does not wait for megabytes of zeros. That file is used once.
 
 use std::{
     collections::VecDeque,
@@ -21,10 +23,24 @@ use super::{
     doorbell::Doorbell,
     format::{FileHeader, RecordHeader, VERSION},
 };
-use crate::{arena::Piece, disk::write_zeros, full_disk::is_full};
+use crate::{
+    arena::Piece,
+    disk::write_zeros,
+    full_disk::is_full,
+    gate::{Backlog, Gate},
+};
 
 /// The default length of a WAL file in bytes. A record that does not fit gets a file of its own.
 pub(crate) const FILE_LEN: u64 = 8 << 20;
+
+/// The length of the short first file in bytes.
+const SHORT_LEN: u64 = 256 << 10;
+/// The keeper prepares an ordinary file this long after the short one, or when a record needs it. Earlier zeros would delay
+/// each sync of the start, and the first record.
+const SHORT_WAIT: Duration = Duration::from_millis(20);
+
+/// A busy ring keeps this many files prepared, because zeros that wait at the gate can fall behind for a moment.
+const SPARES_MAX: usize = 4;
 
 /// How long the keeper waits before it looks again for a file that the WAL thread needs.
 const WANTED_WAIT: Duration = Duration::from_millis(1);
@@ -64,6 +80,7 @@ pub(crate) struct Ring {
     file_len: u64,
     max_bytes: u64,
     is_buffered: bool,
+    gate: Arc<Gate>,
     state: Mutex<RingState>,
     /// Tells the keeper that a file was taken or is needed.
     changed: Condvar,
@@ -78,6 +95,12 @@ struct RingState {
     /// Files that a checkpoint has freed but that readers may still use.
     freed: Vec<Arc<WalFile>>,
     spares: Vec<Spare>,
+    /// Whether the keeper must prepare the short file next.
+    is_short_due: bool,
+    /// Whether an ordinary file was prepared since the last wait. The next one may be due already.
+    has_grown: bool,
+    /// The short file, until its use. It is not among the spares, because a record may not fit.
+    short: Option<Spare>,
     /// How many freed files are being removed.
     removing: usize,
     /// Length of all files in bytes.
@@ -99,7 +122,7 @@ impl RingState {
     /// after use.
     fn is_stuck(&self) -> bool {
         let is_needed = self.wanted || self.disk_full;
-        is_needed && self.live.len() == 1 && self.freed.is_empty() && self.spares.is_empty()
+        is_needed && self.live.len() <= 1 && self.freed.is_empty() && self.spares.is_empty()
     }
 }
 
@@ -131,6 +154,9 @@ impl Ring {
             live: live.into(),
             freed: Vec::new(),
             spares,
+            is_short_due: false,
+            has_grown: false,
+            short: None,
             removing: 0,
             bytes,
             next_number,
@@ -146,6 +172,7 @@ impl Ring {
             file_len,
             max_bytes,
             is_buffered: false,
+            gate: Arc::default(),
             state: Mutex::new(state),
             changed: Condvar::new(),
             doorbell,
@@ -155,6 +182,23 @@ impl Ring {
     /// Sets whether the records of new files go through the page cache.
     pub(crate) fn buffered(self, is_buffered: bool) -> Self {
         Self { is_buffered, ..self }
+    }
+
+    /// Sets the gate at which the keeper waits while it prepares files.
+    pub(crate) fn gated(self, gate: Arc<Gate>) -> Self {
+        Self { gate, ..self }
+    }
+
+    /// Lets an empty ring begin with a short file, unless ordinary files are short too or may need its space.
+    pub(crate) fn beginning_short(mut self) -> Self {
+        let state = self.state.get_mut();
+        state.is_short_due = state.bytes == 0
+            && self.file_len >= FILE_LEN
+            && self
+                .disk
+                .space(&self.dir)
+                .is_ok_and(|(free, _)| free.min(self.max_bytes) >= 4 * self.file_len);
+        self
     }
 
     /// Opens a file for writes through the page cache, if the ring and the file both allow them. Otherwise, and if no
@@ -185,14 +229,24 @@ impl Ring {
         header.encode(&mut block.as_mut_slice()[..BLOCK]);
         if let Err(error) = spare.file.write_all_at(&[IoSlice::new(&block.as_slice()[..BLOCK])], 0) {
             let full = is_full(&error);
-            self.state.lock().spares.push(spare);
+            self.keep(&mut self.state.lock(), spare);
             return Err(if full { NoSpace::DiskFull } else { NoSpace::Failed(error) });
         }
         let file = Arc::new(WalFile { file: spare.file, header, number: spare.number });
         self.state.lock().live.push_back(file.clone());
-        // The keeper may have to prepare the next file.
-        self.changed.notify_all();
+        if spare.len >= self.file_len {
+            // The keeper may have to prepare the next file.
+            self.changed.notify_all();
+        }
         Ok(file)
+    }
+
+    fn keep(&self, state: &mut RingState, spare: Spare) {
+        if spare.len < self.file_len {
+            state.short = Some(spare);
+        } else {
+            state.spares.push(spare);
+        }
     }
 
     fn take_spare(&self, len: u64) -> Result<Spare, NoSpace> {
@@ -200,13 +254,13 @@ impl Ring {
             return self.create_large(len);
         }
         let mut state = self.state.lock();
+        match state.short.take() {
+            Some(short) if short.len >= len => return Ok(short),
+            Some(short) => self.remove(&mut state, short.number, short.len),
+            None => {}
+        }
         if let Some(at) = state.spares.iter().position(|spare| spare.len >= len) {
             return Ok(state.spares.swap_remove(at));
-        }
-        if state.live.is_empty() {
-            // The ring is empty, so create its first file here instead of waiting for the keeper.
-            drop(state);
-            return self.create(self.file_len);
         }
         Err(self.wait_for_keeper(&mut state))
     }
@@ -267,7 +321,7 @@ impl Ring {
         let path = path(&self.dir, number);
         let made = (|| {
             let file = self.disk.open(&path, Access::CreateNew, FileKind::Durable)?;
-            write_zeros(file.as_ref(), 0, len)?;
+            self.fill(file.as_ref(), len)?;
             self.disk.sync_dir(&self.dir)?;
             Ok(file)
         })();
@@ -284,6 +338,31 @@ impl Ring {
         }
     }
 
+    /// Writes the zeros of a new file, in turns unless a record waits for a file or soon will.
+    fn fill(&self, file: &dyn DiskFile, len: u64) -> io::Result<()> {
+        let backlog = || {
+            let state = self.state.lock();
+            let is_awaited = len != self.file_len || state.wanted || state.disk_full;
+            let has_time = state.live.back().is_some_and(|active| active.header.file_len == self.file_len);
+            match state.spares.len() {
+                _ if is_awaited => Backlog::URGENT,
+                0 if !has_time => Backlog::URGENT,
+                0 => Backlog::HIGH,
+                1 | 2 => Backlog::HALF,
+                _ => Backlog::NONE,
+            }
+        };
+        let mut at = 0;
+        while at < len
+            && let Some(turn) = self.gate.turn(backlog())
+        {
+            let piece = (len - at).min(turn.bytes() as u64);
+            write_zeros(file, at, piece)?;
+            at += piece;
+        }
+        write_zeros(file, at, len - at)
+    }
+
     /// Prepares a spare if the WAL thread has few left and the ring may still grow. Exceeds the limit by one
     /// file if no write would be possible otherwise. Only the keeper calls this.
     ///
@@ -291,19 +370,24 @@ impl Ring {
     /// If the disk fails. A full disk is not an error here; the WAL thread is told about it.
     pub(crate) fn grow(&self) -> io::Result<()> {
         self.reuse_freed(self.state.lock());
-        {
-            let state = self.state.lock();
-            let ahead = if state.live.len() > 1 { 2 } else { 1 };
+        let is_short = {
+            let mut state = self.state.lock();
+            // A ring in use needs two ordinary files, so that it can alternate between them on a full disk.
+            let ordinary = state.live.iter().filter(|it| it.header.file_len >= self.file_len).count();
+            let ahead =
+                if state.live.is_empty() || ordinary == 1 { 1 } else { (ordinary / 2).clamp(2, SPARES_MAX) };
             let enough = state.spares.len() >= ahead || state.older_wanted;
             let is_at_limit = state.bytes + self.file_len > self.max_bytes;
             if enough || state.stopped || (is_at_limit && !state.is_stuck()) {
                 return Ok(());
             }
-        }
-        match self.create(self.file_len) {
+            std::mem::take(&mut state.is_short_due)
+        };
+        match self.create(if is_short { SHORT_LEN } else { self.file_len }) {
             Ok(spare) => {
                 let mut state = self.state.lock();
-                state.spares.push(spare);
+                self.keep(&mut state, spare);
+                state.has_grown = !is_short;
                 self.satisfied(&mut state);
                 Ok(())
             }
@@ -398,6 +482,16 @@ impl Ring {
         self.state.lock().live.front().is_some_and(|oldest| oldest.header.sequence <= sequence)
     }
 
+    /// How urgently a checkpoint must free files. Many files in use also make the start after a crash long.
+    pub(crate) fn backlog(&self) -> Backlog {
+        let state = self.state.lock();
+        if state.wanted || state.disk_full {
+            return Backlog::URGENT;
+        }
+        let most = self.max_bytes.min(48 * self.file_len);
+        Backlog::of(state.live.iter().map(|f| f.header.file_len).sum(), most / 2..most)
+    }
+
     /// Returns how full the ring is.
     pub(crate) fn pressure(&self) -> Pressure {
         let state = self.state.lock();
@@ -418,7 +512,13 @@ impl Ring {
     pub(crate) fn wait(&self, at_most: Duration) {
         let mut state = self.state.lock();
         if !state.stopped {
-            let at_most = if state.wanted { at_most.min(WANTED_WAIT) } else { at_most };
+            let at_most = if std::mem::take(&mut state.has_grown) || state.wanted {
+                at_most.min(WANTED_WAIT)
+            } else if state.bytes == SHORT_LEN && !state.disk_full {
+                at_most.min(SHORT_WAIT)
+            } else {
+                at_most
+            };
             self.changed.wait_for(&mut state, at_most);
         }
     }

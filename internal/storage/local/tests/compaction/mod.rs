@@ -67,6 +67,23 @@ async fn the_last_value_of_each_key_stays() {
     }
 }
 
+/// The gate stays closed all the time, and the store's clock stands still.
+#[tokio::test]
+async fn cleaning_finishes_while_commits_never_pause() {
+    let (disk, mut it, model) = written(1, 40).await;
+    disk.slow_down(Path::new("/data/wal"), Duration::from_millis(5));
+    let (busy, bytes) = (it.store.log(2), harness::batch(&"v".repeat(16 << 10), 1));
+    it.compact(EAGER);
+    let produce = async {
+        while it.store.store.metrics().compacted_bytes == 0 {
+            it.store.append(&busy, bytes.clone()).await.unwrap();
+        }
+    };
+    tokio::time::timeout(PATIENCE, produce).await.unwrap();
+    it.reach(&model, &last(&model.committed)).await;
+    it.store.close();
+}
+
 #[tokio::test]
 async fn several_cleaners_clean_all_logs_and_one_does_not_hold_up_the_others() {
     let disk = SimDisk::recording(Path::new(ROOT));
