@@ -3,7 +3,7 @@
 
 use std::{fmt, future::Future, ops::RangeInclusive, pin::Pin, rc::Rc, sync::Arc};
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, Bytes, BytesMut};
 use ottla_budget::Reservation;
 use ottla_protocol::{ApiKey, DecodeError, EncodeError, Encoder, Piece, Response, encode_response};
 
@@ -50,6 +50,8 @@ pub(crate) enum RequestError {
 
 /// The newest release of Apache Kafka whose versions are all supported.
 const NEWEST_KAFKA: &str = "4.4";
+/// The first size of a response's buffer. The response to a produce request for one partition fits.
+const SMALL_RESPONSE_BYTES: usize = 128;
 
 /// A part of a response frame.
 #[derive(Debug)]
@@ -239,7 +241,7 @@ fn encode(
     write: &dyn Fn(&mut Encoder) -> Result<(), EncodeError>,
     externals: Vec<Vec<Part>>,
 ) -> Result<Frame, EncodeError> {
-    let mut encoder = Encoder::new();
+    let mut encoder = Encoder::with_buffer(BytesMut::with_capacity(SMALL_RESPONSE_BYTES));
     write(&mut encoder)?;
     Ok(finish(api, encoder, externals))
 }

@@ -12,12 +12,12 @@
 //! Invariant: a frame takes all its memory at once, and meanwhile its connection holds at most a buffer that reads ahead.
 //! Nobody has to wait for such a buffer. So frames cannot block each other, and a connection that stops sending is closed.
 
-use std::{future::pending, mem, sync::Arc, time::Duration};
+use std::{cell::Cell, future::pending, mem, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use ottla_budget::{Budget, MemoryPlan, Reservation};
 
-use crate::spare_buffers::SpareBuffers;
+use crate::{read_size::ReadSize, spare_buffers::SpareBuffers};
 
 /// A buffer of this size is part of its connection's memory. So heartbeats and similar requests never wait.
 pub const TINY_BYTES: usize = 512;
@@ -29,6 +29,11 @@ const SMALL_BYTES: usize = 64 << 10;
 pub const PROGRESS_BYTES: usize = 1 << 10;
 /// A sender is slow if an ordinary frame takes longer than this to arrive.
 pub const SLOW_ARRIVAL: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// One empty buffer of the smallest read size. Each small request needs one, and glibc's fast cache ends at 1 KiB.
+    static RECYCLED: Cell<Option<BytesMut>> = const { Cell::new(None) };
+}
 
 /// The memory of request frames.
 #[derive(Clone, Debug)]
@@ -102,6 +107,14 @@ impl FrameBuffer {
         mem::take(&mut self.rest)
     }
 
+    /// Frees the memory. The thread may reuse the buffer from [`take`](Self::take), if no part of it is in use.
+    pub fn recycle(self, mut taken: BytesMut) {
+        taken.clear();
+        if self.capacity == ReadSize::MIN && taken.try_reclaim(self.capacity) {
+            RECYCLED.set(Some(taken));
+        }
+    }
+
     /// Whether nothing was split off yet.
     pub fn is_unused(&self) -> bool {
         self.space() == self.capacity
@@ -131,7 +144,13 @@ impl FrameBuffer {
     }
 
     fn new(capacity: usize, held: Option<(Reservation, Budget)>) -> Self {
-        Self { rest: BytesMut::with_capacity(capacity), capacity, held, spares: None }
+        let recycled = if capacity == ReadSize::MIN { RECYCLED.take() } else { None };
+        Self {
+            rest: recycled.unwrap_or_else(|| BytesMut::with_capacity(capacity)),
+            capacity,
+            held,
+            spares: None,
+        }
     }
 }
 
@@ -289,6 +308,20 @@ mod tests {
         assert!(poll(pin!(memory.take(MIB, SLOW))).is_none(), "a later frame does not overtake it");
         assert!(poll(largest.as_mut()).is_some());
         assert!(!memory.is_short());
+    }
+
+    #[test]
+    fn a_small_buffer_is_recycled_unless_a_frame_still_uses_it() {
+        let memory = smallest();
+        for is_in_use in [false, true] {
+            let mut buffer = memory.try_read_ahead(1, ReadSize::MIN).unwrap();
+            let mut taken = buffer.take();
+            taken.extend_from_slice(b"frame");
+            let _frame = is_in_use.then_some(taken.split_to(3).freeze());
+            buffer.recycle(taken);
+            let recycled = RECYCLED.take().map(|it| (it.len(), it.capacity()));
+            assert_eq!((recycled, memory.used()), ((!is_in_use).then_some((0, ReadSize::MIN)), 0));
+        }
     }
 
     #[test]

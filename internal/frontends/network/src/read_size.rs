@@ -11,7 +11,7 @@ impl Default for ReadSize {
 }
 
 impl ReadSize {
-    const MIN: usize = 4 << 10;
+    pub(crate) const MIN: usize = 4 << 10;
     const MAX: usize = 256 << 10;
 
     /// How many bytes to make space for.

@@ -167,6 +167,8 @@ impl Writer {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match &mut self.0 {
+            // `send` is cheaper than `writev`, which passes through the kernel's code for files.
+            Half::Plain(writer) if slices.len() == 1 => Pin::new(writer).poll_write(context, &slices[0]),
             Half::Plain(writer) => Pin::new(writer).poll_write_vectored(context, slices),
             Half::Tls(stream) => Pin::new(&mut **stream.borrow_mut()).poll_write_vectored(context, slices),
         }

@@ -5,6 +5,7 @@
 
 use std::{
     fmt, io,
+    pin::pin,
     rc::Rc,
     sync::Arc,
     thread::{self, JoinHandle},
@@ -29,6 +30,7 @@ use crate::{
     probation::Probations,
     spool::Spool,
     thread::{NetworkThread, Task},
+    when_woken::when_woken,
 };
 
 /// When the server stops, how long pending requests may take to be answered.
@@ -180,6 +182,9 @@ impl Network {
                     }
                     let (handle, advances) = BrokerHandle::open(broker);
                     spawn_local(advances.run());
+                    if let Some(task) = handle.appender().commit_task() {
+                        spawn_local(task);
+                    }
                     let handle = Rc::new(handle);
                     if number == 0 {
                         spawn_local(handle.clone().keep_queues());
@@ -188,7 +193,8 @@ impl Network {
                     if let Some((listeners, closing, stop)) = listeners {
                         spawn_local(listen(listeners, thread.clone(), closing, stop));
                     }
-                    tasks.run(thread).await;
+                    // The set polls this future whenever any of its tasks wakes.
+                    when_woken(pin!(tasks.run(thread))).await;
                 });
             };
             threads.push(thread::Builder::new().name(format!("network-{number}")).spawn(run)?);

@@ -5,7 +5,7 @@
 //! others wait for a connection's memory, records that arrive slowly move there too, and a client that stops sending loses
 //! its connection.
 
-use std::{io, mem, sync::atomic::Ordering, time::Duration};
+use std::{future::poll_fn, io, mem, pin::Pin, sync::atomic::Ordering, task::Poll, time::Duration};
 
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_budget::Reservation;
@@ -16,7 +16,7 @@ use ottla_network::{
 };
 use tokio::{
     task::yield_now,
-    time::{Instant, sleep, timeout, timeout_at},
+    time::{Instant, Sleep, sleep, timeout, timeout_at},
 };
 
 use super::{Ended, Limits};
@@ -90,15 +90,23 @@ impl<'a> Input<'a> {
         Ok(())
     }
 
-    /// Waits until the next frame begins. Returns false if the client has closed its side instead.
-    pub(super) async fn next_frame_begins(&mut self) -> Result<bool, Ended> {
+    /// Waits until the next frame begins. Returns false if the client has closed its side instead. All calls share the
+    /// `idle_timer`, because postponing a timer is cheaper than starting one.
+    pub(super) async fn next_frame_begins(&mut self, mut idle_timer: Pin<&mut Sleep>) -> Result<bool, Ended> {
         (self.progress, self.decoded) = Default::default();
         while self.ahead.is_empty() {
             self.shrink_ahead();
-            match self.limits.idle {
-                Some(idle) => timeout(idle, self.stream.readable()).await.map_err(|_| Ended::Idle)?,
-                None => self.stream.readable().await,
-            }?;
+            let idle_at = self.limits.idle.and_then(|idle| Instant::now().checked_add(idle));
+            if let Some(idle_at) = idle_at {
+                idle_timer.as_mut().reset(idle_at);
+            }
+            let readable = poll_fn(|context| match self.stream.poll_readable(context) {
+                Poll::Pending if idle_at.is_some() => {
+                    idle_timer.as_mut().poll(context).map(|()| Err(Ended::Idle))
+                }
+                polled => polled.map_err(Ended::Io),
+            });
+            readable.await?;
             self.make_space(1);
             if self.read(None).await? == Some(0) {
                 return Ok(false);
@@ -273,7 +281,7 @@ impl<'a> Input<'a> {
     /// Frees the part of the buffer for reading ahead that is empty. Call it before a long wait.
     pub(super) fn shrink_ahead(&mut self) {
         if self.ahead.is_empty() {
-            (self.ahead, self.ahead_memory) = Default::default();
+            mem::take(&mut self.ahead_memory).recycle(mem::take(&mut self.ahead));
             self.report_memory();
         } else if self.ahead.len() <= TINY_BYTES && self.ahead_memory.bytes() > TINY_BYTES {
             (self.ahead, self.ahead_memory) = (BytesMut::from(&self.ahead[..]), FrameBuffer::default());

@@ -13,18 +13,19 @@ mod wide_produce;
 mod write;
 
 use std::{
-    future::{Future, pending},
+    cell::Cell,
+    future::{Future, poll_fn},
     io,
     pin::pin,
+    task::Poll,
     time::Duration,
 };
 
 use ottla_budget::as_own_holder;
-use ottla_network::{FrameBuffer, HandshakeError, Stream, Tls};
+use ottla_network::{FrameBuffer, HandshakeError, Stream, Tls, when_woken};
 use ottla_protocol::{ApiKey, DecodeErrorKind, RequestHeader};
 use tokio::{
     net::TcpStream,
-    sync::Notify,
     time::{Instant, timeout},
 };
 
@@ -91,15 +92,23 @@ pub(crate) async fn serve(
 ) {
     let (peer, broker, session) = (context.peer, context.broker(), &context.session);
     tracing::debug!(%peer, "connection opened");
-    let revoked = Notify::new();
-    let closed = async {
-        session.connection.close.notified().await;
-        // Users can remove themselves, and must get the answer to that request.
-        if session.connection.is_revoked() {
-            revoked.notify_one();
-            pending().await
+    let must_stop = Cell::new(false);
+    let closed = pin!(async {
+        loop {
+            tokio::select! {
+                biased;
+                why = session.failed_probation() => return Err(Ended::misbehaved(why, why)),
+                // Users can remove themselves, and must get the answer to that request.
+                () = session.connection.close.notified() => if !session.connection.is_revoked() {
+                    return Ok(());
+                },
+                () = &mut stopping, if !must_stop.get() => {}
+            }
+            must_stop.set(true);
         }
-    };
+    });
+    // It needs no waker, because the task polls `serving` after `closed`.
+    let mut stopping = poll_fn(|_| if must_stop.get() { Poll::Ready(()) } else { Poll::Pending });
     let serving = async {
         let stream = match tls.zip(session.probation()) {
             None => Stream::plain(socket),
@@ -113,18 +122,11 @@ pub(crate) async fn serve(
                 stream
             }
         };
-        let stopping = async {
-            tokio::select! {
-                () = stopping => {}
-                () = revoked.notified() => {}
-            }
-        };
         exchange(stream, context, limits, stopping).await
     };
     let ended = tokio::select! {
         biased;
-        why = session.failed_probation() => Err(Ended::misbehaved(why, why)),
-        () = closed => Ok(()),
+        ended = when_woken(closed) => ended,
         ended = serving => ended,
     };
     match ended {
@@ -147,10 +149,15 @@ async fn exchange(
     let mut answers = Answers::new(writer, &queue, limits, context);
     let refusal = {
         let mut writing = pin!(as_own_holder(answers.write()));
-        let read = tokio::select! {
-            ended = Requests::new(reader, context, limits).read(&queue) => ended,
-            ended = &mut writing => return ended,
-            () = stopping => Ok(()),
+        let read = {
+            let mut requests = Requests::new(reader, context, limits);
+            // The queue depends on this order.
+            tokio::select! {
+                biased;
+                ended = requests.read(&queue) => ended,
+                ended = &mut writing => return ended,
+                () = stopping => Ok(()),
+            }
         };
         queue.close();
         if context.session.has_share_sessions.get() {

@@ -1,4 +1,6 @@
 //! The queue between the two sides of a connection. A channel of tokio would keep several KiB for each idle connection.
+//!
+//! Invariant: the connection's task polls the writer after each poll of the reader. So the reader need not wake the writer.
 
 use std::{
     cell::{Cell, RefCell},
@@ -19,21 +21,29 @@ const KEPT: usize = 5;
 pub(super) struct Queue {
     pending: RefCell<VecDeque<Pending>>,
     is_closed: Cell<bool>,
-    /// The reader waits only at a full queue, and the writer only at an empty one.
-    waiting: Cell<Option<Waker>>,
+    /// Set while the reader waits at a full queue.
+    reader: Cell<Option<Waker>>,
 }
 
 impl Queue {
     /// Adds a request, and then waits until there is space for another.
     pub(super) fn push(&self, pending: Pending) -> impl Future<Output = ()> {
         self.pending.borrow_mut().push_back(pending);
-        self.wake();
-        self.until(|queue| !queue.is_full())
+        poll_fn(|context| {
+            if !self.is_full() {
+                return Poll::Ready(());
+            }
+            self.reader.set(Some(context.waker().clone()));
+            Poll::Pending
+        })
     }
 
     /// Takes the oldest request, if there is one.
     pub(super) fn try_pop(&self) -> Option<Pending> {
-        self.pending.borrow_mut().pop_front().inspect(|_| self.wake())
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+        self.pending.borrow_mut().pop_front()
     }
 
     /// Whether the oldest request has a handler that has yet to start.
@@ -54,29 +64,15 @@ impl Queue {
     /// Waits for a request. `None` if the queue is closed and empty.
     pub(super) async fn pop(&self) -> Option<Pending> {
         self.pending.borrow_mut().shrink_to(KEPT);
-        self.until(|queue| queue.is_closed.get() || !queue.pending.borrow().is_empty()).await;
-        self.try_pop()
+        poll_fn(|_| match self.try_pop() {
+            None if !self.is_closed.get() => Poll::Pending,
+            next => Poll::Ready(next),
+        })
+        .await
     }
 
     /// Tells the writer that no request follows.
     pub(super) fn close(&self) {
         self.is_closed.set(true);
-        self.wake();
-    }
-
-    fn until(&self, is_ready: impl Fn(&Self) -> bool) -> impl Future<Output = ()> {
-        poll_fn(move |context| {
-            if is_ready(self) {
-                return Poll::Ready(());
-            }
-            self.waiting.set(Some(context.waker().clone()));
-            Poll::Pending
-        })
-    }
-
-    fn wake(&self) {
-        if let Some(waker) = self.waiting.take() {
-            waker.wake();
-        }
     }
 }

@@ -1,10 +1,15 @@
 //! The reading side of a connection: from frames to started requests.
 
+use std::pin::pin;
+
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_engine::{Refused, RefusedFor};
 use ottla_network::{Content, Reader, TINY_BYTES};
 use ottla_protocol::{ApiKey, ELEMENT_BYTES_MIN, ELEMENT_BYTES_PER_BYTE, RequestFrame, RequestHeader};
-use tokio::{task::yield_now, time::Instant};
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep_until},
+};
 
 use super::{
     Ended, Limits, Pending, admit,
@@ -39,11 +44,12 @@ impl<'a> Requests<'a> {
     }
 
     /// Reads and starts requests until the client closes its side of the connection.
-    pub(super) async fn read(mut self, queue: &Queue) -> Result<(), Ended> {
+    pub(super) async fn read(&mut self, queue: &Queue) -> Result<(), Ended> {
         let mut turn = 0;
+        let mut idle_timer = pin!(sleep_until(Instant::now()));
         loop {
             self.input.pause().await?;
-            if !self.input.next_frame_begins().await? {
+            if !self.input.next_frame_begins(idle_timer.as_mut()).await? {
                 return Ok(());
             }
             let len = self.read_length().await?;

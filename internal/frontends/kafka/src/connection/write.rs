@@ -175,6 +175,14 @@ impl<'a> Answers<'a> {
 
     /// Writes from the next parts in memory, or from the next file. Returns how many bytes the client took in time.
     async fn write_next(&mut self) -> Result<usize, Ended> {
+        // Most responses have one part, which the socket takes at once. They need no timer.
+        if self.ready.len() == 1
+            && let Some(bytes) = self.ready[0].in_memory()
+            && let Poll::Ready(written) =
+                poll_fn(|context| Poll::Ready(self.stream.poll_write(context, &[IoSlice::new(bytes)]))).await
+        {
+            return progress(written);
+        }
         let patience = self.limits.patience.records;
         let written = if let Part::File(range, _) = &self.ready[0] {
             timeout(patience, self.stream.send_file(range, range.at, range.len as usize)).await
