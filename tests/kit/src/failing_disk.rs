@@ -11,8 +11,9 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError};
+use ottla_storage::{Access, Disk, DiskFile, FileKind, StartedWrite, SyncError};
 
 /// The kind of failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -246,6 +247,16 @@ impl DiskFile for FailingFile {
         self.plan.does(Kind::Write)?;
         self.inner.write_all_at(bufs, at)?;
         if self.syncs_each { Ok(self.sync()?) } else { Ok(()) }
+    }
+
+    fn start_write(&self, parts: &[Bytes], at: u64, ended: BorrowedFd<'_>) -> Option<Box<dyn StartedWrite>> {
+        if self.syncs_each {
+            return None;
+        }
+        match self.plan.does(Kind::Write) {
+            Ok(()) => self.inner.start_write(parts, at, ended),
+            Err(error) => crate::started_write::start(ended, || Err(error)),
+        }
     }
 
     fn sync(&self) -> Result<(), SyncError> {

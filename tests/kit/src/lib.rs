@@ -34,6 +34,8 @@ pub mod servers;
 mod sim_disk;
 #[cfg(feature = "broker")]
 mod sim_machine;
+#[cfg(feature = "broker")]
+mod started_write;
 mod times;
 #[cfg(feature = "broker")]
 mod tls;

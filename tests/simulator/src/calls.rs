@@ -90,6 +90,8 @@ replace! {
                 let deadline = timeout.as_ref().map(|time| deadline(libc::CLOCK_MONOTONIC, is_absolute, time));
                 if scheduler::wait(Wait::Futex(a), deadline) { 0 } else { fail_with(libc::ETIMEDOUT).into() }
             }
+            // The kernel would end these requests in real time.
+            _ if call == libc::SYS_io_setup => fail_with(libc::ENOSYS).into(),
             _ => syscall::real(call, a, b, c, d, e, f),
         }
     }
@@ -103,6 +105,11 @@ replace! {
     fn clock_nanosleep(clock: clockid_t, flags: c_int, time: *const timespec, _left: *mut timespec) -> c_int {
         scheduler::wait(Wait::Time, Some(deadline(clock, flags & libc::TIMER_ABSTIME != 0, &*time)));
         0
+    }
+
+    // The kernel's timer would run in real time.
+    fn timerfd_settime(_timer: c_int, _flags: c_int, _new: *const libc::itimerspec, _old: *mut libc::itimerspec) -> c_int {
+        fail_with(libc::ENOSYS)
     }
 
     fn nanosleep(time: *const timespec, left: *mut timespec) -> c_int {

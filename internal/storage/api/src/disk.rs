@@ -18,6 +18,7 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use ottla_records::TimestampMs;
 use thiserror::Error;
 
@@ -82,6 +83,15 @@ pub struct FileWrite<'a> {
     pub bytes: &'a [u8],
     /// The position in the file.
     pub at: u64,
+}
+
+/// A write of [`DiskFile::start_write`]. Dropping it waits for its end.
+pub trait StartedWrite: Send {
+    /// Whether [`wait`](Self::wait) would return at once.
+    fn has_ended(&mut self) -> bool;
+
+    /// Waits for the end of the write, and returns how many bytes are durable.
+    fn wait(self: Box<Self>) -> io::Result<usize>;
 }
 
 /// A real or simulated file system.
@@ -161,6 +171,18 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// Writes all of `bufs`, one after another, at position `at`.
     fn write_all_at(&self, _bufs: &[IoSlice<'_>], _at: u64) -> io::Result<()> {
         Err(read_only())
+    }
+
+    /// Starts to overwrite a part of a [`FileKind::Durable`] file, without waiting for the disk. The end of the write
+    /// increments the eventfd `ended`. After `None`, nothing has started, and the caller uses
+    /// [`write_all_at`](Self::write_all_at).
+    fn start_write(
+        &self,
+        _parts: &[Bytes],
+        _at: u64,
+        _ended: BorrowedFd<'_>,
+    ) -> Option<Box<dyn StartedWrite>> {
+        None
     }
 
     /// Makes the file's data and length durable.

@@ -590,4 +590,10 @@ pub trait Appender: Send + Sync {
     fn append_anywhere(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
         self.append(log, batch)
     }
+
+    /// A task that commits small batches on the appending thread, so that no other thread must wake. It needs a runtime
+    /// with an I/O driver. Appends also complete without it, and after it is dropped.
+    fn commit_task(&self) -> Option<BoxFuture<()>> {
+        None
+    }
 }

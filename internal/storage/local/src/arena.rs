@@ -137,9 +137,14 @@ impl Arena {
         let _ = self.pool.on_waiting.set(Box::new(tell));
     }
 
+    /// Whether a request for `bytes` may go on without waiting.
+    pub(crate) fn has_space(&self, bytes: usize) -> bool {
+        self.pool.fits(bytes) && self.pool.may_pass(bytes)
+    }
+
     /// Waits until `bytes` more fit within the limit, or until no memory is in use that could return.
     pub(crate) async fn space(&self, bytes: usize) {
-        if self.pool.fits(bytes) && self.pool.may_pass(bytes) {
+        if self.has_space(bytes) {
             return;
         }
         let _turn = self.pool.turn.lock().await;

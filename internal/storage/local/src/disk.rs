@@ -20,8 +20,9 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use bytes::Bytes;
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, SyncError};
+use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, StartedWrite, SyncError};
 use parking_lot::Mutex;
 
 use crate::{
@@ -227,6 +228,8 @@ struct RealFile {
     file: File,
     /// Whether a sync follows each write, because the file system does not support O_DIRECT.
     sync_each: bool,
+    /// Whether it supports [`DiskFile::start_write`].
+    can_start_writes: bool,
 }
 
 impl RealFile {
@@ -241,7 +244,8 @@ impl RealFile {
             options.custom_flags(if durable { flag | libc::O_DSYNC } else { flag });
         }
         let file = with_descriptor(|| options.open(path))?;
-        Ok(Self { file, sync_each: durable && direct.is_none() })
+        let can_start_writes = durable && direct.is_some() && system().can_start_writes(&file);
+        Ok(Self { file, sync_each: durable && direct.is_none(), can_start_writes })
     }
 }
 
@@ -276,6 +280,10 @@ impl DiskFile for RealFile {
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
         write_all_at(&self.file, bufs, at)?;
         if self.sync_each { Ok(self.sync()?) } else { Ok(()) }
+    }
+
+    fn start_write(&self, parts: &[Bytes], at: u64, ended: BorrowedFd<'_>) -> Option<Box<dyn StartedWrite>> {
+        self.can_start_writes.then(|| system().start_write(&self.file, parts, at, ended))?
     }
 
     fn sync(&self) -> Result<(), SyncError> {
@@ -430,7 +438,11 @@ mod tests {
         let read_only = open(0, Access::Read);
         writes[270].file = read_only.as_ref();
         assert!(!disk.try_write_together(&writes));
-        let no_file = RealFile { file: File::from(OwnedFd::from(io::pipe().unwrap().1)), sync_each: false };
+        let no_file = RealFile {
+            file: File::from(OwnedFd::from(io::pipe().unwrap().1)),
+            sync_each: false,
+            can_start_writes: false,
+        };
         for unsynced in [[&no_file, files[0].as_ref()], [files[0].as_ref(), &no_file]] {
             disk.sync_together(&unsynced).unwrap_err();
         }

@@ -73,13 +73,13 @@ fn a_newer_write_ahead_log_is_refused() {
     let newest = files("wal").pop().unwrap();
     let path = dir.path().join(newest.file_name().unwrap());
     let mut bytes = fs::read(newest).unwrap();
-    bytes[12] = 3;
+    bytes[12] = 4;
     let crc = crc32c::crc32c(&bytes[12..56]);
     bytes[8..12].copy_from_slice(&crc.to_le_bytes());
     fs::write(&path, bytes).unwrap();
     let refused =
         scan(&RealDisk::new(false), dir.path(), 32 << 10, 0, true, |_| Ok(())).unwrap_err().to_string();
-    let expected = format!("{} was written by a newer version of ottla (format 3; ", path.display());
+    let expected = format!("{} was written by a newer version of ottla (format 4; ", path.display());
     assert!(refused.starts_with(&expected) && refused.contains("start that version again"), "{refused}");
 }
 

@@ -3,7 +3,7 @@
 //!
 //! The path of a batch:
 //! 1. A network thread copies it into the arena (`arena`, `wal::intake`).
-//! 2. The WAL thread assigns its offset and writes it to the disk, together with all other waiting batches
+//! 2. That thread or the WAL thread assigns its offset and writes it to the disk, together with all other waiting batches
 //!    (`wal::writer`). From then on it is readable from memory (`log`).
 //! 3. The flusher writes it into a segment (`flusher`, `segment`).
 //! 4. The keeper writes a checkpoint (`keeper`, `checkpoint`), and the WAL file can be reused.
@@ -19,6 +19,7 @@
 //! - `retention` deletes old records, `cleaner` compacts logs, and `space` handles a full disk.
 //! - `remover` deletes files. `retention_queue` has the work for `retention`.
 //! - A `log` reads from `segment` and `wal_files`, and reports to `known_damage`.
+//! - All background work gives way to commits at the `gate`.
 //! - `disk` and `system` make the system calls.
 
 mod access_file;
@@ -41,6 +42,7 @@ mod file_names;
 mod flusher;
 pub mod formats;
 mod full_disk;
+mod gate;
 #[cfg(test)]
 mod golden;
 mod keeper;
@@ -49,6 +51,7 @@ mod listing_stores;
 mod local;
 mod log;
 mod options;
+mod parent_dirs;
 mod pending_writes;
 mod recovery;
 mod remover;
@@ -83,4 +86,4 @@ pub use recovery::{KnownLogs, RecoveryError};
 pub use state::{StateDb, StateError, StateProblem};
 pub use store::{Environment, LogStore, OpenError};
 pub use system::mapped_pages::handle_bus_errors;
-pub use wal::{intake::LocalAppender, replay::WalError};
+pub use wal::{appender::LocalAppender, replay::WalError};

@@ -4,7 +4,7 @@
 //! without a state database: crash tests run a [`LogStore`] on a recorded disk.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{HashMap, HashSet, VecDeque},
     io,
     path::{Path, PathBuf},
     sync::{
@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
-    arena::{Arena, Piece},
+    arena::Arena,
     checkpoint::LogCheckpoint,
     cleaner::{Cleaner, CleanerTeam, Pacer},
     clock_file::{CLOCK_FILE, ClockFile},
@@ -52,12 +52,12 @@ use crate::{
     segment::{files::SegmentFiles, freeing::Freeing},
     wal::{
         active_file::ActiveFile,
+        appender::LocalAppender,
         bypass::{Bypass, threads::BypassThreads},
         durable_end::DurableEnd,
         inbox::{Control, WalInbox},
-        intake::LocalAppender,
         sequencer::Sequencer,
-        writer::WalThread,
+        writer::{IdleWriter, WalWriter},
     },
     wal_files::ring::{Ring, RingLengths},
     watermark::WAL_MARK,
@@ -80,6 +80,7 @@ pub struct LogStore {
     /// Appends markers even on a full disk, as long as the WAL has space.
     markers: LocalAppender,
     inbox: Arc<WalInbox>,
+    idle_writer: Arc<IdleWriter>,
     readers: Arc<Readers>,
     flush_queue: Arc<FlushQueue>,
     removals: Arc<Removals>,
@@ -238,7 +239,9 @@ impl LogStore {
                 inbox.doorbell.clone(),
                 (wal.live, wal.spares),
             )
-            .buffered(options.is_buffered),
+            .gated(files.gate.clone())
+            .buffered(options.is_buffered)
+            .beginning_short(),
         );
         let durable_end = DurableEnd::open(disk.clone(), root, wal.next_lsn)
             .map_err(|error| RecoveryError::Io { path: root.join(WAL_MARK), error })?;
@@ -274,20 +277,21 @@ impl LogStore {
         let writers = options.writers.max(1);
         // These threads also wait for syncs, so the disk needs more of them.
         let bypass_threads = BypassThreads::new(2 * writers, run_writer.clone(), inbox.doorbell.clone());
-        let (markers, marker_intake) = inbox.add_intake(|number| {
-            let (appender, intake, _) = LocalAppender::new(number, arena.clone(), &inbox, usize::MAX);
-            (intake.clone(), (appender, intake))
-        });
+        let idle_writer = Arc::<IdleWriter>::default();
+        let (markers, _) = LocalAppender::new(arena.clone(), inbox.clone(), idle_writer.clone(), usize::MAX);
         let metrics = Arc::<Mutex<StorageMetrics>>::default();
-        let wal_thread = WalThread {
+        let wal_writer = WalWriter {
             conditions: conditions.clone(),
             time: time.clone(),
             metrics: metrics.clone(),
-            markers: marker_intake,
+            markers: markers.intake.clone(),
             inbox: inbox.clone(),
             ring: ring.clone(),
             arena: arena.clone(),
-            head: Piece::standalone(BLOCK),
+            gate: files.gate.clone(),
+            backlog: VecDeque::new(),
+            unfinished: None,
+            head: bytes::BytesMut::new(),
             clock: clock.clone(),
             flush_queue: flush_queue.clone(),
             faults: faults.clone(),
@@ -302,6 +306,7 @@ impl LogStore {
             bypass: Bypass::new(options.bypass_bytes, bypass_threads, arena.clone(), clock.clone()),
         };
         let flusher = Flusher {
+            gate: files.gate.clone(),
             flush_queue: flush_queue.clone(),
             arena: arena.clone(),
             ring: ring.clone(),
@@ -341,6 +346,7 @@ impl LogStore {
             retention: retention_queue.clone(),
             arena: arena.clone(),
             closed_at: HashMap::new(),
+            pass_began: Duration::ZERO,
             pacer: pacer.clone(),
             clock: clock.clone(),
             random: random.clone(),
@@ -420,8 +426,9 @@ impl LogStore {
             let thread = faults.spawn(name, body, abandon);
             thread.map(Some).map_err(|error| RecoveryError::Io { path: root.to_path_buf(), error })
         };
+        let idle = idle_writer.clone();
         let mut threads = Threads {
-            wal: spawn("wal", Box::new(move || wal_thread.run()))?,
+            wal: spawn("wal", Box::new(move || crate::wal::thread::run(Box::new(wal_writer), &idle)))?,
             flusher: spawn("flusher", Box::new(move || flusher.run()))?,
             keeper: spawn("keeper", Box::new(move || keeper.run()))?,
             retention: spawn("retention", Box::new(move || retention.run()))?,
@@ -441,6 +448,7 @@ impl LogStore {
         Ok(Self {
             arena,
             markers,
+            idle_writer,
             inbox,
             readers,
             flush_queue,
@@ -509,11 +517,7 @@ impl LogStore {
 
     /// Creates an appender, and the receiver of its responses.
     pub fn appender(&self) -> (LocalAppender, DeliveryReceiver) {
-        self.inbox.add_intake(|number| {
-            let (appender, intake, receiver) =
-                LocalAppender::new(number, self.arena.clone(), &self.inbox, self.max_batch);
-            (intake, (appender, receiver))
-        })
+        LocalAppender::new(self.arena.clone(), self.inbox.clone(), self.idle_writer.clone(), self.max_batch)
     }
 
     /// Appends the marker of a transaction, after all batches that any appender has accepted.
@@ -631,6 +635,7 @@ impl LogStore {
     /// Waits for the threads, so a network thread must not call this.
     pub fn close(&self) {
         let mut threads = self.threads.lock();
+        self.readers.files.gate.stop();
         self.pacer.stop();
         self.scrub.stop();
         join(threads.scrubber.take());

@@ -24,14 +24,15 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, FileWrite, SyncError};
+use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, FileWrite, StartedWrite, SyncError};
 use parking_lot::Mutex;
 
 use crate::{
     file_names::STATE_FILE,
     full_disk::is_full,
-    pending_writes::PendingWrites,
+    pending_writes::{PendingWrite, PendingWrites},
     space::{Purpose, Space},
 };
 
@@ -46,7 +47,7 @@ pub(crate) struct WatchedDisk {
 }
 
 struct Watch {
-    pending: PendingWrites,
+    pending: Arc<PendingWrites>,
     space: Arc<Space>,
     /// The state database, and its identity at the start. The broker keeps this file open, and never replaces it.
     state: (PathBuf, Option<FileId>),
@@ -88,7 +89,7 @@ impl WatchedDisk {
         let state = root.join(STATE_FILE);
         let id = file_id(&state).ok().flatten();
         let (state, place_due) = ((state, id), Mutex::default());
-        let pending = PendingWrites::new(clock.clone());
+        let pending = Arc::new(PendingWrites::new(clock.clone()));
         let watch =
             Watch { pending, space, state, clock, place_due, logs, wal, wal_file_bytes, starter, started };
         Self { inner, watch: Arc::new(watch) }
@@ -276,6 +277,21 @@ struct WatchedFile {
     watch: Arc<Watch>,
 }
 
+struct WatchedWrite {
+    inner: Box<dyn StartedWrite>,
+    _pending: PendingWrite,
+}
+
+impl StartedWrite for WatchedWrite {
+    fn has_ended(&mut self) -> bool {
+        self.inner.has_ended()
+    }
+
+    fn wait(self: Box<Self>) -> io::Result<usize> {
+        self.inner.wait()
+    }
+}
+
 impl DiskFile for WatchedFile {
     fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
         self.inner.read_at(buf, at)
@@ -304,6 +320,15 @@ impl DiskFile for WatchedFile {
         let is_rewrite = self.role == Role::Wal && self.watch.is_recovering();
         let purpose = if is_rewrite { Purpose::Deletion } else { self.role.purpose() };
         self.watch.with_space(purpose, || self.inner.write_all_at(bufs, at))
+    }
+
+    fn start_write(&self, parts: &[Bytes], at: u64, ended: BorrowedFd<'_>) -> Option<Box<dyn StartedWrite>> {
+        // The check of the location can wait for the disk, so `write_all_at` makes it.
+        if self.watch.clock.monotonic() >= *self.watch.place_due.lock() {
+            return None;
+        }
+        let pending = self.watch.pending.begin();
+        Some(Box::new(WatchedWrite { inner: self.inner.start_write(parts, at, ended)?, _pending: pending }))
     }
 
     fn sync(&self) -> Result<(), SyncError> {

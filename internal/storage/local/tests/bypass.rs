@@ -106,7 +106,7 @@ async fn short_runs_of_many_logs_are_written_together_and_once() {
         (Op::Write { .. }, "log") => Some('W'),
         (Op::Sync { .. }, "log") => Some('S'),
         (Op::Write { data: Data::Bytes(bytes), .. }, "wal") if bytes.starts_with(b"OTTLAREC") => {
-            assert_eq!(bytes.len(), 2 * BLOCK, "all headers share one block");
+            assert_eq!(bytes.len(), BLOCK, "all headers share one block with the directory");
             Some('R')
         }
         _ => None,
@@ -229,7 +229,7 @@ async fn a_gap_in_a_buffered_wal_is_damage_after_a_clean_shutdown() {
     let without_second = || {
         let mut image = disk.image();
         let inode = image.names[&active_wal(&disk)].unwrap();
-        image.contents.get_mut(&inode).unwrap()[3 * 4096] ^= 1;
+        image.contents.get_mut(&inode).unwrap()[2 * BLOCK] ^= 1;
         SimDisk::from_image(image)
     };
     let cut = without_second();

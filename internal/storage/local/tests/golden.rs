@@ -8,10 +8,11 @@
 //! | `v3` | version 2 of the write-ahead log, with batches that have bypassed it |
 //! | `v4` | version 2 of the checkpoint and 6 of the state database, with transactions in a third partition |
 //! | `v5` | version 8 of the state database, the watermarks and the topic list |
+//! | `v6` | version 3 of the write-ahead log |
 //! | `cleaned`, `sealed` | a compacted log with versions 1 and 2 of `.cleaned`; `compaction/` writes and tests them |
 //!
 //! A change of a format needs another directory, which this command writes:
-//! `OTTLA_GOLDEN=tests/golden/v6 cargo test -p ottla-storage-local golden:: -- --ignored`
+//! `OTTLA_GOLDEN=tests/golden/v7 cargo test -p ottla-storage-local golden:: -- --ignored`
 
 use std::{
     collections::BTreeMap,

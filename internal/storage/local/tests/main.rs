@@ -1,5 +1,6 @@
 //! The tests of the local storage and of `ottla-storage-tools`, through their public APIs.
 
+mod background;
 mod backup;
 mod bypass;
 mod clock;
@@ -9,6 +10,7 @@ mod damage;
 mod deletion;
 mod eviction;
 mod faults;
+mod first_start;
 mod fixture;
 mod flips;
 mod golden;
@@ -16,6 +18,8 @@ mod harness;
 mod inspect;
 mod local;
 mod model;
+#[cfg(target_os = "linux")]
+mod network_commits;
 mod payloads;
 mod power_cut;
 mod producers;

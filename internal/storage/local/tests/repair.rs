@@ -332,8 +332,8 @@ async fn a_damaged_write_ahead_log_loses_only_what_was_damaged() {
 
 #[tokio::test]
 async fn a_missing_write_ahead_log_leaves_the_segments() {
-    // A file has space for 15 records, so the last two are needed.
-    let killed = Killed::with_records(17).await;
+    // A file has space for 31 records, so the last two are needed.
+    let killed = Killed::with_records(33).await;
     let file = |dir: &Path| wal_records(dir).pop().unwrap().path;
     let damage = |dir: &Path| {
         let (records, last) = (wal_records(dir), file(dir));
@@ -483,7 +483,7 @@ async fn damaged_segments_keep_their_other_records() {
 /// Damages random files. The variable `OTTLA_REPAIRS` sets how often.
 #[tokio::test]
 async fn random_damage_can_be_repaired() {
-    let killed = Killed::with_records(17).await;
+    let killed = Killed::with_records(33).await;
     let count = std::env::var("OTTLA_REPAIRS").map_or(4, |count| count.parse().unwrap());
     for seed in 0..count {
         let random = SeededRandom::new(seed);
@@ -592,7 +592,7 @@ async fn a_used_state_database_alone_is_not_taken_for_a_new_directory() {
 /// Consumers must not miss new records because they committed an offset after the last one that is left.
 #[tokio::test]
 async fn new_records_come_after_the_committed_offsets() {
-    let killed = Killed::with_records(17).await;
+    let killed = Killed::with_records(33).await;
     for has_older_files in [false, true] {
         let dir = killed.copy();
         let store = open(dir.path());

@@ -18,7 +18,7 @@ use tempfile::{TempDir, tempdir};
 use crate::fixture::{self, FIRST, Writer, open, plain, settings, try_open, try_open_with};
 
 /// Each batch of [`quiet_directory`] has a WAL record of this length.
-pub const RECORD: usize = 2 * BLOCK;
+pub const RECORD: usize = BLOCK;
 
 /// A data directory with ten batches that are only in the WAL.
 pub async fn quiet_directory(is_killed: bool) -> TempDir {

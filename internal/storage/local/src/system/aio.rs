@@ -1,14 +1,16 @@
-//! Linux's asynchronous I/O: one call starts many writes or syncs, and the disk works on all of them at once.
+//! Linux's asynchronous I/O. It starts many writes or syncs with one call, or one write for which its thread does not wait.
 //!
 //! Containers allow it by default, whereas many block io_uring. It can sync files since Linux 4.18.
 
 use std::{
-    io,
+    io::{self, IoSlice},
     os::fd::{AsRawFd, BorrowedFd},
     ptr,
     sync::Once,
 };
 
+use bytes::Bytes;
+use ottla_storage::StartedWrite;
 use parking_lot::Mutex;
 
 use super::FileRequest;
@@ -17,6 +19,9 @@ use super::FileRequest;
 const REQUESTS_MAX: usize = 256;
 const COMMAND_WRITE: u16 = 1;
 const COMMAND_SYNC_DATA: u16 = 3;
+const COMMAND_WRITE_PARTS: u16 = 8;
+/// The end of the request increments its `event_descriptor`.
+const FLAG_SIGNAL: u32 = 1;
 
 /// The contexts that no thread uses now. They last as long as the process, because closing one takes tens of milliseconds.
 static IDLE: Mutex<Vec<Context>> = Mutex::new(Vec::new());
@@ -56,8 +61,7 @@ struct Event {
 /// Does what [`System::run_together`](super::System::run_together) describes.
 pub(super) fn run_together(requests: &[FileRequest<'_>]) -> Vec<io::Result<usize>> {
     let mut results = Vec::with_capacity(requests.len());
-    let idle = IDLE.lock().pop();
-    let Some(context) = idle.or_else(Context::new) else { return results };
+    let Some(context) = Context::take() else { return results };
     while results.len() < requests.len() {
         let rest = &requests[results.len()..];
         match context.run(&rest[..rest.len().min(REQUESTS_MAX)]) {
@@ -74,7 +78,90 @@ pub(super) fn run_together(requests: &[FileRequest<'_>]) -> Vec<io::Result<usize
     results
 }
 
+/// Does what [`System::start_write`](super::System::start_write) describes.
+pub(super) fn start_write(
+    file: BorrowedFd<'_>,
+    parts: &[Bytes],
+    at: u64,
+    ended: BorrowedFd<'_>,
+) -> Option<Box<dyn StartedWrite>> {
+    let (context, parts) = (Context::take()?, parts.to_vec());
+    let slices = Vec::from_iter(parts.iter().map(|part| IoSlice::new(part)));
+    let mut block = ControlBlock {
+        command: COMMAND_WRITE_PARTS,
+        descriptor: file.as_raw_fd().cast_unsigned(),
+        address: slices.as_ptr().expose_provenance() as u64,
+        len: slices.len() as u64,
+        position: at,
+        flags: FLAG_SIGNAL,
+        event_descriptor: ended.as_raw_fd().cast_unsigned(),
+        ..ControlBlock::default()
+    };
+    let pointers = [&raw mut block];
+    // SAFETY: `IoSlice` has the layout of `iovec`. During the call, the kernel copies the block and the slices, and takes its own
+    // references to both files. `Write` keeps the bytes until the request has ended.
+    if unsafe { libc::syscall(libc::SYS_io_submit, context.0, pointers.len(), pointers.as_ptr()) } != 1 {
+        IDLE.lock().push(context);
+        return None;
+    }
+    Some(Box::new(Write { context: Some(context), result: Ok(0), _parts: parts }))
+}
+
+/// The only request of a context.
+struct Write {
+    /// `None` after the end of the request.
+    context: Option<Context>,
+    result: io::Result<usize>,
+    _parts: Vec<Bytes>,
+}
+
+impl Write {
+    /// Takes the result from the kernel, if the request has ended.
+    fn collect(&mut self, should_wait: bool) {
+        let (Some(context), mut events) = (self.context, [Event::default()]) else { return };
+        self.result = match context.collect(&mut events, should_wait.into()) {
+            Ok(0) => return,
+            Ok(_) => {
+                IDLE.lock().push(context);
+                events[0].result()
+            }
+            Err(error) => Err(error),
+        };
+        self.context = None;
+    }
+}
+
+impl StartedWrite for Write {
+    fn has_ended(&mut self) -> bool {
+        self.collect(false);
+        self.context.is_none()
+    }
+
+    fn wait(mut self: Box<Self>) -> io::Result<usize> {
+        self.collect(true);
+        std::mem::replace(&mut self.result, Ok(0))
+    }
+}
+
+impl Drop for Write {
+    fn drop(&mut self) {
+        self.collect(true);
+    }
+}
+
+impl Event {
+    fn result(&self) -> io::Result<usize> {
+        usize::try_from(self.result).map_err(|_| io::Error::from_raw_os_error(-self.result as i32))
+    }
+}
+
 impl Context {
+    /// Takes an idle context, or creates one.
+    fn take() -> Option<Self> {
+        let idle = IDLE.lock().pop();
+        idle.or_else(Self::new)
+    }
+
     /// `None` if the kernel or a sandbox refuses, or if `fs.aio-max-nr` is used up.
     fn new() -> Option<Self> {
         let mut handle: libc::c_ulong = 0;
@@ -86,7 +173,7 @@ impl Context {
         static TOLD: Once = Once::new();
         TOLD.call_once(|| {
             tracing::info!(
-                "the system refuses asynchronous I/O, so busy partitions are written one after the other: {error}. \
+                "the system refuses asynchronous I/O, so commits take a little longer: {error}. \
                  Check fs.aio-max-nr, and whether a sandbox allows io_setup"
             );
         });
@@ -102,32 +189,41 @@ impl Context {
         // returns only when every started request has ended.
         let started =
             unsafe { libc::syscall(libc::SYS_io_submit, self.0, pointers.len(), pointers.as_ptr()) };
-        let mut events = vec![Event::default(); usize::try_from(started).unwrap_or(0)];
-        if let Err(error) = self.wait(&mut events) {
-            // SAFETY: the call takes no pointers. It waits for the requests that still run.
-            unsafe { libc::syscall(libc::SYS_io_destroy, self.0) };
-            return Err(error);
-        }
+        let started = usize::try_from(started).unwrap_or(0);
+        let mut events = vec![Event::default(); started];
+        self.collect(&mut events, started)?;
         events.sort_unstable_by_key(|event| event.number);
-        let error = |event: &Event| io::Error::from_raw_os_error(-event.result as i32);
-        Ok(events.iter().map(|event| usize::try_from(event.result).map_err(|_| error(event))).collect())
+        Ok(events.iter().map(Event::result).collect())
     }
 
-    /// Waits until as many requests have ended as `events` has space for.
-    fn wait(self, mut events: &mut [Event]) -> io::Result<()> {
-        while !events.is_empty() {
-            let (len, for_ever) = (events.len(), ptr::null::<libc::timespec>());
-            // SAFETY: the kernel writes at most `len` events, and `events` has space for them.
+    /// Fills `events` with the requests that have ended, and returns their number. Waits until there are `least` of them.
+    /// An error ends all requests, and closes the context.
+    fn collect(self, events: &mut [Event], least: usize) -> io::Result<usize> {
+        let mut filled = 0;
+        loop {
+            let (rest, for_ever) = (&mut events[filled..], ptr::null::<libc::timespec>());
+            // SAFETY: the kernel writes at most as many events as `rest` has space for.
             let count = unsafe {
-                libc::syscall(libc::SYS_io_getevents, self.0, len, len, events.as_mut_ptr(), for_ever)
+                libc::syscall(
+                    libc::SYS_io_getevents,
+                    self.0,
+                    least - filled,
+                    rest.len(),
+                    rest.as_mut_ptr(),
+                    for_ever,
+                )
             };
             match usize::try_from(count).map_err(|_| io::Error::last_os_error()) {
-                Ok(count) => events = &mut events[count..],
+                Ok(count) if filled + count >= least => return Ok(filled + count),
+                Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+                Err(error) => {
+                    // SAFETY: the call takes no pointers. It waits for the requests that still run.
+                    unsafe { libc::syscall(libc::SYS_io_destroy, self.0) };
+                    return Err(error);
+                }
             }
         }
-        Ok(())
     }
 }
 

@@ -5,13 +5,18 @@ use std::{
     io::{self, IoSliceMut},
     num::NonZeroU64,
     ops::Range,
-    os::fd::{AsFd, AsRawFd, BorrowedFd},
+    os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
     path::Path,
+    time::Duration,
 };
 
+use bytes::Bytes;
+use ottla_storage::StartedWrite;
 use rustix::{
+    event::{EventfdFlags, eventfd},
     fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags, fadvise, fallocate, fstatfs, statx, syncfs},
     io::{Errno, ReadWriteFlags, preadv2, retry_on_intr},
+    time::{TimerfdClockId, TimerfdFlags, timerfd_create},
 };
 
 use super::{FileRequest, System, aio, page_cache};
@@ -23,6 +28,9 @@ const SYNCING_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5
 /// The file systems that are known to drop cached pages after an asynchronous write: all of those but tmpfs. FUSE keeps them, so
 /// readers would get old bytes.
 const COHERENT_FILE_SYSTEMS: &[u32] = SYNCING_FILE_SYSTEMS.split_at(4).0;
+
+/// The file systems that overwrite blocks where they are, so that the start of such a write needs no disk: ext2 to ext4, and XFS.
+const OVERWRITING_FILE_SYSTEMS: &[u32] = SYNCING_FILE_SYSTEMS.split_at(2).0;
 
 pub(super) struct Linux;
 
@@ -52,6 +60,39 @@ impl System for Linux {
         }
     }
 
+    fn can_start_writes(&self, file: &File) -> bool {
+        is_on(file, OVERWRITING_FILE_SYSTEMS)
+    }
+
+    fn start_write(
+        &self,
+        file: &File,
+        parts: &[Bytes],
+        at: u64,
+        ended: BorrowedFd<'_>,
+    ) -> Option<Box<dyn StartedWrite>> {
+        aio::start_write(file.as_fd(), parts, at, ended)
+    }
+
+    fn new_event(&self) -> Option<OwnedFd> {
+        eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).ok()
+    }
+
+    fn new_timer(&self) -> Option<OwnedFd> {
+        timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK).ok()
+    }
+
+    fn set_timer(&self, timer: BorrowedFd<'_>, after: Duration) -> io::Result<()> {
+        let time =
+            |it: Duration| libc::timespec { tv_sec: it.as_secs() as _, tv_nsec: it.subsec_nanos() as _ };
+        let once = libc::itimerspec { it_interval: time(Duration::ZERO), it_value: time(after) };
+        // SAFETY: the kernel reads `once` during the call. The call goes through the C library so that simulations can replace it.
+        match unsafe { libc::timerfd_settime(timer.as_raw_fd(), 0, &raw const once, std::ptr::null_mut()) } {
+            0 => Ok(()),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+
     fn read_cached(&self, file: &File, buf: &mut [u8], at: u64) -> io::Result<usize> {
         match preadv2(file, &mut [IoSliceMut::new(buf)], at, ReadWriteFlags::NOWAIT) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::WouldBlock.into()),
@@ -69,6 +110,10 @@ impl System for Linux {
             Err(Errno::NOSYS | Errno::INVAL) => Ok(()),
             started => Ok(started?),
         }
+    }
+
+    fn evict(&self, file: BorrowedFd<'_>, at: u64, len: u64) {
+        let _ = fadvise(file, at, NonZeroU64::new(len), Advice::DontNeed);
     }
 
     fn write_back(&self, file: &File, at: u64, len: u64, wait: bool) -> io::Result<()> {

@@ -10,9 +10,17 @@ pub(crate) mod mapped_pages;
 #[cfg(target_os = "linux")]
 mod page_cache;
 
-use std::{fs::File, io, ops::Range, os::fd::BorrowedFd, path::Path};
+use std::{
+    fs::File,
+    io,
+    ops::Range,
+    os::fd::{BorrowedFd, OwnedFd},
+    path::Path,
+    time::Duration,
+};
 
-use ottla_storage::DiskFile;
+use bytes::Bytes;
+use ottla_storage::{DiskFile, StartedWrite};
 
 /// The calls of this system. `OTTLA_PORTABLE_IO=1` selects the portable ones on Linux too, so that tests cover them.
 pub(crate) fn system() -> &'static dyn System {
@@ -65,6 +73,37 @@ pub(crate) trait System {
         Vec::new()
     }
 
+    /// Whether [`start_write`](Self::start_write) returns without waiting on the file system of this file.
+    fn can_start_writes(&self, _file: &File) -> bool {
+        false
+    }
+
+    /// See [`DiskFile::start_write`].
+    fn start_write(
+        &self,
+        _file: &File,
+        _parts: &[Bytes],
+        _at: u64,
+        _ended: BorrowedFd<'_>,
+    ) -> Option<Box<dyn StartedWrite>> {
+        None
+    }
+
+    /// Creates an eventfd.
+    fn new_event(&self) -> Option<OwnedFd> {
+        None
+    }
+
+    /// Creates a timer that is more precise than Tokio's, which counts whole milliseconds.
+    fn new_timer(&self) -> Option<OwnedFd> {
+        None
+    }
+
+    /// Makes a timer readable after this time, which is not zero.
+    fn set_timer(&self, _timer: BorrowedFd<'_>, _after: Duration) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Reads bytes that are in the page cache. After `WouldBlock`, a reader thread reads them.
     fn read_cached(&self, _file: &File, _buf: &mut [u8], _at: u64) -> io::Result<usize> {
         Err(io::ErrorKind::WouldBlock.into())
@@ -79,6 +118,9 @@ pub(crate) trait System {
     fn start_reading(&self, _file: &File, _at: u64, _len: u64) -> io::Result<()> {
         Ok(())
     }
+
+    /// Drops a range from the page cache, except for pages that are in use, as by `sendfile`.
+    fn evict(&self, _file: BorrowedFd<'_>, _at: u64, _len: u64) {}
 
     /// Starts to write a range to the disk, and may wait for it. The next sync then has less to do.
     fn write_back(&self, _file: &File, _at: u64, _len: u64, _wait: bool) -> io::Result<()> {

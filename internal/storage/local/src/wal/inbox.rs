@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_records::{LogId, Offset, ProducerId};
-use ottla_storage::{AppendError, Refusals};
+use ottla_storage::{AppendError, DeliveryReceiver, Refusals};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -31,6 +31,8 @@ pub(crate) enum Control {
     NextFile,
     /// Make the records of a buffered file durable, so that the watermark covers them.
     Sync,
+    /// Finish what a network thread has begun, and commit the waiting batches.
+    TakeOver,
     /// Commit the waiting batches, then stop.
     Stop,
 }
@@ -47,7 +49,7 @@ struct Controls {
 /// The inbox of the WAL thread.
 #[derive(Debug, Default)]
 pub(crate) struct WalInbox {
-    intakes: Mutex<Vec<Arc<Intake>>>,
+    intakes: Mutex<Arc<[Arc<Intake>]>>,
     controls: Mutex<Controls>,
     pub(crate) doorbell: Arc<Doorbell>,
     /// The batches that found the disk full, at an appender or in the WAL thread.
@@ -55,16 +57,16 @@ pub(crate) struct WalInbox {
 }
 
 impl WalInbox {
-    /// Adds the intake of a network thread. `make` creates it with the given number.
-    pub(crate) fn add_intake<T>(&self, make: impl FnOnce(usize) -> (Arc<Intake>, T)) -> T {
+    /// Adds the intake of a network thread. Also returns the receiver of its responses.
+    pub(super) fn add_intake(&self) -> (Arc<Intake>, DeliveryReceiver) {
         let mut intakes = self.intakes.lock();
-        let (intake, rest) = make(intakes.len());
-        intakes.push(intake);
-        rest
+        let (intake, receiver) = Intake::new(intakes.len());
+        *intakes = intakes.iter().chain([&intake]).cloned().collect();
+        (intake, receiver)
     }
 
     /// The intakes of all network threads.
-    pub(super) fn intakes(&self) -> Vec<Arc<Intake>> {
+    pub(super) fn intakes(&self) -> Arc<[Arc<Intake>]> {
         self.intakes.lock().clone()
     }
 
@@ -76,7 +78,9 @@ impl WalInbox {
     /// Sends a request.
     pub(crate) fn send(&self, control: Control) {
         let mut controls = self.controls.lock();
-        if !controls.closed {
+        // The thread takes over for any request.
+        let is_needless = matches!(control, Control::TakeOver) && !controls.waiting.is_empty();
+        if !controls.closed && !is_needless {
             controls.waiting.push(control);
             self.doorbell.ring();
         }
@@ -110,7 +114,7 @@ impl WalInbox {
     /// Refuses these parcels, all waiting appends, and all later ones.
     pub(super) fn refuse_all(&self, mut parcels: Vec<Parcel>, why: &AppendError) {
         let intakes = self.intakes();
-        for intake in &intakes {
+        for intake in intakes.iter() {
             intake.close(why.clone());
             intake.take(&mut parcels);
         }
@@ -126,8 +130,15 @@ impl WalInbox {
         drop((controls, unanswered));
     }
 
+    /// The only intake with waiting batches, if its commit task can take them.
+    pub(super) fn work_for_task(&self) -> Option<Arc<Intake>> {
+        let intakes = self.intakes.lock();
+        let mut busy = intakes.iter().filter(|intake| intake.waiting().batches > 0);
+        busy.next().filter(|intake| intake.is_for_task(intake.waiting()) && busy.next().is_none()).cloned()
+    }
+
     /// Whether any requests or appends are waiting.
     pub(super) fn has_work(&self) -> bool {
-        self.has_controls() || self.intakes.lock().iter().any(|intake| intake.has_work())
+        self.has_controls() || self.intakes.lock().iter().any(|intake| intake.waiting().batches > 0)
     }
 }

@@ -1,32 +1,36 @@
-//! The queues in which network threads leave batches for the WAL thread.
+//! The queues in which network threads leave batches for the next commit.
 //!
 //! Each network thread has its own intake. It copies a batch into the open piece of arena memory and records
-//! the append, both under the intake's lock. When the WAL thread begins a commit, it takes everything from
+//! the append, both under the intake's lock. A commit takes everything from
 //! all intakes. A piece with its appends is a [`Parcel`].
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
-use async_trait::async_trait;
 use ottla_lean::SortedMap;
 use ottla_records::{BatchHeader, BatchMut, LogId};
 use ottla_storage::{
-    AppendError, Appended, Appender, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Refusals, Sender,
-    Stamp, Ticket, TicketSender,
+    AppendError, Appended, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Stamp, TicketSender,
 };
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use crate::{
     arena::{ARENA_BLOCK, Arena, Piece},
     log::LocalLog,
     segment::{ActiveSegment, SegmentEnd},
-    space::Space,
-    wal::{inbox::WalInbox, sequencer::Placed},
-    wal_files::doorbell::Doorbell,
+    wal::sequencer::Placed,
 };
 
 /// A batch of this size gets a parcel of its own, so that it can bypass the WAL without another copy.
 const OWN_PARCEL_BYTES: usize = 128 << 10;
+/// Larger commits are the work of the WAL thread, because a network thread has enough to do under such a load.
+pub(super) const TASK_BYTES_MAX: usize = 128 << 10;
 
 /// An append that waits for its commit.
 #[derive(Debug)]
@@ -115,8 +119,16 @@ impl Append {
     }
 }
 
+/// How much waits in an intake.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Waiting {
+    pub(super) batches: usize,
+    pub(super) bytes: usize,
+}
+
 #[derive(Debug, Default)]
 struct IntakeBuffer {
+    waiting: Waiting,
     full: Vec<Parcel>,
     open: Option<Piece>,
     /// Number of bytes used in `open`.
@@ -129,23 +141,107 @@ struct IntakeBuffer {
 /// One network thread's intake.
 #[derive(Debug)]
 pub(crate) struct Intake {
-    number: usize,
+    pub(super) number: usize,
     buffer: Mutex<IntakeBuffer>,
     deliveries: mpsc::UnboundedSender<Delivery>,
+    /// Whether its thread runs a [commit task](super::commit_task).
+    pub(super) has_task: AtomicBool,
+    /// Wakes that task.
+    pub(super) arrived: Notify,
 }
 
 impl Intake {
+    /// Creates the intake with this number, and the receiver of its responses.
+    pub(super) fn new(number: usize) -> (Arc<Self>, DeliveryReceiver) {
+        let (deliveries, receiver) = mpsc::unbounded_channel();
+        (
+            Arc::new(Self {
+                number,
+                buffer: Mutex::default(),
+                deliveries,
+                has_task: false.into(),
+                arrived: Notify::new(),
+            }),
+            receiver,
+        )
+    }
+
+    /// Copies a batch into the arena. Returns what waits now.
+    pub(super) fn add(
+        &self,
+        arena: &Arena,
+        log: Arc<LocalLog>,
+        batch: Produced,
+        ticket: TicketSender,
+    ) -> Result<Waiting, AppendError> {
+        let (batch_len, has_view_batch) = (batch.bytes.len(), batch.order_view.is_some());
+        let len = if has_view_batch { 2 * batch_len } else { batch_len };
+        let mut buffer = self.buffer.lock();
+        if let Some(why) = &buffer.closed {
+            return Err(why.clone());
+        }
+        if len >= OWN_PARCEL_BYTES {
+            self.seal(&mut buffer, true);
+        }
+        if buffer.open.as_ref().is_none_or(|open| open.len() - buffer.used < len) {
+            self.seal(&mut buffer, false);
+            buffer.open = Some(arena.piece(len));
+            buffer.used = 0;
+        }
+        let at = buffer.used;
+        let mut header = batch.header;
+        let Some(open) = buffer.open.as_mut() else { return Ok(buffer.waiting) };
+        let (place, view_bytes) = open.as_mut_slice()[at..at + len].split_at_mut(batch_len);
+        place.copy_from_slice(&batch.bytes);
+        if batch.stamp != Stamp::Keep
+            && let Ok(mut copied) = BatchMut::parse(place)
+        {
+            batch.stamp.apply(&mut copied);
+            header = *copied.header();
+        }
+        let (appender, stamp) = (self.number, batch.stamp);
+        let view_batch = batch.order_view.map(|view| {
+            view_bytes.copy_from_slice(place);
+            let mut view_batch = BatchMut::parse(view_bytes).expect("the batch was checked");
+            view_batch.remove_sequence();
+            let (log, at, header) = (view.downcast(), at + batch_len, *view_batch.header());
+            Append { appender, log, at, header, stamp, ticket: None, has_view_batch: false }
+        });
+        buffer.used += len;
+        buffer.waiting.batches += 1;
+        buffer.waiting.bytes += len;
+        buffer.appends.push(Append {
+            appender,
+            log,
+            at,
+            header,
+            stamp,
+            ticket: Some(ticket),
+            has_view_batch,
+        });
+        buffer.appends.extend(view_batch);
+        if len >= OWN_PARCEL_BYTES {
+            // The rest of a large block would keep all of it in use until further batches have filled it.
+            self.seal(&mut buffer, len <= ARENA_BLOCK);
+        }
+        Ok(buffer.waiting)
+    }
+
     /// Takes all waiting parcels.
     pub(crate) fn take(&self, into: &mut impl Extend<Parcel>) {
         let mut buffer = self.buffer.lock();
         self.seal(&mut buffer, true);
         into.extend(buffer.full.drain(..));
+        buffer.waiting = Waiting::default();
     }
 
-    /// Whether any appends are waiting.
-    pub(crate) fn has_work(&self) -> bool {
-        let buffer = self.buffer.lock();
-        !buffer.full.is_empty() || !buffer.appends.is_empty()
+    pub(super) fn waiting(&self) -> Waiting {
+        self.buffer.lock().waiting
+    }
+
+    /// Whether its commit task should take these batches.
+    pub(super) fn is_for_task(&self, waiting: Waiting) -> bool {
+        waiting.bytes < TASK_BYTES_MAX && self.has_task.load(Ordering::SeqCst)
     }
 
     /// Sends responses to the network thread. Without one, as for markers, this completes the tickets itself.
@@ -174,137 +270,8 @@ impl Intake {
             buffer.open = Some(open);
         }
         buffer.used = 0;
-        let appends = std::mem::take(&mut buffer.appends);
+        let next = Vec::with_capacity(buffer.appends.len().min(64));
+        let appends = std::mem::replace(&mut buffer.appends, next);
         buffer.full.push(Parcel::new(piece, appends));
-    }
-}
-
-/// The appender of one network thread.
-#[derive(Debug)]
-pub struct LocalAppender {
-    intake: Arc<Intake>,
-    arena: Arena,
-    doorbell: Arc<Doorbell>,
-    refusals: Arc<Mutex<Refusals>>,
-    /// The largest accepted batch in bytes.
-    max_batch: usize,
-    /// Tells whether the disk is full. `None` in a store without a reserve.
-    space: Option<Arc<Space>>,
-}
-
-impl LocalAppender {
-    /// Creates the appender with this number, its intake, and the receiver of its responses.
-    pub(crate) fn new(
-        number: usize,
-        arena: Arena,
-        inbox: &WalInbox,
-        max_batch: usize,
-    ) -> (Self, Arc<Intake>, DeliveryReceiver) {
-        arena.add_writer();
-        let (deliveries, receiver) = mpsc::unbounded_channel();
-        let intake = Arc::new(Intake { number, buffer: Mutex::new(IntakeBuffer::default()), deliveries });
-        let (doorbell, refusals) = (inbox.doorbell.clone(), inbox.refusals.clone());
-        (Self { intake: intake.clone(), arena, doorbell, refusals, max_batch, space: None }, intake, receiver)
-    }
-
-    /// Makes the appender refuse batches while the disk is full.
-    pub(crate) fn watching(self, space: Arc<Space>) -> Self {
-        Self { space: Some(space), ..self }
-    }
-
-    fn disk_is_full(&self) -> bool {
-        self.space.as_ref().is_some_and(|space| space.is_full())
-    }
-}
-
-#[async_trait]
-impl Appender for LocalAppender {
-    fn number(&self) -> usize {
-        self.intake.number
-    }
-
-    async fn ready(&self, bytes: usize) {
-        let Some(space) = &self.space else { return self.arena.space(bytes).await };
-        // On a full disk, no memory of the arena becomes free. `append` then refuses the batch.
-        tokio::select! {
-            biased;
-            () = self.arena.space(bytes) => {}
-            () = space.full() => {}
-        }
-    }
-
-    fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
-        let (sender, ticket) = Ticket::new();
-        let refused = if log.is_deleted() {
-            Some(AppendError::Deleted)
-        } else if let Err(error) = batch.check_size(self.max_batch) {
-            Some(error)
-        } else if self.disk_is_full() {
-            self.refusals.lock().note(log.id(), Sender::of(&batch.header), &AppendError::DiskFull);
-            Some(AppendError::DiskFull)
-        } else {
-            let log: Arc<LocalLog> = log.downcast();
-            let left = self.leave(log.clone(), batch, sender);
-            // A batch behind a run must wait for its end, and that wakes the WAL thread anyway.
-            if !log.is_bypassing() {
-                self.doorbell.ring();
-            }
-            left.err()
-        };
-        refused.map_or(ticket, |error| Ticket::done(Err(error)))
-    }
-}
-
-impl LocalAppender {
-    fn leave(&self, log: Arc<LocalLog>, batch: Produced, ticket: TicketSender) -> Result<(), AppendError> {
-        let (batch_len, has_view_batch) = (batch.bytes.len(), batch.order_view.is_some());
-        let len = if has_view_batch { 2 * batch_len } else { batch_len };
-        let mut buffer = self.intake.buffer.lock();
-        if let Some(why) = &buffer.closed {
-            return Err(why.clone());
-        }
-        if len >= OWN_PARCEL_BYTES {
-            self.intake.seal(&mut buffer, true);
-        }
-        if buffer.open.as_ref().is_none_or(|open| open.len() - buffer.used < len) {
-            self.intake.seal(&mut buffer, false);
-            buffer.open = Some(self.arena.piece(len));
-            buffer.used = 0;
-        }
-        let at = buffer.used;
-        let mut header = batch.header;
-        let Some(open) = buffer.open.as_mut() else { return Ok(()) };
-        let (place, view_bytes) = open.as_mut_slice()[at..at + len].split_at_mut(batch_len);
-        place.copy_from_slice(&batch.bytes);
-        if batch.stamp != Stamp::Keep
-            && let Ok(mut copied) = BatchMut::parse(place)
-        {
-            batch.stamp.apply(&mut copied);
-            header = *copied.header();
-        }
-        let (appender, stamp) = (self.number(), batch.stamp);
-        let view_batch = batch.order_view.map(|view| {
-            view_bytes.copy_from_slice(place);
-            let mut view_batch = BatchMut::parse(view_bytes).expect("the batch was checked");
-            view_batch.remove_sequence();
-            let (log, at, header) = (view.downcast(), at + batch_len, *view_batch.header());
-            Append { appender, log, at, header, stamp, ticket: None, has_view_batch: false }
-        });
-        buffer.used += len;
-        buffer.appends.push(Append {
-            appender,
-            log,
-            at,
-            header,
-            stamp,
-            ticket: Some(ticket),
-            has_view_batch,
-        });
-        buffer.appends.extend(view_batch);
-        if len >= OWN_PARCEL_BYTES {
-            // The rest of a large block would keep all of it in use until further batches have filled it.
-            self.intake.seal(&mut buffer, len <= ARENA_BLOCK);
-        }
-        Ok(())
     }
 }

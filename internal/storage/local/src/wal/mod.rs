@@ -1,7 +1,10 @@
 //! The write-ahead log (WAL). There is one for all partitions, and it determines the order of their changes.
 
 pub(crate) mod active_file;
+pub(crate) mod appender;
 pub(crate) mod bypass;
+mod commit;
+mod commit_task;
 mod deliveries;
 pub(crate) mod durable_end;
 pub(crate) mod inbox;
@@ -9,4 +12,6 @@ pub(crate) mod intake;
 pub(crate) mod new_wal;
 pub(crate) mod replay;
 pub(crate) mod sequencer;
+mod spacing;
+pub(crate) mod thread;
 pub(crate) mod writer;

@@ -17,7 +17,7 @@ use thiserror::Error;
 use crate::segment::SegmentEnd;
 
 /// The WAL format version that this code writes, and the newest that it reads.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 
 const FILE_MAGIC: [u8; 8] = *b"OTTLAWAL";
 const RECORD_MAGIC: [u8; 8] = *b"OTTLAREC";
@@ -62,6 +62,16 @@ pub enum FileHeaderError {
 }
 
 impl FileHeader {
+    /// Whether the file's version can record batches that have bypassed the WAL.
+    pub(crate) fn allows_runs(&self) -> bool {
+        self.version >= 2
+    }
+
+    /// Whether the file's version lets batches share a block with the directory of their record.
+    pub(crate) fn allows_packing(&self) -> bool {
+        self.version >= 3
+    }
+
     /// Writes the header into the first block of a file.
     pub fn encode(&self, block: &mut [u8]) {
         block.fill(0);
@@ -190,15 +200,19 @@ pub struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Length of the header with its directory, rounded up to whole blocks.
-    pub(crate) fn padded_len(entries: usize) -> usize {
-        (RECORD_FIXED + entries * ENTRY_LEN).next_multiple_of(BLOCK)
+    /// Length of the header with its directory.
+    pub(crate) fn unpadded_len(entries: usize) -> usize {
+        RECORD_FIXED + entries * ENTRY_LEN
     }
 
-    /// Encodes the header and the directory into `out`, whose length must be
-    /// [`padded_len`](Self::padded_len).
+    /// The same, rounded up to whole blocks.
+    pub(crate) fn padded_len(entries: usize) -> usize {
+        Self::unpadded_len(entries).next_multiple_of(BLOCK)
+    }
+
+    /// Encodes the header and the directory into the start of `out`, and fills the rest with zeros.
     pub(crate) fn encode<'a>(&self, salt: u64, entries: impl Iterator<Item = &'a Entry>, out: &mut [u8]) {
-        let end = RECORD_FIXED + self.entries as usize * ENTRY_LEN;
+        let end = Self::unpadded_len(self.entries as usize);
         out[..8].copy_from_slice(&RECORD_MAGIC);
         out[12..16].copy_from_slice(&self.len.to_le_bytes());
         out[16..24].copy_from_slice(&self.file_sequence.to_le_bytes());
@@ -233,12 +247,12 @@ impl RecordHeader {
     /// Decodes the directory from [`padded_len`](Self::padded_len) bytes. `None` if the CRC does not match or
     /// an entry is invalid.
     pub(crate) fn directory(&self, salt: u64, bytes: &[u8]) -> Option<Vec<Entry>> {
-        let end = RECORD_FIXED + self.entries as usize * ENTRY_LEN;
+        let end = Self::unpadded_len(self.entries as usize);
         let header = bytes.get(..end)?;
         if u32_at(header, 8) != seeded_crc(salt, &header[12..]) {
             return None;
         }
-        let data_start = Self::padded_len(self.entries as usize) as u64;
+        let data_start = end as u64;
         let sensible = |entry: &Entry| match entry {
             Entry::Append(append) => {
                 let end = u64::from(append.position) + u64::from(append.len);

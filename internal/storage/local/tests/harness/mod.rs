@@ -41,6 +41,11 @@ pub fn expected((offset, value, records): (i64, &str, usize)) -> (i64, String, u
     (offset, value.to_owned(), records)
 }
 
+/// Whether the store does without the calls that only Linux has.
+pub fn is_portable() -> bool {
+    !cfg!(target_os = "linux") || std::env::var("OTTLA_PORTABLE_IO").is_ok_and(|it| it == "1")
+}
+
 /// Runs a test with simulated threads and time, so that it can call [`settle`].
 pub fn simulated(test: impl AsyncFn() + Sync) {
     ottla_simulator::simulate(2, |_| {

@@ -6,7 +6,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, LogId, NewRecord, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use ottla_storage::{AppendError, Log, LogSettings, Random, SeededRandom, SystemClock, Ticket};
+use ottla_storage::{AppendError, Appender, Log, LogSettings, Random, SeededRandom, SystemClock, Ticket};
 use ottla_storage_local::{LocalLog, Options};
 use ottla_testing_internal::{Image, NOTHING, Op, PowerCut, Recording, SimDisk};
 
@@ -85,6 +85,14 @@ pub fn load_without_checkpoints(options: Options) -> Load {
     let load = Load { record: disk.record(), history: recorder.history(), from: 0 };
     store.close();
     load
+}
+
+/// Runs the store once on this disk.
+pub fn load_on(disk: &SimDisk) -> Load {
+    let rows = (1..=3).map(|id| (id, Row::Live)).collect();
+    let recorder = Recorder::new(disk, Promised { ids: 3, rows, ..Promised::default() });
+    super::block_on(incarnation(&options(), disk, &recorder, &SeededRandom::new(6), 120));
+    Load { record: disk.record(), history: recorder.history(), from: 0 }
 }
 
 /// Whether the log's batches come from an idempotent producer.
@@ -203,6 +211,7 @@ async fn incarnation(
         Box::new(move |log: LogId| gone.begin(Change::Dropped(log.0))),
     )
     .unwrap();
+    let _commits = store.appender.commit_task().map(tokio::spawn);
     let known = recorder.rows();
     let mut user =
         User { recorder, random, logs: SortedMap::new(), ids: known.ids, is_buffered: options.is_buffered };

@@ -23,7 +23,7 @@ use verify::try_cut;
 const ROOT: &str = "/data";
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
 }
 
 /// Tries `images` images. Returns the failures. Stops after the first one if `first_only` is set.

@@ -85,6 +85,19 @@ fn a_round_that_syncs_only_one_of_its_files_is_noticed() {
 }
 
 #[test]
+fn an_early_answer_of_a_network_thread_is_noticed() {
+    let disk = ottla_testing_internal::SimDisk::recording(Path::new(ROOT));
+    disk.end_writes_early();
+    let failures = try_images(&[super::load::load_on(&disk)], 500, 7, NOTHING, true);
+    assert_eq!(
+        failures.is_empty(),
+        crate::harness::is_portable(),
+        "{} writes started",
+        disk.started_writes()
+    );
+}
+
+#[test]
 fn a_forgotten_sync_of_a_buffered_wal_is_noticed() {
     let loads = load_with(&buffered(), 104, 4, 120);
     assert!(!try_images(&loads, IMAGES, 7, &|op, path| is_sync_of(op, path, "wal"), true).is_empty());

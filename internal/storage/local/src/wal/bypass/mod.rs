@@ -105,6 +105,17 @@ impl Bypass {
         self.held.is_empty()
     }
 
+    /// Whether [`committed`](Self::committed) must cut a refused run off its segment.
+    pub(super) fn has_refused_runs(&self) -> bool {
+        !self.refused.is_empty()
+    }
+
+    /// How many bytes must wait for one log before they become a run.
+    pub(super) fn least_run_bytes(&self) -> usize {
+        let default = if self.trial.allows_short_runs() { SHORT_RUN_BYTES } else { LONG_RUN_BYTES };
+        self.run_bytes_min.unwrap_or(default)
+    }
+
     /// Whether [`advance`](Self::advance) has written rounds to collect.
     pub(super) fn has_written(&self) -> bool {
         !self.is_idle() && self.threads.has_written()
@@ -198,8 +209,7 @@ impl Bypass {
 
     /// Marks the logs whose appends will bypass the WAL, and lets them wait for a round.
     fn choose(&mut self, backlog: &VecDeque<Parcel>) {
-        let default = if self.trial.allows_short_runs() { SHORT_RUN_BYTES } else { LONG_RUN_BYTES };
-        let least = self.run_bytes_min.unwrap_or(default);
+        let least = self.least_run_bytes();
         let appends = || backlog.iter().flat_map(|parcel| &parcel.appends);
         // A run needs two syncs. So a single batch is acknowledged sooner through the WAL.
         let is_busy =
@@ -227,7 +237,7 @@ impl Bypass {
 
     /// Whether all batches must use the WAL now.
     fn is_paused(&self) -> bool {
-        !self.refused.is_empty() || self.clock.monotonic() < self.paused_until
+        self.has_refused_runs() || self.clock.monotonic() < self.paused_until
     }
 
     /// Gives the waiting logs to the idle threads. A long run is a round by itself, and the short ones share one. While that is

@@ -1,0 +1,105 @@
+//! The appender of a thread. It leaves batches in its intake, and wakes whoever will commit them.
+
+use std::{fmt, sync::Arc};
+
+use async_trait::async_trait;
+use ottla_storage::{AppendError, Appender, BoxFuture, DeliveryReceiver, Log, Produced, Sender, Ticket};
+
+use super::{commit_task, inbox::WalInbox, intake::Intake, writer::IdleWriter};
+use crate::{arena::Arena, log::LocalLog, space::Space};
+
+/// The appender of one network thread.
+pub struct LocalAppender {
+    pub(crate) intake: Arc<Intake>,
+    arena: Arena,
+    inbox: Arc<WalInbox>,
+    writer: Arc<IdleWriter>,
+    /// The largest accepted batch in bytes.
+    max_batch: usize,
+    /// Tells whether the disk is full. `None` in a store without a reserve.
+    space: Option<Arc<Space>>,
+}
+
+impl LocalAppender {
+    /// Creates an appender, and the receiver of its responses.
+    pub(crate) fn new(
+        arena: Arena,
+        inbox: Arc<WalInbox>,
+        writer: Arc<IdleWriter>,
+        max_batch: usize,
+    ) -> (Self, DeliveryReceiver) {
+        arena.add_writer();
+        let (intake, receiver) = inbox.add_intake();
+        (Self { intake, arena, inbox, writer, max_batch, space: None }, receiver)
+    }
+
+    /// Makes the appender refuse batches while the disk is full.
+    pub(crate) fn watching(self, space: Arc<Space>) -> Self {
+        Self { space: Some(space), ..self }
+    }
+
+    async fn wait_for_space(&self, bytes: usize) {
+        let Some(space) = &self.space else { return self.arena.space(bytes).await };
+        // On a full disk, no memory of the arena becomes free. `append` then refuses the batch.
+        tokio::select! {
+            biased;
+            () = self.arena.space(bytes) => {}
+            () = space.full() => {}
+        }
+    }
+
+    fn disk_is_full(&self) -> bool {
+        self.space.as_ref().is_some_and(|space| space.is_full())
+    }
+}
+
+#[async_trait]
+impl Appender for LocalAppender {
+    fn number(&self) -> usize {
+        self.intake.number
+    }
+
+    async fn ready(&self, bytes: usize) {
+        if !self.arena.has_space(bytes) {
+            // In a box, so that the future of every request stays small.
+            Box::pin(self.wait_for_space(bytes)).await;
+        }
+    }
+
+    fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
+        let (sender, ticket) = Ticket::new();
+        let refused = if log.is_deleted() {
+            Some(AppendError::Deleted)
+        } else if let Err(error) = batch.check_size(self.max_batch) {
+            Some(error)
+        } else if self.disk_is_full() {
+            self.inbox.refusals.lock().note(log.id(), Sender::of(&batch.header), &AppendError::DiskFull);
+            Some(AppendError::DiskFull)
+        } else {
+            let log: Arc<LocalLog> = log.downcast();
+            let left = self.intake.add(&self.arena, log.clone(), batch, sender);
+            // A batch behind a run must wait for its end, and that wakes the WAL thread anyway.
+            if let Ok(waiting) = left
+                && !log.is_bypassing()
+            {
+                if self.intake.is_for_task(waiting) {
+                    self.intake.arrived.notify_one();
+                } else {
+                    self.inbox.doorbell.ring();
+                }
+            }
+            left.err()
+        };
+        refused.map_or(ticket, |error| Ticket::done(Err(error)))
+    }
+
+    fn commit_task(&self) -> Option<BoxFuture<()>> {
+        commit_task::new(self.inbox.clone(), self.intake.clone(), self.writer.clone())
+    }
+}
+
+impl fmt::Debug for LocalAppender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LocalAppender").field("number", &self.number()).finish_non_exhaustive()
+    }
+}
