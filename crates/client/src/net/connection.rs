@@ -38,7 +38,7 @@ use super::{
     sasl::session::Session,
     stream::Stream,
     versions::{Versions, Wanted, api_name},
-    wire::{LENGTH_BYTES, Wire, announced, take_frame},
+    wire::{LENGTH_BYTES, TooLong, Wire, announced, take_frame},
 };
 use crate::{
     config::ClientConfig,
@@ -393,7 +393,12 @@ impl Driver {
         };
         let error = refusal.unwrap_or_else(|| self.explain(end));
         exchange.fail(&error);
-        error
+        // A caller can repeat its request before it sees the end of the connection. The old response is then no reason to give up.
+        if TooLong::find(&error).is_some() {
+            Error::new(ErrorKind::Retriable, error.to_string())
+        } else {
+            error
+        }
     }
 
     fn explain(&self, end: End) -> Error {
