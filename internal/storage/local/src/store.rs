@@ -291,6 +291,7 @@ impl LogStore {
             gate: files.gate.clone(),
             backlog: VecDeque::new(),
             unfinished: None,
+            last_commit: Duration::ZERO,
             head: bytes::BytesMut::new(),
             clock: clock.clone(),
             flush_queue: flush_queue.clone(),

@@ -95,7 +95,7 @@ fn push(builder: &mut BatchBuilder, log: LogId, number: i64) {
     }
 }
 
-const VERSIONS: [&str; 5] = ["v1", "v2", "v3", "v4", "v5"];
+const VERSIONS: [&str; 6] = ["v1", "v2", "v3", "v4", "v5", "v6"];
 
 #[tokio::test]
 async fn what_earlier_versions_have_written_is_read() {

@@ -1,6 +1,6 @@
 //! Tests the commits that a network thread makes itself.
 
-use std::{collections::HashSet, path::Path, sync::Arc};
+use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{AppendError, Appender, BLOCK, Disk, Log, ManualClock, Produced, Stamp, Ticket};
@@ -8,26 +8,23 @@ use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
 use ottla_testing_internal::{FailingDisk, Failure, Op, SimDisk};
 use tokio::task::{JoinHandle, yield_now};
 
-use crate::harness::{Store, batch, finish, settle};
+use crate::harness::{Store, batch, finish, settle, simulated};
 
 const ROOT: &str = "/data";
 
-/// Simulated threads let [`settle`] wait until the WAL thread sleeps.
-fn simulated(test: impl AsyncFn() + Sync) {
-    ottla_simulator::simulate(2, |_| {
-        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test());
-    });
+fn open(disk: Arc<dyn Disk>, root: &Path) -> Store {
+    open_with(Arc::new(ManualClock::at(1_000_000)), disk, root)
 }
 
-fn open(disk: Arc<dyn Disk>, root: &Path) -> Store {
+fn open_with(clock: Arc<ManualClock>, disk: Arc<dyn Disk>, root: &Path) -> Store {
     let known = KnownLogs { live: HashSet::from([LogId(1)]), deleting: HashSet::new(), next: None };
     let options = Options { arena_bytes: 16 << 20, wal_file_bytes: 256 << 10, ..Options::default() };
-    Store::beside(disk, Arc::new(ManualClock::at(1_000_000)), root, &known, &options, Box::new(|_| {}))
-        .unwrap()
+    Store::beside(disk, clock, root, &known, &options, Box::new(|_| {})).unwrap()
 }
 
 /// A store whose log has one record, and whose WAL thread sleeps.
 struct Idle {
+    clock: Arc<ManualClock>,
     disk: SimDisk,
     failing: FailingDisk,
     store: Store,
@@ -40,12 +37,13 @@ impl Idle {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing =
             FailingDisk::new(Arc::new(disk.clone()), failure, u64::MAX).only_below(Path::new("/data/wal"));
-        let mut store = open(Arc::new(failing.clone()), Path::new(ROOT));
+        let clock = Arc::new(ManualClock::at(1_000_000));
+        let mut store = open_with(clock.clone(), Arc::new(failing.clone()), Path::new(ROOT));
         let log = store.log(1);
         store.append(&log, batch("first", 1)).await.unwrap();
         let task = tokio::spawn(store.appender.commit_task().unwrap());
         settle().await;
-        Self { disk, failing, store, log, task }
+        Self { clock, disk, failing, store, log, task }
     }
 
     /// Appends a batch, whose write starts but does not end.
@@ -75,6 +73,21 @@ fn a_lone_small_record_takes_one_block_and_no_other_thread() {
             _ => None,
         }));
         assert_eq!((written, idle.disk.started_writes()), (vec![BLOCK; 3], 3));
+        idle.store.close();
+    });
+}
+
+/// So a frozen file system cannot block the network thread.
+#[test]
+fn the_wal_thread_writes_for_a_light_producer() {
+    simulated(async || {
+        let mut idle = Idle::new(Failure::Broken).await;
+        for offset in 1..=3 {
+            idle.clock.advance(Duration::from_millis(3));
+            assert_eq!(idle.append().await, Ok(offset));
+            settle().await;
+        }
+        assert_eq!(idle.disk.started_writes(), 0);
         idle.store.close();
     });
 }

@@ -58,13 +58,12 @@ fn wal(disk: &SimDisk) -> (usize, Vec<u8>, Vec<usize>) {
 
 /// Creates a batch that has these bytes at the start of a block when it is in a record.
 fn aligned(forged: &[u8]) -> Bytes {
-    let plain = batch(&vec![b'-'; BLOCK + forged.len()]);
-    let start = plain.windows(4).position(|bytes| bytes == b"----").unwrap();
-    let mut value = vec![b'-'; BLOCK - start];
-    value.extend_from_slice(forged);
-    value.resize(BLOCK + forged.len(), b'-');
+    let (at, len) = (2 * BLOCK - FIXED - ENTRY, 2 * BLOCK + forged.len());
+    let mut value = vec![b'-'; len];
+    let start = batch(&value).windows(4).position(|bytes| bytes == b"----").unwrap();
+    value[at - start..][..forged.len()].copy_from_slice(forged);
     let bytes = batch(&value);
-    assert_eq!(bytes[BLOCK..BLOCK + forged.len()], *forged);
+    assert_eq!(bytes[at..][..forged.len()], *forged);
     bytes
 }
 
@@ -117,7 +116,7 @@ async fn lay(forgery: Forgery) -> Laid {
         store.append(&log, batch(value)).await.unwrap();
     }
     let (_, bytes, records) = wal(&disk);
-    let forged = forgery.apply(&bytes[records[1]..records[1] + 2 * BLOCK]);
+    let forged = forgery.apply(&bytes[records[1]..records[1] + BLOCK]);
     let acknowledged = everything(&store).await;
     store.append(&log, aligned(&forged)).await.unwrap();
     let all = everything(&store).await;

@@ -49,7 +49,7 @@ fn from(offset: i64, max_bytes: usize) -> ReadRequest {
 /// read to a reader thread.
 fn is_there(log: &Arc<LocalLog>, request: ReadRequest) -> bool {
     let read = log.read_now(request).unwrap();
-    if !cfg!(target_os = "linux") || std::env::var("OTTLA_PORTABLE_IO").is_ok_and(|it| it == "1") {
+    if crate::harness::is_portable() {
         return read.is_none();
     }
     read.is_some_and(|read| matches!(read.pieces[..], [ReadPiece::File(_)]))

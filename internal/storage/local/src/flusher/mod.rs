@@ -158,8 +158,12 @@ impl Flusher {
         self.flush_all(due, entries)?;
         self.done(before);
         let waiting = self.arena.held() + entries * TAIL_ENTRY_COST;
+        // Logs share the arena's blocks, so memory returns only after all are flushed. That takes longer at a closed gate.
+        let eighths = if self.gate.is_open(Backlog::NONE) { 4 } else { 3 };
         // The next round empties the older WAL files, which also serves the next checkpoint. If they are empty, the rest must go.
-        if waiting > self.arena.limit() / 2 && self.flush_queue.flush_before(self.ring.pressure().active) {
+        if waiting > self.arena.limit() / 8 * eighths
+            && self.flush_queue.flush_before(self.ring.pressure().active)
+        {
             self.flush_all(unflushed.values().map(|log| (log.clone(), 0)).collect(), entries)?;
         }
         unflushed.retain(|_, log| !log.is_deleted() && log.with(|view| !view.tail.is_empty()));
@@ -195,8 +199,7 @@ impl Flusher {
 /// How close producers are to waiting for memory, or for a WAL file.
 fn backlog(arena: &Arena, ring: &Ring, entries: usize) -> Backlog {
     let (waiting, limit) = ((arena.held() + entries * TAIL_ENTRY_COST) as u64, arena.limit() as u64);
-    let most = if waiting < limit { Backlog::HIGH } else { Backlog::URGENT };
-    Backlog::of(waiting, limit * 3 / 8..limit * 7 / 8).min(most).max(ring.backlog())
+    Backlog::of(waiting, limit / 4..limit * 3 / 4).max(ring.backlog())
 }
 
 /// Divides these logs among the writers, which run in parallel. If there are several errors, returns a fatal

@@ -36,7 +36,6 @@ impl SegmentSync {
     fn sync_files(&self, dirty: &Dirty, backlog: &dyn Fn() -> Backlog) -> io::Result<()> {
         if dirty.segments.len() + dirty.dirs.len() > SINGLE_SYNCS {
             self.write_back(dirty, backlog);
-
             let synced = self.disk.sync_fs(self.files.root());
             if !matches!(synced, Ok(false)) {
                 // Linux before 5.8 reports no failed write-back here, and later versions report only those

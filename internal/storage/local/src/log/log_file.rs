@@ -60,7 +60,8 @@ impl Readers {
             inner,
             damage: self.damage.clone(),
             gate: self.files.gate.clone(),
-            backlog: Backlog::HALF,
+            // A consumer that catches up must be several times as fast as the producers.
+            backlog: Backlog::HIGH,
             expected_bytes,
             examined: Mutex::default(),
         }

@@ -15,6 +15,7 @@ use std::{
 };
 
 use ottla_storage::BoxFuture;
+use rustix::process::{Resource, getrlimit};
 use tokio::io::{Interest, unix::AsyncFd};
 
 use super::{
@@ -25,17 +26,28 @@ use super::{
 };
 use crate::system::system;
 
+/// The task begins a commit only this soon after the last one. On a frozen file system, the start of a write blocks its
+/// thread. With rarer commits, the saved time is not worth that risk.
+const RECENT: Duration = Duration::from_millis(2);
 /// If two starts in a row take this long, the file system waits for the disk in them. A single one may have lost its core.
 const SLOW_START: Duration = Duration::from_millis(1);
 /// The WAL thread then makes all commits, for this many times as long.
 const PAUSE_FACTOR: u32 = 100;
+/// A task has two descriptors. So the store runs only one task for each this many files that it may open.
+const OPEN_FILES_PER_TASK: u64 = 128;
 
-/// Creates the task for an intake. `None` if the system cannot report the end of a write.
+/// Creates the task for an intake. `None` if the system cannot report the end of a write, or lacks descriptors.
 pub(super) fn new(
     inbox: Arc<WalInbox>,
     intake: Arc<Intake>,
     writer: Arc<IdleWriter>,
 ) -> Option<BoxFuture<()>> {
+    if getrlimit(Resource::Nofile)
+        .current
+        .is_some_and(|most| most / OPEN_FILES_PER_TASK < intake.number as u64)
+    {
+        return None;
+    }
     #[allow(deprecated, reason = "it is sound for an owned descriptor, and Tokio 1.47 lacks its successor")]
     let register = |descriptor| AsyncFd::with_interest(descriptor, Interest::READABLE).ok();
     let task = Task {
@@ -136,7 +148,8 @@ impl Task {
             return Next::Batch;
         }
         let now = writer.clock.monotonic();
-        if writer.unfinished.is_some() || now < self.paused_until || self.inbox.has_controls() {
+        let may_start = (self.paused_until..writer.last_commit + RECENT).contains(&now);
+        if !may_start || writer.unfinished.is_some() || self.inbox.has_controls() {
             return self.hand_over();
         }
         let reached = now.max(self.timer_reached);

@@ -69,6 +69,8 @@ pub(crate) struct WalWriter {
     pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
     /// Batches that were taken from the intakes, and are in no commit yet.
     pub(crate) backlog: VecDeque<Parcel>,
+    /// When the last commit ended.
+    pub(crate) last_commit: Duration,
     /// The commit that a network thread has begun.
     pub(crate) unfinished: Option<CommitWrite>,
 }
@@ -228,7 +230,8 @@ impl WalWriter {
         let CommitWrite { commit, record, began, running, .. } = write;
         drop((record, running));
         self.next_lsn += 1;
-        self.metrics.lock().wal_commits.record(self.clock.monotonic() - began);
+        self.last_commit = self.clock.monotonic();
+        self.metrics.lock().wal_commits.record(self.last_commit - began);
         self.bypass.committed(commit.batches().map(|(_, header)| header.length).sum(), began);
         let forgotten = self.sequencer.committed(commit.batches());
         if forgotten > 0 {

@@ -27,8 +27,9 @@ async fn written(seed: u64, batches: usize) -> (SimDisk, Running, Model) {
 }
 
 fn files(disk: &SimDisk, extension: &str) -> usize {
+    // A power cut before the first checkpoint can remove the directory.
     disk.list(Path::new("/data/logs/1"))
-        .unwrap()
+        .unwrap_or_default()
         .iter()
         .filter(|it| it.extension().unwrap() == extension)
         .count()

@@ -49,7 +49,7 @@ pub fn is_portable() -> bool {
 /// Runs a test with simulated threads and time, so that it can call [`settle`].
 pub fn simulated(test: impl AsyncFn() + Sync) {
     ottla_simulator::simulate(2, |_| {
-        tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(test());
+        tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test());
     });
 }
 

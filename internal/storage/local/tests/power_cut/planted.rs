@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
-use ottla_testing_internal::{Forgets, NOTHING, Op, Recording};
+use ottla_testing_internal::{Forgets, NOTHING, Op, Recording, SimDisk};
 
 use super::{
     ROOT,
-    load::{Load, buffered, bypassing, in_rounds, load, load_with, load_without_checkpoints},
+    harness::is_portable,
+    load::{Load, buffered, bypassing, in_rounds, load, load_on, load_with, load_without_checkpoints},
     try_images,
     verify::try_cut,
 };
@@ -86,15 +87,22 @@ fn a_round_that_syncs_only_one_of_its_files_is_noticed() {
 
 #[test]
 fn an_early_answer_of_a_network_thread_is_noticed() {
-    let disk = ottla_testing_internal::SimDisk::recording(Path::new(ROOT));
-    disk.end_writes_early();
-    let failures = try_images(&[super::load::load_on(&disk)], 500, 7, NOTHING, true);
-    assert_eq!(
-        failures.is_empty(),
-        crate::harness::is_portable(),
-        "{} writes started",
-        disk.started_writes()
-    );
+    if is_portable() {
+        return;
+    }
+    // In simulated time, commits follow each other closely even on a busy machine.
+    ottla_simulator::simulate(1, |_| {
+        for is_planted in [false, true] {
+            let disk = SimDisk::recording(Path::new(ROOT));
+            if is_planted {
+                disk.end_writes_early();
+            }
+            let failures =
+                try_images(&[load_on(&disk)], if is_planted { IMAGES } else { 30 }, 7, NOTHING, true);
+            assert!(disk.started_writes() > 20);
+            assert_eq!(!failures.is_empty(), is_planted, "{failures:?}");
+        }
+    });
 }
 
 #[test]
