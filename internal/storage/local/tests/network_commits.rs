@@ -197,11 +197,9 @@ fn refuse_on_this_thread(call: libc::c_long) {
     let filter = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
     // SAFETY: the call takes no pointers.
     assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) }, 0);
+    let mode = u64::from(libc::SECCOMP_MODE_FILTER);
     // SAFETY: the kernel copies the filter during the call.
-    assert_eq!(
-        unsafe { libc::prctl(libc::PR_SET_SECCOMP, u64::from(libc::SECCOMP_MODE_FILTER), &raw const filter) },
-        0
-    );
+    assert_eq!(unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const filter) }, 0);
 }
 
 /// The store's clock stands still, so only the system's timer can end a pause between commits.

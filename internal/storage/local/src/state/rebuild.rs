@@ -26,6 +26,7 @@ const EMPTY_BYTES_MAX: usize = 1 << 20;
 
 /// Creates a missing database with all its tables. It needs no journal and only one sync, because the file gets its name when it
 /// is durable. The caller syncs the directory.
+#[expect(clippy::disallowed_methods, reason = "these are no records, and their size is known")]
 pub(super) fn create_empty(path: &Path) -> Result<(), StateError> {
     let new = Replacement::begin(path)?;
     let create = || {
