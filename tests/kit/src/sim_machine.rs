@@ -52,8 +52,12 @@ pub struct SimMachine {
 impl SimMachine {
     /// Starts a broker on `image`. The recording includes its recovery.
     pub fn start(image: MachineImage, options: &Options, setup: &Setup<'_>) -> Self {
+        // Simulations with the same seed draw the same random names. A collision would change the run.
+        let prefix = format!(".ottla-{:010}-", std::process::id());
         // Real syncs would only cost time, so prefer a file system in memory.
-        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
+        let dir = TempDir::with_prefix_in(&prefix, "/dev/shm")
+            .or_else(|_| TempDir::with_prefix(&prefix))
+            .expect("a directory");
         let root = dir.path();
         let disk = SimDisk::recording_on(image.install(root).expect("the directory is writable"));
         // The reserve is tens of megabytes of zeros that nobody reads.

@@ -112,7 +112,8 @@ fn a_lack_of_inodes_gets_its_own_advice() {
 
     (0..1000).try_for_each(create).unwrap_err();
     shell(&web).run("ottla topic create orders");
-    web.broker.client().call(9, &produce("orders", BatchBuilder::new(), 1, &vec![7; 900_000]).0);
+    // The first record makes the broker prepare another WAL file.
+    web.broker.client().call(9, &produce("orders", BatchBuilder::new(), 1, b"first").0);
     check(&web, "inodes-exhausted", "[..]|[..]|df -i /[..]");
     assert!(!shell(&web).run("ottla doctor -o plain").contains("disk-full"));
     assert_eq!(web.get("/api/v1/findings")["items"].as_array().unwrap().len(), 1);
@@ -207,6 +208,8 @@ fn with_damage(flags: &str) -> Web {
         web.broker.client().call(9, &request);
     }
     let segment = web.dir.path().join(DATA).join(SEGMENT);
+    // A stop leaves unflushed records in the WAL.
+    assert!(eventually(|| fs::metadata(&segment).is_ok_and(|it| it.len() >= 900_000)));
     restart(web, flags, || {
         fs::File::options().write(true).open(segment).unwrap().write_all_at(b"damage", 1000).unwrap();
     })
