@@ -29,11 +29,11 @@ use crate::system::system;
 /// The task begins a commit only this soon after the last one. On a frozen file system, the start of a write blocks its
 /// thread. With rarer commits, the saved time is not worth that risk.
 const RECENT: Duration = Duration::from_millis(2);
-/// If two starts in a row take this long, the file system waits for the disk in them. A single one may have lost its core.
+/// If two starts in a row take this long, the file system waits for the disk in them. One slow start may only mean that the thread was preempted.
 const SLOW_START: Duration = Duration::from_millis(1);
 /// The WAL thread then makes all commits, for this many times as long.
 const PAUSE_FACTOR: u32 = 100;
-/// A task has two descriptors. So the store runs only one task for each this many files that it may open.
+/// A task has two descriptors. So each task requires this many files in the limit of open files.
 const OPEN_FILES_PER_TASK: u64 = 128;
 
 /// Creates the task for an intake. `None` if the system cannot report the end of a write, or lacks descriptors.
@@ -85,7 +85,7 @@ struct Task {
     paused_until: Duration,
 }
 
-/// What the task waits for.
+/// The event that the task waits for next.
 enum Next {
     Batch,
     BatchOrTimer,

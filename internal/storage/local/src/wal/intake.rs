@@ -119,7 +119,7 @@ impl Append {
     }
 }
 
-/// How much waits in an intake.
+/// The number and the size of the batches that wait in an intake.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Waiting {
     pub(super) batches: usize,
