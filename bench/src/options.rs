@@ -27,11 +27,12 @@ ottla-bench: compares Ottla with Apache Kafka, and with the floor: a server that
   --long-seconds N    length of the measured round of a sustained row
   --rounds N          rounds per row; all but the last are for warming up (default 2)
   --passes N          repeat everything and report medians (default 1)
+  --skip-sorting      do not measure how long Ottla sorts after a sustained row and after the row followed
   --fresh             start a new Apache Kafka for every row
-  --quick             the rows of the write path in 3 short passes without Kafka: about 15 minutes
-  --full              20 GB in the row start, and 8 GB of cold data (default 2 GB each)
-  --kill-gb N         this many GB in the row start
-  --cold-gb N         this many GB of cold data, in the rows cold-fetch, catch-up and during-deletion
+  --quick             the rows of the write path in 3 short passes without Kafka: about 20 minutes
+  --full              20 GB in the rows start and restart-unsorted, and 8 GB of cold data (default 2 GB each)
+  --kill-gb N         this many GB in the rows start and restart-unsorted
+  --cold-gb N         this many GB of cold data, in the rows cold-…, catch-up, during-deletion and during-sorting
   --groups N          this many groups in the rows idle-groups and group-restart (default 10000)
   --ottla PATH        the broker to measure (default: built from this checkout)
   --memory SIZE       Ottla's memory budget (default 256MiB)
@@ -63,6 +64,8 @@ pub struct Options {
     pub fixed_seconds: f64,
     /// The length of the measured round of a sustained row in seconds.
     pub long_seconds: f64,
+    /// Whether a row ends without waiting until Ottla has sorted the records of its load.
+    pub skip_sorting: bool,
     /// Whether every row gets a new Apache Kafka.
     pub fresh: bool,
     /// The number of rounds per row. Only the last one counts.
@@ -143,6 +146,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         burst_seconds: 10.0,
         fixed_seconds: 10.0,
         long_seconds: 60.0,
+        skip_sorting: false,
         fresh: false,
         rounds: 2,
         passes: 1,
@@ -187,6 +191,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
             "--broker" => options.running.push(running(&value()?, &options.running)?),
             "--seconds" => options.set_seconds(number(&arg, &value()?, is_round)?),
             "--long-seconds" => long_seconds = Some(number(&arg, &value()?, is_round)?),
+            "--skip-sorting" => options.skip_sorting = true,
             "--fresh" => options.fresh = true,
             "--rounds" => options.rounds = number(&arg, &value()?, |n| (1..=100).contains(&n))?,
             "--passes" => passes = Some(number(&arg, &value()?, |n| (1..=100).contains(&n))?),
@@ -249,7 +254,12 @@ impl Options {
             self.groups,
             self.memory
         );
-        for (is_set, flag) in [(self.fresh, "fresh"), (self.verify, "verify"), (self.strace, "strace")] {
+        for (is_set, flag) in [
+            (self.skip_sorting, "skip-sorting"),
+            (self.fresh, "fresh"),
+            (self.verify, "verify"),
+            (self.strace, "strace"),
+        ] {
             if is_set {
                 text += &format!("; `--{flag}`");
             }
@@ -383,7 +393,7 @@ mod tests {
     #[test]
     fn quick_changes_only_defaults() {
         let quick = check("--quick").unwrap();
-        assert_eq!((quick.rows.len(), quick.passes, quick.kinds), (17, 3, vec![Kind::Floor, Kind::Ottla]));
+        assert_eq!((quick.rows.len(), quick.passes, quick.kinds), (19, 3, vec![Kind::Floor, Kind::Ottla]));
         let own = check("--rows steady --seconds 7 --only ottla --baseline old --quick").unwrap();
         assert_eq!((own.rows, own.fixed_seconds), (vec!["steady"], 7.0));
         assert_eq!(own.kinds, [Kind::Ottla, Kind::Baseline]);

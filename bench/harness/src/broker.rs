@@ -90,6 +90,7 @@ pub struct Prepared {
     dir: PathBuf,
     addr: SocketAddr,
     tls: Option<TlsListener>,
+    http: Option<SocketAddr>,
     command: Command,
 }
 
@@ -99,6 +100,7 @@ pub struct Broker {
     dir: PathBuf,
     addr: SocketAddr,
     tls: Option<TlsListener>,
+    http: Option<SocketAddr>,
     uses_tls: bool,
     /// `None` if the process is borrowed.
     owned: Option<Launched>,
@@ -135,7 +137,13 @@ impl Prepared {
             Kind::Ottla | Kind::Baseline => {
                 let ottla = if kind == Kind::Ottla { &installed.ottla } else { &installed.baseline };
                 let ottla = ottla.as_ref().expect("installed");
-                Prepared::with(kind, parent, keystore, |dir, addr, tls| Ok(ottla.prepare(dir, addr, tls)))
+                let prepared = Prepared::with(kind, parent, keystore, |dir, addr, tls| {
+                    Ok(ottla.prepare(dir, addr, tls))
+                })?;
+                // The default port may belong to another broker.
+                let http = free_port()?;
+                Ok(Prepared { http: Some(http), ..prepared }
+                    .with_args(&["--set", &format!("http.listen={http}")]))
             }
         }
     }
@@ -166,7 +174,7 @@ impl Prepared {
             None => None,
         };
         let command = command(&dir, addr, tls.as_ref().map(|tls| tls.addr))?;
-        Ok(Prepared { kind, dir, addr, tls, command })
+        Ok(Prepared { kind, dir, addr, tls, http: None, command })
     }
 
     /// Adds arguments to the broker's command line.
@@ -178,11 +186,11 @@ impl Prepared {
     /// Starts the process, without waiting until the broker responds.
     pub fn start(self) -> Result<Broker> {
         let started = Instant::now();
-        let Prepared { kind, dir, addr, tls, command } = self;
+        let Prepared { kind, dir, addr, tls, http, command } = self;
         let process = Launched::start(command, dir.join("log"))?;
         let (pid, uses_tls, owned) = (process.pid(), tls.is_some(), Some(process));
-        let sampler = Sampler::start(pid);
-        Ok(Broker { kind, dir, addr, tls, uses_tls, owned, pid, prefix: String::new(), sampler, started })
+        let (prefix, sampler) = (String::new(), Sampler::start(pid));
+        Ok(Broker { kind, dir, addr, tls, http, uses_tls, owned, pid, prefix, sampler, started })
     }
 }
 
@@ -191,7 +199,19 @@ impl Broker {
     /// `prefix`.
     pub fn borrow(kind: Kind, addr: SocketAddr, pid: u32, dir: &Path, prefix: String) -> Broker {
         let (dir, sampler, started) = (dir.to_owned(), Sampler::start(pid), Instant::now());
-        Broker { kind, dir, addr, tls: None, uses_tls: false, owned: None, pid, prefix, sampler, started }
+        Broker {
+            kind,
+            dir,
+            addr,
+            tls: None,
+            http: None,
+            uses_tls: false,
+            owned: None,
+            pid,
+            prefix,
+            sampler,
+            started,
+        }
     }
 
     /// Borrows the process of this broker. The result does not use TLS until [`Broker::use_tls`].
@@ -229,6 +249,11 @@ impl Broker {
     /// Its listener with TLS, if it has one and the load is to use it.
     pub fn tls(&self) -> Option<&TlsListener> {
         self.tls.as_ref().filter(|_| self.uses_tls)
+    }
+
+    /// The address of its metrics, if it is an Ottla that the benchmark has started.
+    pub fn http(&self) -> Option<SocketAddr> {
+        self.http
     }
 
     /// The data directory.
@@ -289,6 +314,11 @@ impl Broker {
         let ended = self.owned()?.terminate();
         ended.map_err(|error| format!("{}: {error}; its log ends:\n{}", self.kind.name(), self.log_end()))?;
         Ok(())
+    }
+
+    /// Sets or removes an environment variable for [`Broker::restart`].
+    pub fn set_variable(&mut self, name: &str, value: Option<&str>) -> Result<()> {
+        self.owned().map(|process| process.set_variable(name, value))
     }
 
     /// Starts the process again with the same data and port, after [`Broker::kill`] or [`Broker::terminate`].

@@ -36,6 +36,14 @@ impl Launched {
         Ok(())
     }
 
+    /// Sets or removes an environment variable for the next start.
+    pub fn set_variable(&mut self, name: &str, value: Option<&str>) {
+        match value {
+            Some(value) => self.command.env(name, value),
+            None => self.command.env_remove(name),
+        };
+    }
+
     /// The process id.
     pub fn pid(&self) -> u32 {
         self.child.id()

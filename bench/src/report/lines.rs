@@ -1,10 +1,13 @@
 //! The lines of each row's table, with their requirements and aims. The raw figures have more.
 
+use ottla_bench_harness::broker::Kind;
+
 use super::{
     Results,
     numbers::digits,
     verdict::Required::{
-        self, AtLeast, AtMost, BelowP50, Budget, Durable, Limit, Minimum, OfFloor, OfSteadyRate, OrDurable,
+        self, AtLeast, AtMost, BelowP50, Budget, Durable, Limit, Minimum, OfBaseline, OfFloor, OfSteadyRate,
+        OrDurable,
     },
 };
 use crate::rows::latency;
@@ -31,6 +34,9 @@ const STOPS: [Shown; 2] = [
     ("machine stopped", "stopped_percent", "% of the time"),
     ("stolen time", "stolen_percent", "% of a core"),
 ];
+const SORTING: [Shown; 2] =
+    [("unsorted at the end", "unsorted_mb", "MB"), ("sorting afterwards", "sorting_s", "s")];
+const READ: Shown = ("read from the device meanwhile", "disk_read_mb", "MB");
 const SHARE_OF_DISK: Shown = ("share of the disk", "share_of_disk", "");
 
 /// A line of a table.
@@ -52,9 +58,10 @@ pub struct Line {
 pub fn lines(results: &Results, row: &str) -> Vec<Line> {
     let mut t = Lines::default();
     let is_fast = results.append_rate().is_some_and(|rate| rate.median >= FAST_DISK);
+    let has_baseline = results.kinds(row).contains(&Kind::Baseline);
     match row {
         "sustained" | "sustained-wide" | "sustained-widest" | "sustained-expiring" | "sustained-large"
-        | "burst" | "burst-large" => bulk(&mut t, row, is_fast),
+        | "burst" | "burst-large" => bulk(&mut t, row, is_fast, has_baseline),
         "small-batches" => {
             small(&mut t);
             t.require(REQUESTS, AtLeast(2.0)).aim = Some(AtLeast(3.0));
@@ -103,7 +110,7 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
         "followed" => {
             let consumed = ("share consumed when the producers end", "consumed_share", "");
             t.case("5,000 of 1 KiB a second", "steady.").show(&[P50, P99, CPU_PER_REQUEST, consumed]);
-            t.case("16 KiB, 16 x 5", "").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, consumed]);
+            t.case("16 KiB, 16 x 5", "").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, consumed]).show(&SORTING);
             t.require(THROUGHPUT, AtLeast(2.0)).aim = Some(AtLeast(3.0));
         }
         "latency" => {
@@ -134,12 +141,15 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
         "cold-fetch" => {
             t.show(&[THROUGHPUT, ("O_DIRECT reads of the same files", "direct_mb_per_s", "MB/s")]);
             t.require(("share of that rate", "share_of_direct", ""), Minimum(0.8)).aim = Some(Minimum(0.95));
-            t.show(&[("read from the device meanwhile", "disk_read_mb", "MB"), CPU_PER_GB]);
+            t.show(&[READ, CPU_PER_GB]).require(THROUGHPUT, AtLeast(1.0));
         }
+        "cold-unsorted" => cold_unsorted(&mut t, has_baseline),
+        "restart-unsorted" => restart_unsorted(&mut t),
         "catch-up" => background(&mut t, "consumed"),
         "during-compaction" => background(&mut t, "compacted"),
         "during-scrubbing" => background(&mut t, "scrubbed"),
         "during-deletion" => background(&mut t, "deleted"),
+        "during-sorting" => background(&mut t, "sorted"),
         "tls" => encrypted(&mut t),
         "commits" => commits(&mut t),
         "transactions" | "old-transactions" => {
@@ -218,6 +228,18 @@ impl Lines {
         &mut self.all[index]
     }
 
+    /// Adds a figure at two sizes, and a requirement for its growth.
+    fn growth(
+        &mut self,
+        [usual, tenfold]: [&'static str; 2],
+        (what, figure, unit): Shown,
+        required: Required,
+    ) {
+        self.case(what, "usual.").line((usual, figure, unit));
+        self.case(what, "tenfold.").line((tenfold, figure, unit));
+        self.case(what, "growth.").require(("growth", figure, "times"), required);
+    }
+
     fn require(&mut self, shown: Shown, required: Required) -> &mut Line {
         let line = self.line(shown);
         line.required = Some(required);
@@ -235,7 +257,7 @@ impl Lines {
     }
 }
 
-fn bulk(t: &mut Lines, row: &str, is_fast: bool) {
+fn bulk(t: &mut Lines, row: &str, is_fast: bool, has_baseline: bool) {
     t.show(&[
         THROUGHPUT,
         ("the disk: durable appends by themselves", "append_mb_per_s", "MB/s"),
@@ -248,14 +270,17 @@ fn bulk(t: &mut Lines, row: &str, is_fast: bool) {
         ("CPU per GB with the kernel's threads", "machine_cpu_ms_per_gb", "ms"),
         WRITTEN_PER_BYTE,
     ]);
+    t.show(&SORTING);
     match row {
         "sustained" => {
             t.require(SHARE_OF_DISK, Minimum(0.75)).aim = Some(Minimum(0.95));
             t.require(CPU_PER_GB, Limit(2500.0)).aim = Some(Limit(1200.0));
             t.also(CPU_PER_GB, OfFloor(2.0)).aim = Some(OfFloor(1.4));
             t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(0.95));
+            t.also(THROUGHPUT, AtLeast(1.0));
         }
         "sustained-wide" => {
+            t.require(CPU_PER_GB, OfFloor(2.0)).aim = Some(OfFloor(1.4));
             t.require(SHARE_OF_DISK, Minimum(0.55)).aim = Some(Minimum(0.9));
             t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(0.95));
         }
@@ -267,6 +292,9 @@ fn bulk(t: &mut Lines, row: &str, is_fast: bool) {
         "sustained-large" => {
             t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(1.0));
             t.require(SHARE_OF_DISK, Minimum(0.85));
+            if has_baseline {
+                t.also(THROUGHPUT, OfBaseline(1.0, "mb_per_s"));
+            }
         }
         "burst" if is_fast => {
             t.require(THROUGHPUT, AtLeast(3.0));
@@ -290,6 +318,33 @@ fn background(t: &mut Lines, done: &str) {
     t.case("busy", "busy.").show(&[P50, P99, ("requests", "requests", "")]);
     t.case("", "").require(("p99 busy / quiet", "p99_ratio", ""), Limit(2.0)).aim = Some(Limit(1.2));
     t.case(&format!("{done} while busy"), "work_").show(&[("data", "mb", "MB"), THROUGHPUT]);
+}
+
+fn cold_unsorted(t: &mut Lines, has_baseline: bool) {
+    t.require(("share of the records that are unsorted", "unsorted_share", ""), Minimum(0.8));
+    t.case("segments", "segments.").show(&[THROUGHPUT, READ, CPU_PER_GB]);
+    t.case("unsorted", "unsorted.").show(&[THROUGHPUT, READ, CPU_PER_GB]);
+    if has_baseline {
+        let of_segments = |times| OfBaseline(times, "segments.mb_per_s");
+        t.require(THROUGHPUT, of_segments(0.7)).aim = Some(of_segments(1.0));
+    }
+    t.case("", "").require(("unsorted / segments", "share_of_segments", ""), Minimum(0.7)).aim =
+        Some(Minimum(1.0));
+}
+
+fn restart_unsorted(t: &mut Lines) {
+    let sizes = ["small", "large"];
+    t.growth(sizes, ("unsorted data", "unsorted_gb", "GB"), Minimum(8.0));
+    for shown in [
+        ("first acknowledgement after SIGKILL", "kill.first_ack_ms", "ms"),
+        ("first acknowledgement after SIGTERM", "term.first_ack_ms", "ms"),
+        ("peak memory while writing", "writing_mib", "MiB"),
+        ("memory after SIGKILL", "kill.resident_mib", "MiB"),
+        ("memory after SIGTERM", "term.resident_mib", "MiB"),
+    ] {
+        // These figures must not grow. The limit allows for noise.
+        t.growth(sizes, shown, Limit(1.5));
+    }
 }
 
 fn encrypted(t: &mut Lines) {
@@ -447,7 +502,7 @@ fn scale(t: &mut Lines) {
 
 fn growth(t: &mut Lines) {
     let (thousands, hundreds, megabytes) = (["1,000", "10,000"], ["500", "5,000"], ["1 MB", "10 MB"]);
-    for (what, [usual, tenfold], figure, unit) in [
+    for (what, sizes, figure, unit) in [
         ("create topics", thousands, "topics.time_ms", "ms"),
         ("delete topics", thousands, "topics.delete_ms", "ms"),
         ("memory of topics", thousands, "topics.memory_mib", "MiB"),
@@ -458,8 +513,6 @@ fn growth(t: &mut Lines) {
         ("time per record", megabytes, "record.time_ms", "ms"),
         ("peak memory for records", megabytes, "record.memory_mib", "MiB"),
     ] {
-        t.case(what, "usual.").line((usual, figure, unit));
-        t.case(what, "tenfold.").line((tenfold, figure, unit));
-        t.case(what, "growth.").require(("growth", figure, "times"), Limit(10.0));
+        t.growth(sizes, (what, figure, unit), Limit(10.0));
     }
 }

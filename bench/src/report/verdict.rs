@@ -26,6 +26,8 @@ pub enum Required {
     Durable(f64),
     /// No worse than the floor's figure multiplied by this factor.
     OfFloor(f64),
+    /// At least this figure of the baseline multiplied by this factor.
+    OfBaseline(f64, &'static str),
     /// At least this value.
     Minimum(f64),
     /// At most this value, in the unit of the line.
@@ -78,6 +80,10 @@ impl Required {
                 let limit = results.median(row, Kind::Floor, &line.figure).map(|floor| times * floor);
                 let is_rate = line.figure.ends_with("_per_s");
                 (format!("{} {times}x the floor", if is_rate { '≥' } else { '≤' }), is_rate, limit)
+            }
+            Required::OfBaseline(times, figure) => {
+                let limit = results.median(row, Kind::Baseline, figure).map(|baseline| times * baseline);
+                (format!("≥ {times}x the baseline"), true, limit)
             }
             Required::Limit(limit) => (format!("≤ {}", with_unit(limit, line.unit)), false, Some(limit)),
             Required::Budget(plus) => {

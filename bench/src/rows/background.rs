@@ -4,7 +4,7 @@
 
 use std::{
     fs,
-    mem::MaybeUninit,
+    mem::{self, MaybeUninit},
     os::fd::OwnedFd,
     time::{Duration, Instant},
 };
@@ -21,9 +21,10 @@ use crate::{
     client::{Topic, alter_topic, create_topic, delete_topic},
     frames::{self, Batch},
     rows::{
-        Context, Figures, compaction, fetch,
+        Context, Figures, compaction,
+        fetch::{self, Filled},
         paced::{self, Phase, WIDE},
-        produce,
+        produce, sorting,
     },
 };
 
@@ -98,6 +99,30 @@ pub fn deletion(context: &Context, kind: Kind) -> Result<Figures> {
             // The file system frees the last file after it has reported it.
             context.pause(Duration::from_millis(100))?;
             Ok(segments.bytes)
+        })
+    })
+}
+
+/// The row `during-sorting`. A burst to another topic leaves unsorted records.
+pub fn sorting(context: &Context, kind: Kind) -> Result<Figures> {
+    super::measure(context.start(kind)?, |broker, figures| {
+        let burst = Filled::create(context, broker, "burst", WIDE.partitions, context.options.cold_bytes)?;
+        let poll = |broker: &Broker| -> Result<u64> {
+            context.pause(sorting::POLL)?;
+            Ok(sorting::unsorted_bytes(broker)?.ok_or("the broker has no metric for unsorted records")?)
+        };
+        let begin = |broker: &Broker| {
+            burst.write(context, broker)?;
+            let mut left = 0;
+            await_that(context, "the broker sorts", || Ok(mem::replace(&mut left, poll(broker)?) > left))?;
+            Ok(left)
+        };
+        compare(context, broker, figures, begin, |broker, at_first| {
+            let (mut left, end) = (at_first, Instant::now() + context.fixed_round());
+            while left > 0 && Instant::now() < end {
+                left = poll(broker)?;
+            }
+            Ok(at_first.saturating_sub(left))
         })
     })
 }

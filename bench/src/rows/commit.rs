@@ -14,7 +14,7 @@ use crate::{
         groups::{self, Who},
     },
     generator::{Generator, Outcome, Until, Work},
-    rows::{Context, Figures, Reading, Used, blame},
+    rows::{Context, Figures, Reading, Used},
 };
 
 const PARTITIONS: i32 = 64;
@@ -24,23 +24,21 @@ const SESSION_TIMEOUT_MS: i32 = 1_800_000;
 
 /// The row `commits`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    let topic = Topic::on(&broker, "commit", PARTITIONS);
-    create_topic(context, &mut broker, &topic)?;
-    await_groups(context, &mut broker)?;
-    let cases = [
-        Case { prefix: "simple.", connections: 64, members: false, advances: true },
-        Case { prefix: "member.", connections: 64, members: true, advances: true },
-        Case { prefix: "one.", connections: 1, members: false, advances: true },
-        Case { prefix: "unchanged.", connections: 1, members: true, advances: false },
-    ];
-    for case in cases {
-        rounds(context, &broker, &topic, &case, &mut figures)
-            .map_err(|failure| blame(&mut broker, failure))?;
-    }
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.start(kind)?, |broker, figures| {
+        let topic = Topic::on(broker, "commit", PARTITIONS);
+        create_topic(context, broker, &topic)?;
+        await_groups(context, broker)?;
+        let cases = [
+            Case { prefix: "simple.", connections: 64, members: false, advances: true },
+            Case { prefix: "member.", connections: 64, members: true, advances: true },
+            Case { prefix: "one.", connections: 1, members: false, advances: true },
+            Case { prefix: "unchanged.", connections: 1, members: true, advances: false },
+        ];
+        for case in cases {
+            rounds(context, broker, &topic, &case, figures)?;
+        }
+        Ok(())
+    })
 }
 
 /// A way to commit. Each connection has its own group and one request in flight.

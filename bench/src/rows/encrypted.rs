@@ -8,20 +8,18 @@ use ottla_bench_harness::{
 use crate::{
     client::{Topic, create_topic},
     rows::{
-        Context, Figures, blame, fetch,
+        Context, Figures, fetch,
         produce::{self, Case},
     },
 };
 
 /// The row `tls`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start_with_tls(kind)?;
-    let mut figures = Figures::default();
-    // Fetch first, because a broker still writes and deletes segments after the produce load.
-    fetch::measure_hot(context, &mut broker, &[(4, "fetch.")], &mut figures)?;
-    produce_both_ways(context, &mut broker, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.start_with_tls(kind)?, |broker, figures| {
+        // Fetch first, because a broker still writes and deletes segments after the produce load.
+        fetch::measure_hot(context, broker, &[(4, "fetch.")], figures)?;
+        produce_both_ways(context, broker, figures)
+    })
 }
 
 /// Produces over TLS between two rounds in plaintext, so that a disk that slows down favours neither.

@@ -1,6 +1,7 @@
 //! Fetching data from memory and from the disk.
 
 use std::{
+    collections::VecDeque,
     fs,
     sync::{
         Arc,
@@ -16,10 +17,10 @@ use ottla_bench_harness::{
 };
 
 use crate::{
-    client::Topic,
+    client::{Topic, create_topic},
     frames::{self, Batch, Template},
     generator::{Outcome, Until, Work},
-    rows::{Context, Figures, Used, blame, load, produce},
+    rows::{Context, Figures, Used, load, produce, sorting},
 };
 
 const PARTITIONS: i32 = 4;
@@ -30,76 +31,108 @@ const FETCH_BYTES: i32 = 1 << 20;
 pub struct Filled {
     /// The topic.
     pub topic: Topic,
-    batch_bytes: usize,
-    batch_records: i64,
+    batch: Batch,
     /// The number of records in each partition.
     pub end_offset: i64,
 }
 
-/// Fetches in which each connection reads its own partitions one after the other.
+impl Filled {
+    /// Creates the topic for about `bytes`. It is empty until [`Filled::write`].
+    pub fn create(
+        context: &Context,
+        broker: &mut Broker,
+        name: &str,
+        partitions: i32,
+        bytes: u64,
+    ) -> Result<Filled> {
+        let batch = Batch::filled(BATCH, 100, context.now_ms());
+        // Cold data may exceed the retention of the other rows.
+        let topic = Topic { retention_bytes: None, ..Topic::on(broker, name, partitions) };
+        create_topic(context, broker, &topic)?;
+        let end_offset = (bytes / BATCH as u64 / partitions as u64) as i64 * i64::from(batch.records);
+        Ok(Filled { topic, batch, end_offset })
+    }
+
+    /// Writes the batches as fast as the broker allows, and returns their length.
+    pub fn write(&self, context: &Context, broker: &Broker) -> Result<u64> {
+        let Filled { topic, batch, end_offset } = self;
+        let (connections, requests) =
+            (topic.partitions.min(16) as usize, *end_offset as u64 / batch.records as u64);
+        produce::send_to_each(
+            context,
+            broker,
+            topic,
+            frames::produce(&topic.name, batch),
+            connections,
+            requests,
+        )
+    }
+}
+
+/// Fetches in which each connection reads its own partitions.
 pub struct Reads {
     template: Template,
     batch_bytes: u64,
     batch_records: i64,
     end_offset: i64,
-    /// Whether a connection starts again after its last partition.
-    endless: bool,
+    order: Order,
     /// For consumers that wait for new records: whether they are to end.
     done: Option<Arc<AtomicBool>>,
     verify: bool,
-    positions: Vec<Position>,
+    /// The partitions that each connection has yet to read. The first is that of its current fetch.
+    positions: Vec<VecDeque<Position>>,
 }
 
-/// The position of a connection.
+/// The order in which a connection reads its partitions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    /// It reads one whole partition after the other.
+    Once,
+    /// The same, and it starts again after the last one.
+    Endless,
+    /// It moves to the next partition after each fetch, until all have ended.
+    InTurn,
+}
+
 struct Position {
     partition: i32,
-    last_partition: i32,
-    first_partition: i32,
     offset: i64,
 }
 
 impl Reads {
     /// A connection for each partition, which reads copies of `batch` as they arrive, until `done` is set.
     pub fn following(topic: &Topic, batch: &Batch, verify: bool, done: Arc<AtomicBool>) -> Reads {
-        let start = |partition| Position {
-            partition,
-            first_partition: partition,
-            last_partition: partition,
-            offset: 0,
-        };
         Reads {
             template: frames::fetch(&topic.name, FETCH_BYTES, 100),
             batch_bytes: batch.bytes.len() as u64,
             batch_records: batch.records.into(),
             end_offset: i64::MAX,
-            endless: false,
+            order: Order::Once,
             done: Some(done),
             verify,
-            positions: (0..topic.partitions).map(start).collect(),
+            positions: first_positions(topic, topic.partitions),
         }
     }
 
-    fn new(filled: &Filled, connections: i32, endless: bool, verify: bool) -> Reads {
-        let share = PARTITIONS / connections;
-        let positions = (0..connections)
-            .map(|connection| Position {
-                partition: connection * share,
-                first_partition: connection * share,
-                last_partition: (connection + 1) * share - 1,
-                offset: 0,
-            })
-            .collect();
+    fn new(filled: &Filled, connections: i32, order: Order, verify: bool) -> Reads {
         Reads {
             template: frames::fetch(&filled.topic.name, FETCH_BYTES, 1000),
-            batch_bytes: filled.batch_bytes as u64,
-            batch_records: filled.batch_records,
+            batch_bytes: filled.batch.bytes.len() as u64,
+            batch_records: filled.batch.records.into(),
             end_offset: filled.end_offset,
-            endless,
+            order,
             done: None,
             verify,
-            positions,
+            positions: first_positions(&filled.topic, connections),
         }
     }
+}
+
+/// Divides the partitions among the connections.
+fn first_positions(topic: &Topic, connections: i32) -> Vec<VecDeque<Position>> {
+    let share = topic.partitions / connections;
+    let start = |partition| Position { partition, offset: 0 };
+    (0..connections).map(|at| (at * share..(at + 1) * share).map(start).collect()).collect()
 }
 
 impl Work for Reads {
@@ -108,24 +141,20 @@ impl Work for Reads {
     }
 
     fn prepare(&mut self, connection: usize, sequence: u64, head: &mut [u8]) -> bool {
-        let position = &mut self.positions[connection];
-        if position.offset >= self.end_offset {
-            if position.partition < position.last_partition {
-                position.partition += 1;
-            } else if self.endless {
-                position.partition = position.first_partition;
-            } else {
-                return false;
-            }
-            position.offset = 0;
+        let positions = &mut self.positions[connection];
+        if let Some(ended) = positions.pop_front_if(|position| position.offset >= self.end_offset) {
+            positions.extend((self.order == Order::Endless).then_some(Position { offset: 0, ..ended }));
+        } else if self.order == Order::InTurn && sequence > 0 && !positions.is_empty() {
+            positions.rotate_left(1);
         }
+        let Some(position) = positions.front() else { return false };
         self.template.patch(head, sequence as i32, position.partition);
         self.template.patch_offset(head, position.offset);
         !self.done.as_ref().is_some_and(|done| done.load(Ordering::Relaxed))
     }
 
     fn check(&mut self, connection: usize, _sequence: u64, seen: &[u8]) -> std::result::Result<u64, String> {
-        let position = &mut self.positions[connection];
+        let position = &mut self.positions[connection][0];
         let (partition, offset) = (position.partition, position.offset);
         let wrong = |what: String| format!("fetch of partition {partition} at offset {offset}: {what}");
         let fetched = frames::read_fetched(seen).map_err(|error| wrong(error.to_string()))?;
@@ -173,11 +202,9 @@ impl Work for Reads {
 
 /// The row `hot-fetch`.
 pub fn hot(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    measure_hot(context, &mut broker, &[(1, "1."), (4, "4.")], &mut figures)?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.start(kind)?, |broker, figures| {
+        measure_hot(context, broker, &[(1, "1."), (4, "4.")], figures)
+    })
 }
 
 /// Fills a topic, reads it once, and runs all rounds of each case. A case is a number of connections, and the
@@ -189,63 +216,55 @@ pub fn measure_hot(
     figures: &mut Figures,
 ) -> Result<()> {
     let filled = fill(context, broker, "hot", context.options.hot_bytes)?;
-    let mut run = || -> Result<()> {
-        context.settle()?;
-        read_once(context, broker, &filled)?;
-        for &(connections, prefix) in cases {
-            for time in context.warm_ups(broker, broker.tls().is_some()) {
-                fetch(context, broker, endless(context, &filled, connections), Until::Elapsed(time))?;
-            }
-            let reads = endless(context, &filled, connections);
-            let (outcome, used) = fetch(context, broker, reads, Until::Elapsed(context.round()))?;
-            figures.set_round(prefix, &outcome, &used);
+    context.settle()?;
+    read_once(context, broker, &filled)?;
+    for &(connections, prefix) in cases {
+        for time in context.warm_ups(broker, broker.tls().is_some()) {
+            fetch(context, broker, endless(context, &filled, connections), Until::Elapsed(time))?;
         }
-        Ok(())
-    };
-    run().map_err(|failure| blame(broker, failure))
+        let reads = endless(context, &filled, connections);
+        let (outcome, used) = fetch(context, broker, reads, Until::Elapsed(context.round()))?;
+        figures.set_round(prefix, &outcome, &used);
+    }
+    Ok(())
 }
 
 /// The row `cold-fetch`.
 pub fn cold(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    let filled = fill(context, &mut broker, "cold", context.options.cold_bytes)?;
-    // Wait for brokers that write their segments after the acknowledgement.
-    context.pause(Duration::from_secs(2))?;
-    let mut run = || -> Result<()> {
+    super::measure(context.start(kind)?, |broker, figures| {
+        let filled = fill(context, broker, "cold", context.options.cold_bytes)?;
         for _ in 0..context.options.rounds {
-            evict(context, &broker)?;
-            figures.set("direct_mb_per_s", direct(&broker)?);
-            evict(context, &broker)?;
-            let (outcome, used) = read_once(context, &broker, &filled)?;
+            evict(context, broker)?;
+            figures.set("direct_mb_per_s", direct(broker)?);
+            evict(context, broker)?;
+            let (outcome, used) = read_once(context, broker, &filled)?;
             figures.set_round("", &outcome, &used);
             figures.set_ratio("share_of_direct", "mb_per_s", "direct_mb_per_s");
         }
         Ok(())
-    };
-    run().map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    })
 }
 
 /// Reads a whole topic on one connection.
 pub fn read_once(context: &Context, broker: &Broker, filled: &Filled) -> Result<(Outcome, Used)> {
-    fetch(context, broker, Reads::new(filled, 1, false, context.options.verify), Until::Done)
+    fetch(context, broker, Reads::new(filled, 1, Order::Once, context.options.verify), Until::Done)
+}
+
+/// The same with one fetch from each partition in turn, as a consumer of many partitions does.
+pub fn read_in_turn(context: &Context, broker: &Broker, filled: &Filled) -> Result<(Outcome, Used)> {
+    fetch(context, broker, Reads::new(filled, 1, Order::InTurn, context.options.verify), Until::Done)
 }
 
 fn endless(context: &Context, filled: &Filled, connections: i32) -> Reads {
-    Reads::new(filled, connections, true, context.options.verify)
+    Reads::new(filled, connections, Order::Endless, context.options.verify)
 }
 
-/// Creates a topic with the same number of batches in each partition, `bytes` in total.
+/// Creates a topic with the same number of batches in each partition, `bytes` in total. Waits until they are in segments.
 pub fn fill(context: &Context, broker: &mut Broker, name: &str, bytes: u64) -> Result<Filled> {
-    let batch = Batch::filled(BATCH, 100, context.now_ms());
-    // Cold data may exceed the retention of the other rows.
-    let topic = Topic { retention_bytes: None, ..Topic::on(broker, name, PARTITIONS) };
-    let requests = bytes / BATCH as u64 / PARTITIONS as u64;
-    produce::fill(context, broker, &topic, frames::produce(&topic.name, &batch), requests)?;
-    let batch_records = i64::from(batch.records);
-    Ok(Filled { topic, batch_bytes: BATCH, batch_records, end_offset: requests as i64 * batch_records })
+    let filled = Filled::create(context, broker, name, PARTITIONS, bytes)?;
+    filled.write(context, broker)?;
+    sorting::finish(context, broker)?;
+    Ok(filled)
 }
 
 fn fetch(context: &Context, broker: &Broker, reads: Reads, until: Until) -> Result<(Outcome, Used)> {
@@ -280,9 +299,9 @@ fn direct(broker: &Broker) -> Result<f64> {
 mod tests {
     use super::*;
 
-    fn reads(endless: bool) -> Reads {
+    fn reads(order: Order) -> Reads {
         let topic = Topic::new("t", PARTITIONS);
-        Reads::new(&Filled { topic, batch_bytes: 1000, batch_records: 10, end_offset: 20 }, 2, endless, false)
+        Reads::new(&Filled { topic, batch: Batch::equal(10, 100, 0), end_offset: 20 }, 2, order, false)
     }
 
     fn walk(mut reads: Reads, requests: u64) -> Vec<(i32, i64)> {
@@ -292,7 +311,7 @@ mod tests {
             if !reads.prepare(1, sequence, &mut head) {
                 break;
             }
-            let position = &mut reads.positions[1];
+            let position = &mut reads.positions[1][0];
             seen.push((position.partition, position.offset));
             position.offset += 10;
         }
@@ -300,10 +319,11 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_reads_its_own_partitions_once_or_repeatedly() {
+    fn a_connection_reads_its_own_partitions_in_the_given_order() {
         let once = [(2, 0), (2, 10), (3, 0), (3, 10)];
-        assert_eq!(walk(reads(false), 9), once);
-        assert_eq!(walk(reads(true), 6), [&once[..], &once[..2]].concat());
+        assert_eq!(walk(reads(Order::Once), 9), once);
+        assert_eq!(walk(reads(Order::Endless), 6), [&once[..], &once[..2]].concat());
+        assert_eq!(walk(reads(Order::InTurn), 9), [(2, 0), (3, 0), (2, 10), (3, 10)]);
     }
 
     #[test]
@@ -312,7 +332,7 @@ mod tests {
         answer.extend([0; 4]);
         answer.extend(56_i16.to_be_bytes());
         answer.extend([0; 4]);
-        let error = reads(false).check(0, 0, &answer).unwrap_err();
+        let error = reads(Order::Once).check(0, 0, &answer).unwrap_err();
         assert!(error.contains("KAFKA_STORAGE_ERROR"), "{error}");
     }
 }

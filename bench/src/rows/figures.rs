@@ -42,6 +42,19 @@ impl Figures {
         }
     }
 
+    /// The same for all figures except those of threads. The arguments are prefixes.
+    pub fn set_ratios(&mut self, ratio: &str, dividend: &str, divisor: &str) {
+        let names =
+            Vec::from_iter(self.0.keys().filter_map(|name| name.strip_prefix(dividend)).map(str::to_owned));
+        for name in names.iter().filter(|name| !name.contains(THREAD)) {
+            self.set_ratio(
+                &format!("{ratio}{name}"),
+                &format!("{dividend}{name}"),
+                &format!("{divisor}{name}"),
+            );
+        }
+    }
+
     /// Adds the peak memory of a broker, and the CPU time of its threads, at the end of its row.
     pub fn set_totals(&mut self, broker: &Broker) -> Result<()> {
         let (memory, anonymous_peak) = broker.memory()?;

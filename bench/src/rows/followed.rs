@@ -22,6 +22,7 @@ use crate::{
         fetch::Reads,
         paced::{self, SMALL},
         produce::{self, Case},
+        sorting,
     },
 };
 
@@ -40,7 +41,7 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
             produce::rounds(context, broker, &topic, &case, figures)
         })?;
         figures.set("consumed_share", share);
-        Ok(())
+        sorting::report(context, broker, figures)
     })
 }
 

@@ -18,7 +18,7 @@ use ottla_bench_harness::{
 
 use crate::{
     client::{Topic, await_groups, create_topic},
-    rows::{Context, Figures, Reading, blame, fetch},
+    rows::{Context, Figures, Reading, fetch},
 };
 
 /// The start of the program's reports. Its other lines are the client's log.
@@ -28,24 +28,26 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The row `java-producer`.
 pub fn producer(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let topic = Topic::on(&broker, "java", 16);
-    create_topic(context, &mut broker, &topic)?;
-    measure(context, &broker, &["produce", &topic.name]).map_err(|failure| blame(&mut broker, failure))
+    super::measure(context.start(kind)?, |broker, figures| {
+        let topic = Topic::on(broker, "java", 16);
+        create_topic(context, broker, &topic)?;
+        measure(context, broker, &["produce", &topic.name], figures)
+    })
 }
 
 /// The row `java-consumer`.
 pub fn consumer(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    // The client reads this much during its warm-up, so the measured round finds it in the page cache.
-    let filled = fetch::fill(context, &mut broker, "java", context.options.hot_bytes / 4)?;
-    await_groups(context, &mut broker)?;
-    let args = ["consume", &filled.topic.name, &filled.end_offset.to_string()];
-    measure(context, &broker, &args).map_err(|failure| blame(&mut broker, failure))
+    super::measure(context.start(kind)?, |broker, figures| {
+        // The client reads this much during its warm-up, so the measured round finds it in the page cache.
+        let filled = fetch::fill(context, broker, "java", context.options.hot_bytes / 4)?;
+        await_groups(context, broker)?;
+        let args = ["consume", &filled.topic.name, &filled.end_offset.to_string()];
+        measure(context, broker, &args, figures)
+    })
 }
 
 /// Runs the program, and measures between its two reports.
-fn measure(context: &Context, broker: &Broker, args: &[&str]) -> Result<Figures> {
+fn measure(context: &Context, broker: &Broker, args: &[&str], figures: &mut Figures) -> Result<()> {
     context.settle()?;
     // The client is a JVM too, so its warm-up is the same for every broker.
     let warm_up = context.round() * 2 * (context.options.rounds - 1);
@@ -61,14 +63,12 @@ fn measure(context: &Context, broker: &Broker, args: &[&str]) -> Result<Figures>
     if bytes == 0.0 {
         return Err("Java's client transferred no record in the measured round".into());
     }
-    let mut figures = Figures::default();
     figures.set("records_per_s", (last.records - first.records) / seconds);
     figures.set("mb_per_s", bytes / 1e6 / seconds);
     figures.set("broker_cpu_ms_per_gb", used.broker_cpu.as_secs_f64() * 1e12 / bytes);
     figures.set("client_cores", (last.cpu - first.cpu).as_secs_f64() / seconds);
     figures.set_threads("", &used, seconds, 0.0, bytes);
-    figures.set_totals(broker)?;
-    Ok(figures)
+    Ok(())
 }
 
 /// The client's totals at one time.

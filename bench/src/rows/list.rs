@@ -2,13 +2,13 @@
 
 use ottla_bench_harness::{broker::Kind, failure::Result};
 
-use self::Trait::{Disk, Floor, Flush, Java, KafkaOnce, OldKafka, OnlyOttla, Shared, Starts};
+use self::Trait::{Disk, Floor, Flush, Java, KafkaOnce, NoBaseline, OldKafka, OnlyOttla, Shared, Starts};
 use crate::{
     floor::Mode::{self, Append, Ring, Spaced},
     rows::{
         Context, Figures, background, commit, compaction, encrypted, fetch, followed, groups, growth, java,
         latency, old_clients, ordered, partitions, produce, queue, rebalance, schedule, start, transactions,
-        wake,
+        unsorted, wake,
     },
 };
 
@@ -41,6 +41,8 @@ pub enum Trait {
     Starts,
     /// It does not measure Apache Kafka.
     OnlyOttla,
+    /// It does not measure the baseline, which may lack the feature.
+    NoBaseline,
     /// Apache Kafka runs only in the first pass, because it takes long.
     KafkaOnce,
     /// It needs an older version of Apache Kafka.
@@ -51,7 +53,7 @@ pub enum Trait {
 
 /// All rows, in the order of the results.
 #[rustfmt::skip]
-pub static ALL: [Row; 41] = [
+pub static ALL: [Row; 44] = [
     row("sustained", None, produce::sustained, &[Shared, Flush, Disk, Floor(Append)],
         "Batches of 16 KiB to 16 partitions, 16 x 5, until they are on the disk"),
     row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk, Floor(Append)],
@@ -90,6 +92,8 @@ pub static ALL: [Row; 41] = [
         "Fetches of 1 MiB from the page cache"),
     row("cold-fetch", Some('g'), fetch::cold, &[Shared, Starts],
         "Fetches of 1 MiB from the disk, 1 x 1"),
+    row("cold-unsorted", None, unsorted::cold, &[Starts, OnlyOttla],
+        "Fetches of 1 MiB from the disk, from 256 partitions in turn, before and after sorting"),
     row("catch-up", None, background::catch_up, &[Shared, Starts],
         "The load of `steady-wide`, while a consumer reads from the disk"),
     row("tls", Some('p'), encrypted::run, &[Shared, Starts],
@@ -110,8 +114,12 @@ pub static ALL: [Row; 41] = [
         "The load of `steady-wide`, while the broker scrubs"),
     row("during-deletion", None, background::deletion, &[Starts, OnlyOttla],
         "The load of `steady-wide`, while the broker deletes segments and a topic"),
+    row("during-sorting", None, background::sorting, &[Starts, OnlyOttla, NoBaseline],
+        "The load of `steady-wide`, while the broker sorts the records of a burst"),
     row("start", Some('i'), start::run, &[Starts, KafkaOnce],
         "From the start of the process to the first acknowledged record"),
+    row("restart-unsorted", None, unsorted::restart, &[Starts, OnlyOttla, NoBaseline],
+        "Restarts and memory with unsorted records, and with ten times as many"),
     row("idle", Some('j'), start::idle, &[Starts, KafkaOnce],
         "The memory of an idle broker"),
     row("rebalance", Some('l'), rebalance::run, &[KafkaOnce],
@@ -141,11 +149,11 @@ pub const QUICK: [(&str, &str); 2] = [
     (
         "latencies",
         "small-batches,one-in-flight,steady,steady-wide,followed,catch-up,commits,during-compaction,\
-         during-scrubbing,during-deletion,start",
+         during-scrubbing,during-deletion,during-sorting,start",
     ),
     (
         "throughputs",
-        "sustained,sustained-wide,sustained-widest,sustained-expiring,sustained-large,cold-fetch",
+        "sustained,sustained-wide,sustained-widest,sustained-expiring,sustained-large,cold-fetch,cold-unsorted",
     ),
 ];
 
@@ -168,7 +176,8 @@ impl Row {
     /// Whether the row measures this broker.
     pub fn measures(&self, kind: Kind) -> bool {
         match kind {
-            Kind::Ottla | Kind::Baseline => true,
+            Kind::Ottla => true,
+            Kind::Baseline => !self.has(NoBaseline),
             Kind::Floor => self.floor().is_some(),
             Kind::Kafka => !self.has(OnlyOttla),
             Kind::KafkaFlush => self.has(Flush),

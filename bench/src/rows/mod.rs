@@ -25,8 +25,10 @@ pub mod produce;
 mod queue;
 mod rebalance;
 mod schedule;
+mod sorting;
 mod start;
 mod transactions;
+mod unsorted;
 mod wake;
 
 use ottla_bench_harness::{
@@ -105,7 +107,7 @@ fn measure(
 }
 
 /// Adds the end of the broker's log to an error that the broker may have caused.
-pub fn blame(broker: &mut Broker, failure: Failure) -> Failure {
+fn blame(broker: &mut Broker, failure: Failure) -> Failure {
     match failure {
         Failure::Interrupted => failure,
         Failure::Failed(message) => match broker.check_alive() {

@@ -13,7 +13,7 @@ use crate::{
     },
     generator::{Until, Work},
     rows::{
-        Context, Figures, blame, load,
+        Context, Figures, load,
         produce::{Spread, Writes, fill},
     },
 };
@@ -39,39 +39,37 @@ struct Case<'a> {
 
 /// The row `old-clients`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start_for_old_clients(kind)?;
-    let mut figures = Figures::default();
-    let now = context.now_ms();
-    let plain = MessageSet::filled(SET, now);
-    let gzip = plain.gzipped(now);
-    let batch = Batch::equal(MESSAGES as i32, VALUE_LEN, now);
-    let plain = Case { name: "plain", produce: &|topic| messages::produce(topic, &plain), wrapped: None };
-    let wrapped = Some(MESSAGES);
-    let gzip = Case { name: "gzip", produce: &|topic| messages::produce(topic, &gzip), wrapped };
-    let batches = Case { name: "batches", produce: &|topic| frames::produce(topic, &batch), wrapped: None };
-    for case in [&plain, &gzip] {
-        produce(context, &mut broker, case, &mut figures)?;
-    }
-    for case in [&plain, &gzip, &batches] {
-        fetch(context, &mut broker, case, &mut figures)?;
-    }
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.start_for_old_clients(kind)?, |broker, figures| {
+        let now = context.now_ms();
+        let plain = MessageSet::filled(SET, now);
+        let gzip = plain.gzipped(now);
+        let batch = Batch::equal(MESSAGES as i32, VALUE_LEN, now);
+        let plain = Case { name: "plain", produce: &|topic| messages::produce(topic, &plain), wrapped: None };
+        let wrapped = Some(MESSAGES);
+        let gzip = Case { name: "gzip", produce: &|topic| messages::produce(topic, &gzip), wrapped };
+        let batches =
+            Case { name: "batches", produce: &|topic| frames::produce(topic, &batch), wrapped: None };
+        for case in [&plain, &gzip] {
+            produce(context, broker, case, figures)?;
+        }
+        for case in [&plain, &gzip, &batches] {
+            fetch(context, broker, case, figures)?;
+        }
+        Ok(())
+    })
 }
 
 fn produce(context: &Context, broker: &mut Broker, case: &Case<'_>, figures: &mut Figures) -> Result<()> {
     let topic = Topic::new(&format!("produce-{}", case.name), PARTITIONS);
     create_topic(context, broker, &topic)?;
     let template = (case.produce)(&topic.name);
-    let times = context.rounds(broker, false);
-    let mut round = |time| {
+    for time in context.rounds(broker, false) {
         context.settle()?;
         let work = Writes::new(template.clone(), PARTITIONS as u64, CONNECTIONS as u64, Spread::Rotating);
         let (outcome, used) = load(context, broker, CONNECTIONS, 5, work, Until::Elapsed(time))?;
         figures.set_round(&format!("produce.{}.", case.name), &outcome, &used);
-        Ok(())
-    };
-    times.into_iter().try_for_each(&mut round).map_err(|failure| blame(broker, failure))
+    }
+    Ok(())
 }
 
 fn fetch(context: &Context, broker: &mut Broker, case: &Case<'_>, figures: &mut Figures) -> Result<()> {
@@ -80,8 +78,7 @@ fn fetch(context: &Context, broker: &mut Broker, case: &Case<'_>, figures: &mut 
     let requests = context.options.hot_bytes / 4 / SET as u64 / PARTITIONS as u64;
     let end_offset = requests as i64 * MESSAGES;
     fill(context, broker, &topic, template, requests)?;
-    let times = context.rounds(broker, false);
-    let mut round = |time| {
+    for time in context.rounds(broker, false) {
         context.settle()?;
         let work = Reads {
             template: messages::fetch(&topic.name, FETCH_BYTES, 1000),
@@ -92,9 +89,8 @@ fn fetch(context: &Context, broker: &mut Broker, case: &Case<'_>, figures: &mut 
         };
         let (outcome, used) = load(context, broker, CONNECTIONS, 1, work, Until::Elapsed(time))?;
         figures.set_round(&format!("fetch.{}.", case.name), &outcome, &used);
-        Ok(())
-    };
-    times.into_iter().try_for_each(&mut round).map_err(|failure| blame(broker, failure))
+    }
+    Ok(())
 }
 
 /// Fetches in which each connection repeatedly reads one partition from beginning to end.

@@ -21,7 +21,7 @@ use crate::{
         groups::{self, Who, expect_none},
     },
     rows::{
-        Context, Figures, THREAD,
+        Context, Figures,
         produce::{self, Case},
         rebalance::{self, Member},
     },
@@ -70,11 +70,7 @@ pub fn costs(context: &Context, kind: Kind) -> Result<Figures> {
         let stored = context.with_broker(kind, |broker| stored_per_byte(context, broker, view))?;
         figures.set(format!("{side}.stored_per_byte"), stored);
     }
-    let names: Vec<String> =
-        figures.0.keys().filter_map(|name| name.strip_prefix("view.")).map(str::to_owned).collect();
-    for name in names.iter().filter(|name| !name.contains(THREAD)) {
-        figures.set_ratio(&format!("ratio.{name}"), &format!("view.{name}"), &format!("plain.{name}"));
-    }
+    figures.set_ratios("ratio.", "view.", "plain.");
     Ok(figures)
 }
 

@@ -13,7 +13,7 @@ use crate::{
     client::{Topic, create_topic},
     frames::{self, Batch, Template},
     generator::{Generator, Outcome, Until, Work},
-    rows::{Context, Figures, Reading, Used, blame, load},
+    rows::{Context, Figures, Reading, Used, load, sorting},
     trace,
 };
 
@@ -167,7 +167,8 @@ pub fn sustained_widest(context: &Context, kind: Kind) -> Result<Figures> {
         let topic = Topic::on(broker, "rows", case.partitions);
         create_topic(context, broker, &topic)?;
         touch(context, broker, &topic, &case)?;
-        rounds(context, broker, &topic, &case, figures)
+        rounds(context, broker, &topic, &case, figures)?;
+        sorting::report(context, broker, figures)
     })
 }
 
@@ -185,7 +186,7 @@ pub fn sustained_expiring(context: &Context, kind: Kind) -> Result<Figures> {
         let files = disk::files(&broker.data()).doing("list the data")?;
         let bytes: u64 = files.iter().filter_map(|path| path.metadata().ok()).map(|it| it.len()).sum();
         figures.set("stored_mb", bytes as f64 / 1e6);
-        Ok(())
+        sorting::report(context, broker, figures)
     })
 }
 
@@ -219,84 +220,75 @@ pub fn small_batches(context: &Context, kind: Kind) -> Result<Figures> {
 
 /// The row `one-in-flight`.
 pub fn one_in_flight(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    let sizes = [
-        ("16k.", Batch::filled(16 << 10, 100, context.now_ms())),
-        ("100b.", Batch::single(100, context.now_ms())),
-    ];
-    for (prefix, batch) in sizes {
-        let case = Case { prefix, in_flight: 1, ..Case::of_one_partition(context, batch) };
-        let topic = Topic::on(&broker, &format!("{prefix}d"), case.partitions);
-        create_topic(context, &mut broker, &topic)?;
-        rounds(context, &mut broker, &topic, &case, &mut figures)
-            .map_err(|failure| blame(&mut broker, failure))?;
-    }
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.start(kind)?, |broker, figures| {
+        let sizes = [
+            ("16k.", Batch::filled(16 << 10, 100, context.now_ms())),
+            ("100b.", Batch::single(100, context.now_ms())),
+        ];
+        for (prefix, batch) in sizes {
+            let case = Case { prefix, in_flight: 1, ..Case::of_one_partition(context, batch) };
+            let topic = Topic::on(broker, &format!("{prefix}d"), case.partitions);
+            create_topic(context, broker, &topic)?;
+            rounds(context, broker, &topic, &case, figures)?;
+        }
+        Ok(())
+    })
 }
 
 /// The row `many-partitions`. The broker is warmed up on another topic, so that the first second shows the cost of the first
 /// write to each of 1,000 partitions, and not of a cold virtual machine.
 pub fn many_partitions(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    let measured = context.round();
-    let mut case = Case::wide(context, "warm_up.", 16);
-    let warm_up = Topic::on(&broker, "warm-up", case.partitions);
-    create_topic(context, &mut broker, &warm_up)?;
-    rounds(context, &mut broker, &warm_up, &case, &mut figures)
-        .map_err(|failure| blame(&mut broker, failure))?;
+    super::measure(context.start(kind)?, |broker, figures| {
+        let measured = context.round();
+        let mut case = Case::wide(context, "warm_up.", 16);
+        let warm_up = Topic::on(broker, "warm-up", case.partitions);
+        create_topic(context, broker, &warm_up)?;
+        rounds(context, broker, &warm_up, &case, figures)?;
 
-    case.partitions = 1000;
-    let topic = Topic::on(&broker, "wide", case.partitions);
-    create_topic(context, &mut broker, &topic)?;
-    let mut wide = || -> Result<()> {
+        case.partitions = 1000;
+        let topic = Topic::on(broker, "wide", case.partitions);
+        create_topic(context, broker, &topic)?;
         // The measured round takes at least two seconds, because the first second is a separate figure.
         case.measured = measured.max(Duration::from_secs(2));
-        let (first, used) = round(context, &broker, &topic, &case)?;
+        let (first, used) = round(context, broker, &topic, &case)?;
         figures.set_round("first.", &first, &used);
         figures.set("first_second_requests_per_s", first.per_second[0] as f64);
         // Write to each partition before measuring the steady rate. This can take Apache Kafka many seconds.
-        touch(context, &broker, &topic, &case)?;
+        touch(context, broker, &topic, &case)?;
         case.measured = measured;
-        let (steady, used) = round(context, &broker, &topic, &case)?;
+        let (steady, used) = round(context, broker, &topic, &case)?;
         figures.set_round("", &steady, &used);
         Ok(())
-    };
-    wide().map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    })
 }
 
 /// The row `not-durable`. Both brokers acknowledge a record when the operating system has it.
 pub fn not_durable(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = match kind {
+    let broker = match kind {
         Kind::Ottla | Kind::Baseline => {
             context.prepare(kind)?.with_args(&["--set", "durability=os"]).start()?
         }
         _ => context.start(kind)?,
     };
     let case = Case { in_flight: 1, ..Case::of_one_partition(context, Batch::single(100, context.now_ms())) };
-    let mut figures = Figures::default();
-    measure(context, &mut broker, &case, &mut figures)?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(broker, |broker, figures| measure(context, broker, &case, figures))
 }
 
 /// Creates a topic, and runs all rounds of a case on it.
 pub fn measure(context: &Context, broker: &mut Broker, case: &Case, figures: &mut Figures) -> Result<()> {
     let topic = Topic::on(broker, "rows", case.partitions);
     create_topic(context, broker, &topic)?;
-    rounds(context, broker, &topic, case, figures).map_err(|failure| blame(broker, failure))
+    rounds(context, broker, &topic, case, figures)
 }
 
 fn one(context: &Context, kind: Kind, case: Case) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    measure(context, &mut broker, &case, &mut figures)?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.start(kind)?, |broker, figures| {
+        measure(context, broker, &case, figures)?;
+        if case.synced {
+            sorting::report(context, broker, figures)?;
+        }
+        Ok(())
+    })
 }
 
 /// Runs the warm-up rounds and the measured round, and another one under strace if requested.
@@ -350,7 +342,7 @@ pub fn send(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> R
     load(context, broker, connections, in_flight, work, Until::Elapsed(case.measured))
 }
 
-/// Creates a topic, and sends a number of these requests to each partition.
+/// Creates a topic, and sends a number of these requests to each partition. Waits until they are in segments.
 pub fn fill(
     context: &Context,
     broker: &mut Broker,
@@ -359,23 +351,30 @@ pub fn fill(
     requests: u64,
 ) -> Result<()> {
     create_topic(context, broker, topic)?;
-    let partitions = topic.partitions as usize;
-    let work = Writes::new(template, partitions as u64, partitions as u64, Spread::Own { requests });
-    Generator::connect(broker.addr(), partitions, 5, work, &context.interrupted)
-        .and_then(|mut generator| generator.run(Until::Done))
-        .map_err(|failure| blame(broker, failure))?;
-    Ok(())
+    send_to_each(context, broker, topic, template, topic.partitions as usize, requests)?;
+    sorting::finish(context, broker).map(drop)
 }
 
 /// Sends one request to every partition.
 pub fn touch(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> Result<()> {
-    let (connections, in_flight) = (case.connections, case.in_flight);
-    let requests = (case.partitions as u64).div_ceil(connections as u64);
     let template = frames::produce(&topic.name, &case.batch);
-    let work = Writes::new(template, case.partitions as u64, connections as u64, Spread::Own { requests });
-    Generator::connect(broker.addr(), connections, in_flight, work, &context.interrupted)?
-        .run(Until::Done)?;
-    Ok(())
+    send_to_each(context, broker, topic, template, case.connections, 1).map(drop)
+}
+
+/// Sends a number of these requests to each partition, and returns the length of all batches. Some partitions get
+/// more unless the connections have equally many partitions.
+pub fn send_to_each(
+    context: &Context,
+    broker: &Broker,
+    topic: &Topic,
+    template: Template,
+    connections: usize,
+    requests: u64,
+) -> Result<u64> {
+    let partitions = topic.partitions as u64;
+    let spread = Spread::Own { requests: requests * partitions.div_ceil(connections as u64) };
+    let work = Writes::new(template, partitions, connections as u64, spread);
+    Ok(Generator::connect(broker.addr(), connections, 5, work, &context.interrupted)?.run(Until::Done)?.bytes)
 }
 
 #[cfg(test)]

@@ -9,18 +9,13 @@ use std::{
 
 use ottla_bench_harness::{
     broker::{Broker, Kind},
-    disk,
-    failure::{Doing, Result},
+    failure::Result,
 };
 
 use crate::{
     client::{Client, Topic, create_topic, latest_offsets},
     frames::{self, Batch},
-    generator::{Generator, Until},
-    rows::{
-        Context, Figures, blame, mib,
-        produce::{Spread, Writes},
-    },
+    rows::{Context, Figures, fetch, mib, produce},
 };
 
 const WIDE: i32 = 1000;
@@ -37,25 +32,25 @@ const EMPTY_STARTS: u32 = 9;
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut figures = Figures::default();
     empty(context, kind, &mut figures)?;
-    killed(context, kind, &mut figures)?;
+    let restarted = super::measure(context.start(kind)?, |broker, figures| killed(context, broker, figures))?;
+    figures.0.extend(restarted.0);
     Ok(figures)
 }
 
 /// The row `idle`.
 pub fn idle(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    first_answer(context, &mut broker)?;
-    let before = broker.cpu()?;
-    let time = Duration::from_secs(5);
-    context.pause(time)?;
-    broker.check_alive()?;
-    let (memory, _) = broker.memory()?;
-    let mut figures = Figures::default();
-    figures.set("idle_resident_mib", mib(memory.resident));
-    figures.set("idle_anonymous_mib", mib(memory.anonymous));
-    figures.set("idle_cores", (broker.cpu()? - before).as_secs_f64() / time.as_secs_f64());
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.start(kind)?, |broker, figures| {
+        first_answer(context, broker)?;
+        let before = broker.cpu()?;
+        let time = Duration::from_secs(5);
+        context.pause(time)?;
+        broker.check_alive()?;
+        let (memory, _) = broker.memory()?;
+        figures.set("idle_resident_mib", mib(memory.resident));
+        figures.set("idle_anonymous_mib", mib(memory.anonymous));
+        figures.set("idle_cores", (broker.cpu()? - before).as_secs_f64() / time.as_secs_f64());
+        Ok(())
+    })
 }
 
 /// The median of several starts on an empty directory.
@@ -81,76 +76,59 @@ fn empty(context: &Context, kind: Kind, figures: &mut Figures) -> Result<()> {
     Ok(())
 }
 
-/// Fills 1,000 partitions, kills the broker, evicts its files from the page cache, and starts it again. No
-/// acknowledged record may be lost.
-fn killed(context: &Context, kind: Kind, figures: &mut Figures) -> Result<()> {
-    let mut broker = context.start(kind)?;
+/// Fills 1,000 partitions, kills the broker, and starts it again.
+fn killed(context: &Context, broker: &mut Broker, figures: &mut Figures) -> Result<()> {
     let topic = Topic { retention_bytes: None, ..Topic::new("wide", WIDE) };
-    create_topic(context, &mut broker, &topic)?;
-    let acknowledged_before =
-        fill(context, &broker, &topic).map_err(|failure| blame(&mut broker, failure))?;
-    broker.kill()?;
-    context.settle()?;
-    disk::evict(&broker.data()).doing("evict the data from the page cache")?;
-
-    broker.restart()?;
-    let answered = first_answer(context, &mut broker)?;
-    let acknowledged = first_acknowledgement(context, &mut broker, &topic, false)?;
-    figures.set("killed.first_ack_ms", acknowledged.as_secs_f64() * 1e3);
-    figures.set("killed.first_answer_ms", answered.as_secs_f64() * 1e3);
-    figures.set("killed.cpu_ms", broker.cpu()?.as_secs_f64() * 1e3);
-    figures.set("killed.data_gb", acknowledged_before.bytes as f64 / 1e9);
-    figures.set_totals(&broker)?;
-    let ready = check_nothing_lost(context, &mut broker, &topic, &acknowledged_before)?;
-    figures.set("killed.all_partitions_ms", ready.as_secs_f64() * 1e3);
-    Ok(())
-}
-
-/// The records that were acknowledged before the kill.
-struct Acknowledged {
-    bytes: u64,
-    records_per_partition: i64,
-}
-
-fn fill(context: &Context, broker: &Broker, topic: &Topic) -> Result<Acknowledged> {
-    const CONNECTIONS: u64 = 4;
+    create_topic(context, broker, &topic)?;
     let batch = Batch::filled(256 << 10, 1 << 10, context.now_ms());
-    let total = (context.options.kill_bytes / batch.bytes.len() as u64).max(WIDE as u64);
-    let rounds = total / WIDE as u64;
-    let spread = Spread::Own { requests: rounds * WIDE as u64 / CONNECTIONS };
-    let work = Writes::new(frames::produce(&topic.name, &batch), WIDE as u64, CONNECTIONS, spread);
-    let mut generator =
-        Generator::connect(broker.addr(), CONNECTIONS as usize, 5, work, &context.interrupted)?;
-    let outcome = generator.run(Until::Done)?;
-    Ok(Acknowledged { bytes: outcome.bytes, records_per_partition: rounds as i64 * i64::from(batch.records) })
+    let requests = (context.options.kill_bytes / batch.bytes.len() as u64 / WIDE as u64).max(1);
+    let bytes =
+        produce::send_to_each(context, broker, &topic, frames::produce(&topic.name, &batch), 4, requests)?;
+    figures.set("killed.data_gb", bytes as f64 / 1e9);
+    broker.kill()?;
+    restart_cold(context, broker, &topic, requests as i64 * i64::from(batch.records), "killed.", figures)
 }
 
-/// Waits until every partition responds, and checks their end offsets. Returns when the last one responded.
-fn check_nothing_lost(
+/// Evicts the files of a stopped broker from the page cache, and starts it again. Each partition must still have
+/// its `acknowledged` records.
+pub fn restart_cold(
     context: &Context,
     broker: &mut Broker,
     topic: &Topic,
-    acknowledged: &Acknowledged,
-) -> Result<Duration> {
+    acknowledged: i64,
+    prefix: &str,
+    figures: &mut Figures,
+) -> Result<()> {
+    fetch::evict(context, broker)?;
+    broker.restart()?;
+    let mut set = |name, time: Duration| figures.set(format!("{prefix}{name}_ms"), time.as_secs_f64() * 1e3);
+    set("first_answer", first_answer(context, broker)?);
+    set("first_ack", first_acknowledgement(context, broker, topic, false)?);
+    set("cpu", broker.cpu()?);
+    set("all_partitions", check_nothing_lost(context, broker, topic, acknowledged)?);
+    Ok(())
+}
+
+/// Waits until every partition responds, and checks their end offsets. Returns when the last one responded.
+fn check_nothing_lost(context: &Context, broker: &mut Broker, topic: &Topic, due: i64) -> Result<Duration> {
     let mut offsets = Vec::new();
     let ready = retry(context, broker, |addr| {
         offsets = latest_offsets(addr, topic).map_err(io::Error::other)?;
         Ok(true)
     })?;
     // Partition 0 also contains the records of the first acknowledgement, one for each attempt.
-    let due = acknowledged.records_per_partition;
     let wrong = |&(partition, end): &(usize, i64)| if partition == 0 { end <= due } else { end != due };
     match offsets.into_iter().enumerate().find(wrong) {
         None => Ok(ready),
-        Some((partition, end)) => {
-            Err(format!("after SIGKILL partition {partition} ends at offset {end}; {due} were acknowledged")
-                .into())
-        }
+        Some((partition, end)) => Err(format!(
+            "after a restart, partition {partition} ends at offset {end}; {due} were acknowledged"
+        )
+        .into()),
     }
 }
 
 /// The time from the start of the process to its first response of any kind.
-fn first_answer(context: &Context, broker: &mut Broker) -> Result<Duration> {
+pub fn first_answer(context: &Context, broker: &mut Broker) -> Result<Duration> {
     retry(context, broker, |addr| {
         let mut client = Client::connect(addr, PATIENCE)?;
         client.call(&frames::metadata("no-such-topic")).map(|_| true)

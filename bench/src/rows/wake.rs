@@ -16,7 +16,7 @@ use crate::{
     client::{Topic, create_topic},
     frames::{self, Batch, Template},
     generator::latencies,
-    rows::{Context, Figures, Reading, blame},
+    rows::{Context, Figures, Reading},
 };
 
 /// The time for the consumer's fetch to reach the broker before the record is sent.
@@ -24,13 +24,11 @@ const SETTLE: Duration = Duration::from_millis(1);
 
 /// The row `delivery`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    let topic = Topic::on(&broker, "wake", 1);
-    create_topic(context, &mut broker, &topic)?;
-    rounds(context, &broker, &topic, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(context.start(kind)?, |broker, figures| {
+        let topic = Topic::on(broker, "wake", 1);
+        create_topic(context, broker, &topic)?;
+        rounds(context, broker, &topic, figures)
+    })
 }
 
 fn rounds(context: &Context, broker: &Broker, topic: &Topic, figures: &mut Figures) -> Result<()> {

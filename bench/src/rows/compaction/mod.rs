@@ -18,7 +18,7 @@ use crate::{
     client::{Topic, alter_topic, create_topic},
     frames::{self, Template, compaction::Keyed, groups::expect_none},
     generator::{Until, Work},
-    rows::{Context, Figures, Reading, load},
+    rows::{Context, Figures, Reading, load, sorting},
 };
 
 /// The length of the closed segments that a round cleans.
@@ -65,6 +65,7 @@ pub fn with_cleaner(
 pub fn prepare(context: &Context, broker: &mut Broker, number: u32, value_len: usize) -> Result<Topic> {
     let topic = Topic::new(&format!("table-{number:04}-{value_len:04}"), 1);
     fill(context, broker, &topic, value_len, BYTES)?;
+    sorting::finish(context, broker)?;
     // Ottla cleans only up to its last checkpoint. It has to write a new one for this small topic.
     let small = Topic { segment_bytes: 1 << 20, ..Topic::new(&topic.name.replace("table", "small"), 1) };
     fill(context, broker, &small, value_len, 1 << 20)?;

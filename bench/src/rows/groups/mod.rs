@@ -19,7 +19,7 @@ use crate::{
     client::{Client, Topic, await_groups, create_topic},
     frames::{self, groups},
     generator::latencies,
-    rows::{Context, Figures, Reading, blame, start},
+    rows::{Context, Figures, Reading, start},
 };
 
 /// The number of pairs of connections. In each pair, one connection is for the first members of groups and
@@ -37,33 +37,27 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The row `idle-groups`.
 pub fn idle(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = start(context, kind)?;
-    let mut figures = Figures::default();
-    idle_in(context, &broker, &mut figures).map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(start(context, kind)?, |broker, figures| idle_in(context, broker, figures))
 }
 
 /// The row `group-restart`.
 pub fn restart(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = start(context, kind)?;
-    let mut figures = Figures::default();
-    let created = create(context, &broker, "group", context.options.groups)
-        .map_err(|failure| blame(&mut broker, failure))?;
-    for (prefix, stop) in [("term.", Broker::terminate as fn(&mut Broker) -> _), ("kill.", Broker::kill)] {
-        context.settle()?;
-        stop(&mut broker)?;
-        broker.restart()?;
-        let first = first_heartbeat(context, &mut broker, &created)?;
-        let all =
-            all_heartbeats(context, &broker, &created).map_err(|failure| blame(&mut broker, failure))?;
-        figures.set(format!("{prefix}first_heartbeat_ms"), first.as_secs_f64() * 1e3);
-        figures.set(format!("{prefix}all_heartbeats_ms"), all.as_secs_f64() * 1e3);
-        figures.set(format!("{prefix}cpu_ms"), broker.cpu()?.as_secs_f64() * 1e3);
-    }
-    figures.set("groups", context.options.groups as f64);
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    super::measure(start(context, kind)?, |broker, figures| {
+        let created = create(context, broker, "group", context.options.groups)?;
+        for (prefix, stop) in [("term.", Broker::terminate as fn(&mut Broker) -> _), ("kill.", Broker::kill)]
+        {
+            context.settle()?;
+            stop(broker)?;
+            broker.restart()?;
+            let first = first_heartbeat(context, broker, &created)?;
+            let all = all_heartbeats(context, broker, &created)?;
+            figures.set(format!("{prefix}first_heartbeat_ms"), first.as_secs_f64() * 1e3);
+            figures.set(format!("{prefix}all_heartbeats_ms"), all.as_secs_f64() * 1e3);
+            figures.set(format!("{prefix}cpu_ms"), broker.cpu()?.as_secs_f64() * 1e3);
+        }
+        figures.set("groups", context.options.groups as f64);
+        Ok(())
+    })
 }
 
 /// Creates the topic that the members subscribe to, and waits until the broker coordinates groups.

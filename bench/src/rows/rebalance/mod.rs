@@ -20,7 +20,7 @@ use crate::{
     calls::Calls,
     client::{Client, Topic, await_groups, create_topic},
     frames::groups,
-    rows::{Context, Figures, Reading, blame},
+    rows::{Context, Figures, Reading},
 };
 
 const MEMBERS: usize = 500;
@@ -68,29 +68,24 @@ enum Next {
 
 /// The row `rebalance`.
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
-    let mut broker = context.start(kind)?;
-    let mut figures = Figures::default();
-    let topic = Topic::on(&broker, "shared", PARTITIONS);
-    create_topic(context, &mut broker, &topic)?;
-    await_groups(context, &mut broker)?;
-    // A round waits 26 s for heartbeats, and Ottla has no code to warm up.
-    let rounds = if kind.is_ottla() { 1 } else { context.options.rounds };
-    let mut both = || -> Result<()> {
+    super::measure(context.start(kind)?, |broker, figures| {
+        let topic = Topic::on(broker, "shared", PARTITIONS);
+        create_topic(context, broker, &topic)?;
+        await_groups(context, broker)?;
+        // A round waits 26 s for heartbeats, and Ottla has no code to warm up.
+        let rounds = if kind.is_ottla() { 1 } else { context.options.rounds };
         for round in 1..=rounds {
             let group = broker.scoped(&format!("classic-{round}"));
             let clients = classic::Members::new(group, &topic, MEMBERS + 1);
-            one_round(context, &broker, clients, "classic.", &mut figures)?;
+            one_round(context, broker, clients, "classic.", figures)?;
         }
         for round in 1..=rounds {
             let group = broker.scoped(&format!("consumer-{round}"));
             let clients = consumer::Members::new(group, &topic, MEMBERS + 1);
-            one_round(context, &broker, clients, "consumer.", &mut figures)?;
+            one_round(context, broker, clients, "consumer.", figures)?;
         }
         Ok(())
-    };
-    both().map_err(|failure| blame(&mut broker, failure))?;
-    figures.set_totals(&broker)?;
-    Ok(figures)
+    })
 }
 
 /// Lets this many members join a classic group, and waits until it has settled.
