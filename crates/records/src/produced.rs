@@ -140,13 +140,24 @@ impl ProduceLimits {
         record: &Body<'_>,
         base_timestamp: TimestampMs,
     ) -> Result<TimestampMs, BatchError> {
+        let timestamp = record.timestamp(base_timestamp);
+        self.check_record_at(index, record, timestamp).map(|()| timestamp)
+    }
+
+    /// Checks a record as if it had this timestamp.
+    #[inline(always)]
+    fn check_record_at(
+        &self,
+        index: i32,
+        record: &Body<'_>,
+        timestamp: TimestampMs,
+    ) -> Result<(), BatchError> {
         let invalid = |fault| BatchError::Record { index: index as u32, fault };
         if record.offset_delta != index {
             return Err(invalid(RecordFault::OffsetDelta { offset_delta: record.offset_delta }));
         }
-        let timestamp = record.timestamp(base_timestamp);
         match self.fault(record.key.is_some(), timestamp) {
-            None => Ok(timestamp),
+            None => Ok(()),
             Some(fault) => Err(invalid(fault)),
         }
     }
@@ -218,13 +229,20 @@ fn check_records(
     let mut rest = payload;
     let mut min = i64::MAX;
     let mut max = TimestampMs::NONE.0;
+    let mut last = TimestampMs::NONE;
     for index in 0..header.record_count {
         let record =
             Body::read(&mut rest).map_err(|fault| BatchError::Record { index: index as u32, fault })?;
-        let timestamp = limits.check_record(index, &record, header.base_timestamp)?;
-        max = max.max(timestamp.0);
-        if timestamp != TimestampMs::NONE {
-            min = min.min(timestamp.0);
+        let timestamp = record.timestamp(header.base_timestamp);
+        // Under load, most records have the timestamp of the one before.
+        if timestamp == last {
+            limits.check_record_at(index, &record, TimestampMs::NONE)?;
+        } else {
+            limits.check_record_at(index, &record, timestamp)?;
+            (last, max) = (timestamp, max.max(timestamp.0));
+            if timestamp != TimestampMs::NONE {
+                min = min.min(timestamp.0);
+            }
         }
         each(base.record(record));
     }

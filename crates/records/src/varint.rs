@@ -10,6 +10,12 @@
 /// incomplete or too large.
 #[inline(always)]
 pub(crate) fn read_i32(bytes: &mut &[u8]) -> Option<i32> {
+    read_zigzag(bytes).map(from_zigzag)
+}
+
+/// Like [`read_i32`], but leaves the sign in the lowest bit. A length then needs only a test and a shift.
+#[inline(always)]
+pub(crate) fn read_zigzag(bytes: &mut &[u8]) -> Option<u32> {
     let raw = match **bytes {
         [first, ref rest @ ..] if first < 0x80 => {
             *bytes = rest;
@@ -25,7 +31,12 @@ pub(crate) fn read_i32(bytes: &mut &[u8]) -> Option<i32> {
             u32::try_from(raw).ok()?
         }
     };
-    Some((raw >> 1) as i32 ^ -((raw & 1) as i32))
+    Some(raw)
+}
+
+#[inline(always)]
+pub(crate) fn from_zigzag(raw: u32) -> i32 {
+    (raw >> 1) as i32 ^ -((raw & 1) as i32)
 }
 
 /// Reads a 64-bit number at the start of `bytes`, and removes it from there. Returns `None` if the number is
@@ -84,6 +95,7 @@ fn zigzag(number: i64) -> u64 {
 /// Reads the raw bits of a number with up to `size_max` bytes, and returns them with the remaining bytes.
 ///
 /// It takes the slice by value: with a reference, the callers could not keep the slice in registers.
+#[cold]
 #[inline(never)]
 fn read_long(bytes: &[u8], size_max: usize) -> Option<(u64, &[u8])> {
     let mut raw = 0;

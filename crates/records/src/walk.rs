@@ -43,19 +43,8 @@ pub struct Headers<'a> {
     bytes: &'a [u8],
 }
 
-impl<'a> Headers<'a> {
+impl Headers<'_> {
     pub(crate) const NONE: Self = Self { left: 0, bytes: &[] };
-
-    /// Checks that `bytes` consists of exactly `count` headers. Most records have none.
-    #[inline(always)]
-    fn check(count: usize, bytes: &'a [u8]) -> Result<Self, RecordFault> {
-        if count > 0 {
-            check_headers(count, bytes)?;
-        } else if !bytes.is_empty() {
-            return Err(RecordFault::Layout);
-        }
-        Ok(Self { left: count, bytes })
-    }
 }
 
 impl<'a> Iterator for Headers<'a> {
@@ -64,7 +53,7 @@ impl<'a> Iterator for Headers<'a> {
     fn next(&mut self) -> Option<Header<'a>> {
         self.left = self.left.checked_sub(1)?;
         // All headers were checked before, so this cannot fail.
-        read_header(&mut self.bytes).ok()
+        read_header(&mut self.bytes, &mut RecordFault::Layout)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -260,21 +249,30 @@ impl<'a> Body<'a> {
     /// Reads the record at the start of `payload`, and removes it from there.
     #[inline(always)]
     pub(crate) fn read(payload: &mut &'a [u8]) -> Result<Self, RecordFault> {
-        let length = varint::read_i32(payload).ok_or(RecordFault::CutOff)?;
-        let length = usize::try_from(length).map_err(|_| RecordFault::NegativeLength { length })?;
-        let (mut body, rest) = payload.split_at_checked(length).ok_or(RecordFault::CutOff)?;
+        let mut fault = RecordFault::Layout;
+        match Self::read_fields(payload, &mut fault) {
+            Some(body) => Ok(body),
+            None => Err(fault),
+        }
+    }
+
+    /// Sets `fault` if the cause of `None` is not the layout. A `Result` for each field would not fit into the registers.
+    #[inline(always)]
+    fn read_fields(payload: &mut &'a [u8], fault: &mut RecordFault) -> Option<Self> {
+        let Some(length) = varint::read_zigzag(payload) else { return fail(fault, RecordFault::CutOff) };
+        let Some((mut body, rest)) = payload.split_at_checked(to_length(length, fault)?) else {
+            return fail(fault, RecordFault::CutOff);
+        };
         *payload = rest;
 
         // The first byte contains the attributes. Kafka has not defined any of their bits.
-        body = body.get(1..).ok_or(RecordFault::Layout)?;
-        let timestamp_delta = varint::read_i64(&mut body).ok_or(RecordFault::Layout)?;
-        let offset_delta = varint::read_i32(&mut body).ok_or(RecordFault::Layout)?;
-        let key = read_nullable(&mut body)?;
-        let value = read_nullable(&mut body)?;
-        let count = varint::read_i32(&mut body).ok_or(RecordFault::Layout)?;
-        let count = usize::try_from(count).map_err(|_| RecordFault::NegativeLength { length: count })?;
-        let headers = Headers::check(count, body)?;
-        Ok(Self { timestamp_delta, offset_delta, key, value, headers })
+        body = body.get(1..)?;
+        let timestamp_delta = varint::read_i64(&mut body)?;
+        let offset_delta = varint::read_i32(&mut body)?;
+        let key = read_nullable(&mut body, fault)?;
+        let value = read_nullable(&mut body, fault)?;
+        let headers = if matches!(body, [0]) { Headers::NONE } else { read_headers(body, fault)? };
+        Some(Self { timestamp_delta, offset_delta, key, value, headers })
     }
 
     /// The time when the record was created. The addition wraps around on overflow, as in Kafka.
@@ -284,30 +282,53 @@ impl<'a> Body<'a> {
     }
 }
 
+/// Checks that `bytes` consists of a count and exactly that many headers. Most records have none.
+#[cold]
 #[inline(never)]
-fn check_headers(count: usize, mut bytes: &[u8]) -> Result<(), RecordFault> {
+fn read_headers<'a>(mut bytes: &'a [u8], fault: &mut RecordFault) -> Option<Headers<'a>> {
+    let left = to_length(varint::read_zigzag(&mut bytes)?, fault)?;
+    let headers = Headers { left, bytes };
     // Each header has at least two bytes, so a wrong count cannot cause more steps than there are bytes.
-    for _ in 0..count {
-        read_header(&mut bytes)?;
+    for _ in 0..left {
+        read_header(&mut bytes, fault)?;
     }
-    if bytes.is_empty() { Ok(()) } else { Err(RecordFault::Layout) }
+    bytes.is_empty().then_some(headers)
 }
 
-fn read_header<'a>(bytes: &mut &'a [u8]) -> Result<Header<'a>, RecordFault> {
-    let key = read_nullable(bytes)?.ok_or(RecordFault::NegativeLength { length: -1 })?;
-    Ok(Header { key, value: read_nullable(bytes)? })
+#[inline(always)]
+fn read_header<'a>(bytes: &mut &'a [u8], fault: &mut RecordFault) -> Option<Header<'a>> {
+    let Some(key) = read_nullable(bytes, fault)? else {
+        return fail(fault, RecordFault::NegativeLength { length: -1 });
+    };
+    Some(Header { key, value: read_nullable(bytes, fault)? })
 }
 
 /// Reads a field with a length prefix. The length -1 means that there is no field.
 #[inline(always)]
-fn read_nullable<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordFault> {
-    let length = varint::read_i32(bytes).ok_or(RecordFault::Layout)?;
-    if length < 0 {
-        return if length == -1 { Ok(None) } else { Err(RecordFault::NegativeLength { length }) };
+fn read_nullable<'a>(bytes: &mut &'a [u8], fault: &mut RecordFault) -> Option<Option<&'a [u8]>> {
+    const MINUS_ONE: u32 = 1;
+    let length = varint::read_zigzag(bytes)?;
+    if length == MINUS_ONE {
+        return Some(None);
     }
-    let (field, rest) = bytes.split_at_checked(length as usize).ok_or(RecordFault::Layout)?;
+    let (field, rest) = bytes.split_at_checked(to_length(length, fault)?)?;
     *bytes = rest;
-    Ok(Some(field))
+    Some(Some(field))
+}
+
+#[inline(always)]
+fn to_length(zigzag: u32, fault: &mut RecordFault) -> Option<usize> {
+    if zigzag & 1 == 1 {
+        return fail(fault, RecordFault::NegativeLength { length: varint::from_zigzag(zigzag) });
+    }
+    Some((zigzag >> 1) as usize)
+}
+
+#[cold]
+#[inline]
+fn fail<T>(fault: &mut RecordFault, cause: RecordFault) -> Option<T> {
+    *fault = cause;
+    None
 }
 
 impl RecordBatch {

@@ -1,6 +1,7 @@
 //! A user of a storage, which appends batches, receives the results, and reads the batches.
 
 use std::{
+    cell::Cell,
     future::poll_fn,
     pin::Pin,
     sync::Arc,
@@ -19,6 +20,19 @@ use ottla_storage::{
 
 /// The timestamp of all records in these tests.
 pub(super) const CREATED: TimestampMs = TimestampMs(1_700_000_000_000);
+
+thread_local! {
+    static BEFORE_READ: Cell<fn(&dyn Log)> = const { Cell::new(|_| {}) };
+}
+
+/// Lets the checks on this thread call `hook` before they read or search a log. It can wait until the storage has moved the records.
+pub fn before_each_read(hook: fn(&dyn Log)) {
+    BEFORE_READ.set(hook);
+}
+
+pub(super) fn before_read(log: &dyn Log) {
+    BEFORE_READ.get()(log);
+}
 
 /// A topic to create, with an id and name made from `number`, and without settings.
 pub fn topic(number: u8, partitions: u32) -> NewTopic {
@@ -134,6 +148,7 @@ pub(super) fn from(offset: i64) -> ReadRequest {
 
 /// Reads as a network thread does: first from memory, and from disk if necessary.
 pub async fn read(log: Arc<dyn Log>, request: ReadRequest) -> Result<Read, ReadError> {
+    before_read(log.as_ref());
     log.read_now_or_later(request).await
 }
 

@@ -32,7 +32,7 @@ mod transactions;
 
 pub use self::{
     groups::{GroupSnapshot, group_snapshot, groups},
-    harness::{bytes, read, topic},
+    harness::{before_each_read, bytes, read, topic},
     logs::logs,
     ordered::create_ordered,
     queues::queues,

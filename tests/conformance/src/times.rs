@@ -8,7 +8,7 @@ use ottla_storage::{
     FoundRecord, Log, LogSettings, Random, ReadError, SeededRandom, Stamp, Storage, TimeQuery,
 };
 
-use super::harness::{User, from, new_log, read};
+use super::harness::{User, before_read, from, new_log, read};
 
 /// The latest timestamp that a record gets here.
 const LATEST: i64 = 2000;
@@ -57,10 +57,13 @@ pub async fn times(store: &dyn Storage) {
     check(&log, &records, end.0).await;
     let next = user.append(&log, batch(&[1], false)).await.unwrap();
     assert_eq!((next.base_offset, next.log_start), (end, end));
+    records.push((end.0, 1));
+    check(&log, &records, end.0).await;
 }
 
 /// Compares searches in a log with the offsets and timestamps of its records. Those before `start` are deleted.
 async fn check(log: &Arc<dyn Log>, records: &[(i64, i64)], start: i64) {
+    before_read(log.as_ref());
     let left = &records[usize::try_from(start).unwrap()..];
     let found = |record: Option<&(i64, i64)>| {
         record.map(|(offset, timestamp)| FoundRecord {

@@ -26,8 +26,9 @@ use ottla_server::{
 use ottla_storage::{Clock, SeededRandom, Storage, SystemClock};
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 use ottla_storage_memory::{MemoryLog, MemoryOptions, MemoryStorage};
+use tempfile::TempDir;
 
-use crate::TestClient;
+use crate::{TestClient, sealing};
 
 /// The setup of a [`TestBroker`]. The default matches a broker without any settings.
 pub struct Setup<'a> {
@@ -123,11 +124,22 @@ impl fmt::Debug for Setup<'_> {
 ///
 /// It is only for tests, so its functions panic if anything fails.
 #[derive(Debug)]
-pub struct TestBroker(Server);
+pub struct TestBroker {
+    server: Server,
+    /// Whether its clients let it seal all records before they read.
+    seals: bool,
+    _data: Option<TempDir>,
+}
 
 impl TestBroker {
     /// Starts a broker that keeps all data in memory. Each setting has the form `name=value`.
+    /// With `OTTLA_TEST_SORTING`, it uses a temporary directory instead.
     pub fn start(settings: &[&str]) -> Self {
+        if sealing::is_forced() {
+            let dir = TempDir::new().expect("a directory");
+            let broker = Self::in_directory(dir.path(), settings);
+            return Self { _data: Some(dir), ..broker };
+        }
         let storage = MemoryStorage::new(MemoryOptions::default());
         Self::over(storage, &Setup { settings, ..Setup::default() })
     }
@@ -155,7 +167,7 @@ impl TestBroker {
         };
         let storage = LocalStorage::open(environment, dir, &options)
             .unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-        Self::over(storage, setup)
+        Self { seals: sealing::is_forced(), ..Self::over(storage, setup) }
     }
 
     /// Starts a broker with the given storage.
@@ -187,41 +199,45 @@ impl TestBroker {
                 server.runtime().spawn(async move { broker.controller().alter_users(changes.into()).await });
             block_thread_on(stored).expect("the server runs").expect("the user is stored");
         }
-        Ok(Self(server))
+        Ok(Self { server, seals: false, _data: None })
     }
 
     pub fn address(&self) -> SocketAddr {
-        self.0.address()
+        self.server.address()
     }
 
     pub fn mqtt_address(&self) -> SocketAddr {
-        self.0.mqtt_address().expect("the setup has MQTT")
+        self.server.mqtt_address().expect("the setup has MQTT")
     }
 
     /// The setup must set `http.listen`.
     pub fn http_address(&self) -> SocketAddr {
-        self.0.http_address().expect("the setup has HTTP")
+        self.server.http_address().expect("the setup has HTTP")
     }
 
     /// Opens a new connection to the broker.
     pub fn client(&self) -> TestClient {
-        TestClient::connect(self.address())
+        let mut client = TestClient::connect(self.address());
+        if self.seals {
+            client.sealing = Arc::downgrade(self.broker());
+        }
+        client
     }
 
     /// The engine, with its topics and settings.
     pub fn broker(&self) -> &Arc<Broker> {
-        self.0.broker()
+        self.server.broker()
     }
 
     /// The groups. Drop all clones before the broker, which waits for them.
     pub fn groups(&self) -> &Groups {
-        self.0.groups()
+        self.server.groups()
     }
 
     /// Repeats the measurements, and returns the cases of a condition, each as `subject: detail`.
     pub fn measured(&self, code: &str) -> Vec<String> {
         let broker = self.broker().clone();
-        block_thread_on(self.0.runtime().spawn(async move { broker.monitor().measure().await }))
+        block_thread_on(self.server.runtime().spawn(async move { broker.monitor().measure().await }))
             .expect("the server runs");
         self.broker()
             .conditions()

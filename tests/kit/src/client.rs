@@ -24,6 +24,9 @@ pub struct TestClient {
     pub(crate) tls: Option<Box<dyn Stream>>,
     next_correlation_id: i32,
     client_id: &'static str,
+    /// The broker that must seal its records before each read.
+    #[cfg(feature = "broker")]
+    pub(crate) sealing: std::sync::Weak<ottla_engine::Broker>,
 }
 
 pub(crate) trait Stream: Read + Write + Debug + Send + Sync {}
@@ -49,7 +52,14 @@ impl TestClient {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         socket.set_write_timeout(Some(PATIENCE))?;
-        Ok(Self { socket, tls: None, next_correlation_id: 1, client_id: CLIENT_ID })
+        Ok(Self {
+            socket,
+            tls: None,
+            next_correlation_id: 1,
+            client_id: CLIENT_ID,
+            #[cfg(feature = "broker")]
+            sealing: std::sync::Weak::new(),
+        })
     }
 
     /// Sets the client id of its requests.
@@ -88,6 +98,8 @@ impl TestClient {
     }
 
     pub fn try_send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<Sent<R>> {
+        #[cfg(feature = "broker")]
+        crate::sealing::await_before(R::API_KEY, &self.sealing);
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id += 1;
         let frame = named_frame(self.client_id, correlation_id, version, request);

@@ -11,9 +11,9 @@ use std::{
     },
 };
 
-use bytes::Bytes;
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, Disk, DiskFile, FileKind, StartedWrite, SyncError};
+use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError};
+use parking_lot::Mutex;
 
 /// The kind of failure.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -53,7 +53,8 @@ struct Plan {
     failure: Failure,
     /// The number of the first operation that fails, from 0.
     at: AtomicU64,
-    done: AtomicU64,
+    /// No operation may pass between reading this count and setting `at` from it. Otherwise none would be the first to fail.
+    done: Mutex<u64>,
 }
 
 /// The kind of an operation.
@@ -73,7 +74,7 @@ enum Kind {
 impl FailingDisk {
     /// Wraps `inner`. Of the counted operations, the one with the number `at` is the first to fail.
     pub fn new(inner: Arc<dyn Disk>, failure: Failure, at: u64) -> Self {
-        let plan = |at| Arc::new(Plan { failure, at: AtomicU64::new(at), done: AtomicU64::new(0) });
+        let plan = |at| Arc::new(Plan { failure, at: AtomicU64::new(at), done: Mutex::new(0) });
         Self { inner, plan: plan(at), is_portable: false, below: PathBuf::new(), success: plan(u64::MAX) }
     }
 
@@ -93,7 +94,7 @@ impl FailingDisk {
 
     /// The number of counted operations so far.
     pub fn operations(&self) -> u64 {
-        self.plan.done.load(Ordering::SeqCst)
+        *self.plan.done.lock()
     }
 
     /// Whether an operation has failed.
@@ -108,7 +109,8 @@ impl FailingDisk {
 
     /// Lets this many operations succeed. The next one is the first that fails.
     pub fn fail_after(&self, operations: u64) {
-        self.plan.at.store(self.operations() + operations, Ordering::SeqCst);
+        let done = self.plan.done.lock();
+        self.plan.at.store(*done + operations, Ordering::SeqCst);
     }
 
     /// Ends all failures.
@@ -130,8 +132,9 @@ impl Plan {
         if !counts {
             return Ok(());
         }
-        let now = self.done.fetch_add(1, Ordering::SeqCst);
-        let since = now.checked_sub(self.at.load(Ordering::SeqCst));
+        let mut done = self.done.lock();
+        let since = done.checked_sub(self.at.load(Ordering::SeqCst));
+        *done += 1;
         match (self.failure, since) {
             (_, None) => Ok(()),
             (Failure::Full(count) | Failure::FullDirectory(count), Some(since)) if since < count => {
@@ -247,16 +250,6 @@ impl DiskFile for FailingFile {
         self.plan.does(Kind::Write)?;
         self.inner.write_all_at(bufs, at)?;
         if self.syncs_each { Ok(self.sync()?) } else { Ok(()) }
-    }
-
-    fn start_write(&self, parts: &[Bytes], at: u64, ended: BorrowedFd<'_>) -> Option<Box<dyn StartedWrite>> {
-        if self.syncs_each {
-            return None;
-        }
-        match self.plan.does(Kind::Write) {
-            Ok(()) => self.inner.start_write(parts, at, ended),
-            Err(error) => crate::started_write::start(ended, || Err(error)),
-        }
     }
 
     fn sync(&self) -> Result<(), SyncError> {

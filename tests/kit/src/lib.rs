@@ -11,7 +11,7 @@
 //! - [`FailingDisk`] fails at a chosen operation.
 //! - [`Process`] is a child process that ends with its test.
 //! - [`servers`] starts Postgres and an S3 server.
-//! - [`eventually`] and [`within`] wait for a condition.
+//! - [`eventually`] and [`within`] wait for a condition, and [`await_sealing`] for unsorted records.
 //! - [`time_limit`] checks a promise of speed only on an idle machine.
 
 #[cfg(feature = "broker")]
@@ -28,14 +28,14 @@ mod process;
 #[cfg(feature = "broker")]
 pub mod schemas;
 #[cfg(feature = "broker")]
+mod sealing;
+#[cfg(feature = "broker")]
 mod security;
 pub mod servers;
 #[cfg(feature = "broker")]
 mod sim_disk;
 #[cfg(feature = "broker")]
 mod sim_machine;
-#[cfg(feature = "broker")]
-mod started_write;
 mod times;
 #[cfg(feature = "broker")]
 mod tls;
@@ -49,6 +49,7 @@ pub use self::{
     broker::{Setup, TestBroker},
     failing_disk::{FailingDisk, Failure},
     power_cut::{Forgets, NOTHING, PowerCut, Recording},
+    sealing::await_sealing,
     security::Security,
     sim_disk::{Data, Image, Op, SimDisk},
     sim_machine::{MachineImage, MachineRecording, SimMachine},

@@ -14,10 +14,9 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use ottla_lean::{SortedMap, resize_zeroed};
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Random, SeededRandom, StartedWrite, SyncError};
+use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Random, SeededRandom, SyncError};
 use parking_lot::{Condvar, Mutex};
 
 use crate::power_cut::Recording;
@@ -119,8 +118,6 @@ struct State {
     holds_removals: bool,
     /// The duration of long writes to files in this directory.
     slow: Option<(PathBuf, Duration)>,
-    started_writes: usize,
-    ends_writes_early: bool,
     /// The number of held operations.
     waiting: usize,
     /// The free space that the disk reports, in bytes.
@@ -193,8 +190,6 @@ impl SimDisk {
             holds_opens: false,
             holds_removals: false,
             slow: None,
-            started_writes: 0,
-            ends_writes_early: false,
             waiting: 0,
             free: SIZE,
             is_full: false,
@@ -255,16 +250,6 @@ impl SimDisk {
     /// meantime.
     pub fn slow_down(&self, dir: &Path, time: Duration) {
         self.state.lock().slow = Some((dir.to_path_buf(), time));
-    }
-
-    /// How often [`DiskFile::start_write`] was called.
-    pub fn started_writes(&self) -> usize {
-        self.state.lock().started_writes
-    }
-
-    /// Plants a fault: a write of [`DiskFile::start_write`] reports its end before it is durable.
-    pub fn end_writes_early(&self) {
-        self.state.lock().ends_writes_early = true;
     }
 
     /// Holds the opening of files from now on, as if their directory had to be read first.
@@ -623,20 +608,6 @@ impl DiskFile for SimFile {
         state.image.apply(&op);
         state.note(op);
         Ok(())
-    }
-
-    fn start_write(&self, parts: &[Bytes], at: u64, ended: BorrowedFd<'_>) -> Option<Box<dyn StartedWrite>> {
-        let mut state = self.disk.state.lock();
-        state.started_writes += 1;
-        let kind = if state.ends_writes_early { FileKind::Direct } else { self.kind };
-        let (file, parts) = (
-            Self { disk: self.disk.clone(), kind, copy: None, _handle: Arc::default(), ..*self },
-            parts.to_vec(),
-        );
-        crate::started_write::start(ended, move || {
-            file.write_all_at(&Vec::from_iter(parts.iter().map(|part| IoSlice::new(part))), at)?;
-            Ok(parts.iter().map(Bytes::len).sum())
-        })
     }
 
     fn sync(&self) -> Result<(), SyncError> {

@@ -136,6 +136,12 @@ impl MachineRecording {
         (0..=self.last).filter(is_step).collect()
     }
 
+    /// Whether the broker has written a directory for unsorted records.
+    pub fn has_sealed(&self) -> bool {
+        let is_directory = |path: &Path| path.extension().is_some_and(|it| it == "directory");
+        self.recording.ops().iter().any(|op| matches!(op, Op::Create { path, .. } if is_directory(path)))
+    }
+
     /// The last mark that the test set before `step`.
     pub fn mark_before(&self, step: usize) -> Option<u64> {
         self.recording.ops()[..step].iter().rev().find_map(|op| match op {

@@ -1,7 +1,7 @@
-//! The C library's functions for threads, clocks and random numbers, as Rust's library, Tokio, `parking_lot` and SQLite call them.
+//! The C library's functions for threads, clocks, random numbers and the kernel's files, as Rust's library, Tokio, `parking_lot` and SQLite call them.
 
 use std::{
-    ffi::{c_int, c_long, c_uint, c_void},
+    ffi::{CStr, c_char, c_int, c_long, c_uint, c_void},
     ptr,
     sync::atomic::{AtomicI32, AtomicU32, Ordering},
     time::Duration,
@@ -90,8 +90,6 @@ replace! {
                 let deadline = timeout.as_ref().map(|time| deadline(libc::CLOCK_MONOTONIC, is_absolute, time));
                 if scheduler::wait(Wait::Futex(a), deadline) { 0 } else { fail_with(libc::ETIMEDOUT).into() }
             }
-            // The kernel would end these requests in real time.
-            _ if call == libc::SYS_io_setup => fail_with(libc::ENOSYS).into(),
             _ => syscall::real(call, a, b, c, d, e, f),
         }
     }
@@ -107,11 +105,6 @@ replace! {
         0
     }
 
-    // The kernel's timer would run in real time.
-    fn timerfd_settime(_timer: c_int, _flags: c_int, _new: *const libc::itimerspec, _old: *mut libc::itimerspec) -> c_int {
-        fail_with(libc::ENOSYS)
-    }
-
     fn nanosleep(time: *const timespec, left: *mut timespec) -> c_int {
         clock_nanosleep(libc::CLOCK_MONOTONIC, 0, time, left)
     }
@@ -119,6 +112,15 @@ replace! {
     fn usleep(microseconds: c_uint) -> c_int {
         scheduler::wait(Wait::Time, Some(scheduler::now() + Duration::from_micros(microseconds.into())));
         0
+    }
+
+    // The lengths of the kernel's files vary. They would change later addresses, which `parking_lot` hashes.
+    fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
+        let name = CStr::from_ptr(path).to_bytes();
+        if name.starts_with(b"/proc/") || name.starts_with(b"/sys/") {
+            return fail_with(libc::ENOENT);
+        }
+        open64::real(path, flags, mode)
     }
 
     fn getrandom(bytes: *mut u8, len: usize, _flags: c_uint) -> isize {

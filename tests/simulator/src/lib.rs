@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `runs` | starts a process for each seed |
 //! | `scheduler` | chooses the thread that runs, and keeps the time |
-//! | `calls` | the replaced functions for threads, clocks and random numbers |
+//! | `calls` | the replaced functions for threads, clocks, random numbers and the kernel's files |
 //! | `sockets` | the replaced functions for sockets |
 //!
 //! The replacements need Linux with glibc. Elsewhere the tests run with real threads and real time.

@@ -25,7 +25,7 @@ use tokio::{
 use super::{
     address::Address,
     connection::{Connection, ConnectionSettings, ConnectionState, Failure, Sent},
-    wire::{read_answer, take_frame},
+    wire::{TooLong, read_answer, take_frame},
 };
 use crate::{Kafka, admin::NewTopic, error::ErrorKind};
 
@@ -234,6 +234,17 @@ async fn an_invalid_response_closes_the_connection() {
     peer.stream.write_all(&of_another).await.unwrap();
     assert!(peer.request().await.is_none());
     assert!(matches!(connection.state(), ConnectionState::Down { .. }));
+}
+
+#[tokio::test]
+async fn a_request_that_follows_an_oversized_response_can_be_retried() {
+    let (connection, mut peer) = pair().await;
+    let oversized = send(&connection);
+    peer.request().await.unwrap();
+    peer.stream.write_i32(100 << 20).await.unwrap();
+    assert!(TooLong::find(&failure(oversized).await.error).is_some());
+    let next = connection.call(0, |_| MetadataRequest::default(), MIB, soon()).await.unwrap_err();
+    assert_eq!((next.error.kind(), TooLong::find(&next.error)), (ErrorKind::Retriable, None));
 }
 
 #[tokio::test]

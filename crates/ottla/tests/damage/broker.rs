@@ -10,7 +10,7 @@ use std::{
 use ottla_records::TimestampMs;
 use ottla_server::{Builder, Server};
 use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError, SystemClock, SystemRandom};
-use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RealDisk};
+use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options, RealDisk, Sorting};
 use tempfile::TempDir;
 
 /// A batch of this size bypasses the WAL.
@@ -34,6 +34,11 @@ pub fn options() -> Options {
         writers: 1,
         ..Options::default()
     }
+}
+
+/// With these options, a checkpoint seals files, and nothing sorts them.
+pub fn postponing(options: Options) -> Options {
+    Options { sorting: Sorting::WhenNeeded, wal_max: None, ..options }
 }
 
 pub fn open(dir: &Path, options: &Options) -> Result<LocalStorage, LocalStorageError> {

@@ -85,8 +85,8 @@ impl Ending {
 pub struct History(Vec<Snapshot>);
 
 impl History {
-    /// Also returns what the broker served at the moment of the kill.
-    pub fn build() -> (Self, Served) {
+    /// Also returns what the broker served at the moment of the kill. With `seals`, only the first run sorts all its records.
+    pub fn build(seals: bool) -> (Self, Served) {
         let (dir, mut snapshots, mut served) = (broker::scratch_dir(), Vec::new(), None);
         let (dir, began, mut counts) = (dir.path(), SystemClock::new().wall(), SortedMap::new());
         for (number, script) in SCRIPTS.into_iter().enumerate() {
@@ -97,6 +97,9 @@ impl History {
                     wal_max: Some(4 * options.wal_file_bytes),
                     ..options
                 };
+            }
+            if seals && number > 0 {
+                options = broker::postponing(options);
             }
             options.scrub_interval = (number == 0).then_some(Duration::from_millis(500));
             let server = broker::server(broker::open(dir, &options).unwrap())

@@ -15,6 +15,7 @@ pub const KINDS: &[&str] = &[
     ".txnindex",
     ".cleaned",
     ".wal",
+    ".directory",
     ".checkpoint",
     "state.db",
     "state.db-wal",
@@ -79,8 +80,9 @@ impl Structures {
             ".index" => all.add_series("entry", every(8, 0), &[("offset", 0), ("position", 4)]),
             ".timeindex" => all.add_series("entry", every(12, 0), &[("time", 0), ("offset", 8)]),
             ".wal" => all.add_wal(snapshot, bytes),
+            ".directory" => all.add_series("page", every(BLOCK, 0), &[("header", 0), ("entries", 16)]),
             ".checkpoint" => {
-                all.add("header", 0..16, &[("magic", 0), ("version", 8), ("zeros", 12)]);
+                all.add("header", 0..16, &[("magic", 0), ("version", 8), ("repeated version", 12)]);
                 all.add_series("frame", frames(bytes), &[("length", 0), ("header", 4), ("payload", 16)]);
             }
             "state.db" => {
@@ -117,17 +119,18 @@ impl Structures {
     fn add_wal(&mut self, snapshot: &Snapshot, bytes: &[u8]) {
         let sequence = |file: &[u8]| file.get(16..24).map_or(0, little);
         let (_, checkpoint) = snapshot.matching("checkpoint/*").last().unwrap();
-        let first_needed = little(&checkpoint[frames(checkpoint).last().unwrap().start + 16..][..8]);
-        if sequence(bytes) < first_needed {
+        let payload = &checkpoint[frames(checkpoint).pop().unwrap()][16..];
+        let is_sealed = payload.rchunks_exact(32).any(|it| (little(&it[..8]), little(&it[16..24])) == (sequence(bytes), bytes.len()));
+        if sequence(bytes) < little(&payload[..8]) && !is_sealed {
             return self.add("spare file", 0..bytes.len(), &[("header", 0), ("rest", 56)]);
         }
-        let is_newest = snapshot.matching("wal/*").all(|(_, other)| sequence(other) <= sequence(bytes));
-        let file = if is_newest { "newest file" } else { "earlier file" };
+        let is_newest = snapshot.matching("wal/*").all(|(path, other)| !path.ends_with(".wal") || sequence(other) <= sequence(bytes));
+        let file = if is_newest { "newest file" } else if is_sealed { "sealed file" } else { "earlier file" };
         self.add(file, 0..56, &[("magic", 0), ("CRC and version", 8), ("header", 16)]);
         let records = records(bytes);
         for entry in records.iter().flat_map(|record| entries(bytes, record)) {
             match entry.kind {
-                1 => self.add("batch", entry.batch, BATCH),
+                1 => self.add(if is_sealed { "sealed batch" } else { "batch" }, entry.batch, BATCH),
                 2 => self.0.push(("log start".into(), entry.range)),
                 _ => self.0.push(("bypassed batch".into(), entry.batch)),
             }

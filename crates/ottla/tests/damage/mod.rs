@@ -2,7 +2,7 @@
 //! names the damage, and a repair saves the rest.
 //!
 //! `OTTLA_DAMAGE_CASES` sets the number of cases. The cases are seeded, but the broker's files differ from run to run. So a failed
-//! run keeps them in `target/tmp/damage`. `OTTLA_DAMAGE_CASE=N` repeats one case on these files, and leaves the damaged directory there.
+//! run keeps them in `target/tmp/damage*`. `OTTLA_DAMAGE_CASE=N` repeats one case on these files, and leaves the damaged directory there.
 
 /// Ends a case with a finding, unless the condition holds.
 macro_rules! require {
@@ -45,8 +45,17 @@ type Verdict<T = ()> = Result<T, String>;
 
 #[test]
 fn all_damage_is_harmless_or_named_and_repaired() {
+    try_cases("damage", false);
+}
+
+#[test]
+fn all_damage_beside_sealed_files_is_harmless_or_named_and_repaired() {
+    try_cases("damage-sealed", true);
+}
+
+fn try_cases(kept_name: &str, seals: bool) {
     let variable = |name| env::var(name).ok().map(|value| value.parse::<usize>().expect(name));
-    let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join("damage");
+    let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(kept_name);
     if let Some(number) = variable("OTTLA_DAMAGE_CASE") {
         let history = History::load(&kept);
         let case = &cases::draw(&history, number + 1)[number];
@@ -56,8 +65,8 @@ fn all_damage_is_harmless_or_named_and_repaired() {
         return;
     }
 
-    let (history, acknowledged) = History::build();
-    check_coverage(&history);
+    let (history, acknowledged) = History::build(seals);
+    check_coverage(&history, seals);
     let intact = Ending::ALL.map(|ending| Intact::new(history.last(ending)));
     let [stopped, killed] = intact.each_ref().map(|it| &it.served);
     compare::all(&acknowledged, killed, &Report::default(), &[]).unwrap();
@@ -109,7 +118,7 @@ fn run(case: &Case, history: &History, intact: &Intact) -> Verdict<bool> {
 }
 
 /// A change of the broker must not take a kind of file or a rare structure out of the test.
-fn check_coverage(history: &History) {
+fn check_coverage(history: &History, seals: bool) {
     let mut found = Vec::new();
     for files in Ending::ALL.map(|ending| history.last(ending)) {
         for path in files.0.keys().filter(|path| !path.ends_with('/')) {
@@ -130,7 +139,8 @@ fn check_coverage(history: &History) {
         "state.db overflow or free page: header",
         "state.db-wal frame: page",
     ];
-    let missing =
-        Vec::from_iter(KINDS.iter().chain(&rare).filter(|wanted| !found.iter().any(|it| it == *wanted)));
+    let sealed = [".directory", ".wal sealed file: header", ".wal sealed batch: records"];
+    let wanted = KINDS.iter().filter(|kind| !sealed.contains(kind)).chain(if seals { &sealed[..] } else { &rare });
+    let missing = Vec::from_iter(wanted.filter(|wanted| !found.iter().any(|it| it == *wanted)));
     assert!(missing.is_empty(), "the directory lacks {missing:?}");
 }

@@ -87,7 +87,9 @@ impl Trial<'_> {
 
     /// Returns how the storage names the damage, or `None` if it serves everything.
     fn start(&self, dir: &Path) -> Verdict<Option<String>> {
-        let storage = match broker::open(dir, &broker::options()) {
+        let sorts = self.case.number.is_multiple_of(3) || !self.intact.files.0.keys().any(|it| it.ends_with(".directory"));
+        let options = if sorts { broker::options() } else { broker::postponing(broker::options()) };
+        let storage = match broker::open(dir, &options) {
             Ok(storage) => storage,
             Err(refusal) => return Ok(Some(refusal.to_string())),
         };

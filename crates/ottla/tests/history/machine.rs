@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_records::TimestampMs;
 use ottla_storage::{Clock, ManualClock, SystemClock};
-use ottla_storage_local::Options;
+use ottla_storage_local::{Options, Sorting};
 use ottla_testing_internal::{Forgets, MachineImage, MachineRecording, Setup, SimMachine};
 
 use super::{
@@ -49,6 +49,13 @@ impl Machine {
         Self { options, ahead_ms: 0, idle_ms: 0, image: MachineImage::default(), events: Vec::new() }
     }
 
+    /// The same with another way of sorting than `OTTLA_TEST_SORTING` selects.
+    pub fn with_sorting(sorting: Sorting) -> Self {
+        let mut machine = Self::new(Durability::Fsync);
+        machine.options.sorting = sorting;
+        machine
+    }
+
     /// Starts the broker, and records until `clients` returns.
     pub fn run(self, clients: impl FnOnce(Target<'_>, &History)) -> Uptime {
         let Self { options, ahead_ms, idle_ms, image, events } = self;
@@ -74,7 +81,7 @@ pub struct Uptime {
     pub events: Vec<Event>,
     /// The length of the history at the start.
     earlier_events: usize,
-    recording: MachineRecording,
+    pub recording: MachineRecording,
     options: Options,
     ahead_ms: i64,
 }
@@ -96,6 +103,11 @@ impl Uptime {
     fn events_before(&self, step: usize) -> usize {
         self.recording.mark_before(step).map_or(self.earlier_events, |mark| mark as usize)
     }
+}
+
+/// Fails if a run that is meant for unsorted records had none.
+pub fn check_sealing(options: &Options, has_sealed: bool) {
+    assert!(has_sealed || options.sorting == Sorting::ByLoad, "the broker has sealed no records");
 }
 
 struct ClockAhead {

@@ -2,12 +2,13 @@
 
 use std::{path::Path, process::Command, thread, time::Duration};
 
+use ottla_storage_local::Sorting;
 use ottla_testing_internal::NOTHING;
 
 use super::{
     connection::Target,
     events::{Event, History},
-    machine::{Durability, Machine},
+    machine::{Durability, Machine, check_sealing},
     run::{Dice, Run},
     workload::{conclude, conclude_cleaned, load, prepare},
 };
@@ -19,12 +20,21 @@ const RESTORES: usize = 3;
 
 #[test]
 fn power_cuts() {
-    Run::simulate(|run, dice| run.check("fsync", &cut_at_random(Durability::Fsync, dice)));
+    Run::simulate(|run, dice| run.check("fsync", &cut_at_random(Machine::new(Durability::Fsync), dice)));
 }
 
 #[test]
 fn power_cuts_with_durability_os() {
-    Run::simulate(|run, dice| run.check("os", &cut_at_random(Durability::Os, dice)));
+    Run::simulate(|run, dice| run.check("os", &cut_at_random(Machine::new(Durability::Os), dice)));
+}
+
+#[test]
+fn power_cuts_with_unsorted_records() {
+    Run::simulate(|run, dice| {
+        for sorting in [Sorting::Never, Sorting::Random] {
+            run.check(&format!("{sorting:?}"), &cut_at_random(Machine::with_sorting(sorting), dice));
+        }
+    });
 }
 
 #[test]
@@ -78,14 +88,15 @@ fn restores() {
     });
 }
 
-fn cut_at_random(durability: Durability, dice: &Dice) -> Vec<Event> {
-    let prepared = Machine::new(durability).run(prepare);
+fn cut_at_random(machine: Machine, dice: &Dice) -> Vec<Event> {
+    let (prepared, mut has_sealed) = (machine.run(prepare), false);
     let mut machine = prepared.cut(prepared.steps_from(prepared.events.len())[0], dice.seed(), NOTHING);
     for _ in 0..CRASHES {
         // Recovery finds transactions in segments, in checkpoints or only in the write-ahead log.
         machine.options.run_bytes = dice.pick(&[2 << 10, 16 << 10, 1 << 20]);
         machine.options.checkpoint_interval = Duration::from_millis(dice.pick(&[0, 20, 1000]));
         let uptime = machine.run(|target, history| load(target, history, dice, 50 + dice.below(1500), || {}));
+        has_sealed |= uptime.recording.has_sealed();
         let steps = uptime.steps_from(0);
         machine = uptime.cut(dice.pick(&steps[steps.len() / 2..]), dice.seed(), NOTHING);
         if dice.one_in(3) {
@@ -93,5 +104,6 @@ fn cut_at_random(durability: Durability, dice: &Dice) -> Vec<Event> {
             machine = recovery.cut(dice.pick(&recovery.steps_from(0)), dice.seed(), NOTHING);
         }
     }
+    check_sealing(&machine.options, has_sealed);
     machine.run(|target, history| conclude_cleaned(&mut target.connect(), history)).events
 }

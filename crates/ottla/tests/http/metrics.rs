@@ -24,7 +24,7 @@ use super::{
     traffic::{commit, create, produce, scrape, scrape_text},
     web::Web,
 };
-use crate::serve::process::dir;
+use crate::serve::process::{Ottla, command, dir};
 
 #[track_caller]
 fn check(web: &Web, expected: &[(&str, f64)]) {
@@ -51,6 +51,26 @@ fn run(web: &Web, command: &str) {
         .output()
         .unwrap();
     assert!(output.status.success(), "{command}: {output:?}");
+}
+
+#[test]
+fn unsorted_records_show_until_they_are_sorted() {
+    let start = |dir: tempfile::TempDir, sorting| {
+        let mut serve = command(dir.path(), &["--listen=127.0.0.1:0", "--set=http.listen=127.0.0.1:0"]);
+        Web::of(Ottla::spawn(dir.path(), serve.env("OTTLA_TEST_SORTING", sorting)), dir)
+    };
+    let web = start(dir(), "never");
+    let mut client = web.broker.client();
+    create(&mut client, "a", 1);
+    let (request, length) = produce("a", BatchBuilder::new(), 10, b"");
+    client.call(9, &request);
+    assert!(eventually(|| scrape(&web)["ottla_wal_unsorted_bytes"] == length));
+    assert!(eventually(|| scrape(&web)["ottla_wal_sealed_bytes"] > length));
+    web.broker.kill();
+
+    let web = start(web.dir, "");
+    assert!(eventually(|| scrape(&web)["ottla_wal_sealed_bytes"] == 0.0));
+    check(&web, &[("wal_unsorted_bytes", 0.0)]);
 }
 
 #[test]

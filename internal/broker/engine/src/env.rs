@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc};
 use ottla_budget::Budget;
 use ottla_records::TimestampMs;
 use ottla_storage::{
-    Clock, DamageReport, Random, Storage, StorageMetrics, TimeJudge, conditions::Conditions,
+    Clock, DamageReport, Random, SortingMetrics, Storage, StorageMetrics, TimeJudge, conditions::Conditions,
 };
 
 use crate::{
@@ -32,6 +32,10 @@ pub struct Env {
 impl Env {
     pub fn storage_metrics(&self) -> StorageMetrics {
         self.storage.metrics()
+    }
+
+    pub fn sorting_metrics(&self) -> Option<SortingMetrics> {
+        self.storage.sorting_metrics()
     }
 
     /// The damage that the storage knows of. `None` if it does not look for any.

@@ -139,7 +139,7 @@ pub struct BrokerSettings {
     pub strict_replication: bool,
     /// `super.users`, each as `User:NAME`.
     pub super_users: Vec<String>,
-    /// `wal.bypass.bytes`. `None` if it depends on the disk.
+    /// `wal.bypass.bytes`. `None` means the storage's default.
     pub wal_bypass_bytes: Option<usize>,
     /// `wal.max` in bytes, at least 16 MiB. `None` if it depends on the file system.
     pub wal_max: Option<u64>,

@@ -182,7 +182,7 @@ impl Network {
                     }
                     let (handle, advances) = BrokerHandle::open(broker);
                     spawn_local(advances.run());
-                    if let Some(task) = handle.appender().commit_task() {
+                    if let Some(task) = handle.appender().wake_task() {
                         spawn_local(task);
                     }
                     let handle = Rc::new(handle);

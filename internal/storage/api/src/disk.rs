@@ -18,7 +18,6 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
 use ottla_records::TimestampMs;
 use thiserror::Error;
 
@@ -75,25 +74,6 @@ impl From<SyncError> for io::Error {
     }
 }
 
-/// One of the writes of [`Disk::try_write_together`].
-#[derive(Clone, Copy, Debug)]
-pub struct FileWrite<'a> {
-    /// A file of the kind [`FileKind::Direct`].
-    pub file: &'a dyn DiskFile,
-    pub bytes: &'a [u8],
-    /// The position in the file.
-    pub at: u64,
-}
-
-/// A write of [`DiskFile::start_write`]. Dropping it waits for its end.
-pub trait StartedWrite: Send {
-    /// Whether [`wait`](Self::wait) would return at once.
-    fn has_ended(&mut self) -> bool;
-
-    /// Waits for the end of the write, and returns how many bytes are durable.
-    fn wait(self: Box<Self>) -> io::Result<usize>;
-}
-
 /// A real or simulated file system.
 pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Opens or creates a file.
@@ -129,17 +109,6 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// has no such call.
     fn sync_fs(&self, path: &Path) -> Result<bool, SyncError>;
 
-    /// Syncs several files, at the same time if the system can. It tries all of them, and returns the first error.
-    fn sync_together(&self, files: &[&dyn DiskFile]) -> Result<(), SyncError> {
-        files.iter().map(|file| file.sync()).fold(Ok(()), Result::and)
-    }
-
-    /// Tries to do several writes at the same time. After `false`, any of them may be incomplete. The caller then
-    /// repeats each with [`DiskFile::write_all_at`], which reports the cause.
-    fn try_write_together(&self, _writes: &[FileWrite<'_>]) -> bool {
-        false
-    }
-
     /// The number of free bytes, and the size in bytes of the file system that contains `path`. Neither includes
     /// what only root can use.
     fn space(&self, path: &Path) -> io::Result<(u64, u64)>;
@@ -171,18 +140,6 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// Writes all of `bufs`, one after another, at position `at`.
     fn write_all_at(&self, _bufs: &[IoSlice<'_>], _at: u64) -> io::Result<()> {
         Err(read_only())
-    }
-
-    /// Starts to overwrite a part of a [`FileKind::Durable`] file, without waiting for the disk. The end of the write
-    /// increments the eventfd `ended`. After `None`, nothing has started, and the caller uses
-    /// [`write_all_at`](Self::write_all_at).
-    fn start_write(
-        &self,
-        _parts: &[Bytes],
-        _at: u64,
-        _ended: BorrowedFd<'_>,
-    ) -> Option<Box<dyn StartedWrite>> {
-        None
     }
 
     /// Makes the file's data and length durable.

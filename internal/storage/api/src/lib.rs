@@ -52,7 +52,7 @@ pub use cluster::{
 pub use compaction::{CleanerPace, Compaction};
 pub use copies::Copies;
 pub use damage::{Damage, DamageReport};
-pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, StartedWrite, SyncError};
+pub use disk::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 pub use groups::{GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, MemberRow, StoredGroup};
 pub use log::{
     AppendError, Appended, Appender, BoxFuture, Delivery, DeliveryReceiver, EpochEnd, FileRange, FoundRecord,
@@ -61,8 +61,8 @@ pub use log::{
 };
 pub use log_transactions::{Aborted, AbortedSearch, OpenTransaction, OpenTransactions};
 pub use metrics::{
-    BucketCall, BucketCalls, BucketMetrics, Counter, Histogram, LogMemory, LogTraffic, StorageMemory,
-    StorageMetrics,
+    BucketCall, BucketCalls, BucketMetrics, Counter, Histogram, LogMemory, LogTraffic, SortingMetrics,
+    StorageMemory, StorageMetrics,
 };
 pub use offsets::{
     Expirable, Expired, ExpiringGroups, Expiry, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,

@@ -591,9 +591,9 @@ pub trait Appender: Send + Sync {
         self.append(log, batch)
     }
 
-    /// A task that commits small batches on the appending thread, so that no other thread must wake. It needs a runtime
-    /// with an I/O driver. Appends also complete without it, and after it is dropped.
-    fn commit_task(&self) -> Option<BoxFuture<()>> {
+    /// A task for the appending thread. It wakes the storage when that thread has appended all requests that it has read,
+    /// so that they share a commit. Without it, each append wakes the storage.
+    fn wake_task(&self) -> Option<BoxFuture<()>> {
         None
     }
 }

@@ -214,7 +214,7 @@ pub struct StorageMetrics {
     pub is_disk_full: bool,
     /// How long the writes to the write-ahead log took.
     pub wal_commits: Histogram,
-    /// The length of the files of the write-ahead log that are in use.
+    /// The length of the files of the write-ahead log that are in use and not sealed.
     pub wal_bytes: u64,
     /// At this length, appends wait for a checkpoint.
     pub wal_bytes_max: u64,
@@ -240,6 +240,15 @@ impl StorageMetrics {
         self.compaction_failing = cases.len();
         self.compaction_failure = cases.first().map(|it| format!("{}: {}", it.subject, it.detail).into());
     }
+}
+
+/// The records that stay in sealed files of the write-ahead log until the disk has time to sort them into segments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SortingMetrics {
+    /// The length of their batches.
+    pub unsorted_bytes: u64,
+    /// The length of the sealed files. These also hold records that are already sorted or deleted.
+    pub sealed_bytes: u64,
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::{
     Capabilities, CleanerPace, Cluster, DamageReport, GroupStore, ProducerEntry, SchemaStore, SecurityStore,
-    SettingStore, StorageMetrics, TimeJudge, TopicStore,
+    SettingStore, SortingMetrics, StorageMetrics, TimeJudge, TopicStore,
     conditions::Conditions,
     log::{AppendError, Appender, BoxFuture, DeliveryReceiver, Log, LogSettings, Produced, Ticket},
 };
@@ -95,6 +95,11 @@ pub trait Storage: Any + Send + Sync {
 
     /// Its state and its counters. This does not wait for the disk.
     fn metrics(&self) -> StorageMetrics;
+
+    /// How much it has yet to sort into segments. `None` if it never postpones that. This does not wait for the disk.
+    fn sorting_metrics(&self) -> Option<SortingMetrics> {
+        None
+    }
 
     /// The damage that it knows of. `None` if it does not look for any. This does not wait for the disk.
     fn damage(&self) -> Option<DamageReport> {

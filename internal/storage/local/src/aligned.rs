@@ -32,7 +32,7 @@ impl Memory {
         Self { start, len, heap: Some(heap) }
     }
 
-    /// Memory that returns to the system when it is dropped. It is resident, so writes cause no page faults.
+    /// Memory that returns to the system when it is dropped. On Linux it is resident, so writes cause no page faults.
     pub(crate) fn mapped(len: usize) -> Self {
         let flags = MapFlags::PRIVATE;
         // This is quicker than a fault for each page.
@@ -42,10 +42,6 @@ impl Memory {
         let mapped = unsafe { mmap_anonymous(null_mut(), len, ProtFlags::READ | ProtFlags::WRITE, flags) };
         let layout = || Layout::array::<u8>(len).expect("a batch is far below isize::MAX bytes");
         let start: *mut u8 = mapped.unwrap_or_else(|_| handle_alloc_error(layout())).cast();
-        for page in (0..len).step_by(BLOCK) {
-            // SAFETY: `page` lies inside the mapping. The write is volatile so that the compiler keeps it.
-            unsafe { start.add(page).write_volatile(0) };
-        }
         Self { start, len, heap: None }
     }
 

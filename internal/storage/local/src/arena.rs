@@ -9,7 +9,7 @@
 //! - Nothing writes to a frozen range before its block has returned to the pool.
 //! - A piece starts at a multiple of [`BLOCK`].
 //!
-//! The pool counts the bytes of all blocks in use. The limit is soft: [`Arena::space`] waits until a batch
+//! The pool counts the bytes of all blocks in use. The limit is soft: [`Arena::wait_for_space`] waits until a batch
 //! fits, but a caller that did not wait still gets memory. So the number of threads bounds the excess, not
 //! the number of clients. Memory lent to other users lowers the limit.
 //!
@@ -143,10 +143,8 @@ impl Arena {
     }
 
     /// Waits until `bytes` more fit within the limit, or until no memory is in use that could return.
-    pub(crate) async fn space(&self, bytes: usize) {
-        if self.has_space(bytes) {
-            return;
-        }
+    /// Call it after [`has_space`](Self::has_space) has refused the request.
+    pub(crate) async fn wait_for_space(&self, bytes: usize) {
         let _turn = self.pool.turn.lock().await;
         if self.pool.fits(bytes) {
             return;
@@ -410,14 +408,17 @@ mod tests {
         arena.add_writer();
         let open = arena.piece(1);
         let others: Vec<_> = (0..4).map(|_| arena.piece(1)).collect();
-        assert!(is_ready(pin!(arena.space(3 * ARENA_BLOCK))));
+        assert!(arena.has_space(3 * ARENA_BLOCK));
         {
-            let mut large = pin!(arena.space(7 * ARENA_BLOCK + 1));
+            let mut large = pin!(arena.wait_for_space(7 * ARENA_BLOCK + 1));
             assert!(!is_ready(large.as_mut()));
             assert_eq!(arena.held(), 12 * ARENA_BLOCK + 1, "it includes the waiting request");
-            assert!(is_ready(pin!(arena.space(ARENA_BLOCK))), "a small request may pass");
-            let mut small = pin!(arena.space(1));
-            assert!(!is_ready(small.as_mut()), "small requests may not pass without limit");
+            assert!(arena.has_space(ARENA_BLOCK), "a small request may pass");
+            let mut small = pin!(arena.wait_for_space(1));
+            assert!(
+                !arena.has_space(1) && !is_ready(small.as_mut()),
+                "small requests may not pass without limit"
+            );
             drop(others);
             assert!(is_ready(large.as_mut()), "only the appender's open block is in use");
             assert!(is_ready(small.as_mut()));

@@ -60,6 +60,16 @@ pub(crate) static UNREADABLE: Cause = Cause {
     command: Command::on_data_dir("ls -lR"),
     ends_after: None,
 };
+pub(crate) static CANNOT_SORT: Cause = Cause {
+    code: "storage-cannot-sort",
+    severity: Severity::Problem,
+    what: "The broker cannot read records that it must move from the write-ahead log into segments.",
+    why: "Their consumers get errors, and the write-ahead log grows. Records in a missing file or in bad blocks count as \
+          damaged after ten minutes.",
+    fix: "Remove the cause of the error, or put the file back. All files must belong to the broker's user:",
+    command: Command::on_data_dir("ls -lR"),
+    ends_after: None,
+};
 pub(crate) static UNSYNCED_LOST: Cause = Cause {
     code: "storage-lost-unsynced-records",
     severity: Severity::Warning,

@@ -52,6 +52,8 @@ pub struct Checkpoints {
     /// The end of the file found at the start, and the number of its next frame. `None` once a newer file has
     /// replaced it.
     found_end: Option<(u64, u64)>,
+    /// Whether an earlier version has written the file found at the start.
+    found_older_format: bool,
     /// The file that increments are appended to.
     file: Option<Open>,
     next_number: u64,
@@ -86,7 +88,7 @@ impl Checkpoints {
         }
         let next_number = newest.map_or(1, |number| number + 1);
         let (mut current, mut unreadable_frame, mut last_increment) = (Checkpoint::default(), None, 0..0);
-        let mut found_end = None;
+        let (mut found_end, mut found_older_format) = (None, false);
         if let Some(number) = newest {
             let path = path(&dir, number);
             let bytes = read_file(disk.as_ref(), &path).map_err(io(&path))?;
@@ -98,10 +100,21 @@ impl Checkpoints {
             if last > FILE_HEADER {
                 last_increment = last as u64..end as u64;
             }
-            found_end = Some((end as u64, frames));
+            (found_end, found_older_format) =
+                (Some((end as u64, frames)), !format::is_current_format(&bytes));
             unreadable_frame = (end < bytes.len()).then_some((path, end));
         }
-        Ok(Self { disk, dir, current, unreadable_frame, last_increment, found_end, file: None, next_number })
+        Ok(Self {
+            disk,
+            dir,
+            current,
+            unreadable_frame,
+            last_increment,
+            found_end,
+            found_older_format,
+            file: None,
+            next_number,
+        })
     }
 
     /// The path of the file found at the start and the position of its last frame, if that frame is
@@ -147,8 +160,7 @@ impl Checkpoints {
     pub(crate) fn begin_incarnation(&mut self, epoch: LeaderEpochOrZero) -> io::Result<()> {
         // The write puts the logs back, even if it fails.
         let changed = mem::take(&mut self.current.logs).into_iter().collect();
-        let replay_from = self.current.replay_from;
-        match self.write(Increment { replay_from, epoch, clean: false, changed, removed: Vec::new() }) {
+        match self.write(Increment { epoch, clean: false, changed, ..self.current.to_increment() }) {
             Err(error) if is_full(&error) => self.append_to_found(error),
             written => written,
         }
@@ -162,7 +174,18 @@ impl Checkpoints {
         file.set_len(end)?;
         self.file = Some(Open { file, len: end, base_len: end, next_frame });
         let Checkpoint { replay_from, epoch, clean, .. } = self.current;
-        self.write(Increment { replay_from, epoch, clean, ..Increment::default() })
+        self.write(Increment {
+            replay_from,
+            epoch,
+            clean,
+            sealed: self.current.sealed.clone(),
+            ..Increment::default()
+        })
+    }
+
+    /// Lets the next increment begin a new file, if a full disk has made the start continue one of an earlier version.
+    pub(crate) fn leave_older_format(&mut self) {
+        self.file.take_if(|_| self.found_older_format && self.found_end.is_some());
     }
 
     /// Whether the next increment begins a new file. This is so for the first increment, after an error, and
@@ -308,6 +331,7 @@ mod tests {
             log_start: Offset(1),
             flushed_end: Offset(2),
             active: None,
+            unsorted: None,
             epochs: vec![(LeaderEpoch(1), Offset(0))],
             state_end: Offset(2),
             producers: vec![producer],

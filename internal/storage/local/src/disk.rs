@@ -20,9 +20,8 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
-use bytes::Bytes;
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, FileWrite, StartedWrite, SyncError};
+use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, SyncError};
 use parking_lot::Mutex;
 
 use crate::{
@@ -30,7 +29,7 @@ use crate::{
     descriptors::with_descriptor,
     file_names::RESERVE_FILE,
     full_disk::{is_full, lacks_inodes},
-    system::{FileRequest, system},
+    system::system,
 };
 
 /// How many zeros to write at a time when preparing a file.
@@ -187,20 +186,6 @@ impl Disk for RealDisk {
         system().sync_file_system(&place).map_err(SyncError::new)
     }
 
-    fn sync_together(&self, files: &[&dyn DiskFile]) -> Result<(), SyncError> {
-        let results = run_together(files.iter().map_while(|file| file.as_fd().map(FileRequest::Sync)));
-        let others = files[results.len()..].iter().map(|file| file.sync());
-        let synced = results.into_iter().map(|result| result.map(drop).map_err(SyncError::new));
-        synced.chain(others).fold(Ok(()), Result::and)
-    }
-
-    fn try_write_together(&self, writes: &[FileWrite<'_>]) -> bool {
-        let results = run_together(writes.iter().map_while(|&FileWrite { file, bytes, at }| {
-            Some(FileRequest::Write { file: file.as_fd()?, bytes, at })
-        }));
-        results.into_iter().map(Result::ok).eq(writes.iter().map(|write| Some(write.bytes.len())))
-    }
-
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         let stat = rustix::fs::statvfs(path)?;
         // Some blocks are reserved for root. Like `df`, this does not count them.
@@ -217,19 +202,11 @@ impl Disk for RealDisk {
     }
 }
 
-/// The results of those requests that have run together. A single one is quicker on the calling thread.
-fn run_together<'a>(requests: impl Iterator<Item = FileRequest<'a>>) -> Vec<io::Result<usize>> {
-    let requests = Vec::from_iter(requests);
-    if requests.len() > 1 { system().run_together(&requests) } else { Vec::new() }
-}
-
 #[derive(Debug)]
 struct RealFile {
     file: File,
     /// Whether a sync follows each write, because the file system does not support O_DIRECT.
     sync_each: bool,
-    /// Whether it supports [`DiskFile::start_write`].
-    can_start_writes: bool,
 }
 
 impl RealFile {
@@ -244,8 +221,7 @@ impl RealFile {
             options.custom_flags(if durable { flag | libc::O_DSYNC } else { flag });
         }
         let file = with_descriptor(|| options.open(path))?;
-        let can_start_writes = durable && direct.is_some() && system().can_start_writes(&file);
-        Ok(Self { file, sync_each: durable && direct.is_none(), can_start_writes })
+        Ok(Self { file, sync_each: durable && direct.is_none() })
     }
 }
 
@@ -280,10 +256,6 @@ impl DiskFile for RealFile {
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
         write_all_at(&self.file, bufs, at)?;
         if self.sync_each { Ok(self.sync()?) } else { Ok(()) }
-    }
-
-    fn start_write(&self, parts: &[Bytes], at: u64, ended: BorrowedFd<'_>) -> Option<Box<dyn StartedWrite>> {
-        self.can_start_writes.then(|| system().start_write(&self.file, parts, at, ended))?
     }
 
     fn sync(&self) -> Result<(), SyncError> {
@@ -382,7 +354,6 @@ pub(crate) fn replace_file(disk: &dyn Disk, dir: &Path, name: &str, text: &str) 
 
 #[cfg(test)]
 mod tests {
-    use std::os::fd::OwnedFd;
 
     use super::*;
 
@@ -409,45 +380,6 @@ mod tests {
     }
 
     /// There are more requests than the system takes at a time.
-    #[test]
-    fn many_files_are_written_and_synced_together() {
-        let dir = tempfile::tempdir().unwrap();
-        let disk = RealDisk::probe(dir.path()).unwrap();
-        let path = |number: usize| dir.path().join(number.to_string());
-        let open = |number, access| disk.open(&path(number), access, FileKind::Direct).unwrap();
-        let (files, mut buffer) =
-            ([0, 1, 2].map(|number| open(number, Access::CreateNew)), Piece::standalone(300 * BLOCK));
-        buffer
-            .as_mut_slice()
-            .chunks_mut(BLOCK)
-            .zip((1..=250).cycle())
-            .for_each(|(block, byte)| block.fill(byte));
-        let blocks = Vec::from_iter(buffer.as_slice().chunks(BLOCK));
-        let mut writes = Vec::from_iter(blocks.iter().enumerate().map(|(number, bytes)| FileWrite {
-            file: files[number / 100].as_ref(),
-            bytes,
-            at: (number % 100 * BLOCK) as u64,
-        }));
-        let first = || FileRequest::Write { file: files[0].as_fd().unwrap(), bytes: blocks[0], at: 0 };
-        let can_run_together = !run_together([first(), first()].into_iter()).is_empty();
-        assert_eq!(disk.try_write_together(&writes), can_run_together);
-        disk.sync_together(&Vec::from_iter(writes.iter().map(|write| write.file))).unwrap();
-        let found = [0, 1, 2].map(|number| fs::read(path(number)).unwrap()).concat();
-        assert!(found == if can_run_together { buffer.as_slice() } else { &[] });
-
-        let read_only = open(0, Access::Read);
-        writes[270].file = read_only.as_ref();
-        assert!(!disk.try_write_together(&writes));
-        let no_file = RealFile {
-            file: File::from(OwnedFd::from(io::pipe().unwrap().1)),
-            sync_each: false,
-            can_start_writes: false,
-        };
-        for unsynced in [[&no_file, files[0].as_ref()], [files[0].as_ref(), &no_file]] {
-            disk.sync_together(&unsynced).unwrap_err();
-        }
-    }
-
     /// If a probe finds no space to write, it reads one of these files instead.
     #[test]
     fn a_file_from_the_last_run_tells_as_much_as_a_write() {

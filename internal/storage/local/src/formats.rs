@@ -56,6 +56,19 @@ pub mod scrub {
     pub use crate::scrub::{Progress, SCRUB_FILE};
 }
 
+/// The files in `wal/` that hold unsorted records, and their directories.
+pub mod sealed {
+    pub use crate::{
+        log::offline::read_sealed,
+        sealed::{
+            SealedFiles,
+            directory::{Directory, SealedBatch, number_of as directory_number, path as directory_path},
+            kept::kept_number,
+            list::{SealedFile, Unsorted},
+        },
+    };
+}
+
 /// The files in `logs/`.
 pub mod segment {
     pub use crate::segment::{
@@ -122,13 +135,11 @@ pub mod wal {
     pub use crate::{
         wal::{
             new_wal::NewWal,
-            replay::{
-                LONGEST_FILE, Record, find_later, read_aligned, read_blocks, read_durable_end, read_header,
-                read_record, salvage_records,
-            },
+            replay::{LONGEST_FILE, read_aligned, read_blocks, read_durable_end, read_header},
         },
         wal_files::{
             format::{AppendEntry, Entry, FileHeader, FileHeaderError, RecordHeader},
+            records::{Record, find_later, read_record, salvage_records},
             ring::{number_of, path},
         },
     };

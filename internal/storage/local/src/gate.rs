@@ -28,12 +28,18 @@ const PAUSE_FACTOR: u32 = 3;
 const WAIT_MAX: Duration = Duration::from_millis(20);
 /// The gate opens this long after the last commit.
 const IDLE_AFTER: Duration = Duration::from_millis(10);
+/// After this time without commits, the producers have probably stopped.
+const LONG_IDLE: Duration = Duration::from_millis(500);
 /// A turn needs no pause if the last commit ended this long before it.
 const NEAR_COMMIT: Duration = Duration::from_millis(1);
 /// The gate is open while the average commit has this many bytes. A piece then adds little to the wait of producers.
 const LARGE_COMMIT: u64 = 192 << 10;
 /// Producers must also write this many bytes a second. Otherwise background work could make commits large, and keep the gate open.
 const HEAVY_RATE: u64 = 80 << 20;
+/// Producers saturate the disk if commits of this average length run for most of the time.
+const SATURATING_COMMIT: u64 = 96 << 10;
+/// The disk counts as saturated for this much longer, so that a short pause starts no sorting.
+const SATURATED_FOR: Duration = Duration::from_millis(500);
 /// The averages cover about this many commits.
 const AVERAGED: u64 = 128;
 /// A longer time between two commits counts as this.
@@ -59,6 +65,7 @@ pub(crate) struct Backlog(u32);
 pub(crate) struct RunningCommit {
     gate: Arc<Gate>,
     bytes: u64,
+    began: Duration,
 }
 
 /// The right to do one piece of work, until this is dropped.
@@ -74,7 +81,7 @@ impl Gate {
     /// Records that a commit of `bytes` begins. Never waits.
     pub(crate) fn begin_commit(self: &Arc<Self>, bytes: usize) -> RunningCommit {
         self.commits.running.fetch_add(1, Relaxed);
-        RunningCommit { gate: self.clone(), bytes: bytes as u64 }
+        RunningCommit { gate: self.clone(), bytes: bytes as u64, began: self.clock.monotonic() }
     }
 
     /// Whether work with this backlog may run at full speed now.
@@ -83,6 +90,11 @@ impl Gate {
             || self.is_stopped.load(Relaxed)
             || self.commits.are_heavy()
             || !self.commits.ran_after(self.clock.monotonic().saturating_sub(IDLE_AFTER))
+    }
+
+    /// Whether the gate is open for another reason than a short pause between commits.
+    pub(crate) fn stays_open(&self) -> bool {
+        self.commits.are_heavy() || !self.commits.ran_after(self.clock.monotonic().saturating_sub(LONG_IDLE))
     }
 
     /// Waits for a turn. `None` if the gate is open: the caller may then do more than a piece.
@@ -121,6 +133,16 @@ impl Gate {
         Some(turn)
     }
 
+    /// Whether a second write of each byte would slow the producers down.
+    pub(crate) fn is_saturated(&self) -> bool {
+        self.clock.monotonic() < Duration::from_nanos(self.commits.saturated_until_ns.load(Relaxed))
+    }
+
+    /// The average length of the recent commits.
+    pub(crate) fn commit_bytes(&self) -> u64 {
+        self.commits.average_bytes.load(Relaxed)
+    }
+
     /// Opens the gate for good.
     pub(crate) fn stop(&self) {
         let _turns = self.turns.lock();
@@ -141,7 +163,7 @@ impl Gate {
 impl Turn<'_> {
     /// How many bytes to read or write. Beside large commits, a mere [`PIECE`] would fall behind the producers.
     pub(crate) fn bytes(&self) -> usize {
-        (self.gate.commits.average_bytes.load(Relaxed) as usize + 1).next_multiple_of(PIECE)
+        (self.gate.commit_bytes() as usize + 1).next_multiple_of(PIECE)
     }
 }
 
@@ -169,17 +191,33 @@ impl Backlog {
 
 impl Drop for RunningCommit {
     fn drop(&mut self) {
-        let Commits { running, ended_ns, average_bytes, average_interval_ns } = &self.gate.commits;
+        let Commits {
+            running,
+            ended_ns,
+            average_bytes,
+            average_interval_ns,
+            average_write_ns,
+            saturated_until_ns,
+        } = &self.gate.commits;
         let now = self.gate.clock.monotonic().as_nanos() as u64;
         let interval = now.saturating_sub(ended_ns.swap(now, Relaxed)).min(INTERVAL_MAX.as_nanos() as u64);
         // A single huge commit must not open the gate.
-        for (average, value) in
-            [(average_bytes, self.bytes.min(8 * LARGE_COMMIT)), (average_interval_ns, interval)]
-        {
-            average.store((average.load(Relaxed) * (AVERAGED - 1) + value) / AVERAGED, Relaxed);
+        let bytes = add_to_average(average_bytes, self.bytes.min(8 * LARGE_COMMIT));
+        let writing =
+            add_to_average(average_write_ns, interval.min(now.saturating_sub(self.began.as_nanos() as u64)));
+        let interval = add_to_average(average_interval_ns, interval);
+        if bytes >= SATURATING_COMMIT && writing > interval / 2 {
+            saturated_until_ns.store(now + SATURATED_FOR.as_nanos() as u64, Relaxed);
         }
         running.fetch_sub(1, Relaxed);
     }
+}
+
+/// Returns the new average.
+fn add_to_average(average: &AtomicU64, value: u64) -> u64 {
+    let new = (average.load(Relaxed) * (AVERAGED - 1) + value) / AVERAGED;
+    average.store(new, Relaxed);
+    new
 }
 
 impl Drop for Turn<'_> {
@@ -205,6 +243,8 @@ struct Commits {
     ended_ns: AtomicU64,
     average_bytes: AtomicU64,
     average_interval_ns: AtomicU64,
+    average_write_ns: AtomicU64,
+    saturated_until_ns: AtomicU64,
 }
 
 impl Commits {

@@ -21,8 +21,11 @@ use crate::{
         rebuild::rebuild,
     },
     state::StateDb,
-    wal::replay::{read_record, scan},
-    wal_files::format::{FileHeader, FileHeaderError, RecordHeader},
+    wal::replay::scan,
+    wal_files::{
+        format::{FileHeader, FileHeaderError, RecordHeader},
+        records::read_record,
+    },
 };
 
 fn golden(part: &str) -> PathBuf {
@@ -77,17 +80,19 @@ fn a_newer_write_ahead_log_is_refused() {
     let crc = crc32c::crc32c(&bytes[12..56]);
     bytes[8..12].copy_from_slice(&crc.to_le_bytes());
     fs::write(&path, bytes).unwrap();
-    let refused =
-        scan(&RealDisk::new(false), dir.path(), 32 << 10, 0, true, |_| Ok(())).unwrap_err().to_string();
+    let refused = scan(&RealDisk::new(false), dir.path(), 32 << 10, &Default::default(), |_| Ok(()))
+        .unwrap_err()
+        .to_string();
     let expected = format!("{} was written by a newer version of ottla (format 4; ", path.display());
     assert!(refused.starts_with(&expected) && refused.contains("start that version again"), "{refused}");
 }
 
 #[test]
 fn the_checkpoint() {
-    // The header of version 1 differs in its first 12 bytes.
-    check_checkpoint("checkpoint", 12);
-    check_checkpoint("../v4/checkpoint", 0);
+    // Earlier versions have other headers.
+    check_checkpoint("checkpoint", 16);
+    check_checkpoint("../v4/checkpoint", 16);
+    check_checkpoint("../unsorted/checkpoint", 0);
 }
 
 fn check_checkpoint(dir: &str, from: usize) {

@@ -3,9 +3,9 @@
 //!
 //! The path of a batch:
 //! 1. A network thread copies it into the arena (`arena`, `wal::intake`).
-//! 2. That thread or the WAL thread assigns its offset and writes it to the disk, together with all other waiting batches
+//! 2. The WAL thread assigns its offset and writes it to the disk, together with all other waiting batches
 //!    (`wal::writer`). From then on it is readable from memory (`log`).
-//! 3. The flusher writes it into a segment (`flusher`, `segment`).
+//! 3. The flusher writes it into a segment (`flusher`, `segment`). Under heavy load, it first stays in a `sealed` file.
 //! 4. The keeper writes a checkpoint (`keeper`, `checkpoint`), and the WAL file can be reused.
 //!
 //! After a crash, `recovery` restores the logs from the checkpoint, the segments and the WAL. It tells a torn
@@ -60,6 +60,7 @@ mod retention;
 mod retention_queue;
 mod rewrite_range;
 mod scrub;
+mod sealed;
 mod segment;
 mod segment_sizes;
 mod space;
@@ -81,7 +82,7 @@ pub use file_names::STATE_FILE;
 pub use keeper::GoneHandler;
 pub use local::{LocalStorage, LocalStorageError};
 pub use log::LocalLog;
-pub use options::Options;
+pub use options::{Options, Sorting};
 pub use recovery::{KnownLogs, RecoveryError};
 pub use state::{StateDb, StateError, StateProblem};
 pub use store::{Environment, LogStore, OpenError};

@@ -30,8 +30,8 @@ use ottla_budget::RecordWorkers;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BoxFuture, CleanerPace, DamageReport, DataDir, DeliveryReceiver, GroupStore, Log,
-    LogSettings, Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, Storage, StorageError,
-    StorageMetrics, Ticket, TimeJudge, TopicRow, TopicState, TopicStore,
+    LogSettings, Produced, ProducerEntry, SchemaStore, SecurityStore, SettingStore, SortingMetrics, Storage,
+    StorageError, StorageMetrics, Ticket, TimeJudge, TopicRow, TopicState, TopicStore,
     conditions::{Case, Conditions},
 };
 use parking_lot::Mutex;
@@ -227,6 +227,7 @@ impl LocalStorage {
         )?);
         disk.started();
         space.started().map_err(no_reserve)?;
+        logs.use_reserve(space.clone());
         // Recovery has accepted the database, so the list may follow it now.
         let listing = ListingStores::start(
             state.clone(),
@@ -291,6 +292,10 @@ impl Storage for LocalStorage {
 
     fn metrics(&self) -> StorageMetrics {
         StorageMetrics { is_disk_full: self.space.is_full(), ..self.logs.metrics() }
+    }
+
+    fn sorting_metrics(&self) -> Option<SortingMetrics> {
+        Some(self.logs.sorting_metrics())
     }
 
     fn time(&self) -> Option<Arc<TimeJudge>> {

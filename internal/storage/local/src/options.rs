@@ -7,6 +7,36 @@ use ottla_storage::PRODUCER_BYTES;
 
 use crate::wal_files::ring::FILE_LEN;
 
+/// When postponed records are sorted into segments. All but the first way are for tests.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Sorting {
+    /// Only while producers leave the disk time for it, or if space or memory demands it.
+    #[default]
+    ByLoad,
+    /// As if producers always saturated the disk.
+    WhenNeeded,
+    /// Every record is sealed soon, and stays so unless compaction or a full disk needs it sorted.
+    Never,
+    /// Records are sealed and sorted at random moments.
+    Random,
+}
+
+impl Sorting {
+    /// `OTTLA_TEST_SORTING` lets any test of a broker run on unsorted records.
+    fn from_environment() -> Self {
+        match std::env::var("OTTLA_TEST_SORTING").as_deref() {
+            Ok("never") => Self::Never,
+            Ok("random") => Self::Random,
+            _ => Self::ByLoad,
+        }
+    }
+
+    /// Whether even a few records are sealed.
+    pub(crate) fn seals_all(self) -> bool {
+        matches!(self, Self::Never | Self::Random)
+    }
+}
+
 /// Options of a store.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -14,8 +44,9 @@ pub struct Options {
     /// their segment. Idempotent producers use a part of it.
     pub arena_bytes: usize,
     /// The maximum length of the write-ahead log in bytes. `None`: 5 % of the file system, at least 32 MiB
-    /// and at most 1 GiB.
+    /// and at most 1 GiB, besides any number of sealed files.
     pub wal_max: Option<u64>,
+    pub sorting: Sorting,
     /// Length of a WAL file in bytes. It may change between starts, since the data directory does not store
     /// it.
     pub wal_file_bytes: u64,
@@ -23,11 +54,11 @@ pub struct Options {
     pub checkpoint_interval: Duration,
     /// A log with this many bytes outside of segments is flushed at once.
     pub run_bytes: usize,
-    /// Only runs of at least this many bytes are written past the page cache, unless several logs share a round.
+    /// Only runs of at least this many bytes are written past the page cache.
     /// A quarter of it is enough while background work gives way to commits.
     pub direct_min_bytes: usize,
     /// If this many bytes wait for one log, they bypass the WAL (`wal.bypass.bytes`). Tests use less than a block:
-    /// then every batch of that size does, even a single one. `None` adapts to the disk.
+    /// then every batch of that size does, even a single one. `None` means 256 KiB.
     pub bypass_bytes: Option<usize>,
     /// Whether batches are acknowledged as soon as they are in the page cache (`durability = "os"`).
     pub is_buffered: bool,
@@ -64,10 +95,12 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
+        let sorting = Sorting::from_environment();
         Self {
+            sorting,
             arena_bytes: 96 << 20,
             wal_max: None,
-            wal_file_bytes: FILE_LEN,
+            wal_file_bytes: if sorting.seals_all() { FILE_LEN / 32 } else { FILE_LEN },
             checkpoint_interval: Duration::from_secs(1),
             run_bytes: 1 << 20,
             direct_min_bytes: 128 << 10,

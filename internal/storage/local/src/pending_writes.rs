@@ -20,8 +20,8 @@ pub(crate) struct PendingWrites {
 }
 
 /// Counts as pending until it is dropped.
-pub(crate) struct PendingWrite {
-    all: Arc<PendingWrites>,
+pub(crate) struct PendingWrite<'a> {
+    all: &'a PendingWrites,
     began: Duration,
 }
 
@@ -30,10 +30,10 @@ impl PendingWrites {
         Self { clock, began: Mutex::default() }
     }
 
-    pub(crate) fn begin(self: &Arc<Self>) -> PendingWrite {
+    pub(crate) fn begin(&self) -> PendingWrite<'_> {
         let began = self.clock.monotonic();
         self.began.lock().push(began);
-        PendingWrite { all: self.clone(), began }
+        PendingWrite { all: self, began }
     }
 
     pub(crate) fn measure(&self, conditions: &Conditions) {
@@ -45,7 +45,7 @@ impl PendingWrites {
     }
 }
 
-impl Drop for PendingWrite {
+impl Drop for PendingWrite<'_> {
     fn drop(&mut self) {
         let mut all = self.all.began.lock();
         if let Some(at) = all.iter().position(|began| *began == self.began) {

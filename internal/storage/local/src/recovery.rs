@@ -149,10 +149,10 @@ fn recover_from(
             entry.insert(Box::new(RecoveringLog::empty().finish(*id, files, dirs.contains(id))?));
         }
     }
-    for number in &wal.superfluous {
-        let path = path(&wal_dir, *number);
-        disk.remove_file(&path).map_err(|error| RecoveryError::Io { path, error })?;
+    for path in &wal.superfluous {
+        disk.remove_file(path).map_err(|error| RecoveryError::Io { path: path.clone(), error })?;
     }
+    files.sealed.set_list(&checkpoint.sealed);
     Ok(Recovered { logs: recovered, producers, checkpoints, wal, epoch, replayed, unknown, unwritten_files })
 }
 
@@ -267,33 +267,26 @@ pub fn replay(
         live().flat_map(|(id, log)| log.transactions.open.iter().map(|open| (*id, open.producer.id)));
     let mut producers = Producers::from_entries(entries, pinned, options.max_producers());
     let mut entries = 0;
-    let wal = scan(
-        disk.as_ref(),
-        wal_dir,
-        options.wal_file_bytes,
-        checkpoint.replay_from,
-        checkpoint.clean,
-        |event| {
-            let id = event.entry.log();
-            if known.deleting.contains(&id) {
-                return Ok(());
-            }
-            if !known.live.contains(&id) {
-                return Err(WalError::Damaged {
-                    path: path(wal_dir, event.file.number),
-                    at: event.record_at,
-                    what: format!("it refers to log {id}, which the state database does not list"),
-                });
-            }
-            let log = logs.entry(id).or_insert_with(RecoveringLog::empty);
-            entries += 1;
-            log.replay(&event, &mut producers, now).map_err(|what| WalError::Damaged {
+    let wal = scan(disk.as_ref(), wal_dir, options.wal_file_bytes, checkpoint, |event| {
+        let id = event.entry.log();
+        if known.deleting.contains(&id) {
+            return Ok(());
+        }
+        if !known.live.contains(&id) {
+            return Err(WalError::Damaged {
                 path: path(wal_dir, event.file.number),
                 at: event.record_at,
-                what: format!("log {id}: {what}"),
-            })
-        },
-    )?;
+                what: format!("it refers to log {id}, which the state database does not list"),
+            });
+        }
+        let log = logs.entry(id).or_insert_with(RecoveringLog::empty);
+        entries += 1;
+        log.replay(&event, &mut producers, now).map_err(|what| WalError::Damaged {
+            path: path(wal_dir, event.file.number),
+            at: event.record_at,
+            what: format!("log {id}: {what}"),
+        })
+    })?;
     for (id, log) in &logs {
         log.check_complete().map_err(|what| WalError::Damaged {
             path: wal_dir.to_path_buf(),
@@ -338,6 +331,7 @@ mod tests {
                 log_start: Offset(0),
                 flushed_end: Offset(1),
                 active: Some(ActiveSegment::empty(Offset(0))),
+                unsorted: None,
                 epochs: Vec::new(),
                 state_end: Offset(0),
                 producers: Vec::new(),
@@ -347,7 +341,7 @@ mod tests {
             disk.add(files.path(id, Offset(0), Part::Log));
         }
         disk.add("/logs".into());
-        let increment = Increment { replay_from: 0, epoch: 0, clean: false, changed, removed: Vec::new() };
+        let increment = Increment { replay_from: 0, changed, ..Increment::default() };
         checkpoints.write(increment).unwrap();
         let options = Options::default();
         recover(&shared, &files, "/wal".into(), "/checkpoint".into(), &known, &options, TimestampMs(0))
@@ -366,7 +360,7 @@ mod tests {
         let mut checkpoints = Checkpoints::load(disk.clone(), at("checkpoint")).unwrap();
         for replay_from in [5, 6] {
             let (changed, removed) = (Vec::new(), Vec::new());
-            let increment = Increment { replay_from, epoch: 0, clean: false, changed, removed };
+            let increment = Increment { replay_from, changed, removed, ..Increment::default() };
             checkpoints.write(increment).unwrap();
         }
         let files = SegmentFiles::new(disk.clone(), at("logs"), NonZeroUsize::MIN);

@@ -19,6 +19,7 @@ use crate::{
     full_disk::is_full,
     gate::Backlog,
     log::LocalLog,
+    sealed::FileName,
     segment::{Segment, files::SegmentFiles, freeing::Freeing},
     wal_files::ring::Ring,
 };
@@ -52,6 +53,8 @@ struct RemovalsState {
     logs: VecDeque<Arc<LocalLog>>,
     /// Each with its [`disk_bytes`].
     segments: VecDeque<(Arc<Segment>, u64)>,
+    /// Sealed files and directories that no checkpoint lists, with their lengths.
+    sealed: VecDeque<(FileName, u64)>,
     /// Files that have lost their names, with their lengths.
     files: Vec<(Arc<dyn DiskFile>, u64)>,
     /// For each log, the length of the segment that a cleaner is writing. It will replace at least as many bytes, or be discarded.
@@ -82,6 +85,16 @@ impl Removals {
             state.segments.push_back((segment, bytes));
         }
         self.wake.notify_one();
+    }
+
+    /// Queues released sealed files and their directories.
+    pub(crate) fn remove_sealed(&self, files: Vec<(FileName, u64)>) {
+        let mut state = self.state.lock();
+        for (name, len) in files {
+            state.queued_bytes += len;
+            state.sealed.push_back((name, len));
+            self.wake.notify_one();
+        }
     }
 
     /// Queues files that have lost their names, so that their space is freed.
@@ -224,6 +237,7 @@ impl Remover {
         state.unfreed_bytes = self.freeing.bytes();
         let is_idle = state.logs.is_empty()
             && state.segments.is_empty()
+            && state.sealed.is_empty()
             && state.files.is_empty()
             && !state.hurry
             && !state.stop;
@@ -234,7 +248,7 @@ impl Remover {
         }
         let (hurry, stop) = (state.hurry, state.stop);
         // The queued segments can only be freed in the next round.
-        state.hurry &= !state.segments.is_empty();
+        state.hurry &= !state.segments.is_empty() || !state.sealed.is_empty();
         // Network threads need the lock to delete a log, and freeing space takes long.
         drop(state);
         if hurry {
@@ -266,6 +280,14 @@ impl Remover {
             let mut state = self.removals.state.lock();
             state.segments.pop_front();
             state.queued_bytes -= bytes;
+            state.unfreed_bytes = self.freeing.bytes();
+        }
+        let sealed = self.removals.state.lock().sealed.clone();
+        for (name, len) in sealed {
+            self.files.sealed.remove(name)?.into_iter().for_each(|file| self.add(file));
+            let mut state = self.removals.state.lock();
+            state.sealed.pop_front();
+            state.queued_bytes -= len;
             state.unfreed_bytes = self.freeing.bytes();
         }
         let logs: Vec<_> = self.removals.state.lock().logs.iter().take(LOGS_AT_ONCE).cloned().collect();

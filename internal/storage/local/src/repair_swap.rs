@@ -9,6 +9,9 @@
 //!
 //! One rename, from `repair.new` to `repair.ready`, commits the repair. The next start or command
 //! finishes it first. While a new file is still in `new/`, a file in its place is the old one.
+//!
+//! An empty file in `new/wal/` stands for the sealed file with this name, which stays in use. It reserves the name, so that the move
+//! needs no disk space.
 
 use std::{
     fs,
@@ -104,6 +107,7 @@ pub fn finish(disk: &dyn Disk, root: &Path) -> Result<Option<PathBuf>, Failure> 
         return Ok(None);
     }
     let (ready, new) = (root.join(READY), root.join(READY).join(NEW));
+    take_over_sealed(disk, &root.join("wal"), &new.join("wal"))?;
     let NewFiles { dirs, files: moves } = new_files(disk, &new)?;
     let places = [ready.as_path(), root, new.as_path()];
     let all: Vec<PathBuf> = places.iter().flat_map(|place| dirs.iter().map(|dir| place.join(dir))).collect();
@@ -131,6 +135,19 @@ pub fn finish(disk: &dyn Disk, root: &Path) -> Result<Option<PathBuf>, Failure> 
     disk.rename(&ready, &kept).map_err(|error| (kept.clone(), error))?;
     sync(disk, [root])?;
     Ok(Some(kept))
+}
+
+/// Replaces the empty files of the new write-ahead log by the old files with their names.
+fn take_over_sealed(disk: &dyn Disk, old: &Path, new: &Path) -> Result<(), Failure> {
+    for name in names(disk, new)? {
+        let (from, to) = (old.join(&name), new.join(&name));
+        match disk.file_len(&to).and_then(|len| if len == 0 { disk.rename(&from, &to) } else { Ok(()) }) {
+            // Its loss must not keep this repair from ending. The next one names the offsets.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            moved => moved.map_err(|error| (from, error))?,
+        }
+    }
+    sync(disk, [new, old])
 }
 
 /// The directory that will keep the old files.

@@ -6,16 +6,18 @@
 //! is space again.
 //!
 //! The reserve is a file whose length is allocated on the disk. It is shortened in steps. Groups may use half
-//! of it; the rest is for deletions.
+//! of it; the rest is for deletions. While there are sealed files, the reserve is longer, because their space becomes free
+//! only after sorting has copied their remaining records.
 //!
 //! A disk without free inodes counts as full too, until several are free again.
 
 use std::{
+    cell::Cell,
     fmt, io,
     path::{self, Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
     time::Duration,
@@ -25,7 +27,7 @@ use ottla_storage::{
     Access, BLOCK, Clock, DataDir, Disk, DiskFile, FileKind,
     conditions::{Case, Conditions},
 };
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::{
@@ -48,6 +50,8 @@ const RESERVE_SHARE: u64 = 64;
 const RESERVE_MIN: u64 = 4 << 20;
 /// The largest reserve in bytes.
 const RESERVE_MAX: u64 = 16 << 20;
+/// The most bytes that the reserve has for sorting besides.
+const SORTING_MAX: u64 = 512 << 20;
 /// How many bytes of the reserve are released at a time.
 const STEP: u64 = 1 << 20;
 /// How long to wait before a full disk is tested again.
@@ -65,6 +69,24 @@ pub(crate) enum Purpose {
     Groups,
     /// Work that frees space.
     Deletion,
+    /// Work that frees sealed files. It gets only the part of the reserve that was added for it.
+    Sorting,
+}
+
+thread_local! {
+    static MAY_USE_SORTING_RESERVE: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work`. If `is_allowed`, this thread may meanwhile grow segments and the WAL on a full disk, for [`Purpose::Sorting`].
+pub(crate) fn with_sorting_reserve<T>(is_allowed: bool, work: impl FnOnce() -> T) -> T {
+    MAY_USE_SORTING_RESERVE.set(is_allowed);
+    let done = work();
+    MAY_USE_SORTING_RESERVE.set(false);
+    done
+}
+
+pub(crate) fn may_use_sorting_reserve() -> bool {
+    MAY_USE_SORTING_RESERVE.get()
 }
 
 /// The disk space of a data directory.
@@ -72,8 +94,9 @@ pub(crate) struct Space {
     disk: Arc<dyn Disk>,
     root: PathBuf,
     clock: Arc<dyn Clock>,
-    /// Length of the complete reserve in bytes.
+    /// Length of the complete reserve in bytes, without the part for sorting.
     whole: u64,
+    sorting_bytes: AtomicU64,
     full: AtomicBool,
     conditions: Conditions,
     /// Notified when the disk becomes full.
@@ -123,6 +146,7 @@ impl Space {
             root: root.to_path_buf(),
             clock,
             whole,
+            sorting_bytes: AtomicU64::new(0),
             full: AtomicBool::new(false),
             conditions,
             became_full: Notify::new(),
@@ -140,7 +164,8 @@ impl Space {
         let mut reserve = space.reserve.lock();
         match file {
             Ok(file) => {
-                let len = file.len()?;
+                let len = file.len()?.min(whole + SORTING_MAX);
+                space.sorting_bytes.store(len.saturating_sub(whole), Ordering::Relaxed);
                 reserve.file = Some(file);
                 // If the file was copied, it may be sparse or lie in one extent. Allocate its blocks again.
                 reserve.cut(0)?;
@@ -166,7 +191,7 @@ impl Space {
     /// reserve. Starts the thread that tests for space.
     pub(crate) fn started(self: &Arc<Self>) -> io::Result<()> {
         let mut reserve = self.reserve.lock();
-        while self.is_full() && reserve.held < self.whole && reserve.grow(STEP).is_ok() {}
+        while self.is_full() && reserve.held < self.wanted_bytes() && reserve.grow(STEP).is_ok() {}
         drop(reserve);
         if self.is_full() {
             self.report_full(None);
@@ -211,6 +236,23 @@ impl Space {
         self.changed.notify_all();
     }
 
+    /// Raises the part of the reserve for sorting to `bytes`. `None` gives that part up.
+    pub(crate) fn reserve_for_sorting(&self, bytes: Option<u64>) {
+        let before = self.sorting_bytes.load(Ordering::Relaxed);
+        let after = bytes.map_or(0, |bytes| bytes.min(SORTING_MAX).next_multiple_of(STEP).max(before));
+        // The flusher must not wait for an allocation. It calls again soon.
+        if after != before
+            && let Some(_reserve) = self.reserve.try_lock()
+        {
+            self.sorting_bytes.store(after, Ordering::Relaxed);
+            self.changed.notify_all();
+        }
+    }
+
+    fn wanted_bytes(&self) -> u64 {
+        self.whole + self.sorting_bytes.load(Ordering::Relaxed)
+    }
+
     /// Releases a part of the reserve, if one is left for this purpose. Returns whether the failed write may
     /// be tried again.
     pub(crate) fn release_reserve(&self, purpose: Purpose) -> bool {
@@ -218,6 +260,7 @@ impl Space {
             Purpose::Growth => return false,
             Purpose::Groups => self.whole / 2,
             Purpose::Deletion => 0,
+            Purpose::Sorting => self.whole,
         };
         let mut reserve = self.reserve.lock();
         let left = reserve.held.saturating_sub(STEP).max(keep);
@@ -283,7 +326,13 @@ impl Space {
         let (mut reserve, mut failure) = (self.reserve.lock(), None);
         while !reserve.stopped {
             if !self.is_full() {
-                self.changed.wait(&mut reserve);
+                // Another error than a lack of space is no reason to refuse records.
+                if reserve.held == self.wanted_bytes() || self.fill(&mut reserve).unwrap_or(true) {
+                    self.changed.wait(&mut reserve);
+                } else {
+                    // Producers must not take the space that sorting needs.
+                    MutexGuard::unlocked(&mut reserve, || self.ran_out());
+                }
                 continue;
             }
             self.report_full(failure.take());
@@ -323,10 +372,13 @@ impl Space {
 
     /// Completes the reserve, if as much space again is free besides. Returns `false` if the disk is full.
     fn fill(&self, reserve: &mut Reserve) -> io::Result<bool> {
+        if reserve.held > self.wanted_bytes() {
+            reserve.cut(self.wanted_bytes())?;
+        }
         if self.is_out_of_inodes() {
             return Ok(false);
         }
-        let missing = self.whole.saturating_sub(reserve.held);
+        let missing = self.wanted_bytes() - reserve.held;
         let filled = self.try_space(&self.root, missing + self.whole).and_then(|()| {
             if reserve.file.is_none() {
                 let path = self.root.join(RESERVE_FILE);

@@ -19,14 +19,14 @@ use ottla_budget::RecordWorkers;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     AppendError, Appender, BLOCK, CleanerPace, Clock, DamageReport, DeliveryReceiver, Disk, Log, LogSettings,
-    Produced, ProducerEntry, Random, StorageError, StorageMetrics, Ticket, TimeJudge, conditions::Conditions,
-    log_deletion,
+    Produced, ProducerEntry, Random, SortingMetrics, StorageError, StorageMetrics, Ticket, TimeJudge,
+    conditions::Conditions, log_deletion,
 };
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
-    arena::Arena,
+    arena::{Arena, Piece},
     checkpoint::LogCheckpoint,
     cleaner::{Cleaner, CleanerTeam, Pacer},
     clock_file::{CLOCK_FILE, ClockFile},
@@ -34,8 +34,10 @@ use crate::{
     flusher::{
         Flusher,
         padded_logs::PaddedLogs,
+        policy::Policy,
         queue::{Dirty, FlushQueue},
         run_writer::RunWriter,
+        sorter::Sorter,
         writer::SegmentWriter,
     },
     keeper::{
@@ -49,7 +51,9 @@ use crate::{
     retention::{DiskLimit, Retention},
     retention_queue::{RetentionQueue, RetentionSchedule},
     scrub::{OtherFiles, ScrubState, Scrubber},
+    sealed::space::has_several_file_systems,
     segment::{files::SegmentFiles, freeing::Freeing},
+    space::Space,
     wal::{
         active_file::ActiveFile,
         appender::LocalAppender,
@@ -57,9 +61,10 @@ use crate::{
         durable_end::DurableEnd,
         inbox::{Control, WalInbox},
         sequencer::Sequencer,
-        writer::{IdleWriter, WalWriter},
+        spacing::Spacing,
+        writer::WalWriter,
     },
-    wal_files::ring::{Ring, RingLengths},
+    wal_files::ring::{RING_BYTES_MAX, Ring, RingLengths},
     watermark::WAL_MARK,
 };
 
@@ -80,7 +85,6 @@ pub struct LogStore {
     /// Appends markers even on a full disk, as long as the WAL has space.
     markers: LocalAppender,
     inbox: Arc<WalInbox>,
-    idle_writer: Arc<IdleWriter>,
     readers: Arc<Readers>,
     flush_queue: Arc<FlushQueue>,
     removals: Arc<Removals>,
@@ -166,7 +170,7 @@ impl LogStore {
             recover(&disk, &files, wal_dir.clone(), checkpoint_dir, known, options, time.now_for_numbers())?;
         clock_file.as_mut().map_or(Ok(()), ClockFile::keep).map_err(io(&root.join(CLOCK_FILE)))?;
         let wal_max = match options.wal_max {
-            Some(bytes) => bytes,
+            Some(bytes) => bytes.min(RING_BYTES_MAX),
             None => default_wal_max(disk.as_ref(), &wal_dir).map_err(io(root))?,
         };
         let prepared = PreparedStart {
@@ -196,6 +200,7 @@ impl LogStore {
             prepared;
         let clock: Arc<dyn Clock> = time.clone();
         recovered.report(&conditions);
+        files.sealed.attach_broker(conditions.clone(), clock.clone());
         let Recovered { logs, producers, mut checkpoints, wal, epoch, replayed, unknown, .. } = recovered;
         let unknown = Arc::new(unknown);
         // For these logs, only the WAL holds the newest producers, log start or length of the segments. The next
@@ -240,6 +245,7 @@ impl LogStore {
                 (wal.live, wal.spares),
             )
             .gated(files.gate.clone())
+            .numbered_after(wal.last_outside_ring)
             .buffered(options.is_buffered)
             .beginning_short(),
         );
@@ -253,7 +259,7 @@ impl LogStore {
         for (id, log) in logs {
             next.insert(id, log.next);
             let log = Arc::new(LocalLog::new(id, log.view, LogSettings::default(), readers.clone()));
-            if log.with(|view| !view.tail.is_empty()) && log.queue() {
+            if log.with(|view| view.flushed_end < view.high_watermark) && log.queue() {
                 flush_queue.push(log.clone());
             }
             if behind.contains(&id) {
@@ -277,8 +283,7 @@ impl LogStore {
         let writers = options.writers.max(1);
         // These threads also wait for syncs, so the disk needs more of them.
         let bypass_threads = BypassThreads::new(2 * writers, run_writer.clone(), inbox.doorbell.clone());
-        let idle_writer = Arc::<IdleWriter>::default();
-        let (markers, _) = LocalAppender::new(arena.clone(), inbox.clone(), idle_writer.clone(), usize::MAX);
+        let (markers, _) = LocalAppender::new(arena.clone(), inbox.clone(), usize::MAX);
         let metrics = Arc::<Mutex<StorageMetrics>>::default();
         let wal_writer = WalWriter {
             conditions: conditions.clone(),
@@ -290,9 +295,8 @@ impl LogStore {
             arena: arena.clone(),
             gate: files.gate.clone(),
             backlog: VecDeque::new(),
-            unfinished: None,
-            last_commit: Duration::ZERO,
-            head: bytes::BytesMut::new(),
+            spacing: Spacing::default(),
+            head: Piece::standalone(BLOCK),
             clock: clock.clone(),
             flush_queue: flush_queue.clone(),
             faults: faults.clone(),
@@ -306,7 +310,18 @@ impl LogStore {
             active: resume.map(|(file, position)| ActiveFile::new(&ring, file, position)),
             bypass: Bypass::new(options.bypass_bytes, bypass_threads, arena.clone(), clock.clone()),
         };
+        let policy = Policy {
+            sorting: options.sorting,
+            file_len: options.wal_file_bytes,
+            max_bytes: if has_several_file_systems(root) {
+                0
+            } else {
+                options.wal_max.map_or(u64::MAX, |all| all - wal_max)
+            },
+            arena_bytes: options.arena_bytes as u64,
+        };
         let flusher = Flusher {
+            sorter: Sorter::new(files.clone(), ring.clone(), random.clone(), policy),
             gate: files.gate.clone(),
             flush_queue: flush_queue.clone(),
             arena: arena.clone(),
@@ -371,6 +386,7 @@ impl LogStore {
         }
         .resume();
         let keeper = Keeper {
+            seals_all: options.sorting.seals_all(),
             clock_file,
             conditions: conditions.clone(),
             durable_end,
@@ -427,9 +443,8 @@ impl LogStore {
             let thread = faults.spawn(name, body, abandon);
             thread.map(Some).map_err(|error| RecoveryError::Io { path: root.to_path_buf(), error })
         };
-        let idle = idle_writer.clone();
         let mut threads = Threads {
-            wal: spawn("wal", Box::new(move || crate::wal::thread::run(Box::new(wal_writer), &idle)))?,
+            wal: spawn("wal", Box::new(move || crate::wal::thread::run(wal_writer)))?,
             flusher: spawn("flusher", Box::new(move || flusher.run()))?,
             keeper: spawn("keeper", Box::new(move || keeper.run()))?,
             retention: spawn("retention", Box::new(move || retention.run()))?,
@@ -449,7 +464,6 @@ impl LogStore {
         Ok(Self {
             arena,
             markers,
-            idle_writer,
             inbox,
             readers,
             flush_queue,
@@ -498,6 +512,12 @@ impl LogStore {
         }
     }
 
+    pub fn sorting_metrics(&self) -> SortingMetrics {
+        let postponed = |view: &mut LogView| if view.is_postponed() { view.unflushed_bytes() } else { 0 };
+        let unsorted_bytes = self.logs.lock().values().map(|log| log.with(postponed)).sum();
+        SortingMetrics { unsorted_bytes, sealed_bytes: self.readers.files.sealed.bytes() }
+    }
+
     pub fn conditions(&self) -> &Conditions {
         &self.conditions
     }
@@ -511,6 +531,11 @@ impl LogStore {
         self.scrub.report(&self.logs, &self.ring)
     }
 
+    /// Lets sorting go on when the disk is full.
+    pub(crate) fn use_reserve(&self, space: Arc<Space>) {
+        self.readers.files.sealed.space.disk.get_or_init(|| space);
+    }
+
     /// Lets the scrubber call `other_files` once in each round.
     pub(crate) fn scrub_also(&self, other_files: OtherFiles) {
         self.scrub.other_files.get_or_init(|| other_files);
@@ -518,7 +543,7 @@ impl LogStore {
 
     /// Creates an appender, and the receiver of its responses.
     pub fn appender(&self) -> (LocalAppender, DeliveryReceiver) {
-        LocalAppender::new(self.arena.clone(), self.inbox.clone(), self.idle_writer.clone(), self.max_batch)
+        LocalAppender::new(self.arena.clone(), self.inbox.clone(), self.max_batch)
     }
 
     /// Appends the marker of a transaction, after all batches that any appender has accepted.
@@ -565,7 +590,7 @@ impl LogStore {
             if forgotten.await.is_err() {
                 return Err(StorageError::Failed("the store was shut down".into()));
             }
-            let dropped = log.with(|view| view.flushed(usize::MAX));
+            let dropped = log.with(|view| view.drop_unflushed());
             drop(dropped);
             removals.remove_log(log);
             Ok(())
@@ -682,7 +707,7 @@ struct PreparedStart {
 
 fn default_wal_max(disk: &dyn Disk, wal_dir: &Path) -> io::Result<u64> {
     let (_, size) = disk.space(wal_dir)?;
-    Ok((size / 20).clamp(32 << 20, 1 << 30))
+    Ok((size / 20).clamp(32 << 20, RING_BYTES_MAX))
 }
 
 fn join(threads: impl IntoIterator<Item = JoinHandle<()>>) {

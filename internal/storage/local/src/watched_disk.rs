@@ -1,7 +1,7 @@
 //! The disk of the store of logs. Reports writes that find no space.
 //!
 //! While the disk is full, segments and the write-ahead log may not grow. The remaining space is kept for the
-//! state database, checkpoints and deletions; see [`Space`]. Writes into existing WAL files continue, because
+//! state database, checkpoints, deletions and sorting; see [`Space`]. Writes into existing WAL files continue, because
 //! these have their full length from the beginning.
 //!
 //! A WAL file that is longer than an ordinary one belongs to a single large batch. If only such a file finds
@@ -24,16 +24,15 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, FileWrite, StartedWrite, SyncError};
+use ottla_storage::{Access, Clock, Disk, DiskFile, FileKind, SyncError};
 use parking_lot::Mutex;
 
 use crate::{
     file_names::STATE_FILE,
     full_disk::is_full,
-    pending_writes::{PendingWrite, PendingWrites},
-    space::{Purpose, Space},
+    pending_writes::PendingWrites,
+    space::{Purpose, Space, may_use_sorting_reserve},
 };
 
 /// How often writes to the WAL check the location of the data directory at most. That is slow on some shared file systems.
@@ -47,7 +46,7 @@ pub(crate) struct WatchedDisk {
 }
 
 struct Watch {
-    pending: Arc<PendingWrites>,
+    pending: PendingWrites,
     space: Arc<Space>,
     /// The state database, and its identity at the start. The broker keeps this file open, and never replaces it.
     state: (PathBuf, Option<FileId>),
@@ -89,7 +88,7 @@ impl WatchedDisk {
         let state = root.join(STATE_FILE);
         let id = file_id(&state).ok().flatten();
         let (state, place_due) = ((state, id), Mutex::default());
-        let pending = Arc::new(PendingWrites::new(clock.clone()));
+        let pending = PendingWrites::new(clock.clone());
         let watch =
             Watch { pending, space, state, clock, place_due, logs, wal, wal_file_bytes, starter, started };
         Self { inner, watch: Arc::new(watch) }
@@ -141,7 +140,7 @@ impl Watch {
 
     /// Refuses growth of segments and WAL files while the disk is full.
     fn check_growth(&self, role: Role) -> io::Result<()> {
-        let refused = role != Role::Other && self.space.is_full() && !self.is_recovering();
+        let refused = self.space.is_full() && role.purpose() == Purpose::Growth && !self.is_recovering();
         if refused { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
@@ -183,6 +182,7 @@ fn file_id(path: &Path) -> io::Result<Option<FileId>> {
 impl Role {
     fn purpose(self) -> Purpose {
         match self {
+            Self::Segment | Self::Wal if may_use_sorting_reserve() => Purpose::Sorting,
             Self::Segment | Self::Wal => Purpose::Growth,
             Self::Other => Purpose::Groups,
         }
@@ -251,16 +251,6 @@ impl Disk for WatchedDisk {
         self.inner.sync_fs(path)
     }
 
-    fn sync_together(&self, files: &[&dyn DiskFile]) -> Result<(), SyncError> {
-        let _pending = self.watch.pending.begin();
-        self.inner.sync_together(files)
-    }
-
-    fn try_write_together(&self, writes: &[FileWrite<'_>]) -> bool {
-        let _pending = self.watch.pending.begin();
-        self.watch.check_growth(Role::Segment).is_ok() && self.inner.try_write_together(writes)
-    }
-
     fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
         self.inner.space(path)
     }
@@ -275,21 +265,6 @@ struct WatchedFile {
     inner: Arc<dyn DiskFile>,
     role: Role,
     watch: Arc<Watch>,
-}
-
-struct WatchedWrite {
-    inner: Box<dyn StartedWrite>,
-    _pending: PendingWrite,
-}
-
-impl StartedWrite for WatchedWrite {
-    fn has_ended(&mut self) -> bool {
-        self.inner.has_ended()
-    }
-
-    fn wait(self: Box<Self>) -> io::Result<usize> {
-        self.inner.wait()
-    }
 }
 
 impl DiskFile for WatchedFile {
@@ -320,15 +295,6 @@ impl DiskFile for WatchedFile {
         let is_rewrite = self.role == Role::Wal && self.watch.is_recovering();
         let purpose = if is_rewrite { Purpose::Deletion } else { self.role.purpose() };
         self.watch.with_space(purpose, || self.inner.write_all_at(bufs, at))
-    }
-
-    fn start_write(&self, parts: &[Bytes], at: u64, ended: BorrowedFd<'_>) -> Option<Box<dyn StartedWrite>> {
-        // The check of the location can wait for the disk, so `write_all_at` makes it.
-        if self.watch.clock.monotonic() >= *self.watch.place_due.lock() {
-            return None;
-        }
-        let pending = self.watch.pending.begin();
-        Some(Box::new(WatchedWrite { inner: self.inner.start_write(parts, at, ended)?, _pending: pending }))
     }
 
     fn sync(&self) -> Result<(), SyncError> {

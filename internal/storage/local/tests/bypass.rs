@@ -82,6 +82,7 @@ async fn append_together(disk: &SimDisk, store: &mut Store, logs: Range<u64>, va
 fn with_short_runs() -> Options {
     Options {
         bypass_bytes: Some(12 << 10),
+        direct_min_bytes: 12 << 10,
         checkpoint_interval: Duration::from_secs(3600),
         ..Options::default()
     }
@@ -92,7 +93,7 @@ fn first_segment(id: u64) -> PathBuf {
 }
 
 #[tokio::test]
-async fn short_runs_of_many_logs_are_written_together_and_once() {
+async fn runs_of_more_logs_than_threads_are_written_once() {
     let disk = SimDisk::recording(Path::new("/data"));
     let options = with_short_runs();
     let mut store = open(&disk, &options);
@@ -101,17 +102,23 @@ async fn short_runs_of_many_logs_are_written_together_and_once() {
         append_together(&disk, &mut store, 1..21, value).await;
     }
     let record = disk.record();
-    // W is a write of records, S a sync of a segment, and R a record of the WAL.
-    let steps = record.iter().filter_map(|(op, path)| match (op, path.extension()?.to_str()?) {
-        (Op::Write { .. }, "log") => Some('W'),
-        (Op::Sync { .. }, "log") => Some('S'),
-        (Op::Write { data: Data::Bytes(bytes), .. }, "wal") if bytes.starts_with(b"OTTLAREC") => {
-            assert_eq!(bytes.len(), BLOCK, "all headers share one block with the directory");
-            Some('R')
+    for id in 1..21 {
+        // W is a write of records, and S a sync.
+        let steps =
+            record.iter().filter(|(_, path)| *path == first_segment(id)).filter_map(|(op, _)| match op {
+                Op::Write { .. } => Some('W'),
+                Op::Sync { .. } => Some('S'),
+                _ => None,
+            });
+        assert_eq!(String::from_iter(steps), "WSWS");
+    }
+    for op in record.ops() {
+        if let Op::Write { data: Data::Bytes(bytes), .. } = op
+            && bytes.starts_with(b"OTTLAREC")
+        {
+            assert_eq!(bytes.len(), BLOCK, "the headers share one block with the directory");
         }
-        _ => None,
-    });
-    assert_eq!(String::from_iter(steps), format!("RR{}{}R", "W".repeat(20), "S".repeat(20)).repeat(2));
+    }
 
     let known = KnownLogs { live: (1..21).chain([1000]).map(LogId).collect(), ..KnownLogs::default() };
     let killed = Store::on(Arc::new(SimDisk::from_image(disk.image())), Path::new("/data"), &known, &options);
@@ -134,7 +141,7 @@ async fn the_padding_of_a_segment_goes_after_its_last_write_and_at_the_stop() {
     let (len, lens) =
         (batch(&value, 1).len() as u64, || [1, 2].map(|id| disk.file_len(&first_segment(id)).unwrap()));
     append_together(&disk, &mut store, 1..3, &value).await;
-    assert_eq!(lens(), [1 << 20; 2]);
+    assert_eq!(lens(), [len.next_multiple_of(BLOCK as u64); 2]);
     let is_trimmed = async || {
         clock.advance(Duration::from_secs(1));
         lens() == [len; 2]
@@ -142,7 +149,7 @@ async fn the_padding_of_a_segment_goes_after_its_last_write_and_at_the_stop() {
     assert!(within(PATIENCE, is_trimmed).await);
 
     append_together(&disk, &mut store, 1..3, &value).await;
-    assert_eq!(lens(), [1 << 20; 2]);
+    assert_eq!(lens(), [(2 * len).next_multiple_of(BLOCK as u64); 2]);
     assert!(store.read_all(&store.log(1)).await == [(0, value.clone(), 1), (1, value.clone(), 1)]);
     store.close();
     assert_eq!(lens(), [2 * len; 2]);
@@ -169,8 +176,8 @@ async fn a_run_after_many_unsynced_segments_opens_only_a_few_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_round_that_finds_the_disk_full_takes_the_wal() {
-    // The disk fills up at each step of the round in turn.
+async fn a_run_that_finds_the_disk_full_takes_the_wal() {
+    // The disk fills up at each step of the runs in turn.
     for steps in 0..14 {
         let disk = SimDisk::recording(Path::new("/data"));
         let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Full(1), u64::MAX)

@@ -2,7 +2,6 @@
 #![cfg(target_os = "linux")]
 
 use std::{
-    env,
     fs::{self, File},
     num::NonZeroU64,
     os::unix::fs::FileExt,
@@ -22,7 +21,7 @@ use rustix::{
 };
 use tempfile::TempDir;
 
-use crate::harness::{Store, batch};
+use crate::harness::{Store, batch, is_portable};
 
 const BATCHES: usize = 20;
 /// The length of each batch. Each has one record.
@@ -100,7 +99,7 @@ pub fn evict(path: &Path, at: usize, len: usize) {
 
 #[tokio::test]
 async fn cached_ranges_need_no_reader_thread() {
-    let (hot, can_tell) = (Hot::new().await, !env::var("OTTLA_PORTABLE_IO").is_ok_and(|it| it == "1"));
+    let (hot, can_tell) = (Hot::new().await, !is_portable());
     for (batches, is_file) in [(1, false), (BATCHES, true)] {
         let read = hot.log.read_now(ReadRequest::new(Offset(0), batches * LEN)).unwrap();
         assert_eq!(read.map(|it| matches!(it.pieces[..], [ReadPiece::File(_)])), can_tell.then_some(is_file));

@@ -8,10 +8,10 @@ use ottla_records::{
     BatchBuilder, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
 use ottla_storage::{AppendError, Disk, Log, LogSettings, ManualClock};
-use ottla_storage_local::{KnownLogs, LocalLog, Options};
+use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
 use ottla_testing_internal::{FailingDisk, Failure, Image, PATIENCE, SimDisk, within};
 
-use crate::harness::{Store, batch};
+use crate::harness::{Store, batch, has_sealed};
 
 const ROOT: &str = "/data";
 /// The log whose old segments are deleted by retention.
@@ -68,13 +68,13 @@ struct Seen {
 
 /// Appends until the end or the first failure, deletes a log meanwhile, and closes the store.
 async fn run(disk: Arc<dyn Disk>) -> Seen {
-    run_after(disk, || {}).await
+    run_after(disk, &options(), || {}).await
 }
 
 /// Like [`run`]. Calls `opened` once the store is open.
-async fn run_after(disk: Arc<dyn Disk>, opened: impl FnOnce()) -> Seen {
+async fn run_after(disk: Arc<dyn Disk>, options: &Options, opened: impl FnOnce()) -> Seen {
     let mut seen = Seen::default();
-    let Ok(mut store) = Store::on(disk, Path::new(ROOT), &known(false), &options()) else {
+    let Ok(mut store) = Store::on(disk, Path::new(ROOT), &known(false), options) else {
         seen.failed = true;
         return seen;
     };
@@ -115,9 +115,8 @@ async fn check_restart(disk: Arc<dyn Disk>, seen: &Seen, more: usize) -> Result<
     let mut surplus = 0;
     for (index, acknowledged) in seen.acknowledged.iter().enumerate() {
         let id = index as u64 + 1;
-        let log = open_log(&store, id);
-        // Disable retention, so that the log start does not move during the comparison.
-        log.set_settings(LogSettings::default());
+        // Without retention, the log start does not move during the comparison.
+        let log = store.store.open_log(LogId(id), LogSettings::default());
         let bounds = log.bounds();
         if id != RETAINED && bounds.log_start != Offset(0) {
             return Err(format!("log {id} begins at {}", bounds.log_start));
@@ -177,7 +176,7 @@ fn a_thread_that_panics_stops_the_store_and_leaves_nobody_waiting() {
     for after in (0..).step_by(7) {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Panic, u64::MAX);
-        let seen = block_on(run_after(Arc::new(failing.clone()), || failing.fail_after(after)));
+        let seen = block_on(run_after(Arc::new(failing.clone()), &options(), || failing.fail_after(after)));
         if let Err(what) = block_on(check_restart(Arc::new(disk), &seen, 1)) {
             panic!("operation {after}: {what}");
         }
@@ -239,13 +238,52 @@ fn a_full_disk_refuses_what_it_cannot_take_and_recovers_by_itself() {
     assert!(refused > 20, "only {refused} appends met a full disk");
 }
 
+/// `OTTLA_FAULT_STEP=1` lets every operation fail in turn.
+fn fail_with_sealed_files(sorting: Sorting) {
+    let step = std::env::var("OTTLA_FAULT_STEP").map_or(13, |step| step.parse().unwrap());
+    let stopping = [Failure::Broken, Failure::Panic, Failure::UnsyncedAsFull];
+    for failure in stopping.into_iter().chain([Failure::Full(4), Failure::Unreadable(3)]) {
+        let stops = stopping.contains(&failure);
+        for after in (0..).step_by(step) {
+            let disk = SimDisk::recording(Path::new(ROOT));
+            let mut failing = FailingDisk::new(Arc::new(disk.clone()), failure, u64::MAX);
+            if let Failure::Unreadable(_) = failure {
+                failing = failing.only_below(&Path::new(ROOT).join("wal"));
+            }
+            let options = Options { sorting, ..options() };
+            let seen = block_on(run_after(Arc::new(failing.clone()), &options, || failing.fail_after(after)));
+            let what = format!("{failure:?} at operation {after}");
+            assert!(stops || (seen.faults.is_empty() && !seen.failed), "{what}: {:?}", seen.faults);
+            assert_eq!(
+                block_on(check_restart(Arc::new(disk.clone()), &seen, stops.into())),
+                Ok(()),
+                "{what}"
+            );
+            if !failing.has_failed() {
+                assert!(has_sealed(&disk.record()));
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_failing_disk_loses_nothing_in_sealed_files() {
+    fail_with_sealed_files(Sorting::Never);
+}
+
+#[test]
+fn a_failing_disk_loses_nothing_while_sealed_files_are_sorted() {
+    fail_with_sealed_files(Sorting::Random);
+}
+
 /// Returns a disk as a killed store left it, with data of every kind, and what was acknowledged.
-fn left_by_a_kill() -> (Image, Seen) {
+fn left_by_a_kill(sorting: Sorting) -> (Image, Seen) {
+    let options = Options { sorting, ..options() };
     let disk = SimDisk::recording(Path::new(ROOT));
     block_on(async {
         let mut seen = Seen { deleted: true, ..Seen::default() };
-        let mut store =
-            Store::on(Arc::new(disk.clone()), Path::new(ROOT), &known(false), &options()).unwrap();
+        let mut store = Store::on(Arc::new(disk.clone()), Path::new(ROOT), &known(false), &options).unwrap();
         let logs: Vec<_> = (1..=DOOMED).map(|id| open_log(&store, id)).collect();
         for i in 0..80_usize {
             let value = format!("{i}:{}", "v".repeat(i * 97 % 2500));
@@ -254,6 +292,7 @@ fn left_by_a_kill() -> (Image, Seen) {
                 values.push(value);
             }
         }
+        assert!(sorting == Sorting::ByLoad || has_sealed(&disk.record()));
         let image = disk.image();
         store.close();
         (image, seen)
@@ -262,7 +301,12 @@ fn left_by_a_kill() -> (Image, Seen) {
 
 /// Lets each operation of a start fail in turn. Then starts again on the same disk, which is healthy again.
 fn fail_while_starting(failure: Failure) {
-    let (image, seen) = left_by_a_kill();
+    for sorting in [Sorting::ByLoad, Sorting::Never, Sorting::Random] {
+        fail_while_starting_on(left_by_a_kill(sorting), failure);
+    }
+}
+
+fn fail_while_starting_on((image, seen): (Image, Seen), failure: Failure) {
     let mut refused = 0;
     for at in 0.. {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::from_image(image.clone()));
@@ -306,7 +350,7 @@ fn a_start_on_an_unreadable_disk_fails_and_changes_nothing_for_the_worse() {
 
 #[test]
 fn a_read_that_fails_says_so_and_the_next_one_passes() {
-    let (image, seen) = left_by_a_kill();
+    let (image, seen) = left_by_a_kill(Sorting::ByLoad);
     block_on(async {
         let disk = FailingDisk::new(Arc::new(SimDisk::from_image(image)), Failure::Unreadable(1), u64::MAX);
         let options = Options { retention_interval: Duration::from_secs(3600), ..options() };
@@ -327,7 +371,7 @@ fn a_read_that_fails_says_so_and_the_next_one_passes() {
         }
         assert!(failed > 0, "no read met the failure");
         disk.mend();
-        // If the flusher could not read the WAL, it has stopped the store and reported the reason.
+        // If the flusher could not open a segment, it has stopped the store and reported the reason.
         if let Err(fault) = store.try_close() {
             assert!(fault.contains("EIO"), "{fault}");
         }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ottla_conformance as conformance;
 use ottla_records::{BatchHeader, LogId, Offset};
 use ottla_storage::{Disk, Log, LogSettings, Random, ReadError, ReadRequest, SeededRandom};
-use ottla_storage_local::{KnownLogs, LocalLog, Options};
+use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
 use ottla_testing_internal::{Image, SimDisk};
 
 use crate::harness::{Store, batch};
@@ -23,8 +23,9 @@ use crate::harness::{Store, batch};
 const ROOT: &str = "/data";
 const LOGS: u64 = 2;
 
-fn options() -> Options {
+fn options(sorting: Sorting) -> Options {
     Options {
+        sorting,
         arena_bytes: 16 << 20,
         wal_file_bytes: 32 << 10,
         run_bytes: 16 << 10,
@@ -48,6 +49,8 @@ fn open_log(store: &Store, id: u64) -> Arc<LocalLog> {
 
 /// A closed data directory, and the acknowledged batches of each log by base offset, as a reader gets them.
 struct Rest {
+    /// For the starts on this directory.
+    sorting: Sorting,
     image: Image,
     logs: Vec<Vec<(i64, Bytes)>>,
     /// The log of the last append before a kill. Only this append may be mistaken for a torn one.
@@ -64,12 +67,14 @@ async fn read(log: &Arc<LocalLog>, offset: i64) -> Result<Bytes, ReadError> {
 }
 
 /// Writes in two runs of the store. The last one is closed cleanly or killed.
-async fn rest(in_order: bool) -> Rest {
+async fn rest(in_order: bool, sorting: Sorting) -> Rest {
     let disk = SimDisk::recording(Path::new(ROOT));
     let mut bases = vec![Vec::new(); LOGS as usize];
     let mut rest = None;
     for incarnation in 0..2_u64 {
-        let mut store = Store::on(Arc::new(disk.clone()), Path::new(ROOT), &known(), &options()).unwrap();
+        let seals = incarnation == 1 && sorting != Sorting::ByLoad;
+        let options = options(if seals { Sorting::Never } else { Sorting::ByLoad });
+        let mut store = Store::on(Arc::new(disk.clone()), Path::new(ROOT), &known(), &options).unwrap();
         let logs: Vec<_> = (1..=LOGS).map(|id| open_log(&store, id)).collect();
         let mut last = 0;
         for number in 0..90_u64 {
@@ -93,7 +98,7 @@ async fn rest(in_order: bool) -> Rest {
         let killed = disk.image();
         store.close();
         let image = if in_order { disk.image() } else { killed };
-        rest = Some(Rest { image, logs: there, last: (!in_order).then_some(last + 1) });
+        rest = Some(Rest { sorting, image, logs: there, last: (!in_order).then_some(last + 1) });
     }
     rest.unwrap()
 }
@@ -104,16 +109,18 @@ async fn flip(rest: &Rest, path: &Path, bit: usize) -> Result<bool, String> {
     let inode = image.names[path].unwrap();
     image.contents.get_mut(&inode).unwrap()[bit / 8] ^= 1 << (bit % 8);
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::from_image(image));
-    let store = match Store::on(disk, Path::new(ROOT), &known(), &options()) {
+    let store = match Store::on(disk, Path::new(ROOT), &known(), &options(rest.sorting)) {
         Ok(store) => store,
         Err(error) => return named(&error.to_string(), path),
     };
+    let [is_wal, is_directory] =
+        ["wal", "directory"].map(|kind| path.extension().is_some_and(|it| it == kind));
     let mut noticed = false;
     for id in 1..=LOGS {
         let log = open_log(&store, id);
         let batches = &rest.logs[id as usize - 1];
         let end = log.bounds().high_watermark.0;
-        let tail_is_torn = Some(id) == rest.last && path.extension().is_some_and(|of| of == "wal");
+        let tail_is_torn = Some(id) == rest.last && is_wal;
         let may_end_at = batches.last().filter(|_| tail_is_torn).map(|(base, _)| *base);
         for (base, expected) in batches {
             if *base >= end {
@@ -126,12 +133,14 @@ async fn flip(rest: &Rest, path: &Path, bit: usize) -> Result<bool, String> {
             match read(&log, *base).await {
                 Ok(got) if got == expected => {}
                 Ok(_) => return Err(format!("log {id} gives other bytes at {base}")),
-                Err(ReadError::Damaged { detail, .. }) => noticed |= named(&detail, path)?,
+                // Sorting moves the damage into a segment.
+                Err(ReadError::Damaged { .. }) if is_wal && rest.sorting == Sorting::Random => noticed = true,
+                Err(ReadError::Damaged { detail, .. }) if !is_directory => noticed |= named(&detail, path)?,
                 Err(other) => return Err(format!("log {id} at {base}: {other}")),
             }
         }
     }
-    // If a WAL record was damaged meanwhile, the flusher cannot write its batches, and the store stops.
+    noticed |= is_directory && !store.store.conditions().cases("disk-unreliable").is_empty();
     store.try_close().or_else(|fault| named(&fault, path).map(|_| ()))?;
     Ok(noticed)
 }
@@ -156,12 +165,14 @@ fn paths<'a>(rest: &'a Rest, kind: &'a str) -> Vec<&'a PathBuf> {
     files.filter(is_kind).collect()
 }
 
-fn flip_in_all_kinds(in_order: bool) {
+fn flip_in_all_kinds(in_order: bool, sorting: Sorting) {
     let each: usize = std::env::var("OTTLA_FLIPS").map_or(8, |count| count.parse().unwrap());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
-        let rest = rest(in_order).await;
-        for (kind, shows) in KINDS {
+        let rest = rest(in_order, sorting).await;
+        for (kind, shows) in
+            KINDS.into_iter().chain((sorting != Sorting::ByLoad).then_some(("directory", true)))
+        {
             let paths = paths(&rest, kind);
             assert!(!paths.is_empty(), "there is no .{kind} file");
             let (random, mut noticed) = (SeededRandom::new(5), 0);
@@ -196,12 +207,18 @@ fn flip_in_all_kinds(in_order: bool) {
 
 #[test]
 fn flipped_bits_after_a_kill_never_give_wrong_data() {
-    flip_in_all_kinds(false);
+    flip_in_all_kinds(false, Sorting::ByLoad);
 }
 
 #[test]
 fn flipped_bits_after_a_stop_in_order_never_give_wrong_data() {
-    flip_in_all_kinds(true);
+    flip_in_all_kinds(true, Sorting::ByLoad);
+}
+
+#[test]
+fn flipped_bits_in_sealed_files_never_give_wrong_data() {
+    flip_in_all_kinds(false, Sorting::Never);
+    flip_in_all_kinds(true, Sorting::Random);
 }
 
 /// No checksum covers the base offset of a batch either, but a wrong one leaves a gap.
@@ -209,7 +226,7 @@ fn flipped_bits_after_a_stop_in_order_never_give_wrong_data() {
 fn a_flipped_offset_in_a_segment_is_noticed() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     runtime.block_on(async {
-        let rest = rest(true).await;
+        let rest = rest(true, Sorting::ByLoad).await;
         for path in paths(&rest, "log") {
             let bytes = &rest.image.contents[&rest.image.names[path].unwrap()];
             let mut at = 0;

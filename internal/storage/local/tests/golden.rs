@@ -9,6 +9,7 @@
 //! | `v4` | version 2 of the checkpoint and 6 of the state database, with transactions in a third partition |
 //! | `v5` | version 8 of the state database, the watermarks and the topic list |
 //! | `v6` | version 3 of the write-ahead log |
+//! | `unsorted` | version 3 of the checkpoint, with sealed files and directories; `unsorted/tools.rs` writes and tests it |
 //! | `cleaned`, `sealed` | a compacted log with versions 1 and 2 of `.cleaned`; `compaction/` writes and tests them |
 //!
 //! A change of a format needs another directory, which this command writes:

@@ -12,9 +12,12 @@ use ottla_storage::{
     LogSettings, ManualClock, NewTopic, SeededRandom, Storage, SystemClock, TopicRow, TopicState,
 };
 use ottla_storage_local::{
-    Environment, LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE, StateDb,
+    Environment, LocalStorage, LocalStorageError, Options, RealDisk, RecoveryError, STATE_FILE, Sorting,
+    StateDb,
 };
 use ottla_storage_tools::inspect::{self, Impact};
+use ottla_testing_internal::await_sealing;
+use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 
 use crate::fixture::Writer;
@@ -100,6 +103,35 @@ async fn searches_by_time_conform() {
         timeout(PATIENCE, conformance::times(&store)).await.unwrap();
         store.close().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn unsorted_records_conform() {
+    for unsorted_bytes in conform_with(Sorting::Never).await {
+        assert!(unsorted_bytes > 0);
+    }
+}
+
+#[tokio::test]
+async fn records_conform_while_they_are_sorted() {
+    conform_with(Sorting::Random).await;
+}
+
+/// Runs the suites that read records, and never lets them read a tail. Returns the unsorted bytes that each has left.
+async fn conform_with(sorting: Sorting) -> [u64; 3] {
+    conformance::before_each_read(await_sealing);
+    let options = Options { sorting, wal_file_bytes: 64 << 10, ..options() };
+    let open = |dir: &TempDir| try_open_with(dir.path(), &options).unwrap();
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    timeout(PATIENCE, conformance::reopening(async || open(&dirs[0]))).await.unwrap();
+    let stores = dirs.each_ref().map(open);
+    timeout(PATIENCE, conformance::logs(&stores[1])).await.unwrap();
+    timeout(PATIENCE, conformance::times(&stores[2])).await.unwrap();
+    let unsorted_bytes = stores.each_ref().map(|store| store.sorting_metrics().unwrap().unsorted_bytes);
+    for store in stores {
+        store.close().await.unwrap();
+    }
+    unsorted_bytes
 }
 
 #[tokio::test]

@@ -17,9 +17,14 @@ pub mod inspect;
 pub mod offline;
 pub mod repair;
 
+use std::num::NonZeroUsize;
+
 pub use backup::{BackupError, BackupSummary, backup, restore};
 pub use idle_state::{IdleState, IdleStateError};
 use ottla_storage::Counter;
 
-/// The bytes of segments that this process has copied, checked or converted. A command shows its progress with it.
+/// The most segments and sealed files of one directory that a tool keeps open.
+const OPEN_FILES: NonZeroUsize = NonZeroUsize::new(64).unwrap();
+
+/// The bytes of segments and sealed files that this process has copied, checked or converted. A command shows its progress with it.
 pub static SEGMENT_BYTES_DONE: Counter = Counter::new();

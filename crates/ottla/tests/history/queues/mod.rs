@@ -6,12 +6,13 @@ mod clients;
 use std::{thread, time::Duration};
 
 use ottla_simulator::seeds;
+use ottla_storage_local::{Options, Sorting};
 use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine};
 use rustix::process::Signal;
 
 use self::clients::World;
 use super::{
-    machine::{Durability, Machine},
+    machine::{Durability, Machine, check_sealing},
     run::Dice,
 };
 use crate::{cluster::deployment::Deployment, kill::process::Broker};
@@ -44,9 +45,18 @@ fn kills() {
 
 #[test]
 fn power_cuts() {
+    cut_power(&Machine::new(Durability::Fsync).options);
+}
+
+#[test]
+fn power_cuts_with_unsorted_records() {
+    cut_power(&Machine::with_sorting(Sorting::Never).options);
+}
+
+fn cut_power(options: &Options) {
     each_seed(|dice| {
-        let options = Machine::new(Durability::Fsync).options;
-        let start = |image| SimMachine::start(image, &options, &Setup::default());
+        let mut has_sealed = false;
+        let start = |image| SimMachine::start(image, options, &Setup::default());
         let first = start(MachineImage::default());
         let (address, mut machine) = (first.address(), Some(first));
         World::run(&[address], dice, |world| {
@@ -59,11 +69,13 @@ fn power_cuts() {
                 let first_step = old.disk().record().ops().len();
                 thread::park_timeout(Duration::from_millis(dice.pick(&[0, 2])));
                 let recording = old.stop();
+                has_sealed |= recording.has_sealed();
                 let steps = recording.steps().into_iter().filter(|step| *step >= first_step);
                 let image = recording.cut(dice.pick(&Vec::from_iter(steps.take(3))), dice.seed(), NOTHING);
                 world.set_brokers(&[machine.insert(start(image)).address()]);
             }
         });
+        check_sealing(options, has_sealed || machine.unwrap().stop().has_sealed());
     });
 }
 

@@ -13,7 +13,7 @@ use super::{
 use crate::history::{
     connection::Target,
     events::{Event, History},
-    machine::{Durability, Machine},
+    machine::{Durability, Machine, check_sealing},
     run::Dice,
 };
 
@@ -39,6 +39,7 @@ pub fn run(seed: u64) {
     };
     let mut machine = start(MachineImage::default(), &[clients::KEEP_RECORDS]);
     clients::prepare(Target::new(machine.address()));
+    let mut has_sealed = false;
     let machine = clients::load(&network, &history, dice, || {
         for _ in 0..POWER_CUTS {
             pause(dice, 3000);
@@ -57,6 +58,7 @@ pub fn run(seed: u64) {
             let first_step = machine.disk().record().ops().len();
             pause(dice, 5);
             let recording = machine.stop();
+            has_sealed |= recording.has_sealed();
             let steps = Vec::from_iter(recording.steps().into_iter().filter(|step| *step >= first_step));
             history.record(Event::Crashed { may_lose: false });
             pause(dice, 1000);
@@ -68,4 +70,5 @@ pub fn run(seed: u64) {
         machine
     });
     clients::check("disk", seed, Target::new(machine.address()), history);
+    check_sealing(&options, has_sealed || machine.stop().has_sealed());
 }

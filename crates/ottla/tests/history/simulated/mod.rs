@@ -7,7 +7,7 @@ mod network;
 
 use std::{env, fmt, thread, time::Duration};
 
-use ottla_simulator::{check_seed_repeats, run_seed, simulate, simulated_time};
+use ottla_simulator::{check_seed_repeats, simulated_time};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::fmt::format::Writer;
 
@@ -15,13 +15,7 @@ use super::run::Dice;
 
 #[test]
 fn one_broker_with_power_cuts_and_a_full_disk() {
-    simulate(1, disk::run);
-    // The run of seed 0 depends on the addresses in memory. That of seed 1 repeats even with random addresses.
-    if cfg!(all(target_os = "linux", target_env = "gnu")) {
-        let run = run_seed(1, &disk::run);
-        assert!(run.has_passed, "{}", run.output);
-        assert_eq!(run, run_seed(1, &disk::run));
-    }
+    check_seed_repeats(1, disk::run);
 }
 
 #[test]

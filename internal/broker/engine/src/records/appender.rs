@@ -40,9 +40,9 @@ impl BatchAppender {
         Self { writer, storage }
     }
 
-    /// See [`Appender::commit_task`].
-    pub fn commit_task(&self) -> Option<BoxFuture<()>> {
-        self.storage.commit_task()
+    /// See [`Appender::wake_task`].
+    pub fn wake_task(&self) -> Option<BoxFuture<()>> {
+        self.storage.wake_task()
     }
 
     /// Waits until this many more bytes can be appended.

@@ -655,13 +655,14 @@ pub static BROKER: &[Setting] = &[
          is created with fewer replicas.",
     ),
     Setting::new("wal.bypass.bytes", Kind::Size, None).valid(Valid::AtLeast(4096)).doc(
-        "If this many bytes wait for one partition, they are written once, to their segment, instead of twice. That costs \
-         one more sync. Durability is the same. The default is 256 KiB, and 12 KiB while the broker measures that \
-         this makes a busy disk faster.",
+        "If this many bytes wait for one partition, they go straight to their segment, and not to the write-ahead \
+         log. That costs one more sync. Durability is the same. The default is 256 KiB.",
     ),
     Setting::new("wal.max", Kind::Size, None).valid(Valid::AtLeast(16 * MIB)).doc(
-        "The maximum size of the write-ahead log on disk. The default is 1 GiB or 5 % of the file system, \
-         whichever is less.",
+        "The maximum size of the write-ahead log on disk. Its ring of reused files gets up to 1 GiB of this. Sealed \
+         files, which keep records unsorted under heavy load, get the rest. With 1 GiB or less, the broker therefore \
+         sorts every record into its segment at once, which lowers the highest throughput. By default, the ring has 5 \
+         % of the file system, from 32 MiB to 1 GiB, and sealed files come on top.",
     ),
     broker("queue.waiting.bytes", Kind::Size, "4294967296").valid(Valid::AtLeast(1)).dynamic().doc("How much the scheduled records and dead letters may take in the database while they wait."),
 ];

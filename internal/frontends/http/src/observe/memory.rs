@@ -103,8 +103,9 @@ pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Reply {
         let Connection { id, peer, names, .. } = &*open[at];
         json!({ "id": id, "peer": peer.to_string(), "client_id": names.lock().client_id, "bytes": bytes })
     });
+    // Under heavy load, most of a log's newest batches are only on the disk.
     let topics = top(
-        &mut topics.iter().map(|it| it.memory.state + it.memory.records),
+        &mut topics.iter().map(|it| it.memory.state + it.memory.records.min(records)),
         &|bytes, at| json!({ "name": *topics[at].name, "bytes": bytes }),
     );
     Reply::json(&json!({

@@ -267,10 +267,21 @@ fn disk(out: &mut Exposition, facts: &Facts<'_>) {
         .value(&u8::from(storage.is_disk_full));
     out.histogram("ottla_wal_commit_seconds", "The time of one write to the write-ahead log.")
         .buckets(&[], &storage.wal_commits);
-    out.gauge("ottla_wal_bytes", "The files of the write-ahead log that are in use.")
+    out.gauge("ottla_wal_bytes", "The files of the write-ahead log that are in use and not sealed.")
         .value(&storage.wal_bytes);
-    out.gauge("ottla_wal_limit_bytes", "The size of the write-ahead log at which producers wait.")
+    out.gauge("ottla_wal_limit_bytes", "The value of ottla_wal_bytes at which producers wait.")
         .value(&storage.wal_bytes_max);
+    let sorting = facts.broker.env().sorting_metrics();
+    out.gauge(
+        "ottla_wal_sealed_bytes",
+        "The sealed files of the write-ahead log. Sorting and retention delete them.",
+    )
+    .known(sorting.map(|it| it.sealed_bytes));
+    out.gauge(
+        "ottla_wal_unsorted_bytes",
+        "The records that wait in sealed files until the disk has time to sort them into segments.",
+    )
+    .known(sorting.map(|it| it.unsorted_bytes));
 }
 
 fn scrubber(out: &mut Exposition, facts: &Facts<'_>) {

@@ -6,11 +6,12 @@ use ottla_storage::ProducerEntry;
 
 use crate::{
     log::transactions::LogTransactions,
+    sealed::list::{SealedFile, Unsorted},
     segment::{ActiveSegment, SegmentEnd},
 };
 
 /// The format version that this code writes, and the newest that it reads.
-pub(crate) const VERSION: u32 = 2;
+pub(crate) const VERSION: u32 = 3;
 
 /// The state of a log at a checkpoint.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -20,6 +21,7 @@ pub struct LogCheckpoint {
     pub flushed_end: Offset,
     /// The state of the active segment; `None` if there was none.
     pub active: Option<ActiveSegment>,
+    pub unsorted: Option<Unsorted>,
     pub epochs: Vec<(LeaderEpoch, Offset)>,
     /// The offset after the last record that `producers` accounts for.
     pub state_end: Offset,
@@ -37,6 +39,7 @@ impl LogCheckpoint {
             log_start: zero,
             flushed_end: zero,
             active: None,
+            unsorted: None,
             epochs: Vec::new(),
             state_end: zero,
             producers: Vec::new(),
@@ -49,7 +52,7 @@ impl LogCheckpoint {
     pub fn extend(&mut self, end: SegmentEnd, next: Offset) -> bool {
         let is_new = next > self.flushed_end;
         if is_new {
-            (self.active, self.flushed_end) = (Some(end.extend(self.active)), next);
+            (self.active, self.flushed_end, self.unsorted) = (Some(end.extend(self.active)), next, None);
         }
         is_new
     }
@@ -58,13 +61,15 @@ impl LogCheckpoint {
 /// The state of all logs at a checkpoint.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Checkpoint {
-    /// The sequence of the first WAL file to replay. Earlier files are not needed.
+    /// The sequence of the first WAL file to replay. Earlier files are sealed, or not needed.
     pub replay_from: u64,
     /// The leader epoch of this run of the broker.
     pub epoch: LeaderEpochOrZero,
     /// Whether the broker was shut down cleanly.
     pub clean: bool,
     pub logs: SortedMap<LogId, LogCheckpoint>,
+    /// Sorted by sequence. All lie before `replay_from`.
+    pub sealed: Vec<SealedFile>,
 }
 
 /// A leader epoch that starts at 0, so that an empty checkpoint has a valid one.
@@ -78,6 +83,8 @@ pub struct Increment {
     pub clean: bool,
     pub changed: Vec<(LogId, LogCheckpoint)>,
     pub removed: Vec<LogId>,
+    /// All sealed files, not only the new ones.
+    pub sealed: Vec<SealedFile>,
 }
 
 impl Checkpoint {
@@ -86,6 +93,7 @@ impl Checkpoint {
         self.replay_from = increment.replay_from;
         self.epoch = increment.epoch;
         self.clean = increment.clean;
+        self.sealed = increment.sealed;
         for log in increment.removed {
             self.logs.remove(&log);
         }
@@ -100,6 +108,7 @@ impl Checkpoint {
             clean: self.clean,
             changed: self.logs.iter().map(|(id, log)| (*id, log.clone())).collect(),
             removed: Vec::new(),
+            sealed: self.sealed.clone(),
         }
     }
 }

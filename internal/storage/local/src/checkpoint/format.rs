@@ -16,6 +16,7 @@ use super::{
 };
 use crate::{
     log::transactions::LogTransactions,
+    sealed::list::{SealedFile, Unsorted},
     segment::{
         ActiveSegment,
         txn_index::{self, TXN_ENTRY, TxnIndex},
@@ -32,6 +33,7 @@ const SHORTEST_FRAME: usize = FRAME_HEADER + 21;
 /// Flags for the optional parts of a log.
 const HAS_ACTIVE: u8 = 1;
 const HAS_TRANSACTIONS: u8 = 2;
+const HAS_UNSORTED: u8 = 4;
 
 fn check_header(bytes: &[u8], path: &Path) -> Result<(), CheckpointError> {
     let damaged = |what| CheckpointError::Damaged { path: path.to_path_buf(), at: 0, what };
@@ -42,7 +44,7 @@ fn check_header(bytes: &[u8], path: &Path) -> Result<(), CheckpointError> {
     let version = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
     if version > VERSION {
         // No CRC covers the version. Later versions repeat it, so that a flipped bit cannot pass for one of them.
-        if (version ^ VERSION).is_power_of_two() && header[8..12] != header[12..16] {
+        if (2..=VERSION).any(|known| (version ^ known).is_power_of_two()) && header[8..12] != header[12..16] {
             return Err(damaged("its version is invalid"));
         }
         return Err(CheckpointError::Newer { path: path.to_path_buf(), version });
@@ -123,7 +125,12 @@ fn frame_number(bytes: &[u8]) -> u64 {
 pub(crate) fn encode_header(out: &mut BytesMut) {
     out.put_slice(&MAGIC);
     out.put_u32_le(VERSION);
-    out.put_u32_le(0);
+    out.put_u32_le(VERSION);
+}
+
+/// Whether a file has the format that this code writes.
+pub(super) fn is_current_format(bytes: &[u8]) -> bool {
+    bytes.get(8..12) == Some(&VERSION.to_le_bytes())
 }
 
 /// Writes a frame: length of the payload, CRC-32C of everything after this field, frame number, payload.
@@ -167,6 +174,9 @@ fn encode(increment: &Increment, out: &mut BytesMut) {
         out.put_u64_le(id.0);
         encode_log(log, out);
     }
+    for file in &increment.sealed {
+        [file.sequence, file.number, file.len, file.directory].into_iter().for_each(|it| out.put_u64_le(it));
+    }
 }
 
 fn decode(from: &mut &[u8]) -> Option<Increment> {
@@ -175,14 +185,33 @@ fn decode(from: &mut &[u8]) -> Option<Increment> {
     let clean = from.try_get_u8().ok()? != 0;
     let removed = list(from, |from| Some(LogId(from.try_get_u64_le().ok()?)))?;
     let changed = list(from, |from| Some((LogId(from.try_get_u64_le().ok()?), decode_log(from)?)))?;
-    Some(Increment { replay_from, epoch, clean, changed, removed })
+    let sealed = decode_sealed(from, replay_from)?;
+    Some(Increment { replay_from, epoch, clean, changed, removed, sealed })
+}
+
+/// The sealed files fill the rest of a frame. Searches rely on their order.
+fn decode_sealed(from: &mut &[u8], replay_from: u64) -> Option<Vec<SealedFile>> {
+    let mut files = Vec::new();
+    while !from.is_empty() {
+        let mut next = || from.try_get_u64_le().ok();
+        files.push(SealedFile { sequence: next()?, number: next()?, len: next()?, directory: next()? });
+    }
+    let is_sorted =
+        files.is_sorted_by(|one, next| one.sequence < next.sequence && one.directory <= next.directory);
+    let is_possible =
+        |file: &SealedFile| (file.directory..replay_from).contains(&file.sequence) && file.len < 1 << 31;
+    (is_sorted && files.iter().all(is_possible)).then_some(files)
 }
 
 fn encode_log(log: &LogCheckpoint, out: &mut BytesMut) {
     out.put_i64_le(log.log_start.0);
     out.put_i64_le(log.flushed_end.0);
     let has_transactions = log.transactions.end > Offset::ZERO;
-    out.put_u8(u8::from(log.active.is_some()) * HAS_ACTIVE + u8::from(has_transactions) * HAS_TRANSACTIONS);
+    out.put_u8(
+        u8::from(log.active.is_some()) * HAS_ACTIVE
+            + u8::from(has_transactions) * HAS_TRANSACTIONS
+            + u8::from(log.unsorted.is_some()) * HAS_UNSORTED,
+    );
     if let Some(active) = &log.active {
         out.put_i64_le(active.base.0);
         out.put_u64_le(active.len);
@@ -193,6 +222,13 @@ fn encode_log(log: &LogCheckpoint, out: &mut BytesMut) {
         out.put_i64_le(active.max_timestamp.0);
         out.put_i64_le(active.max_timestamp_offset.0);
         out.put_i64_le(active.indexed_timestamp.0);
+    }
+    if let Some(unsorted) = &log.unsorted {
+        out.put_i64_le(unsorted.end.0);
+        out.put_u64_le(unsorted.bytes);
+        out.put_u64_le(unsorted.first_file);
+        out.put_u64_le(unsorted.last_file);
+        out.put_i64_le(unsorted.time.0);
     }
     out.put_u32_le(log.epochs.len() as u32);
     for (epoch, start) in &log.epochs {
@@ -227,12 +263,31 @@ fn decode_log(from: &mut &[u8]) -> Option<LogCheckpoint> {
             indexed_timestamp: timestamp(from)?,
         }),
     };
+    let unsorted = match parts & HAS_UNSORTED {
+        0 => None,
+        _ => Some(Unsorted {
+            end: offset(from).filter(|end| *end > flushed_end)?,
+            bytes: from.try_get_u64_le().ok()?,
+            first_file: from.try_get_u64_le().ok()?,
+            last_file: from.try_get_u64_le().ok()?,
+            time: timestamp(from)?,
+        }),
+    };
     let epochs = list(from, |from| Some((LeaderEpoch(from.try_get_i32_le().ok()?), offset(from)?)))?;
     let state_end = offset(from)?;
     let producers = list(from, decode_producer)?;
     let transactions =
         if parts & HAS_TRANSACTIONS == 0 { LogTransactions::default() } else { decode_transactions(from)? };
-    Some(LogCheckpoint { log_start, flushed_end, active, epochs, state_end, producers, transactions })
+    Some(LogCheckpoint {
+        log_start,
+        flushed_end,
+        active,
+        unsorted,
+        epochs,
+        state_end,
+        producers,
+        transactions,
+    })
 }
 
 fn encode_transactions(transactions: &LogTransactions, out: &mut BytesMut) {

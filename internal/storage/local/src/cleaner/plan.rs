@@ -43,11 +43,13 @@ impl Cleaner {
     pub(super) fn plan(&mut self, log: &Arc<LocalLog>, now: TimestampMs) -> io::Result<Option<LogPlan>> {
         let settings = self.writer.settings(log);
         let Some(compaction) = settings.compaction else { return Ok(None) };
-        self.close_segments(log, &settings, &compaction, now).inspect_err(|error| {
-            if !is_full(error) {
-                self.faults.report(&format!("writing a segment failed: {error}"));
-            }
-        })?;
+        self.sort(log).and_then(|()| self.close_segments(log, &settings, &compaction, now)).inspect_err(
+            |error| {
+                if !is_full(error) {
+                    self.faults.report(&format!("writing a segment failed: {error}"));
+                }
+            },
+        )?;
 
         let (segments, last_stable, checkpointed) = log.with(|view| {
             let closed =
@@ -65,6 +67,26 @@ impl Cleaner {
         // Recovery could still truncate the segments that are newer than the last checkpoint.
         let need = cleanable.need(checkpointed.unwrap_or(Offset::ZERO));
         Ok(Some(LogPlan { settings, compaction, segments, need }))
+    }
+
+    /// Sorts the records that a log has from before its topic was compacted. Under an endless load, the flusher never would.
+    fn sort(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
+        let Some(unsorted) = log.with(|view| view.unsorted) else { return Ok(()) };
+        // These copies free no file. With little space, the flusher sorts all logs together instead.
+        while !self.pacer.is_stopped()
+            && !self.files.sealed.space.is_urgent()
+            && self.writer.sort_run(log, unsorted.last_file + 1, Backlog::HALF)? > 0
+        {}
+        // Otherwise the log could stay postponed.
+        self.flush_tail(log)
+    }
+
+    /// Skips a log with unsorted records, because nothing could interrupt their copy.
+    fn flush_tail(&mut self, log: &Arc<LocalLog>) -> io::Result<()> {
+        match log.with(|view| view.unsorted) {
+            None => self.writer.flush_log(log, 0, &|| Backlog::HALF),
+            Some(_) => Ok(()),
+        }
     }
 
     /// Closes the segments that are due. The records of a quiet log may otherwise stay in the WAL for long.
@@ -85,7 +107,7 @@ impl Cleaner {
         let is_overdue = compaction.is_overdue(first, wall_time)
             && self.closed_at.get(&log.id()).is_none_or(|at| Some(now - *at) >= compaction.max_lag);
         if is_overdue || is_old || bytes > settings.segment_bytes.into() {
-            self.writer.flush_log(log, 0, &|| Backlog::HALF)?;
+            self.flush_tail(log)?;
         }
         if is_overdue && self.writer.close_segment(log)? {
             self.closed_at.insert(log.id(), now);

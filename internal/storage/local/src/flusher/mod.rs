@@ -2,7 +2,10 @@
 //!
 //! It flushes a log when enough bytes wait for an efficient write, when the arena is filling up, and when the
 //! keeper needs old WAL files freed. If the disk is full, it waits and
-//! tries again. Any other error stops the store, because written data may be lost without a trace.
+//! tries again. Any other error of a write stops the store, because written data may be lost without a trace.
+//!
+//! While producers saturate the disk, it postpones logs: it only drops their batches from the arena, and the keeper seals their
+//! WAL files. The `sorter` copies these batches later.
 //!
 //! A checkpoint may take the dirty marks at any moment during a flush. Two rules keep it correct:
 //! - Files are marked for syncing after they were written and before the new position is visible. So a
@@ -11,25 +14,36 @@
 //!   files of these batches records that position, even if an earlier checkpoint took the marks during the
 //!   flush.
 
+pub(crate) mod bypassed_run;
 mod direct;
 pub(crate) mod padded_logs;
+pub(crate) mod policy;
 pub(crate) mod queue;
-pub(crate) mod round;
+mod read_failures;
 pub(crate) mod run_writer;
+pub(crate) mod sorter;
+mod source;
 pub(crate) mod writer;
 
-use std::{collections::HashMap, io, sync::Arc, thread, time::Duration};
+use std::{io, sync::Arc, thread, time::Duration};
 
-use ottla_records::LogId;
 use ottla_storage::{Clock, Log};
 
-use self::{queue::FlushQueue, run_writer::RunWriter};
+use self::{
+    queue::FlushQueue,
+    run_writer::RunWriter,
+    sorter::{Sorter, Unflushed},
+};
 use crate::{
     arena::Arena,
     faults::{Faults, panicked},
     full_disk::is_full,
     gate::{Backlog, Gate},
-    log::{LocalLog, view::TAIL_ENTRY_COST},
+    log::{
+        LocalLog,
+        view::{TAIL_ENTRY_COST, TailEntry},
+    },
+    options::Sorting,
     retention_queue::RetentionQueue,
     wal_files::ring::Ring,
 };
@@ -40,6 +54,8 @@ const WAKE_RUNS: usize = 2;
 const IDLE: Duration = Duration::from_millis(500);
 /// The interval of trimming while the gate is closed. A trim reads and rewrites a block, which is wasted if the next run follows soon.
 const BUSY_TRIM_INTERVAL: Duration = Duration::from_secs(3);
+/// A log with larger batches is not postponed, because they can bypass the WAL.
+const POSTPONED_BATCH_MAX: usize = 128 << 10;
 
 /// The flusher thread.
 pub(crate) struct Flusher {
@@ -57,6 +73,7 @@ pub(crate) struct Flusher {
     pub(crate) retention: Arc<RetentionQueue>,
     /// Each writer serves its own share of the logs. They run in parallel while the gate is open.
     pub(crate) writers: Vec<RunWriter>,
+    pub(crate) sorter: Sorter,
 }
 
 /// A log to flush, and how many bytes may stay in its tail.
@@ -72,16 +89,22 @@ impl Flusher {
                 flush_queue.space_wanted(is_waiting);
             }
         });
-        let mut unflushed: HashMap<LogId, Arc<LocalLog>> = HashMap::new();
+        let mut unflushed = Unflushed::new();
         let mut trimmed_at = self.clock.monotonic();
-        while let Some(before) = self.wait(&mut unflushed) {
+        while let Some((before, new_bytes)) = self.wait(&mut unflushed) {
             let interval = if self.gate.is_open(Backlog::NONE) { IDLE } else { BUSY_TRIM_INTERVAL };
             if self.clock.monotonic() >= trimmed_at + interval {
                 self.trim_padded(false);
                 trimmed_at = self.clock.monotonic();
             }
             self.leave_segments();
-            match self.flush(&mut unflushed, before) {
+            self.sorter.decide(&unflushed, new_bytes);
+            let done = match self.flush(&mut unflushed, before) {
+                Err(error) if !is_full(&error) => Err(error),
+                // Sorting may free the space that the flush needs.
+                flushed => self.sort(&unflushed).and(flushed),
+            };
+            match done {
                 Ok(()) => {}
                 Err(error) if is_full(&error) => self.disk_is_full(),
                 // The unwritten batches are still due.
@@ -104,8 +127,8 @@ impl Flusher {
             .for_each(|writer| writer.trim_padded(all, &|| backlog(&self.arena, &self.ring, 0)));
     }
 
-    /// Waits for work. `None` when the flusher must stop.
-    fn wait(&mut self, unflushed: &mut HashMap<LogId, Arc<LocalLog>>) -> Option<u64> {
+    /// Waits for work. Returns the sequence before which the WAL files must become free, and the new bytes. `None` when the flusher must stop.
+    fn wait(&mut self, unflushed: &mut Unflushed) -> Option<(u64, usize)> {
         let flush_queue = self.flush_queue.clone();
         let mut state = flush_queue.state.lock();
         // Each round looks at all unflushed logs, so rounds are rarer if there are many.
@@ -114,12 +137,12 @@ impl Flusher {
         if !state.is_due() {
             flush_queue.wake.wait_for(&mut state, IDLE);
         }
-        (state.new_bytes, state.check_now) = (0, false);
+        state.check_now = false;
         for log in state.logs.drain(..) {
             log.unqueue();
             unflushed.insert(log.id(), log);
         }
-        (!state.stop).then_some(state.wanted_before)
+        (!state.stop).then_some((state.wanted_before, std::mem::take(&mut state.new_bytes)))
     }
 
     fn done(&self, before: u64) {
@@ -137,36 +160,94 @@ impl Flusher {
 
     fn pause(&self) {
         let mut state = self.flush_queue.state.lock();
-        if !state.stop {
+        if !state.stop && !state.check_now {
             self.flush_queue.wake.wait_for(&mut state, self.full_disk_pause);
         }
     }
 
     /// Flushes the logs that are due.
-    fn flush(&mut self, unflushed: &mut HashMap<LogId, Arc<LocalLog>>, before: u64) -> io::Result<()> {
-        let (mut entries, mut due) = (0, Vec::new());
+    fn flush(&mut self, unflushed: &mut Unflushed, before: u64) -> io::Result<()> {
+        let (mut entries, mut due, mut postponed, mut others) = (0, Vec::new(), Vec::new(), Vec::new());
+        let mut needs_sealing = false;
         for log in unflushed.values() {
-            let (bytes, oldest, waiting) =
-                log.with(|view| (view.tail_bytes, view.oldest_wal(), view.tail.len()));
+            let (bytes, oldest, waiting, is_postponed) =
+                log.with(|view| (view.tail_bytes, view.oldest_wal(), view.tail.len(), view.is_postponed()));
             entries += waiting;
-            if oldest.is_some_and(|sequence| sequence < before) {
+            let is_old = oldest.is_some_and(|sequence| sequence < before);
+            if is_postponed || self.postpones(log, bytes / waiting.max(1)) {
+                needs_sealing |= is_old;
+                postponed.push(log.as_ref());
+                continue;
+            }
+            others.push(log);
+            if is_old {
                 due.push((log.clone(), 0));
             } else if bytes >= self.run_bytes {
                 due.push((log.clone(), self.run_bytes));
             }
         }
+        if needs_sealing {
+            self.flush_queue.state.lock().seal_before = before;
+        }
+        self.postpone(&postponed, entries);
         self.flush_all(due, entries)?;
         self.done(before);
-        let waiting = self.arena.held() + entries * TAIL_ENTRY_COST;
+        // The next round empties the older WAL files, which also serves the next checkpoint. If they are empty, the rest must go.
+        if self.lacks_memory(entries) && self.flush_queue.flush_before(self.ring.pressure().active) {
+            self.flush_all(others.into_iter().map(|log| (log.clone(), 0)).collect(), entries)?;
+        }
+        unflushed
+            .retain(|_, log| !log.is_deleted() && log.with(|view| view.flushed_end < view.high_watermark));
+        Ok(())
+    }
+
+    fn lacks_memory(&self, entries: usize) -> bool {
         // Logs share the arena's blocks, so memory returns only after all are flushed. That takes longer at a closed gate.
         let eighths = if self.gate.is_open(Backlog::NONE) { 4 } else { 3 };
-        // The next round empties the older WAL files, which also serves the next checkpoint. If they are empty, the rest must go.
-        if waiting > self.arena.limit() / 8 * eighths
-            && self.flush_queue.flush_before(self.ring.pressure().active)
-        {
-            self.flush_all(unflushed.values().map(|log| (log.clone(), 0)).collect(), entries)?;
+        self.arena.held() + entries * TAIL_ENTRY_COST > self.arena.limit() / 8 * eighths
+    }
+
+    /// Whether to begin postponing a log whose batches have this average length. Compaction would soon need its segments.
+    fn postpones(&self, log: &LocalLog, batch_bytes: usize) -> bool {
+        self.sorter.decision.postpones
+            && !log.is_bypassing()
+            && (self.sorter.policy.sorting.seals_all()
+                || (batch_bytes <= POSTPONED_BATCH_MAX && !log.is_compacted()))
+    }
+
+    /// Drops batches of these logs from the arena, if that is filling up. The newest ones stay for consumers.
+    fn postpone(&self, logs: &[&LocalLog], entries: usize) {
+        if logs.is_empty() {
+            return;
         }
-        unflushed.retain(|_, log| !log.is_deleted() && log.with(|view| !view.tail.is_empty()));
+        let (limit, entry_bytes) = (self.arena.limit(), entries * TAIL_ENTRY_COST);
+        // The entries of the tails stay until their files are sealed. If that takes too long, producers must wait.
+        if entry_bytes > limit / 16 && self.ring.pressure().live_files > 1 {
+            self.flush_queue.state.lock().checkpoint_wanted = true;
+            if entry_bytes > limit / 4 {
+                return;
+            }
+        }
+        let position = |entry: &TailEntry| entry.wal.header.sequence * self.sorter.policy.file_len + entry.at;
+        for kept in [limit / 4, limit / 8, 0].into_iter().take_while(|_| self.lacks_memory(entries)) {
+            let newest = logs.iter().filter_map(|log| log.with(|view| view.tail.back().map(position))).max();
+            let is_old = |entry: &TailEntry| kept == 0 || Some(position(entry) + kept as u64) <= newest;
+            logs.iter().for_each(|log| log.with(|view| view.postpone(is_old)));
+        }
+    }
+
+    fn sort(&mut self, unflushed: &Unflushed) -> io::Result<()> {
+        let (state, Some(writer)) = (&self.flush_queue.state, self.writers.first_mut()) else {
+            return Ok(());
+        };
+        if let Some(conditions) = writer.files.sealed.conditions() {
+            let next_to_flush = |id| Some(unflushed.get(&id)?.with(|view| view.flushed_end));
+            self.flush_queue.read_failures.report(conditions, &next_to_flush);
+        }
+        let is_random = self.sorter.policy.sorting == Sorting::Random;
+        if self.sorter.work(unflushed, writer, &|| is_random || state.lock().is_due())? {
+            self.flush_queue.check_now();
+        }
         Ok(())
     }
 
@@ -249,7 +330,7 @@ mod tests {
         sync::mpsc,
     };
 
-    use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, Offset, TimestampMs};
+    use ottla_records::{BatchBuilder, LeaderEpoch, LogId, NewRecord, Offset, TimestampMs};
     use ottla_storage::{Access, Disk, FileKind, LogSettings, ManualClock};
     use ottla_testing_internal::{FailingDisk, Failure, SimDisk};
 

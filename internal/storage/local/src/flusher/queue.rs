@@ -9,6 +9,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::Log;
 use parking_lot::{Condvar, Mutex};
 
+use super::read_failures::ReadFailures;
 use crate::{log::LocalLog, retention_queue::RetentionQueue};
 
 /// The flusher's work queue, which the other threads fill.
@@ -16,6 +17,7 @@ use crate::{log::LocalLog, retention_queue::RetentionQueue};
 pub(crate) struct FlushQueue {
     pub(super) state: Mutex<FlushQueueState>,
     pub(super) wake: Condvar,
+    pub(super) read_failures: ReadFailures,
     /// Learns how fast the logs grow, and limits the size of their segments.
     pub(crate) retention: Arc<RetentionQueue>,
 }
@@ -34,11 +36,13 @@ pub(super) struct FlushQueueState {
     pub(super) to_leave: Vec<Arc<LocalLog>>,
     /// Everything in WAL files before this sequence must move into segments.
     pub(super) wanted_before: u64,
-    /// Everything in WAL files before this sequence is in segments.
+    /// Everything in WAL files before this sequence is in segments, or postponed.
     pub(super) done_before: u64,
+    /// The last value of `done_before` for which the flusher has postponed batches.
+    pub(super) seal_before: u64,
     pub(super) dirty: Dirty,
-    /// Whether compaction waits for a checkpoint.
-    checkpoint_wanted: bool,
+    /// Whether compaction or the flusher waits for a checkpoint.
+    pub(super) checkpoint_wanted: bool,
     pub(super) stop: bool,
 }
 
@@ -149,6 +153,23 @@ impl FlushQueue {
     /// How many bytes have bypassed the WAL since the last checkpoint.
     pub(crate) fn bypassed_bytes(&self) -> u64 {
         self.state.lock().dirty.bypassed_bytes
+    }
+
+    /// Whether the WAL files from `sequence` on may have postponed batches.
+    pub(crate) fn needs_sealing(&self, sequence: u64) -> bool {
+        self.state.lock().seal_before > sequence
+    }
+
+    /// Notes that a log was postponed while the flusher may count on emptying its tail.
+    pub(super) fn want_sealing(&self) {
+        let mut state = self.state.lock();
+        state.seal_before = state.wanted_before;
+    }
+
+    /// Lets the flusher look at all logs again.
+    pub(crate) fn check_now(&self) {
+        self.state.lock().check_now = true;
+        self.wake.notify_one();
     }
 
     /// Tells the flusher to stop.

@@ -7,11 +7,15 @@ use std::{io, mem, sync::Arc};
 use ottla_records::Offset;
 use ottla_storage::{BLOCK, DiskFile, Log, LogSettings};
 
-use super::writer::{SegmentWriter, WriteMode};
+use super::{
+    source::{BatchToFlush, RunSource},
+    writer::{SegmentWriter, WriteMode},
+};
 use crate::{
     flusher::queue::FlushQueue,
     gate::{Backlog, Turn},
-    log::{LocalLog, batch_to_flush, note_flushed_damage, view::LogView},
+    log::{LocalLog, note_flushed_damage, view::LogView},
+    sealed::list::Unsorted,
     segment::{
         ActiveSegment, Segment,
         files::{Part, SegmentFiles},
@@ -46,53 +50,74 @@ impl RunWriter {
     }
 
     /// Flushes a log until fewer than `keep` bytes wait. If `keep` is 0, it flushes all that wait now.
+    /// It ends early at a batch that cannot be read, and the log is then postponed.
     pub(crate) fn flush_log(
         &mut self,
         log: &Arc<LocalLog>,
         keep: usize,
         backlog: &dyn Fn() -> Backlog,
     ) -> io::Result<()> {
-        let (is_awaited, gate) = (log.is_recently_read(), self.files.gate.clone());
-        let run_bytes = if is_awaited { self.run_bytes } else { self.run_bytes * DIRECT_RUNS };
         // Later batches wait for the next call. Otherwise a busy log would keep the others waiting.
-        let end = log.bounds().high_watermark;
-        let has_more = |view: &mut LogView| view.flushed_end < end && view.tail_bytes >= keep;
-        loop {
-            let turn = if log.with(has_more) { gate.turn(backlog()) } else { None };
-            let mode = WriteMode { is_awaited, is_shared: false, has_turn: turn.is_some() };
-            let mut padding = log.lock_files();
-            if log.is_deleted() {
-                let dropped = log.with(|view| view.flushed(usize::MAX));
-                drop(dropped);
-                return Ok(());
-            }
-            let run = log.with(|view| {
-                // A short remainder would cost an operation of its own. A write also repeats up to a block.
-                let piece =
-                    turn.as_ref().map(Turn::bytes).filter(|piece| view.tail_bytes > piece + piece / 2);
-                let bytes = piece.map_or(run_bytes, |piece| run_bytes.min(piece - BLOCK));
-                if has_more(view) { view.run(bytes, RUN_BATCHES) } else { Vec::new() }
-            });
-            if run.is_empty() {
-                return Ok(());
-            }
-            let read = run.iter().map(batch_to_flush).collect::<io::Result<Vec<_>>>()?;
-            let appended_at = log.with(|view| view.appended_at);
-            let batches =
-                Vec::from_iter(run.into_iter().zip(&read).map(|(entry, (bytes, _))| UnflushedBatch {
-                    base: entry.base,
-                    next: entry.next,
-                    max_timestamp: entry.max_timestamp,
-                    appended_at,
-                    bytes,
-                }));
-            let written = self.write_run(log, &batches, mode, &mut padding);
-            for (batch, _) in batches.iter().zip(&read).filter(|(_, (_, is_intact))| !is_intact) {
-                note_flushed_damage(log, batch.base..batch.next);
-            }
-            written?;
+        let (end, is_awaited) = (log.bounds().high_watermark, log.is_recently_read());
+        let has_more = |view: &mut LogView| view.flushed_end < end && view.unflushed_bytes() >= keep as u64;
+        while self.flush_run(log, &has_more, u64::MAX, is_awaited, backlog)? > 0 {}
+        Ok(())
+    }
+
+    /// Sorts one run of the batches that a log has in the sealed files before `before_file`. Returns its length, or 0 if none is left.
+    pub(crate) fn sort_run(
+        &mut self,
+        log: &Arc<LocalLog>,
+        before_file: u64,
+        backlog: Backlog,
+    ) -> io::Result<usize> {
+        let has_more = |view: &mut LogView| view.unsorted.is_some_and(|it| it.first_file < before_file);
+        self.flush_run(log, &has_more, before_file, false, &|| backlog)
+    }
+
+    /// Writes the next run of a log in one turn, and returns its length.
+    fn flush_run(
+        &mut self,
+        log: &Arc<LocalLog>,
+        has_more: &dyn Fn(&mut LogView) -> bool,
+        before_file: u64,
+        is_awaited: bool,
+        backlog: &dyn Fn() -> Backlog,
+    ) -> io::Result<usize> {
+        let gate = self.files.gate.clone();
+        let turn = if log.with(has_more) { gate.turn(backlog()) } else { None };
+        let mode = WriteMode { is_awaited, has_turn: turn.is_some() };
+        let mut padding = log.lock_files();
+        if log.is_deleted() {
+            drop(log.with(LogView::drop_unflushed));
+        }
+        let Some(waiting) = log.with(|view| has_more(view).then(|| view.unflushed_bytes())) else {
+            return Ok(0);
+        };
+        let run_bytes = if is_awaited { self.run_bytes } else { self.run_bytes * DIRECT_RUNS };
+        // A short remainder would cost an operation of its own. A write also repeats up to a block.
+        let piece = turn.as_ref().map(Turn::bytes).filter(|piece| waiting > (piece + piece / 2) as u64);
+        let max_bytes = piece.map_or(run_bytes, |piece| run_bytes.min(piece - BLOCK));
+        let (files, flush_queue) = (&*self.files, &*self.flush_queue);
+        let run =
+            RunSource { files, flush_queue, log, max_bytes, max_batches: RUN_BATCHES }.read(before_file)?;
+        let appended_at = log.with(|view| view.unsorted.map_or(view.appended_at, |it| it.time));
+        let batches = Vec::from_iter(run.iter().map(|BatchToFlush { entry, bytes, .. }| UnflushedBatch {
+            base: entry.base,
+            next: entry.next,
+            max_timestamp: entry.max_timestamp,
+            appended_at,
+            bytes,
+        }));
+        let written = self.write_run(log, &batches, mode, &mut padding);
+        for BatchToFlush { entry, .. } in run.iter().filter(|batch| !batch.is_intact) {
+            note_flushed_damage(log, entry.base..entry.next);
+        }
+        written?;
+        if !batches.is_empty() {
             self.index_aborted(log)?;
         }
+        Ok(batches.iter().map(|batch| batch.bytes.len()).sum())
     }
 
     /// Closes the active segment, so that its records can be compacted or deleted. Returns `false` if it is empty or busy.
@@ -114,9 +139,14 @@ impl RunWriter {
             return;
         }
         self.trim(log, &mut padding);
+        let (start, unsorted) = self.undeleted(log);
         let dropped = log.with(|view| {
-            let deleted = view.tail.iter().take_while(|entry| entry.next <= view.log_start).count();
+            (view.flushed_end, view.unsorted) = (start, unsorted);
+            let deleted =
+                view.tail.partition_point(|entry| unsorted.is_none() && entry.next <= view.log_start);
             let dropped = view.flushed(deleted);
+            // The keeper may find nothing to seal as soon as this lock is free.
+            self.flush_queue.mark_changed(log);
             // The next segment must not get the name of one that is being removed.
             let is_next = view.active.is_some_and(|active| active.base == view.flushed_end);
             if view.flushed_end <= view.log_start && !is_next {
@@ -125,7 +155,22 @@ impl RunWriter {
             dropped
         });
         drop(dropped);
-        self.flush_queue.mark_changed(log);
+    }
+
+    /// The unsorted records of a log without the deleted batches, and their first offset.
+    fn undeleted(&self, log: &LocalLog) -> (Offset, Option<Unsorted>) {
+        let (mut start, tail_start, log_start, unsorted) =
+            log.with(|view| (view.flushed_end, view.tail_start(), view.log_start, view.unsorted));
+        let Some(mut rest) = unsorted.filter(|it| it.end > log_start) else { return (tail_start, None) };
+        // After an error, the other batches stay. Sorting then reports it.
+        for batch in self.files.sealed.batches(log.id(), rest, start).map_while(Result::ok) {
+            rest.first_file = batch.file;
+            if batch.next > log_start {
+                break;
+            }
+            (start, rest.bytes) = (batch.next, rest.bytes.saturating_sub(batch.len.into()));
+        }
+        (start, Some(rest))
     }
 
     /// Cuts the padding off the active segments. Unless `all` is set, it skips those that were written since the last call.
@@ -166,7 +211,7 @@ impl RunWriter {
         }
     }
 
-    /// Writes a run of the tail into as many segments as it needs.
+    /// Writes a run into as many segments as it needs.
     fn write_run(
         &mut self,
         log: &Arc<LocalLog>,
@@ -183,6 +228,10 @@ impl RunWriter {
                 view.publish(reached);
                 // The flusher may find the tail empty as soon as this lock is free, and allow a checkpoint.
                 self.flush_queue.mark_changed(log);
+                if view.unsorted.is_some() {
+                    view.sorted(batches[written - 1].next, reached.len - active.len);
+                    return Vec::new();
+                }
                 view.flushed(written)
             });
             drop(flushed);

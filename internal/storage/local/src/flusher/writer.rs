@@ -15,7 +15,7 @@ use std::{
 use ottla_records::{LogId, Offset};
 use ottla_storage::{BLOCK, DiskFile, Log, LogSettings};
 
-use super::direct::DirectWrites;
+use super::direct::DirectWriter;
 use crate::{
     flusher::padded_logs::PaddedLogs,
     log::LocalLog,
@@ -32,17 +32,12 @@ use crate::{
 const UNWRITTEN_BYTES: u64 = 8 << 20;
 /// The system is told at once to write runs of this length.
 const WRITEBACK_BYTES: u64 = 64 << 10;
-/// The files of a round grow in steps of this length before they are written. If the writes extended the files,
-/// Linux would run them one at a time.
-const GROWTH_BYTES: u64 = 1 << 20;
 
 /// How to write a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteMode {
     /// Whether consumers will probably read it from the segment soon. Then it goes through the page cache.
     pub(crate) is_awaited: bool,
-    /// Whether the runs of other logs are written and synced with it. Then even a short one goes past the page cache.
-    pub(crate) is_shared: bool,
     /// Whether the writer has a turn at the gate. Then the run must reach the disk before the turn ends.
     pub(crate) has_turn: bool,
 }
@@ -51,9 +46,9 @@ pub(crate) struct WriteMode {
 pub(crate) struct SegmentWriter {
     files: Arc<SegmentFiles>,
     pub(super) padded: Arc<PaddedLogs>,
-    /// Outside a shared round or a turn, only runs of at least this many bytes go past the page cache.
+    /// Outside a turn, only runs of at least this many bytes go past the page cache.
     direct_min: u64,
-    pub(super) direct: DirectWrites,
+    direct: DirectWriter,
     /// Ranges on their way to the disk: log, segment, position, length. This holds no open files, because
     /// those would keep the space of removed segments occupied.
     unwritten: VecDeque<(LogId, Offset, u64, u64)>,
@@ -72,12 +67,12 @@ struct Run<'a> {
 impl SegmentWriter {
     /// Creates a writer of these files. Runs of at least `direct_min` bytes may go past the page cache.
     pub(crate) fn new(files: Arc<SegmentFiles>, padded: Arc<PaddedLogs>, direct_min: u64) -> Self {
-        let direct = DirectWrites::new(files.disk().clone());
+        let direct = DirectWriter::default();
         Self { files, padded, direct_min, direct, unwritten: VecDeque::new(), unwritten_bytes: 0 }
     }
 
-    /// Writes `batches` to the segment at `active`, as far as they fit. A shared run is complete only after the direct writes
-    /// have finished. Returns the number of batches and the new state of the segment, which the caller must publish. If this
+    /// Writes `batches` to the segment at `active`, as far as they fit.
+    /// Returns the number of batches and the new state of the segment, which the caller must publish. If this
     /// fails, the next call writes the same bytes to the same places.
     pub(crate) fn append(
         &mut self,
@@ -94,27 +89,17 @@ impl SegmentWriter {
         // The sync of a checkpoint would write cached runs all at once.
         let direct_min = if mode.has_turn { self.direct_min / 4 } else { self.direct_min };
         let is_direct = !mode.is_awaited
-            && (mode.is_shared || bytes >= direct_min)
+            && bytes >= direct_min
             && self.files.disk().writes_direct()
             && (padding.is_some() || self.padded.add(log));
         if is_direct {
-            let grown = mode
-                .is_shared
-                .then(|| run.end.next_multiple_of(GROWTH_BYTES).min(settings.segment_bytes.into()));
-            self.add_direct(&run, grown, padding.get_or_insert_default())?;
+            self.write_direct(&run, padding.get_or_insert_default())?;
         } else {
             if let Some(padding) = padding {
                 (padding.start, padding.last_block) = (run.end, None);
             }
             // Short runs are left to the next sync, which writes several of them at once.
-            self.write_cached(
-                &run,
-                mode,
-                !mode.is_shared && bytes >= WRITEBACK_BYTES.min(self.direct_min / 2),
-            )?;
-        }
-        if !mode.is_shared {
-            self.direct.finish()?;
+            self.write_cached(&run, mode, bytes >= WRITEBACK_BYTES.min(self.direct_min / 2))?;
         }
         Ok((batches.len(), append_index(&self.files, run.log, active, settings, batches)?))
     }
@@ -138,14 +123,14 @@ impl SegmentWriter {
         let file = self.files.get(log, base, Part::Log)?;
         file.write_all_at(&Vec::from_iter(batches.iter().map(|batch| IoSlice::new(batch.bytes))), at)?;
         if write_back {
-            self.files.writeback().run(&[log], || file.start_writeback(at, end - at))?;
+            self.files.writeback().run(log, || file.start_writeback(at, end - at))?;
             self.wait_for_older((log, base, at, end - at), if mode.has_turn { 0 } else { UNWRITTEN_BYTES })?;
         }
         Ok(())
     }
 
-    /// Adds a run to the writes past the page cache. If the file is too short for it, it first grows to `grown`.
-    fn add_direct(&mut self, run: &Run<'_>, grown: Option<u64>, padding: &mut Padding) -> io::Result<()> {
+    /// Writes a run past the page cache.
+    fn write_direct(&mut self, run: &Run<'_>, padding: &mut Padding) -> io::Result<()> {
         let known = padding.last_block.take().filter(|_| padding.start == run.active.len);
         (padding.start, padding.is_in_use) = (run.end, true);
         let at = run.active.len / BLOCK as u64 * BLOCK as u64;
@@ -155,14 +140,9 @@ impl SegmentWriter {
                 read_end(self.files.get(run.log, run.active.base, Part::Log)?.as_ref(), at, run.active.len)?
             }
         };
-        let (file, blocks_end) =
-            (self.files.direct(run.log, run.active.base)?, run.end.next_multiple_of(BLOCK as u64));
-        if let Some(grown) = grown.filter(|_| padding.file_len < blocks_end) {
-            file.set_len(grown.max(blocks_end))?;
-            padding.file_len = grown.max(blocks_end);
-        }
+        let file = self.files.direct(run.log, run.active.base)?;
         let parts = [&last_block[..]].into_iter().chain(run.batches.iter().map(|batch| batch.bytes));
-        let new_last_block = self.direct.add(&file, at, parts)?;
+        let new_last_block = self.direct.write(file.as_ref(), at, parts)?;
         new_last_block.clone_into(&mut last_block);
         padding.last_block = Some(last_block);
         Ok(())
@@ -181,7 +161,7 @@ impl SegmentWriter {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 file => {
                     let file = file?;
-                    self.files.writeback().run(&[log], || file.wait_writeback(at, len))?;
+                    self.files.writeback().run(log, || file.wait_writeback(at, len))?;
                 }
             }
         }

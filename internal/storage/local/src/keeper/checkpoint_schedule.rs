@@ -67,9 +67,14 @@ impl CheckpointSchedule {
     }
 
     /// Returns the sequence before which the next checkpoint must free the WAL files, if it may be written
-    /// now. After an error, each attempt writes the whole state, so attempts are spaced out.
+    /// now.
     pub(super) fn next(&self, now: Duration) -> Option<u64> {
-        self.target.filter(|_| self.found_full.is_none_or(|full| now >= full + self.interval))
+        self.target.filter(|_| self.may_try(now))
+    }
+
+    /// After an error, each attempt writes the whole state, so attempts are spaced out.
+    pub(super) fn may_try(&self, now: Duration) -> bool {
+        self.found_full.is_none_or(|full| now >= full + self.interval)
     }
 
     /// Records an attempt at `now` and whether it found the disk full.
@@ -77,11 +82,11 @@ impl CheckpointSchedule {
         self.found_full = is_full.then_some(now);
     }
 
-    /// Records that the requested checkpoint was complete at `now`. Each changed log costs a few writes, so the pause
+    /// Records that a checkpoint for `sequence` was complete at `now`. Each changed log costs a few writes, so the pause
     /// grows by one interval for each thousand.
-    pub(super) fn complete(&mut self, now: Duration, changed_logs: usize) {
+    pub(super) fn complete(&mut self, sequence: u64, now: Duration, changed_logs: usize) {
         self.last = now;
-        (self.target, self.earliest) =
-            (None, now + self.interval * (changed_logs / 1000).clamp(1, 60) as u32);
+        self.target.take_if(|target| *target <= sequence);
+        self.earliest = now + self.interval * (changed_logs / 1000).clamp(1, 60) as u32;
     }
 }

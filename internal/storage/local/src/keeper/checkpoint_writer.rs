@@ -16,6 +16,7 @@ use crate::{
     flusher::queue::{Dirty, FlushQueue},
     gate::Backlog,
     log::LocalLog,
+    sealed::list::{SealedFile, needed_files},
     wal::{inbox::WalInbox, sequencer::SLICE},
 };
 
@@ -82,20 +83,44 @@ impl CheckpointWriter {
             let is_removed = |id: &&LogId| !logs.contains_key(id) && !self.unknown.contains(id);
             self.checkpoints.current().logs.keys().filter(is_removed).copied().collect()
         };
+        let sealed = self.needed_files(&changed, &removed);
+        if !sealed.is_empty() {
+            self.checkpoints.leave_older_format();
+        }
         if self.checkpoints.begins_file() {
-            let named: HashSet<LogId> =
-                changed.iter().map(|(id, _)| *id).chain(removed.iter().copied()).collect();
-            let others = self.checkpoints.current().logs.iter().filter(|(id, _)| !named.contains(id));
+            let others = self.unchanged(&changed, &removed);
             changed.extend(others.map(|(id, log)| (*id, log.clone())));
         }
         self.add_producers(&mut changed)?;
-        let increment = Increment { replay_from, epoch: self.epoch, clean, changed, removed };
+        let increment = Increment { replay_from, epoch: self.epoch, clean, changed, removed, sealed };
         self.checkpoints.write(increment)?;
         for (id, log) in std::mem::replace(&mut self.unsaved, later).logs {
             let base = self.checkpoints.current().logs.get(&id).and_then(|saved| Some(saved.active?.base));
             log.with(|view| view.checkpointed_segment = base);
         }
         Ok(())
+    }
+
+    /// The sealed files that a start needs after a checkpoint with these changes.
+    fn needed_files(&self, changed: &[(LogId, LogCheckpoint)], removed: &[LogId]) -> Vec<SealedFile> {
+        let files = self.segments.files.sealed.list();
+        if files.is_empty() {
+            return Vec::new();
+        }
+        let logs =
+            self.unchanged(changed, removed).map(|(_, log)| log).chain(changed.iter().map(|(_, log)| log));
+        needed_files(&files, logs.filter_map(|log| log.unsorted).collect())
+    }
+
+    /// The other logs of the last checkpoint.
+    fn unchanged<'a>(
+        &'a self,
+        changed: &[(LogId, LogCheckpoint)],
+        removed: &[LogId],
+    ) -> impl Iterator<Item = (&'a LogId, &'a LogCheckpoint)> + use<'a> {
+        let named: HashSet<LogId> =
+            changed.iter().map(|(id, _)| *id).chain(removed.iter().copied()).collect();
+        self.checkpoints.current().logs.iter().filter(move |(id, _)| !named.contains(id))
     }
 
     /// Adds the producers of each log as the WAL thread knows them. They arrive in slices, so that the WAL
@@ -130,6 +155,7 @@ fn log_checkpoint(log: &LocalLog) -> LogCheckpoint {
         log_start: view.log_start,
         flushed_end: view.flushed_end,
         active: view.active,
+        unsorted: view.unsorted,
         epochs: view.epochs.entries().to_vec(),
         state_end: Offset::ZERO,
         producers: Vec::new(),

@@ -6,6 +6,7 @@ mod checkpoint_schedule;
 mod checkpoint_writer;
 mod deleted_logs;
 mod memory;
+mod sealing;
 mod segment_sync;
 
 use std::{
@@ -38,11 +39,13 @@ use crate::{
     remover::Removals,
     retention_queue::RetentionSchedule,
     scrub::ScrubState,
+    sealed::SealedFiles,
+    space::with_sorting_reserve,
     wal::{
         durable_end::DurableEnd,
         inbox::{Control, WalInbox},
     },
-    wal_files::ring::Ring,
+    wal_files::ring::{Pressure, Ring},
 };
 
 /// How long the keeper sleeps if nothing wakes it.
@@ -72,6 +75,8 @@ pub(crate) struct Keeper {
     /// When the WAL thread must next sync a buffered file.
     pub(crate) wal_sync_due: Duration,
     pub(crate) scrub: Arc<ScrubState>,
+    /// Whether a test wants the newest records sealed.
+    pub(crate) seals_all: bool,
 }
 
 impl Keeper {
@@ -118,9 +123,16 @@ impl Keeper {
             self.wal_sync_due = now + WAL_SYNC_INTERVAL;
             self.inbox.send(Control::Sync);
         }
-        self.ring.grow()?;
+        // Sealing takes files out of the ring, and a new log start needs one. Batches that are still queued must not get it.
+        let lacks_file = self.is_full_with_sealed_files()
+            && self.ring.pressure().disk_full
+            && !self.checkpoint_writer.segments.files.gate.is_saturated();
+        with_sorting_reserve(lacks_file, || self.ring.grow())?;
         let removed = self.removals.take_gone();
         let pressure = self.ring.pressure();
+        if !removed.is_empty() {
+            self.sealed().note_deletion();
+        }
         self.deleted_logs.add(removed, pressure.active);
         if self.deleted_logs.need_next_file(&pressure, now) {
             self.inbox.send(Control::NextFile);
@@ -142,6 +154,10 @@ impl Keeper {
         self.replace_damaged_files(pressure.active);
         // Retention runs before the checkpoint: on a full disk, deleting old segments may make space for it.
         self.retention.run(now);
+        self.release_sealed_files(&pressure, now)?;
+        if self.seals_all {
+            self.seal_newest_records(&pressure);
+        }
         if let Some(sequence) = self.schedule.next(now)
             && self.checkpoint_writer.flush_queue.flush_before(sequence)
         {
@@ -149,6 +165,53 @@ impl Keeper {
         }
         self.memory.run(now);
         Ok(())
+    }
+
+    fn sealed(&self) -> &SealedFiles {
+        &self.checkpoint_writer.segments.files.sealed
+    }
+
+    fn is_full_with_sealed_files(&self) -> bool {
+        self.sealed().space.is_full() && !self.sealed().list().is_empty()
+    }
+
+    /// Arranges a checkpoint if sealed files may have become free.
+    fn release_sealed_files(&mut self, pressure: &Pressure, now: Duration) -> io::Result<()> {
+        let (sealed, sequence) = (self.sealed(), self.first_needed());
+        if !sealed.is_release_due.load(Ordering::Acquire) || sealed.list().is_empty() {
+            return Ok(());
+        }
+        // On a full disk, the scheduled checkpoint may wait for a flush that needs the space of these files.
+        if (pressure.disk_full || sealed.space.is_urgent()) && self.schedule.may_try(now) {
+            return self.checkpoint(sequence, now);
+        }
+        self.schedule.request_if_due(sequence, now);
+        Ok(())
+    }
+
+    /// Passes the sealed files that the checkpoint no longer lists to the remover.
+    fn remove_released_files(&self) {
+        let sealing = self.sealed().sealing.lock();
+        self.removals
+            .remove_sealed(self.sealed().release(&self.checkpoint_writer.checkpoints.current().sealed));
+        drop(sealing);
+        if self.sealed().space.is_urgent() {
+            self.removals.hurry();
+            self.checkpoint_writer.flush_queue.check_now();
+        }
+    }
+
+    fn seal_newest_records(&mut self, pressure: &Pressure) {
+        if pressure.live_files > 1 {
+            self.schedule.request(pressure.active);
+        } else if self
+            .ring
+            .live_files()
+            .last()
+            .is_some_and(|(_, active)| active.first_lsn < self.durable_end.lsn())
+        {
+            self.inbox.send(Control::NextFile);
+        }
     }
 
     /// Requests a checkpoint if that ends damage in the WAL, or in the checkpoint itself.
@@ -168,12 +231,20 @@ impl Keeper {
     /// The sequence of the first WAL file that a start needs, or 0 if no file was ever used. The checkpoint must name even
     /// the very first file: a quiet broker has all its records there, and a start would not notice the file's loss.
     fn first_needed(&self) -> u64 {
-        self.checkpoint_writer.checkpoints.current().replay_from.max(self.ring.pressure().active.min(1))
+        let after_sealed = self.sealed().list().last().map_or(0, |last| last.sequence + 1);
+        self.checkpoint_writer
+            .checkpoints
+            .current()
+            .replay_from
+            .max(self.ring.pressure().active.min(1))
+            .max(after_sealed)
     }
 
     /// Writes a checkpoint, and frees the WAL files before the one with this sequence. Everything in them
-    /// must already be in segments.
+    /// must be in segments, or postponed.
     fn checkpoint(&mut self, sequence: u64, now: Duration) -> io::Result<()> {
+        let was_release_due = self.sealed().is_release_due.swap(false, Ordering::AcqRel);
+        let is_disk_full = self.is_full_with_sealed_files();
         // Syncing many files takes long, and the WAL thread needs new files meanwhile.
         let (ring, is_done) = (&self.ring, AtomicBool::new(false));
         // The ring grows until the checkpoint is complete, and its zeros cost more than these small writes.
@@ -186,8 +257,10 @@ impl Keeper {
                 }
                 Ok(())
             });
-            let written =
-                catch_unwind(AssertUnwindSafe(|| self.checkpoint_writer.write(sequence, false, &backlog)));
+            let written = catch_unwind(AssertUnwindSafe(|| {
+                with_sorting_reserve(is_disk_full, || self.checkpoint_writer.seal_before(sequence))?;
+                self.checkpoint_writer.write(sequence, false, &backlog)
+            }));
             is_done.store(true, Ordering::Release);
             ring.wake();
             // If the system has no thread left, the ring only grows later.
@@ -197,12 +270,15 @@ impl Keeper {
         let found_full = written.as_ref().is_err_and(is_full);
         self.schedule.record_attempt(now, found_full);
         if found_full {
+            self.sealed().is_release_due.fetch_or(was_release_due, Ordering::AcqRel);
             self.retention.queue.check_all();
         }
         written?;
+        self.ring.remove_sealed(|sequence| self.sealed().get(sequence).is_some());
         self.ring.free_before(sequence);
+        self.remove_released_files();
         self.deleted_logs.release(sequence);
-        self.schedule.complete(self.clock.monotonic(), self.checkpoint_writer.changed_logs);
+        self.schedule.complete(sequence, self.clock.monotonic(), self.checkpoint_writer.changed_logs);
         Ok(())
     }
 }
@@ -221,6 +297,7 @@ mod tests {
         flusher::{
             Flusher,
             queue::{Dirty, FlushQueue},
+            sorter::Sorter,
         },
         segment::files::SegmentFiles,
         wal_files::{
@@ -254,6 +331,7 @@ mod tests {
             wal_sync_due: Duration::MAX,
             clock_file: None,
             scrub: Arc::default(),
+            seals_all: false,
             conditions: Conditions::new(Arc::new(ManualClock::at(0))),
             ring: Arc::new(ring),
             removals: removals.clone(),
@@ -311,6 +389,12 @@ mod tests {
             full_disk_pause: Duration::ZERO,
             run_bytes: 1,
             writers: Vec::new(),
+            sorter: Sorter::new(
+                keeper.checkpoint_writer.segments.files.clone(),
+                keeper.ring.clone(),
+                Arc::new(SeededRandom::new(1)),
+                Default::default(),
+            ),
         };
         thread::scope(|scope| {
             scope.spawn(|| flusher.run());

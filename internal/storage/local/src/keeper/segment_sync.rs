@@ -66,8 +66,7 @@ impl SegmentSync {
                 for &&(log, base) in some {
                     for file in Part::ALWAYS.into_iter().flat_map(|part| self.files.get(log, base, part)) {
                         // The check after the sync reports a failure.
-                        let _ =
-                            self.files.writeback().run(&[log], || write(file.as_ref(), 0, u32::MAX.into()));
+                        let _ = self.files.writeback().run(log, || write(file.as_ref(), 0, u32::MAX.into()));
                     }
                 }
             }
@@ -91,7 +90,7 @@ impl SegmentSync {
                 let done = match self.files.get(*log, *base, *part) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                     Err(error) => Err(error),
-                    Ok(file) => self.files.writeback().run(&[*log], || act(file.as_ref())),
+                    Ok(file) => self.files.writeback().run(*log, || act(file.as_ref())),
                 };
                 result = result.and(done);
             }
@@ -156,8 +155,7 @@ mod tests {
             appended_at: TimestampMs(1),
             bytes,
         };
-        let (active, mode) =
-            (ActiveSegment::empty(base), WriteMode { is_awaited: true, is_shared: false, has_turn: false });
+        let (active, mode) = (ActiveSegment::empty(base), WriteMode { is_awaited: true, has_turn: false });
         // The first call starts the write-back, the second one waits for it.
         failing.fail_after(1);
         writer

@@ -22,6 +22,9 @@ const FILE_ENTRIES_MAX: usize = 8;
 /// The longest description in bytes.
 const WHAT_MAX: usize = u8::MAX as usize;
 
+/// The scrubber names a WAL file like a segment: by this id, which no log has, and by its number as the base offset.
+pub(crate) const WAL_FILES: LogId = LogId(0);
+
 /// A file with records of a log.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum DamagedFile {
@@ -46,11 +49,11 @@ impl DamagedRange {
         Self { log, file, offsets, what: what[..what.floor_char_boundary(WHAT_MAX)].into() }
     }
 
-    /// The log and the base offset, unless the records are in the WAL.
-    pub(crate) fn segment(&self) -> Option<(LogId, Offset)> {
+    /// The scrubber's name of the file.
+    pub(crate) fn suspect(&self) -> (LogId, Offset) {
         match self.file {
-            DamagedFile::Segment(base, _) => Some((self.log, base)),
-            DamagedFile::Wal(_) => None,
+            DamagedFile::Segment(base, _) => (self.log, base),
+            DamagedFile::Wal(number) => (WAL_FILES, Offset(number.cast_signed())),
         }
     }
 
@@ -80,13 +83,14 @@ pub(crate) struct KnownDamage {
 impl KnownDamage {
     /// Records damage that a reader has met. The scrubber then finds out its whole extent.
     pub(crate) fn found(&self, log: LogId, file: DamagedFile, offsets: Range<Offset>, what: &str) {
-        let is_new = add(&mut self.ranges.lock(), DamagedRange::new(log, file, offsets, what));
-        if let (true, DamagedFile::Segment(base, _)) = (is_new, file) {
+        let range = DamagedRange::new(log, file, offsets, what);
+        let (log, base) = range.suspect();
+        if add(&mut self.ranges.lock(), range) {
             self.suspect(log, base);
         }
     }
 
-    /// Lets the scrubber examine a segment soon.
+    /// Lets the scrubber examine a segment or a sealed file soon.
     pub(crate) fn suspect(&self, log: LogId, base: Offset) {
         let mut suspects = self.suspects.lock();
         if suspects.len() < ENTRIES_MAX && suspects.insert((log, base)) {

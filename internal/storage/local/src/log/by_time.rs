@@ -28,7 +28,7 @@ use super::{
     readers::Readers,
     seek::Seek,
     tail,
-    view::TailEntry,
+    unflushed::is_moved,
 };
 use crate::{
     bad_blocks::read_around_bad_blocks,
@@ -173,21 +173,10 @@ impl Readers {
     }
 
     fn find_at_or_after(&self, log: &LocalLog, time: TimestampMs) -> io::Result<Option<FoundRecord>> {
-        let mut from = Offset::ZERO;
-        loop {
-            let segments;
-            let in_tail: Option<TailEntry>;
-            (from, segments, in_tail) = log.with(|view| {
-                let from = from.max(view.log_start);
-                let first = view.segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
-                let segments =
-                    if from < view.flushed_end { view.segments[first..].to_vec() } else { Vec::new() };
-                let fits = |entry: &&TailEntry| {
-                    entry.max_timestamp >= time || entry.max_timestamp == TimestampMs::NONE
-                };
-                let first = view.tail.partition_point(|entry| entry.next <= from);
-                (from, segments, view.tail.range(first..).find(fits).cloned())
-            });
+        let (mut from, end) = (Offset::ZERO, log.bounds().high_watermark);
+        while from < end {
+            let (segments, flushed_end);
+            (from, segments, flushed_end) = segments_from(log, from);
             for segment in &segments {
                 let reaches_time = self.newest_timestamp(log, segment)? >= time;
                 if reaches_time || self.written_at(segment)? >= time {
@@ -199,13 +188,13 @@ impl Readers {
                     }
                 }
             }
-            let Some(entry) = in_tail else { return Ok(None) };
-            if let Some(found) = find_in_batch(log, &copy_from_tail(log, &entry)?, from, time)? {
-                return Ok(Some(found));
+            from = from.max(flushed_end);
+            match find_unflushed(log, from, time) {
+                Err(error) if is_moved(&error) && !log.is_deleted() => {}
+                found => return found,
             }
-            // The header promised a timestamp that no record has, or only a deleted one.
-            from = entry.next;
         }
+        Ok(None)
     }
 
     /// Fails if a segment should end at `end`, but its last records are damaged or missing, and the time index does
@@ -250,18 +239,9 @@ impl Readers {
 
     /// The greatest timestamp of all records from the log start on.
     fn greatest(&self, log: &LocalLog) -> io::Result<TimestampMs> {
-        let (from, segments, tail) = log.with(|view| {
-            let from = view.log_start;
-            let first = view.segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
-            let segments = if from < view.flushed_end { view.segments[first..].to_vec() } else { Vec::new() };
-            let times = view.tail.iter().filter(|entry| entry.base >= from).map(|entry| entry.max_timestamp);
-            let cut = view.tail.iter().find(|entry| entry.base < from && from < entry.next).cloned();
-            (from, segments, (times.max(), cut))
-        });
-        let mut greatest = tail.0.unwrap_or(TimestampMs::NONE);
-        if let Some(entry) = tail.1 {
-            greatest = greatest.max(greatest_in_batch(log, &copy_from_tail(log, &entry)?, from)?);
-        }
+        // The segments come second, so they have all batches that move meanwhile.
+        let mut greatest = greatest_unflushed(log)?;
+        let (from, segments, _) = segments_from(log, Offset::ZERO);
         for segment in &segments {
             let in_segment = if segment.base() < from {
                 self.greatest_from(log, segment, from)?
@@ -432,7 +412,7 @@ fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> io::Result<T>) -> Resul
             return Err(ReadError::Deleted);
         }
         match search() {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) if error.kind() == ErrorKind::NotFound || is_moved(&error) => {}
             Err(error) => {
                 let detail = format!("log {}: {error}", log.id()).into();
                 return Err(match error.kind() {
@@ -444,6 +424,51 @@ fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> io::Result<T>) -> Resul
         }
     }
     Err(ReadError::Failed("the segments were deleted during the search".into()))
+}
+
+/// The first undeleted offset from `from` on, the segments from there on, and the offset after them.
+fn segments_from(log: &LocalLog, from: Offset) -> (Offset, Vec<Arc<Segment>>, Offset) {
+    log.with(|view| {
+        let from = from.max(view.log_start);
+        let first = view.segments.partition_point(|segment| segment.base() <= from).saturating_sub(1);
+        let segments = if from < view.flushed_end { view.segments[first..].to_vec() } else { Vec::new() };
+        (from, segments, view.flushed_end)
+    })
+}
+
+/// Searches the batches that are in no segment.
+fn find_unflushed(log: &LocalLog, from: Offset, time: TimestampMs) -> io::Result<Option<FoundRecord>> {
+    let too_old = log.with(|view| view.unsorted.filter(|it| it.time < time && from >= view.flushed_end));
+    for batch in log.unflushed(too_old.map_or(from, |it| it.end.max(from))) {
+        let batch = batch?;
+        // A header may promise a timestamp that no record has, or only a deleted one.
+        if (batch.max_timestamp >= time || batch.max_timestamp == TimestampMs::NONE)
+            && let Some(found) = find_in_batch(log, &copy_unflushed(log, batch.base)?, from, time)?
+        {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
+}
+
+/// The greatest timestamp of the undeleted records that are in no segment. It skips those that move meanwhile.
+fn greatest_unflushed(log: &LocalLog) -> io::Result<TimestampMs> {
+    let (mut greatest, end) = (TimestampMs::NONE, log.bounds().high_watermark);
+    loop {
+        let from = log.with(|view| view.log_start.max(view.flushed_end));
+        let walked = log.unflushed(from).try_for_each(|batch| {
+            greatest = greatest.max(match batch? {
+                batch if batch.base >= from => batch.max_timestamp,
+                _ => greatest_in_batch(log, &copy_unflushed(log, from)?, from)?,
+            });
+            Ok(())
+        });
+        match walked {
+            Err(error) if !is_moved(&error) || log.is_deleted() => return Err(error),
+            Err(_) if from < end => {}
+            _ => return Ok(greatest),
+        }
+    }
 }
 
 /// Searches the batch at a position of a segment, if its header allows a match.
@@ -506,8 +531,8 @@ fn read_at(file: &dyn DiskFile, at: u64, header: &BatchHeader) -> io::Result<Rec
 }
 
 /// A search must not hold the arena while it waits for the workers, because writers hold them while they wait for the arena.
-fn copy_from_tail(log: &LocalLog, entry: &TailEntry) -> io::Result<RecordBatch> {
-    parse(Bytes::copy_from_slice(&tail::bytes_of(log, entry)?))
+fn copy_unflushed(log: &LocalLog, offset: Offset) -> io::Result<RecordBatch> {
+    parse(Bytes::copy_from_slice(&tail::bytes_at(log, offset, 0)?))
 }
 
 fn parse(bytes: Bytes) -> io::Result<RecordBatch> {

@@ -4,6 +4,7 @@ mod by_time;
 mod content;
 pub(crate) mod epochs;
 mod log_file;
+pub(crate) mod offline;
 mod read;
 mod read_ahead;
 mod readers;
@@ -11,8 +12,13 @@ mod reread;
 mod seek;
 mod tail;
 pub(crate) mod transactions;
+pub(crate) mod unflushed;
+pub(crate) mod unsorted;
 mod verify;
 pub(crate) mod view;
+mod wal_ahead;
+mod wal_demand;
+mod wal_run;
 
 use std::{
     collections::HashMap,
@@ -35,7 +41,8 @@ use self::view::{LogView, TAIL_ENTRY_COST};
 pub(crate) use self::{
     log_file::LogFile,
     readers::Readers,
-    tail::{batch_to_flush, note_flushed_damage, read_batch},
+    tail::{note_flushed_damage, read_batch},
+    wal_run::fill_run,
 };
 use crate::segment::padding::Padding;
 
@@ -197,7 +204,9 @@ impl Log for LocalLog {
     fn memory(&self) -> LogMemory {
         let view = self.view.lock();
         let lists = view.tail.capacity() * TAIL_ENTRY_COST + view.segments.len() * SEGMENT_BYTES;
-        LogMemory { state: size_of::<Self>() + LISTED_BYTES + lists, records: view.tail_bytes }
+        let first = view.tail.partition_point(|entry| entry.next <= view.postponed_end);
+        let records = view.tail.range(first..).flat_map(|entry| &entry.bytes).map(Bytes::len).sum();
+        LogMemory { state: size_of::<Self>() + LISTED_BYTES + lists, records }
     }
 
     fn read_now(&self, request: ReadRequest) -> Result<Option<Read>, ReadError> {

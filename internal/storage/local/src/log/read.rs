@@ -46,6 +46,7 @@ const EMPTY_BATCHES_MAX: usize = 10_000;
 enum Job {
     Answer(Request),
     Ahead(Arc<Segment>, Epochs),
+    SealedAhead(u64),
     Rebuild(Arc<Segment>, LogSettings),
 }
 
@@ -77,6 +78,9 @@ impl Readers {
                     if let Some((segment, epochs)) = queue.ahead.pop_front() {
                         break Job::Ahead(segment, epochs);
                     }
+                    if let Some(sequence) = queue.sealed_ahead.pop_front() {
+                        break Job::SealedAhead(sequence);
+                    }
                     if let Some((segment, settings)) = queue.rebuilds.pop_front() {
                         break Job::Rebuild(segment, settings);
                     }
@@ -86,6 +90,7 @@ impl Readers {
             match job {
                 Job::Answer(request) => request(self, &untaken),
                 Job::Ahead(segment, epochs) => self.read_ahead(segment, epochs),
+                Job::SealedAhead(sequence) => self.read_sealed_ahead(sequence),
                 Job::Rebuild(segment, settings) => self.rebuild(&segment, &settings),
             }
         }
@@ -224,6 +229,7 @@ impl Readers {
                     more: false,
                     origin: request.offset.into(),
                 })),
+                Some(Location::Sealed(_)) => Ok(Lookup::Wal),
                 Some(Location::Tail(first)) => Ok(from_tail(view, first, *request, bounds)),
                 Some(Location::Segment(at)) => {
                     let (segment, end) = (view.segments[at].clone(), view.segment_end(at));
@@ -322,6 +328,13 @@ impl Readers {
         // The caller skips an empty batch, and reads again.
         let wanted = if header.record_count == 0 { first_len } else { wanted };
         let end = segment_len.min(at.saturating_add(wanted as u64));
+        if waiting == Waiting::Allowed
+            && (SEND_FILE_MIN..=COPY_MAX).contains(&(end - at))
+            && std::env::var_os("C_A").is_none()
+            && !file.is_trusted(at, end)
+        {
+            self.finish_read_ahead(log, &file.segment, at, end);
+        }
         if end - at >= SEND_FILE_MIN && file.is_trusted(at, end) {
             self.request_read_ahead(log, &file.segment, at, end);
             let len = u32::try_from(end - at).unwrap_or(u32::MAX);

@@ -33,6 +33,18 @@ impl Readers {
         }
     }
 
+    /// Continues the checked bytes at `from` up to `end`, for a consumer that has overtaken read-ahead. A read of its own would
+    /// check the same batches a second time, and send a copy. If this fails, such a read finds the cause.
+    pub(super) fn finish_read_ahead(&self, log: &LocalLog, segment: &Arc<Segment>, from: u64, end: u64) {
+        let epochs = log.with(|view| view.epochs.since(segment.base()));
+        let mut step = ReadAheadStep { at: from, asked: end, until: end };
+        while step.at < end
+            && let Ok(Some(done)) = self.read_ahead_step(segment, &epochs, step)
+        {
+            step.at = done;
+        }
+    }
+
     /// Reads one step ahead. An error is not reported here: the reader that reaches this location gets it.
     pub(super) fn read_ahead(&self, segment: Arc<Segment>, epochs: Epochs) {
         let Some(step) = segment.next_read_ahead() else { return };
@@ -51,9 +63,13 @@ impl Readers {
         epochs: &Epochs,
         step: ReadAheadStep,
     ) -> io::Result<Option<u64>> {
+        let _checking = segment.checking.lock();
         let checked_end = segment.checked().end_of(step.at);
         let file = self.open_log(segment)?;
-        file.start_reading(step.asked, step.until.saturating_sub(step.asked))?;
+        // The kernel's own read-ahead is faster, because it uses large pages. But it would go on after the gate has closed.
+        if !self.files.gate.stays_open() {
+            file.start_reading(step.asked, step.until.saturating_sub(step.asked))?;
+        }
         let Some((at, next)) = checked_end else { return Ok(None) };
         if at >= step.until {
             return Ok(Some(at));

@@ -6,7 +6,7 @@ use ottla_budget::{RecordWorkers, Untaken, WorkerLimits};
 use ottla_storage::{Clock, LogSettings};
 use parking_lot::{Condvar, Mutex};
 
-use super::{LocalLog, epochs::Epochs};
+use super::{LocalLog, epochs::Epochs, wal_demand::WalDemand};
 use crate::{
     known_damage::KnownDamage,
     segment::{Segment, files::SegmentFiles},
@@ -21,6 +21,7 @@ pub(crate) struct Readers {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) damage: Arc<KnownDamage>,
     pub(crate) workers: RecordWorkers,
+    pub(super) demand: Mutex<WalDemand>,
     pub(super) queue: Mutex<Queue>,
     pub(super) wake: Condvar,
 }
@@ -30,6 +31,8 @@ pub(super) struct Queue {
     pub(super) requests: VecDeque<Request>,
     /// Segments with a range to read ahead, and the epochs of their logs.
     pub(super) ahead: VecDeque<(Arc<Segment>, Epochs)>,
+    /// The sequences of sealed files to read ahead.
+    pub(super) sealed_ahead: VecDeque<u64>,
     /// Closed segments whose indexes must be rebuilt.
     pub(super) rebuilds: VecDeque<(Arc<Segment>, LogSettings)>,
     pub(super) stopped: bool,
@@ -54,6 +57,7 @@ impl Readers {
             clock,
             damage,
             workers: RecordWorkers::new(workers),
+            demand: Mutex::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),
         }

@@ -14,14 +14,14 @@ use super::{
     readers::Readers,
     seek::Seek,
     tail,
-    view::{Location, TailEntry},
+    view::Location,
 };
 use crate::segment::{Segment, files::Part, headers::Headers, may_follow};
 
 /// Where the requested bytes begin.
 enum StartPoint {
-    /// In the tail: the batch, and the number of bytes to skip in it.
-    Tail(TailEntry, usize),
+    /// Among the batches that are in no segment.
+    Unflushed,
     /// In segments, each with its length. The offset is the one after the last segment.
     Segments(Vec<(Arc<Segment>, u64)>, Offset),
 }
@@ -47,11 +47,15 @@ impl Readers {
             return self.copy(log, &origin, skip, len);
         }
         loop {
-            match start(log, offset, skip)? {
-                StartPoint::Tail(entry, at) => return from_tail(log, &entry, at, len),
+            match start(log, offset)? {
+                StartPoint::Unflushed => {
+                    if let Some(found) = tail::unless_moved(offset, from_unflushed(log, offset, skip, len))? {
+                        return found.ok_or_else(|| ReadError::OutOfRange { offset, bounds: log.bounds() });
+                    }
+                }
                 StartPoint::Segments(segments, end) => match self.find(&segments, offset, skip)? {
                     SegmentPosition::In(origin, skip) => return self.copy(log, &origin, skip, len),
-                    // The bytes are in the tail, or were there a moment ago.
+                    // The bytes are in the WAL, or were there a moment ago.
                     SegmentPosition::Behind(left) => (offset, skip) = (end, left),
                 },
             }
@@ -155,7 +159,7 @@ impl Readers {
     }
 }
 
-fn start(log: &LocalLog, offset: Offset, skip: u64) -> Result<StartPoint, ReadError> {
+fn start(log: &LocalLog, offset: Offset) -> Result<StartPoint, ReadError> {
     if log.is_deleted() {
         return Err(ReadError::Deleted);
     }
@@ -163,32 +167,30 @@ fn start(log: &LocalLog, offset: Offset, skip: u64) -> Result<StartPoint, ReadEr
         let bounds = view.bounds();
         match view.location(offset) {
             // The batches of a cleaned segment are not those that were read from the tail.
-            Some(Location::Segment(at)) if offset >= bounds.log_start && !view.segments[at].has_gaps() => {
+            Some(Location::Segment(at))
+                if (bounds.log_start..view.flushed_end).contains(&offset)
+                    && !view.segments[at].has_gaps() =>
+            {
                 let segments = view.segments[at..].iter().map(|segment| (segment.clone(), segment.len()));
                 Ok(StartPoint::Segments(segments.collect(), view.flushed_end))
             }
-            Some(Location::Tail(first)) => {
-                let mut left = skip;
-                for entry in view.tail.range(first..) {
-                    match left.checked_sub(u64::from(entry.len)) {
-                        Some(behind) => left = behind,
-                        None => {
-                            return Ok(StartPoint::Tail(
-                                entry.clone(),
-                                usize::try_from(left).unwrap_or(usize::MAX),
-                            ));
-                        }
-                    }
-                }
-                Err(ReadError::OutOfRange { offset, bounds })
-            }
+            Some(Location::Tail(_) | Location::Sealed(_)) => Ok(StartPoint::Unflushed),
             _ => Err(ReadError::OutOfRange { offset, bounds }),
         }
     })
 }
 
-fn from_tail(log: &LocalLog, entry: &TailEntry, at: usize, len: usize) -> Result<Bytes, ReadError> {
-    let bytes = tail::bytes_of(log, entry)
-        .map_err(|error| ReadError::Damaged { offset: entry.base, detail: error.to_string().into() })?;
-    Ok(bytes.slice(at..bytes.len().min(at.saturating_add(len))))
+/// `None` if the log ends before the bytes.
+fn from_unflushed(log: &LocalLog, offset: Offset, mut skip: u64, len: usize) -> io::Result<Option<Bytes>> {
+    for batch in log.unflushed(offset) {
+        let batch = batch?;
+        if skip < batch.len.into() {
+            let (at, end) = (skip as usize, len.saturating_add(skip as usize));
+            let bytes = tail::bytes_at(log, batch.base, end)?;
+            // The caller has reserved memory only for the range.
+            return Ok(bytes.get(at..bytes.len().min(end)).map(Bytes::copy_from_slice));
+        }
+        skip -= u64::from(batch.len);
+    }
+    Ok(None)
 }

@@ -7,11 +7,12 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use ottla_records::{LeaderEpoch, Offset, TimestampMs};
+use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs, batch::HEADER_SIZE};
 use ottla_storage::{Aborted, AbortedSearch, LogBounds};
 
 use crate::{
     log::{epochs::Epochs, transactions::LogTransactions},
+    sealed::{directory::SealedBatch, list::Unsorted},
     segment::{ActiveSegment, Segment, rolling::is_too_late, txn_index::TxnIndex},
     wal_files::ring::WalFile,
 };
@@ -38,6 +39,31 @@ pub(crate) struct TailEntry {
     pub(crate) crc: u32,
 }
 
+impl TailEntry {
+    /// Its entry for a directory.
+    pub(crate) fn to_sealed(&self, log: LogId) -> SealedBatch {
+        let &Self { base, next, epoch, max_timestamp, at, len, crc, .. } = self;
+        SealedBatch {
+            log,
+            base,
+            next,
+            epoch,
+            max_timestamp,
+            file: self.wal.header.sequence,
+            at: at as u32,
+            len,
+            crc,
+        }
+    }
+
+    /// An entry of a directory with its open file. `None` if it cannot lie in that file.
+    pub(crate) fn from_sealed(batch: &SealedBatch, wal: Arc<WalFile>) -> Option<Self> {
+        let &SealedBatch { base, next, epoch, max_timestamp, at, len, crc, .. } = batch;
+        let fits = len as usize >= HEADER_SIZE && u64::from(at) + u64::from(len) <= wal.header.file_len;
+        fits.then_some(Self { base, next, epoch, max_timestamp, bytes: None, wal, at: at.into(), len, crc })
+    }
+}
+
 /// The current state of a log.
 #[derive(Debug)]
 pub struct LogView {
@@ -47,6 +73,10 @@ pub struct LogView {
     pub flushed_end: Offset,
     pub epochs: Epochs,
     pub transactions: LogTransactions,
+    /// The records between the segments and the tail. Only a holder of the lock of the log's files changes this.
+    pub unsorted: Option<Unsorted>,
+    /// The batches before this offset have left the arena without being flushed.
+    pub(crate) postponed_end: Offset,
     pub(crate) tail: VecDeque<TailEntry>,
     /// Total length of the batches in `tail`.
     pub(crate) tail_bytes: usize,
@@ -68,6 +98,8 @@ pub struct LogView {
 pub(crate) enum Location {
     /// In the tail, at this index.
     Tail(usize),
+    /// In a sealed file.
+    Sealed(Unsorted),
     /// In the segment with this index.
     Segment(usize),
     /// Nowhere: the offset is the high watermark.
@@ -83,6 +115,8 @@ impl LogView {
             flushed_end: start,
             epochs: Epochs::default(),
             transactions: LogTransactions::default(),
+            unsorted: None,
+            postponed_end: start,
             tail: VecDeque::new(),
             tail_bytes: 0,
             appended_at: TimestampMs::NONE,
@@ -105,7 +139,58 @@ impl LogView {
 
     /// The length of its records in bytes.
     pub(crate) fn size(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.len()).sum::<u64>() + self.tail_bytes as u64
+        self.segments.iter().map(|segment| segment.len()).sum::<u64>() + self.unflushed_bytes()
+    }
+
+    /// The length of the batches that are in no segment.
+    pub(crate) fn unflushed_bytes(&self) -> u64 {
+        self.unsorted.map_or(0, |unsorted| unsorted.bytes) + self.tail_bytes as u64
+    }
+
+    /// The offset at which the tail begins.
+    pub fn tail_start(&self) -> Offset {
+        self.unsorted.map_or(self.flushed_end, |unsorted| unsorted.end)
+    }
+
+    /// Whether older batches must be sorted before new ones can go into a segment.
+    pub(crate) fn is_postponed(&self) -> bool {
+        self.unsorted.is_some() || self.postponed_end > self.flushed_end
+    }
+
+    /// Drops the bytes of the oldest batches of the tail from the arena.
+    pub(crate) fn postpone(&mut self, is_old: impl Fn(&TailEntry) -> bool) {
+        let first = self.tail.partition_point(|entry| entry.next <= self.postponed_end);
+        for entry in self.tail.range_mut(first..).take_while(|entry| is_old(entry)) {
+            (entry.bytes, self.postponed_end) = (None, entry.next);
+        }
+    }
+
+    /// How many batches of the tail lie in the WAL files before this sequence.
+    pub(crate) fn count_before(&self, sequence: u64) -> usize {
+        self.tail.partition_point(|entry| entry.wal.header.sequence < sequence)
+    }
+
+    /// Moves the batches in the files before `sequence` from the tail to the unsorted records. Returns them like [`flushed`](Self::flushed).
+    pub(crate) fn seal_before(&mut self, sequence: u64) -> Vec<TailEntry> {
+        let sealed = self.take_from_tail(self.count_before(sequence));
+        for entry in &sealed {
+            let (end, last_file, time) = (entry.next, entry.wal.header.sequence, self.time_of(entry));
+            self.unsorted = Some(Unsorted::with_batch(self.unsorted, end, entry.len.into(), last_file, time));
+        }
+        sealed
+    }
+
+    /// Removes the unsorted records before `next`, which have this length. They are in a segment now, or deleted.
+    pub(crate) fn sorted(&mut self, next: Offset, bytes: u64) {
+        self.flushed_end = next;
+        let rest = self.unsorted.filter(|it| it.end > next);
+        self.unsorted = rest.map(|it| Unsorted { bytes: it.bytes.saturating_sub(bytes), ..it });
+    }
+
+    /// Removes all batches that are in no segment. Returns those of the tail like [`flushed`](Self::flushed).
+    pub(crate) fn drop_unflushed(&mut self) -> Vec<TailEntry> {
+        self.sorted(self.tail_start(), 0);
+        self.flushed(usize::MAX)
     }
 
     /// Appends a durable batch.
@@ -140,6 +225,9 @@ impl LogView {
         if self.tail.front().is_some_and(|first| first.base <= offset) {
             return Some(Location::Tail(self.tail.partition_point(|entry| entry.next <= offset)));
         }
+        if let Some(unsorted) = self.unsorted.filter(|_| offset >= self.flushed_end) {
+            return Some(Location::Sealed(unsorted));
+        }
         let after = self.segments.partition_point(|segment| segment.base() <= offset);
         after.checked_sub(1).map(Location::Segment)
     }
@@ -163,10 +251,15 @@ impl LogView {
     /// Removes the first entries of the tail, which are in a segment now. Returns them, so that the caller
     /// can drop them without the lock.
     pub(crate) fn flushed(&mut self, entries: usize) -> Vec<TailEntry> {
-        let done: Vec<_> = self.tail.drain(..entries.min(self.tail.len())).collect();
+        let done = self.take_from_tail(entries);
         if let Some(last) = done.last() {
             self.flushed_end = last.next;
         }
+        done
+    }
+
+    fn take_from_tail(&mut self, entries: usize) -> Vec<TailEntry> {
+        let done = Vec::from_iter(self.tail.drain(..entries.min(self.tail.len())));
         self.tail_bytes -= done.iter().map(|entry| entry.len as usize).sum::<usize>();
         // Otherwise each log would keep the memory of its longest tail, which no budget counts.
         if self.tail.capacity() > 4 * self.tail.len() {
@@ -237,14 +330,18 @@ impl LogView {
         self.transactions.search(search)
     }
 
-    /// The greatest timestamp in the tail; `None` if the tail is empty. A batch without timestamps counts by
-    /// the time of its append.
+    /// The greatest time of the batches that are in no segment; `None` if there are none.
     pub(crate) fn tail_time(&self) -> Option<TimestampMs> {
-        let time = |entry: &TailEntry| match entry.max_timestamp {
-            TimestampMs::NONE => self.appended_at,
-            timestamp => timestamp,
-        };
-        self.tail.iter().map(time).max()
+        self.tail
+            .iter()
+            .map(|entry| self.time_of(entry))
+            .max()
+            .max(self.unsorted.map(|unsorted| unsorted.time))
+    }
+
+    /// A batch without timestamps counts by the time of its append.
+    fn time_of(&self, entry: &TailEntry) -> TimestampMs {
+        if entry.max_timestamp == TimestampMs::NONE { self.appended_at } else { entry.max_timestamp }
     }
 
     /// The time of the first batch in the active segment, or else in the tail.

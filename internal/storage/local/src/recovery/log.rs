@@ -56,11 +56,12 @@ impl RecoveringLog {
     pub fn from_checkpoint(log: &LogCheckpoint) -> Self {
         let mut view = LogView::empty(log.flushed_end);
         view.log_start = log.log_start;
-        view.active = log.active;
+        (view.active, view.unsorted) = (log.active, log.unsorted);
+        view.high_watermark = view.tail_start();
         view.checkpointed_segment = log.active.map(|active| active.base);
         view.transactions = log.transactions.clone();
         view.epochs = Epochs::from_entries(log.epochs.iter().copied());
-        Self { view, next: log.flushed_end, state_end: log.state_end, indexed_len: None }
+        Self { next: view.high_watermark, view, state_end: log.state_end, indexed_len: None }
     }
 
     pub(super) fn replay(
@@ -96,7 +97,7 @@ impl RecoveringLog {
             producers.replay(event.entry.log(), &header, append.base_offset, append_time, now);
         }
         let next = Offset(append.base_offset.0 + i64::from(append.count));
-        if next <= self.view.flushed_end {
+        if next <= self.view.tail_start() {
             return Ok(());
         }
         if append.base_offset != self.view.high_watermark {
@@ -112,7 +113,7 @@ impl RecoveringLog {
             let same = self.view.active.filter(|active| active.base == end.base);
             self.indexed_len = Some(same.map_or(0, |active| self.indexed_len.unwrap_or(active.len)));
             self.view.active = Some(end.extend(same));
-            self.view.flushed(usize::MAX);
+            self.view.drop_unflushed();
             self.view.push_bypassed(append.base_offset, next, append.epoch);
             return Ok(());
         }

@@ -1,6 +1,10 @@
 //! The limit for the whole disk: measures the disk, and decides how many bytes must go.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use ottla_storage::{
     BLOCK, Clock, Log,
@@ -17,6 +21,7 @@ use crate::{
     log::{LocalLog, Readers},
     remover::{Removals, disk_bytes},
     retention_queue::{RetentionQueue, is_expendable},
+    sealed::list::{SealedFile, Unsorted, needed_files},
     segment::files::SegmentFiles,
     segment_sizes::SegmentSizes,
     space::bytes_to_recover,
@@ -25,6 +30,8 @@ use crate::{
 
 /// How long a file system may take to report freed space. btrfs waits for its next commit.
 const FREEING_DELAY: Duration = Duration::from_secs(30);
+/// Like the indexes of a segment, the WAL's headers and padding belong to the records, up to one part in this many.
+const FRAMING_PARTS: u64 = 32;
 
 /// `log.retention.disk.percent`.
 pub(crate) struct DiskLimit {
@@ -41,7 +48,7 @@ pub(crate) struct DiskLimit {
 struct RecentDeletions {
     until: Duration,
     bytes: u64,
-    /// The used bytes outside of segments, before the first of them.
+    /// The used bytes outside of the logs, before the first of them.
     other_bytes: u64,
 }
 
@@ -69,23 +76,26 @@ impl Levels {
 /// The bytes of all logs.
 #[derive(Default)]
 struct LogBytes {
-    /// In segments.
+    /// In segments, or unsorted.
     stored: u64,
-    /// In the segments of deleted logs.
+    /// Stored in deleted logs.
     deleted: u64,
     /// The space that the tails will need in segments.
     pending: u64,
     /// Stored or pending, in the logs whose records may be deleted.
     expendable: u64,
+    unsorted: Vec<Unsorted>,
 }
 
 impl LogBytes {
     /// Counts a log, and returns whether its records may be deleted.
     fn add(&mut self, log: &LocalLog) -> bool {
         let (stored, pending) = log.with(|view| {
+            self.unsorted.extend(view.unsorted);
             let new_blocks = if view.tail_bytes > 0 && view.active.is_none() { 2 * BLOCK } else { 0 };
             (
-                view.segments.iter().map(|it| disk_bytes(it)).sum::<u64>(),
+                view.segments.iter().map(|it| disk_bytes(it)).sum::<u64>()
+                    + view.unsorted.map_or(0, |it| it.bytes),
                 (view.tail_bytes + new_blocks) as u64,
             )
         });
@@ -98,6 +108,14 @@ impl LogBytes {
         let is_expendable = is_expendable(&log.settings());
         self.expendable += if is_expendable { stored + pending } else { 0 };
         is_expendable
+    }
+
+    /// The bytes of these sealed files that the next checkpoint will free, and those that only sorting can free.
+    fn dead_in(&self, files: &[SealedFile]) -> (u64, u64) {
+        let len = |files: &[SealedFile]| files.iter().map(|file| file.len).sum::<u64>();
+        let needed = len(&needed_files(files, self.unsorted.clone()));
+        let live: u64 = self.unsorted.iter().map(|it| it.bytes).sum();
+        (len(files) - needed, needed.saturating_sub(live + live / FRAMING_PARTS))
     }
 }
 
@@ -121,12 +139,16 @@ impl DiskLimit {
     ) -> io::Result<Vec<ExpendableLog>> {
         // The oldest segment may belong to a topic that the broker has not opened yet.
         let knows_all = logs.iter().all(|log| log.is_deleted() || log.has_settings());
-        let mut bytes = LogBytes::default();
+        let (mut bytes, sealed) = (LogBytes::default(), &self.files.sealed);
+        let (sealing, sealed_files) = (sealed.sealing.lock(), sealed.list());
         logs.retain(|log| bytes.add(log));
+        let (unneeded, dead) = bytes.dead_in(&sealed_files);
         // The temporary bytes can grow or shrink while the disk is asked.
         let (disk, root) = (self.files.disk(), self.files.root());
         let (before, (free, size)) = (removals.temporary_bytes(), disk.space(root)?);
-        let temporary = before.max(removals.temporary_bytes());
+        let removed = before.max(removals.temporary_bytes());
+        drop(sealing);
+        let temporary = removed + unneeded + dead;
         if size == 0 {
             return Err(io::Error::other("the file system does not report its size"));
         }
@@ -143,6 +165,7 @@ impl DiskLimit {
         });
         // The disk will hold this much when the flusher and the remover have done their work.
         let expected = (used + bytes.pending).saturating_sub(temporary + bytes.deleted + unreported);
+        sealed.space.is_wanted.store(expected.min(limit - step) + dead > limit, Ordering::Release);
         let space = limit.saturating_sub(expected.saturating_sub(bytes.expendable)).max(newest);
         let sizes = SegmentSizes::new(space, logs.len(), disk.inodes(root).map(|(_, all)| all));
         queue.limit_growth(step, knows_all.then_some(sizes));
@@ -158,8 +181,10 @@ impl DiskLimit {
         let spared_bytes = (space / 16 / logs.len().max(1) as u64).min(EMPTIED_BYTES);
         let mut logs = Vec::from_iter(logs.into_iter().map(|log| ExpendableLog::of(log, spared_bytes)));
         // Producers get the rest of the free space during a copy.
-        let copy_bytes = (free + temporary) / 3 * 2;
-        let oldest = Oldest { readers, files: &self.files, now: self.clock.wall(), sizes, copy_bytes };
+        let copy_bytes = (free + removed) / 3 * 2;
+        let files_at_once = (step / 4 / sealed_files.last().map_or(1, |file| file.len.max(1))).max(1);
+        let oldest =
+            Oldest { readers, files: &self.files, now: self.clock.wall(), sizes, copy_bytes, files_at_once };
         let is_waiting = logs.iter().any(|log| oldest.waits_for_transaction(log));
         // The other logs must not fill the disk while a transaction stays open.
         if expected > limit + headroom / 2 && free > size / FREE_PARTS {

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use ottla_records::{Offset, TimestampMs};
+use ottla_storage::Log;
 
+use super::unsorted::UnsortedRest;
 use crate::{log::LocalLog, segment::Segment};
 
 /// The part of a log that is not kept any more.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Expired {
     Nothing,
-    /// The records before this offset, which a segment begins with.
+    /// The records before this offset, which a segment or an unsorted batch begins with.
     Before(Offset),
     /// All records, which end at this offset.
     Everything(Offset),
@@ -23,12 +25,14 @@ pub(super) struct LogState {
     pub(super) segments: Vec<Arc<Segment>>,
     /// The greatest timestamp of the records that are in no segment yet; `None` if there are none.
     pub(super) tail_time: Option<TimestampMs>,
+    unsorted: Option<UnsortedRest>,
     /// The length of the last segment in bytes.
     active_bytes: u64,
     /// The length of all records in bytes.
     bytes: u64,
-    tail_bytes: u64,
-    log_start: Offset,
+    /// The length of the records that are in no segment.
+    pub(super) unflushed_bytes: u64,
+    pub(super) log_start: Offset,
     /// The offset after the last record in a segment.
     flushed_end: Offset,
     high_watermark: Offset,
@@ -42,15 +46,16 @@ impl LogState {
             tail_time: view.tail_time(),
             active_bytes: view.segments.last().map_or(0, |active| active.len()),
             bytes: view.size(),
-            tail_bytes: view.tail_bytes as u64,
+            unflushed_bytes: view.unflushed_bytes(),
+            unsorted: UnsortedRest::of(log.id(), view),
             log_start: view.log_start,
             flushed_end: view.flushed_end,
             high_watermark: view.high_watermark,
         })
     }
 
-    /// How many of the oldest segments can be deleted so that at least `keep` bytes remain. Never includes the
-    /// last segment.
+    /// How many of the oldest segments can be deleted so that at least `keep` bytes remain. Includes the
+    /// last segment only if unsorted records follow it.
     pub(super) fn beyond_size(&self, keep: u64) -> usize {
         let mut left = self.bytes;
         let goes = |segment: &&Arc<Segment>| {
@@ -59,8 +64,13 @@ impl LogState {
             left = after;
             goes
         };
-        let candidates = self.segments.split_last().map_or(&[][..], |(_, rest)| rest);
-        candidates.iter().take_while(goes).count()
+        let candidates = self.segments.len().saturating_sub(usize::from(self.unsorted.is_none()));
+        self.segments[..candidates].iter().take_while(goes).count()
+    }
+
+    /// The unsorted records, if they come next after `count` segments.
+    pub(super) fn unsorted_after(&self, count: usize) -> Option<UnsortedRest> {
+        self.unsorted.filter(|_| count + usize::from(self.active_bytes == 0) >= self.segments.len())
     }
 
     /// Whether all records in the segments are deleted, and the active segment has at least `emptied_bytes`.
@@ -70,7 +80,7 @@ impl LogState {
 
     /// The action if the first `count` segments have expired, or all records if `is_all_old` is set.
     pub(super) fn expired(&self, count: usize, is_all_old: bool, emptied_bytes: u64) -> Expired {
-        let has_records = self.active_bytes + self.tail_bytes > 0;
+        let has_records = self.active_bytes + self.unflushed_bytes > 0;
         if is_all_old && has_records {
             return Expired::Everything(self.high_watermark);
         }
@@ -104,7 +114,8 @@ mod tests {
             tail_time: None,
             active_bytes: lens.last().copied().unwrap_or(0),
             bytes: lens.iter().sum::<u64>() + tail_bytes,
-            tail_bytes,
+            unflushed_bytes: tail_bytes,
+            unsorted: None,
             log_start: Offset(log_start),
             flushed_end: Offset(lens.iter().sum::<u64>().cast_signed()),
             high_watermark: Offset((lens.iter().sum::<u64>() + tail_bytes).cast_signed()),

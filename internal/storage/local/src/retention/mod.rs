@@ -6,12 +6,13 @@
 //!
 //! Records are deleted in whole segments, oldest first. The new log start is durable before a file is removed,
 //! so a crash never brings records back. If all records of a log are deleted, the flusher leaves the active
-//! segment, so that it can be removed too. Only [`large_segments`] deletes a part of a segment.
+//! segment, so that it can be removed too. Only [`large_segments`] deletes a part of a segment. [`unsorted`] records go batch by batch.
 
 mod disk_limit;
 mod expired;
 mod large_segments;
 mod oldest;
+mod unsorted;
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -119,12 +120,13 @@ impl Retention {
     }
 
     /// Segments roll when their batches are written, and the batches of a quiet log can stay in the WAL for weeks. Batches
-    /// without timestamps are written at once, because the time of that write counts for them.
+    /// without timestamps are written at once, because the time of that write counts for them. A postponed log needs neither.
     fn roll_if_due(&mut self, log: &Arc<LocalLog>) {
         let settings = log.settings();
         let is_due = |view: &mut LogView| {
-            view.spans_more_than(settings.segment_age)
-                || view.tail.iter().any(|it| it.max_timestamp == TimestampMs::NONE)
+            !view.is_postponed()
+                && (view.spans_more_than(settings.segment_age)
+                    || view.tail.iter().any(|it| it.max_timestamp == TimestampMs::NONE))
         };
         if settings.retention_age.is_some()
             && log.with(is_due)
@@ -139,44 +141,65 @@ impl Retention {
     fn expired(&self, log: &Arc<LocalLog>, failing: &mut Vec<Arc<str>>) -> Expired {
         let settings = log.settings();
         let state = expired::LogState::of(log);
-        let too_much = settings.retention_bytes.map_or(0, |keep| state.beyond_size(keep));
-        let (mut count, mut is_all_old) = (too_much, settings.retention_bytes == Some(0));
-        if let Some(age) = settings.retention_age {
-            // The judge has seen the timestamps of all batches in `state` by now.
-            let now = self.time.now_for_age(age);
-            let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX));
-            let mut fail = |detail: String| {
-                self.conditions.raise(&RETENTION_FAILS, Case::of_log(&log.name(), &detail));
-                failing.push(log.name());
-            };
-            while let Some(segment) = state.segments.get(count) {
-                match self.readers.is_older(log, segment, TimestampMs(limit)) {
-                    Ok(true) => count += 1,
-                    Ok(false) => break,
-                    // Compaction or a deletion has removed the segment meanwhile.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => break,
-                    Err(error) => {
-                        fail(format!("cannot tell which records are old: {error}"));
-                        break;
-                    }
+        let mut count = settings.retention_bytes.map_or(0, |keep| state.beyond_size(keep));
+        let mut fail = |detail: String| {
+            self.conditions.raise(&RETENTION_FAILS, Case::of_log(&log.name(), &detail));
+            failing.push(log.name());
+        };
+        // The judge has seen the timestamps of all batches in `state` by now.
+        let limit = settings.retention_age.map(|age| {
+            let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+            TimestampMs(self.time.now_for_age(age).0.saturating_sub(age_ms))
+        });
+        while let Some((segment, limit)) = state.segments.get(count).zip(limit) {
+            match self.readers.is_older(log, segment, limit) {
+                Ok(true) => count += 1,
+                Ok(false) => break,
+                // Compaction or a deletion has removed the segment meanwhile.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => break,
+                Err(error) => {
+                    fail(format!("cannot tell which records are old: {error}"));
+                    break;
                 }
             }
-            let kept_by = state.segments.get(count).map_or(state.tail_time, |it| it.newest_timestamp());
-            if let Some(days @ FAR_AHEAD_DAYS..) =
-                kept_by.map(|it| it.0.saturating_sub(self.time.wall().0) / DAY_MS)
+        }
+        // The records of the tail belong to the active segment.
+        let is_all_old = settings.retention_bytes == Some(0)
+            || (count == state.segments.len() && limit.is_some() && state.tail_time < limit);
+        let mut kept_by = state.segments.get(count).map_or(state.tail_time, |it| it.newest_timestamp());
+        let mut expired =
+            state.expired(count.min(state.segments.len().saturating_sub(1)), is_all_old, EMPTIED_BYTES);
+        if !is_all_old
+            && (limit.is_some() || settings.retention_bytes.is_some())
+            && let Some(mut rest) = state.unsorted_after(count)
+        {
+            let (first, mut left) = (rest.start, state.unflushed_bytes);
+            let walked =
+                rest.choose_while(&self.cleaner.files.sealed, TimestampMs(i64::MAX), &mut |batch, time| {
+                    left = left.saturating_sub(batch.len.into());
+                    let goes =
+                        Some(time) < limit || settings.retention_bytes.is_some_and(|keep| left >= keep);
+                    kept_by = (!goes).then_some(time);
+                    goes
+                });
+            // The files of sorted batches may vanish.
+            if let Err(error) = walked
+                && log.with(|view| view.flushed_end <= rest.start)
             {
-                fail(format!(
-                    "a timestamp lies {days} days in the future, so its segment and all later ones stay"
-                ));
+                fail(format!("cannot tell which records are old: {error}"));
             }
-            // The records that are in no segment yet belong to the active one.
-            let tail_is_old = state.tail_time.is_none_or(|time| time.0 < limit);
-            if count == state.segments.len() {
-                is_all_old |= tail_is_old;
-                count = count.saturating_sub(1);
+            if rest.start > state.log_start && (count > 0 || rest.start > first) {
+                expired = Expired::Before(rest.start);
             }
         }
-        state.expired(count, is_all_old, EMPTIED_BYTES)
+        if let Some(days @ FAR_AHEAD_DAYS..) =
+            limit.and(kept_by).map(|it| it.0.saturating_sub(self.time.wall().0) / DAY_MS)
+        {
+            fail(format!(
+                "a timestamp lies {days} days in the future, so its segment and all later ones stay"
+            ));
+        }
+        expired
     }
 
     /// Keeps other work from delaying the limit for the whole disk. The pending moves come first, because they free space.
@@ -199,11 +222,15 @@ impl Retention {
             }
         };
         // The moves are sent together, so that they share a few records of the WAL.
-        let starts = Vec::from_iter(
-            logs.iter().filter_map(|it| Some((&it.log, self.close(&it.log, it.last_chosen()?)?))),
-        );
+        let starts = Vec::from_iter(logs.iter().filter_map(|it| {
+            Some((&it.log, it.unsorted_start.or_else(|| self.close(&it.log, it.last_chosen()?))?))
+        }));
         let moves = starts.into_iter().map(|(log, start)| self.move_log_start(log.clone(), start, SETTING));
         self.finish(moves.collect());
+        // Only a checkpoint releases sealed files.
+        if let Some(chosen) = logs.iter().find(|it| it.unsorted_start.is_some()) {
+            self.flush_queue.want_checkpoint(&chosen.log);
+        }
         self.shorten_all(logs.into_iter().filter_map(|log| log.shortened).collect());
     }
 
@@ -249,8 +276,17 @@ impl Retention {
         }
     }
 
-    /// Removes the segments whose records all lie before the log start.
+    /// Removes the segments and the unsorted batches whose records all lie before the log start.
     fn remove_segments(&self, log: &Arc<LocalLog>) {
+        let (start, is_due) =
+            log.with(|view| (view.flushed_end, view.is_postponed() && view.log_start > view.flushed_end));
+        if is_due {
+            // This reads directories. On the flusher's thread, producers would wait for that.
+            self.cleaner.writer.leave_segment(log);
+            if log.with(|view| view.flushed_end > start) {
+                self.cleaner.files.sealed.note_deletion();
+            }
+        }
         let removed = log.with(|view| {
             let log_start = view.log_start;
             let is_left = view.active.is_none() && view.flushed_end <= log_start;

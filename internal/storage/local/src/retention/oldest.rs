@@ -1,11 +1,11 @@
-//! The segments that the limit for the whole disk may delete, oldest first.
+//! The segments and unsorted records that the limit for the whole disk may delete, oldest first.
 
 use std::{cmp::Reverse, collections::BinaryHeap, io, sync::Arc};
 
-use ottla_records::TimestampMs;
+use ottla_records::{Offset, TimestampMs};
 use ottla_storage::Log;
 
-use super::large_segments::LargeSegment;
+use super::{large_segments::LargeSegment, unsorted::UnsortedRest};
 use crate::{
     log::{LocalLog, Readers},
     remover::disk_bytes,
@@ -31,18 +31,38 @@ pub(super) struct ExpendableLog {
     chosen: usize,
     /// The segment after them, if its older part will be deleted.
     pub(super) shortened: Option<LargeSegment>,
-    /// The length of the other segments and of the tail.
+    /// The unsorted records that stay.
+    unsorted: Option<UnsortedRest>,
+    /// The same if the log's candidate goes, and that has unsorted records.
+    unsorted_after_candidate: Option<UnsortedRest>,
+    /// The new log start, if unsorted records will be deleted.
+    pub(super) unsorted_start: Option<Offset>,
+    /// The length of the records that stay.
     pub(super) bytes: u64,
 }
 
 impl ExpendableLog {
-    /// Leaves out an active segment of less than `spared_bytes`.
+    /// Leaves out the active segment and the unsorted records, if they have less than `spared_bytes` together.
     pub(super) fn of(log: Arc<LocalLog>, spared_bytes: u64) -> Self {
-        let (mut segments, tail_bytes) = log.with(|view| (view.segments.clone(), view.tail_bytes as u64));
-        let closed = segments.len().saturating_sub(1);
-        segments.pop_if(|active| active.len() < spared_bytes.max(1));
-        let bytes = segments.iter().map(|it| disk_bytes(it)).sum::<u64>() + tail_bytes;
-        Self { log, segments, closed, chosen: 0, shortened: None, bytes }
+        let (mut segments, unsorted, tail_bytes) = log
+            .with(|view| (view.segments.clone(), UnsortedRest::of(log.id(), view), view.tail_bytes as u64));
+        let bytes_of = |rest: Option<UnsortedRest>| rest.map_or(0, |rest| rest.unsorted.bytes);
+        let is_spared = segments.last().map_or(0, |active| active.len()) + bytes_of(unsorted) < spared_bytes;
+        let (unsorted, closed) = (unsorted.filter(|_| !is_spared), segments.len().saturating_sub(1));
+        segments.pop_if(|active| is_spared || active.len() == 0);
+        let bytes = segments.iter().map(|it| disk_bytes(it)).sum::<u64>() + bytes_of(unsorted) + tail_bytes;
+        let (chosen, shortened, unsorted_after_candidate, unsorted_start) = Default::default();
+        Self {
+            log,
+            segments,
+            closed,
+            chosen,
+            shortened,
+            unsorted,
+            unsorted_after_candidate,
+            unsorted_start,
+            bytes,
+        }
     }
 
     /// The newest of the segments that will be deleted.
@@ -59,9 +79,11 @@ pub(super) struct Oldest<'a> {
     pub(super) sizes: SegmentSizes,
     /// The space for the copy of a segment's end.
     pub(super) copy_bytes: u64,
+    /// The unsorted records of this many sealed files go together.
+    pub(super) files_at_once: u64,
 }
 
-/// The next segments of a log. The greatest candidate goes first: the oldest, or else that of the largest log.
+/// The next segments or unsorted records of a log. The greatest candidate goes first: the oldest, or else that of the largest log.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
 struct Candidate {
     time: Reverse<TimestampMs>,
@@ -76,18 +98,21 @@ impl Oldest<'_> {
     /// Chooses the oldest segments, as long as `accept` agrees. It gets the bytes that go together.
     pub(super) fn choose(&self, logs: &mut [ExpendableLog], mut accept: impl FnMut(u64) -> bool) {
         let mut candidates = BinaryHeap::new();
-        for (number, log) in logs.iter().enumerate() {
+        for (number, log) in logs.iter_mut().enumerate() {
             candidates.extend(self.next_of(number, log));
         }
         while let Some(Candidate { log: number, end, .. }) = candidates.pop() {
             let log = &mut logs[number];
-            let kept = self.kept_bytes(log, end - 1);
+            let rest = log.unsorted_after_candidate.take();
+            let kept = if rest.is_none() { self.kept_bytes(log, end - 1) } else { None };
             let bytes = log.segments[log.chosen..end].iter().map(|it| disk_bytes(it)).sum::<u64>()
+                + log.unsorted.zip(rest).map_or(0, |(all, rest)| all.unsorted.bytes - rest.unsorted.bytes)
                 - kept.unwrap_or(0);
             // If the rest of a shortened segment is the oldest, the next check continues with it.
             if log.shortened.is_some() || !accept(bytes) {
                 return;
             }
+            (log.unsorted, log.unsorted_start) = (rest.or(log.unsorted), rest.map(|rest| rest.start));
             log.shortened = kept.map(|kept_bytes| LargeSegment {
                 log: log.log.clone(),
                 segment: log.segments[end - 1].clone(),
@@ -115,7 +140,7 @@ impl Oldest<'_> {
     }
 
     /// A segment of unknown age goes together with the next one, which was written later.
-    fn next_of(&self, number: usize, log: &ExpendableLog) -> Option<Candidate> {
+    fn next_of(&self, number: usize, log: &mut ExpendableLog) -> Option<Candidate> {
         for at in log.chosen..log.segments.len() {
             match self.time(log, at) {
                 Ok(time) => {
@@ -131,7 +156,26 @@ impl Oldest<'_> {
                 Err(_) => self.readers.suspect(&log.segments[at]),
             }
         }
-        None
+        let (rest, time) = self.next_unsorted(log)?;
+        log.unsorted_after_candidate = Some(rest);
+        Some(Candidate { time: Reverse(time), log_bytes: log.bytes, log: number, end: log.segments.len() })
+    }
+
+    /// Chooses the batches of the next few sealed files, and returns their time. All logs stop at the same files, so that these become free.
+    fn next_unsorted(&self, log: &ExpendableLog) -> Option<(UnsortedRest, TimestampMs)> {
+        let (mut rest, mut group, mut newest) = (log.unsorted?, None, None);
+        // Batches that cannot be listed stay. If the disk then exceeds its limit, the check reports that.
+        let _ = rest.choose_while(&self.files.sealed, self.now, &mut |batch, time| {
+            let goes =
+                *group.get_or_insert(batch.file / self.files_at_once) == batch.file / self.files_at_once;
+            newest = newest.max(goes.then_some(time));
+            goes
+        });
+        // The last ones count like an active segment.
+        Some((
+            rest,
+            if rest.is_empty() { newest?.max(log.log.with(|view| view.appended_at)) } else { newest? },
+        ))
     }
 
     fn time(&self, log: &ExpendableLog, at: usize) -> io::Result<TimestampMs> {
@@ -148,6 +192,10 @@ impl Oldest<'_> {
             time = self.files.disk().modified(&self.files.path(segment.log(), segment.base(), Part::Log))?;
         }
         // Consumers must get the latest records, however old their timestamps are.
-        Ok(if at < log.closed { time } else { time.max(log.log.with(|view| view.appended_at)) })
+        Ok(if at < log.closed || log.unsorted.is_some() {
+            time
+        } else {
+            time.max(log.log.with(|view| view.appended_at))
+        })
     }
 }

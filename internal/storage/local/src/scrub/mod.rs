@@ -3,12 +3,14 @@
 //! | module | contents |
 //! |---|---|
 //! | `scrubber` | the thread: its rounds, its rate, and the segments |
-//! | `wal` | its check of the WAL |
+//! | `wal` | its check of the ring |
+//! | `sealed` | its check of sealed files and their directories |
 //! | `progress` | the file that lets a restart continue the round |
 //! | `uncached_file` | reading past the page cache |
 
 mod progress;
 mod scrubber;
+mod sealed;
 mod uncached_file;
 mod wal;
 
@@ -21,15 +23,15 @@ use std::{
     },
 };
 
-use ottla_records::TimestampMs;
+use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{Counter, Damage, DamageReport, Disk, Log};
 use parking_lot::Mutex;
 
 pub use self::progress::{Progress, SCRUB_FILE};
 pub(crate) use self::{scrubber::Scrubber, uncached_file::UncachedFile};
 use crate::{
-    known_damage::{DamagedRange, KnownDamage},
-    log::Logs,
+    known_damage::{DamagedFile, DamagedRange, KnownDamage},
+    log::{LocalLog, Logs},
     repair_swap::Failure,
     wal_files::ring::Ring,
     watermark::{CHECKPOINT_MARK, WAL_MARK, Watermark},
@@ -58,7 +60,7 @@ pub(crate) struct ScrubState {
 
 impl ScrubState {
     pub(crate) fn report(&self, logs: &Logs, ring: &Ring) -> DamageReport {
-        let mut damage = Vec::from_iter(self.remaining(logs).iter().map(DamagedRange::to_damage));
+        let mut damage = Vec::from_iter(self.remaining(logs, ring).iter().map(DamagedRange::to_damage));
         let damaged_wal = self.damaged_wal.lock().clone();
         damage.extend(damaged_wal.into_iter().filter(|(sequence, _)| ring.is_live(*sequence)).map(|it| it.1));
         DamageReport { damage, scrubbed_bytes: self.bytes.get(), scrubbed_at: *self.ended_at.lock() }
@@ -69,18 +71,30 @@ impl ScrubState {
         self.damage.signal.stop();
     }
 
-    /// Forgets the damage in records that were deleted, and returns the rest.
-    fn remaining(&self, logs: &Logs) -> Vec<DamagedRange> {
-        let mut ranges = self.damage.ranges();
-        let deleted = Vec::from_iter(ranges.extract_if(.., |range| {
-            let log = logs.lock().get(&range.log).cloned();
-            // A start reads the WAL even if its records are deleted.
-            range.segment().is_some()
-                && log.is_none_or(|log| log.is_deleted() || range.offsets.end <= log.bounds().log_start)
+    /// Forgets the damage in records that were deleted or have left their file, and returns the rest.
+    fn remaining(&self, logs: &Logs, ring: &Ring) -> Vec<DamagedRange> {
+        let (mut ranges, in_ring) = (self.damage.ranges(), ring.live_files());
+        let deleted = Vec::from_iter(ranges.extract_if(.., |range| match range.file {
+            DamagedFile::Segment(..) => {
+                live_log(logs, range.log).is_none_or(|log| range.offsets.end <= log.bounds().log_start)
+            }
+            // A start reads the ring even if its records are deleted.
+            DamagedFile::Wal(number) => {
+                in_ring.iter().all(|it| it.0 != number) && !is_unflushed(logs, range.log, range.offsets.end)
+            }
         }));
         self.damage.replace(&|range| deleted.contains(range), Vec::new());
         ranges
     }
+}
+
+/// Whether the record before `end` is neither in a segment nor deleted.
+fn is_unflushed(logs: &Logs, log: LogId, end: Offset) -> bool {
+    live_log(logs, log).is_some_and(|log| log.with(|view| end > view.flushed_end.max(view.log_start)))
+}
+
+fn live_log(logs: &Logs, log: LogId) -> Option<Arc<LocalLog>> {
+    logs.lock().get(&log).filter(|log| !log.is_deleted()).cloned()
 }
 
 /// Adds the watermarks of the logs and the scrubber's file to the new files of a repair. The old ones describe the replaced files.

@@ -1,4 +1,4 @@
-//! The file `scrub`: how far the scrubber's round has come, and the known damage in segments.
+//! The file `scrub`: how far the scrubber's round has come, and the known damage.
 //!
 //! `docs/internals/formats/data-directory.md` describes it. If it is missing or damaged, a new round begins.
 
@@ -21,6 +21,8 @@ pub const SCRUB_FILE: &str = "scrub";
 
 const MAGIC: &[u8] = b"OTTLASCR";
 const VERSION: u32 = 1;
+/// Stands for the part of a segment if the damage is in a WAL file.
+const IN_WAL: u8 = u8::MAX;
 /// No file with [`ENTRIES_MAX`] entries is longer.
 const LEN_MAX: u64 = 300 * ENTRIES_MAX as u64;
 
@@ -66,11 +68,14 @@ impl Progress {
         };
         while !rest.is_empty() {
             let [log, base, start, end] = numbers(&mut rest)?;
-            let part = *Part::ALL.get(usize::from(rest.try_get_u8().ok()?))?;
+            let file = match rest.try_get_u8().ok()? {
+                IN_WAL => DamagedFile::Wal(base.cast_unsigned()),
+                part => DamagedFile::Segment(Offset(base), *Part::ALL.get(usize::from(part))?),
+            };
             let len = usize::from(rest.try_get_u8().ok()?);
             progress.damage.push(DamagedRange {
                 log: LogId(log.cast_unsigned()),
-                file: DamagedFile::Segment(Offset(base), part),
+                file,
                 offsets: (0..end).contains(&start).then_some(Offset(start)..Offset(end))?,
                 what: str::from_utf8(rest.split_off(..len)?).ok()?.into(),
             });
@@ -87,12 +92,14 @@ impl Progress {
             bytes.put_i64_le(number);
         }
         for DamagedRange { log, file, offsets, what } in &self.damage {
-            // A start reads the whole WAL anyway.
-            let DamagedFile::Segment(base, part) = file else { continue };
-            for number in [log.0.cast_signed(), base.0, offsets.start.0, offsets.end.0] {
+            let (base, part) = match *file {
+                DamagedFile::Segment(base, part) => (base.0, part as u8),
+                DamagedFile::Wal(number) => (number.cast_signed(), IN_WAL),
+            };
+            for number in [log.0.cast_signed(), base, offsets.start.0, offsets.end.0] {
                 bytes.put_i64_le(number);
             }
-            bytes.put_slice(&[*part as u8, what.len() as u8]);
+            bytes.put_slice(&[part, what.len() as u8]);
             bytes.put_slice(what.as_bytes());
         }
         bytes.put_u32_le(crc32c::crc32c(&bytes));

@@ -1,4 +1,4 @@
-//! The scrubber thread. A round reads the WAL, the other small files, and then all segments, in the order of logs and offsets.
+//! The scrubber thread. A round reads the ring, the other small files, the sealed files, and then all segments, in the order of logs and offsets.
 //!
 //! Between two segments, the thread examines those that readers suspect. It also reads damaged files again from time to time,
 //! because an error of the disk can pass. No error here stops the store.
@@ -23,8 +23,9 @@ use crate::{
     arena::Arena,
     causes::UNREADABLE,
     gate::Backlog,
-    known_damage::{DamagedFile, DamagedRange},
+    known_damage::{DamagedFile, DamagedRange, WAL_FILES},
     log::{LocalLog, Logs, Readers},
+    sealed::FileName,
     segment::{
         Segment,
         files::{Part, SegmentFiles},
@@ -92,7 +93,9 @@ impl Scrubber {
         });
         *self.state.ended_at.lock() = saved.ended_at;
         let missing = logs.iter().filter_map(|log| missing_start(log));
-        self.record(&|_| false, saved.damage.iter().cloned().chain(missing).collect());
+        // The start has just read the whole ring.
+        let known = saved.damage.iter().filter(|range| !self.is_in_ring(range));
+        self.record(&|_| false, known.cloned().chain(missing).collect());
         Rounds {
             scrubber: self,
             progress: saved.clone(),
@@ -104,6 +107,10 @@ impl Scrubber {
             save_due: Duration::ZERO,
             recheck_due: Duration::ZERO,
         }
+    }
+
+    pub(super) fn is_in_ring(&self, range: &DamagedRange) -> bool {
+        matches!(range.file, DamagedFile::Wal(number) if self.files.sealed.by_number(number).is_none())
     }
 
     pub(super) fn sorted_logs(&self) -> Vec<Arc<LocalLog>> {
@@ -157,7 +164,7 @@ impl Scrubber {
             Some(segment) => self.verify(&log, &segment, rate)?,
             None => Vec::from_iter(missing_start(&log)),
         };
-        self.record(&|range| range.segment() == Some((id, base)), found);
+        self.record(&|range| range.suspect() == (id, base), found);
         Ok(())
     }
 
@@ -216,9 +223,9 @@ impl Rounds {
             |began: i64| began <= now.0 && u128::from(began.abs_diff(now.0)) < interval.as_millis();
         if self.progress.next.is_none() && !self.progress.began_at.is_some_and(|began| is_recent(began.0)) {
             self.scrub_small_files()?;
-            (self.progress.began_at, self.progress.next) = (Some(now), Some((LogId(0), Offset::ZERO)));
+            (self.progress.began_at, self.progress.next) = (Some(now), Some((WAL_FILES, Offset::ZERO)));
         }
-        self.progress.next.map_or(Ok(()), |next| self.scrub_segments(next, interval))
+        self.progress.next.map_or(Ok(()), |next| self.scrub_records(next, interval))
     }
 
     fn scrub_small_files(&mut self) -> io::Result<()> {
@@ -231,20 +238,27 @@ impl Rounds {
     }
 
     /// Continues the round to its end.
-    fn scrub_segments(&mut self, (first, offset): (LogId, Offset), interval: Duration) -> io::Result<()> {
+    fn scrub_records(&mut self, (first, offset): (LogId, Offset), interval: Duration) -> io::Result<()> {
         let logs = self.scrubber.sorted_logs();
         // The pauses take half of the interval. The rest is for the reads themselves, and for new records.
-        let bytes: u64 = logs.iter().map(|log| log.size()).sum();
+        let in_segments = logs.iter().map(|log| log.with(|view| view.size() - view.unflushed_bytes()));
+        let bytes = in_segments.sum::<u64>() + self.scrubber.files.sealed.bytes();
         self.rate = RATE_MIN.max(2.0 * bytes as f64 / interval.as_secs_f64());
+        // Sealed files come first, so that the round also meets the records that are sorted meanwhile.
+        let mut sealed = Vec::from_iter(self.scrubber.files.sealed.list().iter().map(|it| it.number));
+        sealed.lean_sort();
+        for number in sealed.into_iter().map(|it| Offset(it.cast_signed())) {
+            if (WAL_FILES, number) >= (first, offset) {
+                self.advance(WAL_FILES, number)?;
+            }
+        }
         for log in logs.into_iter().filter(|log| log.id() >= first) {
             // A producer may be faster than the scrubber.
             let (id, end) = (log.id(), log.with(|view| view.flushed_end));
             let mut from = if id == first { offset } else { Offset::ZERO };
             while let Some(base) = segment_from(&log, from).map(|it| it.base()).filter(|base| *base < end) {
-                self.examine(id, base)?;
+                self.advance(id, base)?;
                 from = base.plus(1);
-                self.progress.next = Some((id, from));
-                self.examine_suspects()?;
             }
         }
         (self.progress.next, self.progress.ended_at) = (None, Some(self.scrubber.clock.wall()));
@@ -253,18 +267,25 @@ impl Rounds {
         Ok(())
     }
 
+    /// Examines the next file of the round, and then the suspects.
+    fn advance(&mut self, log: LogId, base: Offset) -> io::Result<()> {
+        self.examine(log, base)?;
+        self.progress.next = Some((log, base.plus(1)));
+        self.examine_suspects()
+    }
+
     fn examine_suspects(&mut self) -> io::Result<()> {
         let (state, began) = (self.scrubber.state.clone(), self.scrubber.clock.monotonic());
         let mut suspects = state.damage.take_suspects();
         let is_recheck = began >= self.recheck_due;
         if is_recheck {
             self.examined = SortedSet::new();
-            let ranges = state.remaining(&self.scrubber.logs);
-            suspects.extend(ranges.iter().filter_map(DamagedRange::segment));
+            let ranges = state.remaining(&self.scrubber.logs, &self.scrubber.ring);
+            suspects.extend(ranges.iter().map(DamagedRange::suspect));
             suspects.extend(mem::take(&mut self.unreadable));
             if self.is_small_file_unreadable {
                 self.scrub_small_files()?;
-            } else if ranges.iter().any(|range| range.segment().is_none())
+            } else if ranges.iter().any(|range| self.scrubber.is_in_ring(range))
                 || !state.damaged_wal.lock().is_empty()
             {
                 self.is_small_file_unreadable =
@@ -286,8 +307,12 @@ impl Rounds {
     }
 
     fn examine(&mut self, log: LogId, base: Offset) -> io::Result<()> {
-        let examined = self.scrubber.examine(log, base, self.rate);
-        let path = self.scrubber.files.path(log, base, Part::Log);
+        let (Self { scrubber, rate, .. }, number) = (&*self, base.0.cast_unsigned());
+        let (examined, path) = if log == WAL_FILES {
+            (scrubber.examine_sealed(number, *rate), scrubber.files.sealed.path(FileName::Wal(number)))
+        } else {
+            (scrubber.examine(log, base, *rate), scrubber.files.path(log, base, Part::Log))
+        };
         if !self.scrubber.note_read(&path.to_string_lossy(), examined)? {
             self.unreadable.insert((log, base));
         }
@@ -296,8 +321,8 @@ impl Rounds {
 
     /// Saves changes of the damage at once, and other progress when that is due or urgent.
     fn save(&mut self, is_urgent: bool) {
-        let Scrubber { state, logs, files, root, clock, .. } = &self.scrubber;
-        self.progress.damage = state.remaining(logs);
+        let Scrubber { state, logs, ring, files, root, clock, .. } = &self.scrubber;
+        self.progress.damage = state.remaining(logs, ring);
         let now = clock.monotonic();
         let is_due = is_urgent || now >= self.save_due || self.progress.damage != self.saved.damage;
         if is_due && self.progress != self.saved {

@@ -1,24 +1,30 @@
 //! Verifies the WAL files that a start would read. A quiet broker can keep its records there for weeks.
 //!
 //! If all records of a damaged file are also in memory or in segments, the keeper frees the file, and the damage is gone.
+//! If the keeper seals the file instead, the scrubber examines it as a sealed one.
 
 use std::{
     io::{self, ErrorKind},
+    mem,
     sync::atomic::Ordering,
 };
 
+use ottla_records::Offset;
 use ottla_storage::{BLOCK, Damage, DiskFile, Log, conditions::Case};
 
 use super::{Scrubber, UncachedFile};
 use crate::{
     causes::DISK_UNRELIABLE,
-    known_damage::{DamagedFile, DamagedRange, wal_file_name},
+    known_damage::{DamagedFile, DamagedRange, WAL_FILES, wal_file_name},
     log::read_batch,
     wal::{
         inbox::Control,
-        replay::{read_aligned, read_header, read_record},
+        replay::{read_aligned, read_header},
     },
-    wal_files::format::{FileHeader, RecordHeader},
+    wal_files::{
+        format::{FileHeader, RecordHeader},
+        records::read_record,
+    },
 };
 
 impl Scrubber {
@@ -36,8 +42,10 @@ impl Scrubber {
                 file => self.first_fault(&file?, header, end)?,
             };
             // The scrubber must not keep producers waiting for a file, so the ring may have reused it meanwhile.
-            let Some(what) = fault.filter(|_| self.ring.is_live(header.sequence)) else { continue };
-            match self.lost_batches(*number) {
+            let Some(what) = fault else { continue };
+            let (batches, is_live) = (self.lost_batches(*number), self.ring.is_live(header.sequence));
+            match batches {
+                _ if self.suspect_if_sealed(header.sequence) || !is_live => {}
                 none if none.is_empty() => {
                     damaged.push((header.sequence, Damage { file: name, records: None, what }));
                 }
@@ -46,8 +54,11 @@ impl Scrubber {
         }
         // A lost batch stays here as long as possible, because an error of the disk can pass.
         let to_free = damaged.last().filter(|_| lost.is_empty()).cloned();
-        *self.state.damaged_wal.lock() = damaged;
-        self.record(&|range| range.segment().is_none(), lost);
+        let before = mem::replace(&mut *self.state.damaged_wal.lock(), damaged);
+        for (sequence, _) in before {
+            self.suspect_if_sealed(sequence);
+        }
+        self.record(&|range| self.is_in_ring(range), lost);
         if let Some((sequence, Damage { file, what, .. })) = to_free {
             if self.state.free_wal_before.fetch_max(sequence + 1, Ordering::AcqRel) <= sequence {
                 self.conditions.raise(&DISK_UNRELIABLE, Case::new(&file, &what));
@@ -55,6 +66,12 @@ impl Scrubber {
             self.inbox.send(Control::NextFile);
         }
         Ok(())
+    }
+
+    /// Returns whether the file is sealed.
+    fn suspect_if_sealed(&self, sequence: u64) -> bool {
+        let number = self.files.sealed.get(sequence).map(|file| Offset(file.number.cast_signed()));
+        number.inspect(|number| self.state.damage.suspect(WAL_FILES, *number)).is_some()
     }
 
     /// Checks the header of a file, and its records before the one with the number `end`.

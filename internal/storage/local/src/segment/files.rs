@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use crate::{
     gate::Gate,
+    sealed::SealedFiles,
     segment::{Segment, writeback::Writeback},
 };
 
@@ -65,12 +66,12 @@ pub struct SegmentFiles {
     writeback: Writeback,
     /// Background work on these files gives way to commits here.
     pub(crate) gate: Arc<Gate>,
+    /// The files with the records that are not sorted into segments yet. They share the limit of open files.
+    pub sealed: SealedFiles,
 }
 
 /// The most files to keep open for writing past the page cache. Only files with many writes need this.
 const DIRECT_FILES_MAX: usize = 512;
-/// The most files that one thread uses at a time.
-const AT_ONCE_MAX: usize = 256;
 
 type Key = (LogId, Offset, Part);
 
@@ -118,8 +119,9 @@ impl SegmentFiles {
     /// Creates a cache for the files below `root` that keeps at most `max_open` of them open.
     pub fn new(disk: Arc<dyn Disk>, root: PathBuf, max_open: NonZeroUsize) -> Self {
         let direct_max = (max_open.get() / 8).min(DIRECT_FILES_MAX);
+        let sealed = SealedFiles::new(disk.clone(), root.with_file_name("wal"), direct_max);
         let open = OpenFiles {
-            kept: LruCache::new(max_open.get() - direct_max),
+            kept: LruCache::new(max_open.get() - 2 * direct_max),
             in_use: HashMap::new(),
             in_use_limit: 64,
             removals: 0,
@@ -131,6 +133,7 @@ impl SegmentFiles {
             direct: Mutex::new(LruCache::new(direct_max.max(1))),
             writeback: Writeback::default(),
             gate: Arc::default(),
+            sealed,
         }
     }
 
@@ -191,9 +194,9 @@ impl SegmentFiles {
         self.open.lock().find(&(log, base, part))
     }
 
-    /// How many files one thread may use at a time. The cache cannot close those, so they must be a small part of it.
+    /// How many files one thread may use at a time. No cache can close those, so they must be a small part of the limit.
     pub(crate) fn at_once_max(&self) -> usize {
-        self.open.lock().kept.capacity().div_ceil(8).min(AT_ONCE_MAX)
+        self.direct_max().div_ceil(2)
     }
 
     /// How many files stay open for writing past the page cache.

@@ -33,7 +33,7 @@ use std::{
 
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::DiskFile;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{FairMutex, Mutex, MutexGuard};
 
 pub(crate) use self::read_ahead_range::ReadAheadStep;
 use self::{checked::Checked, cleaned::Cleaned, files::Part, read_ahead_range::ReadAheadRange, seal::Seal};
@@ -61,6 +61,8 @@ pub(crate) struct Segment {
     checked: Mutex<Checked>,
     /// The range that is being read ahead.
     ahead: Mutex<Option<ReadAheadRange>>,
+    /// Held during a step of read-ahead, so that no two threads check the same batches.
+    pub(crate) checking: FairMutex<()>,
     /// Whether a start found an index missing or cut.
     index_is_wrong: bool,
     /// Whether a rebuild of the indexes was already requested.
@@ -93,6 +95,7 @@ impl Segment {
             newest_timestamp: AtomicI64::new(UNREAD),
             checked: Mutex::default(),
             ahead: Mutex::default(),
+            checking: FairMutex::default(),
             index_is_wrong: false,
             rebuilding: AtomicBool::new(false),
             is_indivisible: AtomicBool::new(false),

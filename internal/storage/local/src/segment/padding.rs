@@ -11,8 +11,6 @@ use ottla_storage::{BLOCK, DiskFile};
 pub(crate) struct Padding {
     /// Where the batches of the latest write end. They may not be published yet.
     pub(crate) start: u64,
-    /// The file has at least this length.
-    pub(crate) file_len: u64,
     /// The bytes between the last whole block and `start`, unless the latest write went through the page cache.
     pub(crate) last_block: Option<Vec<u8>>,
     /// Whether the segment was written past the page cache since the flusher last looked.

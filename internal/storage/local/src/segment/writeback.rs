@@ -20,8 +20,8 @@ pub(crate) struct Writeback {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The logs of each operation that runs, by its number.
-    running: SortedMap<u64, Vec<LogId>>,
+    /// The log of each operation that runs, by its number.
+    running: SortedMap<u64, LogId>,
     next_number: u64,
     failed: Option<String>,
 }
@@ -33,13 +33,13 @@ struct Running<'a> {
 }
 
 impl Writeback {
-    /// Runs an operation on segment files of these logs, through which the system may report a failed write-back.
+    /// Runs an operation on segment files of this log, through which the system may report a failed write-back.
     pub(crate) fn run(
         &self,
-        logs: &[LogId],
+        log: LogId,
         operation: impl FnOnce() -> Result<(), SyncError>,
     ) -> io::Result<()> {
-        let _running = self.begin(logs);
+        let _running = self.begin(log);
         operation().map_err(|error| {
             self.state.lock().failed.get_or_insert_with(|| error.to_string());
             error.into()
@@ -51,25 +51,23 @@ impl Writeback {
         self.check_after(|_| true)
     }
 
-    /// Like [`check`](Self::check), but waits only for the operations on these logs.
-    pub(crate) fn check_logs(&self, logs: &[LogId]) -> io::Result<()> {
-        self.check_after(|log| logs.contains(log))
+    /// Like [`check`](Self::check), but waits only for the operations on this log.
+    pub(crate) fn check_log(&self, log: LogId) -> io::Result<()> {
+        self.check_after(|other| *other == log)
     }
 
-    fn begin(&self, logs: &[LogId]) -> Running<'_> {
+    fn begin(&self, log: LogId) -> Running<'_> {
         let mut state = self.state.lock();
         let number = state.next_number;
         state.next_number += 1;
-        state.running.insert(number, logs.to_vec());
+        state.running.insert(number, log);
         Running { writeback: self, number }
     }
 
     fn check_after(&self, matters: impl Fn(&LogId) -> bool) -> io::Result<()> {
         let mut state = self.state.lock();
         let begun = ..state.next_number;
-        self.ended.wait_while(&mut state, |state| {
-            state.running.range(begun).flat_map(|(_, logs)| logs).any(&matters)
-        });
+        self.ended.wait_while(&mut state, |state| state.running.range(begun).any(|(_, log)| matters(log)));
         state.failed.clone().map_or(Ok(()), |why| Err(io::Error::other(why)))
     }
 }
@@ -94,7 +92,7 @@ mod tests {
         let ((begun, begins), (checked, checks)) = (mpsc::channel(), mpsc::channel());
         thread::scope(|scope| {
             scope.spawn(move || {
-                writeback.run(&[LogId(1), LogId(2)], || {
+                writeback.run(LogId(2), || {
                     begun.send(()).unwrap();
                     // A check that does not wait returns meanwhile, and finds no failure.
                     checks.recv().unwrap();
@@ -103,10 +101,10 @@ mod tests {
                 })
             });
             begins.recv().unwrap();
-            writeback.check_logs(&[LogId(3)]).unwrap();
+            writeback.check_log(LogId(3)).unwrap();
             checked.send(()).unwrap();
             let of_all = scope.spawn(|| writeback.check());
-            let of_log = writeback.check_logs(&[LogId(3), LogId(2)]);
+            let of_log = writeback.check_log(LogId(2));
             let _ = checked.send(());
             for failed in [of_log, of_all.join().unwrap()] {
                 assert_eq!(failed.unwrap_err().kind(), io::ErrorKind::Other);

@@ -5,38 +5,22 @@ use std::{
     io::{self, IoSliceMut},
     num::NonZeroU64,
     ops::Range,
-    os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
+    os::fd::{AsRawFd, BorrowedFd},
     path::Path,
-    time::Duration,
 };
 
-use bytes::Bytes;
-use ottla_storage::StartedWrite;
 use rustix::{
-    event::{EventfdFlags, eventfd},
     fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags, fadvise, fallocate, fstatfs, statx, syncfs},
     io::{Errno, ReadWriteFlags, preadv2, retry_on_intr},
-    time::{TimerfdClockId, TimerfdFlags, timerfd_create},
 };
 
-use super::{FileRequest, System, aio, page_cache};
+use super::{System, page_cache};
 
 /// The file systems whose `syncfs` is known to sync: ext2 to ext4, XFS, btrfs, F2FS, and tmpfs, which has no disk. FUSE and
 /// some versions of ZFS return without syncing, and an overlay may lie on anything.
 const SYNCING_FILE_SYSTEMS: [u32; 5] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010, 0x0102_1994];
 
-/// The file systems that are known to drop cached pages after an asynchronous write: all of those but tmpfs. FUSE keeps them, so
-/// readers would get old bytes.
-const COHERENT_FILE_SYSTEMS: &[u32] = SYNCING_FILE_SYSTEMS.split_at(4).0;
-
-/// The file systems that overwrite blocks where they are, so that the start of such a write needs no disk: ext2 to ext4, and XFS.
-const OVERWRITING_FILE_SYSTEMS: &[u32] = SYNCING_FILE_SYSTEMS.split_at(2).0;
-
 pub(super) struct Linux;
-
-fn is_on(file: impl AsFd, file_systems: &[u32]) -> bool {
-    fstatfs(file).is_ok_and(|found| file_systems.contains(&(found.f_type as u32)))
-}
 
 impl System for Linux {
     fn direct_flag(&self) -> Option<i32> {
@@ -44,52 +28,12 @@ impl System for Linux {
     }
 
     fn sync_file_system(&self, file: &File) -> io::Result<bool> {
-        if !is_on(file, &SYNCING_FILE_SYSTEMS) {
+        if !fstatfs(file).is_ok_and(|found| SYNCING_FILE_SYSTEMS.contains(&(found.f_type as u32))) {
             return Ok(false);
         }
         match syncfs(file) {
             Err(Errno::NOSYS | Errno::PERM) => Ok(false),
             synced => Ok(synced.map(|()| true)?),
-        }
-    }
-
-    fn run_together(&self, requests: &[FileRequest<'_>]) -> Vec<io::Result<usize>> {
-        match requests.first() {
-            Some(FileRequest::Write { file, .. }) if !is_on(file, COHERENT_FILE_SYSTEMS) => Vec::new(),
-            _ => aio::run_together(requests),
-        }
-    }
-
-    fn can_start_writes(&self, file: &File) -> bool {
-        is_on(file, OVERWRITING_FILE_SYSTEMS)
-    }
-
-    fn start_write(
-        &self,
-        file: &File,
-        parts: &[Bytes],
-        at: u64,
-        ended: BorrowedFd<'_>,
-    ) -> Option<Box<dyn StartedWrite>> {
-        aio::start_write(file.as_fd(), parts, at, ended)
-    }
-
-    fn new_event(&self) -> Option<OwnedFd> {
-        eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK).ok()
-    }
-
-    fn new_timer(&self) -> Option<OwnedFd> {
-        timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK).ok()
-    }
-
-    fn set_timer(&self, timer: BorrowedFd<'_>, after: Duration) -> io::Result<()> {
-        let time =
-            |it: Duration| libc::timespec { tv_sec: it.as_secs() as _, tv_nsec: it.subsec_nanos() as _ };
-        let once = libc::itimerspec { it_interval: time(Duration::ZERO), it_value: time(after) };
-        // SAFETY: the kernel reads `once` during the call. The call goes through the C library so that simulations can replace it.
-        match unsafe { libc::timerfd_settime(timer.as_raw_fd(), 0, &raw const once, std::ptr::null_mut()) } {
-            0 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
         }
     }
 

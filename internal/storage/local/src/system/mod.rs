@@ -3,24 +3,14 @@
 //! Syncs of single files need nothing here: the standard library uses `fdatasync` on Linux and `F_FULLFSYNC` on macOS.
 
 #[cfg(target_os = "linux")]
-mod aio;
-#[cfg(target_os = "linux")]
 mod linux;
 pub(crate) mod mapped_pages;
 #[cfg(target_os = "linux")]
 mod page_cache;
 
-use std::{
-    fs::File,
-    io,
-    ops::Range,
-    os::fd::{BorrowedFd, OwnedFd},
-    path::Path,
-    time::Duration,
-};
+use std::{fs::File, io, ops::Range, os::fd::BorrowedFd, path::Path};
 
-use bytes::Bytes;
-use ottla_storage::{DiskFile, StartedWrite};
+use ottla_storage::DiskFile;
 
 /// The calls of this system. `OTTLA_PORTABLE_IO=1` selects the portable ones on Linux too, so that tests cover them.
 pub(crate) fn system() -> &'static dyn System {
@@ -46,15 +36,6 @@ pub(crate) fn is_cached(file: &dyn DiskFile, range: Range<u64>) -> bool {
     range.is_empty() || file.as_fd().is_some_and(|file| system().is_cached(file, range))
 }
 
-/// A request of [`System::run_together`].
-#[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux runs requests together"))]
-pub(crate) enum FileRequest<'a> {
-    /// Syncs the data of a file.
-    Sync(BorrowedFd<'a>),
-    /// Writes aligned bytes to a file that bypasses the page cache.
-    Write { file: BorrowedFd<'a>, bytes: &'a [u8], at: u64 },
-}
-
 /// Each call only makes storage faster or more precise. The default methods do without it.
 pub(crate) trait System {
     /// The flag of `open` that bypasses the page cache. With `O_DSYNC`, such writes must be durable.
@@ -65,43 +46,6 @@ pub(crate) trait System {
     /// Syncs the file system of a file. After `false`, the caller syncs each file.
     fn sync_file_system(&self, _file: &File) -> io::Result<bool> {
         Ok(false)
-    }
-
-    /// Runs as many of the first requests as it can at the same time, and returns their results: the number of bytes written, or
-    /// an error. The caller does the others one by one. All are of one kind, and for one file system.
-    fn run_together(&self, _requests: &[FileRequest<'_>]) -> Vec<io::Result<usize>> {
-        Vec::new()
-    }
-
-    /// Whether [`start_write`](Self::start_write) returns without waiting on the file system of this file.
-    fn can_start_writes(&self, _file: &File) -> bool {
-        false
-    }
-
-    /// See [`DiskFile::start_write`].
-    fn start_write(
-        &self,
-        _file: &File,
-        _parts: &[Bytes],
-        _at: u64,
-        _ended: BorrowedFd<'_>,
-    ) -> Option<Box<dyn StartedWrite>> {
-        None
-    }
-
-    /// Creates an eventfd.
-    fn new_event(&self) -> Option<OwnedFd> {
-        None
-    }
-
-    /// Creates a timer that is more precise than Tokio's, which counts whole milliseconds.
-    fn new_timer(&self) -> Option<OwnedFd> {
-        None
-    }
-
-    /// Makes a timer readable after this time, which is not zero.
-    fn set_timer(&self, _timer: BorrowedFd<'_>, _after: Duration) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// Reads bytes that are in the page cache. After `WouldBlock`, a reader thread reads them.

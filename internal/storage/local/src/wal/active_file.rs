@@ -6,12 +6,10 @@
 
 use std::{
     io::{self, IoSlice},
-    os::fd::BorrowedFd,
     sync::Arc,
 };
 
-use bytes::Bytes;
-use ottla_storage::{DiskFile, StartedWrite};
+use ottla_storage::DiskFile;
 
 use crate::wal_files::ring::{Ring, WalFile};
 
@@ -50,27 +48,11 @@ impl ActiveFile {
         self.buffered.is_some()
     }
 
-    /// Starts a durable write of a record, see [`DiskFile::start_write`]. After its success, call [`advance`](Self::advance).
-    pub(super) fn start_append(
-        &self,
-        record: &[Bytes],
-        ended: BorrowedFd<'_>,
-    ) -> Option<Box<dyn StartedWrite>> {
-        self.file.file.start_write(record, self.position, ended)
-    }
-
-    /// Continues behind a record that was written, and returns its position.
-    pub(super) fn advance(&mut self, record: &[Bytes]) -> u64 {
-        let at = self.position;
-        self.position += record.iter().map(|part| part.len() as u64).sum::<u64>();
-        at
-    }
-
     /// Writes a record, and returns its position.
-    pub(super) fn append(&mut self, record: &[Bytes]) -> io::Result<u64> {
-        let slices = Vec::from_iter(record.iter().map(|part| IoSlice::new(part)));
-        self.buffered.as_ref().unwrap_or(&self.file.file).write_all_at(&slices, self.position)?;
-        let at = self.advance(record);
+    pub(super) fn append(&mut self, record: &[IoSlice<'_>]) -> io::Result<u64> {
+        let at = self.position;
+        self.buffered.as_ref().unwrap_or(&self.file.file).write_all_at(record, at)?;
+        self.position += record.iter().map(|part| part.len() as u64).sum::<u64>();
         if let Some(file) = &self.buffered {
             self.is_synced = false;
             if self.position - self.sent >= WRITEBACK_BYTES {

@@ -1,11 +1,18 @@
-//! The appender of a thread. It leaves batches in its intake, and wakes whoever will commit them.
+//! The appender of a thread. It leaves batches in its intake, and wakes the WAL thread.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use async_trait::async_trait;
 use ottla_storage::{AppendError, Appender, BoxFuture, DeliveryReceiver, Log, Produced, Sender, Ticket};
+use tokio::sync::Notify;
 
-use super::{commit_task, inbox::WalInbox, intake::Intake, writer::IdleWriter};
+use super::{arrivals::Arrivals, inbox::WalInbox, intake::Intake};
 use crate::{arena::Arena, log::LocalLog, space::Space};
 
 /// The appender of one network thread.
@@ -13,24 +20,52 @@ pub struct LocalAppender {
     pub(crate) intake: Arc<Intake>,
     arena: Arena,
     inbox: Arc<WalInbox>,
-    writer: Arc<IdleWriter>,
+    task: Arc<TaskSignals>,
     /// The largest accepted batch in bytes.
     max_batch: usize,
     /// Tells whether the disk is full. `None` in a store without a reserve.
     space: Option<Arc<Space>>,
 }
 
+#[derive(Default)]
+struct TaskSignals {
+    is_running: AtomicBool,
+    appended: Notify,
+}
+
+/// See [`Appender::wake_task`]. It runs after the tasks that were ready before it, so their batches form one group.
+struct WakeTask {
+    intake: Arc<Intake>,
+    inbox: Arc<WalInbox>,
+    signals: Arc<TaskSignals>,
+}
+
+impl WakeTask {
+    async fn run(self) {
+        self.signals.is_running.store(true, Ordering::SeqCst);
+        loop {
+            self.signals.appended.notified().await;
+            let group = self.intake.end_group();
+            if group.batches > 0 {
+                self.inbox.announce(group);
+            }
+        }
+    }
+}
+
+impl Drop for WakeTask {
+    fn drop(&mut self) {
+        self.signals.is_running.store(false, Ordering::SeqCst);
+        self.inbox.announce(Arrivals::UNGROUPED);
+    }
+}
+
 impl LocalAppender {
     /// Creates an appender, and the receiver of its responses.
-    pub(crate) fn new(
-        arena: Arena,
-        inbox: Arc<WalInbox>,
-        writer: Arc<IdleWriter>,
-        max_batch: usize,
-    ) -> (Self, DeliveryReceiver) {
+    pub(crate) fn new(arena: Arena, inbox: Arc<WalInbox>, max_batch: usize) -> (Self, DeliveryReceiver) {
         arena.add_writer();
         let (intake, receiver) = inbox.add_intake();
-        (Self { intake, arena, inbox, writer, max_batch, space: None }, receiver)
+        (Self { intake, arena, inbox, task: Arc::default(), max_batch, space: None }, receiver)
     }
 
     /// Makes the appender refuse batches while the disk is full.
@@ -39,12 +74,20 @@ impl LocalAppender {
     }
 
     async fn wait_for_space(&self, bytes: usize) {
-        let Some(space) = &self.space else { return self.arena.space(bytes).await };
+        let Some(space) = &self.space else { return self.arena.wait_for_space(bytes).await };
         // On a full disk, no memory of the arena becomes free. `append` then refuses the batch.
         tokio::select! {
             biased;
-            () = self.arena.space(bytes) => {}
+            () = self.arena.wait_for_space(bytes) => {}
             () = space.full() => {}
+        }
+    }
+
+    fn announce(&self, group: Arrivals) {
+        if group.are_urgent() || !self.task.is_running.load(Ordering::SeqCst) {
+            self.inbox.announce(Arrivals::UNGROUPED);
+        } else {
+            self.task.appended.notify_one();
         }
     }
 
@@ -79,22 +122,20 @@ impl Appender for LocalAppender {
             let log: Arc<LocalLog> = log.downcast();
             let left = self.intake.add(&self.arena, log.clone(), batch, sender);
             // A batch behind a run must wait for its end, and that wakes the WAL thread anyway.
-            if let Ok(waiting) = left
+            if let Ok(group) = left
                 && !log.is_bypassing()
             {
-                if self.intake.is_for_task(waiting) {
-                    self.intake.arrived.notify_one();
-                } else {
-                    self.inbox.doorbell.ring();
-                }
+                self.announce(group);
             }
             left.err()
         };
         refused.map_or(ticket, |error| Ticket::done(Err(error)))
     }
 
-    fn commit_task(&self) -> Option<BoxFuture<()>> {
-        commit_task::new(self.inbox.clone(), self.intake.clone(), self.writer.clone())
+    fn wake_task(&self) -> Option<BoxFuture<()>> {
+        let task =
+            WakeTask { intake: self.intake.clone(), inbox: self.inbox.clone(), signals: self.task.clone() };
+        Some(Box::pin(task.run()))
     }
 }
 

@@ -1,9 +1,8 @@
 //! One commit: its batches with their offsets, its record for the WAL, and its answers. There is no I/O here.
 
-use std::{mem, sync::Arc};
+use std::{io::IoSlice, mem, sync::Arc};
 
-use bytes::{Buf, Bytes, BytesMut};
-use ottla_lean::SortedMap;
+use bytes::Bytes;
 use ottla_records::{BatchHeader, LogId, Offset, Outcome, TimestampMs, batch::HEADER_SIZE};
 use ottla_storage::{AppendError, Appended, BLOCK, Delivery, Log};
 use tokio::sync::oneshot;
@@ -14,6 +13,7 @@ use super::{
     sequencer::{Decision, Placed, Sequencer},
 };
 use crate::{
+    arena::Piece,
     flusher::queue::FlushQueue,
     log::{LocalLog, view::TailEntry},
     segment::{ActiveSegment, SegmentEnd},
@@ -49,7 +49,7 @@ pub(super) struct Commit {
     intakes: Arc<[Arc<Intake>]>,
     deliveries: Vec<Delivery>,
     /// The bytes of each parcel, and its field [`Parcel::bypassed`].
-    parcels: Vec<(Bytes, SortedMap<LogId, ActiveSegment>)>,
+    parcels: Vec<(Bytes, Option<ActiveSegment>)>,
     placements: Vec<Placement>,
     log_starts: Vec<NewLogStart>,
 }
@@ -88,13 +88,23 @@ impl Commit {
         !self.log_starts.is_empty() || self.batches().any(|(_, header)| header.is_transactional())
     }
 
-    /// Returns the record with the number `lsn`, in aligned parts. The first part is split off `buffer`.
-    pub(super) fn encode(&mut self, file: &FileHeader, lsn: u64, buffer: &mut BytesMut) -> Vec<Bytes> {
+    /// Returns the record with the number `lsn`, in aligned parts. The first part lies in `buffer`, which grows if necessary.
+    pub(super) fn encode<'a>(
+        &'a mut self,
+        file: &FileHeader,
+        lsn: u64,
+        buffer: &'a mut Piece,
+    ) -> Vec<IoSlice<'a>> {
         let count = self.placements.len() + self.log_starts.len();
         let directory_end = RecordHeader::unpadded_len(count);
         let packed_len = directory_end + self.placements.iter().map(Placement::stored_len).sum::<usize>();
         let is_packed = file.allows_packing() && packed_len <= PACKED_BYTES_MAX;
-        let mut head = zeroed_blocks(buffer, if is_packed { packed_len } else { directory_end });
+        let head_len = (if is_packed { packed_len } else { directory_end }).next_multiple_of(BLOCK);
+        if buffer.len() < head_len {
+            *buffer = Piece::standalone(head_len);
+        }
+        let head = &mut buffer.as_mut_slice()[..head_len];
+        head.fill(0);
         let parcels = if is_packed { &[] } else { &self.parcels[..] };
 
         let (mut len, mut parcel_starts) = (head.len(), Vec::with_capacity(parcels.len()));
@@ -121,7 +131,7 @@ impl Commit {
         let len = u32::try_from(len).expect("a batch is shorter than 2 GiB");
         let header = RecordHeader { lsn, file_sequence: file.sequence, len, entries: count as u32 };
         header.encode(file.salt, entries.iter(), &mut head[..directory_end]);
-        [head.freeze()].into_iter().chain(parcels.iter().map(|(bytes, _)| bytes.clone())).collect()
+        [IoSlice::new(head)].into_iter().chain(parcels.iter().map(|(bytes, _)| IoSlice::new(bytes))).collect()
     }
 
     /// Makes the durable changes visible to readers, and answers their requests.
@@ -134,17 +144,16 @@ impl Commit {
     ) {
         let Self { intakes, mut deliveries, parcels, placements, log_starts } = self;
         let mut new_bytes = 0;
-        let source = |it: &Placement| (it.parcel, it.bypassed.map(|_| it.append.log.id()));
-        for run in placements.chunk_by(|one, other| source(one) == source(other)) {
+        for run in placements.chunk_by(|one, other| one.parcel == other.parcel) {
             let log = &run[0].append.log;
-            let Some(segment) = parcels[run[0].parcel].1.get(&log.id()) else { continue };
+            let Some(segment) = parcels[run[0].parcel].1 else { continue };
             // A checkpoint must see the segment's length and its last offset together.
             log.with(|view| {
                 // The batches were checked when they arrived, so a waiting consumer needs no reader thread.
                 if let Some(active) = view.segments.last().filter(|_| log.watchers() != 0) {
                     active.set_checked(active.len(), segment.len);
                 }
-                view.publish(*segment);
+                view.publish(segment);
                 for Placement { append, placed, .. } in run {
                     view.push_bypassed(placed.base, append.header.next_offset(), placed.epoch);
                     view.transactions.apply(&append.header, None);
@@ -236,16 +245,6 @@ impl Placement {
             bypassed: self.bypassed,
         }
     }
-}
-
-/// Splits aligned blocks for `len` bytes off an empty buffer. The buffer reuses their memory after they are dropped.
-fn zeroed_blocks(buffer: &mut BytesMut, len: usize) -> BytesMut {
-    let len = len.next_multiple_of(BLOCK);
-    buffer.reserve(len + BLOCK);
-    let unaligned = buffer.as_ptr().align_offset(BLOCK);
-    buffer.resize(unaligned + len, 0);
-    buffer.advance(unaligned);
-    buffer.split()
 }
 
 /// Assigns offsets to the batches and writes them into the batch headers. Refused batches and duplicates

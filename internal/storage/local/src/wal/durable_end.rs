@@ -1,7 +1,7 @@
 //! Keeps the [watermark](crate::watermark) of the WAL up to date.
 //!
 //! The WAL thread writes it after it has answered a commit, unless it did so a moment ago. The keeper writes the value that is
-//! left after a burst of commits or after the commits of network threads, and syncs the file.
+//! left after a burst of commits, and syncs the file.
 
 use std::{
     io,
@@ -55,14 +55,9 @@ impl DurableEnd {
         self.lsn.load(Ordering::Acquire)
     }
 
-    /// Records in memory that all records before `lsn` are durable.
-    pub(super) fn set(&self, lsn: u64) {
-        self.lsn.store(lsn, Ordering::Release);
-    }
-
-    /// Like [`set`](Self::set), and writes the value if that is due. Only the WAL thread calls this.
+    /// Records that all records before `lsn` are durable. Only the WAL thread calls this.
     pub(super) fn advance(&self, lsn: u64, now: Duration) -> io::Result<()> {
-        self.set(lsn);
+        self.lsn.store(lsn, Ordering::Release);
         match self.written.try_lock() {
             Some(mut written) if now >= written.pause_until => self.write(&mut written, now),
             _ => Ok(()),

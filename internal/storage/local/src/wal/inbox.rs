@@ -1,6 +1,9 @@
 //! The inbox of the WAL thread: the intakes of the network threads, and requests from the other threads.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
 
 use ottla_records::{LogId, Offset, ProducerId};
 use ottla_storage::{AppendError, DeliveryReceiver, Refusals};
@@ -8,9 +11,11 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::{
+    arrivals::Arrivals,
     deliveries::refuse,
     intake::{Intake, Parcel},
     sequencer::{LogState, Sequencer},
+    spacing::Pause,
 };
 use crate::{log::LocalLog, wal_files::doorbell::Doorbell};
 
@@ -31,8 +36,6 @@ pub(crate) enum Control {
     NextFile,
     /// Make the records of a buffered file durable, so that the watermark covers them.
     Sync,
-    /// Finish what a network thread has begun, and commit the waiting batches.
-    TakeOver,
     /// Commit the waiting batches, then stop.
     Stop,
 }
@@ -51,6 +54,10 @@ struct Controls {
 pub(crate) struct WalInbox {
     intakes: Mutex<Arc<[Arc<Intake>]>>,
     controls: Mutex<Controls>,
+    /// What was announced since the WAL thread last took batches.
+    pub(super) arrivals: Mutex<Arrivals>,
+    /// How many batches end the WAL thread's pause. It is 0 outside a pause.
+    awaited: AtomicUsize,
     pub(crate) doorbell: Arc<Doorbell>,
     /// The batches that found the disk full, at an appender or in the WAL thread.
     pub(crate) refusals: Arc<Mutex<Refusals>>,
@@ -70,6 +77,24 @@ impl WalInbox {
         self.intakes.lock().clone()
     }
 
+    /// Wakes the WAL thread for new batches, unless it pauses for more of them.
+    pub(super) fn announce(&self, new: Arrivals) {
+        let mut arrivals = self.arrivals.lock();
+        arrivals.add(new);
+        if arrivals.end_pause(self.awaited.load(Ordering::SeqCst)) {
+            drop(arrivals);
+            self.doorbell.ring();
+        }
+    }
+
+    /// Lets the WAL thread wait for more batches. A request also ends the pause.
+    pub(super) fn pause(&self, Pause { batches, time_max }: Pause) {
+        self.awaited.store(batches, Ordering::SeqCst);
+        self.doorbell
+            .pause_unless(time_max, || self.has_controls() || self.arrivals.lock().end_pause(batches));
+        self.awaited.store(0, Ordering::SeqCst);
+    }
+
     /// Takes the waiting requests.
     pub(super) fn take_controls(&self) -> Vec<Control> {
         std::mem::take(&mut self.controls.lock().waiting)
@@ -78,9 +103,7 @@ impl WalInbox {
     /// Sends a request.
     pub(crate) fn send(&self, control: Control) {
         let mut controls = self.controls.lock();
-        // The thread takes over for any request.
-        let is_needless = matches!(control, Control::TakeOver) && !controls.waiting.is_empty();
-        if !controls.closed && !is_needless {
+        if !controls.closed {
             controls.waiting.push(control);
             self.doorbell.ring();
         }
@@ -130,15 +153,8 @@ impl WalInbox {
         drop((controls, unanswered));
     }
 
-    /// The only intake with waiting batches, if its commit task can take them.
-    pub(super) fn work_for_task(&self) -> Option<Arc<Intake>> {
-        let intakes = self.intakes.lock();
-        let mut busy = intakes.iter().filter(|intake| intake.waiting().batches > 0);
-        busy.next().filter(|intake| intake.is_for_task(intake.waiting()) && busy.next().is_none()).cloned()
-    }
-
     /// Whether any requests or appends are waiting.
     pub(super) fn has_work(&self) -> bool {
-        self.has_controls() || self.intakes.lock().iter().any(|intake| intake.waiting().batches > 0)
+        self.has_controls() || self.intakes.lock().iter().any(|intake| intake.has_batches())
     }
 }

@@ -4,33 +4,24 @@
 //! the append, both under the intake's lock. A commit takes everything from
 //! all intakes. A piece with its appends is a [`Parcel`].
 
-use std::{
-    ops::Range,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{ops::Range, sync::Arc};
 
-use ottla_lean::SortedMap;
-use ottla_records::{BatchHeader, BatchMut, LogId};
+use ottla_records::{BatchHeader, BatchMut};
 use ottla_storage::{
-    AppendError, Appended, BLOCK, Delivery, DeliveryReceiver, Log, Produced, Stamp, TicketSender,
+    AppendError, Appended, BLOCK, Delivery, DeliveryReceiver, Produced, Stamp, TicketSender,
 };
 use parking_lot::Mutex;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 
 use crate::{
     arena::{ARENA_BLOCK, Arena, Piece},
     log::LocalLog,
     segment::{ActiveSegment, SegmentEnd},
-    wal::sequencer::Placed,
+    wal::{arrivals::Arrivals, sequencer::Placed},
 };
 
 /// A batch of this size gets a parcel of its own, so that it can bypass the WAL without another copy.
 const OWN_PARCEL_BYTES: usize = 128 << 10;
-/// Larger commits are the work of the WAL thread, because a network thread has enough to do under such a load.
-pub(super) const TASK_BYTES_MAX: usize = 128 << 10;
 
 /// An append that waits for its commit.
 #[derive(Debug)]
@@ -54,40 +45,29 @@ pub(crate) struct Parcel {
     /// Only the used part, rounded up to whole blocks.
     pub(crate) piece: Piece,
     pub(crate) appends: Vec<Append>,
-    /// If the batches are already durable in segments: for each of their logs, the segment that ends with them. The piece then
-    /// holds only their headers, one log after the other.
-    pub(crate) bypassed: SortedMap<LogId, ActiveSegment>,
+    /// If the batches are already durable in a segment: that segment, which ends with them. The piece then holds only their headers.
+    pub(crate) bypassed: Option<ActiveSegment>,
 }
 
 impl Parcel {
     /// Creates a parcel of whole batches.
     pub(crate) fn new(piece: Piece, appends: Vec<Append>) -> Self {
-        Self { piece, appends, bypassed: SortedMap::new() }
+        Self { piece, appends, bypassed: None }
     }
 
     /// Whether it holds only the headers of batches that have bypassed the WAL.
     pub(crate) fn is_headers(&self) -> bool {
-        !self.bypassed.is_empty()
-    }
-
-    /// The batches that have bypassed the WAL, log by log.
-    pub(crate) fn runs(&self) -> impl Iterator<Item = &[Append]> {
-        let appends = if self.is_headers() { &self.appends[..] } else { &[] };
-        appends.chunk_by(|one, other| one.log.id() == other.log.id())
+        self.bypassed.is_some()
     }
 
     /// Where each batch that has bypassed the WAL ends in its segment.
     pub(crate) fn segment_ends(&self) -> Vec<SegmentEnd> {
-        let mut ends = Vec::new();
-        for run in self.runs() {
-            let ActiveSegment { base, mut len, .. } = self.bypassed[&run[0].log.id()];
-            len -= run.iter().map(|append| append.header.length as u64).sum::<u64>();
-            for append in run {
-                len += append.header.length as u64;
-                ends.push(SegmentEnd { base, len });
-            }
-        }
-        ends
+        let Some(ActiveSegment { base, mut len, .. }) = self.bypassed else { return Vec::new() };
+        len -= self.appends.iter().map(|append| append.header.length as u64).sum::<u64>();
+        Vec::from_iter(self.appends.iter().map(|append| {
+            len += append.header.length as u64;
+            SegmentEnd { base, len }
+        }))
     }
 }
 
@@ -119,16 +99,10 @@ impl Append {
     }
 }
 
-/// The number and the size of the batches that wait in an intake.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Waiting {
-    pub(super) batches: usize,
-    pub(super) bytes: usize,
-}
-
 #[derive(Debug, Default)]
 struct IntakeBuffer {
-    waiting: Waiting,
+    /// The waiting batches that are not announced yet.
+    group: Arrivals,
     full: Vec<Parcel>,
     open: Option<Piece>,
     /// Number of bytes used in `open`.
@@ -144,36 +118,23 @@ pub(crate) struct Intake {
     pub(super) number: usize,
     buffer: Mutex<IntakeBuffer>,
     deliveries: mpsc::UnboundedSender<Delivery>,
-    /// Whether its thread runs a [commit task](super::commit_task).
-    pub(super) has_task: AtomicBool,
-    /// Wakes that task.
-    pub(super) arrived: Notify,
 }
 
 impl Intake {
     /// Creates the intake with this number, and the receiver of its responses.
     pub(super) fn new(number: usize) -> (Arc<Self>, DeliveryReceiver) {
         let (deliveries, receiver) = mpsc::unbounded_channel();
-        (
-            Arc::new(Self {
-                number,
-                buffer: Mutex::default(),
-                deliveries,
-                has_task: false.into(),
-                arrived: Notify::new(),
-            }),
-            receiver,
-        )
+        (Arc::new(Self { number, buffer: Mutex::default(), deliveries }), receiver)
     }
 
-    /// Copies a batch into the arena. Returns what waits now.
+    /// Copies a batch into the arena. Returns its group so far.
     pub(super) fn add(
         &self,
         arena: &Arena,
         log: Arc<LocalLog>,
         batch: Produced,
         ticket: TicketSender,
-    ) -> Result<Waiting, AppendError> {
+    ) -> Result<Arrivals, AppendError> {
         let (batch_len, has_view_batch) = (batch.bytes.len(), batch.order_view.is_some());
         let len = if has_view_batch { 2 * batch_len } else { batch_len };
         let mut buffer = self.buffer.lock();
@@ -190,7 +151,7 @@ impl Intake {
         }
         let at = buffer.used;
         let mut header = batch.header;
-        let Some(open) = buffer.open.as_mut() else { return Ok(buffer.waiting) };
+        let Some(open) = buffer.open.as_mut() else { return Ok(buffer.group) };
         let (place, view_bytes) = open.as_mut_slice()[at..at + len].split_at_mut(batch_len);
         place.copy_from_slice(&batch.bytes);
         if batch.stamp != Stamp::Keep
@@ -208,8 +169,7 @@ impl Intake {
             Append { appender, log, at, header, stamp, ticket: None, has_view_batch: false }
         });
         buffer.used += len;
-        buffer.waiting.batches += 1;
-        buffer.waiting.bytes += len;
+        buffer.group.add_batch(len);
         buffer.appends.push(Append {
             appender,
             log,
@@ -224,7 +184,7 @@ impl Intake {
             // The rest of a large block would keep all of it in use until further batches have filled it.
             self.seal(&mut buffer, len <= ARENA_BLOCK);
         }
-        Ok(buffer.waiting)
+        Ok(buffer.group)
     }
 
     /// Takes all waiting parcels.
@@ -232,16 +192,17 @@ impl Intake {
         let mut buffer = self.buffer.lock();
         self.seal(&mut buffer, true);
         into.extend(buffer.full.drain(..));
-        buffer.waiting = Waiting::default();
+        buffer.group = Arrivals::default();
     }
 
-    pub(super) fn waiting(&self) -> Waiting {
-        self.buffer.lock().waiting
+    pub(super) fn has_batches(&self) -> bool {
+        let buffer = self.buffer.lock();
+        !buffer.appends.is_empty() || !buffer.full.is_empty()
     }
 
-    /// Whether its commit task should take these batches.
-    pub(super) fn is_for_task(&self, waiting: Waiting) -> bool {
-        waiting.bytes < TASK_BYTES_MAX && self.has_task.load(Ordering::SeqCst)
+    /// The waiting batches that were added since the last call.
+    pub(super) fn end_group(&self) -> Arrivals {
+        std::mem::take(&mut self.buffer.lock().group)
     }
 
     /// Sends responses to the network thread. Without one, as for markers, this completes the tickets itself.

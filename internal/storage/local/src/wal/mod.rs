@@ -2,9 +2,9 @@
 
 pub(crate) mod active_file;
 pub(crate) mod appender;
+mod arrivals;
 pub(crate) mod bypass;
 mod commit;
-mod commit_task;
 mod deliveries;
 pub(crate) mod durable_end;
 pub(crate) mod inbox;
@@ -12,6 +12,6 @@ pub(crate) mod intake;
 pub(crate) mod new_wal;
 pub(crate) mod replay;
 pub(crate) mod sequencer;
-mod spacing;
+pub(crate) mod spacing;
 pub(crate) mod thread;
 pub(crate) mod writer;

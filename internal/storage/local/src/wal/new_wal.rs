@@ -6,11 +6,13 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use ottla_records::{BatchHeader, LogId};
 use ottla_storage::{BLOCK, Disk, Random};
 
 use crate::{
     arena::Piece,
+    sealed::list::SealedFile,
     wal_files::{
         doorbell::Doorbell,
         format::{AppendEntry, Entry, RecordHeader},
@@ -26,6 +28,8 @@ pub struct NewWal {
     ring: Ring,
     /// The file being written, and the position of its next record.
     file: Option<(Arc<WalFile>, u64)>,
+    /// The sequences of the first file that a start replays, and of the last file.
+    first_sequence: u64,
     sequence: u64,
     lsn: u64,
     /// The next record. The positions do not count its header yet.
@@ -39,7 +43,45 @@ impl NewWal {
         let lengths = RingLengths { file_len, max_bytes: u64::MAX };
         let ring =
             Ring::new(disk, dir, random, lengths, Arc::<Doorbell>::default(), (Vec::new(), Vec::new()));
-        Self { ring, file: None, sequence: 0, lsn: 1, entries: Vec::new(), data: Vec::new() }
+        Self {
+            ring,
+            file: None,
+            first_sequence: 1,
+            sequence: 0,
+            lsn: 1,
+            entries: Vec::new(),
+            data: Vec::new(),
+        }
+    }
+
+    /// Keeps new files from getting this number or a lower one.
+    #[must_use]
+    pub fn numbered_after(self, number: u64) -> Self {
+        Self { ring: self.ring.numbered_after(number), ..self }
+    }
+
+    /// Writes a sealed file with a single record, which has the number 0. Returns the file, and the position of the first batch.
+    /// [`begin_after`](Self::begin_after) must follow the last such file.
+    pub fn write_sealed(
+        &mut self,
+        sequence: u64,
+        directory: u64,
+        batches: &[(LogId, BatchHeader, Bytes)],
+    ) -> io::Result<(SealedFile, u32)> {
+        (self.file, self.sequence, self.lsn) = (None, sequence.saturating_sub(1), 0);
+        batches.iter().for_each(|(log, header, batch)| self.add(*log, header, batch));
+        self.write_record()?;
+        self.ring.remove_sealed(|_| true);
+        let (file, _) = self.file.take().ok_or(io::ErrorKind::InvalidInput)?;
+        let sealed = SealedFile { sequence, number: file.number, len: file.header.file_len, directory };
+        Ok((sealed, (BLOCK + RecordHeader::padded_len(batches.len())) as u32))
+    }
+
+    /// Begins the file that follows the sealed ones. A start needs it even if it gets no record.
+    pub fn begin_after(&mut self, sequence: u64, lsn: u64) -> io::Result<()> {
+        (self.first_sequence, self.sequence, self.lsn) = (sequence + 1, sequence, lsn + 1);
+        self.file = Some(self.space_for(0)?);
+        Ok(())
     }
 
     /// Adds a batch of a log.
@@ -47,6 +89,11 @@ impl NewWal {
         if !self.data.is_empty() && self.data.len() + batch.len() > RECORD_BYTES {
             self.write_record()?;
         }
+        self.add(log, header, batch);
+        Ok(())
+    }
+
+    fn add(&mut self, log: LogId, header: &BatchHeader, batch: &[u8]) {
         self.entries.push(AppendEntry {
             log,
             base_offset: header.base_offset,
@@ -58,13 +105,12 @@ impl NewWal {
             bypassed: None,
         });
         self.data.extend_from_slice(batch);
-        Ok(())
     }
 
-    /// Writes the last record. Returns the sequence of the first file, or 0 if there is none.
+    /// Writes the last record. Returns the sequence of the first file to replay, or 0 if there is none.
     pub fn finish(mut self) -> io::Result<u64> {
         self.write_record()?;
-        Ok(self.sequence.min(1))
+        Ok(self.sequence.min(self.first_sequence))
     }
 
     fn write_record(&mut self) -> io::Result<()> {

@@ -6,6 +6,7 @@
 //! power cut can also leave gaps in a buffered last file. Nothing is changed here.
 
 use std::{
+    collections::HashSet,
     io,
     ops::Range,
     path::{Path, PathBuf},
@@ -20,12 +21,18 @@ use thiserror::Error;
 
 use crate::{
     arena::Piece,
+    checkpoint::Checkpoint,
+    sealed::{directory, kept::kept_number, list::has_directory},
     wal_files::{
-        format::{AppendEntry, Entry, FileHeader, FileHeaderError, MAX_RECORD_LEN, RecordHeader, VERSION},
-        ring::{Spare, WalFile, number_of, path},
+        format::{Entry, FileHeader, FileHeaderError, MAX_RECORD_LEN, RecordHeader, VERSION},
+        records::{find_later, read_record},
+        ring::{FILE_LEN, RING_BYTES_MAX, Spare, WalFile, number_of, path},
     },
     watermark::{WAL_MARK, Watermark},
 };
+
+/// The most unused files that a start keeps. After a crash, any number of released sealed files can be left.
+const SPARES_MAX: usize = (RING_BYTES_MAX / FILE_LEN) as usize;
 
 /// Why the write-ahead log cannot be replayed.
 #[derive(Debug, Error)]
@@ -72,8 +79,8 @@ pub(crate) struct Scan {
     pub(crate) live: Vec<Arc<WalFile>>,
     /// Files that can be reused.
     pub(crate) spares: Vec<Spare>,
-    /// Numbers of the files that are not needed and cannot be reused because of their length.
-    pub(crate) superfluous: Vec<u64>,
+    /// The files that are neither needed nor reused.
+    pub(crate) superfluous: Vec<PathBuf>,
     /// The log sequence number of the next record.
     pub(crate) next_lsn: u64,
     /// The sequence of the next file.
@@ -82,6 +89,8 @@ pub(crate) struct Scan {
     pub(crate) last_record: Range<u64>,
     /// Whether a power cut has lost an unsynced record, but not all later ones.
     pub(crate) has_gap: bool,
+    /// The highest number of a sealed or kept file.
+    pub(crate) last_outside_ring: u64,
 }
 
 /// An entry of a complete record.
@@ -97,20 +106,19 @@ pub(crate) struct Replayed<'a> {
     pub(crate) outcome: Option<Outcome>,
 }
 
-/// Reads all records in order, starting with the file that has sequence `replay_from`, or with the first file
-/// if that is 0. Files of `file_len` bytes that are not needed become spares. After a clean shutdown, no file
+/// Reads all records in order, starting with the file that the checkpoint names, or with the first file
+/// if it names none. Files of `file_len` bytes that are not needed become spares. After a clean shutdown, no file
 /// may have gaps.
 pub(crate) fn scan(
     disk: &dyn Disk,
     dir: &Path,
     file_len: u64,
-    replay_from: u64,
-    was_clean: bool,
+    checkpoint: &Checkpoint,
     mut replayed: impl FnMut(Replayed<'_>) -> Result<(), WalError>,
 ) -> Result<Scan, WalError> {
     let durable_end = read_durable_end(disk, dir)?;
-    let mut scan = list(disk, dir, file_len, replay_from)?;
-    check_sequences(dir, replay_from, &scan)?;
+    let mut scan = list(disk, dir, file_len, checkpoint)?;
+    check_sequences(dir, checkpoint.replay_from, &scan)?;
     for (index, file) in scan.live.iter().enumerate() {
         if index == 0 {
             scan.next_lsn = file.header.first_lsn;
@@ -126,7 +134,7 @@ pub(crate) fn scan(
                 ),
             ));
         }
-        let may_have_gaps = file.header.is_buffered && !was_clean && index + 1 == scan.live.len();
+        let may_have_gaps = file.header.is_buffered && !checkpoint.clean && index + 1 == scan.live.len();
         (scan.next_lsn, scan.last_record, scan.has_gap) =
             scan_file(dir, file, scan.next_lsn, may_have_gaps.then_some(durable_end), &mut replayed)?;
     }
@@ -150,8 +158,8 @@ pub fn read_durable_end(disk: &dyn Disk, dir: &Path) -> Result<u64, WalError> {
     Ok(Watermark::read(disk, &path).map_err(|error| WalError::Io { path, error })?.unwrap_or(0))
 }
 
-/// Opens all files and reads their headers.
-fn list(disk: &dyn Disk, dir: &Path, file_len: u64, replay_from: u64) -> Result<Scan, WalError> {
+/// Opens all files that are neither sealed nor kept, and reads their headers.
+fn list(disk: &dyn Disk, dir: &Path, file_len: u64, checkpoint: &Checkpoint) -> Result<Scan, WalError> {
     let io = |path: &Path| {
         let path = path.to_path_buf();
         move |error| WalError::Io { path, error }
@@ -164,17 +172,28 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, replay_from: u64) -> Result<
         next_sequence: 1,
         last_record: 0..0,
         has_gap: false,
+        last_outside_ring: 0,
     };
     // Files with a damaged header: the file number, and the sequence in the first record.
     let mut headless: Vec<(u64, u64)> = Vec::new();
-    for name in disk.list(dir).map_err(io(dir))? {
-        let Some(number) = number_of(&name) else { continue };
+    let mut unseen: HashSet<u64> = checkpoint.sealed.iter().map(|file| file.number).collect();
+    let names = disk.list(dir).map_err(io(dir))?;
+    let kept: HashSet<u64> = names.iter().filter_map(|name| kept_number(name)).collect();
+    scan.last_outside_ring = unseen.iter().chain(&kept).copied().max().unwrap_or(0);
+    for name in names {
+        if directory::number_of(&name).is_some_and(|number| !has_directory(&checkpoint.sealed, number)) {
+            scan.superfluous.push(dir.join(&name));
+        }
+        let Some(number) = number_of(&name).filter(|number| !unseen.remove(number) && !kept.contains(number))
+        else {
+            continue;
+        };
         let path = dir.join(&name);
         let file = disk.open(&path, Access::Write, FileKind::Durable).map_err(io(&path))?;
         let len = file.len().map_err(io(&path))?;
         let header = read_header(file.as_ref()).map_err(io(&path))?;
         match header {
-            Ok(header) if header.sequence >= replay_from => {
+            Ok(header) if header.sequence >= checkpoint.replay_from => {
                 scan.next_sequence = scan.next_sequence.max(header.sequence.saturating_add(1));
                 let header = FileHeader { file_len: header.file_len.min(len), ..header };
                 scan.live.push(Arc::new(WalFile { file, header, number }));
@@ -192,13 +211,22 @@ fn list(disk: &dyn Disk, dir: &Path, file_len: u64, replay_from: u64) -> Result<
                 if let Ok(header) = header {
                     scan.next_sequence = scan.next_sequence.max(header.sequence.saturating_add(1));
                 }
-                if len == file_len {
+                if len == file_len && scan.spares.len() < SPARES_MAX {
                     scan.spares.push(Spare { file, number, len });
                 } else {
-                    scan.superfluous.push(number);
+                    scan.superfluous.push(path);
                 }
             }
         }
+    }
+    // The checkpoint may be the outdated part. Recovery would then cut the only copy of these records off their segments.
+    if let Some(number) = unseen.into_iter().min() {
+        return Err(damaged(
+            dir,
+            number,
+            0,
+            "the file is missing, and the checkpoint lists records in it".into(),
+        ));
     }
     scan.live.lean_sort_by_key(|file| file.header.sequence);
     // If power fails while a header is being written, the file has no record of that use. This file has one, so
@@ -290,95 +318,6 @@ pub fn read_aligned(file: &dyn DiskFile, at: u64, len: usize) -> io::Result<Byte
     let mut piece = Piece::standalone(len);
     let read = file.read_at(&mut piece.as_mut_slice()[..len], at)?;
     Ok(piece.freeze().slice(..read))
-}
-
-/// Searches for a record after the invalid one at `at`, with number `lsn` or higher and a valid header.
-/// Returns its position.
-pub fn find_later(bytes: &[u8], at: usize, file: &FileHeader, lsn: u64) -> Option<usize> {
-    let mut later = (at + BLOCK..bytes.len()).step_by(BLOCK);
-    later.find(|&later| read_any_record(&bytes[later..], file, lsn))
-}
-
-/// A complete record.
-pub struct Record {
-    /// Length in bytes.
-    pub len: usize,
-    /// The entries. Each append comes with its batch header.
-    pub entries: Vec<(Entry, Option<BatchHeader>)>,
-}
-
-/// Reads the record with number `lsn`. `None` if it is missing or incomplete.
-pub fn read_record(bytes: &[u8], file: &FileHeader, lsn: u64) -> Option<Record> {
-    let header = RecordHeader::peek(bytes)?;
-    if header.lsn != lsn {
-        return None;
-    }
-    check_record(bytes, file, &header)
-}
-
-/// Whether a record with number `lsn` or higher and a valid header begins here.
-fn read_any_record(bytes: &[u8], file: &FileHeader, lsn: u64) -> bool {
-    RecordHeader::peek(bytes)
-        .is_some_and(|header| header.lsn >= lsn && check_directory(bytes, file, &header).is_some())
-}
-
-fn check_directory(bytes: &[u8], file: &FileHeader, header: &RecordHeader) -> Option<Vec<Entry>> {
-    let same_file = header.file_sequence == file.sequence;
-    if !same_file {
-        return None;
-    }
-    header.directory(file.salt, bytes.get(..RecordHeader::padded_len(header.entries as usize))?)
-}
-
-fn check_record(bytes: &[u8], file: &FileHeader, header: &RecordHeader) -> Option<Record> {
-    let entries = check_directory(bytes, file, header)?;
-    let bytes = bytes.get(..header.len as usize)?;
-    let checked = |entry: Entry| match &entry {
-        Entry::Append(append) => Some((entry, Some(check_batch(bytes, append)?))),
-        Entry::LogStart { .. } => Some((entry, None)),
-    };
-    let entries = entries.into_iter().map(checked).collect::<Option<Vec<_>>>()?;
-    Some(Record { len: header.len as usize, entries })
-}
-
-/// Checks the batch that an entry refers to, and returns its header.
-fn check_batch(record: &[u8], append: &AppendEntry) -> Option<BatchHeader> {
-    let start = append.position as usize;
-    let batch = record.get(start..start.checked_add(append.len as usize)?)?;
-    let header = BatchHeader::parse(batch).ok()?;
-    let same = header.base_offset == append.base_offset
-        && header.leader_epoch == append.epoch
-        && i64::from(header.last_offset_delta) + 1 == i64::from(append.count);
-    let is_intact = match append.bypassed {
-        Some(_) => crc32c::crc32c(batch) == append.crc,
-        None => header.length == batch.len() && header.crc == append.crc && header.crc_matches(batch),
-    };
-    (same && is_intact).then_some(header)
-}
-
-/// Calls `each` with the position and header of every record of a file whose header is intact, and with its
-/// entries, also after damage. An append has no batch header if its batch is damaged.
-pub fn salvage_records(
-    bytes: &[u8],
-    file: &FileHeader,
-    mut each: impl FnMut(usize, RecordHeader, Vec<(Entry, Option<BatchHeader>)>),
-) {
-    let mut at = BLOCK;
-    while at < bytes.len() {
-        let rest = &bytes[at..];
-        let record = RecordHeader::peek(rest).and_then(|it| Some((it, check_directory(rest, file, &it)?)));
-        let Some((header, entries)) = record else {
-            at += BLOCK;
-            continue;
-        };
-        let record = &rest[..rest.len().min(header.len as usize)];
-        let checked = |entry: Entry| match &entry {
-            Entry::Append(append) => (entry, check_batch(record, append)),
-            Entry::LogStart { .. } => (entry, None),
-        };
-        each(at, header, entries.into_iter().map(checked).collect());
-        at += header.len as usize;
-    }
 }
 
 fn damaged(dir: &Path, number: u64, at: u64, what: String) -> WalError {

@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use super::arrivals::Arrivals;
+
 /// The time between two spaced commits.
 const INTERVAL: Duration = Duration::from_micros(600);
 /// After a quiet time, this many commits need no pause.
@@ -16,37 +18,44 @@ const BURST: u32 = 16;
 const OVERLAP_COMMITS: u32 = 16;
 
 #[derive(Debug, Default)]
-pub(super) struct Spacing {
+pub(crate) struct Spacing {
     /// When the next commit may begin in any case.
     due: Duration,
     /// The batches of the last commit, and those that arrived during it.
     expected: usize,
-    /// How many batches waited when the pause began.
-    before_pause: Option<usize>,
     /// How many more commits are spaced if no requests overlap.
     commits_left: u32,
 }
 
-impl Spacing {
-    /// The time until which these batches should wait for more. After `None`, their commit counts as begun.
-    pub(super) fn pause_until(&mut self, waiting: usize, now: Duration) -> Option<Duration> {
-        if self.commits_left > 0 && waiting < self.expected && now < self.due {
-            self.before_pause.get_or_insert(waiting);
-            return Some(self.due);
-        }
-        let has_overlap = self.before_pause.take().is_some_and(|before| before < waiting);
-        self.commits_left = if has_overlap { OVERLAP_COMMITS } else { self.commits_left.saturating_sub(1) };
-        self.due = self.due.clamp(now.saturating_sub(INTERVAL * BURST), now) + INTERVAL;
-        self.expected = waiting;
-        None
-    }
+/// The wait after a commit.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Pause {
+    /// It ends when this many batches wait.
+    pub(super) batches: usize,
+    pub(super) time_max: Duration,
+}
 
-    /// Notes the end of a commit, during which this many batches have arrived.
-    pub(super) fn commit_ended(&mut self, arrived: usize) {
-        self.expected += arrived;
-        if arrived > 0 {
+impl Spacing {
+    /// Notes the batches that the next commit has taken.
+    pub(super) fn taken(&mut self, taken: Arrivals) {
+        self.expected = taken.batches;
+        if taken.groups > 1 {
             self.commits_left = OVERLAP_COMMITS;
         }
+    }
+
+    /// Notes the end of a commit's write, and what has arrived since it `began`.
+    pub(super) fn written(&mut self, began: Duration, arrived: Arrivals) {
+        self.due = self.due.clamp(began.saturating_sub(INTERVAL * BURST), began) + INTERVAL;
+        self.expected += arrived.batches;
+        self.commits_left =
+            if arrived.groups > 0 { OVERLAP_COMMITS } else { self.commits_left.saturating_sub(1) };
+    }
+
+    /// The pause before the next commit, if it needs one.
+    pub(super) fn pause(&self, now: Duration) -> Option<Pause> {
+        let is_spaced = self.commits_left > 0 && self.expected > 1 && now < self.due;
+        is_spaced.then(|| Pause { batches: self.expected, time_max: self.due - now })
     }
 }
 
@@ -60,16 +69,26 @@ mod tests {
     /// Returns the numbers of commits and of their batches, and the longest wait for a commit.
     fn simulate(mut arrivals: Vec<u64>, round_trip: Option<u64>) -> (usize, usize, u64) {
         let (mut spacing, mut now, mut seen) = (Spacing::default(), 0, (0, 0, 0));
+        let until = |arrivals: &[u64], now| {
+            let mut all = Arrivals::default();
+            for group in arrivals.chunk_by(u64::eq).take_while(|group| group[0] <= now) {
+                all.groups += 1;
+                all.batches += group.len();
+            }
+            all
+        };
         while now < 100_000 {
-            let waiting = arrivals.partition_point(|at| *at <= now);
-            if waiting == 0 || spacing.pause_until(waiting, Duration::from_micros(now)).is_some() {
+            let (taken, began) = (until(&arrivals, now), Duration::from_micros(now));
+            let waiting = taken.batches;
+            if !taken.end_pause(spacing.pause(began).map_or(1, |pause| pause.batches)) {
                 now += 10;
                 continue;
             }
             seen = (seen.0 + 1, seen.1 + waiting, seen.2.max(now - arrivals[0]));
             now += WRITE_US;
             arrivals.drain(..waiting);
-            spacing.commit_ended(arrivals.partition_point(|at| *at <= now));
+            spacing.taken(taken);
+            spacing.written(began, until(&arrivals, now));
             arrivals.extend((0..waiting).filter_map(|_| Some(now + round_trip?)));
         }
         seen

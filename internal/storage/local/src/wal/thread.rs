@@ -1,7 +1,8 @@
-//! The WAL thread. It does all work of the [writer](super::writer) that may wait for the disk: large commits, runs,
-//! changes of the file, and the requests of other threads. It begins a commit as soon as the previous one has ended.
+//! The loop of the WAL thread: commits, runs, changes of the file, and the requests of other threads.
+//!
+//! Network threads never write. Even the start of an asynchronous write blocks on a frozen file system.
 
-use std::{collections::VecDeque, io, mem, panic::resume_unwind, time::Duration};
+use std::{io, mem, time::Duration};
 
 use ottla_storage::{AppendError, Log};
 
@@ -9,40 +10,19 @@ use super::{
     commit::NewLogStart,
     deliveries::{deliver, deliveries_for, notify_watchers},
     inbox::Control,
-    intake::Parcel,
-    writer::{IdleWriter, WalWriter},
+    writer::WalWriter,
 };
 use crate::wal_files::ring::NoSpace;
 
-/// About how many bytes of batches go into one record. Larger records would delay the first batches; smaller
-/// ones would need more writes.
-const COMMIT_BYTES: usize = 4 << 20;
-/// After this time, the thread leaves small commits to a network thread again, even if it never runs out of work.
-const TAKE_OVER_TIME: Duration = Duration::from_millis(2);
-
 /// Runs until it is told to stop, or until a write fails.
-pub(crate) fn run(mut writer: Box<WalWriter>, idle: &IdleWriter) {
+pub(crate) fn run(mut writer: WalWriter) {
     let (inbox, mut log_starts) = (writer.inbox.clone(), Vec::new());
-    let why = loop {
-        match work(&mut writer, &mut log_starts) {
-            Ok(Rest::Idle) => {
-                *idle.lock() = Some(writer);
-                inbox.doorbell.sleep_unless(|| match inbox.work_for_task() {
-                    Some(intake) if !inbox.has_controls() => {
-                        intake.arrived.notify_one();
-                        false
-                    }
-                    _ => inbox.has_work(),
-                });
-                let lost = || resume_unwind(Box::new("a network thread has lost the writer during a commit"));
-                writer = idle.lock().take().unwrap_or_else(lost);
-            }
-            Ok(Rest::Stopped) => break AppendError::Failed("the store was shut down".into()),
-            Err(error) => {
-                writer.faults.report(&format!("writing the write-ahead log failed: {error}"));
-                writer.ring.stop();
-                break AppendError::Failed(error.to_string().into());
-            }
+    let why = match work(&mut writer, &mut log_starts) {
+        Ok(()) => AppendError::Failed("the store was shut down".into()),
+        Err(error) => {
+            writer.faults.report(&format!("writing the write-ahead log failed: {error}"));
+            writer.ring.stop();
+            AppendError::Failed(error.to_string().into())
         }
     };
     log_starts.into_iter().for_each(|new| drop(new.done.send(Err(why.clone()))));
@@ -51,17 +31,8 @@ pub(crate) fn run(mut writer: Box<WalWriter>, idle: &IdleWriter) {
     inbox.close(writer.active.is_none_or(|active| active.is_synced()).then_some(writer.sequencer));
 }
 
-enum Rest {
-    /// Network threads can make the next commits.
-    Idle,
-    Stopped,
-}
-
-fn work(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Result<Rest> {
-    if let Some(write) = writer.unfinished.take() {
-        writer.finish(write)?;
-    }
-    let (mut stopping, began) = (false, writer.clock.monotonic());
+fn work(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Result<()> {
+    let mut stopping = false;
     loop {
         // Requests come after the batches that were accepted before them.
         let controls = writer.inbox.take_controls();
@@ -74,14 +45,11 @@ fn work(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Result
         }
         if has_changes(writer, log_starts) {
             commit(writer, log_starts)?;
-            let is_done = !stopping && !has_changes(writer, log_starts) && can_lend(writer);
-            if is_done && writer.clock.monotonic() >= began + TAKE_OVER_TIME {
-                return Ok(Rest::Idle);
+            if !has_changes(writer, log_starts) {
+                pause(writer);
             }
         } else if stopping && writer.bypass.is_idle() {
-            return writer.sync().map(|()| Rest::Stopped);
-        } else if can_lend(writer) {
-            return Ok(Rest::Idle);
+            return writer.sync();
         } else {
             writer.inbox.doorbell.sleep_unless(|| writer.inbox.has_work() || writer.bypass.has_written());
         }
@@ -92,16 +60,20 @@ fn has_changes(writer: &WalWriter, log_starts: &[NewLogStart]) -> bool {
     !writer.backlog.is_empty() || !log_starts.is_empty() || writer.next_file_wanted
 }
 
-/// Whether a commit needs nothing but one durable write, so that a network thread can make it.
-fn can_lend(writer: &WalWriter) -> bool {
-    let is_durable = writer.active.as_ref().is_some_and(|active| !active.is_buffered());
-    is_durable && writer.bypass.is_idle() && !writer.bypass.has_refused_runs()
+/// [Spaces](super::spacing) commits. A buffered commit costs the disk no operation, and a written run must not wait.
+fn pause(writer: &WalWriter) {
+    if writer.active.as_ref().is_some_and(|active| !active.is_buffered())
+        && writer.bypass.is_idle()
+        && let Some(pause) = writer.spacing.pause(writer.clock.monotonic())
+    {
+        writer.inbox.pause(pause);
+    }
 }
 
 /// Commits the front of the backlog, or waits for a file.
 fn commit(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Result<()> {
-    let count = commit_len(&writer.backlog);
-    let has_space = match writer.make_space(writer.record_len(count, log_starts.len())) {
+    let (count, record_len) = writer.commit_len(log_starts.len());
+    let has_space = match writer.make_space(record_len) {
         Ok(()) => true,
         Err(NoSpace::DiskFull) => false,
         Err(NoSpace::Failed(error)) => return Err(error),
@@ -112,12 +84,12 @@ fn commit(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Resu
         }
     };
     let (parcels, log_starts) = (Vec::from_iter(writer.backlog.drain(..count)), mem::take(log_starts));
-    let runs = parcels.iter().flat_map(Parcel::runs).map(|run| &run[0]);
+    let runs = parcels.iter().filter(|parcel| parcel.is_headers()).map(|run| &run.appends[0]);
     let runs = Vec::from_iter(runs.map(|append| (append.log.clone(), append.header.base_offset)));
-    if !has_space {
+    if has_space {
+        writer.commit(parcels, log_starts)?;
+    } else {
         writer.refuse_for_space(parcels, log_starts);
-    } else if let Some(write) = writer.prepare(parcels, log_starts) {
-        writer.finish(write)?;
     }
     for (log, base) in runs {
         writer.bypass.end_run(&log, log.bounds().high_watermark > base, &mut writer.backlog);
@@ -156,20 +128,8 @@ fn handle_controls(
             }
             Control::NextFile => writer.next_file_wanted = true,
             Control::Sync => writer.sync()?,
-            Control::TakeOver => {}
             Control::Stop => stop = true,
         }
     }
     Ok(stop)
-}
-
-/// How many parcels from the front go into one commit: at least one, and at most about [`COMMIT_BYTES`].
-fn commit_len(backlog: &VecDeque<Parcel>) -> usize {
-    let mut bytes = 0;
-    let fits = |parcel: &&Parcel| {
-        let first = bytes == 0;
-        bytes += parcel.piece.len();
-        first || bytes <= COMMIT_BYTES
-    };
-    backlog.iter().take_while(fits).count()
 }

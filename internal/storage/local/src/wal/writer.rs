@@ -1,17 +1,15 @@
 //! The writer of the WAL: takes the waiting batches, and makes them durable with one write.
 //!
-//! At most one commit is in flight. The [WAL thread](super::thread) owns the writer, and leaves it to the
-//! [network threads](super::commit_task) while it sleeps.
+//! At most one commit is in flight. The [WAL thread](super::thread) owns the writer.
 //!
 //! If the disk was full, the changes to the sequencer are undone. After any other write error, nobody knows what the disk
 //! holds, so the store stops.
 
-use std::{collections::VecDeque, io, mem, os::fd::BorrowedFd, sync::Arc, time::Duration};
+use std::{collections::VecDeque, io, mem, sync::Arc, time::Duration};
 
-use bytes::{Bytes, BytesMut};
 use ottla_records::{BatchHeader, LogId};
 use ottla_storage::{
-    AppendError, Clock, Log, Sender, StartedWrite, StorageMetrics, TimeJudge,
+    AppendError, Clock, Log, Sender, StorageMetrics, TimeJudge,
     conditions::{
         Case, Conditions,
         causes::{FORGOTTEN_PRODUCERS, TOO_MANY_PRODUCERS},
@@ -28,18 +26,20 @@ use super::{
     inbox::WalInbox,
     intake::{Intake, Parcel},
     sequencer::Sequencer,
+    spacing::Spacing,
 };
 use crate::{
-    arena::Arena,
+    arena::{Arena, Piece},
     faults::Faults,
     flusher::queue::FlushQueue,
     full_disk::is_full,
-    gate::{Gate, RunningCommit},
+    gate::Gate,
     wal_files::ring::{NoSpace, Ring, record_len},
 };
 
-/// Holds the writer while the WAL thread sleeps.
-pub(crate) type IdleWriter = Mutex<Option<Box<WalWriter>>>;
+/// About how many bytes of batches go into one record. Larger records would delay the first batches; smaller
+/// ones would need more writes.
+const COMMIT_BYTES: usize = 4 << 20;
 
 pub(crate) struct WalWriter {
     pub(crate) inbox: Arc<WalInbox>,
@@ -49,7 +49,7 @@ pub(crate) struct WalWriter {
     /// Lends memory to the idempotent producers.
     pub(crate) arena: Arena,
     /// The buffer for the first blocks of a record.
-    pub(crate) head: BytesMut,
+    pub(crate) head: Piece,
     pub(crate) gate: Arc<Gate>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) time: Arc<TimeJudge>,
@@ -69,57 +69,13 @@ pub(crate) struct WalWriter {
     pub(crate) metrics: Arc<Mutex<StorageMetrics>>,
     /// Batches that were taken from the intakes, and are in no commit yet.
     pub(crate) backlog: VecDeque<Parcel>,
-    /// When the last commit ended.
-    pub(crate) last_commit: Duration,
-    /// The commit that a network thread has begun.
-    pub(crate) unfinished: Option<CommitWrite>,
-}
-
-/// A commit, and the write of its record.
-pub(crate) struct CommitWrite {
-    commit: Commit,
-    record: Vec<Bytes>,
-    progress: Progress,
-    began: Duration,
-    running: RunningCommit,
-}
-
-enum Progress {
-    Unwritten,
-    Started(Box<dyn StartedWrite>),
-    /// The record is at this position.
-    Written(u64),
-    Failed(io::Error),
-}
-
-impl CommitWrite {
-    /// Whether the disk still works on it.
-    pub(super) fn is_running(&mut self) -> bool {
-        match &mut self.progress {
-            Progress::Started(write) => !write.has_ended(),
-            _ => false,
-        }
-    }
-
-    /// Waits for the end of a started write.
-    fn collect(mut self, active: &mut ActiveFile) -> Self {
-        if let Progress::Started(write) = self.progress {
-            self.progress = match write.wait() {
-                Ok(len) if len == self.record.iter().map(Bytes::len).sum::<usize>() => {
-                    Progress::Written(active.advance(&self.record))
-                }
-                Err(error) if !is_full(&error) => Progress::Failed(error),
-                // An ordinary write continues after a short one, and uses the reserve of a full disk.
-                _ => Progress::Unwritten,
-            };
-        }
-        self
-    }
+    pub(crate) spacing: Spacing,
 }
 
 impl WalWriter {
     /// Moves all waiting batches into the backlog.
     pub(super) fn take_batches(&mut self) {
+        self.spacing.taken(mem::take(&mut self.inbox.arrivals.lock()));
         // Markers are taken first and placed last. So they follow all batches that were accepted before them.
         let mut markers = Vec::new();
         self.markers.take(&mut markers);
@@ -129,14 +85,24 @@ impl WalWriter {
         self.backlog.extend(markers);
     }
 
-    /// The most bytes that a record takes with these first parcels of the backlog, and these log starts.
-    pub(super) fn record_len(&self, parcels: usize, log_starts: usize) -> usize {
-        let appends: usize = self.backlog.range(..parcels).map(|parcel| parcel.appends.len()).sum();
-        record_len(appends + log_starts, self.backlog.range(..parcels).map(|parcel| parcel.piece.len()).sum())
+    /// How many parcels of the backlog go into the next commit, and the most bytes that its record takes with these log starts.
+    pub(super) fn commit_len(&self, log_starts: usize) -> (usize, usize) {
+        let (mut entries, mut bytes, mut len) = (log_starts, 0, record_len(log_starts, 0));
+        for (count, parcel) in self.backlog.iter().enumerate() {
+            entries += parcel.appends.len();
+            bytes += parcel.piece.len();
+            let longer = record_len(entries, bytes);
+            // The commit fills the active file first, because a sealed file keeps its unused end.
+            if count > 0 && (bytes > COMMIT_BYTES || self.fits(len) && !self.fits(longer)) {
+                return (count, len);
+            }
+            len = longer;
+        }
+        (self.backlog.len(), len)
     }
 
     /// Whether the active file has space for a record of this length.
-    pub(super) fn fits(&self, record_len: usize) -> bool {
+    fn fits(&self, record_len: usize) -> bool {
         self.active.as_ref().is_some_and(|active| active.fits(record_len as u64))
     }
 
@@ -157,94 +123,49 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Orders these changes, and encodes their record, which must fit. `None` if they need no write.
-    pub(super) fn prepare(
-        &mut self,
-        parcels: Vec<Parcel>,
-        log_starts: Vec<NewLogStart>,
-    ) -> Option<CommitWrite> {
-        let mut commit =
-            Commit::new(&mut self.sequencer, self.clock.wall(), self.inbox.intakes(), parcels, log_starts)?;
-        let file = self.active().file.header;
-        let record = commit.encode(&file, self.next_lsn, &mut self.head);
-        let running = self.gate.begin_commit(record.iter().map(Bytes::len).sum());
-        Some(CommitWrite {
-            commit,
-            record,
-            progress: Progress::Unwritten,
-            began: self.clock.monotonic(),
-            running,
-        })
-    }
-
-    /// Makes a commit the unfinished one. Returns whether its write has started.
-    pub(super) fn start(&mut self, write: CommitWrite, ended: BorrowedFd<'_>) -> bool {
-        let started = self.active().start_append(&write.record, ended);
-        let has_started = started.is_some();
-        self.unfinished =
-            Some(CommitWrite { progress: started.map_or(Progress::Unwritten, Progress::Started), ..write });
-        has_started
-    }
-
-    /// Answers the unfinished commit if its write has succeeded. That write must not be running.
-    pub(super) fn finish_if_durable(&mut self) {
-        match self.unfinished.take().map(|write| write.collect(self.active())) {
-            Some(write @ CommitWrite { progress: Progress::Written(at), .. }) => {
-                self.publish(write, at);
-                self.durable_end.set(self.next_lsn);
-            }
-            other => self.unfinished = other,
-        }
-    }
-
-    /// Writes a commit or waits for its write, and answers it. After `Err`, the store must stop.
-    pub(super) fn finish(&mut self, write: CommitWrite) -> io::Result<()> {
-        let active = self.active();
-        let mut write = write.collect(active);
-        let written = match mem::replace(&mut write.progress, Progress::Unwritten) {
-            Progress::Written(at) => Ok(at),
-            Progress::Failed(error) => Err(error),
-            Progress::Unwritten | Progress::Started(_) => active
-                .append(&write.record)
-                .and_then(|at| if write.commit.must_sync() { active.sync().map(|()| at) } else { Ok(at) }),
+    /// Orders these changes, writes their record, which must fit, and answers them. After `Err`, the store must stop.
+    pub(super) fn commit(&mut self, parcels: Vec<Parcel>, log_starts: Vec<NewLogStart>) -> io::Result<()> {
+        let (now, intakes) = (self.clock.wall(), self.inbox.intakes());
+        let Some(mut commit) = Commit::new(&mut self.sequencer, now, intakes, parcels, log_starts) else {
+            return Ok(());
         };
+        let active = self.active.as_mut().expect("a commit begins only when it fits into a file");
+        let (file, must_sync) = (active.file.clone(), commit.must_sync());
+        let record = commit.encode(&file.header, self.next_lsn, &mut self.head);
+        let running = self.gate.begin_commit(record.iter().map(|part| part.len()).sum());
+        let began = self.clock.monotonic();
+        let written =
+            active.append(&record).and_then(|at| if must_sync { active.sync().map(|()| at) } else { Ok(at) });
+        drop(running);
         match written {
             Ok(at) => {
-                let began = write.began;
-                self.publish(write, at);
+                self.note_written(&commit, began);
+                commit.publish(&file, at, &self.flush_queue, self.clock.wall());
                 self.raise_watermark(began)
             }
             Err(error) if is_full(&error) => {
-                write.commit.batches().rev().for_each(|(log, header)| self.note_refused(log, header));
-                write.commit.refuse(&mut self.sequencer, &AppendError::DiskFull);
+                commit.batches().rev().for_each(|(log, header)| self.note_refused(log, header));
+                commit.refuse(&mut self.sequencer, &AppendError::DiskFull);
                 Ok(())
             }
             Err(error) => {
-                write.commit.refuse(&mut self.sequencer, &AppendError::Failed(error.to_string().into()));
+                commit.refuse(&mut self.sequencer, &AppendError::Failed(error.to_string().into()));
                 Err(error)
             }
         }
     }
 
-    fn publish(&mut self, write: CommitWrite, record_at: u64) {
-        let CommitWrite { commit, record, began, running, .. } = write;
-        drop((record, running));
+    fn note_written(&mut self, commit: &Commit, began: Duration) {
         self.next_lsn += 1;
-        self.last_commit = self.clock.monotonic();
-        self.metrics.lock().wal_commits.record(self.last_commit - began);
-        self.bypass.committed(commit.batches().map(|(_, header)| header.length).sum(), began);
+        self.spacing.written(began, *self.inbox.arrivals.lock());
+        self.metrics.lock().wal_commits.record(self.clock.monotonic() - began);
+        self.bypass.committed();
         let forgotten = self.sequencer.committed(commit.batches());
         if forgotten > 0 {
             self.metrics.lock().forgotten_producers += forgotten as u64;
             self.conditions.raise(&TOO_MANY_PRODUCERS, Case::of_broker(&FORGOTTEN_PRODUCERS));
         }
         self.count_producers();
-        let file = self.active().file.clone();
-        commit.publish(&file, record_at, &self.flush_queue, self.clock.wall());
-    }
-
-    fn active(&mut self) -> &mut ActiveFile {
-        self.active.as_mut().expect("a commit begins only when it fits into a file")
     }
 
     /// Answers these changes because the disk has no space for another file.

@@ -6,6 +6,7 @@ use std::{
         atomic::{AtomicBool, Ordering},
     },
     thread::{self, Thread},
+    time::Duration,
 };
 
 /// Wakes the WAL thread if it sleeps. Costs almost nothing if it does not.
@@ -28,13 +29,20 @@ impl Doorbell {
     /// Sleeps until [`ring`](Self::ring) is called, unless `has_work` returns `true`. Only one thread may
     /// call this.
     pub(crate) fn sleep_unless(&self, has_work: impl Fn() -> bool) {
+        self.park_unless(has_work, thread::park);
+    }
+
+    /// Like [`sleep_unless`](Self::sleep_unless), for at most this much real time.
+    pub(crate) fn pause_unless(&self, time: Duration, has_work: impl Fn() -> bool) {
+        self.park_unless(has_work, || thread::park_timeout(time));
+    }
+
+    fn park_unless(&self, has_work: impl Fn() -> bool, park: impl FnOnce()) {
         self.thread.get_or_init(thread::current);
         self.asleep.store(true, Ordering::SeqCst);
-        if has_work() {
-            self.asleep.store(false, Ordering::SeqCst);
-            return;
+        if !has_work() {
+            park();
         }
-        thread::park();
         self.asleep.store(false, Ordering::SeqCst);
     }
 }

@@ -2,4 +2,5 @@
 
 pub(crate) mod doorbell;
 pub(crate) mod format;
+pub(crate) mod records;
 pub(crate) mod ring;

@@ -6,6 +6,8 @@
 //! The WAL thread takes files from the ring, and the keeper returns them. If there is none, the WAL thread
 //! waits at its doorbell, unless the disk is full.
 //!
+//! A sealed file leaves the ring. Under such a load, new files are only allocated, because zeros would be a second write.
+//!
 //! An empty ring can begin with a short file, so that the first record does not wait for megabytes of zeros. That file is used once.
 
 use std::{
@@ -28,11 +30,16 @@ use crate::{
     disk::write_zeros,
     full_disk::is_full,
     gate::{Backlog, Gate},
+    system::system,
 };
 
 /// The default length of a WAL file in bytes. A record that does not fit gets a file of its own.
 pub(crate) const FILE_LEN: u64 = 8 << 20;
 
+/// No ring is longer than this. The rest of `wal.max` is for sealed files.
+pub(crate) const RING_BYTES_MAX: u64 = 1 << 30;
+/// With shorter commits, even a file for a single use gets zeros. Such a commit would otherwise take about twice as long.
+const APPENDED_COMMIT_MIN: u64 = 16 << 10;
 /// The length of the short first file in bytes.
 const SHORT_LEN: u64 = 256 << 10;
 /// The keeper prepares an ordinary file this long after the short one, or when a record needs it. Earlier zeros would delay
@@ -101,6 +108,8 @@ struct RingState {
     has_grown: bool,
     /// The short file, until its use. It is not among the spares, because a record may not fit.
     short: Option<Spare>,
+    /// Whether the next files will probably be sealed.
+    is_single_use: bool,
     /// How many freed files are being removed.
     removing: usize,
     /// Length of all files in bytes.
@@ -157,6 +166,7 @@ impl Ring {
             is_short_due: false,
             has_grown: false,
             short: None,
+            is_single_use: false,
             removing: 0,
             bytes,
             next_number,
@@ -187,6 +197,18 @@ impl Ring {
     /// Sets the gate at which the keeper waits while it prepares files.
     pub(crate) fn gated(self, gate: Arc<Gate>) -> Self {
         Self { gate, ..self }
+    }
+
+    /// Keeps new files from getting this number or a lower one.
+    pub(crate) fn numbered_after(mut self, number: u64) -> Self {
+        let next = &mut self.state.get_mut().next_number;
+        *next = number.saturating_add(1).max(*next);
+        self
+    }
+
+    /// Sets whether the next files will probably be sealed.
+    pub(crate) fn set_single_use(&self, is_single_use: bool) {
+        self.state.lock().is_single_use = is_single_use;
     }
 
     /// Lets an empty ring begin with a short file, unless ordinary files are short too or may need its space.
@@ -340,6 +362,11 @@ impl Ring {
 
     /// Writes the zeros of a new file, in turns unless a record waits for a file or soon will.
     fn fill(&self, file: &dyn DiskFile, len: u64) -> io::Result<()> {
+        let needs_zeros = !self.state.lock().is_single_use || self.gate.commit_bytes() < APPENDED_COMMIT_MIN;
+        // If the disk is full, the zeros report it.
+        if !needs_zeros && file.as_fd().is_some_and(|file| system().allocate(file, 0, len).unwrap_or(false)) {
+            return Ok(file.sync()?);
+        }
         let backlog = || {
             let state = self.state.lock();
             let is_awaited = len != self.file_len || state.wanted || state.disk_full;
@@ -398,6 +425,14 @@ impl Ring {
             Err(NoSpace::Later) => Ok(()),
             Err(NoSpace::Failed(error)) => Err(error),
         }
+    }
+
+    /// Takes the sealed files out of the ring, after a checkpoint has passed them.
+    pub(crate) fn remove_sealed(&self, is_sealed: impl Fn(u64) -> bool) {
+        let mut state = self.state.lock();
+        let sealed: VecDeque<_>;
+        (sealed, state.live) = state.live.drain(..).partition(|file| is_sealed(file.header.sequence));
+        state.bytes -= sealed.iter().map(|file| file.header.file_len).sum::<u64>();
     }
 
     /// Frees the files before `sequence`, which the checkpoint no longer needs.

@@ -17,6 +17,7 @@ use ottla_storage::{
 use ottla_storage_local::{
     Environment, GoneHandler, KnownLogs, LocalAppender, LocalLog, LogStore, OpenError, Options, RealDisk,
 };
+use ottla_testing_internal::Recording;
 
 pub struct Store {
     pub store: LogStore,
@@ -39,6 +40,11 @@ pub fn batch(value: &str, records: usize) -> Bytes {
 
 pub fn expected((offset, value, records): (i64, &str, usize)) -> (i64, String, usize) {
     (offset, value.to_owned(), records)
+}
+
+/// Whether a store has sealed any file.
+pub fn has_sealed(record: &Recording) -> bool {
+    record.iter().any(|(_, path)| path.extension().is_some_and(|it| it == "directory"))
 }
 
 /// Whether the store does without the calls that only Linux has.

@@ -8,12 +8,12 @@ use ottla_storage::{
     AppendError, Appended, Clock as _, Log as _, LogSettings, ManualClock, ReadError, ReadRequest, Ticket,
     TimeQuery,
 };
-use ottla_storage_local::{KnownLogs, LocalLog, Options};
+use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
 use ottla_testing_internal::{NOTHING, PowerCut, SimDisk};
 
 use super::{
     events::{Append, Event, LOGS},
-    harness::Store,
+    harness::{Store, has_sealed},
     reference::{Log, Outcome},
     segments,
 };
@@ -30,8 +30,9 @@ const TOLERANCE: Duration = Duration::from_secs(60);
 /// The wall-clock time at the beginning.
 const BEGIN: i64 = 1_700_000_000_000;
 
-fn options() -> Options {
+fn options(sorting: Sorting) -> Options {
     Options {
+        sorting,
         arena_bytes: 16 << 20,
         wal_file_bytes: 64 << 10,
         bypass_bytes: Some(2500),
@@ -60,6 +61,7 @@ pub fn settings(log: usize) -> LogSettings {
 }
 
 struct ModelledStore {
+    sorting: Sorting,
     disk: SimDisk,
     clock: Arc<ManualClock>,
     store: Store,
@@ -76,11 +78,13 @@ struct ModelledStore {
     opened: [i64; LOGS],
 }
 
-pub async fn run(history: &[Event]) {
+/// Returns whether the store has sealed files since the last power cut.
+pub async fn run(history: &[Event], sorting: Sorting) -> bool {
     let disk = SimDisk::recording(Path::new(ROOT));
     let clock = Arc::new(ManualClock::at(BEGIN));
-    let (store, logs) = open(&disk, &clock);
+    let (store, logs) = open(&disk, &clock, sorting);
     let mut run = ModelledStore {
+        sorting,
         disk,
         clock,
         store,
@@ -99,14 +103,15 @@ pub async fn run(history: &[Event]) {
     run = run.restart(Ended::InOrder).await;
     run.check_everything().await;
     run.store.close();
+    has_sealed(&run.disk.record())
 }
 
-fn open(disk: &SimDisk, clock: &Arc<ManualClock>) -> (Store, Vec<Arc<LocalLog>>) {
+fn open(disk: &SimDisk, clock: &Arc<ManualClock>, sorting: Sorting) -> (Store, Vec<Arc<LocalLog>>) {
     let ids = 1..=LOGS as u64;
     let known = KnownLogs { live: ids.clone().map(LogId).collect(), deleting: [].into(), next: None };
     let disk = Arc::new(disk.clone());
     let gone = Box::new(|log| panic!("{log} is not deleted"));
-    let store = Store::beside(disk, clock.clone(), Path::new(ROOT), &known, &options(), gone).unwrap();
+    let store = Store::beside(disk, clock.clone(), Path::new(ROOT), &known, &options(sorting), gone).unwrap();
     let logs = ids.map(|id| store.store.open_log(LogId(id), settings(id as usize - 1))).collect();
     (store, logs)
 }
@@ -277,6 +282,7 @@ impl ModelledStore {
             Ended::Crash(image) => self.crash(image).await,
             Ended::InOrder => {
                 let Self {
+                    sorting,
                     disk,
                     clock,
                     store,
@@ -290,9 +296,10 @@ impl ModelledStore {
                 store.close();
                 segments::check(&disk, &model, &opened);
                 let opened = model.each_ref().map(Log::end);
-                let (store, logs) = open(&disk, &clock);
+                let (store, logs) = open(&disk, &clock, sorting);
                 let right_time = clock.wall().0;
                 let run = Self {
+                    sorting,
                     disk,
                     clock,
                     store,
@@ -311,7 +318,8 @@ impl ModelledStore {
     }
 
     async fn crash(self, image: u64) -> Self {
-        let Self { disk, clock, store, model, epoch, time, right_time: right_time_before, .. } = self;
+        let Self { sorting, disk, clock, store, model, epoch, time, right_time: right_time_before, .. } =
+            self;
         // A power cut affects the last operation of the record. Make that an empty one.
         disk.mark(0);
         let record = disk.record();
@@ -319,12 +327,23 @@ impl ModelledStore {
         let disk = SimDisk::recording_on(cut.image(Path::new(ROOT), image));
         // Whatever the old store still does, it does on the old disk.
         store.close();
-        let (store, logs) = open(&disk, &clock);
+        let (store, logs) = open(&disk, &clock, sorting);
         let opened = [0, 1, 2].map(|number: usize| logs[number].bounds().high_watermark.0);
         let right_time = clock.wall().0;
         let epoch = epoch + 1;
-        let run =
-            Self { disk, clock, store, logs, model, epoch, time, right_time, right_time_before, opened };
+        let run = Self {
+            sorting,
+            disk,
+            clock,
+            store,
+            logs,
+            model,
+            epoch,
+            time,
+            right_time,
+            right_time_before,
+            opened,
+        };
         run.assert_epoch();
         run
     }

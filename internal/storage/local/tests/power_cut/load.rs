@@ -6,8 +6,8 @@ use std::{path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, LogId, NewRecord, ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use ottla_storage::{AppendError, Appender, Log, LogSettings, Random, SeededRandom, SystemClock, Ticket};
-use ottla_storage_local::{LocalLog, Options};
+use ottla_storage::{AppendError, Log, LogSettings, Random, SeededRandom, SystemClock, Ticket};
+use ottla_storage_local::{LocalLog, Options, Sorting};
 use ottla_testing_internal::{Image, NOTHING, Op, PowerCut, Recording, SimDisk};
 
 use super::{
@@ -48,9 +48,14 @@ pub fn bypassing() -> Options {
     Options { bypass_bytes: Some(2600), ..options() }
 }
 
-/// Most batches bypass the WAL. They go past the page cache only if they share a round with those of other logs.
-pub fn in_rounds() -> Options {
+/// Most batches bypass the WAL, and go through the page cache.
+pub fn in_cached_runs() -> Options {
     Options { bypass_bytes: Some(300), direct_min_bytes: usize::MAX, ..options() }
+}
+
+/// Leaves records in sealed files.
+pub fn sealing(sorting: Sorting) -> Options {
+    Options { sorting, ..bypassing() }
 }
 
 /// Acknowledges from the page cache.
@@ -76,7 +81,7 @@ pub fn load_without_checkpoints(options: Options) -> Load {
     };
     (1..=3).for_each(|id| user.open(&store, id));
     for _ in 0..40 {
-        // While one round waits for the disk, the batches for the next one gather.
+        // While one run waits for the disk, the batches for the next one gather.
         disk.hold_writes(&Path::new(ROOT).join("logs"));
         let tickets = user.start_some(&store);
         disk.release_writes();
@@ -85,14 +90,6 @@ pub fn load_without_checkpoints(options: Options) -> Load {
     let load = Load { record: disk.record(), history: recorder.history(), from: 0 };
     store.close();
     load
-}
-
-/// Runs the store once on this disk.
-pub fn load_on(disk: &SimDisk) -> Load {
-    let rows = (1..=3).map(|id| (id, Row::Live)).collect();
-    let recorder = Recorder::new(disk, Promised { ids: 3, rows, ..Promised::default() });
-    super::block_on(incarnation(&options(), disk, &recorder, &SeededRandom::new(6), 120));
-    Load { record: disk.record(), history: recorder.history(), from: 0 }
 }
 
 /// Whether the log's batches come from an idempotent producer.
@@ -211,7 +208,6 @@ async fn incarnation(
         Box::new(move |log: LogId| gone.begin(Change::Dropped(log.0))),
     )
     .unwrap();
-    let _commits = store.appender.commit_task().map(tokio::spawn);
     let known = recorder.rows();
     let mut user =
         User { recorder, random, logs: SortedMap::new(), ids: known.ids, is_buffered: options.is_buffered };

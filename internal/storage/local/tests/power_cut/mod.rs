@@ -17,13 +17,14 @@ use std::sync::{
 
 use load::{Load, load_with};
 use ottla_storage::{Random, SeededRandom};
+use ottla_storage_local::{Options, Sorting};
 use ottla_testing_internal::{Forgets, NOTHING};
 use verify::try_cut;
 
 const ROOT: &str = "/data";
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+    tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(future)
 }
 
 /// Tries `images` images. Returns the failures. Stops after the first one if `first_only` is set.
@@ -70,8 +71,8 @@ fn a_power_cut_loses_nothing_that_has_bypassed_the_wal() {
 }
 
 #[test]
-fn a_power_cut_loses_nothing_that_has_shared_a_round() {
-    cut_at_random(&load::in_rounds(), 2);
+fn a_power_cut_loses_no_run_that_went_through_the_page_cache() {
+    cut_at_random(&load::in_cached_runs(), 2);
 }
 
 #[test]
@@ -79,7 +80,22 @@ fn a_power_cut_only_shortens_a_buffered_log() {
     cut_at_random(&load::buffered(), 2);
 }
 
-fn cut_at_random(options: &ottla_storage_local::Options, usual_seeds: u64) {
+#[test]
+fn a_power_cut_loses_nothing_in_sealed_files() {
+    cut_at_random(&load::sealing(Sorting::Never), 2);
+}
+
+#[test]
+fn a_power_cut_loses_nothing_while_sealed_files_are_sorted() {
+    cut_at_random(&load::sealing(Sorting::Random), 2);
+}
+
+#[test]
+fn a_power_cut_only_shortens_a_buffered_log_with_sealed_files() {
+    cut_at_random(&Options { sorting: Sorting::Random, ..load::buffered() }, 1);
+}
+
+fn cut_at_random(options: &Options, usual_seeds: u64) {
     let (seeds, images) = match std::env::var("OTTLA_POWER_CUTS") {
         Ok(count) => (count.parse::<u64>().unwrap().div_ceil(100), 100),
         Err(_) => (usual_seeds, 15),
@@ -88,6 +104,7 @@ fn cut_at_random(options: &ottla_storage_local::Options, usual_seeds: u64) {
         // The files of a few logs are synced one by one, those of many logs all at once.
         let logs = [4, 24, 6, 2][seed as usize % 4];
         let loads = load_with(options, seed, logs, 360);
+        assert!(options.sorting == Sorting::ByLoad || harness::has_sealed(&loads[0].record));
         let failures = try_images(&loads, images, seed, NOTHING, false);
         let shown: Vec<_> = failures.iter().take(5).collect();
         assert!(failures.is_empty(), "{} of {images} images, seed {seed}: {shown:#?}", failures.len());

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use ottla_testing_internal::{Forgets, NOTHING, Op, Recording, SimDisk};
+use ottla_storage_local::Sorting;
+use ottla_testing_internal::{Forgets, NOTHING, Op, Recording};
 
 use super::{
     ROOT,
-    harness::is_portable,
-    load::{Load, buffered, bypassing, in_rounds, load, load_on, load_with, load_without_checkpoints},
+    load::{Load, buffered, bypassing, load, load_with, load_without_checkpoints, sealing},
     try_images,
     verify::try_cut,
 };
@@ -72,37 +72,32 @@ fn each_forgotten_sync_of_a_run_is_noticed() {
 }
 
 #[test]
-fn a_round_that_syncs_only_one_of_its_files_is_noticed() {
-    let load = load_without_checkpoints(in_rounds());
-    let is_sync = Vec::from_iter(load.record.iter().map(|(op, path)| is_sync_of(op, path, "log")));
-    let is_further_sync = |at: usize| at > 0 && is_sync[at - 1] && is_sync[at];
-    let ops = load.record.ops().iter().enumerate().filter(|(at, _)| !is_further_sync(*at));
-    let record = Recording::new(load.record.base().clone(), ops.map(|(_, op)| op.clone()).collect());
-    assert!(record.ops().len() < is_sync.len(), "the load has no round of several runs");
-    let mut loads = [load];
-    assert_eq!(try_images(&loads, 100, 7, NOTHING, true), [""; 0]);
-    loads[0].record = record;
-    assert!(!try_images(&loads, IMAGES, 7, NOTHING, true).is_empty());
+fn each_forgotten_sync_of_sealing_and_sorting_is_noticed() {
+    let loads = load_with(&sealing(Sorting::Random), 105, 4, 120);
+    for extension in ["directory", "log", "checkpoint"] {
+        let failures = try_images(&loads, IMAGES, 7, &|op, path| is_sync_of(op, path, extension), true);
+        assert!(!failures.is_empty(), "it went unnoticed that a .{extension} file was not synced");
+    }
 }
 
 #[test]
-fn an_early_answer_of_a_network_thread_is_noticed() {
-    if is_portable() {
-        return;
-    }
-    // In simulated time, commits follow each other closely even on a busy machine.
-    ottla_simulator::simulate(1, |_| {
-        for is_planted in [false, true] {
-            let disk = SimDisk::recording(Path::new(ROOT));
-            if is_planted {
-                disk.end_writes_early();
+fn a_sealed_file_removed_before_its_checkpoint_is_noticed() {
+    let load = load_with(&sealing(Sorting::Random), 106, 4, 120).remove(0);
+    let (mut ops, mut moved, mut checkpoint_at) = (load.record.ops().to_vec(), Vec::new(), 0);
+    for (at, (op, path)) in load.record.iter().enumerate() {
+        match op {
+            Op::Write { .. } if place(path).0 == "checkpoint" => checkpoint_at = at,
+            Op::Remove(path) if path.extension().is_some_and(|it| it == "wal") => {
+                ops[checkpoint_at..=at].rotate_right(1);
+                moved.push(checkpoint_at + 1);
             }
-            let failures =
-                try_images(&[load_on(&disk)], if is_planted { IMAGES } else { 30 }, 7, NOTHING, true);
-            assert!(disk.started_writes() > 20);
-            assert_eq!(!failures.is_empty(), is_planted, "{failures:?}");
+            _ => {}
         }
-    });
+    }
+    let load = Load { record: Recording::new(load.record.base().clone(), ops), ..load };
+    let mut images = (0..40).flat_map(|choice| moved.iter().map(move |at| (*at, choice)));
+    let is_missed = |what: String| what.contains("the file is missing");
+    assert!(images.any(|(at, choice)| try_cut(&load, at, choice, NOTHING).is_err_and(is_missed)));
 }
 
 #[test]

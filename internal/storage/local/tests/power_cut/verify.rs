@@ -62,7 +62,9 @@ async fn check(disk: &Arc<dyn Disk>, store: &mut Store, promised: &Promised) -> 
             )));
         }
     }
-    Ok(())
+    // A rebuild would hide a directory that was not durable.
+    let rebuilt = store.store.conditions().cases("disk-unreliable");
+    rebuilt.first().map_or(Ok(()), |case| Err(format!("{} was damaged", case.subject)))
 }
 
 async fn check_log(store: &mut Store, log: &Arc<LocalLog>, id: u64, acknowledged: u64) -> Result<(), String> {

@@ -37,7 +37,7 @@ pub enum BackupError {
     Inspect(#[from] InspectError),
     #[error(
         "the broker writes or compacts faster than its files can be copied: try again when there is less load, or \
-         raise wal.max; delete the incomplete copy first"
+         copy to a faster disk; delete the incomplete copy first"
     )]
     TooBusy,
     #[error("{} changes, although no broker has locked it: delete the incomplete copy, and try again", dir.display())]

@@ -9,7 +9,8 @@
 //!    topic that the snapshot does not have, this step begins again. The files of compacted logs are opened before the
 //!    write-ahead log is read (`pinned`), so they were cleaned only against records that the copy has.
 //!    The last records may name schemas that the snapshot lacks, so the registry comes from a second one.
-//! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log.
+//! 3. The segments are completed up to the lengths in the checkpoint and the write-ahead log. The checkpoint's `sealed` files are
+//!    copied only now, because a broker under full load may add them faster than they can be copied.
 //! 4. The copy's transactions are ended (`transactions`).
 //! 5. A backup is checked (`damage`). It has its own watermarks, so that later damage to it shows too.
 //! 6. After everything is durable, the state database gets its name. A broker refuses a directory without it,
@@ -19,12 +20,13 @@ mod damage;
 mod error;
 mod files;
 mod pinned;
+mod sealed;
 mod segments;
 mod transactions;
 mod wal;
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     ffi::OsStr,
     fmt,
     fs::{self, File},
@@ -68,6 +70,8 @@ use crate::inspect::{
 const ATTEMPTS: u32 = 20;
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The broker may soon remove this many of the oldest sealed files. The others wait for the segments, which retention may remove.
+const URGENT_FILES: usize = 32;
 
 /// The size of a backup.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -126,6 +130,7 @@ fn copy(data: &Path, target: &Path, is_restore: bool) -> Result<BackupSummary, B
         target,
         open_files: OpenFiles::within_limit(),
         cleaned: HashMap::new(),
+        sealed: HashSet::new(),
         obstacles: HashMap::new(),
         is_in_use: matches!(data_dir::lock(data), Err(InspectError::InUse { .. })),
         is_restore,
@@ -145,6 +150,8 @@ struct Backup<'a> {
     open_files: OpenFiles,
     /// The logs that are known to be compacted, and the versions of their cleaned segments in the copy.
     cleaned: HashMap<LogId, HashMap<Offset, Version>>,
+    /// The sequences of the sealed files in the copy.
+    sealed: HashSet<u64>,
     /// How many attempts each obstacle has stopped, by its hash.
     obstacles: HashMap<u64, u32>,
     /// Whether a broker is running in the original.
@@ -212,7 +219,10 @@ impl Backup<'_> {
             return self.suspect(Finding::new(&state, None, &what), wal.checkpoint.replay_from);
         }
         self.store_mark(WAL_MARK, wal.end)?;
-        let is_whole = self.copy_segments(&wal.checkpoint, &known, pinned)?;
+        self.copy_sealed(&wal.checkpoint.sealed, URGENT_FILES)?;
+        let has_segments = self.copy_segments(&wal.checkpoint, &known, pinned)?;
+        self.copy_sealed(&wal.checkpoint.sealed, usize::MAX)?;
+        let is_whole = self.has_sealed(&wal.checkpoint.sealed)? && has_segments;
         is_whole.then(|| self.finish(&state, &known)).transpose()
     }
 

@@ -4,11 +4,15 @@
 //! not be ahead in transactions. A later marker would lack its decision and its offsets. The first batch of a later
 //! transaction would get the decision of the previous one, if both have the same epoch. So the snapshot is taken between
 //! two reads of the end, and is taken again until no transaction began or ended in between.
+//!
+//! A broker under full load may write faster than its files can be copied. So a copy that is far behind finds its end first, and
+//! then fills in the files before it.
 
 use std::{
     collections::HashSet,
     fs::File,
     io::{self, Write},
+    mem,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -32,12 +36,15 @@ use ottla_storage_local::{
 use super::{
     Backup, BackupError,
     error::{Finding, failed},
-    files::remove_all_files,
     names,
 };
 
 /// How many snapshots one attempt may discard because of transactions.
 const SNAPSHOTS: u32 = 5000;
+/// How many files the broker may begin meanwhile. A start from the copy replays all of them.
+const CHASED_FILES_MAX: u64 = 128;
+/// A copy that is more files behind skips to the newest one.
+const LAG_FILES_MAX: u64 = 4;
 /// The most bytes to read at a time, unless a record is longer.
 const STEP: usize = 4 << 20;
 
@@ -63,66 +70,108 @@ impl Backup<'_> {
         checkpoint: Checkpoint,
         mut snapshot: impl FnMut() -> Result<(), BackupError>,
     ) -> Result<Option<CopiedWal>, BackupError> {
-        let (from, to) = (&self.data.join("wal"), &self.target.join("wal"));
+        self.keep_only_sealed(&checkpoint.sealed)?;
         let mark = self.read_mark(WAL_MARK)?;
-        remove_all_files(to)?;
         let (replay_from, has_crashed) = (checkpoint.replay_from, !checkpoint.clean && !self.is_in_use);
+        let mut files = LiveFiles::new([self.data, self.target].map(|root| root.join("wal")), &checkpoint);
         let mut wal =
             CopiedWal { checkpoint, logs: HashSet::new(), end: 0, writing: HashSet::new(), boundaries: 0 };
         snapshot()?;
-        let mut files = in_use(from)?;
         // A broker that has never written a record has no file.
-        if replay_from == 0 && files.is_empty() && mark <= 1 {
+        if files.find_newest()? == 0 && replay_from == 0 && mark <= 1 {
             return Ok(Some(wal));
         }
-        let (mut sequence, mut lsn, mut discarded) = (replay_from.max(1), None, 0);
-        // Files are reused in any order. If a later one exists, a missing file is a gap and not the end.
-        while let Some(&(number, header)) = files.get(&sequence)
-            && lsn.is_none_or(|lsn| lsn == header.first_lsn)
-            && let Some(mut file) = FileCopy::begin(path(from, number), path(to, number), header)?
-        {
-            sequence += 1;
-            file.follow(&mut wal)?;
-            if files.range(sequence..).next().is_none() {
-                loop {
-                    let before = wal.boundaries;
-                    snapshot()?;
-                    file.follow(&mut wal)?;
-                    if wal.boundaries == before {
-                        break;
-                    }
-                    discarded += 1;
-                    if discarded == SNAPSHOTS {
-                        return Ok(None);
-                    }
-                }
-                files = in_use(from)?;
-                if files.range(sequence..).next().is_none() {
-                    // A power cut leaves gaps in a buffered file, and a start ends at the first one too.
-                    if !(header.is_buffered && has_crashed) {
-                        file.check_end()?;
-                    }
-                    if file.lsn < mark {
-                        let what = format!("record {} was durable, but is damaged or missing", file.lsn);
-                        return self.suspect(Finding::new(&file.from, Some(file.at), &what), replay_from);
-                    }
-                    wal.end = file.lsn;
-                    return Ok(file.is_unchanged()?.then_some(wal));
-                }
-                // It may have got more records before the next file began.
-                file.follow(&mut wal)?;
+        let finding = match wal.copy(&mut files, &mut snapshot, has_crashed) {
+            Ok(last) if last.lsn >= mark => return Ok(Some(CopiedWal { end: last.lsn, ..wal })),
+            Ok(FileCopy { from, at, lsn, .. }) => {
+                Finding::new(&from, Some(at), &format!("record {lsn} was durable, but is damaged or missing"))
             }
-            if files.get(&sequence).is_some_and(|(_, next)| next.first_lsn != file.lsn) {
-                file.check_next_record()?;
+            Err(Stop::Missing(sequence)) => {
+                let what = format!("the file with sequence {sequence} is missing or its header is damaged");
+                Finding::new(&self.data.join("wal"), None, &what)
             }
-            lsn = Some(file.lsn);
-        }
-        let what = format!("the file with sequence {sequence} is missing or its header is damaged");
-        self.suspect(Finding::new(from, None, &what), replay_from)
+            Err(Stop::TooBusy) => return Ok(None),
+            Err(Stop::Failed(error)) => return Err(error),
+        };
+        self.suspect(finding, replay_from)
+    }
+}
+
+/// Why an attempt ends.
+enum Stop {
+    /// The file with this sequence is missing, or does not continue the previous one.
+    Missing(u64),
+    TooBusy,
+    Failed(BackupError),
+}
+
+impl From<BackupError> for Stop {
+    fn from(error: BackupError) -> Self {
+        Self::Failed(error)
     }
 }
 
 impl CopiedWal {
+    /// Copies all files, and returns the last one.
+    fn copy(
+        &mut self,
+        files: &mut LiveFiles,
+        snapshot: &mut dyn FnMut() -> Result<(), BackupError>,
+        has_crashed: bool,
+    ) -> Result<FileCopy, Stop> {
+        let (mut file, mut skipped) = (files.begin(files.first)?, Vec::new());
+        let limit = files.newest().saturating_add(CHASED_FILES_MAX);
+        for discarded in 0.. {
+            if discarded == SNAPSHOTS || files.newest() > limit {
+                return Err(Stop::TooBusy);
+            }
+            let newest = files.newest();
+            if newest - file.header.sequence > LAG_FILES_MAX {
+                skipped.push((mem::replace(&mut file, files.begin(newest)?), newest));
+                // The skipped files may have the markers of these producers.
+                self.writing.clear();
+            }
+            self.copy_through(files, &mut file, newest)?;
+            let before = self.boundaries;
+            snapshot()?;
+            file.follow(self)?;
+            if self.boundaries != before {
+                continue;
+            }
+            // If the file has got another record, it was still the last one after the snapshot.
+            if files.find_newest()? > file.header.sequence && !file.has_next_record()? {
+                self.copy_through(files, &mut file, files.newest())?;
+            }
+            if self.boundaries == before {
+                break;
+            }
+            files.find_newest()?;
+        }
+        if files.is_any_reused()? || !file.is_unchanged()? {
+            return Err(Stop::TooBusy);
+        }
+        for (mut earlier, end) in skipped {
+            self.copy_through(files, &mut earlier, end - 1)?;
+            files.check_continued(&earlier)?;
+        }
+        // A power cut leaves gaps in a buffered file, and a start ends at the first one too.
+        if !(file.header.is_buffered && has_crashed) {
+            file.check_end()?;
+        }
+        Ok(file)
+    }
+
+    /// Goes on to the present end of the file with the sequence `last`.
+    fn copy_through(&mut self, files: &mut LiveFiles, file: &mut FileCopy, last: u64) -> Result<(), Stop> {
+        file.follow(self)?;
+        while file.header.sequence < last {
+            files.check_continued(file)?;
+            *file = files.begin(file.header.sequence + 1)?;
+            file.follow(self)?;
+        }
+        Ok(())
+    }
+
     fn add(&mut self, entry: &Entry, batch: Option<&BatchHeader>) {
         self.logs.insert(entry.log());
         let log = self.checkpoint.logs.entry(entry.log()).or_insert_with(LogCheckpoint::empty);
@@ -161,11 +210,7 @@ impl FileCopy {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(failed(&from))?,
         };
-        // The broker may have reused a file that is already copied.
-        let mut copy = match File::create_new(&to) {
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
-            created => created.map_err(failed(&to))?,
-        };
+        let mut copy = File::create_new(&to).map_err(failed(&to))?;
         let mut block = [0; BLOCK];
         header.encode(&mut block);
         copy.write_all(&block).map_err(failed(&to))?;
@@ -195,6 +240,16 @@ impl FileCopy {
         }
     }
 
+    /// Whether a complete record follows the copied ones.
+    fn has_next_record(&self) -> Result<bool, BackupError> {
+        let read = |len| read_aligned(self.source.as_ref(), self.at, len).map_err(failed(&self.from));
+        let Some(next) = RecordHeader::peek(&read(BLOCK)?).filter(|next| next.lsn == self.lsn) else {
+            return Ok(false);
+        };
+        Ok(read_record(&read(self.header.file_len.min(next.len.into()) as usize)?, &self.header, self.lsn)
+            .is_some())
+    }
+
     /// Checks that the copy has not ended at a damaged record. Only the last record can be incomplete.
     fn check_end(&self) -> Result<(), BackupError> {
         match find_later(&self.read()?, self.at as usize, &self.header, self.lsn) {
@@ -205,9 +260,7 @@ impl FileCopy {
 
     /// Checks the record after the copied ones, which must be complete because a later one exists.
     fn check_next_record(&self) -> Result<(), BackupError> {
-        let bytes = self.read()?;
-        let rest = bytes.get(self.at as usize..).unwrap_or_default();
-        if read_record(rest, &self.header, self.lsn).is_none() && self.is_unchanged()? {
+        if !self.has_next_record()? && self.is_unchanged()? {
             let what = format!("record {} is damaged, but later ones exist", self.lsn);
             return Err(Finding::new(&self.from, Some(self.at), &what).into());
         }
@@ -219,27 +272,92 @@ impl FileCopy {
         read_blocks(self.source.as_ref(), len.min(LONGEST_FILE)).map_err(failed(&self.from))
     }
 
-    /// Whether the broker has not reused the file yet. A reused file looks as if it ended early.
+    /// Whether the broker has neither reused nor removed the file. Such a file looks as if it ended early.
     fn is_unchanged(&self) -> Result<bool, BackupError> {
-        Ok(read_header(self.source.as_ref()).map_err(failed(&self.from))? == Ok(self.header))
+        Ok(read_header(self.source.as_ref()).map_err(failed(&self.from))? == Ok(self.header)
+            && self.from.exists())
     }
 }
 
-/// The files that have a valid header, by sequence.
-fn in_use(dir: &Path) -> Result<SortedMap<u64, (u64, FileHeader)>, BackupError> {
-    let mut files = SortedMap::new();
-    for number in names(dir)?.iter().filter_map(|name| number_of(name)) {
-        let path = path(dir, number);
+/// The files that follow the checkpoint.
+struct LiveFiles {
+    /// The original directory, and its copy.
+    dirs: [PathBuf; 2],
+    /// The sequence of the first file.
+    first: u64,
+    /// Their numbers and headers, by sequence.
+    found: SortedMap<u64, (u64, FileHeader)>,
+    /// The numbers of these files and of the sealed ones. A search skips them, so that it is quick even on a saturated disk.
+    known: HashSet<u64>,
+}
+
+impl LiveFiles {
+    fn new(dirs: [PathBuf; 2], checkpoint: &Checkpoint) -> Self {
+        let known = checkpoint.sealed.iter().map(|file| file.number).collect();
+        Self { dirs, first: checkpoint.replay_from.max(1), found: SortedMap::new(), known }
+    }
+
+    /// The highest sequence that was found, or 0.
+    fn newest(&self) -> u64 {
+        self.found.last_key_value().map_or(0, |(sequence, _)| *sequence)
+    }
+
+    /// Searches for new files. It misses a found file that the broker has reused since.
+    fn find_newest(&mut self) -> Result<u64, BackupError> {
+        for number in names(&self.dirs[0])?.iter().filter_map(|name| number_of(name)) {
+            if !self.known.contains(&number)
+                && let Some(header) = self.header(number)?.filter(|it| it.sequence >= self.first)
+            {
+                self.known.insert(number);
+                self.found.insert(header.sequence, (number, header));
+            }
+        }
+        Ok(self.newest())
+    }
+
+    fn is_any_reused(&self) -> Result<bool, BackupError> {
+        for (number, header) in self.found.values() {
+            if self.header(*number)?.is_some_and(|now| now != *header) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn begin(&mut self, sequence: u64) -> Result<FileCopy, Stop> {
+        let (number, header) = self.get(sequence)?;
+        let [from, to] = self.dirs.each_ref().map(|dir| path(dir, number));
+        FileCopy::begin(from, to, header)?.ok_or(Stop::Missing(sequence))
+    }
+
+    /// Checks that the next file begins where this copy ends.
+    fn check_continued(&mut self, file: &FileCopy) -> Result<(), Stop> {
+        let next = file.header.sequence + 1;
+        if self.get(next)?.1.first_lsn != file.lsn {
+            file.check_next_record()?;
+            return Err(Stop::Missing(next));
+        }
+        Ok(())
+    }
+
+    fn get(&mut self, sequence: u64) -> Result<(u64, FileHeader), Stop> {
+        // Files are used in any order, so a search can pass one just before its use.
+        if !self.found.contains_key(&sequence) {
+            self.find_newest()?;
+        }
+        self.found.get(&sequence).copied().ok_or(Stop::Missing(sequence))
+    }
+
+    /// `None` if the file is unused or removed, or if its header is being written.
+    fn header(&self, number: u64) -> Result<Option<FileHeader>, BackupError> {
+        let path = path(&self.dirs[0], number);
         match open(&path).and_then(|file| read_header(file.as_ref())) {
-            Ok(Ok(header)) => drop(files.insert(header.sequence, (number, header))),
-            // It is a spare, or its header is being written.
-            Ok(Err(_)) => {}
-            // A large file is removed after its use.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(failed(&path)(error)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound || path.with_extension("keep").exists() => {
+                Ok(None)
+            }
+            header => Ok(header.map_err(failed(&path))?.ok()),
         }
     }
-    Ok(files)
 }
 
 /// Opens a file of the log past the page cache, like the broker, which never fills the cache with its writes.

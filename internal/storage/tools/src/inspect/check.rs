@@ -16,7 +16,8 @@ use ottla_storage_local::{
         recovery::{LogView, RecoveringLog, known_logs, replay},
         repair_swap,
         scrub::SCRUB_FILE,
-        segment::{Cleaned, Part, file_name, parse_dir_name, parse_name},
+        sealed::{directory_number, kept_number},
+        segment::{Cleaned, Part, SegmentFiles, file_name, parse_dir_name, parse_name},
         state::ReadOnlyStateDb,
         topic_list::{NEW_TOPIC_LIST, TOPIC_LIST, check_database},
         txn_index::TxnIndex,
@@ -31,6 +32,7 @@ use super::{
     error::{InspectError, unreadable},
     problem::{Impact, Problem, Summary},
     segments::{self, SegmentToCheck},
+    unsorted,
 };
 
 /// Advice for a damaged or missing file of a log.
@@ -165,8 +167,8 @@ impl Check<'_> {
         Ok(Some(ExpectedLogs { known: known_logs(&contents.topics, next_log), next_log, intervals }))
     }
 
-    /// Reads the checkpoint and the write-ahead log as a start does. `None` if a start would fail and no
-    /// checkpoint tells the lengths of the segments.
+    /// Reads the checkpoint and the write-ahead log as a start does, and then the unsorted records. `None` if a start
+    /// would fail and no checkpoint tells the lengths of the segments.
     fn recovery(
         &mut self,
         state: Option<&ExpectedLogs>,
@@ -213,7 +215,12 @@ impl Check<'_> {
                 logs.map(|(id, log)| (*id, RecoveringLog::from_checkpoint(log))).collect()
             }
         };
-        Ok(Some(logs.into_iter().map(|(id, log)| (id, log.view)).collect()))
+        let views = SortedMap::from_iter(logs.into_iter().map(|(id, log)| (id, log.view)));
+        let files = SegmentFiles::new(self.disk.clone(), self.dir.join("logs"), crate::OPEN_FILES);
+        files.sealed.set_list(&checkpoints.current().sealed);
+        let mut live = views.iter().filter(|(id, _)| state.known.live.contains(id));
+        self.summary.unsorted = unsorted::check(&files, &mut live, &mut |problem| self.problem(&problem))?;
+        Ok(Some(views))
     }
 
     /// Handles the reason why a start would fail. Damage is reported; any other error ends the check.
@@ -448,7 +455,10 @@ impl Check<'_> {
                 || repair_swap::is_ours(name)
         };
         self.unknown_files(self.dir, known)?;
-        self.unknown_files(&self.dir.join("wal"), |name| wal::number_of(Path::new(name)).is_some())?;
+        self.unknown_files(&self.dir.join("wal"), |name| {
+            let path = Path::new(name);
+            wal::number_of(path).or(directory_number(path)).or(kept_number(path)).is_some()
+        })?;
         // A crash before the rename leaves a .tmp file. The next checkpoint replaces it.
         self.unknown_files(&self.dir.join("checkpoint"), |name| {
             checkpoint::number_of(Path::new(name)).is_some() || name.ends_with(".tmp")

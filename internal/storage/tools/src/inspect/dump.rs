@@ -17,6 +17,7 @@ use ottla_storage_local::{
         clock::CLOCK_FILE,
         directory::{LOCK_FILE, RESERVE_FILE},
         scrub::SCRUB_FILE,
+        sealed::{Directory, SealedBatch, SealedFile, directory_number},
         segment::{
             Cleaned, Entries, Found, OFFSET_ENTRY, Part, Seal, TIME_ENTRY, Walk, is_padding, parse_name,
             read_offset_entry, read_time_entry, swap,
@@ -62,6 +63,8 @@ pub fn dump(path: &Path, out: &mut dyn Write) -> Result<(), InspectError> {
 enum Kind {
     Segment(Part),
     Wal,
+    /// A directory of sealed files, with its number.
+    Directory(u64),
     Checkpoint,
     State,
     Reserve,
@@ -76,7 +79,13 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
     if let Some(part) = Part::ALL.into_iter().find(|part| Some(part.suffix()) == extension) {
         return Ok(Some(Kind::Segment(part)));
     }
+    if let Some(number) = directory_number(&name) {
+        return Ok(Some(Kind::Directory(number)));
+    }
     match extension {
+        Some("keep") => {
+            return Ok(Some(Kind::Other("mark of a file with bad blocks, which a repair sets aside")));
+        }
         Some("wal") => return Ok(Some(Kind::Wal)),
         Some("checkpoint") => return Ok(Some(Kind::Checkpoint)),
         _ if path.file_name() == Some(STATE_FILE.as_ref()) => return Ok(Some(Kind::State)),
@@ -194,6 +203,7 @@ impl Dump<'_> {
             Kind::Segment(Part::TxnIndex) => self.txn_index(path),
             Kind::Segment(Part::Cleaned) => self.cleaned(path),
             Kind::Wal => self.wal(path),
+            Kind::Directory(number) => self.directory(path, number),
             Kind::Checkpoint => self.checkpoint(path),
             Kind::State => self.state(path),
             Kind::Reserve => self.reserve(path),
@@ -365,6 +375,24 @@ impl Dump<'_> {
         Ok(())
     }
 
+    fn directory(&mut self, path: &Path, number: u64) -> Result<(), InspectError> {
+        let file = self.disk.open(path, Access::Read, FileKind::Cached).map_err(unreadable(path))?;
+        let len = file.len().map_err(unreadable(path))?;
+        self.line(format_args!("{}: directory of unsorted records, {len} bytes", path.display()))?;
+        for entry in (Directory { file, number }).entries() {
+            match entry {
+                Ok(SealedBatch { log, base, next, epoch, max_timestamp, file, at, len, crc }) => {
+                    self.line(format_args!(
+                        "  entry log={log} base_offset={base} next_offset={next} leader_epoch={epoch} \
+                     max_timestamp={max_timestamp} sequence={file} position={at} size={len} crc={crc:08x}"
+                    ))
+                }
+                Err(error) => self.line(format_args!("  damaged: {error}")),
+            }?;
+        }
+        Ok(())
+    }
+
     fn checkpoint(&mut self, path: &Path) -> Result<(), InspectError> {
         let bytes = checkpoint::read_file(&self.disk, path).map_err(unreadable(path))?;
         let len = bytes.len();
@@ -405,6 +433,11 @@ impl Dump<'_> {
             for producer in &log.producers {
                 self.line(format_args!("      {}", show::Producer(producer)))?;
             }
+        }
+        for SealedFile { sequence, number, len, directory } in &frame.sealed {
+            self.line(format_args!(
+                "    sealed file={number:010} sequence={sequence} size={len} directory={directory:010}"
+            ))?;
         }
         frame.removed.iter().try_for_each(|id| self.line(format_args!("    removed log={id}")))
     }

@@ -12,6 +12,7 @@ mod error;
 mod problem;
 mod segments;
 mod show;
+mod unsorted;
 
 pub use self::{
     check::check,

@@ -80,6 +80,8 @@ pub struct Summary {
     pub batches: u64,
     /// Bytes in the segments.
     pub bytes: u64,
+    /// Batches that are only in sealed files.
+    pub unsorted: u64,
     /// Batches and other entries of the write-ahead log that a start replays.
     pub replayed: u64,
     /// Files and directories that Ottla did not create, such as `lost+found`. They do no harm.
@@ -97,6 +99,7 @@ impl fmt::Display for Summary {
             segments,
             batches,
             bytes,
+            unsorted,
             replayed,
             unknown_files,
             problems,
@@ -104,9 +107,12 @@ impl fmt::Display for Summary {
         } = self;
         write!(
             f,
-            "read {topics} topics, {groups} groups, {segments} segments with {batches} batches in {bytes} bytes, and \
-             {replayed} entries of the write-ahead log: "
+            "read {topics} topics, {groups} groups, {segments} segments with {batches} batches in {bytes} bytes, "
         )?;
+        if *unsorted > 0 {
+            write!(f, "{unsorted} unsorted batches, ")?;
+        }
+        write!(f, "and {replayed} entries of the write-ahead log: ")?;
         match (problems, refuses_start) {
             (0, _) => f.write_str("all is well"),
             (1, false) => f.write_str("1 problem; the broker starts"),

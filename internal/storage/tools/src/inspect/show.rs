@@ -10,6 +10,7 @@ use ottla_storage::{
 use ottla_storage_local::formats::{
     checkpoint::LogCheckpoint,
     recovery::LogTransactions,
+    sealed::Unsorted,
     segment::Fault,
     state::TransactionPart,
     txn_index::TxnIndex,
@@ -104,6 +105,12 @@ impl Display for Checkpointed<'_> {
                 f,
                 " active={:020} log_bytes={} index_bytes={} timeindex_bytes={} max_timestamp={}",
                 active.base.0, active.len, active.index_len, active.time_index_len, active.max_timestamp
+            )?;
+        }
+        if let Some(Unsorted { end, bytes, first_file, last_file, time }) = log.unsorted {
+            write!(
+                f,
+                " unsorted_end={end} unsorted_bytes={bytes} unsorted_files={first_file}..{last_file} unsorted_time={time}"
             )?;
         }
         f.write_str(" epochs=")?;

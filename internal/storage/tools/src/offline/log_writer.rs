@@ -227,6 +227,7 @@ impl WrittenLog {
     /// It lists no producers: their ids may mean other producers in this data directory.
     pub(super) fn to_checkpoint(&self) -> LogCheckpoint {
         LogCheckpoint {
+            unsorted: None,
             log_start: self.start,
             flushed_end: self.end,
             active: Some(ActiveSegment::empty(self.end)),

@@ -21,7 +21,7 @@ use ottla_storage_local::{
         checkpoint::Checkpoints,
         directory::{DataDirParts, DirLock, state_file},
         recovery::{RecoveringLog, known_logs, replay},
-        segment::{BatchList, Cleaned, Found, Part, Walk, swap},
+        segment::{BatchList, Cleaned, Found, Part, SegmentFiles, Walk, swap},
         state::{GroupOffsets, GroupPart, ReadOnlyStateDb, TransactionPart, move_to_repeat},
     },
 };
@@ -60,7 +60,7 @@ pub struct StoredData {
     /// The producers whose last transaction is committed, although markers may be missing.
     pub committed: Vec<ProducerInstance>,
     dir: PathBuf,
-    disk: Arc<dyn Disk>,
+    files: SegmentFiles,
     db: ReadOnlyStateDb,
     logs: SortedMap<LogId, RecoveringLog>,
     producers: Producers,
@@ -84,6 +84,7 @@ impl StoredData {
         let db = ReadOnlyStateDb::open(&state_file(dir)?)?;
         let mut contents = db.contents()?;
         let DataDirParts { missing, has_data } = DataDirParts::find(dir)?;
+        let files = SegmentFiles::new(disk.clone(), dir.join("logs"), crate::OPEN_FILES);
         let (epoch, logs, producers) = if missing.is_empty() {
             let known = known_logs(&contents.topics, LogId(contents.next_log_id.cast_unsigned()));
             let checkpoints = Checkpoints::load(disk.clone(), dir.join("checkpoint"))?;
@@ -92,6 +93,7 @@ impl StoredData {
                 Options { arena_bytes: usize::MAX, producer_bytes: usize::MAX, ..Options::default() };
             let replayed =
                 replay(&disk, &checkpoints, &dir.join("wal"), &known, &options, TimestampMs::NONE)?;
+            files.sealed.set_list(&checkpoints.current().sealed);
             (checkpoints.current().epoch, replayed.logs, replayed.producers)
         } else if has_data || !contents.topics.is_empty() || contents.cluster_id.is_some() {
             return Err(LocalStorageError::PartsMissing { dir: dir.into(), missing }.into());
@@ -120,7 +122,7 @@ impl StoredData {
             configured: db.configured()?,
             committed,
             dir: dir.into(),
-            disk,
+            files,
             db,
             logs,
             producers,
@@ -274,7 +276,7 @@ impl StoredData {
         mut each: impl FnMut(StoredBatch<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let Some(RecoveringLog { view, .. }) = self.logs.get(&id) else { return Ok(()) };
-        let (dir, disk) = (&self.dir.join("logs").join(id.to_string()), self.disk.as_ref());
+        let (dir, disk) = (&self.dir.join("logs").join(id.to_string()), self.files.disk().as_ref());
         let damaged = |path: &Path, end: Offset| OfflineError::Damaged { path: path.into(), offset: end.0 };
         let (mut end, mut begins_segment) = (view.log_start, false);
         if let Some(active) = view.active.filter(|_| view.log_start < view.flushed_end) {
@@ -323,12 +325,16 @@ impl StoredData {
             }
         }
         let wal = self.dir.join("wal");
-        for bytes in view.read_tail() {
-            let bytes = bytes.map_err(failed(&wal))?;
+        for bytes in view.read_unflushed(&self.files, id) {
+            let bytes = bytes.map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => damaged(&wal, end),
+                _ => failed(&wal)(error),
+            })?;
             let header = BatchHeader::parse(&bytes).map_err(io::Error::other).map_err(failed(&wal))?;
             if header.next_offset() > view.log_start {
                 let begins_segment = mem::take(&mut begins_segment);
                 each(StoredBatch { header, bytes: &bytes, begins_segment, is_cleaned: false })?;
+                end = header.next_offset();
             }
         }
         Ok(())

@@ -1,12 +1,29 @@
 //! Batches without records, which take the place of lost ones.
 
+use std::io;
+
 use ottla_records::{BatchHeader, LeaderEpoch, batch::HEADER_SIZE};
 
-use super::log::{EMPTY_MAX, LostRange};
+use super::log::{EMPTY_MAX, LogPlan, LostRange};
+
+/// Covers lost offsets of a log with the restored markers, and with empty batches between them.
+pub(super) fn cover(
+    log: &LogPlan,
+    LostRange { mut from, next }: LostRange,
+    epoch: LeaderEpoch,
+    write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    for (&at, marker) in log.transactions.markers.range(from..next) {
+        empty_batches(LostRange { from, next: at }, epoch).try_for_each(|batch| write(&batch))?;
+        write(&marker.to_batch(at, epoch))?;
+        from = at.plus(1);
+    }
+    empty_batches(LostRange { from, next }, epoch).try_for_each(|batch| write(&batch))
+}
 
 /// Empty batches that cover a range of offsets. Compaction in Kafka leaves such batches too, and clients skip
 /// them.
-pub(super) fn empty_batches(range: LostRange, epoch: LeaderEpoch) -> impl Iterator<Item = [u8; HEADER_SIZE]> {
+fn empty_batches(range: LostRange, epoch: LeaderEpoch) -> impl Iterator<Item = [u8; HEADER_SIZE]> {
     let mut at = range.from;
     std::iter::from_fn(move || {
         let offsets = (range.next.0 - at.0).min(EMPTY_MAX);

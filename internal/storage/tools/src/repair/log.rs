@@ -7,7 +7,7 @@
 use std::{ops::Range, slice};
 
 use ottla_lean::SortedMap;
-use ottla_records::{LogId, Offset};
+use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage_local::formats::{
     checkpoint::LogCheckpoint,
     recovery::Epochs,
@@ -18,7 +18,8 @@ use super::{
     error::RepairError,
     segments::{FoundSegment, Run},
     transaction_plan::TransactionPlan,
-    wal::{LogRecords, WalBatch},
+    wal::LogRecords,
+    wal_batches::WalBatches,
 };
 
 /// The most offsets in one empty batch.
@@ -48,8 +49,8 @@ pub(super) struct FoundLog {
 pub(super) enum Source {
     /// A part of the old segment with this base offset.
     Segment(Offset, Run),
-    /// A batch in the old write-ahead log.
-    Batch(WalBatch),
+    /// Consecutive batches of one epoch in the old write-ahead log.
+    Wal(Range<Offset>, LeaderEpoch),
     /// An empty batch for lost records.
     Lost(LostRange),
 }
@@ -122,7 +123,7 @@ pub(super) struct LogPlan {
     /// The number of the last WAL record about the log.
     pub(super) last_lsn: u64,
     /// The batches in the old write-ahead log.
-    batches: SortedMap<Offset, WalBatch>,
+    pub(super) batches: WalBatches,
 }
 
 impl LogPlan {
@@ -132,13 +133,14 @@ impl LogPlan {
         let cleaned_end =
             segments.windows(2).rfind(|pair| pair[0].is_cleaned).map_or(Offset::ZERO, |pair| pair[1].base);
         // These would bring back aborted records, and values whose tombstones are gone.
-        records.batches = records.batches.split_off(&cleaned_end);
+        records.batches.remove(Offset::ZERO..cleaned_end);
         let mut log_start = saved.log_start.max(records.log_start);
         let found_end = segments.iter().map(FoundSegment::next).max().unwrap_or(Offset::ZERO);
         let is_expired = log_start >= saved.flushed_end;
         let is_recorded = cleaned_end <= saved.flushed_end
             && matches_checkpoint(&saved, &segments, &records, found_end, is_expired);
-        let mut known_end = saved.flushed_end.max(records.end).max(log_start);
+        let mut known_end =
+            saved.unsorted.map_or(saved.flushed_end, |it| it.end).max(records.end).max(log_start);
         if !is_recorded {
             known_end = known_end.max(found_end);
         }
@@ -218,8 +220,10 @@ impl LogPlan {
         self.known_end = self.known_end.max(records.end);
         self.end = self.end.max(records.end);
         self.last_lsn = self.last_lsn.max(records.last_lsn);
-        for (base, batch) in records.batches {
-            self.batches.entry(base).or_insert(batch);
+        for batch in records.batches.after(Offset::ZERO) {
+            if !self.batches.has_any(batch.base..batch.next) {
+                self.batches.insert(batch);
+            }
         }
         self.find_lost()
     }
@@ -292,7 +296,7 @@ impl LogPlan {
             .take_while(move |it| *it < end)
     }
 
-    /// The batches that the new write-ahead log must hold.
+    /// The batches that are in no segment.
     pub(super) fn tail(&self) -> Vec<Source> {
         self.fill(self.flushed_end, self.end)
     }
@@ -311,18 +315,19 @@ impl LogPlan {
     }
 
     /// Covers a range with batches of the write-ahead log, and with empty ones where there are none.
-    fn fill(&self, from: Offset, until: Offset) -> Vec<Source> {
+    pub(super) fn fill(&self, from: Offset, until: Offset) -> Vec<Source> {
         let (mut at, mut sources) = (from, Vec::new());
         if from >= until {
             return sources;
         }
         let lost = |from, next| (from < next).then_some(Source::Lost(LostRange { from, next }));
-        for (base, batch) in self.batches.range(from..until) {
-            if *base >= at && batch.next <= until {
-                sources.extend(lost(at, *base));
-                sources.push(Source::Batch(batch.clone()));
-                at = batch.next;
+        for batch in self.batches.within(from..until) {
+            sources.extend(lost(at, batch.base));
+            match sources.last_mut() {
+                Some(Source::Wal(offsets, epoch)) if *epoch == batch.epoch => offsets.end = batch.next,
+                _ => sources.push(Source::Wal(batch.base..batch.next, batch.epoch)),
             }
+            at = batch.next;
         }
         sources.extend(lost(at, until));
         sources
@@ -365,21 +370,17 @@ impl LogPlan {
 }
 
 /// The start of the consecutive batches that end at `end`. The search stops at `log_start`.
-fn first_before(batches: &SortedMap<Offset, WalBatch>, end: Offset, log_start: Offset) -> Offset {
-    let mut begin = end;
-    for (base, batch) in batches.range(..end).rev() {
-        if begin <= log_start || batch.next != begin {
-            break;
-        }
-        begin = *base;
+fn first_before(batches: &WalBatches, end: Offset, log_start: Offset) -> Offset {
+    let mut run = end..end;
+    for batch in batches.within(base_of(batches, log_start)..end) {
+        run = if batch.base == run.end { run.start } else { batch.base }..batch.next;
     }
-    begin
+    if run.end == end { run.start } else { end }
 }
 
 /// The base offset of the batch with this offset. If there is none, the offset itself.
-fn base_of(batches: &SortedMap<Offset, WalBatch>, offset: Offset) -> Offset {
-    let before = batches.range(..offset).next_back();
-    before.filter(|(_, batch)| batch.next > offset).map_or(offset, |(base, _)| *base)
+fn base_of(batches: &WalBatches, offset: Offset) -> Offset {
+    batches.after(offset).next().map_or(offset, |batch| batch.base.min(offset))
 }
 
 /// Whether the segments and the write-ahead log continue the state in the checkpoint, as a start expects.
@@ -393,7 +394,10 @@ fn matches_checkpoint(
 ) -> bool {
     let has_active = is_expired || saved.active.is_none() || segments.iter().any(|it| it.matches_record);
     let mut reached = saved.flushed_end;
-    while let Some(batch) = records.batches.get(&reached) {
+    for batch in records.batches.after(reached) {
+        if batch.base != reached {
+            break;
+        }
         reached = batch.next;
     }
     has_active && (found_end <= saved.flushed_end || reached >= found_end.max(records.end))

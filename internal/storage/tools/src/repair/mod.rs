@@ -2,7 +2,7 @@
 //!
 //! [`Repair::plan`] only reads, and says what will be lost. [`Repair::apply`] writes a new checkpoint, a new
 //! write-ahead log, and new files for damaged segments, and then replaces the old ones (`repair_swap`). It deletes
-//! no old file, except those that compaction has left or replaced.
+//! no old file, except those that compaction has left or replaced. Unsorted records stay in their files (`sealing`).
 //!
 //! A log is put together from everything that is intact (`log`): the segments, the batches in the write-ahead
 //! log, and the frames of the checkpoint. The CRCs decide what is intact. A damaged state database is
@@ -14,6 +14,7 @@ mod error;
 mod log;
 mod mounts;
 mod report;
+mod sealing;
 mod segments;
 mod stage;
 mod state;
@@ -22,11 +23,14 @@ mod tests;
 mod transaction_plan;
 mod transactions;
 mod wal;
+mod wal_batches;
+mod wal_files;
 
 use std::{
     collections::HashMap,
     fmt, fs,
     io::ErrorKind,
+    mem,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -59,7 +63,7 @@ use self::{
     log::{FoundLog, LogPlan},
     segments::RecordedEnd,
     transactions::TransactionEpochs,
-    wal::{LogRecords, SavedWal},
+    wal::{LogRecords, OldFiles, SavedWal},
 };
 use crate::inspect::{
     InspectError, ReadOnlyDisk,
@@ -194,7 +198,7 @@ fn find_work(dir: &Path) -> Result<Work, RepairError> {
     {
         Ok(plan) => plan,
         Err(error) => {
-            let salvage = state::salvage(disk.as_ref(), dir, error, now)?;
+            let salvage = state::salvage(&disk, dir, error, now)?;
             mounts::check(dir, [state_path])?;
             let plan = find_plan(&disk, dir, salvage.state(), Some(&salvage), now)?;
             plan.map(|plan| StorePlan { salvage: Some(salvage), ..plan })
@@ -343,6 +347,8 @@ struct StorePlan {
     has_whole_checkpoint: bool,
     /// Length of the new files of the write-ahead log in bytes.
     wal_file_bytes: u64,
+    old_wal: OldFiles,
+    now: TimestampMs,
 }
 
 impl StorePlan {
@@ -358,7 +364,7 @@ impl StorePlan {
         let (checkpoint, has_whole_checkpoint) = checkpoint::read(disk.as_ref(), &root.join("checkpoint"))?;
         let files = SegmentFiles::new(disk.clone(), root.join("logs"), options.max_open_files);
         let unknown = unknown_logs(&files, &checkpoint, known)?;
-        let mut wal = wal::read(disk.as_ref(), &root.join("wal"), &checkpoint, options.max_producers(), now)?;
+        let mut wal = wal::read(disk, &root.join("wal"), &checkpoint, options.max_producers(), now)?;
         if let Some((log, _)) =
             wal.logs.iter().find(|(id, records)| known.is_free(**id) && records.needed > 0)
         {
@@ -377,6 +383,8 @@ impl StorePlan {
             has_gap: false,
             has_whole_checkpoint,
             wal_file_bytes: new_wal_file_bytes(disk.as_ref(), &root.join("wal"), &options),
+            old_wal: mem::take(&mut wal.files),
+            now,
         };
         let epoch_max = (!checkpoint.logs.is_empty()).then_some(plan.epoch);
         for (id, partition) in topics.logs.iter().filter(|(id, _)| known.live.contains(id)) {
@@ -423,7 +431,7 @@ impl StorePlan {
         }
         if !plan.logs.iter().all(LogPlan::is_intact) || !can_start(disk, root, known, &options, now) {
             plan.find_ends(&mut wal, topics)?;
-        } else if topics.salvage.is_some() {
+        } else if topics.salvage.is_some() || wal.lacks_directory {
             // At most its last write was interrupted.
             plan.has_whole_checkpoint = true;
         } else {

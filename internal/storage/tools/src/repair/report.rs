@@ -91,6 +91,9 @@ impl fmt::Display for Changes<'_> {
         if let Some(salvage) = &plan.salvage {
             salvage.fmt(f)?;
         }
+        if plan.old_wal.are_kept {
+            writeln!(f, "The intact files with unsorted records will stay in wal/, and get new indexes.")?;
+        }
         write!(f, "The old files will be kept in {}.", kept.display())
     }
 }

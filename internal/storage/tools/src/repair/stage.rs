@@ -2,7 +2,6 @@
 
 use std::{
     io::{self, ErrorKind, IoSlice},
-    num::NonZeroUsize,
     path::Path,
     sync::Arc,
 };
@@ -20,16 +19,17 @@ use ottla_storage_local::formats::{
 
 use super::{
     StorePlan,
-    empty_batch::empty_batches,
+    empty_batch::cover,
     error::{RepairError, failed},
-    log::{LogPlan, LostRange, NewActive, NewSegment, Source},
+    log::{LogPlan, NewActive, NewSegment, Source},
+    sealing::{self, SealedLog},
     segments::{cleaned_runs, runs, take_replaced},
     transactions,
 };
+use crate::OPEN_FILES;
 
 /// Bytes to copy at a time.
 const STEP: usize = 1 << 20;
-const OPEN_FILES: NonZeroUsize = NonZeroUsize::new(64).unwrap();
 
 /// Writes the new files of the data directory `root` into the existing directory `new`, and makes them durable.
 pub(super) fn write(
@@ -46,14 +46,19 @@ pub(super) fn write(
     let old = SegmentFiles::new(disk.clone(), root.join("logs"), OPEN_FILES);
     let files = SegmentFiles::new(disk.clone(), logs.clone(), OPEN_FILES);
     let mut wal = NewWal::new(disk.clone(), wal_dir.clone(), plan.wal_file_bytes, random);
+    let (mut sealed_logs, mut sealed) = (Vec::from_iter(plan.logs.iter().map(SealedLog::new)), Vec::new());
+    if plan.old_wal.are_kept {
+        wal = wal.numbered_after(plan.old_wal.all.iter().map(|file| file.number).max().unwrap_or(0));
+        sealed = sealing::seal(disk.as_ref(), &wal_dir, &plan.old_wal, &mut sealed_logs, &mut wal, plan.now)?;
+    }
     let mut changed = Vec::with_capacity(plan.logs.len() + plan.unknown.len());
-    for log in &plan.logs {
+    for SealedLog { log, unsorted, epochs, end, .. } in sealed_logs {
         recover_swap(&old, log.id).map_err(failed(&old.dir(log.id)))?;
         let stage = LogStage { old: &old, new: &files, log };
         // The indexes are built with gaps only beside a `.cleaned` file.
         stage.write_cleaned()?;
         let active = stage.write_segments()?;
-        stage.copy(&log.tail(), |batch| {
+        stage.copy(&log.fill(end, log.end), |batch| {
             let header = BatchHeader::parse(batch).map_err(io::Error::other)?;
             wal.append(log.id, &header, batch)
         })?;
@@ -61,16 +66,18 @@ pub(super) fn write(
             log_start: log.log_start,
             flushed_end: log.flushed_end,
             active,
-            epochs: log.epochs.entries().to_vec(),
+            unsorted,
+            epochs: epochs.entries().to_vec(),
             state_end: log.end,
             producers: plan.producers_of(log),
             transactions: stage.write_txn_indexes()?,
         };
         changed.push((log.id, saved));
     }
-    changed.extend(plan.unknown.iter().cloned());
+    changed
+        .extend(plan.unknown.iter().map(|(id, log)| (*id, LogCheckpoint { unsorted: None, ..log.clone() })));
     let replay_from = wal.finish().map_err(failed(&wal_dir))?;
-    let increment = Increment { replay_from, epoch: plan.epoch, clean: false, changed, removed: Vec::new() };
+    let increment = Increment { replay_from, epoch: plan.epoch, changed, sealed, ..Increment::default() };
     let mut checkpoints = Checkpoints::load(disk.clone(), checkpoint_dir.clone())?;
     checkpoints.write(increment).map_err(failed(&checkpoint_dir))?;
     reset_progress(disk.as_ref(), new).map_err(|(path, error)| failed(&path)(error))?;
@@ -244,31 +251,19 @@ impl LogStage<'_> {
                         at += read as u64;
                     }
                 }
-                Source::Batch(batch) => {
-                    let bytes = batch.read().map_err(failed(&dir.with_file_name("wal")))?;
-                    write(&bytes).map_err(failed(dir))?;
+                Source::Wal(offsets, _) => {
+                    for batch in self.log.batches.within(offsets.clone()) {
+                        let (_, bytes) = batch.read().map_err(failed(&batch.files[batch.file].path))?;
+                        write(&bytes).map_err(failed(dir))?;
+                    }
                 }
                 Source::Lost(range) => {
-                    self.fill(*range, self.epoch_at(sources, index), &mut write).map_err(failed(dir))?;
+                    cover(self.log, *range, self.epoch_at(sources, index), &mut write)
+                        .map_err(failed(dir))?;
                 }
             }
         }
         Ok(())
-    }
-
-    /// Covers lost offsets with the restored markers, and with empty batches between them.
-    fn fill(
-        &self,
-        LostRange { mut from, next }: LostRange,
-        epoch: LeaderEpoch,
-        mut write: impl FnMut(&[u8]) -> io::Result<()>,
-    ) -> io::Result<()> {
-        for (&at, marker) in self.log.transactions.markers.range(from..next) {
-            empty_batches(LostRange { from, next: at }, epoch).try_for_each(|batch| write(&batch))?;
-            write(&marker.to_batch(at, epoch))?;
-            from = at.plus(1);
-        }
-        empty_batches(LostRange { from, next }, epoch).try_for_each(|batch| write(&batch))
     }
 
     /// The leader epoch for an empty batch: that of the batch before it, or of the next one. Epochs never
@@ -276,7 +271,7 @@ impl LogStage<'_> {
     fn epoch_at(&self, sources: &[Source], index: usize) -> LeaderEpoch {
         let epoch = |source: &Source| match source {
             Source::Segment(_, run) => Some(run.epoch),
-            Source::Batch(batch) => Some(batch.epoch),
+            Source::Wal(_, epoch) => Some(*epoch),
             Source::Lost(_) => None,
         };
         let before = sources[..index].iter().rev().find_map(epoch);

@@ -1,6 +1,6 @@
 //! Decides whether the state database needs a salvage, and finds the logs that need a topic.
 
-use std::{io::ErrorKind, path::Path};
+use std::{io::ErrorKind, path::Path, sync::Arc};
 
 use ottla_records::{LogId, TimestampMs};
 use ottla_storage::Disk;
@@ -32,7 +32,7 @@ pub(super) fn open_intact(disk: &dyn Disk, dir: &Path) -> Result<ReadOnlyStateDb
 
 /// Salvages the database if it has caused this error. Otherwise returns the error.
 pub(super) fn salvage(
-    disk: &dyn Disk,
+    disk: &Arc<dyn Disk>,
     dir: &Path,
     error: RepairError,
     now: TimestampMs,
@@ -50,8 +50,8 @@ pub(super) fn salvage(
     if is_certain || salvage.has_found_damage() { Ok(salvage) } else { Err(error) }
 }
 
-fn found_logs(disk: &dyn Disk, dir: &Path, now: TimestampMs) -> Result<FoundLogs, RepairError> {
-    let (checkpoint, _) = checkpoint::read(disk, &dir.join("checkpoint"))?;
+fn found_logs(disk: &Arc<dyn Disk>, dir: &Path, now: TimestampMs) -> Result<FoundLogs, RepairError> {
+    let (checkpoint, _) = checkpoint::read(disk.as_ref(), &dir.join("checkpoint"))?;
     let wal = wal::read(disk, &dir.join("wal"), &checkpoint, 1, now)?;
     let logs = dir.join("logs");
     let names = match disk.list(&logs) {

@@ -3,6 +3,8 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    fs,
+    io::IoSlice,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -10,11 +12,17 @@ use std::{
 
 use ottla_lean::SortedMap;
 use ottla_records::{BatchBuilder, BatchHeader, LogId, NewRecord, TimestampMs};
-use ottla_storage::{Appender, Disk, Log, LogSettings, Produced, SeededRandom, Stamp, SystemClock};
-use ottla_storage_local::{Environment, KnownLogs, LogStore, Options, formats::repair_swap};
+use ottla_storage::{
+    Access, Appender, BLOCK, Disk, FileKind, Log, LogSettings, Produced, SeededRandom, Stamp, SystemClock,
+};
+use ottla_storage_local::{
+    Environment, KnownLogs, LogStore, Options,
+    formats::{checkpoint::Checkpoints, repair_swap, wal},
+};
 use ottla_testing_internal::{FailingDisk, Failure, Image, NOTHING, PowerCut, SimDisk};
 
 use super::{Partition, RepairError, StorePlan, Topics, unusable};
+use crate::inspect::ReadOnlyDisk;
 
 const ROOT: &str = "/data";
 const LOGS: u64 = 3;
@@ -42,6 +50,32 @@ fn damaged() -> Image {
         }
     }
     image
+}
+
+/// A disk with sealed files, one of which has a damaged batch.
+fn damaged_unsorted() -> Image {
+    let (disk, root) = (SimDisk::recording(Path::new(ROOT)), Path::new(ROOT));
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../local/tests/golden/unsorted");
+    let saved = Checkpoints::load(Arc::new(ReadOnlyDisk::new()), golden.join("checkpoint")).unwrap();
+    let damaged = wal::path(&golden.join("wal"), saved.current().sealed[2].number);
+    for dir in ["wal", "checkpoint", "logs", "logs/1", "logs/2", "logs/3"] {
+        disk.create_dir(&root.join(dir)).unwrap();
+        for path in
+            fs::read_dir(golden.join(dir)).unwrap().map(|it| it.unwrap().path()).filter(|it| it.is_file())
+        {
+            let mut bytes = fs::read(&path).unwrap();
+            if path == damaged {
+                bytes[BLOCK + 150] ^= 1;
+            }
+            let file = disk.open(
+                &root.join(path.strip_prefix(&golden).unwrap()),
+                Access::CreateNew,
+                FileKind::Cached,
+            );
+            file.unwrap().write_all_at(&[IoSlice::new(&bytes)], 0).unwrap();
+        }
+    }
+    disk.image()
 }
 
 /// A disk with this many batches in each log, of one record each. A checkpoint allows the write-ahead log to reuse
@@ -119,7 +153,11 @@ fn repair(disk: &SimDisk) {
 /// After any failure, the next attempt on a healthy disk writes the same files.
 #[test]
 fn a_repair_can_fail_and_be_repeated() {
-    let damaged = damaged();
+    check_failures(&damaged());
+    check_failures(&damaged_unsorted());
+}
+
+fn check_failures(damaged: &Image) {
     let disk = SimDisk::from_image(damaged.clone());
     repair(&disk);
     let expected = files(&disk.image());
@@ -147,10 +185,15 @@ fn a_repair_can_fail_and_be_repeated() {
 
 #[test]
 fn an_interrupted_repair_is_either_undone_or_finished() {
-    let disk = SimDisk::recording_on(damaged());
+    check_interruptions(damaged(), "/data/before-repair-1/logs/1");
+    check_interruptions(damaged_unsorted(), "/data/before-repair-1/wal");
+}
+
+fn check_interruptions(damaged: Image, replaced: &str) {
+    let disk = SimDisk::recording_on(damaged);
     repair(&disk);
     let (expected, record) = (files(&disk.image()), disk.record());
-    assert!(expected.keys().any(|path| path.starts_with("/data/before-repair-1/logs/1")));
+    assert!(expected.keys().any(|path| path.starts_with(replaced)));
     assert!(record.ops().len() > 50);
     for at in 0..record.ops().len() {
         for seed in 0..4 {

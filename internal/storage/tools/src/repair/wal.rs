@@ -9,52 +9,29 @@ use std::{
     sync::Arc,
 };
 
-use ottla_lean::{LeanSort, SortedMap};
-use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset, ProducerId, TimestampMs, TimestampType};
-use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, Producers};
-use ottla_storage_local::{
-    WalError,
-    formats::{
-        checkpoint::Checkpoint,
-        segment::SegmentEnd,
-        wal::{
-            Entry, FileHeader, FileHeaderError, LONGEST_FILE, RecordHeader, number_of, read_blocks,
-            read_durable_end, read_header, salvage_records,
-        },
-    },
+use ottla_lean::{SortedMap, SortedSet};
+use ottla_records::{BatchHeader, LogId, Offset, ProducerId, TimestampMs, TimestampType};
+use ottla_storage::{Access, Disk, FileKind, Producers};
+use ottla_storage_local::formats::{
+    checkpoint::Checkpoint,
+    sealed::{Directory, SealedBatch, directory_number, directory_path},
+    segment::SegmentEnd,
+    wal::{Entry, read_durable_end, salvage_records},
 };
 
-use super::error::{RepairError, failed};
+use super::{
+    error::{RepairError, failed},
+    wal_batches::{WalBatch, WalBatches},
+    wal_files::{self, FoundFile},
+};
 
-/// An intact batch in the write-ahead log.
-#[derive(Clone, Debug)]
-pub(super) struct WalBatch {
-    pub(super) next: Offset,
-    pub(super) epoch: LeaderEpoch,
-    pub(super) is_transactional: bool,
-    file: Arc<dyn DiskFile>,
-    at: u64,
-    len: u32,
-}
-
-impl WalBatch {
-    /// The bytes of the batch. They are checked again, because the disk may be failing.
-    pub(super) fn read(&self) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; self.len as usize];
-        let read = self.file.read_at(&mut bytes, self.at)?;
-        if BatchHeader::parse(&bytes[..read]).is_ok_and(|header| header.crc_matches(&bytes)) {
-            return Ok(bytes);
-        }
-        let what = "a batch of the write-ahead log was intact before, and now reads as damaged";
-        Err(io::Error::new(ErrorKind::InvalidData, what))
-    }
-}
+/// No ring has more files. So more are sealed ones, even if the checkpoint and all directories are lost.
+const RING_FILES_MAX: usize = 132;
 
 /// The intact entries of one log in the write-ahead log.
 #[derive(Debug)]
 pub(super) struct LogRecords {
-    /// The intact batches by base offset.
-    pub(super) batches: SortedMap<Offset, WalBatch>,
+    pub(super) batches: WalBatches,
     /// How many of them are in files that a start needs. Other files may still contain deleted logs.
     pub(super) needed: usize,
     /// The log start, if it moved.
@@ -71,7 +48,7 @@ impl LogRecords {
     /// For a log without entries in the write-ahead log.
     pub(super) fn none() -> Self {
         Self {
-            batches: SortedMap::new(),
+            batches: WalBatches::default(),
             needed: 0,
             log_start: Offset::ZERO,
             end: Offset::ZERO,
@@ -97,39 +74,50 @@ pub(super) struct SavedWal {
     pub(super) last_markers: SortedMap<ProducerId, WalBatch>,
     /// The largest leader epoch.
     pub(super) epoch: i32,
+    pub(super) files: OldFiles,
+    /// Whether a directory that the checkpoint names is missing or damaged.
+    pub(super) lacks_directory: bool,
 }
 
-/// A file with its header, which may come from its first record.
-struct WalFile {
-    header: FileHeader,
-    file: Arc<dyn DiskFile>,
-    bytes: u64,
-    /// Whether the CRCs of record headers can be trusted. They cannot if the file header comes from the only record.
-    is_proven: bool,
+/// The files of the damaged write-ahead log.
+#[derive(Debug, Default)]
+pub(super) struct OldFiles {
+    pub(super) all: Arc<[FoundFile]>,
+    /// The indexes of the files with damage, or with a record that does not count.
+    pub(super) damaged: SortedSet<usize>,
+    /// The highest number of any record.
+    pub(super) last_lsn: u64,
+    /// Whether the repair leaves the batches in their files, and seals these.
+    pub(super) are_kept: bool,
 }
 
 /// A record with an intact header.
-struct FoundRecord<'a> {
-    file: &'a WalFile,
-    /// Its position in the file.
-    at: u64,
+struct FoundRecord {
+    /// The index of its file, and its position there.
+    file: usize,
+    at: u32,
     lsn: u64,
     is_torn: bool,
 }
 
 /// Reads all files. Producers that wrote count as active at `now`, as after a start.
 pub(super) fn read(
-    disk: &dyn Disk,
+    disk: &Arc<dyn Disk>,
     dir: &Path,
     checkpoint: &Checkpoint,
     max_producers: usize,
     now: TimestampMs,
 ) -> Result<SavedWal, RepairError> {
-    let Some(files) = list(disk, dir)? else {
+    let Some(names) = wal_files::names(disk.as_ref(), dir)? else {
         return Ok(SavedWal::new(checkpoint, max_producers, Some(u64::MAX)));
     };
-    let is_needed = |file: &&WalFile| file.header.sequence >= checkpoint.replay_from;
-    let first = files.iter().find(is_needed).map(|file| file.header);
+    let files = wal_files::list(disk, dir, &names, &checkpoint.sealed)?;
+    let listed = SortedSet::from_iter(checkpoint.sealed.iter().map(|file| file.directory));
+    let directories = SortedSet::from_iter(
+        names.iter().filter_map(|name| directory_number(name)).chain(listed.iter().copied()),
+    );
+    let is_needed = |file: &FoundFile| file.header.sequence >= checkpoint.replay_from;
+    let first = files.iter().find(|file| is_needed(file)).map(|file| file.header);
     let gap = match (checkpoint.replay_from, first) {
         (0, None) => None,
         // Without a checkpoint, nobody knows whether the first files were still needed.
@@ -138,37 +126,68 @@ pub(super) fn read(
         (from, Some(first)) => (first.sequence != from).then_some(first.first_lsn),
     };
     let mut saved = SavedWal::new(checkpoint, max_producers, gap);
-    let durable_end = read_durable_end(disk, dir)?;
-    let last = last_record(&files, dir)?.filter(|last| *last >= durable_end);
+    saved.files.all = files.clone();
+    saved.files.are_kept = !directories.is_empty() || files.len() > RING_FILES_MAX;
+    let durable_end = read_durable_end(disk.as_ref(), dir)?;
+    let last = last_record(&files)?.filter(|last| *last >= durable_end);
     let mut expected = first.map(|first| first.first_lsn);
     for (index, file) in files.iter().enumerate() {
-        let next_file = files.get(index + 1).map(|next| next.header.first_lsn);
-        let bytes = read_blocks(file.file.as_ref(), file.bytes).map_err(failed(dir))?;
-        salvage_records(&bytes, &file.header, |at, record, entries| {
-            // The write was interrupted, and the next file began with another record of this number.
-            if next_file.is_some_and(|next| record.lsn >= next) {
-                return;
-            }
-            let is_whole = entries
-                .iter()
-                .all(|(entry, batch)| matches!(entry, Entry::LogStart { .. }) || batch.is_some());
-            let is_torn = Some(record.lsn) == last && !is_whole;
-            if file.header.sequence >= checkpoint.replay_from {
-                if expected.is_some_and(|expected| expected != record.lsn) {
-                    saved.gap = saved.gap.max(Some(record.lsn));
+        // The files that an earlier repair has sealed begin with 0.
+        let next_file = files.get(index + 1).map(|next| next.header).filter(|next| next.first_lsn > 0);
+        let mut records = Vec::new();
+        salvage_records(&file.read()?, &file.header, |at, record, entries| {
+            records.push((at, record.lsn, entries))
+        });
+        let mut is_intact = file.has_intact_header;
+        let found = records.len();
+        // The write was interrupted, and the next file began with another record of this number.
+        records.retain(|(_, lsn, _)| next_file.is_none_or(|next| *lsn < next.first_lsn));
+        // The file after a sealed one may be gone. Then only the directory tells an interrupted write from damage.
+        if !directories.is_empty()
+            && (!is_needed(file) || checkpoint.replay_from == 0 && index + 1 < files.len())
+            && next_file.is_none_or(|next| next.sequence - file.header.sequence > 1)
+        {
+            records.pop_if(|(_, lsn, entries)| *lsn > 0 && !is_whole(entries));
+        }
+        is_intact &= records.len() == found;
+        for (count, (at, lsn, entries)) in (0..).zip(records) {
+            is_intact &= is_whole(&entries) && lsn.checked_sub(count) == Some(file.header.first_lsn);
+            saved.files.last_lsn = saved.files.last_lsn.max(lsn);
+            if is_needed(file) {
+                if expected.is_some_and(|expected| expected != lsn) {
+                    saved.gap = saved.gap.max(Some(lsn));
                 }
-                expected = Some(record.lsn + 1);
+                expected = Some(lsn + 1);
             }
-            let record = FoundRecord { file, at: at as u64, lsn: record.lsn, is_torn };
+            let is_torn = Some(lsn) == last && is_needed(file) && !is_whole(&entries);
+            let record = FoundRecord { file: index, at: at as u32, lsn, is_torn };
             for (entry, batch) in entries {
                 saved.add(&record, &entry, batch, checkpoint, now);
             }
-        });
+        }
+        saved.files.damaged.extend((!is_intact).then_some(index));
     }
     if expected.unwrap_or(1) < durable_end {
         saved.gap = Some(u64::MAX);
     }
+    for number in directories {
+        let path = directory_path(dir, number);
+        match disk.open(&path, Access::Read, FileKind::Cached).and_then(|file| {
+            Directory { file, number }
+                .entries()
+                .try_for_each(|entry| saved.add_listed(&entry?, checkpoint, now))
+        }) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::InvalidData) => {
+                saved.lacks_directory |= listed.contains(&number);
+            }
+            read => read.map_err(failed(&path))?,
+        }
+    }
     Ok(saved)
+}
+
+fn is_whole(entries: &[(Entry, Option<BatchHeader>)]) -> bool {
+    entries.iter().all(|(entry, batch)| matches!(entry, Entry::LogStart { .. }) || batch.is_some())
 }
 
 impl SavedWal {
@@ -189,18 +208,21 @@ impl SavedWal {
             gap,
             last_markers: SortedMap::new(),
             epoch: 0,
+            files: OldFiles::default(),
+            lacks_directory: false,
         }
     }
 
     fn add(
         &mut self,
-        record: &FoundRecord<'_>,
+        record: &FoundRecord,
         entry: &Entry,
         batch: Option<BatchHeader>,
         checkpoint: &Checkpoint,
         now: TimestampMs,
     ) {
-        if batch.is_none() && !record.file.is_proven {
+        let file = &self.files.all[record.file];
+        if batch.is_none() && !file.is_proven {
             return;
         }
         let logs = if record.is_torn { &mut self.torn } else { &mut self.logs };
@@ -217,14 +239,11 @@ impl SavedWal {
         log.end = log.end.max(next);
         self.epoch = self.epoch.max(append.epoch.0);
         let Some(header) = batch else { return };
-        let state_end = checkpoint.logs.get(&append.log).map_or(Offset::ZERO, |saved| saved.state_end);
-        if append.base_offset >= state_end && header.has_producer_id() {
-            let append_time =
-                (header.timestamp_type() == TimestampType::AppendTime).then_some(header.max_timestamp);
-            self.producers.replay(append.log, &header, append.base_offset, append_time, now);
-        }
-        let is_needed = checkpoint.replay_from > 0 && record.file.header.sequence >= checkpoint.replay_from;
-        log.needed += usize::from(is_needed);
+        follow_producer(&mut self.producers, append.log, &header, checkpoint, now);
+        let is_needed = checkpoint.replay_from > 0 && file.header.sequence >= checkpoint.replay_from;
+        let is_unsorted =
+            checkpoint.logs.get(&append.log).is_some_and(|it| it.unsorted.is_some() && next > it.flushed_end);
+        log.needed += usize::from(is_needed || is_unsorted);
         if header.is_transactional() {
             self.last_markers.remove(&header.producer_id);
         }
@@ -233,68 +252,74 @@ impl SavedWal {
             return;
         }
         let batch = WalBatch {
+            base: append.base_offset,
             next,
             epoch: append.epoch,
             is_transactional: header.is_transactional(),
-            file: record.file.file.clone(),
-            at: record.at + u64::from(append.position),
+            files: self.files.all.clone(),
+            file: record.file,
+            at: record.at + append.position,
             len: append.len,
         };
         if is_needed && header.is_control() {
             self.last_markers.insert(header.producer_id, batch.clone());
         }
-        log.batches.insert(append.base_offset, batch);
+        log.batches.insert(batch);
+    }
+
+    /// Adds an entry of a directory. It finds a batch whose record header is damaged, as it does for a broker.
+    fn add_listed(
+        &mut self,
+        listed: &SealedBatch,
+        checkpoint: &Checkpoint,
+        now: TimestampMs,
+    ) -> io::Result<()> {
+        let &SealedBatch { base, next, epoch, at, len, .. } = listed;
+        let (log, files) = (self.logs.entry(listed.log).or_insert_with(LogRecords::none), &self.files.all);
+        log.end = log.end.max(next);
+        self.epoch = self.epoch.max(epoch.0);
+        if !log.batches.has_any(base..next)
+            && let Ok(file) = files.binary_search_by_key(&listed.file, |it| it.header.sequence)
+        {
+            self.files.damaged.insert(file);
+            let len = files[file].header.file_len.min(len.into()) as u32;
+            let batch =
+                WalBatch { base, next, epoch, is_transactional: false, files: files.clone(), file, at, len };
+            match batch.read() {
+                Ok((header, _)) if header.crc == listed.crc => {
+                    follow_producer(&mut self.producers, listed.log, &header, checkpoint, now);
+                    log.batches.insert(WalBatch { is_transactional: header.is_transactional(), ..batch });
+                }
+                Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 }
 
-/// The files in the order of their use. `None` if the directory is missing.
-fn list(disk: &dyn Disk, dir: &Path) -> Result<Option<Vec<WalFile>>, RepairError> {
-    let names = match disk.list(dir) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(None);
-        }
-        names => names.map_err(failed(dir))?,
-    };
-    let mut files = Vec::new();
-    for name in names.iter().filter(|name| number_of(name).is_some()) {
-        let path = dir.join(name);
-        let file = disk.open(&path, Access::Read, FileKind::Durable).map_err(failed(&path))?;
-        let len = file.len().map_err(failed(&path))?.min(LONGEST_FILE);
-        match read_header(file.as_ref()).map_err(failed(&path))? {
-            Ok(header) if !is_outdated(&header, file.as_ref()).map_err(failed(&path))? => {
-                files.push(WalFile { header, file, bytes: header.file_len.min(len), is_proven: true });
-            }
-            Err(FileHeaderError::Newer(version)) => return Err(WalError::Newer { path, version }.into()),
-            // A header of zeros may be a lost block.
-            Ok(_) | Err(FileHeaderError::Unused | FileHeaderError::Damaged) => {
-                let bytes = read_blocks(file.as_ref(), len).map_err(failed(&path))?;
-                let header = bytes.get(BLOCK..).and_then(|it| FileHeader::from_first_record(it, len));
-                let Some(header) = header else { continue };
-                let mut records = 0;
-                salvage_records(&bytes, &header, |_, _, _| records += 1);
-                files.push(WalFile { header, file, bytes: len, is_proven: records > 1 });
-            }
-        }
+/// Notes a batch, unless the producers in the checkpoint account for it.
+fn follow_producer(
+    producers: &mut Producers,
+    log: LogId,
+    header: &BatchHeader,
+    checkpoint: &Checkpoint,
+    now: TimestampMs,
+) {
+    let state_end = checkpoint.logs.get(&log).map_or(Offset::ZERO, |saved| saved.state_end);
+    if header.base_offset >= state_end && header.has_producer_id() {
+        let append_time =
+            (header.timestamp_type() == TimestampType::AppendTime).then_some(header.max_timestamp);
+        producers.replay(log, header, header.base_offset, append_time, now);
     }
-    files.lean_sort_by_key(|file| file.header.sequence);
-    Ok(Some(files))
-}
-
-/// Whether the header is that of an earlier use of the file, because the disk has lost a write. The first record then has both a
-/// higher sequence and a higher number, which no flipped bit explains.
-fn is_outdated(header: &FileHeader, file: &dyn DiskFile) -> io::Result<bool> {
-    let bytes = read_blocks(file, 2 * BLOCK as u64)?;
-    let first = bytes.get(BLOCK..).and_then(RecordHeader::peek);
-    Ok(first.is_some_and(|first| first.file_sequence > header.sequence && first.lsn > header.first_lsn))
 }
 
 /// The highest number of any record.
-fn last_record(files: &[WalFile], dir: &Path) -> Result<Option<u64>, RepairError> {
+fn last_record(files: &[FoundFile]) -> Result<Option<u64>, RepairError> {
     let mut last = None;
     // Records are numbered in the order of the files. The last files may have none.
     for file in files.iter().rev() {
-        let bytes = read_blocks(file.file.as_ref(), file.bytes).map_err(failed(dir))?;
-        salvage_records(&bytes, &file.header, |_, record, _| last = last.max(Some(record.lsn)));
+        salvage_records(&file.read()?, &file.header, |_, record, _| last = last.max(Some(record.lsn)));
         if last.is_some() {
             break;
         }

@@ -1,8 +1,7 @@
 //! Runs of batches bypass the WAL, so that their bytes are written once.
 //!
 //! 1. The WAL thread holds back the log's appends. When a thread is free, it looks up the offsets that they will get.
-//! 2. That thread of [`threads`] writes the log's tail and the run to the segment, and syncs it. Short runs of several logs
-//!    share such a [round](crate::flusher::round).
+//! 2. That thread of [`threads`] writes the log's tail and the run to the segment, and syncs it.
 //! 3. An ordinary commit takes the offsets, and records each batch's header and its place in the segment.
 //! 4. That commit publishes and acknowledges the batches. The later appends go on.
 //!
@@ -10,7 +9,6 @@
 //! go on meanwhile.
 
 pub(crate) mod threads;
-mod trial;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -23,29 +21,22 @@ use ottla_lean::SortedMap;
 use ottla_records::LogId;
 use ottla_storage::{BLOCK, Clock, Log};
 
-use self::{
-    threads::{BypassThreads, Outcome, Round, Run},
-    trial::Trial,
-};
+use self::threads::{BypassThreads, Outcome, Run};
 use super::{
     intake::{Append, Parcel},
     sequencer::Sequencer,
 };
 use crate::{
     arena::{Arena, Piece},
-    flusher::run_writer::RUN_BATCHES,
+    flusher::{bypassed_run::can_bypass, run_writer::RUN_BATCHES},
     full_disk::is_full,
     log::LocalLog,
 };
 
 /// By default, a run starts when this many bytes wait for one log.
 const LONG_RUN_BYTES: usize = 256 << 10;
-/// The same, while the [`Trial`] allows short runs. A full batch of Java's producer is enough.
-const SHORT_RUN_BYTES: usize = 12 << 10;
-/// About how many bytes go into one run, or into a round of short runs. More would delay its first batches.
+/// About how many bytes go into one run. More would delay its first batches.
 const RUN_BYTES: usize = 8 << 20;
-/// The most runs in a round.
-const ROUND_RUNS: usize = 256;
 /// The most logs that have a run or wait for one. Others use the WAL.
 const LOGS_MAX: usize = 1024;
 /// How long all batches use the WAL after a run has found the disk full.
@@ -53,18 +44,15 @@ const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The runs, as the WAL thread sees them.
 pub(crate) struct Bypass {
-    /// Replaces both defaults.
-    run_bytes_min: Option<usize>,
-    trial: Trial,
+    /// A run starts when this many bytes wait for one log.
+    run_bytes_min: usize,
     threads: BypassThreads,
     arena: Arena,
     clock: Arc<dyn Clock>,
     /// For each log that has a run or waits for one: its appends that are in no run.
     held: HashMap<LogId, Vec<Parcel>>,
-    /// The logs that wait for a round, oldest first.
+    /// The logs that wait for a thread, oldest first.
     waiting: VecDeque<Arc<LocalLog>>,
-    /// Whether a round of short runs is being written.
-    is_sharing: bool,
     /// Logs whose last run was not committed. A record that found the disk full may still be valid. So their bytes stay,
     /// and no run starts, until the next record has replaced it.
     refused: Vec<Arc<LocalLog>>,
@@ -85,14 +73,12 @@ impl Bypass {
     ) -> Self {
         let (held, paused_until) = (HashMap::new(), Duration::ZERO);
         Self {
-            run_bytes_min,
-            trial: Trial::default(),
+            run_bytes_min: run_bytes_min.unwrap_or(LONG_RUN_BYTES),
             threads,
             arena,
             clock,
             held,
             waiting: VecDeque::new(),
-            is_sharing: false,
             refused: Vec::new(),
             spare: None,
             is_behind: false,
@@ -105,23 +91,12 @@ impl Bypass {
         self.held.is_empty()
     }
 
-    /// Whether [`committed`](Self::committed) must cut a refused run off its segment.
-    pub(super) fn has_refused_runs(&self) -> bool {
-        !self.refused.is_empty()
-    }
-
-    /// How many bytes must wait for one log before they become a run.
-    pub(super) fn least_run_bytes(&self) -> usize {
-        let default = if self.trial.allows_short_runs() { SHORT_RUN_BYTES } else { LONG_RUN_BYTES };
-        self.run_bytes_min.unwrap_or(default)
-    }
-
-    /// Whether [`advance`](Self::advance) has written rounds to collect.
+    /// Whether [`advance`](Self::advance) has written runs to collect.
     pub(super) fn has_written(&self) -> bool {
         !self.is_idle() && self.threads.has_written()
     }
 
-    /// Adds the headers of written rounds to the backlog, and starts new rounds. Afterwards, the backlog has no other
+    /// Adds the headers of written runs to the backlog, and starts new runs. Afterwards, the backlog has no other
     /// appends for a log with a run.
     ///
     /// # Errors
@@ -131,8 +106,8 @@ impl Bypass {
         backlog: &mut VecDeque<Parcel>,
         sequencer: &mut Sequencer,
     ) -> io::Result<()> {
-        while let Some((round, outcome)) = self.threads.take_written() {
-            self.end_round(round, outcome, backlog)?;
+        while let Some((run, outcome)) = self.threads.take_written() {
+            self.collect(run, outcome, backlog)?;
         }
         self.choose(backlog);
         if self.is_idle() {
@@ -142,41 +117,28 @@ impl Bypass {
         for parcel in mem::take(backlog) {
             self.route(parcel, backlog);
         }
-        self.start_rounds(backlog, sequencer);
+        self.start_runs(backlog, sequencer);
         Ok(())
     }
 
-    /// Adds the headers of a written round to the backlog. If it found the disk full, its batches use the WAL.
-    fn end_round(
-        &mut self,
-        round: Round,
-        outcome: Outcome,
-        backlog: &mut VecDeque<Parcel>,
-    ) -> io::Result<()> {
-        self.is_sharing &= !round.is_shared;
-        let mut logs = Vec::with_capacity(round.runs.len());
-        for Run { log, parcels, .. } in round.runs {
-            self.held.entry(log.id()).or_default().splice(..0, parcels);
-            logs.push(log);
-        }
-        let headers = match outcome {
-            Ok(headers) => Some(headers).filter(Parcel::is_headers),
+    /// Adds the headers of a written run to the backlog. If it found the disk full, its batches use the WAL.
+    fn collect(&mut self, run: Run, outcome: Outcome, backlog: &mut VecDeque<Parcel>) -> io::Result<()> {
+        self.held.entry(run.log.id()).or_default().splice(..0, run.parcels);
+        match outcome {
+            Ok(Some(headers)) => backlog.push_front(headers),
+            Ok(None) => self.end_run(&run.log, true, backlog),
             Err(error) if is_full(&error) => {
                 self.paused_until = self.clock.monotonic() + FULL_DISK_PAUSE;
-                None
+                self.end_run(&run.log, false, backlog);
             }
             Err(error) => return Err(error),
-        };
-        logs.retain(|log| headers.as_ref().is_none_or(|it| !it.bypassed.contains_key(&log.id())));
-        logs.iter().for_each(|log| self.end_run(log, false, backlog));
-        headers.into_iter().for_each(|headers| backlog.push_front(headers));
+        }
         Ok(())
     }
 
-    /// Call it after each successful write of a record, which began at `start`.
-    pub(super) fn committed(&mut self, bytes: usize, start: Duration) {
+    /// Call it after each successful write of a record.
+    pub(super) fn committed(&mut self) {
         self.refused.drain(..).filter(|log| !log.is_deleted()).for_each(|log| self.threads.discard(&log));
-        self.trial.committed(bytes, start, self.clock.monotonic());
     }
 
     /// Lets the appends of a log go on, after its run was committed or refused. A run that has not begun counts as committed.
@@ -200,16 +162,16 @@ impl Bypass {
     pub(super) fn stop(mut self) -> Vec<Parcel> {
         self.threads.stop();
         let mut parcels = Vec::from_iter(self.held.into_values().flatten());
-        while let Some((round, outcome)) = self.threads.take_written() {
-            parcels.extend(round.runs.into_iter().flat_map(|run| run.parcels));
-            parcels.extend(outcome);
+        while let Some((run, outcome)) = self.threads.take_written() {
+            parcels.extend(run.parcels);
+            parcels.extend(outcome.ok().flatten());
         }
         parcels
     }
 
-    /// Marks the logs whose appends will bypass the WAL, and lets them wait for a round.
+    /// Marks the logs whose appends will bypass the WAL, and lets them wait for a thread.
     fn choose(&mut self, backlog: &VecDeque<Parcel>) {
-        let least = self.least_run_bytes();
+        let least = self.run_bytes_min;
         let appends = || backlog.iter().flat_map(|parcel| &parcel.appends);
         // A run needs two syncs. So a single batch is acknowledged sooner through the WAL.
         let is_busy =
@@ -227,7 +189,7 @@ impl Bypass {
         for append in appends().filter(counts) {
             sizes.entry(append.log.id()).or_insert((&append.log, 0)).1 += append.header.length;
         }
-        let large = sizes.into_values().filter(|(log, bytes)| *bytes >= least && !log.is_deleted());
+        let large = sizes.into_values().filter(|(log, bytes)| *bytes >= least && can_bypass(log));
         for (log, _) in large.take(LOGS_MAX - self.held.len()) {
             log.set_bypassing(true);
             self.held.insert(log.id(), Vec::new());
@@ -237,43 +199,24 @@ impl Bypass {
 
     /// Whether all batches must use the WAL now.
     fn is_paused(&self) -> bool {
-        self.has_refused_runs() || self.clock.monotonic() < self.paused_until
+        !self.refused.is_empty() || self.clock.monotonic() < self.paused_until
     }
 
-    /// Gives the waiting logs to the idle threads. A long run is a round by itself, and the short ones share one. While that is
-    /// written, the next short runs wait and grow. That needs fewer writes and syncs than two such rounds at a time.
-    fn start_rounds(&mut self, backlog: &mut VecDeque<Parcel>, sequencer: &mut Sequencer) {
-        let (mut shared, mut shared_bytes) = (Vec::new(), 0);
-        for log in mem::take(&mut self.waiting) {
-            let bytes: usize = self.held[&log.id()].iter().map(|parcel| parcel.piece.len()).sum();
-            let is_long = bytes >= LONG_RUN_BYTES;
-            let must_wait = match (is_long, shared.is_empty()) {
-                (true, is_empty) => self.threads.idle() <= usize::from(!is_empty),
-                (false, true) => self.threads.idle() == 0 || self.is_sharing,
-                (false, false) => shared.len() == ROUND_RUNS || shared_bytes >= RUN_BYTES,
-            };
-            if must_wait {
-                self.waiting.push_back(log);
-            } else if let Some(run) = self.run_of(&log, sequencer) {
-                if is_long {
-                    self.threads.write(Round { runs: vec![run], is_shared: false });
-                } else {
-                    shared.push(run);
-                    shared_bytes += bytes;
-                }
-            } else {
-                self.end_run(&log, true, backlog);
+    /// Gives the waiting logs to the idle threads.
+    fn start_runs(&mut self, backlog: &mut VecDeque<Parcel>, sequencer: &mut Sequencer) {
+        while self.threads.has_idle()
+            && let Some(log) = self.waiting.pop_front()
+        {
+            match self.run_of(&log, sequencer) {
+                Some(run) => self.threads.write(run),
+                None => self.end_run(&log, true, backlog),
             }
-        }
-        if !shared.is_empty() {
-            self.is_sharing = true;
-            self.threads.write(Round { runs: shared, is_shared: true });
         }
     }
 
     /// Takes the appends of a waiting log. `None` if the first of them must use the WAL.
     fn run_of(&mut self, log: &Arc<LocalLog>, sequencer: &mut Sequencer) -> Option<Run> {
-        if log.is_deleted() || self.is_paused() || !self.threads.grow() {
+        if !can_bypass(log) || self.is_paused() || !self.threads.grow() {
             return None;
         }
         let (parcels, mut bytes) = (self.held.get_mut(&log.id())?, 0);

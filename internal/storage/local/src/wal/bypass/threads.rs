@@ -9,13 +9,12 @@ use std::{
 };
 
 use ottla_records::batch::HEADER_SIZE;
-use ottla_storage::Log;
 use parking_lot::{Condvar, Mutex};
 
 use crate::{
     arena::Piece,
     faults::panicked,
-    flusher::{round::NewBatches, run_writer::RunWriter},
+    flusher::run_writer::RunWriter,
     log::LocalLog,
     segment::rolling::UnflushedBatch,
     wal::{
@@ -34,15 +33,8 @@ pub(super) struct Run {
     pub(super) places: Vec<Placed>,
 }
 
-/// Runs of different logs that one thread writes and syncs together.
-pub(super) struct Round {
-    pub(super) runs: Vec<Run>,
-    /// Whether it is a round of short runs.
-    pub(super) is_shared: bool,
-}
-
-/// The headers of the batches of a round that are durable now. It has none for a deleted log.
-pub(super) type Outcome = io::Result<Parcel>;
+/// The headers of the batches that are durable now. `None` if the log takes no run, so that nothing was written.
+pub(super) type Outcome = io::Result<Option<Parcel>>;
 
 /// The threads. Dropping them waits for their runs.
 pub(crate) struct BypassThreads {
@@ -50,8 +42,8 @@ pub(crate) struct BypassThreads {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     max: usize,
-    /// How many rounds have begun and were not taken yet.
-    rounds: usize,
+    /// How many runs have begun and were not taken yet.
+    runs: usize,
 }
 
 struct Shared {
@@ -62,30 +54,30 @@ struct Shared {
 
 #[derive(Default)]
 struct Queues {
-    waiting: VecDeque<Round>,
-    written: VecDeque<(Round, Outcome)>,
+    waiting: VecDeque<Run>,
+    written: VecDeque<(Run, Outcome)>,
     is_stopping: bool,
 }
 
 impl BypassThreads {
-    /// At most `max` threads will start. They ring the doorbell after each round.
+    /// At most `max` threads will start. They ring the doorbell after each run.
     pub(crate) fn new(
         max: usize,
         new_writer: impl Fn() -> RunWriter + Send + 'static,
         doorbell: Arc<Doorbell>,
     ) -> Self {
         let shared = Arc::new(Shared { queues: Mutex::default(), wake: Condvar::new(), doorbell });
-        Self { new_writer: Box::new(new_writer), shared, threads: Vec::new(), max, rounds: 0 }
+        Self { new_writer: Box::new(new_writer), shared, threads: Vec::new(), max, runs: 0 }
     }
 
-    /// How many more rounds can begin now.
-    pub(super) fn idle(&self) -> usize {
-        self.max.saturating_sub(self.rounds)
+    /// Whether another run can begin now.
+    pub(super) fn has_idle(&self) -> bool {
+        self.runs < self.max
     }
 
-    /// Starts another thread if the next round needs one. Returns whether there is any.
+    /// Starts another thread if the next run needs one. Returns whether there is any.
     pub(super) fn grow(&mut self) -> bool {
-        if self.threads.len() < self.max.min(self.rounds + 1) {
+        if self.threads.len() < self.max.min(self.runs + 1) {
             let (shared, writer) = (self.shared.clone(), (self.new_writer)());
             self.threads
                 .extend(thread::Builder::new().name("bypass".into()).spawn(move || shared.serve(writer)));
@@ -93,10 +85,9 @@ impl BypassThreads {
         !self.threads.is_empty()
     }
 
-    pub(super) fn write(&mut self, round: Round) {
-        self.grow();
-        self.rounds += 1;
-        self.shared.queues.lock().waiting.push_back(round);
+    pub(super) fn write(&mut self, run: Run) {
+        self.runs += 1;
+        self.shared.queues.lock().waiting.push_back(run);
         self.shared.wake.notify_one();
     }
 
@@ -109,14 +100,14 @@ impl BypassThreads {
         !self.shared.queues.lock().written.is_empty()
     }
 
-    pub(super) fn take_written(&mut self) -> Option<(Round, Outcome)> {
-        self.shared.queues.lock().written.pop_front().inspect(|_| self.rounds -= 1)
+    pub(super) fn take_written(&mut self) -> Option<(Run, Outcome)> {
+        self.shared.queues.lock().written.pop_front().inspect(|_| self.runs -= 1)
     }
 
     pub(super) fn stop(&mut self) {
         self.shared.queues.lock().is_stopping = true;
         self.shared.wake.notify_all();
-        // The threads report a panic as the outcome of its round.
+        // The threads report a panic as the outcome of its run.
         self.threads.drain(..).for_each(|thread| drop(thread.join()));
     }
 }
@@ -129,38 +120,28 @@ impl Drop for BypassThreads {
 
 impl Shared {
     fn serve(&self, mut writer: RunWriter) {
-        while let Some(mut round) = self.next() {
-            let outcome = catch_unwind(AssertUnwindSafe(|| round.write(&mut writer)));
+        while let Some(mut run) = self.next() {
+            let outcome = catch_unwind(AssertUnwindSafe(|| run.write(&mut writer)));
             let outcome = outcome.unwrap_or_else(|panic| Err(panicked(panic.as_ref())));
-            self.queues.lock().written.push_back((round, outcome));
+            self.queues.lock().written.push_back((run, outcome));
             self.doorbell.ring();
         }
     }
 
-    fn next(&self) -> Option<Round> {
+    fn next(&self) -> Option<Run> {
         let mut queues = self.queues.lock();
         self.wake.wait_while(&mut queues, |queues| queues.waiting.is_empty() && !queues.is_stopping);
         queues.waiting.pop_front()
     }
 }
 
-impl Round {
-    fn write(&mut self, writer: &mut RunWriter) -> Outcome {
-        self.runs.iter_mut().for_each(Run::set_places);
-        let written = writer.write_round(&Vec::from_iter(self.runs.iter().map(Run::new_batches)))?;
-        let count: usize = written.iter().flatten().map(|(count, _)| count).sum();
-        let mut headers = Parcel::new(Piece::standalone(count * HEADER_SIZE), Vec::with_capacity(count));
-        for (run, written) in self.runs.iter_mut().zip(written) {
-            if let Some((count, reached)) = written {
-                run.move_headers(count, &mut headers);
-                headers.bypassed.insert(run.log.id(), reached);
-            }
-        }
-        Ok(headers)
-    }
-}
-
 impl Run {
+    fn write(&mut self, writer: &mut RunWriter) -> Outcome {
+        self.set_places();
+        let written = writer.write_bypassed(&self.log, &self.new_batches())?;
+        Ok(written.map(|(count, reached)| Parcel { bypassed: Some(reached), ..self.take_headers(count) }))
+    }
+
     fn set_places(&mut self) {
         let mut places = self.places.iter();
         for Parcel { piece, appends, .. } in &mut self.parcels {
@@ -168,7 +149,7 @@ impl Run {
         }
     }
 
-    fn new_batches(&self) -> NewBatches<'_> {
+    fn new_batches(&self) -> Vec<UnflushedBatch<'_>> {
         let appended_at = self.log.with(|view| view.appended_at);
         let batches = self.parcels.iter().flat_map(|parcel| {
             parcel.appends.iter().map(move |append| UnflushedBatch {
@@ -179,11 +160,12 @@ impl Run {
                 bytes: &parcel.piece.as_slice()[append.range()],
             })
         });
-        NewBatches { log: &self.log, batches: batches.take(self.places.len()).collect() }
+        batches.take(self.places.len()).collect()
     }
 
     /// Moves the first `count` appends into a parcel of headers.
-    fn move_headers(&mut self, mut count: usize, into: &mut Parcel) {
+    fn take_headers(&mut self, mut count: usize) -> Parcel {
+        let mut into = Parcel::new(Piece::standalone(count * HEADER_SIZE), Vec::with_capacity(count));
         for parcel in &mut self.parcels {
             for append in parcel.appends.drain(..parcel.appends.len().min(count)) {
                 let (at, header) = (into.appends.len() * HEADER_SIZE, &parcel.piece.as_slice()[append.at..]);
@@ -193,5 +175,6 @@ impl Run {
             }
         }
         self.parcels.retain(|parcel| !parcel.appends.is_empty());
+        into
     }
 }

@@ -43,18 +43,20 @@ pub(super) fn for_each(
                     at += read.and_then(|read| visit(&bytes[..read])).map_err(failed(&path))?;
                 }
             }
-            Source::Batch(batch) if batch.is_transactional => {
-                batch
-                    .read()
-                    .and_then(|bytes| visit(&bytes))
-                    .map_err(failed(&files.root().with_file_name("wal")))?;
+            Source::Wal(offsets, _) => {
+                for batch in log.batches.within(offsets.clone()).filter(|it| it.is_transactional) {
+                    batch
+                        .read()
+                        .and_then(|(_, bytes)| visit(&bytes))
+                        .map_err(failed(&batch.files[batch.file].path))?;
+                }
             }
             Source::Lost(range) => {
                 for (offset, marker) in markers.range(range.from..range.next) {
                     visit(&marker.to_batch(*offset, LeaderEpoch(0))).map_err(failed(files.root()))?;
                 }
             }
-            Source::Segment(..) | Source::Batch(_) => {}
+            Source::Segment(..) => {}
         }
     }
     Ok(())

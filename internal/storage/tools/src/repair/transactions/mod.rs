@@ -16,10 +16,7 @@ use ottla_storage_local::formats::{recovery::LogTransactions, segment::SegmentFi
 
 pub(crate) use self::undecided::aborted_row;
 pub(super) use self::{undecided::abort_undecided, without_id::end_without_id};
-use super::{
-    error::RepairError,
-    log::{LogPlan, Source},
-};
+use super::{error::RepairError, log::LogPlan};
 
 /// Transactions that have an epoch of their own, as with `transaction.version` 2. It identifies them in all partitions.
 pub(super) type TransactionEpochs = HashSet<(ProducerId, ProducerEpoch)>;
@@ -66,7 +63,7 @@ pub(super) fn rebuild(files: &SegmentFiles, log: &LogPlan) -> Result<LogTransact
         rebuilt.apply(header, outcome);
     })?;
     // A start must not replay deleted batches, whose markers may be lost.
-    if log.tail().iter().any(|source| matches!(source, Source::Batch(batch) if batch.is_transactional)) {
+    if log.batches.within(log.flushed_end..log.end).any(|batch| batch.is_transactional) {
         rebuilt.end = rebuilt.end.max(log.log_start);
     }
     Ok(rebuilt)

@@ -4,7 +4,7 @@
 //! its commit, and aborted otherwise.
 
 use ottla_lean::{SortedMap, SortedSet};
-use ottla_records::{BatchHeader, Outcome, ProducerId, TimestampMs};
+use ottla_records::{Outcome, ProducerId, TimestampMs};
 use ottla_storage::TransactionRow;
 use ottla_storage_local::formats::segment::SegmentFiles;
 
@@ -12,7 +12,7 @@ use super::{TransactionEpochs, lost_markers::find_commits, rebuild};
 use crate::repair::{
     error::{RepairError, failed},
     log::LogPlan,
-    wal::WalBatch,
+    wal_batches::WalBatch,
 };
 
 /// The rows of the new ids. The caller must still raise the epochs of their producers. `last_markers` has the markers after which
@@ -45,9 +45,8 @@ pub(in crate::repair) fn end_without_id(
         let mut outcome = committed.contains(&(producer.id, producer.epoch)).then_some(Outcome::Commit);
         // A producer's next transaction begins only after all markers are written. So its last marker is of the open one.
         if let Some(marker) = last_markers.get(&producer.id) {
-            let bytes = marker.read().map_err(failed(&files.root().with_file_name("wal")))?;
-            outcome =
-                outcome.or(BatchHeader::parse(&bytes).ok().and_then(|header| Outcome::of(&header, &bytes)));
+            let (header, bytes) = marker.read().map_err(failed(&files.root().with_file_name("wal")))?;
+            outcome = outcome.or(Outcome::of(&header, &bytes));
         }
         // The table accepts no other epochs.
         producer.epoch.0 = producer.epoch.0.clamp(0, i16::MAX - 1);

@@ -1,22 +1,19 @@
-//! Tests the commits that a network thread makes itself.
+//! Tests how a network thread hands batches to the WAL thread.
 
-use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
+use std::{collections::HashSet, path::Path, sync::Arc};
 
-use ottla_records::{BatchHeader, LogId, Offset};
-use ottla_storage::{AppendError, Appender, BLOCK, Disk, Log, ManualClock, Produced, Stamp, Ticket};
+use ottla_records::{LogId, Offset};
+use ottla_storage::{AppendError, Appender, BLOCK, Disk, Log, ManualClock, Ticket};
 use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
 use ottla_testing_internal::{FailingDisk, Failure, Op, SimDisk};
 use tokio::task::{JoinHandle, yield_now};
 
-use crate::harness::{Store, batch, finish, settle, simulated};
+use crate::harness::{Store, batch, settle, simulated};
 
 const ROOT: &str = "/data";
 
 fn open(disk: Arc<dyn Disk>, root: &Path) -> Store {
-    open_with(Arc::new(ManualClock::at(1_000_000)), disk, root)
-}
-
-fn open_with(clock: Arc<ManualClock>, disk: Arc<dyn Disk>, root: &Path) -> Store {
+    let clock = Arc::new(ManualClock::at(1_000_000));
     let known = KnownLogs { live: HashSet::from([LogId(1)]), deleting: HashSet::new(), next: None };
     let options = Options { arena_bytes: 16 << 20, wal_file_bytes: 256 << 10, ..Options::default() };
     Store::beside(disk, clock, root, &known, &options, Box::new(|_| {})).unwrap()
@@ -24,7 +21,6 @@ fn open_with(clock: Arc<ManualClock>, disk: Arc<dyn Disk>, root: &Path) -> Store
 
 /// A store whose log has one record, and whose WAL thread sleeps.
 struct Idle {
-    clock: Arc<ManualClock>,
     disk: SimDisk,
     failing: FailingDisk,
     store: Store,
@@ -37,13 +33,12 @@ impl Idle {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing =
             FailingDisk::new(Arc::new(disk.clone()), failure, u64::MAX).only_below(Path::new("/data/wal"));
-        let clock = Arc::new(ManualClock::at(1_000_000));
-        let mut store = open_with(clock.clone(), Arc::new(failing.clone()), Path::new(ROOT));
+        let mut store = open(Arc::new(failing.clone()), Path::new(ROOT));
         let log = store.log(1);
         store.append(&log, batch("first", 1)).await.unwrap();
-        let task = tokio::spawn(store.appender.commit_task().unwrap());
+        let task = tokio::spawn(store.appender.wake_task().unwrap());
         settle().await;
-        Self { clock, disk, failing, store, log, task }
+        Self { disk, failing, store, log, task }
     }
 
     /// Appends a batch, whose write starts but does not end.
@@ -51,8 +46,15 @@ impl Idle {
         self.disk.hold_writes(Path::new("/data/wal"));
         let ticket = self.store.start(&self.log, batch("held", 1));
         settle().await;
-        assert_eq!((self.disk.started_writes(), self.log.bounds().high_watermark), (1, Offset(1)));
         ticket
+    }
+
+    /// The lengths of all durable writes.
+    fn writes(&self) -> Vec<usize> {
+        Vec::from_iter(self.disk.record().ops().iter().filter_map(|op| match op {
+            Op::Write { durable: true, data, .. } => Some(data.len()),
+            _ => None,
+        }))
     }
 
     async fn append(&mut self) -> Result<i64, AppendError> {
@@ -61,78 +63,72 @@ impl Idle {
 }
 
 #[test]
-fn a_lone_small_record_takes_one_block_and_no_other_thread() {
+fn a_lone_small_request_takes_one_block_whatever_its_number_of_batches() {
     simulated(async || {
         let mut idle = Idle::new(Failure::Broken).await;
-        let before = idle.disk.record().ops().len();
-        for offset in 1..=3 {
-            assert_eq!(idle.append().await, Ok(offset));
-        }
-        let written = Vec::from_iter(idle.disk.record().ops()[before..].iter().filter_map(|op| match op {
-            Op::Write { durable: true, data, .. } => Some(data.len()),
-            _ => None,
-        }));
-        assert_eq!((written, idle.disk.started_writes()), (vec![BLOCK; 3], 3));
-        idle.store.close();
-    });
-}
-
-/// So a frozen file system cannot block the network thread.
-#[test]
-fn the_wal_thread_writes_for_a_light_producer() {
-    simulated(async || {
-        let mut idle = Idle::new(Failure::Broken).await;
-        for offset in 1..=3 {
-            idle.clock.advance(Duration::from_millis(3));
-            assert_eq!(idle.append().await, Ok(offset));
+        let before = idle.writes().len();
+        for batches in [1, 5, 3] {
+            for ticket in Vec::from_iter((0..batches).map(|_| idle.store.start(&idle.log, batch("next", 1))))
+            {
+                idle.store.finish(ticket).await.unwrap();
+            }
             settle().await;
         }
-        assert_eq!(idle.disk.started_writes(), 0);
+        assert_eq!(idle.writes()[before..], [BLOCK; 3]);
+        idle.store.close();
+    });
+}
+
+/// The test's only thread appends, runs the wake task, and reads.
+#[test]
+fn reads_go_on_while_the_write_of_a_busy_wal_hangs() {
+    simulated(async || {
+        let mut idle = Idle::new(Failure::Broken).await;
+        for offset in 1..50 {
+            assert_eq!(idle.append().await, Ok(offset));
+        }
+        let tickets = [idle.start_held().await, idle.start_held().await];
+        assert_eq!(idle.store.read_all(&idle.log).await.len(), 50);
+        idle.disk.release_writes();
+        for (ticket, offset) in tickets.into_iter().zip(50..) {
+            assert_eq!(idle.store.finish(ticket).await.unwrap().base_offset, Offset(offset));
+        }
         idle.store.close();
     });
 }
 
 #[test]
-fn the_wal_thread_finishes_the_commit_of_a_task_that_is_gone() {
+fn a_commit_fills_its_file_before_the_next_one_begins() {
     simulated(async || {
         let mut idle = Idle::new(Failure::Broken).await;
         let held = idle.start_held().await;
-        idle.task.abort();
-        settle().await;
-        assert_eq!(idle.log.bounds().high_watermark, Offset(1));
+        let before = idle.writes().len();
+        let tickets =
+            [2, 3].map(|id| idle.store.start(&idle.store.log(id), batch(&"x".repeat(39 * BLOCK), 1)));
         idle.disk.release_writes();
-        assert_eq!(idle.store.finish(held).await.unwrap().base_offset, Offset(1));
+        for ticket in [held].into_iter().chain(tickets) {
+            idle.store.finish(ticket).await.unwrap();
+        }
+        // The third write is the header of the next file.
+        assert_eq!(idle.writes()[before..], [BLOCK, 41 * BLOCK, BLOCK, 41 * BLOCK]);
+        idle.store.close();
+    });
+}
+
+#[test]
+fn batches_are_committed_when_the_wake_task_is_gone() {
+    simulated(async || {
+        let mut idle = Idle::new(Failure::Broken).await;
+        let unannounced = idle.store.start(&idle.log, batch("next", 1));
+        idle.task.abort();
+        assert_eq!(idle.store.finish(unannounced).await.unwrap().base_offset, Offset(1));
         assert_eq!(idle.append().await, Ok(2));
         idle.store.close();
     });
 }
 
 #[test]
-fn a_blocked_network_thread_delays_no_other() {
-    simulated(async || {
-        let mut idle = Idle::new(Failure::Broken).await;
-        let held = idle.start_held().await;
-        idle.disk.release_writes();
-        let ((appender, mut deliveries), log) = (idle.store.store.appender(), idle.log.clone());
-        let other = std::thread::spawn(move || {
-            tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-                tokio::spawn(appender.commit_task().unwrap());
-                settle().await;
-                let bytes = batch("other", 1);
-                let header = BatchHeader::parse(&bytes).unwrap();
-                let ticket =
-                    appender.append(log, Produced { bytes, header, stamp: Stamp::Keep, order_view: None });
-                finish(&mut deliveries, ticket).await
-            })
-        });
-        assert_eq!(other.join().unwrap().unwrap().base_offset, Offset(2));
-        assert_eq!(idle.store.finish(held).await.unwrap().base_offset, Offset(1));
-        idle.store.close();
-    });
-}
-
-#[test]
-fn a_stop_commits_what_is_started_and_what_waits() {
+fn a_stop_task_what_is_started_and_what_waits() {
     simulated(async || {
         let idle = Idle::new(Failure::Broken).await;
         let _tickets = (idle.start_held().await, idle.store.start(&idle.log, batch("waiting", 1)));
@@ -173,41 +169,13 @@ fn a_failed_write_or_a_panic_stops_the_store() {
     });
 }
 
-#[tokio::test]
-async fn requests_reach_the_real_disk() {
-    write_overlapping_requests().await;
-}
-
-#[tokio::test]
-async fn requests_reach_the_real_disk_in_a_sandbox_without_aio() {
-    refuse_on_this_thread(libc::SYS_io_setup);
-    refuse_on_this_thread(libc::SYS_io_submit);
-    write_overlapping_requests().await;
-}
-
-/// Makes a system call fail on this thread, and on those that it starts.
-fn refuse_on_this_thread(call: libc::c_long) {
-    let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
-    let mut steps = [
-        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-        step(libc::BPF_JMP | libc::BPF_JEQ, 1, call as u32),
-        step(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | libc::ENOSYS as u32),
-        step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
-    ];
-    let filter = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
-    // SAFETY: the call takes no pointers.
-    assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_u64, 0_u64, 0_u64, 0_u64) }, 0);
-    let mode = u64::from(libc::SECCOMP_MODE_FILTER);
-    // SAFETY: the kernel copies the filter during the call.
-    assert_eq!(unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const filter) }, 0);
-}
-
 /// The store's clock stands still, so only the system's timer can end a pause between commits.
-async fn write_overlapping_requests() {
+#[tokio::test]
+async fn overlapping_requests_reach_the_real_disk() {
     for is_direct in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let mut store = open(Arc::new(RealDisk::new(is_direct)), dir.path());
-        let (log, _commits) = (store.log(1), store.appender.commit_task().map(tokio::spawn));
+        let (log, _task) = (store.log(1), store.appender.wake_task().map(tokio::spawn));
         let values =
             Vec::from_iter((0..300).map(|number| format!("{number},").repeat(number * 977 % 3000 + 1)));
         for some in values.chunks(7) {

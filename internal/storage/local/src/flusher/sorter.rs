@@ -1,0 +1,268 @@
+//! Sorts the records of sealed files into segments, in steps between the flusher's other work.
+//!
+//! It works on a window of the oldest files. It first loads them into the page cache in long reads, and then copies one log
+//! after the other.
+
+use std::{
+    collections::HashMap,
+    io,
+    sync::{Arc, atomic::Ordering},
+};
+
+use ottla_lean::LeanSort;
+use ottla_records::LogId;
+use ottla_storage::{Log, Random};
+
+use super::{
+    policy::{Decision, Load, Policy},
+    run_writer::RunWriter,
+};
+use crate::{
+    gate::{Backlog, PIECE},
+    log::LocalLog,
+    options::Sorting,
+    sealed::list::{SealedFile, files_from},
+    segment::files::SegmentFiles,
+    space::with_sorting_reserve,
+    wal_files::ring::Ring,
+};
+
+/// The files of a window. More would give longer runs, but would not fit into the page cache of a small server.
+const WINDOW_FILES: usize = 16;
+
+/// The logs with records that are in no segment.
+pub(super) type Unflushed = HashMap<LogId, Arc<LocalLog>>;
+
+pub(crate) struct Sorter {
+    files: Arc<SegmentFiles>,
+    ring: Arc<Ring>,
+    random: Arc<dyn Random>,
+    pub(super) policy: Policy,
+    load: Load,
+    pub(super) decision: Decision,
+    /// How many bytes it must read or write before the flusher may go on.
+    debt: i64,
+    /// The oldest needed file, and the number of logs with unsorted records. Files may become free when these change.
+    needed: (u64, usize),
+    window: Window,
+}
+
+/// The work that is left for the files before the sequence `end`. The next file and the next log are the last of their lists.
+#[derive(Default)]
+struct Window {
+    end: u64,
+    files: usize,
+    to_load: Vec<SealedFile>,
+    /// How many bytes of the next file are loaded.
+    loaded: u64,
+    logs: Vec<Arc<LocalLog>>,
+}
+
+impl Sorter {
+    pub(crate) fn new(
+        files: Arc<SegmentFiles>,
+        ring: Arc<Ring>,
+        random: Arc<dyn Random>,
+        policy: Policy,
+    ) -> Self {
+        let (load, decision, debt, needed, window) = Default::default();
+        Self { files, ring, random, policy, load, decision, debt, needed, window }
+    }
+
+    /// Renews the decision after producers have written `new_bytes`.
+    pub(super) fn decide(&mut self, logs: &Unflushed, new_bytes: usize) {
+        if let Some(load) = self.measure(logs) {
+            self.decision = self.policy.decide(&load, self.random.as_ref());
+            self.ring.set_single_use(self.decision.postpones || load.files > 0);
+            self.load = load;
+        }
+        self.debt += (new_bytes as u64 * self.decision.percent / 100).cast_signed();
+    }
+
+    /// `None` while the keeper seals files, because their records would count as dead.
+    fn measure(&mut self, logs: &Unflushed) -> Option<Load> {
+        let sealed = &self.files.sealed;
+        let (_sealing, list) = (sealed.sealing.try_lock()?, sealed.list());
+        let (mut load, mut needed) = (Load::default(), (u64::MAX, 0));
+        for log in logs.values().take_while(|_| !list.is_empty()) {
+            if let (Some(unsorted), aborted) =
+                log.with(|view| (view.unsorted, view.transactions.unindexed.len()))
+            {
+                needed = (needed.0.min(unsorted.first_file), needed.1 + 1);
+                load.live_bytes += unsorted.bytes;
+                load.aborted += aborted as u64;
+            }
+        }
+        if needed != self.needed && !list.is_empty() {
+            sealed.is_release_due.store(true, Ordering::Release);
+        }
+        self.needed = needed;
+        load.files = files_from(&list, needed.0)
+            .iter()
+            .map(|file| file.len)
+            .sum::<u64>()
+            .div_ceil(self.policy.file_len.max(1));
+        load.is_saturated = self.files.gate.is_saturated() || self.policy.sorting == Sorting::WhenNeeded;
+        self.measure_space(&mut load, &list);
+        Some(load)
+    }
+
+    /// Completes `load`, and adjusts the reserve to these sealed files.
+    fn measure_space(&self, load: &mut Load, list: &[SealedFile]) {
+        let space = &self.files.sealed.space;
+        // An idle broker must not keep asking its disk.
+        load.free_bytes = match load.is_saturated || !list.is_empty() {
+            true => self.files.disk().space(self.files.root()).map_or(0, |(free, _)| free),
+            false => u64::MAX,
+        };
+        load.is_full = space.is_full();
+        load.is_space_wanted = space.is_wanted.load(Ordering::Acquire);
+        let is_short = !list.is_empty() && self.policy.is_space_short(load);
+        space.is_short.store(is_short, Ordering::Release);
+        load.has_deletions = space.has_deletions.fetch_and(is_short, Ordering::AcqRel);
+        if let Some(disk) = space.disk.get() {
+            let longest = list.iter().map(|file| file.len).max();
+            disk.reserve_for_sorting(
+                longest.map(|longest| self.policy.reserve_bytes(self.needed.1, longest)),
+            );
+        }
+    }
+
+    /// Sorts as much as the decision demands. If it has time, it goes on until `is_interrupted` or the end of a window. Returns
+    /// whether it wants to go on.
+    pub(super) fn work(
+        &mut self,
+        logs: &Unflushed,
+        writer: &mut RunWriter,
+        is_interrupted: &dyn Fn() -> bool,
+    ) -> io::Result<bool> {
+        let Decision { has_time, percent, .. } = self.decision;
+        if !has_time && self.debt <= 0 {
+            return Ok(false);
+        }
+        if self.window.logs.is_empty() || self.window.files / 2 > self.policy.window_files_max(&self.load) {
+            if self.awaits_release() {
+                self.ring.wake();
+                return Ok(false);
+            }
+            self.window = self.next_window(logs, writer);
+        }
+        if self.window.logs.is_empty() {
+            self.debt = 0;
+            return Ok(false);
+        }
+        while let Some(log) = self.window.logs.last().cloned() {
+            let backlog = if percent == Decision::URGENT { Backlog::HIGH } else { Backlog::HALF };
+            let bytes = if self.load_piece(backlog) {
+                PIECE
+            } else {
+                with_sorting_reserve(self.policy.sorts_on_full_disk(&self.load), || {
+                    self.sort_run(&log, writer, backlog)
+                })?
+            };
+            self.debt -= if self.debt > 0 { bytes as i64 } else { 0 };
+            if self.debt <= 0 && !self.load.is_full && (!has_time || is_interrupted()) {
+                break;
+            }
+        }
+        Ok(has_time)
+    }
+
+    /// Whether further copies could fill the disk before the keeper has released the files of the earlier ones.
+    fn awaits_release(&self) -> bool {
+        let sealed = &self.files.sealed;
+        sealed.space.is_short.load(Ordering::Acquire) && sealed.is_release_due.load(Ordering::Acquire)
+    }
+
+    fn next_window(&self, logs: &Unflushed, writer: &RunWriter) -> Window {
+        // Segments need the settings of their topic, which come a moment after the start.
+        let known = logs.values().filter(|log| log.has_settings());
+        let (failures, now) = (&writer.flush_queue.read_failures, self.files.sealed.now());
+        let known = known.filter(|log| !failures.is_paused(log.id(), log.with(|view| view.flushed_end), now));
+        let postponed = Vec::from_iter(
+            known.filter_map(|log| log.with(|view| view.is_postponed().then_some((log, view.unsorted)))),
+        );
+        let oldest = postponed.iter().filter_map(|(_, unsorted)| unsorted.map(|it| it.first_file)).min();
+        let list = self.files.sealed.list();
+        let files = Vec::from_iter(
+            files_from(&list, oldest.unwrap_or(u64::MAX))
+                .iter()
+                .take(WINDOW_FILES.min(self.policy.window_files_max(&self.load)))
+                .rev()
+                .copied(),
+        );
+        let mut window = Window {
+            end: files.first().map_or(0, |last| last.sequence + 1),
+            files: files.len(),
+            ..Window::default()
+        };
+        let (may_flush_tails, mut live_bytes) = (self.may_flush_tails(), 0);
+        for (log, unsorted) in postponed {
+            match unsorted {
+                Some(it) if it.first_file < window.end => {
+                    let spread = it.last_file.saturating_sub(it.first_file) + 1;
+                    live_bytes += it.bytes / spread * spread.min(window.end - it.first_file);
+                    window.logs.push(log.clone());
+                }
+                None if may_flush_tails => window.logs.push(log.clone()),
+                None if !self.decision.postpones && !self.load.is_full => {
+                    writer.flush_queue.want_checkpoint(log)
+                }
+                _ => {}
+            }
+        }
+        window.logs.lean_sort_by_key(|log| u64::MAX - log.id().0);
+        // A few batches are quicker to read one by one.
+        if live_bytes > files.iter().map(|file| file.len).sum::<u64>() / 4 {
+            window.to_load = files;
+        }
+        window
+    }
+
+    /// Whether a log ends its postponement after its last sealed batch. Long tails are sealed first, so that they get long reads too.
+    fn may_flush_tails(&self) -> bool {
+        !self.decision.postpones && !self.load.is_full && self.ring.pressure().live_files <= WINDOW_FILES
+    }
+
+    /// Returns `false` if the window is loaded.
+    fn load_piece(&mut self, backlog: Backlog) -> bool {
+        let Window { to_load, loaded, .. } = &mut self.window;
+        let Some(file) = to_load.last() else { return false };
+        let (turn, end) = (self.files.gate.turn(backlog), file.len.min(*loaded + PIECE as u64));
+        let read = self.files.sealed.wal_file(file.sequence).and_then(|wal| {
+            wal.file.start_reading(*loaded, end - *loaded)?;
+            // The turn lasts until the last byte has arrived.
+            if turn.is_some() { wal.file.read_at(&mut [0], end.saturating_sub(1)) } else { Ok(0) }
+        });
+        *loaded = end;
+        // If an error matters, the copy meets it again.
+        if read.is_err() || end == file.len {
+            to_load.pop();
+            *loaded = 0;
+        }
+        true
+    }
+
+    /// Copies a run of the window's next log, and returns its length.
+    fn sort_run(
+        &mut self,
+        log: &Arc<LocalLog>,
+        writer: &mut RunWriter,
+        backlog: Backlog,
+    ) -> io::Result<usize> {
+        if log.with(|view| view.log_start > view.flushed_end) {
+            writer.leave_segment(log);
+            writer.flush_queue.retention.remove_segments(log.clone());
+        }
+        // A quiet log is sorted at once. Otherwise it would keep the files between its batches.
+        let is_quiet = log.with(|view| view.unflushed_bytes() < self.policy.file_len / 512);
+        let bytes = writer.sort_run(log, if is_quiet { u64::MAX } else { self.window.end }, backlog)?;
+        if bytes == 0 {
+            self.window.logs.pop();
+            if log.with(|view| view.unsorted.is_none() && view.is_postponed()) && self.may_flush_tails() {
+                writer.flush_log(log, 0, &|| backlog)?;
+            }
+        }
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,103 @@
+//! Finds the batches of a log that are in no segment: the unsorted ones, and those of the tail.
+//!
+//! Readers hold no lock. So a batch may move into a segment or be deleted at any time, and its sealed file may then vanish.
+//! Such an error is no damage: [`is_moved`] tells the caller to look the offset up again.
+
+use std::{
+    io::{self, ErrorKind},
+    iter,
+};
+
+use ottla_records::Offset;
+use ottla_storage::Log;
+
+use super::{
+    LocalLog,
+    unsorted::open_run,
+    view::{Location, TailEntry},
+};
+use crate::sealed::{directory::SealedBatch, lookup::SealedBatches};
+
+/// The most batches in one run.
+const BATCHES_MAX: usize = 4096;
+
+/// Whether the wanted batch is in a segment now, or it or its log is deleted.
+pub(crate) fn is_moved(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::Interrupted
+}
+
+impl LocalLog {
+    /// The batches from the one that holds `offset` up to the present high watermark. They end after an error. May wait for the
+    /// disk, but reads only directories.
+    pub(crate) fn unflushed(&self, mut offset: Offset) -> impl Iterator<Item = io::Result<SealedBatch>> {
+        let (end, mut sealed) = (self.bounds().high_watermark, None);
+        iter::from_fn(move || {
+            let batch = (offset < end).then(|| self.unflushed_at(offset, &mut sealed))?;
+            offset = batch.as_ref().map_or(end, |batch| batch.next);
+            Some(batch)
+        })
+    }
+
+    /// Opens the batch that holds `offset`, and those after it within `max_bytes` and `max_files`.
+    pub(super) fn unflushed_run(
+        &self,
+        offset: Offset,
+        max_bytes: usize,
+        max_files: usize,
+    ) -> io::Result<Vec<TailEntry>> {
+        let (mut files, mut last_file) = (0, None);
+        let mut fits = |file: u64| {
+            files += usize::from(last_file.replace(file) != Some(file));
+            files <= max_files
+        };
+        let (mut run, unsorted) = self.with(|view| match view.location(offset) {
+            Some(Location::Tail(first)) => Ok((view.run_from(first, max_bytes, BATCHES_MAX), None)),
+            Some(Location::Sealed(unsorted)) => Ok((Vec::new(), Some(unsorted))),
+            _ => Err(moved()),
+        })?;
+        let Some(unsorted) = unsorted else {
+            run.retain(|entry| fits(entry.wal.header.sequence));
+            return Ok(run);
+        };
+        let batches = self.readers.files.sealed.batches(self.id, unsorted, offset).take(BATCHES_MAX);
+        let mut batches = batches.take_while(|batch| batch.as_ref().map_or(true, |it| fits(it.file)));
+        open_run(&self.readers.files, &mut batches, max_bytes).map_err(|error| self.moved_or(offset, error))
+    }
+
+    /// Replaces the error of a read at `offset` if the log no longer needs the file.
+    pub(super) fn moved_or(&self, offset: Offset, error: io::Error) -> io::Error {
+        match self.is_deleted() || self.with(|view| offset < view.flushed_end) {
+            true => moved(),
+            // Callers would try again after these kinds.
+            false if is_moved(&error) || error.kind() == ErrorKind::NotFound => {
+                io::Error::other(format!("cannot read a sealed file: {error}"))
+            }
+            false => error,
+        }
+    }
+
+    /// `sealed` keeps the position in the directories for the next offset.
+    fn unflushed_at<'a>(
+        &'a self,
+        offset: Offset,
+        sealed: &mut Option<SealedBatches<'a>>,
+    ) -> io::Result<SealedBatch> {
+        loop {
+            if let Some(batch) = sealed.as_mut().and_then(Iterator::next) {
+                return batch.map_err(|error| self.moved_or(offset, error));
+            }
+            let view = self.view.lock();
+            match view.location(offset) {
+                Some(Location::Tail(at)) => return Ok(view.tail[at].to_sealed(self.id)),
+                Some(Location::Sealed(unsorted)) => {
+                    *sealed = Some(self.readers.files.sealed.batches(self.id, unsorted, offset));
+                }
+                _ => return Err(moved()),
+            }
+        }
+    }
+}
+
+fn moved() -> io::Error {
+    io::Error::new(ErrorKind::Interrupted, "the records have left the write-ahead log")
+}

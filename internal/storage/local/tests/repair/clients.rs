@@ -1,0 +1,163 @@
+//! Producers and consumers go on after a repair.
+
+use std::{fs, time::Duration};
+
+use ottla_records::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use ottla_storage::{OffsetKey, OffsetRow, Storage};
+use ottla_storage_local::Options;
+use ottla_storage_tools::repair::Repair;
+
+use super::{
+    files::{change, wal_records},
+    killed::{Killed, listed, logs},
+};
+use crate::fixture::{
+    self, BATCHES, FIRST, Writer, batch, build, copy, files_of, open, plain, try_open_with,
+};
+
+/// Consumers must not miss new records because they committed an offset after the last one that is left.
+#[tokio::test]
+async fn new_records_come_after_the_committed_offsets() {
+    let killed = Killed::with_records(33).await;
+    for has_older_files in [false, true] {
+        let dir = killed.copy();
+        let store = open(dir.path());
+        let committed = killed.ends[1] + 7;
+        // Somebody took a timestamp for an offset.
+        for (group, offset) in [("fast", committed), ("wrong", 1_700_000_000_000)] {
+            let row = OffsetRow {
+                key: OffsetKey { topic: TopicId([9; 16]), partition: PartitionIndex(1) },
+                topic_name: "orders".into(),
+                offset: Offset(offset),
+                leader_epoch: LeaderEpoch(0),
+                metadata: String::new(),
+                committed_at: TimestampMs(1),
+                expires_at: None,
+            };
+            store.groups().commit_offsets(group, vec![row]).await.unwrap();
+        }
+        store.close().await.unwrap();
+        if has_older_files {
+            fs::remove_file(&wal_records(dir.path()).pop().unwrap().path).unwrap();
+            change(&files_of(dir.path(), FIRST, "log")[0], |bytes| bytes[10_000] ^= 1);
+        } else {
+            fs::remove_dir_all(dir.path().join("wal")).unwrap();
+        }
+        let repair = Repair::plan(dir.path()).unwrap();
+        assert!(listed(&repair.to_string())[1].contains(&(committed - 1)), "{repair}");
+        repair.apply().unwrap();
+        let store = open(dir.path());
+        let [_, second] = logs(&store);
+        assert_eq!(Writer::new(&store).write(&second, plain(1)).await.0, committed);
+        store.close().await.unwrap();
+    }
+}
+
+/// If the end of the write-ahead log is missing, the broker cannot know a producer's last batch.
+#[tokio::test]
+async fn a_producer_goes_on_without_the_write_ahead_log() {
+    let killed = Killed::new().await;
+    let dir = killed.copy();
+    fs::remove_dir_all(dir.path().join("wal")).unwrap();
+    let repair = Repair::plan(dir.path()).unwrap();
+    assert!(repair.to_string().contains("orders-0: 1 idempotent producer is forgotten"), "{repair}");
+    repair.apply().unwrap();
+    let store = open(dir.path());
+    let [first, _] = logs(&store);
+    let end = first.bounds().high_watermark;
+    let next = killed.ends[0] / fixture::RECORDS + 3;
+    assert_eq!(Writer::new(&store).write(&first, batch(next)).await, end);
+    store.close().await.unwrap();
+}
+
+/// The broker would refuse the next batch of a producer if it remembered one before the lost ones.
+#[tokio::test]
+async fn a_producer_goes_on_after_its_lost_batches() {
+    let killed = Killed::new().await;
+    for has_checkpoint in [true, false] {
+        let dir = killed.copy();
+        let records = wal_records(dir.path());
+        let of_first = records.iter().rev().filter(|record| record.batches[0].0 == FIRST);
+        for record in of_first.take(2) {
+            change(&record.path, |bytes| bytes[record.batches[0].2 + 100] ^= 1);
+        }
+        if !has_checkpoint {
+            fs::remove_dir_all(dir.path().join("checkpoint")).unwrap();
+        }
+        let repair = Repair::plan(dir.path()).unwrap();
+        let text = repair.to_string();
+        // The checkpoint may know the producer's last batch although the batch is lost.
+        // The segments may already hold the damaged batches.
+        let may_know = has_checkpoint || text.contains("No lost record");
+        assert!(may_know || text.contains("orders-0: 1 idempotent producer is forgotten"), "{text}");
+        repair.apply().unwrap();
+        let store = open(dir.path());
+        let [first, _] = logs(&store);
+        let next = killed.ends[0] / fixture::RECORDS;
+        assert_eq!(Writer::new(&store).write(&first, batch(next)).await.0, killed.ends[0]);
+        store.close().await.unwrap();
+    }
+}
+
+/// The checkpoint knows the first of two lost batches, but not the second.
+#[tokio::test]
+async fn a_producer_is_forgotten_if_the_checkpoint_is_between_its_lost_batches() {
+    let (running, dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    build(running.path()).await;
+    let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
+    for number in [BATCHES, BATCHES + 1] {
+        let store = try_open_with(running.path(), &options).unwrap();
+        let [first, second] = logs(&store);
+        let mut writer = Writer::new(&store);
+        writer.write(&first, batch(number)).await;
+        writer.write(&second, plain(number)).await;
+        if number == BATCHES {
+            // A checkpoint takes the producers of a log whose start has moved.
+            store.delete_records(&first, Offset(1)).await.unwrap();
+        } else {
+            fixture::copy_running(running.path(), dir.path());
+        }
+        store.close().await.unwrap();
+    }
+    let records = wal_records(dir.path());
+    for record in records.iter().rev().filter(|it| it.batches.iter().any(|batch| batch.0 == FIRST)).take(2) {
+        change(&record.path, |bytes| bytes[record.batches[0].2 + 100] ^= 1);
+    }
+    let repair = Repair::plan(dir.path()).unwrap();
+    let text = repair.to_string();
+    assert!(text.contains("orders-0: offsets 300 to 305 are lost (6)"), "{text}");
+    assert!(text.contains("orders-0: 1 idempotent producer is forgotten"), "{text}");
+    repair.apply().unwrap();
+    let store = open(dir.path());
+    let [first, _] = logs(&store);
+    assert_eq!(Writer::new(&store).write(&first, batch(BATCHES + 2)).await, Offset(306));
+    store.close().await.unwrap();
+}
+
+/// An old checkpoint knows the producer, and its later batches have been deleted since.
+#[tokio::test]
+async fn a_producer_goes_on_after_its_deleted_batches() {
+    let (dir, old) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    build(dir.path()).await;
+    copy(&dir.path().join("checkpoint"), old.path());
+    let options = Options { wal_max: Some(512 << 10), ..fixture::options() };
+    let store = try_open_with(dir.path(), &options).unwrap();
+    let ([first, _], mut writer) = (logs(&store), Writer::new(&store));
+    writer.write(&first, batch(BATCHES)).await;
+    // These overwrite the batch in the write-ahead log.
+    for number in 0..300 {
+        writer.write(&first, plain(number)).await;
+    }
+    store.delete_records(&first, Offset(500)).await.unwrap();
+    let end = first.bounds().high_watermark;
+    store.close().await.unwrap();
+    open(dir.path()).close().await.unwrap();
+    fs::remove_dir_all(dir.path().join("checkpoint")).unwrap();
+    copy(old.path(), &dir.path().join("checkpoint"));
+
+    Repair::plan(dir.path()).unwrap().apply().unwrap();
+    let store = open(dir.path());
+    let [first, _] = logs(&store);
+    assert_eq!(Writer::new(&store).write(&first, batch(BATCHES + 1)).await, end);
+    store.close().await.unwrap();
+}

@@ -1,0 +1,128 @@
+//! A disk that watches and delays the reads of the reader threads in `wal/`.
+
+use std::{
+    io::{self, IoSlice},
+    os::fd::BorrowedFd,
+    path::{Path, PathBuf},
+    sync::Arc,
+    thread,
+    time::Duration,
+};
+
+use ottla_records::TimestampMs;
+use ottla_storage::{Access, Disk, DiskFile, FileKind, SyncError};
+use ottla_testing_internal::SimDisk;
+use parking_lot::Mutex;
+
+#[derive(Debug, Default)]
+pub struct WalReads {
+    /// The read after this many others takes three seconds.
+    pub slow_after: Option<usize>,
+    pub are_denied: bool,
+    /// The lengths of the ranges that the system was asked to load.
+    pub loads: Vec<u64>,
+}
+
+#[derive(Debug)]
+pub struct ReaderDisk(pub SimDisk, pub Arc<Mutex<WalReads>>);
+
+#[derive(Debug)]
+struct ReaderFile(Arc<dyn DiskFile>, Arc<Mutex<WalReads>>);
+
+impl Disk for ReaderDisk {
+    fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
+        let (file, is_wal) = (self.0.open(path, access, kind)?, path.iter().any(|part| part == "wal"));
+        Ok(if is_wal { Arc::new(ReaderFile(file, self.1.clone())) } else { file })
+    }
+
+    fn writes_direct(&self) -> bool {
+        self.0.writes_direct()
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.0.rename(from, to)
+    }
+
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.create_dir(path)
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_file(path)
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.remove_dir(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        self.0.list(path)
+    }
+
+    fn file_len(&self, path: &Path) -> io::Result<u64> {
+        self.0.file_len(path)
+    }
+
+    fn modified(&self, path: &Path) -> io::Result<TimestampMs> {
+        self.0.modified(path)
+    }
+
+    fn sync_dir(&self, path: &Path) -> Result<(), SyncError> {
+        self.0.sync_dir(path)
+    }
+
+    fn sync_fs(&self, path: &Path) -> Result<bool, SyncError> {
+        self.0.sync_fs(path)
+    }
+
+    fn space(&self, path: &Path) -> io::Result<(u64, u64)> {
+        self.0.space(path)
+    }
+}
+
+impl DiskFile for ReaderFile {
+    fn read_at(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        if thread::current().name().is_some_and(|name| name.starts_with("reader")) {
+            let mut reads = self.1.lock();
+            if reads.are_denied {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+            let left = reads.slow_after;
+            reads.slow_after = left.and_then(|left| left.checked_sub(1));
+            drop(reads);
+            if left == Some(0) {
+                thread::sleep(Duration::from_secs(3));
+            }
+        }
+        self.0.read_at(buf, at)
+    }
+
+    fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
+        self.0.read_at_nowait(buf, at)
+    }
+
+    fn start_reading(&self, _at: u64, len: u64) -> io::Result<()> {
+        self.1.lock().loads.push(len);
+        Ok(())
+    }
+
+    fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
+        self.0.write_all_at(bufs, at)
+    }
+
+    fn sync(&self) -> Result<(), SyncError> {
+        self.0.sync()
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn as_fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+}

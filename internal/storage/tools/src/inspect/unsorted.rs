@@ -1,0 +1,129 @@
+//! Checks the unsorted records: the directories must list all their offsets, and each listed batch must be intact.
+//!
+//! Damage elsewhere in a sealed file does no harm. The files are read in their order, because the batches of one log lie far apart.
+
+use std::{
+    io::{self, ErrorKind},
+    ops::Range,
+    path::Path,
+};
+
+use ottla_lean::{LeanSort, SortedMap};
+use ottla_records::{LogId, Offset};
+use ottla_storage_local::formats::{
+    recovery::LogView,
+    sealed::{Directory, SealedBatch, SealedFile, directory_path, read_sealed},
+    segment::SegmentFiles,
+    wal,
+};
+
+use super::{
+    error::{InspectError, unreadable},
+    problem::{Impact, Problem},
+};
+
+/// The entries of this many files are in memory at a time.
+const FILES_AT_ONCE: usize = 8;
+
+/// Checks the unsorted records of these logs, and returns the number of their batches.
+pub(super) fn check(
+    files: &SegmentFiles,
+    views: &mut dyn Iterator<Item = (&LogId, &LogView)>,
+    report: &mut dyn FnMut(Problem),
+) -> Result<u64, InspectError> {
+    let dir = &files.root().with_file_name("wal");
+    let unseen =
+        views.map(|(id, view)| (*id, view.flushed_end.max(view.log_start)..view.tail_start())).collect();
+    let (mut check, mut count) = (UnsortedCheck { files, dir, report, unseen }, 0);
+    for group in files.sealed.list().chunk_by(|one, next| one.directory == next.directory) {
+        let path = directory_path(dir, group[0].directory);
+        let directory = check.open(&path, group[0].directory).map_err(unreadable(&path))?;
+        for some in group.chunks(FILES_AT_ONCE) {
+            let batches = check.needed_batches(directory.clone(), some).map_err(unreadable(&path))?;
+            some.iter().try_for_each(|file| check.file(file, &batches))?;
+            count += batches.len() as u64;
+        }
+    }
+    for (log, offsets) in check.unseen.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
+        report(unlisted(dir, log, offsets));
+    }
+    Ok(count)
+}
+
+struct UnsortedCheck<'a> {
+    files: &'a SegmentFiles,
+    dir: &'a Path,
+    report: &'a mut dyn FnMut(Problem),
+    /// The offsets of each log that later files must hold.
+    unseen: SortedMap<LogId, Range<Offset>>,
+}
+
+impl UnsortedCheck<'_> {
+    /// Opens a directory, or rebuilds it in memory.
+    fn open(&mut self, path: &Path, number: u64) -> io::Result<Directory> {
+        let sealed = &self.files.sealed;
+        match sealed.directory(number).and_then(|it| it.clone().verify().map(|()| it)) {
+            Ok(directory) => return Ok(directory),
+            Err(error) => {
+                (self.report)(Problem::new(path, None, format!("it is {}", damage(error)?), Impact::Rebuilt))
+            }
+        }
+        sealed.rebuilt_directory(number)
+    }
+
+    /// The batches in these files that readers can ask for, by position.
+    fn needed_batches(&mut self, directory: Directory, files: &[SealedFile]) -> io::Result<Vec<SealedBatch>> {
+        let mut batches = Vec::new();
+        for batch in directory.entries() {
+            let batch = batch?;
+            if files.iter().any(|file| file.sequence == batch.file)
+                && let Some(unseen) = self.unseen.get_mut(&batch.log)
+                && (unseen.start < batch.next && batch.next <= unseen.end)
+            {
+                if unseen.start < batch.base {
+                    (self.report)(unlisted(self.dir, batch.log, unseen.start..batch.base));
+                }
+                unseen.start = batch.next;
+                batches.push(batch);
+            }
+        }
+        batches.lean_sort_by_key(|batch| batch.at);
+        Ok(batches)
+    }
+
+    /// Reads the batches that lie in this file. Adjacent damaged batches of a log count as one problem.
+    fn file(&mut self, file: &SealedFile, batches: &[SealedBatch]) -> Result<(), InspectError> {
+        let (path, mut damaged) = (wal::path(self.dir, file.number), SortedMap::new());
+        for batch in batches.iter().filter(|batch| batch.file == file.sequence) {
+            if let Err(error) = read_sealed(self.files, *batch) {
+                let first = (batch.base, batch.at, damage(error).map_err(unreadable(&path))?);
+                let first = damaged.remove(&(batch.log, batch.base)).unwrap_or(first);
+                damaged.insert((batch.log, batch.next), first);
+            }
+        }
+        for ((log, next), (base, at, damage)) in damaged {
+            let what = format!("offsets {base} to {} of log {log} are {damage}", next.0 - 1);
+            let impact = if damage == MISSING { Impact::RefusesStart } else { Impact::Unreadable };
+            (self.report)(Problem::new(&path, Some(at.into()), what, impact));
+        }
+        crate::SEGMENT_BYTES_DONE.add(file.len);
+        Ok(())
+    }
+}
+
+const MISSING: &str = "missing";
+
+/// Names the damage behind an error. Any other error is returned.
+fn damage(error: io::Error) -> io::Result<&'static str> {
+    match error.kind() {
+        ErrorKind::NotFound => Ok(MISSING),
+        ErrorKind::InvalidData => Ok("damaged"),
+        _ => Err(error),
+    }
+}
+
+fn unlisted(dir: &Path, log: LogId, offsets: Range<Offset>) -> Problem {
+    let what =
+        format!("no sealed file holds offsets {} to {} of log {log}", offsets.start, offsets.end.0 - 1);
+    Problem::new(dir, None, what, Impact::Unreadable)
+}
