@@ -3,7 +3,7 @@
 use std::{fs, io::IoSlice, path::Path, sync::Arc};
 
 use ottla_records::{
-    Offset,
+    LogId, Offset, TimestampMs,
     crc::{crc32c, crc32c_append},
 };
 use ottla_storage::{Access, BLOCK, Disk, DiskFile, FileKind, LogSettings};
@@ -11,6 +11,7 @@ use ottla_storage_local::formats::{
     backup_marks,
     checkpoint::{self, Checkpoints},
     scrub::Progress,
+    sealed::{self, SealedFile, SealedFiles, Unsorted},
     segment::{self, Cleaned, Found, Walk},
     topic_list::TopicList,
     txn_index::{self, TxnIndex},
@@ -57,6 +58,26 @@ pub fn wal_record(input: &[u8]) -> bool {
     true
 }
 
+/// The input is the only page of a directory from byte 12 on, without the zeros that fill it.
+pub fn sealed_directory(input: &[u8]) -> bool {
+    let mut page = [b"OTTLADIR\0\0\0\0".as_slice(), input].concat();
+    page.resize(BLOCK, 0);
+    let crc = crc32c_append(crc32c([1, 0].map(u64::to_le_bytes).as_flattened()), &page[12..]);
+    page[8..12].copy_from_slice(&crc.to_le_bytes());
+    let (disk, _) = stored(&page);
+    disk.rename(FILE.as_ref(), &sealed::directory_path(DIR.as_ref(), 1)).unwrap();
+    let files = SealedFiles::new(Arc::new(disk), DIR.into(), 1);
+    files.set_list(&[SealedFile { sequence: 1, number: 1, len: 1 << 20, directory: 1 }]);
+    let unsorted = Unsorted { end: Offset(100), bytes: 0, first_file: 1, last_file: 1, time: TimestampMs(0) };
+    let mut next = Offset::ZERO;
+    for batch in files.batches(LogId(1), unsorted, next).map_while(Result::ok) {
+        assert!(batch.log == LogId(1) && (batch.base..batch.next).contains(&next));
+        next = batch.next;
+    }
+    assert!(files.next_listed(LogId(1), unsorted, next).unwrap().is_none_or(|batch| batch.next > next));
+    next > Offset::ZERO
+}
+
 pub fn checkpoint(input: &[u8]) -> bool {
     let (mut bytes, mut at) = (input.to_vec(), 16);
     while let Some(len) = bytes.get(at..).and_then(|it| it.first_chunk().copied()).map(u32::from_le_bytes)
@@ -79,6 +100,7 @@ pub fn checkpoint(input: &[u8]) -> bool {
     frames.into_iter().for_each(|frame| written.write(frame).unwrap());
     let read = Checkpoints::load(disk, dir).unwrap();
     assert_eq!(read.current().replay_from, written.current().replay_from);
+    assert_eq!(read.current().sealed, written.current().sealed);
     true
 }
 
@@ -137,7 +159,8 @@ pub fn file_name(input: &[u8]) -> bool {
     let path = Path::new(&*name);
     let of_segment = segment::parse_name(path);
     assert!(of_segment.is_none_or(|(base, part)| segment::file_name(base, part) == name));
-    let numbers = [wal::number_of(path).is_some(), checkpoint::number_of(path).is_some()];
+    let numbers = [wal::number_of, checkpoint::number_of, sealed::directory_number, sealed::kept_number]
+        .map(|parse| parse(path).is_some());
     of_segment.is_some() || segment::parse_dir_name(path).is_some() || numbers.contains(&true)
 }
 

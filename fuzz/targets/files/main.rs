@@ -32,6 +32,7 @@ const PARSERS: &[Parser] = &[
     Parser::new("topic-list", data_directory::topic_list),
     Parser::new("state-unsealed", state::unsealed).with_mib(16),
     Parser::new("state-sealed", state::sealed).with_mib(16),
+    Parser::new("sealed-directory", data_directory::sealed_directory).with_mib(1),
 ];
 
 #[global_allocator]

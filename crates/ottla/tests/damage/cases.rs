@@ -59,6 +59,11 @@ pub fn draw(history: &History, count: usize) -> Vec<Case> {
     let random = SeededRandom::new(1);
     let below = |end: usize| random.next_u64() as usize % end;
     let mut strata = Vec::from_iter(strata(history));
+    if history.last(Ending::Stopped).has_sealed_files() {
+        // Sealed files make no difference to the other kinds.
+        let kinds = [".wal", ".directory", ".checkpoint", "directory", "segment"];
+        strata.retain(|(stratum, _)| kinds.contains(&stratum.kind));
+    }
     (1..strata.len()).for_each(|index| strata.swap(index, below(index + 1)));
     // Even a part of a round has each harm to each kind of file.
     let same_before = |index: usize| {

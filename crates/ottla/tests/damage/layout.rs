@@ -120,12 +120,22 @@ impl Structures {
         let sequence = |file: &[u8]| file.get(16..24).map_or(0, little);
         let (_, checkpoint) = snapshot.matching("checkpoint/*").last().unwrap();
         let payload = &checkpoint[frames(checkpoint).pop().unwrap()][16..];
-        let is_sealed = payload.rchunks_exact(32).any(|it| (little(&it[..8]), little(&it[16..24])) == (sequence(bytes), bytes.len()));
+        let is_sealed = payload
+            .rchunks_exact(32)
+            .any(|it| (little(&it[..8]), little(&it[16..24])) == (sequence(bytes), bytes.len()));
         if sequence(bytes) < little(&payload[..8]) && !is_sealed {
             return self.add("spare file", 0..bytes.len(), &[("header", 0), ("rest", 56)]);
         }
-        let is_newest = snapshot.matching("wal/*").all(|(path, other)| !path.ends_with(".wal") || sequence(other) <= sequence(bytes));
-        let file = if is_newest { "newest file" } else if is_sealed { "sealed file" } else { "earlier file" };
+        let is_newest = snapshot
+            .matching("wal/*")
+            .all(|(path, other)| !path.ends_with(".wal") || sequence(other) <= sequence(bytes));
+        let file = if is_newest {
+            "newest file"
+        } else if is_sealed {
+            "sealed file"
+        } else {
+            "earlier file"
+        };
         self.add(file, 0..56, &[("magic", 0), ("CRC and version", 8), ("header", 16)]);
         let records = records(bytes);
         for entry in records.iter().flat_map(|record| entries(bytes, record)) {

@@ -81,7 +81,8 @@ fn try_cases(kept_name: &str, seals: bool) {
     );
 
     let mut kinds = SortedMap::<&str, Tally>::new();
-    for case in &cases::draw(&history, variable("OTTLA_DAMAGE_CASES").unwrap_or(120)) {
+    for case in &cases::draw(&history, variable("OTTLA_DAMAGE_CASES").unwrap_or(if seals { 50 } else { 120 }))
+    {
         let tally = kinds.entry(case.stratum.kind).or_default();
         match run(case, &history, &intact[case.stratum.ending as usize]) {
             Ok(false) => tally.harmless += 1,
@@ -140,7 +141,8 @@ fn check_coverage(history: &History, seals: bool) {
         "state.db-wal frame: page",
     ];
     let sealed = [".directory", ".wal sealed file: header", ".wal sealed batch: records"];
-    let wanted = KINDS.iter().filter(|kind| !sealed.contains(kind)).chain(if seals { &sealed[..] } else { &rare });
+    let wanted =
+        KINDS.iter().filter(|kind| !sealed.contains(kind)).chain(if seals { &sealed[..] } else { &rare });
     let missing = Vec::from_iter(wanted.filter(|wanted| !found.iter().any(|it| it == *wanted)));
     assert!(missing.is_empty(), "the directory lacks {missing:?}");
 }

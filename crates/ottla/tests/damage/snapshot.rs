@@ -50,6 +50,10 @@ impl Snapshot {
         self.0.get(path).map_or(&[], |bytes| bytes)
     }
 
+    pub fn has_sealed_files(&self) -> bool {
+        self.0.keys().any(|path| path.ends_with(".directory"))
+    }
+
     pub fn matching<'a>(&'a self, pattern: &'a str) -> impl Iterator<Item = (&'a String, &'a Bytes)> {
         self.0.iter().filter(move |(path, _)| matches(pattern, path))
     }

@@ -87,7 +87,7 @@ impl Trial<'_> {
 
     /// Returns how the storage names the damage, or `None` if it serves everything.
     fn start(&self, dir: &Path) -> Verdict<Option<String>> {
-        let sorts = self.case.number.is_multiple_of(3) || !self.intact.files.0.keys().any(|it| it.ends_with(".directory"));
+        let sorts = self.case.number.is_multiple_of(3) || !self.intact.files.has_sealed_files();
         let options = if sorts { broker::options() } else { broker::postponing(broker::options()) };
         let storage = match broker::open(dir, &options) {
             Ok(storage) => storage,

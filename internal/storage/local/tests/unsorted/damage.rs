@@ -13,7 +13,7 @@ use ottla_storage_local::{KnownLogs, Options, Sorting};
 use ottla_testing_internal::{FailingDisk, Failure, Op, SimDisk};
 use tokio::time::sleep;
 
-use super::{ROOT, count_files, open, options};
+use super::{ROOT, count_files, open, options, reader_disk::ReaderDisk};
 use crate::{
     conditions::codes,
     harness::{Store, batch, settle, simulated},
@@ -21,6 +21,7 @@ use crate::{
 
 /// Each of two logs has this many batches.
 const BATCHES: i64 = 6;
+const VICTIM: &str = "batch 2 of log 1";
 /// After this time, the flusher has given up a lost batch.
 const LONG: Duration = Duration::from_secs(700);
 
@@ -46,7 +47,7 @@ struct Victim {
 
 impl Victim {
     fn on(disk: &SimDisk) -> Self {
-        Self::find(disk, "batch 2 of log 1")
+        Self::find(disk, VICTIM)
     }
 
     fn find(disk: &SimDisk, value: &str) -> Self {
@@ -83,12 +84,16 @@ fn flip(disk: &SimDisk, path: &Path, at: usize) {
     file(disk, path).write_all_at(&[IoSlice::new(&[bytes(disk, path)[at] ^ 1])], at as u64).unwrap();
 }
 
+fn open_on(disk: Arc<dyn Disk>, options: &Options) -> Store {
+    let known = KnownLogs { live: [1, 2].map(LogId).into(), ..KnownLogs::default() };
+    Store::on(disk, Path::new(ROOT), &known, options).unwrap()
+}
+
 /// Opens a store. All later reads of this file fail.
 fn open_unreadable(disk: &SimDisk, path: &Path, options: &Options) -> (Store, FailingDisk) {
     let failing =
         FailingDisk::new(Arc::new(disk.clone()), Failure::Unreadable(u64::MAX), u64::MAX).only_below(path);
-    let known = KnownLogs { live: [1, 2].map(LogId).into(), ..KnownLogs::default() };
-    let store = Store::on(Arc::new(failing.clone()), Path::new(ROOT), &known, options).unwrap();
+    let store = open_on(Arc::new(failing.clone()), options);
     failing.fail_from_now();
     (store, failing)
 }
@@ -293,10 +298,7 @@ fn an_unreadable_file_stops_only_its_own_log_and_loses_nothing() {
         assert_eq!(unreadable(&store).await, [(1, 2)]);
         sleep(LONG).await;
         assert_eq!(unsortable(&store), [victim.name()]);
-        assert_eq!(
-            store.store.sorting_metrics().unsorted_bytes,
-            4 * batch("batch 2 of log 1", 1).len() as u64
-        );
+        assert_eq!(store.store.sorting_metrics().unsorted_bytes, 4 * batch(VICTIM, 1).len() as u64);
         assert!(failing.operations() < 100, "the attempts have no pauses");
         failing.mend();
         sleep(Duration::from_secs(65)).await;
@@ -316,14 +318,15 @@ fn an_unreadable_file_of_the_ring_is_sealed_and_producers_go_on() {
         store.close();
         let victim = Victim::find(&disk, "replayed");
         let (mut store, _) = open_unreadable(&disk, &victim.file, &options);
-        for number in 0..200 {
-            store.append(&store.log(1 + number % 2), batch("later", 1)).await.unwrap();
+        for number in 0..40 {
+            // Each of these needs a new file.
+            store.append(&store.log(1 + number % 2), batch(&"v".repeat(58_000), 1)).await.unwrap();
         }
         settle().await;
         assert_eq!((unreadable(&store).await, unsortable(&store)), (vec![(1, 0)], vec![victim.name()]));
         store.close();
         let store = open(&disk, 2, &options);
-        assert_eq!(store.read_all(&store.log(1)).await.len(), 101);
+        assert_eq!(store.read_all(&store.log(1)).await.len(), 21);
         store.close();
     });
 }
@@ -341,6 +344,33 @@ fn a_vanished_file_is_given_up_after_ten_minutes() {
         check_moved(&store).await;
         store.close();
         open(&disk, 2, &options(Sorting::ByLoad)).close();
+    });
+}
+
+#[test]
+fn a_bad_block_loses_nothing_if_it_passes_and_keeps_its_file_if_it_stays() {
+    simulated(async || {
+        for passes in [true, false] {
+            let disk = sealed_disk().await;
+            let (victim, bad) = (Victim::on(&disk), Arc::new(ReaderDisk(disk.clone(), Arc::default())));
+            bad.1.lock().in_bad_block = Some(VICTIM);
+            if passes {
+                // A rebuild must not make the gap permanent.
+                disk.remove_file(&victim.directory).unwrap();
+            }
+            let store = open_on(bad.clone(), &options(Sorting::ByLoad));
+            assert_eq!(unreadable(&store).await, [(1, 2)]);
+            sleep(if passes { Duration::from_secs(10) } else { LONG }).await;
+            bad.1.lock().in_bad_block = None;
+            sleep(Duration::from_secs(20)).await;
+            if passes {
+                assert_eq!(unreadable(&store).await, []);
+            } else {
+                check_moved(&store).await;
+            }
+            assert_eq!(disk.file_len(&victim.file).is_err(), passes);
+            store.close();
+        }
     });
 }
 

@@ -19,7 +19,9 @@ pub struct WalReads {
     /// The read after this many others takes three seconds.
     pub slow_after: Option<usize>,
     pub are_denied: bool,
-    /// The lengths of the ranges that the system was asked to load.
+    /// Any thread gets EIO for a read that has this text.
+    pub in_bad_block: Option<&'static str>,
+    /// The lengths of the ranges that the system was asked to load, and of long reads.
     pub loads: Vec<u64>,
 }
 
@@ -87,6 +89,7 @@ impl DiskFile for ReaderFile {
             if reads.are_denied {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
+            reads.loads.extend(Some(buf.len() as u64).filter(|len| *len > 64 << 10));
             let left = reads.slow_after;
             reads.slow_after = left.and_then(|left| left.checked_sub(1));
             drop(reads);
@@ -94,7 +97,11 @@ impl DiskFile for ReaderFile {
                 thread::sleep(Duration::from_secs(3));
             }
         }
-        self.0.read_at(buf, at)
+        let (len, bad) = (self.0.read_at(buf, at)?, self.1.lock().in_bad_block);
+        if bad.is_some_and(|text| buf[..len].windows(text.len()).any(|it| it == text.as_bytes())) {
+            return Err(io::Error::from_raw_os_error(libc::EIO));
+        }
+        Ok(len)
     }
 
     fn read_at_nowait(&self, buf: &mut [u8], at: u64) -> io::Result<usize> {
