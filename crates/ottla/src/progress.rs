@@ -17,7 +17,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Segments lie this many directories below a data directory, at most.
 const DEPTH_MAX: usize = 2;
 
-/// Runs `work`, which reads the segments in these directories, and prints lines such as `copying: 512 of 2048 MiB (25 %)`.
+/// Runs `work`, which reads the records in these directories, and prints lines such as `copying: 512 of 2048 MiB (25 %)`.
 pub fn show<T>(activity: &str, sources: &[impl AsRef<Path> + Sync], work: impl FnOnce() -> T) -> T {
     let interval = if io::stderr().is_terminal() { TERMINAL_INTERVAL } else { LOG_INTERVAL };
     let (running, ended) = mpsc::channel();
@@ -44,7 +44,7 @@ fn report(
     let mut total = None;
     while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
         let total = *total
-            .get_or_insert_with(|| sources.iter().map(|dir| segment_bytes(dir.as_ref(), DEPTH_MAX)).sum());
+            .get_or_insert_with(|| sources.iter().map(|dir| record_bytes(dir.as_ref(), DEPTH_MAX)).sum());
         // A running broker adds records meanwhile.
         let (done, total) = (done(), done().max(total));
         let percent = done.saturating_mul(100) / total.max(1);
@@ -52,11 +52,11 @@ fn report(
     }
 }
 
-/// The length of all segments in a directory.
-fn segment_bytes(dir: &Path, depth: usize) -> u64 {
+/// The length of all segments and WAL files in a directory. The latter can hold most records.
+fn record_bytes(dir: &Path, depth: usize) -> u64 {
     let len = |path: &Path| match fs::metadata(path) {
-        Ok(found) if found.is_dir() && depth > 0 => segment_bytes(path, depth - 1),
-        Ok(found) if path.extension().is_some_and(|it| it == "log") => found.len(),
+        Ok(found) if found.is_dir() && depth > 0 => record_bytes(path, depth - 1),
+        Ok(found) if path.extension().is_some_and(|it| it == "log" || it == "wal") => found.len(),
         _ => 0,
     };
     fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| len(&entry.path())).sum()
@@ -69,11 +69,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_compares_the_work_with_the_segments() {
+    fn a_line_compares_the_work_with_the_files_of_records() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("logs/1")).unwrap();
-        for name in ["logs/1/0.log", "logs/1/0.index"] {
-            fs::File::create(dir.path().join(name)).unwrap().set_len(8 << 20).unwrap();
+        fs::create_dir(dir.path().join("wal")).unwrap();
+        for name in ["logs/1/0.log", "logs/1/0.index", "wal/1.wal"] {
+            fs::File::create(dir.path().join(name)).unwrap().set_len(4 << 20).unwrap();
         }
         let ((running, ended), mut out) = (mpsc::channel(), Vec::new());
         let running = Cell::new(Some(running));

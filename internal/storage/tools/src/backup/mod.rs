@@ -3,7 +3,7 @@
 //!
 //! The broker does not take part: it only ever adds to files, or reuses, replaces and removes them in known ways.
 //!
-//! 1. Most bytes are in segments. They are copied first, which may take long.
+//! 1. The segments are copied first, which may take long.
 //! 2. Then the checkpoint is copied, and the write-ahead log up to an end that fits a snapshot of the state database
 //!    (`wal`). This is the moment of the backup. If the broker reused a file of the log meanwhile, or the log names a
 //!    topic that the snapshot does not have, this step begins again. The files of compacted logs are opened before the
@@ -24,6 +24,7 @@ mod sealed;
 mod segments;
 mod transactions;
 mod wal;
+mod wal_files;
 
 use std::{
     collections::{HashMap, HashSet},

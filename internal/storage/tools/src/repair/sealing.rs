@@ -56,14 +56,14 @@ pub(super) fn seal(
         if sequence == u64::MAX || sequence <= sealer.files.last().map_or(0, |last| last.sequence) {
             continue;
         }
-        if previous + 1 < sequence {
+        let is_damaged = old.damaged.contains(&index);
+        if previous + 1 < sequence && !is_damaged {
             let mut missing = FileContent::new(sequence - 1, true, now);
             logs.iter_mut().try_for_each(|log| log.cover_lost(index, &mut missing)).map_err(failed(dir))?;
             sealer.add(&missing, file).map_err(failed(dir))?;
         }
         previous = sequence;
-        let (mut content, bytes) =
-            (FileContent::new(sequence, old.damaged.contains(&index), now), file.read()?);
+        let (mut content, bytes) = (FileContent::new(sequence, is_damaged, now), file.read()?);
         logs.iter_mut()
             .try_for_each(|log| log.take(index, &bytes, &mut content))
             .map_err(failed(&file.path))?;
