@@ -23,7 +23,7 @@ const FILE_ENTRIES_MAX: usize = 8;
 const WHAT_MAX: usize = u8::MAX as usize;
 
 /// The scrubber names a WAL file like a segment: by this id, which no log has, and by its number as the base offset.
-pub(crate) const WAL_FILES: LogId = LogId(0);
+pub(crate) const WAL_FILES: LogId = LogId(i64::MAX.cast_unsigned());
 
 /// A file with records of a log.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -248,11 +248,11 @@ impl Rounds {
         let mut sealed = Vec::from_iter(self.scrubber.files.sealed.list().iter().map(|it| it.number));
         sealed.lean_sort();
         for number in sealed.into_iter().map(|it| Offset(it.cast_signed())) {
-            if (WAL_FILES, number) >= (first, offset) {
+            if first == WAL_FILES && number >= offset {
                 self.advance(WAL_FILES, number)?;
             }
         }
-        for log in logs.into_iter().filter(|log| log.id() >= first) {
+        for log in logs.into_iter().filter(|log| first == WAL_FILES || log.id() >= first) {
             // A producer may be faster than the scrubber.
             let (id, end) = (log.id(), log.with(|view| view.flushed_end));
             let mut from = if id == first { offset } else { Offset::ZERO };
