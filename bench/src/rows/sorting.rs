@@ -16,7 +16,7 @@ use crate::rows::{Context, Figures};
 /// The time between two requests for the metrics.
 pub const POLL: Duration = Duration::from_millis(200);
 /// Records count as unsorted only from the checkpoint after their commit, which comes within this time.
-const CHECKPOINT: Duration = Duration::from_millis(1500);
+pub const CHECKPOINT: Duration = Duration::from_millis(1500);
 /// How long the broker may make no progress.
 const PATIENCE: Duration = Duration::from_secs(60);
 

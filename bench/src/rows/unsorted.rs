@@ -28,6 +28,7 @@ pub fn cold(context: &Context, kind: Kind) -> Result<Figures> {
             if sorts {
                 sorting::finish(context, broker)?;
             } else {
+                context.pause(sorting::CHECKPOINT)?;
                 let Some(unsorted) = sorting::unsorted_bytes(broker)? else { continue };
                 figures.set("unsorted_share", unsorted as f64 / written as f64);
             }
