@@ -5,7 +5,7 @@ use std::{collections::HashSet, path::Path, sync::Arc};
 use ottla_records::{LogId, Offset};
 use ottla_storage::{AppendError, Appender, BLOCK, Disk, Log, ManualClock, Ticket};
 use ottla_storage_local::{KnownLogs, LocalLog, Options, RealDisk};
-use ottla_testing_internal::{FailingDisk, Failure, Op, SimDisk};
+use ottla_testing_internal::{Data, FailingDisk, Failure, Op, SimDisk};
 use tokio::task::{JoinHandle, yield_now};
 
 use crate::harness::{Store, batch, settle, simulated};
@@ -49,10 +49,10 @@ impl Idle {
         ticket
     }
 
-    /// The lengths of all durable writes.
+    /// The lengths of the durable writes, except for the zeros of new files.
     fn writes(&self) -> Vec<usize> {
         Vec::from_iter(self.disk.record().ops().iter().filter_map(|op| match op {
-            Op::Write { durable: true, data, .. } => Some(data.len()),
+            Op::Write { durable: true, data: Data::Bytes(bytes), .. } if bytes[0] != 0 => Some(bytes.len()),
             _ => None,
         }))
     }
@@ -128,7 +128,7 @@ fn batches_are_committed_when_the_wake_task_is_gone() {
 }
 
 #[test]
-fn a_stop_task_what_is_started_and_what_waits() {
+fn a_stop_commits_what_is_started_and_what_waits() {
     simulated(async || {
         let idle = Idle::new(Failure::Broken).await;
         let _tickets = (idle.start_held().await, idle.store.start(&idle.log, batch("waiting", 1)));

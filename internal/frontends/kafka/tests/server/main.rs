@@ -30,6 +30,7 @@ mod group_memory;
 mod group_migration;
 mod group_restart;
 mod group_store;
+mod hanging_disk;
 mod heartbeat;
 mod init_producer_id;
 mod join_group;
