@@ -198,6 +198,8 @@ impl Keeper {
         if self.sealed().space.is_urgent() {
             self.removals.hurry();
             self.checkpoint_writer.flush_queue.check_now();
+            // The limit for the whole disk may need no more sorting.
+            self.retention.queue.check_disk();
         }
     }
 

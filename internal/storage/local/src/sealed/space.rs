@@ -41,3 +41,20 @@ pub(crate) fn has_several_file_systems(root: &Path) -> bool {
         ["", "wal", "logs"].map(|part| fs::metadata(root.join(part)).map(|it| it.dev()).ok());
     root != wal || root != logs
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_to_another_file_system_counts_like_a_mount() {
+        for (elsewhere, expected) in [("", false), ("wal", true), ("logs", true)] {
+            let root = tempfile::tempdir().unwrap();
+            for part in ["wal", "logs"] {
+                let target = if part == elsewhere { "/dev" } else { "." };
+                std::os::unix::fs::symlink(target, root.path().join(part)).unwrap();
+            }
+            assert_eq!(has_several_file_systems(root.path()), expected);
+        }
+    }
+}
