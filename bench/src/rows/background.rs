@@ -117,12 +117,13 @@ pub fn sorting(context: &Context, kind: Kind) -> Result<Figures> {
             await_that(context, "the broker sorts", || Ok(mem::replace(&mut left, poll(broker)?) > left))?;
             Ok(left)
         };
-        compare(context, broker, figures, begin, |broker, at_first| {
-            let (mut left, end) = (at_first, Instant::now() + context.fixed_round());
+        compare(context, broker, figures, begin, |broker, mut left| {
+            let (mut sorted, end) = (0, Instant::now() + context.fixed_round());
             while left > 0 && Instant::now() < end {
-                left = poll(broker)?;
+                // The load can add unsorted records, so only the drops count.
+                sorted += mem::replace(&mut left, poll(broker)?).saturating_sub(left);
             }
-            Ok(at_first.saturating_sub(left))
+            Ok(sorted)
         })
     })
 }
