@@ -46,7 +46,7 @@ pub(crate) static DISK_UNRELIABLE: Cause = Cause {
     code: "disk-unreliable",
     severity: Severity::Warning,
     what: "A file was damaged, and the broker writes it again.",
-    why: "Nothing is lost, but the disk may be failing.",
+    why: "This file has cost no records, but the disk may be failing.",
     fix: "Make a backup, and check the disk. The kernel's log may have its errors:",
     command: Command::local("dmesg"),
     ends_after: AFTER_LOSS,

@@ -33,7 +33,7 @@ pub use self::{
 use crate::{
     full_disk::is_full,
     rewrite_range::rewrite_range,
-    scrub::UncachedFile,
+    uncached_file::UncachedFile,
     watermark::{CHECKPOINT_MARK, Watermark, unless_full},
 };
 

@@ -68,6 +68,7 @@ mod state;
 mod store;
 mod system;
 mod topic_list;
+mod uncached_file;
 mod wal;
 mod wal_files;
 mod watched_disk;

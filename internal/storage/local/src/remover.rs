@@ -221,7 +221,7 @@ impl Remover {
     /// Adds a removed file, and frees older ones if too many are open.
     fn add(&mut self, file: Arc<dyn DiskFile>) {
         self.freeing.add(file);
-        while self.freeing.is_full() {
+        while self.freeing.is_full(self.files.direct_max()) {
             if self.removals.is_urgent() {
                 return self.freeing.finish();
             }
@@ -362,13 +362,14 @@ mod tests {
         }
     }
 
+    /// Otherwise the remover could wait for a descriptor that only it can free.
     #[test]
-    fn few_removed_files_stay_open() {
+    fn removed_files_stay_within_the_limit_of_open_files() {
         let mut remover = remover();
         for number in 0..300 {
             let path = Path::new("/data").join(number.to_string());
             remover.add(remover.disk.open(&path, Access::CreateNew, FileKind::Cached).unwrap());
-            assert!(!remover.freeing.is_full() && !remover.freeing.is_empty());
+            assert!(!remover.freeing.is_full(1) && !remover.freeing.is_empty());
         }
     }
 

@@ -64,7 +64,7 @@ use crate::{
         spacing::Spacing,
         writer::WalWriter,
     },
-    wal_files::ring::{RING_BYTES_MAX, Ring, RingLengths},
+    wal_files::ring::{FILE_LEN, RING_BYTES_MAX, Ring, RingLengths},
     watermark::WAL_MARK,
 };
 
@@ -235,12 +235,14 @@ impl LogStore {
         let (removals, stop) = (Arc::new(Removals::default()), Arc::new(AtomicBool::new(false)));
         let resume = wal.live.last().map(|file| (file.clone(), wal.last_record.end.max(BLOCK as u64)));
         let retention_queue = flush_queue.retention.clone();
+        // All files of the ring stay open.
+        let ring_bytes = wal_max.min((options.max_open_files.get() as u64 / 4).max(4) * FILE_LEN);
         let ring = Arc::new(
             Ring::new(
                 disk.clone(),
                 wal_dir,
                 random.clone(),
-                RingLengths { file_len: options.wal_file_bytes, max_bytes: wal_max },
+                RingLengths { file_len: options.wal_file_bytes, max_bytes: ring_bytes },
                 inbox.doorbell.clone(),
                 (wal.live, wal.spares),
             )
@@ -252,8 +254,10 @@ impl LogStore {
         let durable_end = DurableEnd::open(disk.clone(), root, wal.next_lsn)
             .map_err(|error| RecoveryError::Io { path: root.join(WAL_MARK), error })?;
         let (durable_end, scrub) = (Arc::new(durable_end), Arc::new(ScrubState::default()));
-        let readers =
-            Arc::new(Readers::new(files.clone(), clock.clone(), scrub.damage.clone(), options.workers));
+        let readers = Arc::new(
+            Readers::new(files.clone(), clock.clone(), scrub.damage.clone(), options.workers)
+                .sized_for(options.arena_bytes),
+        );
         let mut next = HashMap::with_capacity(logs.len());
         let mut opened = HashMap::with_capacity(logs.len());
         for (id, log) in logs {

@@ -32,6 +32,8 @@ pub(super) struct Load {
     pub(super) is_saturated: bool,
     pub(super) is_space_wanted: bool,
     pub(super) is_full: bool,
+    /// See [`Policy::has_reached_max`].
+    pub(super) has_reached_max: bool,
     /// Whether records were deleted since the disk became nearly full.
     pub(super) has_deletions: bool,
     /// On the file system of the segments.
@@ -77,6 +79,13 @@ impl Policy {
         }
     }
 
+    /// Whether this heavy load has used up `wal.max`. All its records are then sorted, because staying at the limit would cost two
+    /// writes and a read for each byte.
+    pub(super) fn has_reached_max(&self, load: &Load, before: &Load) -> bool {
+        load.files * self.file_len >= self.max_bytes
+            || (before.has_reached_max && (load.is_saturated || load.files > 0))
+    }
+
     pub(super) fn is_space_short(&self, load: &Load) -> bool {
         load.is_full || load.free_bytes < FREE_FILES_MIN * self.file_len
     }
@@ -100,7 +109,7 @@ impl Policy {
 
     fn by_load(&self, load: &Load) -> Decision {
         let bytes = load.files * self.file_len;
-        let is_at_limit = bytes >= self.max_bytes
+        let is_at_limit = load.has_reached_max
             || load.files + load.aborted > self.arena_bytes / ARENA_BYTES_PER_ITEM
             || self.is_space_short(load);
         let dead = bytes.saturating_sub(load.live_bytes + DEAD_FILES_MIN * self.file_len);
@@ -126,6 +135,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_load_that_has_used_up_wal_max_is_not_postponed_again() {
+        let (policy, mut before) =
+            (Policy { file_len: 10, max_bytes: 100, ..Policy::default() }, Load::default());
+        let reached = [(9, true), (10, true), (5, false), (0, true), (0, false), (1, true)].map(
+            |(files, is_saturated)| {
+                before.has_reached_max =
+                    policy.has_reached_max(&Load { files, is_saturated, ..before }, &before);
+                before.has_reached_max
+            },
+        );
+        assert_eq!(reached, [false, true, true, true, false, false]);
+    }
+
+    #[test]
     fn a_saturated_disk_sorts_only_for_space_or_memory() {
         let policy =
             Policy { sorting: Sorting::ByLoad, file_len: 10, max_bytes: 20_000, arena_bytes: 4 << 20 };
@@ -145,7 +168,7 @@ mod tests {
             (Load { is_space_wanted: true, ..busy }, (true, true, 300)),
             (Load { free_bytes: 1000, ..busy }, (false, true, 300)),
             (Load { aborted: 4000, ..busy }, (false, true, 300)),
-            (Load { files: 2000, live_bytes: 19_000, ..busy }, (false, true, 300)),
+            (Load { has_reached_max: true, ..busy }, (false, true, 300)),
         ] {
             let Decision { postpones, has_time, percent } = policy.by_load(&load);
             assert_eq!((postpones, has_time, percent), expected, "{load:?}");

@@ -5,7 +5,7 @@
 
 use std::{
     collections::HashMap,
-    io,
+    io, iter,
     sync::{Arc, atomic::Ordering},
 };
 
@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     gate::{Backlog, PIECE},
-    log::LocalLog,
+    log::{LocalLog, load},
     options::Sorting,
     sealed::list::{SealedFile, files_from},
     segment::files::SegmentFiles,
@@ -29,6 +29,11 @@ use crate::{
 
 /// The files of a window. More would give longer runs, but would not fit into the page cache of a small server.
 const WINDOW_FILES: usize = 16;
+
+/// With time for it, sorting tries to read or write this many bytes for each new one. It is then twice as fast as the producers.
+const WANTED_FACTOR: u64 = 4;
+/// The pauses at the gate shrink while it falls behind that rate by up to this many bytes.
+const LAG_MAX: u64 = 32 << 20;
 
 /// The logs with records that are in no segment.
 pub(super) type Unflushed = HashMap<LogId, Arc<LocalLog>>;
@@ -42,6 +47,8 @@ pub(crate) struct Sorter {
     pub(super) decision: Decision,
     /// How many bytes it must read or write before the flusher may go on.
     debt: i64,
+    /// By how many bytes it is behind its wanted rate.
+    lag: u64,
     /// The oldest needed file, and the number of logs with unsorted records. Files may become free when these change.
     needed: (u64, usize),
     window: Window,
@@ -65,8 +72,8 @@ impl Sorter {
         random: Arc<dyn Random>,
         policy: Policy,
     ) -> Self {
-        let (load, decision, debt, needed, window) = Default::default();
-        Self { files, ring, random, policy, load, decision, debt, needed, window }
+        let (load, decision, debt, lag, needed, window) = Default::default();
+        Self { files, ring, random, policy, load, decision, debt, lag, needed, window }
     }
 
     /// Renews the decision after producers have written `new_bytes`.
@@ -76,6 +83,7 @@ impl Sorter {
             self.ring.set_single_use(self.decision.postpones || load.files > 0);
             self.load = load;
         }
+        self.lag = (self.lag + new_bytes as u64 * WANTED_FACTOR).min(LAG_MAX - 1);
         self.debt += (new_bytes as u64 * self.decision.percent / 100).cast_signed();
     }
 
@@ -103,6 +111,7 @@ impl Sorter {
             .sum::<u64>()
             .div_ceil(self.policy.file_len.max(1));
         load.is_saturated = self.files.gate.is_saturated() || self.policy.sorting == Sorting::WhenNeeded;
+        load.has_reached_max = self.policy.has_reached_max(&load, &self.load);
         self.measure_space(&mut load, &list);
         Some(load)
     }
@@ -152,7 +161,8 @@ impl Sorter {
             return Ok(false);
         }
         while let Some(log) = self.window.logs.last().cloned() {
-            let backlog = if percent == Decision::URGENT { Backlog::HIGH } else { Backlog::HALF };
+            let least = if percent == Decision::URGENT { Backlog::HIGH } else { Backlog::HALF };
+            let backlog = Backlog::of(self.lag, 0..LAG_MAX).max(least);
             let bytes = if self.load_piece(backlog) {
                 PIECE
             } else {
@@ -160,6 +170,7 @@ impl Sorter {
                     self.sort_run(&log, writer, backlog)
                 })?
             };
+            self.lag = self.lag.saturating_sub(bytes as u64);
             self.debt -= if self.debt > 0 { bytes as i64 } else { 0 };
             if self.debt <= 0 && !self.load.is_full && (!has_time || is_interrupted()) {
                 break;
@@ -228,12 +239,11 @@ impl Sorter {
     fn load_piece(&mut self, backlog: Backlog) -> bool {
         let Window { to_load, loaded, .. } = &mut self.window;
         let Some(file) = to_load.last() else { return false };
-        let (turn, end) = (self.files.gate.turn(backlog), file.len.min(*loaded + PIECE as u64));
-        let read = self.files.sealed.wal_file(file.sequence).and_then(|wal| {
-            wal.file.start_reading(*loaded, end - *loaded)?;
-            // The turn lasts until the last byte has arrived.
-            if turn.is_some() { wal.file.read_at(&mut [0], end.saturating_sub(1)) } else { Ok(0) }
-        });
+        let (SegmentFiles { gate, sealed, .. }, end) =
+            (self.files.as_ref(), file.len.min(*loaded + PIECE as u64));
+        let read = sealed
+            .wal_file(file.sequence)
+            .and_then(|wal| load(gate, backlog, wal.file.as_ref(), &mut iter::once(*loaded..end)));
         *loaded = end;
         // If an error matters, the copy meets it again.
         if read.is_err() || end == file.len {

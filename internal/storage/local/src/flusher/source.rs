@@ -17,7 +17,7 @@ use crate::{
     arena::Piece,
     bad_blocks::{is_bad_block, read_around_bad_blocks},
     known_damage::wal_file_name,
-    log::{LocalLog, fill_run, read_batch, unsorted::open_run, view::TailEntry},
+    log::{LocalLog, fill_run, open_run, read_batch, view::TailEntry},
     sealed::{
         directory::SealedBatch,
         list::{Unsorted, files_from},

@@ -13,7 +13,6 @@ mod seek;
 mod tail;
 pub(crate) mod transactions;
 pub(crate) mod unflushed;
-pub(crate) mod unsorted;
 mod verify;
 pub(crate) mod view;
 mod wal_ahead;
@@ -42,7 +41,7 @@ pub(crate) use self::{
     log_file::LogFile,
     readers::Readers,
     tail::{note_flushed_damage, read_batch},
-    wal_run::fill_run,
+    wal_run::{fill_run, load, open_run},
 };
 use crate::segment::padding::Padding;
 
@@ -69,6 +68,8 @@ pub struct LocalLog {
     is_bypassing: AtomicBool,
     /// For how many more flushes the log counts as recently read.
     recent_reads: AtomicU32,
+    /// The base offset and the file of the unsorted batch that was read last. A consumer's next lookup begins there.
+    last_sealed: Mutex<(Offset, u64)>,
     /// Held while a thread writes segments, and while a deletion removes them.
     files: Mutex<Option<Padding>>,
     /// Held by the one thread that may replace segments.
@@ -89,6 +90,7 @@ impl LocalLog {
             deleted: AtomicBool::new(false),
             is_bypassing: AtomicBool::new(false),
             recent_reads: AtomicU32::new(0),
+            last_sealed: Mutex::new((Offset::ZERO, 0)),
             files: Mutex::default(),
             rewriting: Mutex::default(),
             traffic: LogTraffic::default(),

@@ -7,9 +7,8 @@ use ottla_records::LogId;
 
 use super::{
     tail::read_batch,
-    unsorted::open_run,
     view::LogView,
-    wal_run::{COPY_MAX, fill_run},
+    wal_run::{COPY_MAX, fill_run, open_run},
 };
 use crate::{sealed::directory::SealedBatch, segment::files::SegmentFiles};
 

@@ -328,13 +328,6 @@ impl Readers {
         // The caller skips an empty batch, and reads again.
         let wanted = if header.record_count == 0 { first_len } else { wanted };
         let end = segment_len.min(at.saturating_add(wanted as u64));
-        if waiting == Waiting::Allowed
-            && (SEND_FILE_MIN..=COPY_MAX).contains(&(end - at))
-            && std::env::var_os("C_A").is_none()
-            && !file.is_trusted(at, end)
-        {
-            self.finish_read_ahead(log, &file.segment, at, end);
-        }
         if end - at >= SEND_FILE_MIN && file.is_trusted(at, end) {
             self.request_read_ahead(log, &file.segment, at, end);
             let len = u32::try_from(end - at).unwrap_or(u32::MAX);

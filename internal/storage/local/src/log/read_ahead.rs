@@ -33,18 +33,6 @@ impl Readers {
         }
     }
 
-    /// Continues the checked bytes at `from` up to `end`, for a consumer that has overtaken read-ahead. A read of its own would
-    /// check the same batches a second time, and send a copy. If this fails, such a read finds the cause.
-    pub(super) fn finish_read_ahead(&self, log: &LocalLog, segment: &Arc<Segment>, from: u64, end: u64) {
-        let epochs = log.with(|view| view.epochs.since(segment.base()));
-        let mut step = ReadAheadStep { at: from, asked: end, until: end };
-        while step.at < end
-            && let Ok(Some(done)) = self.read_ahead_step(segment, &epochs, step)
-        {
-            step.at = done;
-        }
-    }
-
     /// Reads one step ahead. An error is not reported here: the reader that reaches this location gets it.
     pub(super) fn read_ahead(&self, segment: Arc<Segment>, epochs: Epochs) {
         let Some(step) = segment.next_read_ahead() else { return };
@@ -55,7 +43,7 @@ impl Readers {
         }
     }
 
-    /// Asks the system to load the rest of the range, and checks the first batches in it. Returns where the
+    /// Checks the first batches in the range, while the system loads the next ones. Returns where the
     /// next step begins, or `None` if a batch is damaged or the ones before it are no longer trusted.
     fn read_ahead_step(
         &self,
@@ -63,7 +51,6 @@ impl Readers {
         epochs: &Epochs,
         step: ReadAheadStep,
     ) -> io::Result<Option<u64>> {
-        let _checking = segment.checking.lock();
         let checked_end = segment.checked().end_of(step.at);
         let file = self.open_log(segment)?;
         // The kernel's own read-ahead is faster, because it uses large pages. But it would go on after the gate has closed.

@@ -12,6 +12,9 @@ use crate::{
     segment::{Segment, files::SegmentFiles},
 };
 
+/// With 256 busy partitions, this many WAL files fill a response of 1 MiB.
+const RUN_FILES_MAX: usize = 32;
+
 /// A read for somebody who waits for the answer.
 pub(super) type Request = Box<dyn FnOnce(&Readers, &Arc<Untaken>) + Send>;
 
@@ -21,6 +24,9 @@ pub(crate) struct Readers {
     pub(super) clock: Arc<dyn Clock>,
     pub(super) damage: Arc<KnownDamage>,
     pub(crate) workers: RecordWorkers,
+    /// The most WAL files in one response, and the distance to the file that is loaded ahead. Consumers of many partitions need
+    /// twice this many files in the page cache.
+    pub(super) run_files: usize,
     pub(super) demand: Mutex<WalDemand>,
     pub(super) queue: Mutex<Queue>,
     pub(super) wake: Condvar,
@@ -57,10 +63,16 @@ impl Readers {
             clock,
             damage,
             workers: RecordWorkers::new(workers),
+            run_files: RUN_FILES_MAX,
             demand: Mutex::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),
         }
+    }
+
+    /// A small arena means a small machine, whose page cache holds few WAL files.
+    pub(crate) fn sized_for(self, arena_bytes: usize) -> Self {
+        Self { run_files: (arena_bytes / (2 << 20)).clamp(4, RUN_FILES_MAX), ..self }
     }
 
     /// Stops the reader threads after the queued reads. Later requests are refused.

@@ -11,7 +11,6 @@ use super::{
     content::WRONG_CRC,
     unflushed::is_moved,
     view::{Location, TailEntry},
-    wal_demand::RUN_FILES,
     wal_run::{COPY_MAX, check, copy_run},
 };
 use crate::{
@@ -24,13 +23,13 @@ pub(super) fn read(log: &LocalLog, request: ReadRequest) -> Result<Option<Read>,
 }
 
 fn try_read(log: &LocalLog, request: ReadRequest) -> io::Result<Read> {
-    let mut run = log.unflushed_run(request.offset, request.max_bytes.min(COPY_MAX), RUN_FILES)?;
+    let mut run = log.unflushed_run(request.offset, request.max_bytes.min(COPY_MAX))?;
     run.retain(|entry| entry.base < request.end);
     let (bounds, origin) = (log.bounds(), request.offset.into());
     if run.first().is_none_or(|first| first.len as usize > request.max_bytes && !request.at_least_one) {
         return Ok(Read { bounds, pieces: Vec::new(), more: true, origin });
     }
-    log.readers.load_wanted_files(log.id, &run);
+    log.readers.load_wanted_files(log.id, &mut run);
     let (bytes, next) = read_run(log, &run)?;
     let more = next < bounds.high_watermark.min(request.end);
     Ok(Read { bounds, pieces: vec![ReadPiece::Memory(bytes)], more, origin })
@@ -38,7 +37,7 @@ fn try_read(log: &LocalLog, request: ReadRequest) -> io::Result<Read> {
 
 /// The batch that holds `offset`, and maybe those after it within `max_bytes`.
 pub(super) fn bytes_at(log: &LocalLog, offset: Offset, max_bytes: usize) -> io::Result<Bytes> {
-    Ok(read_run(log, &log.unflushed_run(offset, max_bytes.min(COPY_MAX), RUN_FILES)?)?.0)
+    Ok(read_run(log, &log.unflushed_run(offset, max_bytes.min(COPY_MAX))?)?.0)
 }
 
 /// The result of a read at `offset` for a consumer. `None` if the batches have moved meanwhile.

@@ -13,8 +13,8 @@ use ottla_storage::Log;
 
 use super::{
     LocalLog,
-    unsorted::open_run,
     view::{Location, TailEntry},
+    wal_run::open_run,
 };
 use crate::sealed::{directory::SealedBatch, lookup::SealedBatches};
 
@@ -38,30 +38,34 @@ impl LocalLog {
         })
     }
 
-    /// Opens the batch that holds `offset`, and those after it within `max_bytes` and `max_files`.
-    pub(super) fn unflushed_run(
-        &self,
-        offset: Offset,
-        max_bytes: usize,
-        max_files: usize,
-    ) -> io::Result<Vec<TailEntry>> {
-        let (mut files, mut last_file) = (0, None);
+    /// Opens the batch that holds `offset`, and those after it within `max_bytes` and the limit of files.
+    pub(super) fn unflushed_run(&self, offset: Offset, max_bytes: usize) -> io::Result<Vec<TailEntry>> {
+        let (mut files, mut previous) = (0, None);
         let mut fits = |file: u64| {
-            files += usize::from(last_file.replace(file) != Some(file));
-            files <= max_files
+            files += usize::from(previous.replace(file) != Some(file));
+            files <= self.readers.run_files
         };
         let (mut run, unsorted) = self.with(|view| match view.location(offset) {
             Some(Location::Tail(first)) => Ok((view.run_from(first, max_bytes, BATCHES_MAX), None)),
             Some(Location::Sealed(unsorted)) => Ok((Vec::new(), Some(unsorted))),
             _ => Err(moved()),
         })?;
-        let Some(unsorted) = unsorted else {
+        let Some(mut unsorted) = unsorted else {
             run.retain(|entry| fits(entry.wal.header.sequence));
             return Ok(run);
         };
+        let (last_base, last_file) = *self.last_sealed.lock();
+        if last_base <= offset {
+            unsorted.first_file = unsorted.first_file.max(last_file);
+        }
         let batches = self.readers.files.sealed.batches(self.id, unsorted, offset).take(BATCHES_MAX);
         let mut batches = batches.take_while(|batch| batch.as_ref().map_or(true, |it| fits(it.file)));
-        open_run(&self.readers.files, &mut batches, max_bytes).map_err(|error| self.moved_or(offset, error))
+        run = open_run(&self.readers.files, &mut batches, max_bytes)
+            .map_err(|error| self.moved_or(offset, error))?;
+        if let Some(last) = run.last() {
+            *self.last_sealed.lock() = (last.base, last.wal.header.sequence);
+        }
+        Ok(run)
     }
 
     /// Replaces the error of a read at `offset` if the log no longer needs the file.

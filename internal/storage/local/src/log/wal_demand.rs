@@ -8,9 +8,6 @@ use std::{mem, ops::Range};
 
 use ottla_records::LogId;
 
-/// The most files in one response, and the distance to the file that is loaded ahead. So consumers of many partitions need
-/// twice this many files in the page cache.
-pub(super) const RUN_FILES: usize = 8;
 /// The number of files that are tracked.
 const SLOTS: usize = 512;
 
@@ -22,7 +19,7 @@ pub(super) struct WalDemand(Vec<FileDemand>);
 struct FileDemand {
     sequence: u64,
     last_log: Option<LogId>,
-    /// The bytes that consumers have read, modulo the length of the file.
+    /// The bytes that consumers have read. The count begins again after the length of the file.
     bytes: u64,
     /// How far the file is loaded. `None` unless it is wanted as a whole.
     loaded: Option<u64>,
@@ -30,8 +27,8 @@ struct FileDemand {
 }
 
 impl WalDemand {
-    /// Counts a read of `bytes` in a file. Returns the sequence of a later file if that is wanted now.
-    pub(super) fn note(&mut self, log: LogId, sequence: u64, file_len: u64, bytes: u64) -> Option<u64> {
+    /// Counts a read of `bytes` in a file. Returns `true` once, when it is time to load a later file ahead.
+    pub(super) fn note(&mut self, log: LogId, sequence: u64, file_len: u64, bytes: u64) -> bool {
         let file = self.of(sequence);
         if file.bytes >= file_len {
             *file = FileDemand { sequence, ..FileDemand::default() };
@@ -39,15 +36,15 @@ impl WalDemand {
         file.bytes += bytes;
         let is_shared = file.last_log.replace(log).is_some_and(|last| last != log);
         if !is_shared || file.bytes < file_len / 8 {
-            return None;
+            return false;
         }
         file.loaded.get_or_insert(0);
-        if file.bytes < file_len / 6 || mem::replace(&mut file.has_read_ahead, true) {
-            return None;
-        }
-        let later = sequence.saturating_add(RUN_FILES as u64);
-        self.of(later).loaded.get_or_insert(0);
-        Some(later)
+        file.bytes >= file_len / 6 && !mem::replace(&mut file.has_read_ahead, true)
+    }
+
+    /// Marks a file as wanted before consumers reach it.
+    pub(super) fn want(&mut self, sequence: u64) {
+        self.of(sequence).loaded.get_or_insert(0);
     }
 
     /// Takes the next range of a wanted file to load: at most `len` bytes before position `end`.

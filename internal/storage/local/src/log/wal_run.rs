@@ -1,7 +1,7 @@
 //! Copies a run of one log's batches out of the WAL's files, where they lie between those of other logs.
 //!
 //! It first asks the system for all ranges, so that the disk works on them together, and the kernel reads nothing else. That needs
-//! the page cache, also for the files of the ring. It reports no errors: the caller reads the first missing batch alone.
+//! the page cache, also for the files of the ring. The copy reports no errors: the caller reads the first missing batch alone.
 
 use std::{io, iter, ops::Range, sync::Arc};
 
@@ -12,6 +12,7 @@ use ottla_storage::{Access, BLOCK, DiskFile, FileKind};
 use super::{content::set_epoch, view::TailEntry};
 use crate::{
     gate::{Backlog, Gate, PIECE},
+    sealed::directory::SealedBatch,
     segment::files::SegmentFiles,
     system::is_cached,
     wal_files::ring::{self, WalFile},
@@ -21,6 +22,32 @@ use crate::{
 pub(super) const COPY_MAX: usize = 1 << 20;
 /// One read covers batches with at most this gap between them.
 const GAP_MAX: u64 = 32 << 10;
+
+/// Opens the first of these batches: at most `max_bytes` in total, but at least one batch. Fails only if the first one does.
+pub(crate) fn open_run(
+    files: &SegmentFiles,
+    batches: &mut dyn Iterator<Item = io::Result<SealedBatch>>,
+    max_bytes: usize,
+) -> io::Result<Vec<TailEntry>> {
+    let (mut run, mut bytes, mut files_left) = (Vec::<TailEntry>::new(), 0, files.at_once_max());
+    while files_left > 0
+        && let Some(batch) = batches.next()
+    {
+        let entry = batch.and_then(|batch| {
+            let wal = match run.last().filter(|last| last.wal.header.sequence == batch.file) {
+                Some(last) => last.wal.clone(),
+                None => files.sealed.wal_file(batch.file).inspect(|_| files_left -= 1)?,
+            };
+            TailEntry::from_sealed(&batch, wal).ok_or(io::ErrorKind::InvalidData.into())
+        });
+        bytes += entry.as_ref().map_or(0, |entry| entry.len as usize);
+        if !run.is_empty() && (entry.is_err() || bytes > max_bytes) {
+            break;
+        }
+        run.push(entry?);
+    }
+    Ok(run)
+}
 
 /// Gives a run of the flusher its bytes, and may shorten it. If the first batch cannot be read, only that one stays.
 pub(crate) fn fill_run(files: &SegmentFiles, mut run: Vec<TailEntry>) -> Vec<TailEntry> {
@@ -69,7 +96,7 @@ pub(super) fn open_cached(files: &SegmentFiles, wal: &WalFile) -> io::Result<Arc
 }
 
 /// Starts to load ranges into the page cache. At a closed gate, each turn loads a piece and waits for it.
-pub(super) fn load(
+pub(crate) fn load(
     gate: &Gate,
     backlog: Backlog,
     file: &dyn DiskFile,

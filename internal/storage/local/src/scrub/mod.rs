@@ -6,12 +6,10 @@
 //! | `wal` | its check of the ring |
 //! | `sealed` | its check of sealed files and their directories |
 //! | `progress` | the file that lets a restart continue the round |
-//! | `uncached_file` | reading past the page cache |
 
 mod progress;
 mod scrubber;
 mod sealed;
-mod uncached_file;
 mod wal;
 
 use std::{
@@ -28,7 +26,7 @@ use ottla_storage::{Counter, Damage, DamageReport, Disk, Log};
 use parking_lot::Mutex;
 
 pub use self::progress::{Progress, SCRUB_FILE};
-pub(crate) use self::{scrubber::Scrubber, uncached_file::UncachedFile};
+pub(crate) use self::scrubber::Scrubber;
 use crate::{
     known_damage::{DamagedFile, DamagedRange, KnownDamage},
     log::{LocalLog, Logs},

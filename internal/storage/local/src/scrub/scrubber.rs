@@ -18,7 +18,7 @@ use ottla_storage::{
     conditions::{Case, Conditions},
 };
 
-use super::{Progress, ScrubState, UncachedFile, uncached_file::BeforeRead};
+use super::{Progress, ScrubState};
 use crate::{
     arena::Arena,
     causes::UNREADABLE,
@@ -31,6 +31,7 @@ use crate::{
         files::{Part, SegmentFiles},
     },
     system::system,
+    uncached_file::{BeforeRead, UncachedFile},
     wal::{durable_end::DurableEnd, inbox::WalInbox},
     wal_files::ring::Ring,
     watermark::unless_full,

@@ -7,7 +7,7 @@ use std::{
 
 use ottla_lean::LeanSort;
 
-use super::{Scrubber, UncachedFile, is_unflushed};
+use super::{Scrubber, is_unflushed};
 use crate::{
     known_damage::{DamagedFile, DamagedRange},
     log::{read_batch, view::TailEntry},
@@ -16,6 +16,7 @@ use crate::{
         directory::{Directory, SealedBatch},
         list::{SealedFile, files_from},
     },
+    uncached_file::UncachedFile,
     wal_files::{format::FileHeader, ring::WalFile},
 };
 

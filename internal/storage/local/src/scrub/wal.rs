@@ -12,11 +12,12 @@ use std::{
 use ottla_records::Offset;
 use ottla_storage::{BLOCK, Damage, DiskFile, Log, conditions::Case};
 
-use super::{Scrubber, UncachedFile};
+use super::Scrubber;
 use crate::{
     causes::DISK_UNRELIABLE,
     known_damage::{DamagedFile, DamagedRange, WAL_FILES, wal_file_name},
     log::read_batch,
+    uncached_file::UncachedFile,
     wal::{
         inbox::Control,
         replay::{read_aligned, read_header},

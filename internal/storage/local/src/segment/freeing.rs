@@ -36,9 +36,9 @@ impl Freeing {
         self.files.push_back((file, len));
     }
 
-    /// Whether the caller must free files before it adds more.
-    pub(crate) fn is_full(&self) -> bool {
-        self.files.len() > FILES_MAX
+    /// Whether the caller must free files before it adds more. A low limit of open files allows only `files_max`.
+    pub(crate) fn is_full(&self, files_max: usize) -> bool {
+        self.files.len() > FILES_MAX.min(files_max)
     }
 
     /// Frees one piece, which is a short one if that is wanted and safe. Returns `false` if all files are in use, or none is left.

@@ -33,10 +33,11 @@ use std::{
 
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::DiskFile;
-use parking_lot::{FairMutex, Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::read_ahead_range::ReadAheadStep;
 use self::{checked::Checked, cleaned::Cleaned, files::Part, read_ahead_range::ReadAheadRange, seal::Seal};
+pub use crate::wal_files::format::SegmentEnd;
 
 /// The greatest timestamp of a closed segment has not been read since the start.
 const UNREAD: i64 = i64::MIN;
@@ -61,8 +62,6 @@ pub(crate) struct Segment {
     checked: Mutex<Checked>,
     /// The range that is being read ahead.
     ahead: Mutex<Option<ReadAheadRange>>,
-    /// Held during a step of read-ahead, so that no two threads check the same batches.
-    pub(crate) checking: FairMutex<()>,
     /// Whether a start found an index missing or cut.
     index_is_wrong: bool,
     /// Whether a rebuild of the indexes was already requested.
@@ -95,7 +94,6 @@ impl Segment {
             newest_timestamp: AtomicI64::new(UNREAD),
             checked: Mutex::default(),
             ahead: Mutex::default(),
-            checking: FairMutex::default(),
             index_is_wrong: false,
             rebuilding: AtomicBool::new(false),
             is_indivisible: AtomicBool::new(false),
@@ -274,14 +272,6 @@ impl Segment {
 /// Whether a batch may begin at `base` if the one before it ended at `expected`.
 pub(crate) fn may_follow(expected: Offset, base: Offset, has_gaps: bool) -> bool {
     base == expected || (has_gaps && base > expected)
-}
-
-/// How far a segment is durable after a batch that has bypassed the WAL.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct SegmentEnd {
-    pub base: Offset,
-    /// The position after the batch.
-    pub len: u64,
 }
 
 impl SegmentEnd {

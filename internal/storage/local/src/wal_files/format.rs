@@ -14,8 +14,6 @@ use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::BLOCK;
 use thiserror::Error;
 
-use crate::segment::SegmentEnd;
-
 /// The WAL format version that this code writes, and the newest that it reads.
 pub(crate) const VERSION: u32 = 3;
 
@@ -184,6 +182,14 @@ pub struct AppendEntry {
     /// Set if the batch has bypassed the WAL: its segment is durable up to here. The record then holds only the
     /// batch's header, and `len` and `crc` are those of that header.
     pub bypassed: Option<SegmentEnd>,
+}
+
+/// How far a segment is durable after a batch that has bypassed the WAL.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct SegmentEnd {
+    pub base: Offset,
+    /// The position after the batch.
+    pub len: u64,
 }
 
 /// A record header without its directory.

@@ -19,11 +19,8 @@ use super::{
     seal::{PAGE, Seal},
 };
 use crate::{
-    arena::Piece,
-    bad_blocks::read_around_bad_blocks,
-    disk::RealDisk,
-    scrub::{Pace, UncachedFile},
-    state::beside,
+    arena::Piece, bad_blocks::read_around_bad_blocks, disk::RealDisk, scrub::Pace, state::beside,
+    uncached_file::UncachedFile,
 };
 
 /// How many pages are read at a time.
