@@ -279,7 +279,7 @@ fn disk(out: &mut Exposition, facts: &Facts<'_>) {
     .known(sorting.map(|it| it.sealed_bytes));
     out.gauge(
         "ottla_wal_unsorted_bytes",
-        "The records that wait in sealed files until the disk has time to sort them into segments.",
+        "The records that wait in the write-ahead log until the disk has time to sort them into segments.",
     )
     .known(sorting.map(|it| it.unsorted_bytes));
 }

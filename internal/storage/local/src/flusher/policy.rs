@@ -38,6 +38,8 @@ pub(super) struct Load {
     pub(super) has_deletions: bool,
     /// On the file system of the segments.
     pub(super) free_bytes: u64,
+    /// Set while the disk is near `log.retention.disk.percent`.
+    pub(super) copy_bytes_max: Option<u64>,
     /// The sealed files that are still needed. A long one counts several times.
     pub(super) files: u64,
     /// The length of the batches that logs have in them.
@@ -92,7 +94,8 @@ impl Policy {
 
     /// How many files may be sorted together. Their records lie on the disk twice until the files are removed.
     pub(super) fn window_files_max(&self, load: &Load) -> usize {
-        usize::try_from(load.free_bytes / 8 / self.file_len.max(1)).unwrap_or(usize::MAX).max(1)
+        let bytes = (load.free_bytes / 8).min(load.copy_bytes_max.unwrap_or(u64::MAX));
+        usize::try_from(bytes / self.file_len.max(1)).unwrap_or(usize::MAX).max(1)
     }
 
     /// The space that sorting needs on a full disk, for this many logs.

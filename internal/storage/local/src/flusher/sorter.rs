@@ -21,7 +21,7 @@ use crate::{
     gate::{Backlog, PIECE},
     log::{LocalLog, load},
     options::Sorting,
-    sealed::list::{SealedFile, files_from},
+    sealed::list::{SealedFile, Unsorted, files_from},
     segment::files::SegmentFiles,
     space::with_sorting_reserve,
     wal_files::ring::Ring,
@@ -65,6 +65,31 @@ struct Window {
     logs: Vec<Arc<LocalLog>>,
 }
 
+impl Window {
+    /// Chooses the oldest files that these logs need. If the first ones are mostly dead, it takes only those.
+    fn new(list: &[SealedFile], logs: &[Unsorted], files_max: usize) -> Self {
+        let files = files_from(list, logs.iter().map(|log| log.first_file).min().unwrap_or(u64::MAX));
+        let files = &files[..files.len().min(files_max)];
+        // This assumes that the batches of a log are spread evenly.
+        let is_mostly_dead = |file: &&SealedFile| {
+            let there = logs.iter().filter(|log| (log.first_file..=log.last_file).contains(&file.sequence));
+            there.map(|log| log.bytes / (log.last_file - log.first_file).saturating_add(1)).sum::<u64>()
+                < file.len / 4
+        };
+        // A few batches are quicker to read one by one.
+        let (files, to_load) = match files.iter().take_while(is_mostly_dead).count() {
+            0 => (files, files.iter().rev().copied().collect()),
+            dead => (&files[..dead], Vec::new()),
+        };
+        Self {
+            end: files.last().map_or(0, |last| last.sequence + 1),
+            files: files.len(),
+            to_load,
+            ..Self::default()
+        }
+    }
+}
+
 impl Sorter {
     pub(crate) fn new(
         files: Arc<SegmentFiles>,
@@ -84,7 +109,10 @@ impl Sorter {
             self.load = load;
         }
         self.lag = (self.lag + new_bytes as u64 * WANTED_FACTOR).min(LAG_MAX - 1);
-        self.debt += (new_bytes as u64 * self.decision.percent / 100).cast_signed();
+        self.debt = match self.decision.percent {
+            0 => 0,
+            percent => self.debt + (new_bytes as u64 * percent / 100).cast_signed(),
+        };
     }
 
     /// `None` while the keeper seals files, because their records would count as dead.
@@ -124,6 +152,7 @@ impl Sorter {
             true => self.files.disk().space(self.files.root()).map_or(0, |(free, _)| free),
             false => u64::MAX,
         };
+        load.copy_bytes_max = Some(space.copy_bytes_max.load(Ordering::Acquire)).filter(|bytes| *bytes > 0);
         load.is_full = space.is_full();
         load.is_space_wanted = space.is_wanted.load(Ordering::Acquire);
         let is_short = !list.is_empty() && self.policy.is_space_short(load);
@@ -176,13 +205,17 @@ impl Sorter {
                 break;
             }
         }
+        // The next window may have only live records, so the limit must ask for it again.
+        if self.window.logs.is_empty() && self.files.sealed.space.is_wanted.swap(false, Ordering::AcqRel) {
+            writer.flush_queue.retention.check_disk();
+        }
         Ok(has_time)
     }
 
     /// Whether further copies could fill the disk before the keeper has released the files of the earlier ones.
     fn awaits_release(&self) -> bool {
         let sealed = &self.files.sealed;
-        sealed.space.is_short.load(Ordering::Acquire) && sealed.is_release_due.load(Ordering::Acquire)
+        sealed.space.is_urgent() && sealed.is_release_due.load(Ordering::Acquire) && !sealed.list().is_empty()
     }
 
     fn next_window(&self, logs: &Unflushed, writer: &RunWriter) -> Window {
@@ -193,28 +226,16 @@ impl Sorter {
         let postponed = Vec::from_iter(
             known.filter_map(|log| log.with(|view| view.is_postponed().then_some((log, view.unsorted)))),
         );
-        let oldest = postponed.iter().filter_map(|(_, unsorted)| unsorted.map(|it| it.first_file)).min();
-        let list = self.files.sealed.list();
-        let files = Vec::from_iter(
-            files_from(&list, oldest.unwrap_or(u64::MAX))
-                .iter()
-                .take(WINDOW_FILES.min(self.policy.window_files_max(&self.load)))
-                .rev()
-                .copied(),
+        let unsorted = Vec::from_iter(postponed.iter().filter_map(|(_, unsorted)| *unsorted));
+        let mut window = Window::new(
+            &self.files.sealed.list(),
+            &unsorted,
+            WINDOW_FILES.min(self.policy.window_files_max(&self.load)),
         );
-        let mut window = Window {
-            end: files.first().map_or(0, |last| last.sequence + 1),
-            files: files.len(),
-            ..Window::default()
-        };
-        let (may_flush_tails, mut live_bytes) = (self.may_flush_tails(), 0);
+        let may_flush_tails = self.may_flush_tails();
         for (log, unsorted) in postponed {
             match unsorted {
-                Some(it) if it.first_file < window.end => {
-                    let spread = it.last_file.saturating_sub(it.first_file) + 1;
-                    live_bytes += it.bytes / spread * spread.min(window.end - it.first_file);
-                    window.logs.push(log.clone());
-                }
+                Some(it) if it.first_file < window.end => window.logs.push(log.clone()),
                 None if may_flush_tails => window.logs.push(log.clone()),
                 None if !self.decision.postpones && !self.load.is_full => {
                     writer.flush_queue.want_checkpoint(log)
@@ -223,10 +244,6 @@ impl Sorter {
             }
         }
         window.logs.lean_sort_by_key(|log| u64::MAX - log.id().0);
-        // A few batches are quicker to read one by one.
-        if live_bytes > files.iter().map(|file| file.len).sum::<u64>() / 4 {
-            window.to_load = files;
-        }
         window
     }
 

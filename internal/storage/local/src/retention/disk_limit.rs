@@ -21,7 +21,10 @@ use crate::{
     log::{LocalLog, Readers},
     remover::{Removals, disk_bytes},
     retention_queue::{RetentionQueue, is_expendable},
-    sealed::list::{SealedFile, Unsorted, needed_files},
+    sealed::{
+        list::{SealedFile, Unsorted, needed_files},
+        space::SealedSpace,
+    },
     segment::files::SegmentFiles,
     segment_sizes::SegmentSizes,
     space::bytes_to_recover,
@@ -30,8 +33,6 @@ use crate::{
 
 /// How long a file system may take to report freed space. btrfs waits for its next commit.
 const FREEING_DELAY: Duration = Duration::from_secs(30);
-/// Like the indexes of a segment, the WAL's headers and padding belong to the records, up to one part in this many.
-const FRAMING_PARTS: u64 = 32;
 
 /// `log.retention.disk.percent`.
 pub(crate) struct DiskLimit {
@@ -110,12 +111,15 @@ impl LogBytes {
         is_expendable
     }
 
+    fn unsorted_bytes(&self) -> u64 {
+        self.unsorted.iter().map(|it| it.bytes).sum()
+    }
+
     /// The bytes of these sealed files that the next checkpoint will free, and those that only sorting can free.
-    fn dead_in(&self, files: &[SealedFile]) -> (u64, u64) {
+    fn dead_in(&self, files: &[SealedFile], space: &SealedSpace) -> (u64, u64) {
         let len = |files: &[SealedFile]| files.iter().map(|file| file.len).sum::<u64>();
         let needed = len(&needed_files(files, self.unsorted.clone()));
-        let live: u64 = self.unsorted.iter().map(|it| it.bytes).sum();
-        (len(files) - needed, needed.saturating_sub(live + live / FRAMING_PARTS))
+        (len(files) - needed, needed.saturating_sub(space.with_framing(self.unsorted_bytes())))
     }
 }
 
@@ -142,7 +146,7 @@ impl DiskLimit {
         let (mut bytes, sealed) = (LogBytes::default(), &self.files.sealed);
         let (sealing, sealed_files) = (sealed.sealing.lock(), sealed.list());
         logs.retain(|log| bytes.add(log));
-        let (unneeded, dead) = bytes.dead_in(&sealed_files);
+        let (unneeded, dead) = bytes.dead_in(&sealed_files, &sealed.space);
         // The temporary bytes can grow or shrink while the disk is asked.
         let (disk, root) = (self.files.disk(), self.files.root());
         let (before, (free, size)) = (removals.temporary_bytes(), disk.space(root)?);
@@ -165,6 +169,9 @@ impl DiskLimit {
         });
         // The disk will hold this much when the flusher and the remover have done their work.
         let expected = (used + bytes.pending).saturating_sub(temporary + bytes.deleted + unreported);
+        // Sorting could put all unsorted records on the disk twice before the next regular checkpoint.
+        let is_near = expected + dead + step + bytes.unsorted_bytes() > limit && !sealed_files.is_empty();
+        sealed.space.copy_bytes_max.store(if is_near { step } else { 0 }, Ordering::Release);
         sealed.space.is_wanted.store(expected.min(limit - step) + dead > limit, Ordering::Release);
         let space = limit.saturating_sub(expected.saturating_sub(bytes.expendable)).max(newest);
         let sizes = SegmentSizes::new(space, logs.len(), disk.inodes(root).map(|(_, all)| all));

@@ -148,10 +148,13 @@ impl SealedFiles {
         let path = directory::path(&self.dir, number);
         // An earlier attempt may have found the disk full.
         self.remove(FileName::Directory(number))?;
+        let mut batch_bytes = 0;
         Directory { file: self.disk.open(&path, Access::CreateNew, FileKind::Cached)?, number }
-            .write(batches)?;
+            .write(&mut batches.inspect(|batch| batch_bytes += u64::from(batch.len)))?;
         self.disk.sync_dir(&self.dir)?;
         self.set_list(&[&self.list(), files].concat());
+        let mut added = self.space.added.lock();
+        *added = (added.0 + files.iter().map(|file| file.len).sum::<u64>(), added.1 + batch_bytes);
         Ok(())
     }
 

@@ -6,9 +6,11 @@ use std::{
     path::Path,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
+
+use parking_lot::Mutex;
 
 use crate::space::Space;
 
@@ -16,12 +18,16 @@ use crate::space::Space;
 pub(crate) struct SealedSpace {
     /// Unset in a store without a reserve.
     pub(crate) disk: OnceLock<Arc<Space>>,
-    /// Whether dead records keep the disk above `log.retention.disk.percent`.
+    /// Whether dead records keep the disk above `log.retention.disk.percent`. It counts for one window of the sorter.
     pub(crate) is_wanted: AtomicBool,
+    /// How many bytes the sorter may copy at a time while the disk is near that limit. Otherwise 0.
+    pub(crate) copy_bytes_max: AtomicU64,
     /// Whether the disk is nearly full.
     pub(crate) is_short: AtomicBool,
     /// Whether records were deleted since the disk became nearly full.
     pub(crate) has_deletions: AtomicBool,
+    /// The length of the files that were sealed since the start, and of the batches that their directories list.
+    pub(super) added: Mutex<(u64, u64)>,
 }
 
 impl SealedSpace {
@@ -29,9 +35,17 @@ impl SealedSpace {
         self.disk.get().is_some_and(|disk| disk.is_full())
     }
 
+    /// About how much of the sealed files these bytes of batches take. Like the indexes of a segment, the WAL's headers and padding
+    /// belong to the records, up to a quarter of their length.
+    pub(crate) fn with_framing(&self, bytes: u64) -> u64 {
+        let (files, batches) = *self.added.lock();
+        let framed = u128::from(bytes) * u128::from(files) / u128::from(batches.max(1));
+        u64::try_from(framed).unwrap_or(u64::MAX).clamp(bytes, bytes.saturating_add(bytes / 4))
+    }
+
     /// Whether files must go as soon as no log needs them.
     pub(crate) fn is_urgent(&self) -> bool {
-        self.is_wanted.load(Ordering::Acquire) || self.is_short.load(Ordering::Acquire)
+        self.copy_bytes_max.load(Ordering::Acquire) > 0 || self.is_short.load(Ordering::Acquire)
     }
 }
 

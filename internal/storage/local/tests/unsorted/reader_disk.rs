@@ -94,6 +94,7 @@ impl DiskFile for ReaderFile {
             reads.slow_after = left.and_then(|left| left.checked_sub(1));
             drop(reads);
             if left == Some(0) {
+                #[expect(clippy::disallowed_methods, reason = "this disk is slow on purpose")]
                 thread::sleep(Duration::from_secs(3));
             }
         }

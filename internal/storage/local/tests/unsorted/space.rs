@@ -260,8 +260,8 @@ fn the_disk_limit_deletes_the_oldest_records_of_all_logs() {
         );
         let copied = busy.copied_bytes();
         let most_used = busy.disk.usage.lock().most_used;
-        // Producers have written 49 MiB. A step of the limit is shorter than a window here, so sorting also meets live records.
-        assert!(most_used < 36 * MIB && copied < 25 * MIB, "{most_used}, {copied}");
+        // Producers have written 49 MiB.
+        assert!(most_used < 36 * MIB && copied < 8 * MIB, "{most_used}, {copied}");
         busy.finish().await;
     });
 }
