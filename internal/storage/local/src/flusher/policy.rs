@@ -4,7 +4,7 @@ use ottla_storage::Random;
 
 use crate::options::Sorting;
 
-/// With fewer free bytes than this many WAL files have, every record goes into a segment.
+/// If fewer WAL files than this fit into the free space, every record goes into a segment.
 const FREE_FILES_MIN: u64 = 128;
 /// Dead records in up to this many files are no reason to slow producers down.
 const DEAD_FILES_MIN: u64 = 16;

@@ -1,4 +1,4 @@
-//! The need for the disk space of sealed files, as retention, the flusher and the keeper tell it to each other.
+//! Retention, the flusher and the keeper record here how urgently the disk needs the space of sealed files.
 
 use std::{
     fs,

@@ -54,7 +54,7 @@ struct Controls {
 pub(crate) struct WalInbox {
     intakes: Mutex<Arc<[Arc<Intake>]>>,
     controls: Mutex<Controls>,
-    /// What was announced since the WAL thread last took batches.
+    /// Counts the batches that have arrived since the WAL thread last emptied the intakes.
     pub(super) arrivals: Mutex<Arrivals>,
     /// How many batches end the WAL thread's pause. It is 0 outside a pause.
     awaited: AtomicUsize,

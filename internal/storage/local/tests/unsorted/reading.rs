@@ -20,7 +20,7 @@ use crate::{
     harness::{Store, batch, settle, simulated},
 };
 
-/// What log 1 holds: its batches of two records each, and the time of each record.
+/// The batches of log 1, and the time of each record. Each batch has two records.
 #[derive(Default)]
 struct Written {
     batches: Vec<Vec<u8>>,
