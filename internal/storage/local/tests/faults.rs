@@ -7,11 +7,12 @@ use std::{collections::HashSet, path::Path, sync::Arc, time::Duration};
 use ottla_records::{
     BatchBuilder, LogId, NewRecord, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs,
 };
+use ottla_simulator::simulate;
 use ottla_storage::{AppendError, Disk, Log, LogSettings, ManualClock};
 use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
 use ottla_testing_internal::{FailingDisk, Failure, Image, PATIENCE, SimDisk, within};
 
-use crate::harness::{Store, batch, has_sealed};
+use crate::harness::{Store, batch, has_sealed, settle};
 
 const ROOT: &str = "/data";
 /// The log whose old segments are deleted by retention.
@@ -241,6 +242,7 @@ fn a_full_disk_refuses_what_it_cannot_take_and_recovers_by_itself() {
 /// `OTTLA_FAULT_STEP=1` lets every operation fail in turn.
 fn fail_with_sealed_files(sorting: Sorting) {
     let step = std::env::var("OTTLA_FAULT_STEP").map_or(13, |step| step.parse().unwrap());
+    let (mut runs, mut sealing_runs) = (0, 0);
     let stopping = [Failure::Broken, Failure::Panic, Failure::UnsyncedAsFull];
     for failure in stopping.into_iter().chain([Failure::Full(4), Failure::Unreadable(3)]) {
         let stops = stopping.contains(&failure);
@@ -259,22 +261,24 @@ fn fail_with_sealed_files(sorting: Sorting) {
                 Ok(()),
                 "{what}"
             );
+            (runs, sealing_runs) = (runs + 1, sealing_runs + usize::from(has_sealed(&disk.record())));
             if !failing.has_failed() {
-                assert!(has_sealed(&disk.record()));
                 break;
             }
         }
     }
+    // A single run may end before the keeper has sealed anything.
+    assert!(sealing_runs > runs / 4, "only {sealing_runs} of {runs} runs have sealed files");
 }
 
 #[test]
 fn a_failing_disk_loses_nothing_in_sealed_files() {
-    fail_with_sealed_files(Sorting::Never);
+    simulate(1, |_| fail_with_sealed_files(Sorting::Never));
 }
 
 #[test]
 fn a_failing_disk_loses_nothing_while_sealed_files_are_sorted() {
-    fail_with_sealed_files(Sorting::Random);
+    simulate(1, |_| fail_with_sealed_files(Sorting::Random));
 }
 
 /// Returns a disk as a killed store left it, with data of every kind, and what was acknowledged.
@@ -288,6 +292,9 @@ fn left_by_a_kill(sorting: Sorting) -> (Image, Seen) {
         for i in 0..80_usize {
             let value = format!("{i}:{}", "v".repeat(i * 97 % 2500));
             store.append(&logs[i % 4], batch(&value, 1)).await.unwrap();
+            if sorting != Sorting::ByLoad && !has_sealed(&disk.record()) {
+                settle().await;
+            }
             if let Some(values) = seen.acknowledged.get_mut(i % 4) {
                 values.push(value);
             }
@@ -335,17 +342,17 @@ fn fail_while_starting_on((image, seen): (Image, Seen), failure: Failure) {
 
 #[test]
 fn a_start_on_a_broken_disk_fails_and_changes_nothing_for_the_worse() {
-    fail_while_starting(Failure::Broken);
+    simulate(1, |_| fail_while_starting(Failure::Broken));
 }
 
 #[test]
 fn a_start_on_a_full_disk_fails_and_changes_nothing_for_the_worse() {
-    fail_while_starting(Failure::Full(1));
+    simulate(1, |_| fail_while_starting(Failure::Full(1)));
 }
 
 #[test]
 fn a_start_on_an_unreadable_disk_fails_and_changes_nothing_for_the_worse() {
-    fail_while_starting(Failure::Unreadable(1));
+    simulate(1, |_| fail_while_starting(Failure::Unreadable(1)));
 }
 
 #[test]

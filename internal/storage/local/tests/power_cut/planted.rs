@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ottla_simulator::simulate;
 use ottla_storage_local::Sorting;
 use ottla_testing_internal::{Forgets, NOTHING, Op, Recording};
 
@@ -73,31 +74,35 @@ fn each_forgotten_sync_of_a_run_is_noticed() {
 
 #[test]
 fn each_forgotten_sync_of_sealing_and_sorting_is_noticed() {
-    let loads = load_with(&sealing(Sorting::Random), 105, 4, 120);
-    for extension in ["directory", "log", "checkpoint"] {
-        let failures = try_images(&loads, IMAGES, 7, &|op, path| is_sync_of(op, path, extension), true);
-        assert!(!failures.is_empty(), "it went unnoticed that a .{extension} file was not synced");
-    }
+    simulate(1, |_| {
+        let loads = load_with(&sealing(Sorting::Random), 105, 4, 120);
+        for extension in ["directory", "log", "checkpoint"] {
+            let failures = try_images(&loads, IMAGES, 7, &|op, path| is_sync_of(op, path, extension), true);
+            assert!(!failures.is_empty(), "it went unnoticed that a .{extension} file was not synced");
+        }
+    });
 }
 
 #[test]
 fn a_sealed_file_removed_before_its_checkpoint_is_noticed() {
-    let load = load_with(&sealing(Sorting::Random), 106, 4, 120).remove(0);
-    let (mut ops, mut moved, mut checkpoint_at) = (load.record.ops().to_vec(), Vec::new(), 0);
-    for (at, (op, path)) in load.record.iter().enumerate() {
-        match op {
-            Op::Write { .. } if place(path).0 == "checkpoint" => checkpoint_at = at,
-            Op::Remove(path) if path.extension().is_some_and(|it| it == "wal") => {
-                ops[checkpoint_at..=at].rotate_right(1);
-                moved.push(checkpoint_at + 1);
+    simulate(1, |_| {
+        let load = load_with(&sealing(Sorting::Random), 106, 4, 120).remove(0);
+        let (mut ops, mut moved, mut checkpoint_at) = (load.record.ops().to_vec(), Vec::new(), 0);
+        for (at, (op, path)) in load.record.iter().enumerate() {
+            match op {
+                Op::Write { .. } if place(path).0 == "checkpoint" => checkpoint_at = at,
+                Op::Remove(path) if path.extension().is_some_and(|it| it == "wal") => {
+                    ops[checkpoint_at..=at].rotate_right(1);
+                    moved.push(checkpoint_at + 1);
+                }
+                _ => {}
             }
-            _ => {}
         }
-    }
-    let load = Load { record: Recording::new(load.record.base().clone(), ops), ..load };
-    let mut images = (0..40).flat_map(|choice| moved.iter().map(move |at| (*at, choice)));
-    let is_missed = |what: String| what.contains("the file is missing");
-    assert!(images.any(|(at, choice)| try_cut(&load, at, choice, NOTHING).is_err_and(is_missed)));
+        let load = Load { record: Recording::new(load.record.base().clone(), ops), ..load };
+        let mut images = (0..40).flat_map(|choice| moved.iter().map(move |at| (*at, choice)));
+        let is_missed = |what: String| what.contains("the file is missing");
+        assert!(images.any(|(at, choice)| try_cut(&load, at, choice, NOTHING).is_err_and(is_missed)));
+    });
 }
 
 #[test]
