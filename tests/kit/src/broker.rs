@@ -140,6 +140,11 @@ impl TestBroker {
             let broker = Self::in_directory(dir.path(), settings);
             return Self { _data: Some(dir), ..broker };
         }
+        Self::in_memory(settings)
+    }
+
+    /// The same for a test that needs the storage in memory, whatever `OTTLA_TEST_SORTING` says.
+    pub fn in_memory(settings: &[&str]) -> Self {
         let storage = MemoryStorage::new(MemoryOptions::default());
         Self::over(storage, &Setup { settings, ..Setup::default() })
     }

@@ -73,7 +73,7 @@ fn every_version_reads_what_was_produced() {
 
 #[test]
 fn every_version_has_an_error_for_each_partition() {
-    let broker = TestBroker::start(&[]);
+    let broker = TestBroker::in_memory(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "a", 2);
     produce(&mut client, 13, &topic, 0, &batch(&["1", "2"]));
@@ -96,7 +96,7 @@ fn every_version_has_an_error_for_each_partition() {
 
 #[test]
 fn a_storage_error_has_a_code_that_each_version_knows() {
-    let broker = TestBroker::start(&[]);
+    let broker = TestBroker::in_memory(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "a", 1);
     broker.memory_log("a", 0).set_broken(true);
@@ -141,7 +141,7 @@ fn a_fetch_does_not_wait_if_more_records_are_available() {
 
 #[test]
 fn deleting_a_topic_ends_waiting_fetches() {
-    let broker = TestBroker::start(&[]);
+    let broker = TestBroker::in_memory(&[]);
     let (mut client, mut waiting) = (broker.client(), broker.client());
     let topic = create(&mut client, "a", 1);
     let log = broker.memory_log("a", 0);

@@ -51,7 +51,7 @@ fn list_one(client: &mut TestClient, version: i16, asked: ListOffsetsPartition) 
 
 #[test]
 fn every_version_returns_the_first_and_last_offset() {
-    let broker = TestBroker::start(&[]);
+    let broker = TestBroker::in_memory(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "a", 2);
     produce(&mut client, 13, &topic, 1, &batch(&["1", "2", "3"]));
@@ -69,7 +69,7 @@ fn every_version_returns_the_first_and_last_offset() {
 
 #[test]
 fn version_0_limits_the_number_of_offsets() {
-    let broker = TestBroker::start(&[]);
+    let broker = TestBroker::in_memory(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "a", 2);
     produce(&mut client, 13, &topic, 1, &batch(&["1", "2", "3"]));
@@ -209,7 +209,7 @@ fn every_version_finds_the_offset_of_a_time() {
 
 #[test]
 fn special_timestamps_are_known_from_their_version_on() {
-    let broker = TestBroker::start(&[]);
+    let broker = TestBroker::in_memory(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "a", 1);
     produce(&mut client, 13, &topic, 0, &timed(&[1000, 3000, 3000, 2000]));
@@ -253,7 +253,7 @@ fn version_0_gets_the_segments_before_a_time() {
 
 #[test]
 fn a_search_that_fails_has_an_error() {
-    let broker = TestBroker::start(&[]);
+    let broker = TestBroker::in_memory(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "a", 1);
     produce(&mut client, 13, &topic, 0, &timed(&[1000]));

@@ -18,7 +18,7 @@ use ottla_records::{
 };
 use ottla_storage::{AppendError, Clock, ManualClock};
 use ottla_storage_memory::{Commits, MemoryOptions, MemoryStorage};
-use ottla_testing_internal::{Setup, TestBroker, TestClient};
+use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
 use crate::support::{
     CREATED, Log, Topic, batch, builder, create, create_with, partitions, patched, produce, produce_request,
@@ -128,7 +128,9 @@ fn an_error_with_acks_0_closes_the_connection() {
         client.expect_close();
         let lines = log.lines(&[&client.local_address().to_string()]);
         assert!(lines.len() == 1 && lines[0].contains("UNKNOWN_TOPIC_OR_PARTITION"), "{lines:?}");
-        // The other partition was appended anyway.
+        // The other partition is appended anyway, but the close does not wait for that.
+        let appended = broker.broker().topics().named("a").unwrap().partitions[0].clone();
+        assert!(eventually(|| appended.bounds().high_watermark.0 == 1));
         check_written(&produce(&mut broker.client(), LATEST, &topic, 0, &batch(&["3"])), 1);
     }
 }

@@ -250,7 +250,7 @@ fn a_restart_keeps_members_outcomes_and_counts() {
 
 #[test]
 fn an_accept_that_cannot_be_stored_is_refused_and_its_record_returns() {
-    let broker = TestBroker::start(&[]);
+    let broker = TestBroker::in_memory(&[]);
     let mut member = Member::join(&broker, "m", &start(&broker, &[]).1);
     assert_eq!(member.take(1), [(0, 2, 1)]);
     broker.memory_storage().groups().fail_changes(Some(StateStoreError::DiskFull));

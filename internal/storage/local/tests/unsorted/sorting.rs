@@ -54,6 +54,21 @@ fn a_saturated_disk_writes_no_segments_and_a_lighter_load_lets_sorting_finish() 
 }
 
 #[test]
+fn slow_checkpoints_do_not_let_the_ring_use_up_the_open_files() {
+    simulated(async || {
+        let disk = SimDisk::from_image(SimDisk::recording(Path::new(ROOT)).image());
+        let options =
+            Options { max_open_files: 16.try_into().unwrap(), arena_bytes: 256 << 20, ..Options::default() };
+        let mut store = open(&disk, 1, &Options { bypass_bytes: None, ..options });
+        disk.slow_down(&Path::new(ROOT).join("checkpoint"), Duration::from_secs(5));
+        let logs = [store.log(1)];
+        produce(&mut store, &logs, 3000).await;
+        assert_eq!(count_files(&disk, "wal"), 4);
+        store.close();
+    });
+}
+
+#[test]
 fn a_small_wal_max_leaves_no_space_for_sealed_files() {
     simulated(async || {
         let (disk, store, _) = saturated(Some(16 << 20)).await;
