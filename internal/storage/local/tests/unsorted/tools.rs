@@ -197,7 +197,7 @@ async fn a_damaged_batch_is_found_and_is_the_only_loss() {
         let mut trial = Trial::new();
         let (batch, file, _) = trial.find(log, offset);
         flip(&file, batch.at + batch.len - 1);
-        let what = format!("offsets {offset} to {offset} of log {log} are damaged");
+        let what = format!("offsets {offset} to {offset} of orders-{} are damaged", log - 1);
         let refused = backup(trial.dir.path(), tempfile::tempdir().unwrap().path()).unwrap_err().to_string();
         assert!(refused.contains(&what), "{refused}");
         let problem = Problem { path: file, at: Some(batch.at.into()), what, impact: Impact::Unreadable };

@@ -92,6 +92,8 @@ struct ExpectedLogs {
     known: KnownLogs,
     next_log: LogId,
     intervals: SortedMap<LogId, u64>,
+    /// The names of their partitions.
+    names: SortedMap<LogId, String>,
 }
 
 impl Check<'_> {
@@ -151,11 +153,14 @@ impl Check<'_> {
         self.summary.groups = groups;
         self.summary.topics =
             contents.topics.iter().filter(|topic| topic.state == TopicState::Live).count() as u64;
-        let mut intervals = SortedMap::new();
+        let (mut intervals, mut names) = (SortedMap::new(), SortedMap::new());
         for topic in &contents.topics {
             let interval = topic.settings.get("index.interval.bytes").and_then(|bytes| bytes.parse().ok());
             let interval = interval.unwrap_or(u64::from(LogSettings::default().index_interval_bytes));
             intervals.extend(topic.logs.iter().map(|log| (*log, interval)));
+            names.extend(
+                topic.logs.iter().enumerate().map(|(index, log)| (*log, format!("{}-{index}", topic.name))),
+            );
         }
         let next_log = LogId(contents.next_log_id.cast_unsigned());
         match check_database(self.disk.as_ref(), self.dir, next_log, contents.cluster_id.as_deref()) {
@@ -164,7 +169,7 @@ impl Check<'_> {
             }
             checked => checked?,
         }
-        Ok(Some(ExpectedLogs { known: known_logs(&contents.topics, next_log), next_log, intervals }))
+        Ok(Some(ExpectedLogs { known: known_logs(&contents.topics, next_log), next_log, intervals, names }))
     }
 
     /// Reads the checkpoint and the write-ahead log as a start does, and then the unsorted records. `None` if a start
@@ -219,7 +224,9 @@ impl Check<'_> {
         let files = SegmentFiles::new(self.disk.clone(), self.dir.join("logs"), crate::OPEN_FILES);
         files.sealed.set_list(&checkpoints.current().sealed);
         let mut live = views.iter().filter(|(id, _)| state.known.live.contains(id));
-        self.summary.unsorted = unsorted::check(&files, &mut live, &mut |problem| self.problem(&problem))?;
+        let name = |log| state.names.get(&log).cloned().unwrap_or_else(|| format!("log {log}"));
+        self.summary.unsorted =
+            unsorted::check(&files, &mut live, &name, &mut |problem| self.problem(&problem))?;
         Ok(Some(views))
     }
 

@@ -29,12 +29,13 @@ const FILES_AT_ONCE: usize = 8;
 pub(super) fn check(
     files: &SegmentFiles,
     views: &mut dyn Iterator<Item = (&LogId, &LogView)>,
+    name: &dyn Fn(LogId) -> String,
     report: &mut dyn FnMut(Problem),
 ) -> Result<u64, InspectError> {
     let dir = &files.root().with_file_name("wal");
     let unseen =
         views.map(|(id, view)| (*id, view.flushed_end.max(view.log_start)..view.tail_start())).collect();
-    let (mut check, mut count) = (UnsortedCheck { files, dir, report, unseen }, 0);
+    let (mut check, mut count) = (UnsortedCheck { files, dir, name, report, unseen }, 0);
     for group in files.sealed.list().chunk_by(|one, next| one.directory == next.directory) {
         let path = directory_path(dir, group[0].directory);
         let directory = check.open(&path, group[0].directory).map_err(unreadable(&path))?;
@@ -45,7 +46,7 @@ pub(super) fn check(
         }
     }
     for (log, offsets) in check.unseen.into_iter().filter(|(_, offsets)| !offsets.is_empty()) {
-        report(unlisted(dir, log, offsets));
+        report(unlisted(dir, &name(log), offsets));
     }
     Ok(count)
 }
@@ -53,6 +54,7 @@ pub(super) fn check(
 struct UnsortedCheck<'a> {
     files: &'a SegmentFiles,
     dir: &'a Path,
+    name: &'a dyn Fn(LogId) -> String,
     report: &'a mut dyn FnMut(Problem),
     /// The offsets of each log that later files must hold.
     unseen: SortedMap<LogId, Range<Offset>>,
@@ -81,7 +83,7 @@ impl UnsortedCheck<'_> {
                 && (unseen.start < batch.next && batch.next <= unseen.end)
             {
                 if unseen.start < batch.base {
-                    (self.report)(unlisted(self.dir, batch.log, unseen.start..batch.base));
+                    (self.report)(unlisted(self.dir, &(self.name)(batch.log), unseen.start..batch.base));
                 }
                 unseen.start = batch.next;
                 batches.push(batch);
@@ -102,7 +104,7 @@ impl UnsortedCheck<'_> {
             }
         }
         for ((log, next), (base, at, damage)) in damaged {
-            let what = format!("offsets {base} to {} of log {log} are {damage}", next.0 - 1);
+            let what = format!("offsets {base} to {} of {} are {damage}", next.0 - 1, (self.name)(log));
             let impact = if damage == MISSING { Impact::RefusesStart } else { Impact::Unreadable };
             (self.report)(Problem::new(&path, Some(at.into()), what, impact));
         }
@@ -122,8 +124,8 @@ fn damage(error: io::Error) -> io::Result<&'static str> {
     }
 }
 
-fn unlisted(dir: &Path, log: LogId, offsets: Range<Offset>) -> Problem {
+fn unlisted(dir: &Path, partition: &str, offsets: Range<Offset>) -> Problem {
     let what =
-        format!("no sealed file holds offsets {} to {} of log {log}", offsets.start, offsets.end.0 - 1);
+        format!("no sealed file holds offsets {} to {} of {partition}", offsets.start, offsets.end.0 - 1);
     Problem::new(dir, None, what, Impact::Unreadable)
 }
