@@ -4,7 +4,10 @@ use std::{
     fs,
     io::{self, IsTerminal, Write},
     path::Path,
-    sync::mpsc::{self, Receiver, RecvTimeoutError},
+    sync::{
+        LazyLock,
+        mpsc::{self, RecvTimeoutError},
+    },
     thread,
     time::Duration,
 };
@@ -17,39 +20,47 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Segments lie this many directories below a data directory, at most.
 const DEPTH_MAX: usize = 2;
 
-/// Runs `work`, which reads the records in these directories, and prints lines such as `copying: 512 of 2048 MiB (25 %)`.
+/// Runs `work`, which reads the records in these directories, and prints lines such as `checking: 512 of 2048 MiB (25 %)`.
 pub fn show<T>(activity: &str, sources: &[impl AsRef<Path> + Sync], work: impl FnOnce() -> T) -> T {
+    let total = LazyLock::new(|| sources.iter().map(|dir| record_bytes(dir.as_ref(), DEPTH_MAX)).sum());
+    print_during(&|done| line(activity, done, *total), work)
+}
+
+/// The same for `work` that copies a data directory, and may then check the copy.
+pub fn show_copy<T>(source: &Path, target: &Path, work: impl FnOnce() -> T) -> T {
+    print_during(&|checked| copy_line(source, target, checked), work)
+}
+
+/// `line` gets the number of bytes that `work` has checked or converted.
+fn print_during<T>(line: &(dyn Fn(u64) -> String + Sync), work: impl FnOnce() -> T) -> T {
     let interval = if io::stderr().is_terminal() { TERMINAL_INTERVAL } else { LOG_INTERVAL };
-    let (running, ended) = mpsc::channel();
+    let (running, ended) = mpsc::channel::<()>();
     let before = SEGMENT_BYTES_DONE.get();
     thread::scope(|scope| {
         // Without its thread, the command only shows no progress.
         let _ = thread::Builder::new().spawn_scoped(scope, move || {
-            let done = || SEGMENT_BYTES_DONE.get() - before;
-            report(activity, sources, &done, interval, &ended, &mut io::stderr());
+            while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                let _ = writeln!(io::stderr(), "{}", line(SEGMENT_BYTES_DONE.get() - before));
+            }
         });
         let _running = running;
         work()
     })
 }
 
-fn report(
-    activity: &str,
-    sources: &[impl AsRef<Path>],
-    done: &dyn Fn() -> u64,
-    interval: Duration,
-    ended: &Receiver<()>,
-    out: &mut dyn Write,
-) {
-    let mut total = None;
-    while ended.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-        let total = *total
-            .get_or_insert_with(|| sources.iter().map(|dir| record_bytes(dir.as_ref(), DEPTH_MAX)).sum());
-        // A running broker adds records meanwhile.
-        let (done, total) = (done(), done().max(total));
-        let percent = done.saturating_mul(100) / total.max(1);
-        let _ = writeln!(out, "{activity}: {} of {} MiB ({percent} %)", done >> 20, total >> 20);
+/// Measures both directories each time, because a running broker adds records, and moves others that were already copied.
+fn copy_line(source: &Path, target: &Path, checked: u64) -> String {
+    let copied = record_bytes(target, DEPTH_MAX);
+    match checked {
+        0 => line("copying", copied, record_bytes(source, DEPTH_MAX)),
+        _ => line("checking", checked, copied),
     }
+}
+
+fn line(activity: &str, done: u64, total: u64) -> String {
+    let done = done.min(total);
+    let percent = done.saturating_mul(100) / total.max(1);
+    format!("{activity}: {} of {} MiB ({percent} %)", done >> 20, total >> 20)
 }
 
 /// The length of all segments and WAL files in a directory. The latter can hold most records.
@@ -64,25 +75,23 @@ fn record_bytes(dir: &Path, depth: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::cell::Cell;
-
     use super::*;
 
     #[test]
-    fn a_line_compares_the_work_with_the_files_of_records() {
+    fn the_lines_of_a_copy_follow_the_files_of_records() {
         let dir = tempfile::tempdir().unwrap();
-        fs::create_dir_all(dir.path().join("logs/1")).unwrap();
-        fs::create_dir(dir.path().join("wal")).unwrap();
-        for name in ["logs/1/0.log", "logs/1/0.index", "wal/1.wal"] {
-            fs::File::create(dir.path().join(name)).unwrap().set_len(4 << 20).unwrap();
-        }
-        let ((running, ended), mut out) = (mpsc::channel(), Vec::new());
-        let running = Cell::new(Some(running));
-        let done = || {
-            running.take();
-            2 << 20
+        let create = |name: &str| {
+            let path = dir.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::File::create(path).unwrap().set_len(4 << 20).unwrap();
         };
-        report("copying", &[dir.path()], &done, Duration::ZERO, &ended, &mut out);
-        assert_eq!(String::from_utf8(out).unwrap(), "copying: 2 of 8 MiB (25 %)\n");
+        let shown = |checked| copy_line(&dir.path().join("data"), &dir.path().join("copy"), checked);
+        ["data/logs/1/0.log", "data/logs/1/0.index", "data/wal/1.wal", "copy/wal/1.wal"]
+            .into_iter()
+            .for_each(create);
+        assert_eq!(shown(0), "copying: 4 of 8 MiB (50 %)");
+        create("data/wal/2.wal");
+        assert_eq!(shown(0), "copying: 4 of 12 MiB (33 %)");
+        assert_eq!(shown(1 << 20), "checking: 1 of 4 MiB (25 %)");
     }
 }

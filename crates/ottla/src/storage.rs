@@ -74,7 +74,7 @@ fn exit_code(done: Result<ExitCode, InspectError>) -> ExitCode {
 
 fn back_up(data: &Path, target: &Path) -> ExitCode {
     // The segments are read twice.
-    match progress::show("copying and checking", &[data, data], || backup(data, target)) {
+    match progress::show_copy(data, target, || backup(data, target)) {
         Ok(summary) => {
             say!("copied {} to {}: {summary}", data.display(), target.display());
             ExitCode::SUCCESS
@@ -97,7 +97,7 @@ fn back_up(data: &Path, target: &Path) -> ExitCode {
 
 fn run_restore(source: &Path, data: &Path) -> ExitCode {
     let (from, to) = (source.display(), data.display());
-    let error = match progress::show("copying", &[source], || restore(source, data)) {
+    let error = match progress::show_copy(source, data, || restore(source, data)) {
         Ok(summary) => {
             say!("restored {from} to {to}: {summary}");
             owner::hand_over(data);

@@ -26,5 +26,5 @@ use ottla_storage::Counter;
 /// The most segments and sealed files of one directory that a tool keeps open.
 const OPEN_FILES: NonZeroUsize = NonZeroUsize::new(64).unwrap();
 
-/// The bytes of segments and sealed files that this process has copied, checked or converted. A command shows its progress with it.
+/// The bytes of segments and sealed files that this process has checked or converted. A command shows its progress with it.
 pub static SEGMENT_BYTES_DONE: Counter = Counter::new();

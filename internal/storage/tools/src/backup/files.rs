@@ -7,9 +7,8 @@ use std::{
 };
 
 use super::error::{BackupError, Finding, failed};
-use crate::SEGMENT_BYTES_DONE;
 
-/// How much is copied between two reports of progress.
+/// How much is copied at a time. After an error, this much is read again.
 const STEP_BYTES: usize = 64 << 20;
 
 /// Completes the file `to` with the bytes of `from` up to the length `end`, and gives it the same time of the
@@ -32,7 +31,6 @@ pub(super) fn complete(from: &Path, source: &mut File, to: &Path, end: u64) -> R
             {
                 return Ok(false);
             }
-            SEGMENT_BYTES_DONE.add(len);
         }
     }
     let modified = source.metadata().and_then(|about| about.modified()).map_err(failed(from))?;
