@@ -63,7 +63,7 @@ pub mod sealed {
         sealed::{
             SealedFiles,
             directory::{Directory, SealedBatch, number_of as directory_number, path as directory_path},
-            kept::kept_number,
+            kept::{keep_mark, kept_number},
             list::{SealedFile, Unsorted},
         },
     };

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     flusher::queue::FlushQueue,
     gate::{Backlog, Turn},
-    log::{LocalLog, note_flushed_damage, view::LogView},
+    log::{LocalLog, UnsortedRest, note_flushed_damage, view::LogView},
     sealed::list::Unsorted,
     segment::{
         ActiveSegment, Segment,
@@ -159,18 +159,12 @@ impl RunWriter {
 
     /// The unsorted records of a log without the deleted batches, and their first offset.
     fn undeleted(&self, log: &LocalLog) -> (Offset, Option<Unsorted>) {
-        let (mut start, tail_start, log_start, unsorted) =
-            log.with(|view| (view.flushed_end, view.tail_start(), view.log_start, view.unsorted));
-        let Some(mut rest) = unsorted.filter(|it| it.end > log_start) else { return (tail_start, None) };
+        let (tail_start, log_start, rest) =
+            log.with(|view| (view.tail_start(), view.log_start, UnsortedRest::of(log.id(), view)));
+        let Some(mut rest) = rest.filter(|it| it.unsorted.end > log_start) else { return (tail_start, None) };
         // After an error, the other batches stay. Sorting then reports it.
-        for batch in self.files.sealed.batches(log.id(), rest, start).map_while(Result::ok) {
-            rest.first_file = batch.file;
-            if batch.next > log_start {
-                break;
-            }
-            (start, rest.bytes) = (batch.next, rest.bytes.saturating_sub(batch.len.into()));
-        }
-        (start, Some(rest))
+        let _ = rest.choose_while(&self.files.sealed, &mut |batch| Ok(batch.next <= log_start));
+        (rest.start, Some(rest.unsorted))
     }
 
     /// Cuts the padding off the active segments. Unless `all` is set, it skips those that were written since the last call.

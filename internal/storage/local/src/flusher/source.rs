@@ -10,14 +10,13 @@ use std::{
 
 use bytes::Bytes;
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, TimestampMs, batch::HEADER_SIZE};
-use ottla_storage::{BLOCK, DiskFile, Log};
+use ottla_storage::Log;
 
 use super::{queue::FlushQueue, read_failures::Unreadable};
 use crate::{
-    arena::Piece,
     bad_blocks::{is_bad_block, read_around_bad_blocks},
     known_damage::wal_file_name,
-    log::{LocalLog, fill_run, open_run, read_batch, view::TailEntry},
+    log::{LocalLog, fill_run, open_run, read_batch, read_blocks, view::TailEntry},
     sealed::{
         directory::SealedBatch,
         list::{Unsorted, files_from},
@@ -98,7 +97,8 @@ impl RunSource<'_> {
         let listed = entry.to_sealed(self.log.id());
         match entry.bytes.clone().map_or_else(|| read_batch(entry), Ok) {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
-                Ok(with_known_header(listed, read_unchecked(entry, |file, buf, at| file.read_at(buf, at))?))
+                let (blocks, range) = read_blocks(entry, |file, buf, at| file.read_at(buf, at))?;
+                Ok(with_known_header(listed, blocks.as_slice()[range].to_vec()))
             }
             bytes => Ok(BatchToFlush { entry: listed, bytes: bytes?, is_intact: true }),
         }
@@ -119,9 +119,12 @@ impl RunSource<'_> {
         let is_given_up = |number| is_lost || (is_loss && self.files.sealed.is_kept(number).unwrap_or(false));
         let Some(file) = file.filter(|file| is_given_up(file.number)) else { return Ok(None) };
         self.files.sealed.keep(file.number)?;
-        let remains = self.open(&batch).and_then(|entry| read_unchecked(&entry, read_around_bad_blocks));
+        let remains = self.open(&batch).and_then(|entry| read_blocks(&entry, read_around_bad_blocks));
         let zeros = |_| vec![0; (file.len.min(batch.len.into()) as usize).max(HEADER_SIZE)];
-        Ok(Some(with_known_header(batch, remains.unwrap_or_else(zeros))))
+        Ok(Some(with_known_header(
+            batch,
+            remains.map_or_else(zeros, |(blocks, range)| blocks.as_slice()[range].to_vec()),
+        )))
     }
 
     /// Handles a failed lookup. If the offsets from `base` on count as lost, it returns one damaged batch for them.
@@ -161,18 +164,6 @@ impl RunSource<'_> {
         };
         Ok(Some(with_known_header(entry, vec![0; HEADER_SIZE])))
     }
-}
-
-/// Bytes beyond the end of the file are zeros.
-fn read_unchecked(
-    entry: &TailEntry,
-    read: fn(&dyn DiskFile, &mut [u8], u64) -> io::Result<usize>,
-) -> io::Result<Vec<u8>> {
-    let skipped = entry.at as usize % BLOCK;
-    let mut blocks = Piece::standalone(skipped + entry.len as usize);
-    let len = read(entry.wal.file.as_ref(), blocks.as_mut_slice(), entry.at - skipped as u64)?;
-    blocks.as_mut_slice()[len..].fill(0);
-    Ok(blocks.as_slice()[skipped..][..entry.len as usize].to_vec())
 }
 
 /// Gives a damaged batch a header that leads readers to the next batch, and the CRC that was written.

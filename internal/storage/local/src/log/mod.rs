@@ -13,6 +13,7 @@ mod seek;
 mod tail;
 pub(crate) mod transactions;
 pub(crate) mod unflushed;
+mod unsorted_rest;
 mod verify;
 pub(crate) mod view;
 mod wal_ahead;
@@ -40,7 +41,8 @@ use self::view::{LogView, TAIL_ENTRY_COST};
 pub(crate) use self::{
     log_file::LogFile,
     readers::Readers,
-    tail::{note_flushed_damage, read_batch},
+    tail::{note_flushed_damage, read_batch, read_blocks},
+    unsorted_rest::UnsortedRest,
     wal_run::{fill_run, load, open_run},
 };
 use crate::segment::padding::Padding;

@@ -4,7 +4,7 @@ use std::{io, ops::Range};
 
 use bytes::Bytes;
 use ottla_records::Offset;
-use ottla_storage::{BLOCK, Log, Read, ReadError, ReadPiece, ReadRequest};
+use ottla_storage::{BLOCK, DiskFile, Log, Read, ReadError, ReadPiece, ReadRequest};
 
 use super::{
     LocalLog,
@@ -101,11 +101,20 @@ fn note_error(log: &LocalLog, entry: &TailEntry, error: &io::Error) {
 /// # Errors
 /// If the disk fails, or if the bytes differ from what was written.
 pub(crate) fn read_batch(entry: &TailEntry) -> io::Result<Bytes> {
+    let (mut blocks, range) = read_blocks(entry, |file, buf, at| file.read_at(buf, at))?;
+    check(&mut blocks.as_mut_slice()[range.clone()], entry)?;
+    Ok(blocks.freeze().slice(range))
+}
+
+/// Reads the blocks that hold a batch, and returns its range in them. Bytes beyond the end of the file are zeros.
+pub(crate) fn read_blocks(
+    entry: &TailEntry,
+    read: fn(&dyn DiskFile, &mut [u8], u64) -> io::Result<usize>,
+) -> io::Result<(Piece, Range<usize>)> {
     let skipped = entry.at as usize % BLOCK;
     let range = skipped..skipped + entry.len as usize;
     let mut blocks = Piece::standalone(range.end);
-    let read = entry.wal.file.read_at(blocks.as_mut_slice(), entry.at - skipped as u64)?;
-    blocks.as_mut_slice()[read..].fill(0);
-    check(&mut blocks.as_mut_slice()[range.clone()], entry)?;
-    Ok(blocks.freeze().slice(range))
+    let len = read(entry.wal.file.as_ref(), blocks.as_mut_slice(), entry.at - skipped as u64)?;
+    blocks.as_mut_slice()[len..].fill(0);
+    Ok((blocks, range))
 }

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::Log;
 
-use super::unsorted::UnsortedRest;
-use crate::{log::LocalLog, segment::Segment};
+use crate::{
+    log::{LocalLog, UnsortedRest},
+    segment::Segment,
+};
 
 /// The part of a log that is not kept any more.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -12,7 +12,6 @@ mod disk_limit;
 mod expired;
 mod large_segments;
 mod oldest;
-mod unsorted;
 
 use std::{io, ops::Range, sync::Arc};
 
@@ -32,7 +31,7 @@ use crate::{
     flusher::queue::FlushQueue,
     full_disk::is_full,
     gate::Backlog,
-    log::{LocalLog, Logs, Readers, view::LogView},
+    log::{LocalLog, Logs, Readers, UnsortedRest, view::LogView},
     remover::Removals,
     retention_queue::{RetentionQueue, Work},
     segment::Segment,
@@ -173,15 +172,10 @@ impl Retention {
             && (limit.is_some() || settings.retention_bytes.is_some())
             && let Some(mut rest) = state.unsorted_after(count)
         {
-            let (first, mut left) = (rest.start, state.unflushed_bytes);
-            let walked =
-                rest.choose_while(&self.cleaner.files.sealed, TimestampMs(i64::MAX), &mut |batch, time| {
-                    left = left.saturating_sub(batch.len.into());
-                    let goes =
-                        Some(time) < limit || settings.retention_bytes.is_some_and(|keep| left >= keep);
-                    kept_by = (!goes).then_some(time);
-                    goes
-                });
+            let first = rest.start;
+            let surplus =
+                settings.retention_bytes.map_or(0, |keep| state.unflushed_bytes.saturating_sub(keep));
+            let walked = self.choose_unsorted(&mut rest, limit, surplus).map(|time| kept_by = time);
             // The files of sorted batches may vanish.
             if let Err(error) = walked
                 && log.with(|view| view.flushed_end <= rest.start)
@@ -200,6 +194,23 @@ impl Retention {
             ));
         }
         expired
+    }
+
+    /// Chooses the unsorted batches that are older than `limit`, or that lie within the first `surplus` bytes. Returns the time of
+    /// the first one that stays.
+    fn choose_unsorted(
+        &self,
+        rest: &mut UnsortedRest,
+        limit: Option<TimestampMs>,
+        surplus: u64,
+    ) -> io::Result<Option<TimestampMs>> {
+        let (mut bytes, mut kept) = (0, None);
+        rest.choose_by_time(&self.cleaner.files.sealed, TimestampMs(i64::MAX), &mut |batch, time| {
+            bytes += u64::from(batch.len);
+            kept = (Some(time) >= limit && bytes > surplus).then_some(time);
+            kept.is_none()
+        })?;
+        Ok(kept)
     }
 
     /// Keeps other work from delaying the limit for the whole disk. The pending moves come first, because they free space.

@@ -5,9 +5,9 @@ use std::{cmp::Reverse, collections::BinaryHeap, io, sync::Arc};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::Log;
 
-use super::{large_segments::LargeSegment, unsorted::UnsortedRest};
+use super::large_segments::LargeSegment;
 use crate::{
-    log::{LocalLog, Readers},
+    log::{LocalLog, Readers, UnsortedRest},
     remover::disk_bytes,
     segment::{
         Segment,
@@ -165,7 +165,7 @@ impl Oldest<'_> {
     fn next_unsorted(&self, log: &ExpendableLog) -> Option<(UnsortedRest, TimestampMs)> {
         let (mut rest, mut group, mut newest) = (log.unsorted?, None, None);
         // Batches that cannot be listed stay. If the disk then exceeds its limit, the check reports that.
-        let _ = rest.choose_while(&self.files.sealed, self.now, &mut |batch, time| {
+        let _ = rest.choose_by_time(&self.files.sealed, self.now, &mut |batch, time| {
             let goes =
                 *group.get_or_insert(batch.file / self.files_at_once) == batch.file / self.files_at_once;
             newest = newest.max(goes.then_some(time));

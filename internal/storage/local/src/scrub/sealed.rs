@@ -72,10 +72,8 @@ impl Scrubber {
     fn listed_batches(&self, file: SealedFile, rate: f64) -> io::Result<Vec<SealedBatch>> {
         let (sealed, number) = (&self.files.sealed, file.directory);
         let list = |directory: Directory| {
-            let (mut cursor, mut batches) = (directory.start()?, Vec::new());
-            while let Some(batch) = cursor.next_batch()? {
-                batches.extend((batch.file == file.sequence).then_some(batch));
-            }
+            let own = directory.entries().filter(|it| !it.as_ref().is_ok_and(|it| it.file != file.sequence));
+            let mut batches = own.collect::<io::Result<Vec<_>>>()?;
             batches.lean_sort_by_key(|batch| batch.at);
             io::Result::Ok(batches)
         };

@@ -120,9 +120,7 @@ impl Directory {
 
     /// Reads all pages.
     pub fn verify(self) -> io::Result<()> {
-        let mut cursor = self.start()?;
-        while cursor.next_batch()?.is_some() {}
-        Ok(())
+        self.entries().try_for_each(|batch| batch.map(drop))
     }
 
     pub(super) fn find(self, log: LogId, offset: Offset) -> io::Result<Found> {

@@ -19,6 +19,11 @@ pub fn kept_number(name: &Path) -> Option<u64> {
     (name.extension()? == EXTENSION).then(|| ring::number_of(&name.with_extension("wal")))?
 }
 
+/// The path of the mark that keeps a WAL file.
+pub fn keep_mark(wal_file: &Path) -> PathBuf {
+    wal_file.with_extension(EXTENSION)
+}
+
 impl SealedFiles {
     /// Durably marks the file with this number.
     pub(crate) fn keep(&self, number: u64) -> io::Result<()> {
@@ -36,6 +41,6 @@ impl SealedFiles {
     }
 
     fn mark(&self, number: u64) -> PathBuf {
-        self.path(FileName::Wal(number)).with_extension(EXTENSION)
+        keep_mark(&self.path(FileName::Wal(number)))
     }
 }

@@ -16,6 +16,7 @@ use ottla_storage_local::{
     RealDisk,
     formats::{
         checkpoint::Checkpoint,
+        sealed::keep_mark,
         wal::{
             Entry, FileHeader, LONGEST_FILE, RecordHeader, find_later, number_of, path, read_aligned,
             read_blocks, read_header, read_record,
@@ -211,9 +212,7 @@ impl LiveFiles {
     fn header(&self, number: u64) -> Result<Option<FileHeader>, BackupError> {
         let path = path(&self.dirs[0], number);
         match open(&path).and_then(|file| read_header(file.as_ref())) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound || path.with_extension("keep").exists() => {
-                Ok(None)
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound || keep_mark(&path).exists() => Ok(None),
             header => Ok(header.map_err(failed(&path))?.ok()),
         }
     }
