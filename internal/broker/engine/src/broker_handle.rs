@@ -6,7 +6,11 @@ use ottla_lean::boxed;
 use ottla_storage::Log;
 use tokio::sync::mpsc;
 
-use crate::{Advances, Broker, Watch, Watcher, records::BatchAppender};
+use crate::{
+    Advances, Broker, Watch, Watcher,
+    records::BatchAppender,
+    workers::{AskPeer, Render, Workers},
+};
 
 /// A network thread's handle on the broker. It stays on its thread.
 pub struct BrokerHandle {
@@ -39,7 +43,20 @@ impl BrokerHandle {
     pub async fn keep_queues(self: Rc<Self>) {
         let queues = self.broker.queues();
         let delivery = self.broker.delivery().run(self.appender(), &self.watcher);
-        tokio::join!(queues.run_timer(), queues.follow_shared_topics(self.broker.controller()), delivery);
+        tokio::join!(
+            queues.run_timer(),
+            queues.move_pages(),
+            queues.sweep_pages(),
+            queues.follow_retention(),
+            queues.follow_shared_topics(self.broker.controller()),
+            delivery
+        );
+    }
+
+    /// Serves workers without a session on this thread.
+    pub fn workers(&self, render: Render, ask_peer: AskPeer) -> Workers {
+        let (env, catalog) = (self.broker.env().clone(), self.broker.catalog().clone());
+        Workers::new(env, catalog, self.broker.queues.clone(), self.watcher.clone(), render, ask_peer)
     }
 
     /// See [`Watcher::watch`].

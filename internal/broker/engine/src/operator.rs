@@ -19,7 +19,10 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{Controller, Env, MQTT_STATE_TOPIC, Security, conditions::Monitor, ownership::CATCH_UP};
+use crate::{
+    Controller, Env, MQTT_STATE_TOPIC, Security, conditions::Monitor, delivery::ScheduleError,
+    ownership::CATCH_UP, queues::PROGRESS_CALL,
+};
 
 /// The most items in the answer to a call.
 pub const PAGE_ITEMS_MAX: usize = 1000;
@@ -94,6 +97,16 @@ pub enum OperatorError {
     /// The same call can succeed later.
     #[error("{0}")]
     Unavailable(String),
+}
+
+impl From<ScheduleError> for OperatorError {
+    fn from(error: ScheduleError) -> Self {
+        match error {
+            ScheduleError::Invalid(why) => Self::Invalid(why),
+            ScheduleError::NoSchedule(_) => Self::NotFound(error.to_string()),
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
 }
 
 /// A call for the MQTT server, and the sender for its answer.
@@ -186,7 +199,9 @@ impl Operator {
         while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
             let operator = self.clone();
             spawn(async move {
-                if body != CATCH_UP {
+                if let Some(group) = body.strip_prefix(PROGRESS_CALL) {
+                    let _ = answer.send(operator.monitor.queues.answer_progress(group).await);
+                } else if body != CATCH_UP {
                     let _ = answer.send(operator.answer_passed_call(&body).await);
                 } else if operator.controller.catch_up().await.is_ok() {
                     let _ = answer.send(Bytes::new());

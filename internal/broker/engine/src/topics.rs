@@ -113,6 +113,13 @@ impl Topic {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
+    /// Makes a partition with `retention.wait.for.queues` keep all records until `queues/retention.rs` has read the rows again.
+    pub(crate) fn hold_for_queues(&self, index: i32) {
+        if let Some(log) = self.partition(index).filter(|_| self.settings.waits_for_queues) {
+            log.release_before(ottla_records::Offset::ZERO);
+        }
+    }
+
     /// A partition as the stores name it.
     pub fn offset_key(&self, index: i32) -> ottla_storage::OffsetKey {
         ottla_storage::OffsetKey { topic: self.id, partition: ottla_records::PartitionIndex(index) }

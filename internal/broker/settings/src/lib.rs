@@ -59,7 +59,10 @@ pub use http::HttpSettings;
 pub use isolation::Isolation;
 pub use mqtt::MqttSettings;
 pub use ottla_budget::{BUDGET_BYTES_MIN, MemoryPlan as MemoryShares};
-pub use queues::{DEAD_LETTERS_ENABLE, DEAD_LETTERS_TOPIC, QueueLimits, SCHEDULE_TARGET};
+pub use queues::{
+    DEAD_LETTERS_ENABLE, DEAD_LETTERS_TOPIC, QueueLimits, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET,
+    WAIT_FOR_QUEUES,
+};
 pub use start_rule::StartRule;
 pub use table::{BROKER, CLIENT_METRICS, GROUP, Setting, TOPIC, foreign::KAFKA_NAMES};
 pub use topic::{EffectiveTopicSettings, TopicSettings, topic_default};

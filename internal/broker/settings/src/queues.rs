@@ -10,6 +10,10 @@ pub const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 pub const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The topic setting that makes a topic pass its records on when they are due.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
+/// The topic setting that gives a scheduled record the same partition in the target.
+pub const SCHEDULE_KEEP_PARTITION: &str = "schedule.keep.partition";
+/// The topic setting that makes retention keep the records that a share group has not finished.
+pub const WAIT_FOR_QUEUES: &str = "retention.wait.for.queues";
 
 /// The broker's settings for all queues.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,7 +6,7 @@ use ottla_records::{Compression, Level, LogId, TimestampType};
 use ottla_storage::{Compaction, LogSettings, ORDER_TOPIC, ORDER_VIEW};
 
 use crate::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET,
+    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_QUEUES,
     broker::BrokerSettings,
     change::{ENTRY_BYTES, Given, SettingChanges, check, check_length, held_bytes, to_stored},
     error::{Scope, SettingError},
@@ -60,6 +60,8 @@ pub struct EffectiveTopicSettings {
     pub takes_dead_letters: bool,
     /// `schedule.target`.
     pub schedule_target: Option<std::sync::Arc<str>>,
+    /// `retention.wait.for.queues`.
+    pub waits_for_queues: bool,
     /// Set if keys or values need registered schemas.
     pub validation: Option<Validation>,
 }
@@ -116,6 +118,11 @@ impl TopicSettings {
     /// The name of the ordered topic, if this topic is its view.
     pub fn viewed_name(&self) -> Option<&str> {
         self.text(ORDER_TOPIC)
+    }
+
+    /// Whether the topic's scheduled records get the same partitions in the target.
+    pub fn schedule_keeps_partitions(&self) -> bool {
+        self.given(SCHEDULE_KEEP_PARTITION) == Some(&Value::Boolean(true))
     }
 
     fn text(&self, name: &str) -> Option<&str> {
@@ -214,6 +221,7 @@ impl TopicSettings {
             deletes_old_records,
             takes_dead_letters: values.boolean(DEAD_LETTERS_ENABLE),
             schedule_target: super::queues::text(&values, SCHEDULE_TARGET),
+            waits_for_queues: values.boolean(WAIT_FOR_QUEUES),
             validation: Validation::of(&values),
         }
     }
@@ -323,6 +331,8 @@ impl EffectiveTopicSettings {
         // Each log begins its segments earlier by a time of its own.
         let scattered = log.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
         let earlier = scattered.checked_rem(self.segment_jitter_ms.min(self.segment_ms)).unwrap_or(0);
+        // The log keeps everything until the engine has read how far its readers have come.
+        let is_held = self.schedule_target.is_some() || self.waits_for_queues;
         LogSettings {
             name: format!("{topic}-{partition}").into(),
             segment_bytes: self.segment_bytes,
@@ -331,8 +341,8 @@ impl EffectiveTopicSettings {
             retention_bytes: self.retention_bytes,
             retention_age: self.retention_age,
             compaction: self.compaction,
-            kept_from: self.schedule_target.as_ref().map(|_| ottla_records::Offset(0)),
-            is_expendable: self.deletes_old_records && self.schedule_target.is_none(),
+            kept_from: is_held.then_some(ottla_records::Offset(0)),
+            is_expendable: self.deletes_old_records && !is_held,
         }
     }
 }

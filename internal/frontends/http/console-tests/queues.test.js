@@ -26,6 +26,7 @@ scenario("a share group shows its backlog, sends its dead letters again, and is 
   await user.inspects("waiting");
   await user.clicks("workers");
   await user.sees("Backlog 2 In flight 2 Oldest");
+  await user.sees("Accepted 0 Retried 0 Dead 1 Dropped 0 Deleted 0");
   await user.sees("1 letter cannot reach dlq.jobs: the topic does not exist.");
   await run(`topic create dlq.jobs --set ${letters}.group.enable=true`);
   await user.sees("jobs-0, offset 0 1 Offset rejected by client. <b>resize</b>");

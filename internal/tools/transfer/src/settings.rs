@@ -1,7 +1,8 @@
 //! Which settings a topic takes along.
 
 use ottla_engine::settings::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, TOPIC, TopicSettings, VALIDATION_SETTINGS, topic_default,
+    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, TOPIC, TopicSettings, VALIDATION_SETTINGS,
+    WAIT_FOR_QUEUES, topic_default,
 };
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
 
@@ -67,7 +68,10 @@ pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -
             | "remote.copy.lag.ms"
             | DEAD_LETTERS_ENABLE => "not every version of Kafka has",
             ORDER_TOPIC | ORDER_VIEW => "Kafka does not have; the topic becomes a plain one",
-            SCHEDULE_TARGET => "Kafka does not have; it passes no record of this topic on",
+            SCHEDULE_TARGET | SCHEDULE_KEEP_PARTITION => {
+                "Kafka does not have; it passes no record of this topic on"
+            }
+            WAIT_FOR_QUEUES => "Kafka does not have; its retention deletes unfinished jobs",
             name if VALIDATION_SETTINGS.contains(&name) => {
                 "Apache Kafka does not have; it validates no schemas"
             }

@@ -7,7 +7,7 @@ use ottla_storage::StateStoreError;
 use super::{AddPartitionsError, AlterError, Catalog};
 use crate::{
     PARTITIONS_MAX, Topic,
-    settings::{SettingChanges, TopicSettings},
+    settings::{SCHEDULE_KEEP_PARTITION, SettingChanges, SettingError, TopicSettings, WAIT_FOR_QUEUES},
     topics::partition_bytes,
 };
 
@@ -23,6 +23,7 @@ impl Catalog {
         let topic = topics.named(name).ok_or(AlterError::Unknown)?;
         let mut given = topic.given.changed(changes)?;
         given.refuse_own_target(name)?;
+        self.check_brokers_know(&topic.given, &given)?;
         if let Some(ordered) = topics.viewed_by(topic) {
             given = given.or_retention_of(&self.first_view_settings(
                 ordered,
@@ -39,6 +40,24 @@ impl Catalog {
         }
         Ok(self.extend_view_retention(topic, &given, topic.partitions.len()).await?
             && self.replace_settings(topic, given).await?)
+    }
+
+    /// A broker of release 0.3 would ignore the newer settings, and could not start again with them.
+    pub(super) fn check_brokers_know(
+        &self,
+        old: &TopicSettings,
+        new: &TopicSettings,
+    ) -> Result<(), SettingError> {
+        for name in [WAIT_FOR_QUEUES, SCHEDULE_KEEP_PARTITION] {
+            if let (None, Some(value)) = (old.given(name), new.given(name))
+                && self.env.ownership.is_in_touch()
+                && !self.env.ownership.are_all_upgraded()
+            {
+                let demand = "all brokers of the cluster must be newer than 0.3".into();
+                return Err(SettingError::Invalid { name, value: value.to_string(), demand });
+            }
+        }
+        Ok(())
     }
 
     /// Stores and applies new settings. Returns `false` if another broker has changed or deleted the topic in the meantime.

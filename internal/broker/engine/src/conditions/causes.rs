@@ -95,8 +95,19 @@ pub(super) static QUEUE_STALLED: Cause = Cause {
     what: "A share group gets no new records.",
     why: "Too many records have failed, and wait for their next attempt. The broker holds the backlog back, \
           so that an outage cannot use up its deliveries.",
-    fix: "Fix the members. If so many failures are normal, shorten the wait:",
+    fix: "Fix the workers. The broker keeps trying a few jobs, and resumes by itself. If so many failures are \
+          normal, shorten the wait; 0 ends the pause:",
     command: None,
+    ends_after: None,
+};
+pub(super) static QUEUE_FAILING: Cause = Cause {
+    code: "queue-failing",
+    severity: Severity::Warning,
+    what: "All recent jobs of a share group have failed.",
+    why: "Its workers are broken, or a service that they need is down. More workers would only fail more jobs.",
+    fix: "Read the workers' logs. With share.retry.backoff.ms, the broker pauses retries until a job succeeds. \
+          This shows the outcomes:",
+    command: Command::client("ottla queue describe"),
     ends_after: None,
 };
 pub(super) static QUEUE_OVERSIZED: Cause = Cause {
@@ -114,7 +125,7 @@ pub(super) static DEAD_LETTERS_BLOCKED: Cause = Cause {
     severity: Severity::Problem,
     what: "Dead letters cannot reach their topic.",
     why: "The broker keeps them until the topic takes them, in space that all queues share.",
-    fix: "Give the group a topic that takes dead letters:",
+    fix: "Give the group a topic that takes dead letters, as a user with the permissions for it:",
     command: None,
     ends_after: None,
 };
@@ -123,7 +134,7 @@ pub(super) static SCHEDULE_BLOCKED: Cause = Cause {
     severity: Severity::Problem,
     what: "Scheduled records cannot reach their target.",
     why: "Nobody gets them when they are due. They wait in space that all queues share.",
-    fix: "Give the topic a target that takes records:",
+    fix: "Give the topic a target that takes records, as a user with the permissions for it:",
     command: None,
     ends_after: None,
 };

@@ -45,7 +45,7 @@ pub struct Monitor {
     registry: Arc<Registry>,
     refused: Arc<RefusedRecords>,
     transactions: Arc<Transactions>,
-    queues: Arc<Queues>,
+    pub(crate) queues: Arc<Queues>,
     delivery: Arc<Delivery>,
     /// The measurements that need more than the engine knows.
     of_server: OnceLock<fn(&Conditions, &Metrics)>,

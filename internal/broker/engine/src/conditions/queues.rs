@@ -11,7 +11,9 @@ use tokio::time::timeout;
 
 use super::{
     Monitor, PATIENCE,
-    causes::{DEAD_LETTERS_BLOCKED, QUEUE_OVERSIZED, QUEUE_SPACE, QUEUE_STALLED, SCHEDULE_BLOCKED},
+    causes::{
+        DEAD_LETTERS_BLOCKED, QUEUE_FAILING, QUEUE_OVERSIZED, QUEUE_SPACE, QUEUE_STALLED, SCHEDULE_BLOCKED,
+    },
 };
 use crate::{
     delivery::{Obstacle, Waiting},
@@ -31,12 +33,25 @@ pub(super) fn measure(monitor: &Monitor) {
         .env
         .conditions
         .set(&QUEUE_STALLED, monitor.queues.stalled_groups().into_iter().map(stalled).collect());
+    let failing = |(group, partitions): (Arc<str>, usize)| {
+        Case::new(&group, &format_args!("failing partitions: {partitions}"))
+            .with_argument(&group)
+            .naming(Named::Group(group.to_string()))
+    };
+    let failing = monitor.queues.failing_groups().into_iter().map(failing);
+    monitor.env.conditions.set(&QUEUE_FAILING, failing.collect());
     let oversized =
         |(topic, what): (Arc<str>, String)| Case::new(&topic, &what).naming(Named::Topic(topic.to_string()));
     monitor
         .env
         .conditions
         .set(&QUEUE_OVERSIZED, monitor.delivery.oversized_records().into_iter().map(oversized).collect());
+}
+
+/// Reports the jobs that were deleted while no worker ran.
+pub(super) async fn measure_deleted(monitor: &Monitor) {
+    // `measure_waiting` reports a store that fails or hangs, and the next measurement continues the work.
+    let _ = timeout(PATIENCE, monitor.queues.count_deleted()).await;
 }
 
 /// Measures the records that wait in the store.

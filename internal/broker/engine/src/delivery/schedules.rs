@@ -5,10 +5,12 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_lean::{LeanSort, SortedMap};
 use ottla_records::{Offset, Record};
-use ottla_storage::{Log, PendingRecord, QueueChange, ReadError, ShareKey, ShareRow, conditions::Case};
+use ottla_storage::{
+    Log, PendingRecord, QueueChange, ReadError, ShareKey, ShareRow, StateStoreError, conditions::Case,
+};
 use tokio::time::sleep;
 
-use super::{context::Delivery, copies, routes::add_scheduled};
+use super::{context::Delivery, copies};
 use crate::{
     Topic,
     failures::SKIPPED_RECORDS,
@@ -33,9 +35,23 @@ struct Source {
     target: Arc<str>,
 }
 
+/// How far a source is copied.
+struct Position {
+    row: ShareRow,
+    /// Spreads the records without a key.
+    turn: usize,
+}
+
 impl Source {
     fn log(&self) -> &Arc<dyn Log> {
         &self.topic.partitions[self.partition as usize]
+    }
+
+    /// If retention also waits for share groups, `queues/retention.rs` releases the records instead.
+    fn release_before(&self, offset: Offset) {
+        if !self.topic.settings.waits_for_queues {
+            self.log().release_before(offset);
+        }
     }
 }
 
@@ -59,12 +75,12 @@ impl Delivery {
                     if paused.contains_key(key) {
                         continue;
                     }
-                    let stepped = self.step(source, key, positions.remove(key)).await;
+                    let stepped = self.step(source, positions.remove(key)).await;
                     let report = |error: &QueueError| {
                         self.env.failures.failed_in(&source.log().name(), READING, error)
                     };
                     if let Ok(Some(position)) = stepped.inspect_err(report) {
-                        has_more |= position.start < source.log().bounds().last_stable;
+                        has_more |= position.row.start < source.log().bounds().last_stable;
                         positions.insert(key.clone(), position);
                     } else {
                         paused.insert(key, self.env.clock.monotonic() + PAUSE);
@@ -98,19 +114,22 @@ impl Delivery {
         sources
     }
 
-    /// Stores copies of the next records. Returns the new position, or `None` if a limit holds the schedule back.
-    async fn step(
-        &self,
-        source: &Source,
-        key: &ShareKey,
-        known: Option<ShareRow>,
-    ) -> Result<Option<ShareRow>, QueueError> {
+    /// Claims the row with the schedule's position in a partition.
+    pub(super) async fn claim_position(&self, topic: &Topic, partition: i32) -> Result<ShareRow, QueueError> {
+        let key = ShareKey { group: Arc::default(), partition: topic.offset_key(partition) };
+        let new = start_at(key.clone(), Offset(0), topic.partitions.len(), &*self.env.random);
+        self.env.storage.groups().claim_share(key, new.version, Some(new)).await?.ok_or(QueueError::NoGroup)
+    }
+
+    /// Stores copies of the next records. Returns the new position, or `None` if the schedule must pause.
+    async fn step(&self, source: &Source, known: Option<Position>) -> Result<Option<Position>, QueueError> {
         let (store, log) = (self.env.storage.groups(), source.log());
-        let mut row = match known {
-            Some(row) => row,
+        let was_known = known.is_some();
+        let Position { mut row, mut turn } = match known {
+            Some(position) => position,
             None => {
-                let new = start_at(key.clone(), Offset(0), source.topic.partitions.len(), &*self.env.random);
-                store.claim_share(key.clone(), new.version, Some(new)).await?.ok_or(QueueError::NoGroup)?
+                let row = self.claim_position(&source.topic, source.partition).await?;
+                Position { turn: row.start.plus(source.partition.into()).0 as usize, row }
             }
         };
         let (bounds, mut changes) = (log.bounds(), Vec::new());
@@ -118,21 +137,25 @@ impl Delivery {
             // A repair has cut the log. The records that come next must not count as copied.
             row.start = bounds.high_watermark;
         } else {
-            log.release_before(row.start);
+            source.release_before(row.start);
             if row.start >= bounds.last_stable {
-                return Ok(Some(row));
+                return Ok(Some(Position { row, turn }));
             }
-            let Some(copied) = self.copy(source, row.start, bounds.last_stable).await? else {
+            let Some(copied) = self.copy(source, row.start, bounds.last_stable, &mut turn).await? else {
                 return Ok(None);
             };
             (row.start, changes) = copied;
         }
         row.version += 1;
         changes.insert(0, QueueChange::Advance(row.clone()));
-        store.change_queues(changes).await?;
-        log.release_before(row.start);
+        match store.change_queues(changes).await {
+            // A cancellation has moved the position.
+            Err(StateStoreError::Refused(_)) if was_known => return Ok(None),
+            changed => changed?,
+        }
+        source.release_before(row.start);
         self.waiting.changed.notify_one();
-        Ok(Some(row))
+        Ok(Some(Position { row, turn }))
     }
 
     /// Returns the offset at which to go on, and the changes that store the copies. `None` if a limit holds the schedule back.
@@ -141,26 +164,31 @@ impl Delivery {
         source: &Source,
         start: Offset,
         end: Offset,
+        turn: &mut usize,
     ) -> Result<Option<(Offset, Vec<QueueChange>)>, ReadError> {
         if self.waiting.is_full() {
             return Ok(None);
         }
         let (env, name, partition) = (self.env.clone(), source.log().name(), source.partition);
-        let choose = self.partitioner(&source.target);
+        let partitioner = self.partitioner(&source.topic.name, Some(partition), &source.target);
+        let now = env.clock.wall();
         let copy = move |record: &Record<'_>| {
-            let due = due_time(record).inspect_err(|error| {
+            let due = due_time(record, now).inspect_err(|error| {
                 let why = format!("offset {} of {name} is due at once: {error}", record.offset);
                 // No condition: the record is delivered, and newer ones with this mistake are refused.
                 env.notices.failed("scheduling a record", &why);
             });
-            let due = due.ok().flatten().unwrap_or_else(|| env.clock.wall());
+            let due = due.unwrap_or(now);
             let pending = PendingRecord { due, batch: copies::renewed(record, due, copies::batch_of) };
-            Some((choose(record.key, record.offset.0 + i64::from(partition)), pending))
+            Some((partitioner.choose(record.key), pending))
         };
         let request = copies::step(start.0..end.0, Isolation::Committed);
         let page = self.reader.read(source.log(), request, copy).await?;
         let Some(unreadable) = page.unreadable.filter(|_| page.next == start) else {
-            return Ok(Some((page.next, add_scheduled(&source.topic.name, &source.target, page.items))));
+            return Ok(Some((
+                page.next,
+                partitioner.add(&source.topic.name, &source.target, page.items, turn),
+            )));
         };
         // Producers cannot write such records to a topic with a schedule, but the topic may have had them before.
         let next = unreadable.offsets.end;

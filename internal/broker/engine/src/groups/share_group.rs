@@ -9,7 +9,7 @@ use ottla_coordinator::{
     share::{Changed, Heartbeat, ShareGroup},
 };
 use ottla_lean::boxed;
-use ottla_records::{Offset, TopicId};
+use ottla_records::{Offset, PartitionIndex, TopicId};
 use ottla_storage::{
     GroupChange, GroupKind, OffsetKey, OffsetRow, QueueChange, ShareKey, ShareRow, StoredGroup,
 };
@@ -26,6 +26,11 @@ use super::{
     step::{StateMachine, Step},
 };
 use crate::share_rows::start_at;
+
+/// A group may have one pair of member and partition for this many bytes of the queues' memory. Its sessions then take a 32nd of it.
+const BYTES_PER_PAIR: usize = 4096;
+/// Each fetch looks at all partitions of its member, so more pairs would keep an idle broker busy.
+const PAIRS_MAX: usize = 4096;
 
 impl Groups {
     /// Handles the heartbeat of a member, which joins, stays or leaves (ShareGroupHeartbeat).
@@ -56,7 +61,10 @@ impl Groups {
             let reset = |(partition, start): (OffsetKey, Offset)| {
                 let (topic, key) =
                     (topics.with_id(partition.topic)?, ShareKey { group: step.id.clone(), partition });
+                topic.hold_for_queues(partition.partition.0);
                 let bounds = topic.partition(partition.partition.0)?.bounds();
+                // The records that are already gone must not count as deleted jobs.
+                let start = start.max(bounds.log_start);
                 let row = start_at(key, start, topic.partitions.len(), &*parts.env.random);
                 Some(QueueChange::Reset(ShareRow { log: (bounds.log_start, bounds.high_watermark), ..row }))
             };
@@ -113,6 +121,7 @@ impl Groups {
                 None => {
                     let mut shares =
                         ShareGroup::new(GroupEpoch(1), [], step.context.settings.share(&step.id), step.now);
+                    shares.configure(&step.id, &step.context.settings);
                     let (answer, changes) = work(&mut shares, step)?;
                     step.outcome.successor = Some(Box::new(shares));
                     // A leader may have stored a row just when an earlier group of this name was deleted.
@@ -134,16 +143,19 @@ pub(super) fn restore(
     settings: &GroupSettings,
     now: Duration,
 ) -> Result<ShareGroup, UnreadableGroup> {
-    Ok(ShareGroup::new(
+    let mut shares = ShareGroup::new(
         GroupEpoch(stored.row.epoch),
         read_share_members(stored)?,
         settings.share(&stored.row.id),
         now,
-    ))
+    );
+    shares.configure(&stored.row.id, settings);
+    Ok(shares)
 }
 
 /// Adds the changed rows to the step.
-fn record(shares: &ShareGroup, changed: Changed, step: &mut Step<'_>) {
+fn record(shares: &mut ShareGroup, changed: Changed, step: &mut Step<'_>) {
+    shares.take_new_topics().into_iter().for_each(|topic| start_at_beginning(topic, step));
     let (group, rows) = (&step.id, &mut step.outcome.changes);
     rows.extend(changed.epoch.then(|| GroupChange::PutGroup(share_row(group, shares.epoch()))));
     rows.extend(changed.members.iter().map(|id| match shares.profile(id) {
@@ -152,6 +164,18 @@ fn record(shares: &ShareGroup, changed: Changed, step: &mut Step<'_>) {
         }
         None => GroupChange::DeleteMember { group: group.clone(), member_id: id.as_str().into() },
     }));
+}
+
+/// Lets the group get all records of a new topic. The row of the first partition says that the topic had no partitions when the group
+/// began. So the leaders treat the others as added partitions, and start them at their beginning too.
+fn start_at_beginning(topic: TopicId, step: &mut Step<'_>) {
+    let env = &step.context.parts.env;
+    let key =
+        ShareKey { group: step.id.clone(), partition: OffsetKey { topic, partition: PartitionIndex(0) } };
+    let row = start_at(key.clone(), Offset::ZERO, 0, &*env.random);
+    let claim = env.storage.groups().claim_share(key, row.version, Some(row));
+    // The store keeps the order of claims, so the step waits only for the last one.
+    step.outcome.earlier_write = Some(Box::pin(async { claim.await.map(drop) }));
 }
 
 impl StateMachine for ShareGroup {
@@ -185,6 +209,7 @@ impl StateMachine for ShareGroup {
 
     fn configure(&mut self, id: &str, settings: &GroupSettings) {
         self.settings = settings.share(id);
+        self.pairs_max = (settings.broker.memory.queues / BYTES_PER_PAIR).min(PAIRS_MAX);
     }
 
     fn next_deadline(&self) -> Option<Duration> {

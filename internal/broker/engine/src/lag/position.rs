@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_coordinator::share::Counts;
 use ottla_records::{BatchHeader, Offset, TimestampMs, batch::HEADER_SIZE};
 use ottla_storage::{Log, OffsetRow, ReadRequest};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ pub struct Position {
     pub is_led: bool,
     /// Only for a share group.
     pub backlog: Option<Backlog>,
+    /// Only for a share group, and only if they are known.
+    pub outcomes: Option<Counts>,
 }
 
 /// The unfinished records of a share group in a partition. See [`Progress`].
@@ -65,8 +68,16 @@ impl Position {
         let bounds =
             Some(log.bounds()).filter(|it| it.high_watermark.0 >= 0 && broker.ownership().leads(log));
         let (topic, partition, is_led) = (topic.name.clone(), partition as usize, bounds.is_some());
-        let mut position =
-            Self { topic, partition, offset, start: Offset::ZERO, end: None, is_led, backlog: None };
+        let mut position = Self {
+            topic,
+            partition,
+            offset,
+            start: Offset::ZERO,
+            end: None,
+            is_led,
+            backlog: None,
+            outcomes: None,
+        };
         bounds.iter().for_each(|it| position.set_bounds(it.log_start.0, it.high_watermark.0));
         Some(position)
     }
@@ -78,7 +89,7 @@ impl Position {
 
     fn of_queue(broker: &Broker, progress: &Progress) -> Option<Self> {
         let position = Self::new(broker, &progress.topic, progress.partition, progress.start)?;
-        Some(Self { backlog: Some(Backlog::of(progress)), ..position })
+        Some(Self { backlog: Some(Backlog::of(progress)), outcomes: progress.outcomes, ..position })
     }
 
     /// A negative offset stands for none.

@@ -8,6 +8,7 @@ use ottla_storage::{Read, ReadError, ReadPiece, ReadRequest};
 
 use super::{
     context::QueueError,
+    cut::Cut,
     queue::{Loaded, Queue},
     remaining_offsets::RemainingOffsets,
 };
@@ -16,7 +17,7 @@ use crate::read::{AbortedList, Isolation, read_stored};
 /// The least bytes that a read asks for, and the bytes of a file that are copied to find the next headers.
 const READ_BYTES_MIN: usize = 4096;
 /// The most reads in a row that acquire nothing, because they find only markers, aborted records, or a batch to decode.
-const EMPTY_READS_MAX: usize = 8;
+pub(super) const EMPTY_READS_MAX: usize = 8;
 /// The most batches that one fetch looks at.
 const BATCHES_MAX: usize = 4096;
 
@@ -34,6 +35,13 @@ pub struct QueueRequest {
     pub at_least_one: bool,
 }
 
+impl QueueRequest {
+    pub(super) fn taking(&self) -> Taking {
+        let Self { holder, records: wanted, is_exact, has_records, .. } = *self;
+        Taking { holder, wanted, is_exact, has_records, acquired: Vec::new() }
+    }
+}
+
 /// The records that a session holds now. They are in the first `bytes` of the read.
 #[derive(Debug)]
 pub struct Taken {
@@ -45,7 +53,16 @@ pub struct Taken {
 impl Queue {
     /// Does not wait for new records.
     pub async fn fetch(&self, asked: &mut QueueRequest) -> Result<Option<Taken>, QueueError> {
-        if let Ok(None) = self.wanted_offsets() {
+        Ok(self.fetch_within(asked, i64::MAX).await?.map(|(taken, _)| taken))
+    }
+
+    /// Takes at most `surplus_max` records more than asked to complete a batch. Also returns a cut, if that saves many bytes.
+    pub async fn fetch_within(
+        &self,
+        asked: &mut QueueRequest,
+        surplus_max: i64,
+    ) -> Result<Option<(Taken, Option<Cut>)>, QueueError> {
+        if !self.may_have_jobs() {
             return Ok(None);
         }
         let mut turn = self.turn.lock().await;
@@ -69,6 +86,7 @@ impl Queue {
                 asked.records = 0;
                 return Ok(None);
             }
+            asked.is_exact |= headers.iter().any(|it| i64::from(it.record_count) > surplus_max);
             let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
             let now = self.context.env.clock.monotonic();
             let Found { bytes, acquired, to_decode } = self.with(|it| {
@@ -82,7 +100,8 @@ impl Queue {
                 remaining.take_if(|it| it.offsets.last() < Some(&last.offsets.end));
                 *turn = remaining.and_then(|it| it.kept(&self.context));
                 (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(bytes), false);
-                return Ok(Some(Taken { read, bytes, acquired }));
+                let cut = Cut::plan(&headers, &acquired);
+                return Ok(Some((Taken { read, bytes, acquired }, cut)));
             } else if let Some(batch) = to_decode {
                 remaining =
                     Some(Box::new(RemainingOffsets::find(&self.context, read, batch, offsets.start).await?));
@@ -95,11 +114,21 @@ impl Queue {
         Ok(None)
     }
 
+    /// Whether a fetch could find records. That includes a window that must be loaded first.
+    pub fn may_have_jobs(&self) -> bool {
+        !matches!(self.wanted_offsets(), Ok(None))
+    }
+
+    /// An upper bound for the number of available records.
+    pub(super) fn offsets_ahead(&self) -> i64 {
+        self.wanted_offsets().ok().flatten().map_or(0, |(offsets, _)| offsets.end - offsets.start)
+    }
+
     /// From the first available record to the end of those that the group may see.
-    fn wanted_offsets(&self) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
+    pub(super) fn wanted_offsets(&self) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
         let bounds = self.log.bounds();
         self.with(|it| {
-            it.is_dirty |= it.window.skip(it.window.start()..bounds.log_start.0);
+            it.is_dirty |= it.window.delete_before(bounds.log_start.0);
             let isolation = it.settings.isolation;
             let offsets =
                 it.window.next_available(&it.settings.rules).map(|next| next..isolation.end(bounds).0);
@@ -111,7 +140,7 @@ impl Queue {
         })?
     }
 
-    fn expected_bytes(&self, records: i64) -> usize {
+    pub(super) fn expected_bytes(&self, records: i64) -> usize {
         let bounds = self.log.bounds();
         let each = self.log.size() / (bounds.high_watermark.0 - bounds.log_start.0).max(1).unsigned_abs() + 1;
         usize::try_from(each.saturating_mul(records.unsigned_abs()))
@@ -140,13 +169,7 @@ fn acquire(
     asked: &mut QueueRequest,
     now: std::time::Duration,
 ) -> Found {
-    let mut taking = Taking {
-        holder: asked.holder,
-        wanted: asked.records,
-        is_exact: asked.is_exact,
-        has_records: asked.has_records,
-        acquired: Vec::new(),
-    };
+    let mut taking = asked.taking();
     let (mut next, mut passed, mut bytes, mut to_decode) = (start, 0, 0, None);
     let finished_before = (it.window.start(), it.window.finished());
     for header in headers {
@@ -179,7 +202,7 @@ fn acquire(
 }
 
 /// The headers of the whole batches in a read. The pages of its files are in memory, so this does not wait for the disk.
-fn headers(read: &Read) -> Result<Vec<BatchHeader>, ReadError> {
+pub(super) fn headers(read: &Read) -> Result<Vec<BatchHeader>, ReadError> {
     let (total, mut at, mut headers) = (read.bytes(), 0, Vec::new());
     let (mut buffer, mut buffered) = ([0; READ_BYTES_MIN], 0..0);
     while at + HEADER_SIZE <= total && headers.len() < BATCHES_MAX {

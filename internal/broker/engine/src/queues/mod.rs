@@ -5,29 +5,48 @@
 //! | `table` | [`Queues`]: the open queues, and the timer that ends their locks |
 //! | `queue` | [`Queue`]: one group in one partition, with its row |
 //! | `fetch` | reads records, and acquires them; `remaining_offsets` finds the records of a compacted batch |
+//! | `pace` | how many jobs a fetch may take |
+//! | `cut` | removes the records that a fetch has not acquired from its batches |
+//! | `jobs` | acquires decoded records |
+//! | `pages` | moves parts of large windows to the store and back |
 //! | `start` | where a group begins |
 //! | `rewind` | moves rows back after a log was cut |
-//! | `progress` | how far a group has come, for any broker |
+//! | `progress` | how far a group has come, for any broker; `empty_offsets` counts the offsets without jobs |
+//! | `outcomes`, `causes` | the counts of outcomes, and the conditions for lost jobs |
+//! | `retention` | lets retention wait for unfinished jobs, and finds deleted ones |
 //! | `context` | the parts and the memory that all queues share |
 //! | `pressure` | how queues save memory when it is short |
 //!
 //! A failed job becomes a dead letter in `delivery/dead_letters.rs`. The members are in `groups/share_group.rs`.
 //! `docs/internals/queues.md` explains the whole.
 
+mod causes;
 mod context;
+mod cut;
+mod empty_offsets;
 mod fetch;
+mod jobs;
+mod outcomes;
+mod pace;
+mod pages;
 mod pressure;
 mod progress;
 mod queue;
 mod remaining_offsets;
+mod retention;
 mod rewind;
 mod start;
 mod table;
 
+pub(crate) use self::progress::PROGRESS_CALL;
 pub(crate) use self::queue::DeadRecords;
 pub use self::{
     context::QueueError,
+    cut::Cut,
     fetch::{QueueRequest, Taken},
+    jobs::Job,
+    outcomes::{named_outcomes, sum_outcomes},
+    pace::{Allowance, Pace},
     progress::Progress,
     queue::Queue,
     table::Queues,

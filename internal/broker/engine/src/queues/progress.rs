@@ -1,18 +1,27 @@
-//! How far a share group has come. Any broker can tell, because the leaders note the ends of their logs in the rows.
+//! How far a share group has come. Any broker can tell, because the leaders note the ends of their logs in the rows. But only a
+//! leader knows the locks, and the offsets that have no job.
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_lean::{SortedMap, boxed};
-use ottla_records::{Offset, TimestampMs, TopicId};
-use ottla_storage::{OffsetKey, QueueChange, ShareRow, StateStoreError};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ottla_coordinator::share::Counts;
+use ottla_lean::{SortedMap, SortedSet, boxed};
+use ottla_records::{LogId, Offset, TimestampMs, TopicId};
+use ottla_storage::{OffsetKey, PeerService, QueueChange, Shard, ShareRow, StateStoreError};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::table::Queues;
-use crate::{Controller, Topic, share_rows};
+use crate::{Controller, Topic, read::Isolation, share_rows};
 
 /// How often a broker of a cluster notes its logs, and after how many such rounds it looks for new groups and deleted topics.
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);
 const ROUNDS: usize = 5;
+/// The start of a call between brokers for [`LeaderProgress`]. The group's id follows.
+pub(crate) const PROGRESS_CALL: &[u8] = b"queue progress ";
+const CALL_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A share group in one partition.
 #[derive(Clone, Debug)]
@@ -21,12 +30,33 @@ pub struct Progress {
     pub partition: i32,
     /// All records before this offset are finished.
     pub start: Offset,
-    /// The number of offsets that are not finished. `None` until the leader has noted its log.
+    /// The number of unfinished jobs, or an upper bound. `None` until the leader has noted its log.
     pub lag: Option<i64>,
     /// How many of them members hold. `None` if another broker leads the partition.
     pub in_flight: Option<i64>,
     /// Since when the group has read the partition without a reset, by the clock of a broker.
     pub since: Option<TimestampMs>,
+    /// The outcomes since the last reset. `None` if the row does not have them.
+    pub outcomes: Option<Counts>,
+    /// How many jobs wait for their next attempt. `None` if the row cannot be read.
+    pub in_backoff: Option<i64>,
+    /// Whether the leader is known to serve HTTP workers of the group. They are no members.
+    pub has_http_workers: bool,
+}
+
+/// The part of [`Progress`] that the leader knows best.
+#[derive(Deserialize, Serialize)]
+struct LeaderProgress {
+    log: u64,
+    lag: Option<i64>,
+    in_flight: i64,
+    has_http_workers: bool,
+}
+
+impl Progress {
+    fn log(&self) -> LogId {
+        self.topic.partitions[self.partition as usize].id()
+    }
 }
 
 impl Queues {
@@ -39,10 +69,50 @@ impl Queues {
         } else {
             self.context.env.storage.groups().shares(group, None).await?
         };
-        Ok(rows.iter().filter_map(|row| self.progress_of(row)).collect())
+        let (isolation, mut all) =
+            (self.context.env.live_settings.queue_settings(group).isolation, Vec::new());
+        for row in &rows {
+            all.extend(self.progress_of(row, isolation).await);
+        }
+        Ok(all)
     }
 
-    fn progress_of(&self, row: &ShareRow) -> Option<Progress> {
+    /// Like [`progress`](Self::progress), with the figures of the other leaders that answer in time.
+    #[boxed]
+    pub async fn progress_from_leaders(&self, group: &str) -> Result<Vec<Progress>, StateStoreError> {
+        let (mut all, ownership) = (self.progress(group).await?, &self.context.env.ownership);
+        let (view, body) = (ownership.view(), Bytes::from([PROGRESS_CALL, group.as_bytes()].concat()));
+        let foreign = all.iter().filter(|it| it.in_flight.is_none());
+        let leaders =
+            SortedSet::from_iter(foreign.filter_map(|it| view.leader(Shard::of_log(it.log())).node));
+        let ask = |node| ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_PATIENCE);
+        let answers = join_all(Vec::from_iter(leaders.into_iter().map(ask))).await;
+        let mut told = SortedMap::new();
+        for answer in answers.into_iter().flatten() {
+            // A broker of release 0.3 answers with an error.
+            let partitions: Vec<LeaderProgress> = serde_json::from_slice(&answer).unwrap_or_default();
+            told.extend(partitions.into_iter().map(|it| (it.log, it)));
+        }
+        for it in &mut all {
+            if let Some(leader) = told.get(&it.log().0) {
+                (it.lag, it.in_flight) = (leader.lag, Some(leader.in_flight));
+                it.has_http_workers = leader.has_http_workers;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Answers a [`PROGRESS_CALL`].
+    pub(crate) async fn answer_progress(&self, group: &[u8]) -> Bytes {
+        let all = self.progress(&String::from_utf8_lossy(group)).await.unwrap_or_default();
+        let led = |it: &Progress| {
+            let Progress { lag, in_flight, has_http_workers, .. } = *it;
+            Some(LeaderProgress { log: it.log().0, lag, in_flight: in_flight?, has_http_workers })
+        };
+        json!(Vec::from_iter(all.iter().filter_map(led))).to_string().into()
+    }
+
+    async fn progress_of(&self, row: &ShareRow, isolation: Isolation) -> Option<Progress> {
         let (topic, partition) = (
             self.context.catalog.topics().with_id(row.key.partition.topic)?.clone(),
             row.key.partition.partition.0,
@@ -53,8 +123,16 @@ impl Queues {
         let (first, end) = if is_led { (bounds.log_start, bounds.high_watermark) } else { row.log };
         let queue = self.table.lock().get(&row.key).cloned();
         let held = queue.and_then(|queue| queue.with(|it| it.window.held()).ok());
-        // Where retention has passed the start, it is not known which of the finished records are gone.
-        let unfinished = (end.0 - row.start.0 - row.finished).min(end.0 - first.0);
+        let (mut finished, mut in_backoff) = (row.start.0.saturating_add(row.finished), None);
+        if let Some(mut window) = share_rows::decode(row, &*self.context.env.clock) {
+            window.delete_before(first.0);
+            (finished, in_backoff) = (window.start() + window.finished(), Some(window.waiting()));
+            if is_led {
+                let unfetched = window.end().max(first.0)..end.0;
+                finished += self.empty_offsets.count(&row.key.group, log, unfetched, isolation).await;
+            }
+        }
+        let unfinished = end.0.saturating_sub(finished.max(first.0));
         let lag = (end.0 >= 0).then_some(unfinished.max(0));
         Some(Progress {
             topic,
@@ -63,6 +141,9 @@ impl Queues {
             lag,
             since: share_rows::origin_of(row).map(|it| it.time).filter(|it| *it != TimestampMs::NONE),
             in_flight: is_led.then(|| held.unwrap_or(0)),
+            outcomes: share_rows::counts_of(row, first),
+            in_backoff,
+            has_http_workers: self.has_http_workers(&row.key.group),
         })
     }
 

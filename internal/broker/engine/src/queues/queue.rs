@@ -6,7 +6,7 @@
 use std::{
     fmt,
     future::ready,
-    ops::RangeInclusive,
+    ops::{Range, RangeInclusive},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -25,13 +25,14 @@ use tokio::sync::Notify;
 
 use super::{
     context::{QueueContext, QueueError},
+    outcomes::ReportedLosses,
     pressure::Pressure,
     remaining_offsets::RemainingOffsets,
 };
-use crate::{failures::UNDELIVERED_RECORDS, settings::QueueSettings, share_rows};
+use crate::{settings::QueueSettings, share_rows};
 
 /// About the memory of a queue with its first runs and without its names, and how much the memory for further runs grows at a time.
-const QUEUE_BYTES: usize = 640 + FIRST_RUNS_BYTES;
+const QUEUE_BYTES: usize = 832 + FIRST_RUNS_BYTES;
 const FIRST_RUNS_BYTES: usize = 192;
 const GROWTH_BYTES: usize = 512;
 /// How long a queue must be unchanged before it rests, unless others lack memory.
@@ -63,8 +64,9 @@ pub(super) struct Loaded {
     leader_epoch: LeaderEpoch,
     /// The versions of the row, from the claim to the last write.
     versions: RangeInclusive<i64>,
-    origin: share_rows::Origin,
-    written: Written,
+    pub(super) origin: share_rows::Origin,
+    losses: ReportedLosses,
+    pub(super) written: Written,
     written_at: Duration,
     memory: Reservation,
 }
@@ -74,6 +76,8 @@ pub(crate) struct DeadRecords {
     /// Each with its cause and its number of deliveries.
     pub(crate) offsets: SortedMap<i64, (Cause, u16)>,
     pub(crate) settings: QueueSettings,
+    /// How many of them get no letter although the group has a topic for letters.
+    pub(crate) dropped: usize,
     /// The version with which the queue has claimed its row.
     claim: i64,
 }
@@ -115,25 +119,70 @@ impl Queue {
         self.load().await
     }
 
-    /// Applies all acknowledgements or none. The future ends when they are durable, and need not be polled for that.
+    /// Applies all acknowledgements or none; a work queue treats them like [`answer`](Self::answer). The future ends when they are
+    /// durable, and need not be polled for that.
     pub async fn acknowledge(
         &self,
         holder: Holder,
         acknowledgements: &[Acknowledgement],
     ) -> Result<impl Future<Output = Result<(), StateStoreError>> + use<>, QueueError> {
+        self.ensure_loaded().await?;
+        let now = self.context.env.clock.monotonic();
+        let written = self.with(|it| {
+            (!it.settings.is_work_queue).then(|| {
+                it.window.acknowledge(holder, acknowledgements, &it.settings.rules, now)?;
+                Ok(self.store(it, None))
+            })
+        })?;
+        match written {
+            Some(written) => written,
+            None => self.answer(holder, acknowledgements, None).await,
+        }
+    }
+
+    /// See [`Window::answer`]. The other acknowledgements take effect even if one is refused.
+    pub async fn answer(
+        &self,
+        holder: Holder,
+        acknowledgements: &[Acknowledgement],
+        time: Option<Duration>,
+    ) -> Result<Written, QueueError> {
+        self.ensure_loaded().await?;
+        if self.with(|it| it.origin.pages_id != 0)? {
+            self.page_in_for(acknowledgements).await?;
+        }
+        let now = self.context.env.clock.monotonic();
+        self.with(|it| {
+            it.is_dirty = true;
+            it.window.answer(holder, acknowledgements, time, &it.settings.rules, now)?;
+            Ok(self.store(it, None))
+        })?
+    }
+
+    async fn ensure_loaded(&self) -> Result<(), QueueError> {
         if self.with(|_| ()).is_err() {
             let _turn = self.turn.lock().await;
             self.load().await?;
         }
-        self.with(|it| {
-            it.window.acknowledge(
-                holder,
-                acknowledgements,
-                &it.settings.rules,
-                self.context.env.clock.monotonic(),
-            )?;
-            Ok(self.store(it, None))
-        })?
+        Ok(())
+    }
+
+    /// Undoes the delivery of records that never reached their worker.
+    pub(crate) fn put_back(&self, holder: Holder, offsets: Range<i64>) {
+        let _ = self.with(|it| it.window.put_back(holder, offsets));
+    }
+
+    /// Whether the window belongs to the row with this version.
+    pub(crate) fn has_row_version(&self, version: i64) -> bool {
+        self.state.lock().as_ref().is_some_and(|it| it.versions.contains(&version))
+    }
+
+    /// Whether a session must answer its jobs before it gets more. After a crash, a job's last delivery must be the only one of its
+    /// worker, even if that prefetches. `queues` are all open queues of the session.
+    pub fn must_finish_first(holder: Holder, queues: &[&Self]) -> bool {
+        let isolates = |it: &Loaded| it.window.isolates(holder, &it.settings.rules);
+        queues.iter().any(|queue| queue.state.lock().as_ref().is_some_and(isolates))
+            && queues.iter().any(|queue| queue.is_held_by(holder))
     }
 
     /// Releases the records of a session.
@@ -143,11 +192,19 @@ impl Queue {
     }
 
     pub fn is_held_by(&self, holder: Holder) -> bool {
+        self.held_by(holder) > 0
+    }
+
+    /// The number of offsets that a session holds.
+    pub fn held_by(&self, holder: Holder) -> i64 {
         let state = self.state.lock();
-        state
-            .iter()
-            .flat_map(|it| it.window.runs())
-            .any(|(_, run)| matches!(run.state, State::Held(it, _) if it == holder))
+        let runs = state.iter().flat_map(|it| it.window.runs());
+        runs.filter(|(_, run)| run.is_held_by(holder)).map(|(offsets, _)| offsets.end - offsets.start).sum()
+    }
+
+    /// The number of sessions that have opened the queue.
+    pub(super) fn member_count(&self) -> usize {
+        self.waiters.lock().iter().filter(|it| it.strong_count() > 0).count()
     }
 
     /// The end of the log, if sessions should drop the queue to save memory. It has nothing for them until the log grows.
@@ -172,7 +229,7 @@ impl Queue {
                     offsets.extend(first.map(|offset| (offset, (cause, run.deliveries))));
                 }
             }
-            DeadRecords { offsets, settings: it.settings.clone(), claim: *it.versions.start() }
+            DeadRecords { offsets, settings: it.settings.clone(), dropped: 0, claim: it.claim() }
         });
         found.ok().filter(|it| !it.offsets.is_empty())
     }
@@ -180,8 +237,12 @@ impl Queue {
     /// Finishes dead records and stores their letters in one commit. `None` if the window was dropped meanwhile.
     pub(crate) fn finish(&self, dead: DeadRecords, letters: Option<QueueChange>) -> Option<Written> {
         let written = self.with(|it| {
-            (*it.versions.start() == dead.claim).then(|| {
-                it.window.finish(dead.offsets.into_keys());
+            (it.claim() == dead.claim).then(|| {
+                let (count, dropped) = match &letters {
+                    Some(QueueChange::Add(_, letters)) => (letters.len(), dead.dropped),
+                    _ => (0, dead.offsets.len()),
+                };
+                it.window.finish(dead.offsets.into_keys(), count, dropped);
                 self.store(it, letters)
             })
         });
@@ -190,9 +251,10 @@ impl Queue {
 
     /// Whether records in back-off keep new ones from the members.
     pub(super) fn is_stalled(&self) -> bool {
-        self.state.lock().as_ref().is_some_and(|it| {
-            it.window.is_stalled(&it.settings.rules) && it.window.end() < self.log.bounds().high_watermark.0
-        })
+        self.state
+            .lock()
+            .as_ref()
+            .is_some_and(|it| it.window.is_stalled(self.log.bounds().high_watermark.0, &it.settings.rules))
     }
 
     /// Ends the locks and waits that are due, and stores what has changed.
@@ -201,7 +263,18 @@ impl Queue {
         let written = self.state.lock().as_ref().map(|it| it.written.clone());
         written.and_then(FutureExt::now_or_never);
         let _ = self.with(|it| {
-            it.is_dirty |= it.window.tick(&it.settings.rules, self.context.env.clock.monotonic());
+            let (rules, now) = (&it.settings.rules, self.context.env.clock.monotonic());
+            it.is_dirty |= it.window.tick(rules, now);
+            if it.window.is_paused(rules) {
+                it.window.choose_probe(it.settings.isolation.end(self.log.bounds()).0, rules, now);
+            }
+            if it.window.should_page_out(now) || it.window.wanted_page(rules, now).is_some() {
+                self.context.has_pages_to_move.notify_one();
+            }
+            // A window that is stalled in the old format gets no acknowledgement that would store it.
+            it.is_dirty |= it.origin.is_old_format
+                && it.window.waiting() > 0
+                && self.context.env.ownership.are_all_upgraded();
             if it.is_dirty {
                 drop(self.store(it, None));
             }
@@ -211,14 +284,17 @@ impl Queue {
 
     /// A case about this queue.
     pub(crate) fn case(&self, detail: &dyn fmt::Display) -> Case {
-        Case::new(&format!("{} in group {:?}", self.log.name(), self.key.group), detail)
-            .naming(Named::Topic(self.topic_name.to_string()))
-            .naming(Named::Group(self.key.group.to_string()))
+        case(&self.log, &self.key.group, detail)
     }
 
     /// Whether the window has something that must reach the store before it is dropped.
     pub(crate) fn has_work(&self) -> bool {
-        self.state.lock().as_ref().is_some_and(|it| it.is_dirty || it.has_dead_records())
+        self.state.lock().as_ref().is_some_and(|it| it.is_dirty || it.window.has_dead_records())
+    }
+
+    /// Whether records are locked. A lock needs no session.
+    pub(super) fn has_locks(&self) -> bool {
+        self.state.lock().as_ref().is_some_and(|it| it.window.held() > 0)
     }
 
     /// Runs work on the window if that is current. Then it wakes the sessions if records have become available.
@@ -263,8 +339,12 @@ impl Queue {
     }
 
     /// Starts to store the row, together with another change.
-    fn store(&self, it: &mut Loaded, other: Option<QueueChange>) -> Written {
+    pub(super) fn store(&self, it: &mut Loaded, other: Option<QueueChange>) -> Written {
         let (version, bounds) = (it.versions.end() + 1, self.log.bounds());
+        it.origin.is_old_format = it.origin.is_old_format && !self.context.env.ownership.are_all_upgraded();
+        if it.origin.pages_id != 0 && !it.window.has_pages() {
+            it.origin.pages_id = 0;
+        }
         let row = ShareRow {
             key: self.key.clone(),
             version,
@@ -276,15 +356,12 @@ impl Queue {
         let changes = [QueueChange::Advance(row)].into_iter().chain(other).collect();
         it.written = self.context.env.storage.groups().change_queues(changes).shared();
         it.written_at = self.context.env.clock.monotonic();
-        (it.versions, it.is_dirty) = (*it.versions.start()..=version, false);
-        if it.has_dead_records() {
+        (it.versions, it.is_dirty) = (it.claim()..=version, false);
+        if it.window.has_dead_records() {
             self.context.has_dead_records.notify_one();
         }
-        if it.window.take_dropped() {
-            let why =
-                "records have reached share.delivery.count.limit, and the group has no dead-letter topic";
-            self.context.env.conditions.raise(&UNDELIVERED_RECORDS, self.case(&why));
-        }
+        it.losses
+            .update(&mut it.window, &self.topic_name, &self.context.env.conditions, &|it| self.case(&it));
         it.written.clone()
     }
 
@@ -310,7 +387,7 @@ impl Queue {
                 store.claim_share(self.key.clone(), version, Some(new)).await?.ok_or(QueueError::NoGroup)?
             }
         };
-        let window = share_rows::decode(&row, settings.rules.backoff_max, &*self.context.env.clock);
+        let window = share_rows::decode(&row, &*self.context.env.clock);
         let (mut window, mut origin) =
             window.zip(share_rows::origin_of(&row)).ok_or(QueueError::Unreadable)?;
         if origin.time == TimestampMs::NONE {
@@ -322,9 +399,11 @@ impl Queue {
         if is_dirty {
             window = window.cut(end).ok_or(ReadError::Moved)?;
         }
+        window.tick(&settings.rules, self.context.env.clock.monotonic());
         let written = ready(Ok(())).boxed().shared();
         let (versions, memory) = (version..=version, self.context.reserve(0)?);
         let loaded = Loaded {
+            losses: ReportedLosses::of(&window),
             window,
             settings,
             is_dirty,
@@ -343,8 +422,9 @@ impl Queue {
 }
 
 impl Loaded {
-    fn has_dead_records(&self) -> bool {
-        self.window.runs().any(|(_, run)| matches!(run.state, State::Dead(_)))
+    /// The version with which the queue has claimed its row.
+    pub(super) fn claim(&self) -> i64 {
+        *self.versions.start()
     }
 
     /// Adapts the reservation to the window. If that fails, the window must take no new records.
@@ -356,6 +436,13 @@ impl Loaded {
         }
         Ok(())
     }
+}
+
+/// A case about a group in a partition.
+pub(super) fn case(log: &Arc<dyn Log>, group: &str, detail: &dyn fmt::Display) -> Case {
+    let (name, of_log) = (log.name(), Case::of_log(&log.name(), &""));
+    Case { names: of_log.names, ..Case::new(&format!("{name} in group {group:?}"), detail) }
+        .naming(Named::Group(group.into()))
 }
 
 impl fmt::Debug for Queue {

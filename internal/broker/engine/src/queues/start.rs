@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_records::{PartitionIndex, TimestampMs};
+use ottla_records::{Offset, PartitionIndex, TimestampMs};
 use ottla_storage::{Log, OffsetKey, ReadError, ShareKey, ShareRow, TimeQuery};
 
 use super::context::{QueueContext, QueueError};
@@ -10,8 +10,9 @@ use crate::{settings::StartRule, share_rows};
 
 impl QueueContext {
     pub(super) async fn first_row(&self, key: &ShareKey, log: &Arc<dyn Log>) -> Result<ShareRow, QueueError> {
-        let (at, mut rule) = (key.partition, self.env.live_settings.queue_settings(&key.group).start);
-        let partitions = self.catalog.topics().with_id(at.topic).ok_or(ReadError::Deleted)?.partitions.len();
+        let (at, rule) = (key.partition, self.env.live_settings.queue_settings(&key.group).start);
+        let topic = self.catalog.topics().with_id(at.topic).cloned().ok_or(ReadError::Deleted)?;
+        topic.hold_for_queues(at.partition.0);
         // A partition that was added after the group had begun has only records that are new to it.
         let first = OffsetKey { partition: PartitionIndex(0), ..at };
         let known = self
@@ -22,12 +23,12 @@ impl QueueContext {
             .await?
             .first()
             .and_then(share_rows::origin_of);
-        if known.is_some_and(|it| i64::from(at.partition.0) >= it.partitions.into()) {
-            rule = StartRule::Earliest;
-        }
+        let is_added = known.is_some_and(|it| i64::from(at.partition.0) >= it.partitions.into());
         let bounds = log.bounds();
         let start = match rule {
             _ if bounds.high_watermark.0 < 0 => return Err(ReadError::Moved.into()),
+            // The window counts the jobs that are already deleted.
+            _ if is_added => Offset::ZERO,
             StartRule::Earliest => bounds.log_start,
             StartRule::Latest => bounds.high_watermark,
             StartRule::Ago(time) => {
@@ -37,7 +38,7 @@ impl QueueContext {
                 found.map_or(bounds.high_watermark, |it| it.offset)
             }
         };
-        let row = share_rows::start_at(key.clone(), start, partitions, &*self.env.random);
+        let row = share_rows::start_at(key.clone(), start, topic.partitions.len(), &*self.env.random);
         Ok(ShareRow { log: (bounds.log_start, bounds.high_watermark), ..row })
     }
 }

@@ -17,28 +17,57 @@ use tokio::{sync::Notify, time::sleep};
 
 use super::{
     context::{QueueContext, QueueError},
+    empty_offsets::EmptyOffsets,
     pressure,
     queue::Queue,
 };
-use crate::{Catalog, Env, Topic, records::RecordReader};
+use crate::{Catalog, Env, Topic, records::RecordReader, waiting::WaitingRecords};
 
 /// How often locks and waits are checked while there are queues.
 const TICK: Duration = Duration::from_millis(50);
+/// Unused pages take little space, so one search a minute is enough.
+const SWEEP_TICKS: u32 = 1200;
 
 pub struct Queues {
     pub(super) context: Arc<QueueContext>,
     /// The queues that sessions use, or that have work left.
     pub(super) table: Mutex<SortedMap<ShareKey, Arc<Queue>>>,
+    pub(super) empty_offsets: EmptyOffsets,
+    /// A hash of the log starts before which all deleted jobs are counted.
+    pub(super) reviewed_log_starts: AtomicU64,
+    /// Until when each group counts as having HTTP workers, on the monotonic clock.
+    http_workers: Mutex<SortedMap<Arc<str>, Duration>>,
     last_holder: AtomicU64,
     opened: Notify,
 }
 
 impl Queues {
-    pub(crate) fn new(env: Arc<Env>, catalog: Arc<Catalog>, reader: RecordReader) -> Self {
+    pub(crate) fn new(
+        env: Arc<Env>,
+        catalog: Arc<Catalog>,
+        reader: RecordReader,
+        waiting: Arc<WaitingRecords>,
+    ) -> Self {
         let memory = Budget::new(env.settings().memory.queues);
-        let context =
-            Arc::new(QueueContext { env, catalog, reader, memory, has_dead_records: Notify::new() });
-        Self { context, table: Mutex::default(), last_holder: AtomicU64::new(0), opened: Notify::new() }
+        let context = Arc::new(QueueContext {
+            env,
+            catalog,
+            reader,
+            memory,
+            waiting,
+            has_dead_records: Notify::new(),
+            has_pages_to_move: Notify::new(),
+            should_sweep_pages: Notify::new(),
+        });
+        Self {
+            context,
+            table: Mutex::default(),
+            empty_offsets: EmptyOffsets::default(),
+            reviewed_log_starts: AtomicU64::new(0),
+            http_workers: Mutex::default(),
+            last_holder: AtomicU64::new(0),
+            opened: Notify::new(),
+        }
     }
 
     /// The memory of queues, and of the sessions that use them.
@@ -48,6 +77,20 @@ impl Queues {
 
     pub fn reserve(&self, bytes: usize) -> Result<Reservation, QueueError> {
         self.context.reserve(bytes)
+    }
+
+    /// Whether HTTP workers of any broker use the group in this broker's partitions. They are no members of the group.
+    pub fn has_http_workers(&self, group: &str) -> bool {
+        self.http_workers.lock().get(group).is_some_and(|until| self.context.env.clock.monotonic() < *until)
+    }
+
+    pub(crate) fn note_http_workers(&self, group: &Arc<str>, duration: Duration) {
+        let (mut groups, now) = (self.http_workers.lock(), self.context.env.clock.monotonic());
+        if !groups.contains_key(group) {
+            groups.retain(|_, until| now < *until);
+        }
+        let until = groups.entry(group.clone()).or_default();
+        *until = (now + duration).max(*until);
     }
 
     /// A name for a new session.
@@ -98,8 +141,17 @@ impl Queues {
 
     /// The share groups whose records in back-off keep new ones from the members, with the number of such partitions on this broker.
     pub(crate) fn stalled_groups(&self) -> SortedMap<Arc<str>, usize> {
+        self.count_partitions(Queue::is_stalled)
+    }
+
+    /// The same for the groups whose recent jobs have all failed.
+    pub(crate) fn failing_groups(&self) -> SortedMap<Arc<str>, usize> {
+        self.count_partitions(|queue| queue.with(|it| it.window.is_failing()).unwrap_or(false))
+    }
+
+    fn count_partitions(&self, counts: fn(&Queue) -> bool) -> SortedMap<Arc<str>, usize> {
         let mut groups = SortedMap::new();
-        for queue in self.all().iter().filter(|it| it.is_stalled()) {
+        for queue in self.all().iter().filter(|it| counts(it)) {
             *groups.entry(queue.key.group.clone()).or_default() += 1;
         }
         groups
@@ -116,13 +168,20 @@ impl Queues {
 
     /// Ends the locks and waits that are due, and closes unused queues. Never returns.
     pub(crate) async fn run_timer(&self) {
+        let mut ticks = 0;
         loop {
             if self.table.lock().is_empty() {
                 self.opened.notified().await;
             }
             sleep(TICK).await;
             self.all().iter().for_each(|queue| queue.tick());
-            self.table.lock().retain(|_, queue| Arc::strong_count(queue) > 1 || queue.has_work());
+            self.table
+                .lock()
+                .retain(|_, queue| Arc::strong_count(queue) > 1 || queue.has_work() || queue.has_locks());
+            ticks = (ticks + 1) % SWEEP_TICKS;
+            if ticks == 0 {
+                self.context.should_sweep_pages.notify_one();
+            }
         }
     }
 }

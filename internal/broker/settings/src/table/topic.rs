@@ -6,7 +6,7 @@ use super::{
     COMPRESSIONS, FOREVER, GZIP_LEVELS, LZ4_LEVELS, MIB, POLICIES, Setting, TIMESTAMP_TYPES, ZSTD_LEVELS,
 };
 use crate::{
-    DEAD_LETTERS_ENABLE, SCHEDULE_TARGET, validation,
+    DEAD_LETTERS_ENABLE, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_QUEUES, validation,
     value::{Kind, Valid},
 };
 
@@ -215,9 +215,17 @@ pub static TOPIC: &[Setting] = &[
             "How long records are kept, in milliseconds. A segment is deleted when its newest record is older. \
              -1 keeps all records, and so does a `cleanup.policy` without `delete`.",
         ),
+    topic(WAIT_FOR_QUEUES, Kind::Boolean, "false").doc(
+        "Whether retention and compaction [keep the records](../use/queues.md#keep-unfinished-jobs) that a share \
+         group has not finished. `log.retention.disk.percent` then leaves the topic alone.",
+    ),
+    topic(SCHEDULE_KEEP_PARTITION, Kind::Boolean, "false").doc(
+        "Whether a scheduled record [keeps the partition](../use/schedules.md#partitions) that its producer has chosen. \
+         Otherwise its key selects the partition in the target, as in Java's producer.",
+    ),
     Setting::new(SCHEDULE_TARGET, Kind::String, None).dynamic().valid(Valid::TopicName).doc(
-        "The broker passes each record on to this topic [at the time](../use/queues.md#deliver-later) in its header \
-         `deliver-at`. Setting it needs the permission to write to that topic, and to read this one.",
+        "The broker passes each record on to this topic [at the time](../use/schedules.md) in its header \
+         `deliver-at` or `deliver-after`. Setting it needs the permission to write to that topic, and to read this one.",
     ),
     topic(validation::PAYLOADS, Kind::Boolean, "false").doc(
         "Whether [validated](../use/schema-validation.md) keys and values must also fit their schemas. It has no \

@@ -14,7 +14,11 @@ import { DeadLetters } from "./dead-letters.js";
 import { ResetOffsets } from "./reset.js";
 import { topicLink } from "./topics.js";
 
-/** @typedef {Group & {member_list: Member[], in_flight?: number | null, oldest_ms?: number | null}} GroupDetail */
+/**
+ * @typedef {Record<"accepted" | "retried" | "dead" | "dropped" | "deleted", number>} Outcomes
+ * @typedef {Group & {member_list: Member[], in_flight?: number | null, oldest_ms?: number | null,
+ *   outcomes?: Outcomes | null}} GroupDetail
+ */
 
 /** @type {import("../widgets/table.js").Layout<GroupOffset>} */
 const OFFSETS = {
@@ -83,6 +87,7 @@ export function GroupPage({ id }) {
     ${group.lag_incomplete && html`<p class="notice">${whyIncomplete(group)}</p>`}
     ${locked && html`<p class="notice">To reset or delete this group, stop its consumers first.</p>`}
     ${h(Plots, { plots: PLOTS, subject: { group: id } })}
+    ${isShared && html`<h2>Outcomes</h2>${figures(outcomeFigures(group))}`}
     <h2>Offsets</h2>
     <${PagedTable} url="${url}/offsets?assigned=true" layout=${isShared ? SHARE_OFFSETS : OFFSETS} searchLabel="Search topics">
       <p class="card empty">The group has not ${isShared ? "read a topic" : "committed an offset"} yet.</p>
@@ -111,6 +116,15 @@ function progress(group) {
     Oldest: duration(lag ? oldest_ms : null),
   };
 }
+
+/** @param {GroupDetail} group */
+const outcomeFigures = ({ outcomes }) => ({
+  Accepted: count(outcomes?.accepted),
+  Retried: count(outcomes?.retried),
+  Dead: count(outcomes?.dead),
+  Dropped: count(outcomes?.dropped),
+  Deleted: count(outcomes?.deleted),
+});
 
 /** @param {Lag} total */
 function whyIncomplete({ uncommitted }) {

@@ -4,9 +4,11 @@ use ottla_engine::{
     coordinator::{
         InstanceId, MemberId,
         consumer::{EmbeddedProtocol, NamedPartitions},
+        share,
     },
     groups::{GroupDescription, GroupError},
     lag::{GroupLag, Position, Reading, TopicLag, Total, UNKNOWN_STATE, by_topic, positions},
+    queues::{named_outcomes, sum_outcomes},
     rules::{Operation, ResourceKind},
 };
 use ottla_storage::GroupKind;
@@ -44,6 +46,7 @@ pub(crate) async fn get(request: Request) -> Answer {
         positions.retain(|it| it.is_committed() && request.sees(ResourceKind::Topic, &it.topic));
         let ages = ages_ms(request.broker(), &Vec::from_iter(&positions), Some(0), &mut missing).await?;
         item["in_flight"] = positions.iter().map(|it| it.backlog?.in_flight).sum::<Option<i64>>().into();
+        item["outcomes"] = outcomes(sum_outcomes(positions.iter().map(|it| it.outcomes)));
         item["oldest_ms"] = ages.into_iter().try_fold(0, |most: i64, age| Some(most.max(age?))).into();
     }
     Ok(missing.reply(item))
@@ -60,6 +63,11 @@ pub(crate) async fn delete(request: Request) -> Answer {
         done()
     }))
     .await?
+}
+
+/// An object with the count of each outcome, or null.
+pub(super) fn outcomes(counts: Option<share::Counts>) -> Value {
+    counts.map_or(Value::Null, |it| named_outcomes(it).into_iter().collect())
 }
 
 /// The group in the path if it exists, and its offsets, also in the topics that the user does not see.

@@ -17,7 +17,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Rank, complete, groups,
+    Rank, complete,
+    groups::{self, outcomes},
     positions::{add_ends, ages_ms},
     topics,
 };
@@ -118,6 +119,7 @@ fn page<'a>(
             });
             if let Some(backlog) = position.backlog {
                 item["in_flight"] = backlog.in_flight.into();
+                item["outcomes"] = outcomes(position.outcomes);
             }
             if peers.shows_leaders {
                 let topic = find(&position.topic).ok().filter(|it| position.partition < it.partitions.len());

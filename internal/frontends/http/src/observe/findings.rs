@@ -3,6 +3,7 @@
 use std::collections::BinaryHeap;
 
 use ottla_engine::{
+    Broker,
     conditions::{ShownCase, ShownCondition},
     delivery::MARK_PREFIX,
     lag::{GroupLag, Total},
@@ -47,7 +48,7 @@ pub(super) fn report(
     let mut health = facts.broker.monitor().health(visible);
     match shared {
         Shared::Include(Some(lag)) => {
-            findings.lagging(lag, true);
+            findings.lagging(facts.broker, lag, true);
             health.unknown.extend(lag.error.iter().map(|error| format!("the lag of groups: {error}")));
         }
         Shared::Include(None) => health.unknown.push("the lag of groups: timed out".into()),
@@ -60,7 +61,7 @@ pub(super) fn report(
     }
     if let Shared::Include(Some(lag)) = shared {
         findings.group_limit(lag);
-        findings.lagging(lag, false);
+        findings.lagging(facts.broker, lag, false);
         findings.unknown_lag(lag);
     }
     for item in findings.items.iter_mut().filter(|_| facts.share.moves) {
@@ -163,7 +164,7 @@ impl Findings<'_> {
     }
 
     /// The groups with members, or those without, that are furthest behind.
-    fn lagging(&mut self, lag: &LagSnapshot, has_members: bool) {
+    fn lagging(&mut self, broker: &Broker, lag: &LagSnapshot, has_members: bool) {
         let (kind, state, detail, words) = match has_members {
             true => (
                 "live_lag",
@@ -181,7 +182,12 @@ impl Findings<'_> {
         let visible = self.visible;
         // Deleting the mark of dead letters would let them be sent twice.
         let groups = lag.groups.iter().filter(|it| !it.overview.id.starts_with(MARK_PREFIX));
-        let sums = groups.filter(|it| has_members == (it.overview.members > 0)).map(|group| {
+        // More workers do not help a failing queue, which has a finding of its own.
+        let failing = broker.conditions().cases("queue-failing");
+        let groups = groups.filter(|it| failing.iter().all(|case| *case.subject != *it.overview.id));
+        let runs =
+            |it: &GroupLag| it.overview.members > 0 || broker.queues().has_http_workers(&it.overview.id);
+        let sums = groups.filter(|it| has_members == runs(it)).map(|group| {
             let total = self.total(group);
             (total.known, &*group.overview.id, if total.is_incomplete() { "at least " } else { "" })
         });

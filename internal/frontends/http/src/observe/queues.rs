@@ -4,8 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_engine::{
     Broker,
+    coordinator::share::Counts,
     delivery::Waiting,
     lag::{oldest_ms, positions},
+    queues::{named_outcomes, sum_outcomes},
 };
 use ottla_storage::GroupKind;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -32,6 +34,7 @@ struct Pair {
     group: Arc<str>,
     topic: Arc<str>,
     in_flight: i64,
+    outcomes: Option<Counts>,
     oldest_ms: Option<i64>,
 }
 
@@ -63,6 +66,7 @@ impl QueueFacts {
                     group: group.id.clone(),
                     topic: positions[0].topic.clone(),
                     in_flight: positions.iter().filter_map(|it| it.backlog?.in_flight).sum(),
+                    outcomes: sum_outcomes(positions.iter().map(|it| it.outcomes)),
                     oldest_ms: oldest_ms(broker, positions.iter(), deadline).await,
                 });
             }
@@ -78,12 +82,23 @@ impl QueueFacts {
             group: OTHER.into(),
             topic: OTHER.into(),
             in_flight: other.iter().map(|it| it.in_flight).sum(),
+            outcomes: sum_outcomes(other.iter().map(|it| it.outcomes)),
             oldest_ms: other.iter().try_fold(0, |most: i64, it| Some(most.max(it.oldest_ms?))),
         };
         let pairs = || own.iter().copied().chain(self.is_complete.then_some(&other));
         out.gauge("ottla_queue_in_flight_records", "The records that the members of a share group hold.");
         for it in pairs() {
             out.sample(&[("group", &it.group), ("topic", &it.topic)], &it.in_flight);
+        }
+        // The counts move with their partitions, so a broker's sum can fall.
+        out.gauge(
+            "ottla_queue_outcomes",
+            "The outcomes of a share group's jobs: accepted, retried, dead, dropped or deleted.",
+        );
+        for it in pairs() {
+            for (outcome, count) in it.outcomes.into_iter().flat_map(named_outcomes) {
+                out.sample(&[("group", &it.group), ("topic", &it.topic), ("outcome", outcome)], &count);
+            }
         }
         out.gauge("ottla_queue_oldest_seconds", "The age of a share group's oldest unfinished record, or 0.");
         for (it, ms) in pairs().filter_map(|it| Some((it, it.oldest_ms?))) {

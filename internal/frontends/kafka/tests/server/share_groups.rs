@@ -38,7 +38,7 @@ use crate::{
 };
 
 pub const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
+pub const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;
 
 /// The first offset, the last one, and the count of deliveries.
@@ -52,7 +52,7 @@ pub struct Member {
     epoch: i32,
 }
 
-fn heartbeat(id: &str, topic: &Topic, member_epoch: i32) -> ShareGroupHeartbeatRequest {
+pub fn heartbeat(id: &str, topic: &Topic, member_epoch: i32) -> ShareGroupHeartbeatRequest {
     let (group_id, subscribed_topic_names) = ("q".into(), Some(vec![topic.name.into()]));
     ShareGroupHeartbeatRequest {
         group_id,
@@ -106,7 +106,7 @@ impl Member {
         }
     }
 
-    fn send(
+    pub fn send(
         &mut self,
         answers: &[(RangeInclusive<i64>, i8)],
         max_records: i32,
@@ -123,7 +123,7 @@ impl Member {
         acquired(&self.send(&[], count, 60_000))
     }
 
-    fn take_now(&mut self) -> Acquired {
+    pub fn take_now(&mut self) -> Acquired {
         acquired(&self.send(&[], 500, 0))
     }
 
@@ -132,7 +132,7 @@ impl Member {
     }
 }
 
-fn acquired(partition: &PartitionData) -> Acquired {
+pub fn acquired(partition: &PartitionData) -> Acquired {
     assert_eq!(partition.error_code, ErrorCode::NONE);
     partition.acquired_records.iter().map(|it| (it.first_offset, it.last_offset, it.delivery_count)).collect()
 }
@@ -388,7 +388,7 @@ fn a_last_delivery_has_no_records_of_other_partitions() {
         Vec::from_iter(partitions.iter().map(|it| (it.partition_index, acquired(it)[0].2)))
     });
     assert_eq!(deliveries, [&[(0, 1), (1, 1)][..], &[(0, 2), (1, 2)], &[(0, 3)], &[(1, 3)]]);
-    broker.expect_case("undelivered-records", "t-0 in group");
+    broker.expect_case("queue-dropped", "t-0 in group");
 }
 
 #[test]

@@ -103,7 +103,8 @@ async fn progress(context: &Context, group: &str) -> Result<Vec<Progress>, Refus
     if !context.broker().ownership().coordinates(group) {
         return Err(refused_by_group(context, &GroupError::Moved));
     }
-    context.broker().queues().progress(group).await.map_err(|error| refused_by_group(context, &error.into()))
+    let progress = context.broker().queues().progress_from_leaders(group).await;
+    progress.map_err(|error| refused_by_group(context, &error.into()))
 }
 
 /// A topic that the client may read.

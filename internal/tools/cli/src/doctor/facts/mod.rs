@@ -74,6 +74,8 @@ pub struct Cluster {
     /// All consumer groups.
     pub groups: Partial<Group>,
     pub share_groups: Partial<Group>,
+    /// The share groups that have a backlog and no members, but HTTP workers.
+    pub http_queues: Vec<String>,
     /// The topics for dead letters and for scheduled records.
     pub routes: Partial<Route>,
     /// The limits of queues in each broker that reports no conditions. Empty without queues.
@@ -164,6 +166,7 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
             true => Partial::unknown(Vec::new()),
             false => queues::health(&admin, &settings.known, &conditions.known).await,
         },
+        http_queues: queues::with_http_workers(&admin, &share_groups.known, &conditions.known).await,
         mqtt_routes: mqtt::routes(&admin, &settings.known).await,
         conditions,
         settings,

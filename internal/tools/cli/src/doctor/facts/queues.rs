@@ -1,14 +1,17 @@
 //! Finds the topics to which brokers append records themselves: dead letters of share groups, and scheduled records.
 //! It also asks the brokers of Ottla 0.3 about the limits of their queues.
 
+use futures_util::future::join_all;
 use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigDescription, ConfigResource},
 };
 use ottla_lean::SortedMap;
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::{Group, Partial, conditions::Conditions, text};
+use crate::operator;
 
 /// The setting of a topic that names the topic for its due records.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
@@ -79,6 +82,25 @@ pub async fn routes(admin: &Admin, groups: &[Group], schedules: Vec<(String, Str
         routes.known.push(Route { source, has_dead_letters, target, settings });
     }
     routes
+}
+
+/// Finds the groups with a backlog whose workers use HTTP, and so are no members. Only brokers with conditions can tell.
+pub async fn with_http_workers(
+    admin: &Admin,
+    groups: &[Group],
+    conditions: &[(i32, Conditions)],
+) -> Vec<String> {
+    let Some((broker, _)) = conditions.first() else { return Vec::new() };
+    let ask = async |group: &Group| {
+        let answer: Value =
+            operator::call(admin, *broker, &json!({ "describe_queue": group.id })).await.ok()?;
+        (answer["has_http_workers"] == true).then(|| group.id.clone())
+    };
+    join_all(groups.iter().filter(|it| it.members == 0 && it.lag() > 0).map(ask))
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Asks each broker that has Ottla's queues, unless it has reported their limits as conditions.

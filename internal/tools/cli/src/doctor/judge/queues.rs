@@ -37,7 +37,7 @@ const BACKLOG_WITHOUT_MEMBERS: Fault = Fault {
     code: "backlog-without-members",
     severity: Status::Warning,
     what: "Share groups have a backlog and no members.",
-    why: "Nobody does their work, and retention may delete records before they are read.",
+    why: "Nobody does their work. Retention may delete the records, or wait for them until the disk is full.",
     fix: "Start the application. If it is gone for good, delete its group:",
 };
 const DEAD_LETTERS_BLOCKED: Fault = Fault {
@@ -104,17 +104,20 @@ pub fn all(cluster: &Cluster, lag_max: i64, ottla: Commands<'_>) -> Option<Check
             check.skip(&[format!("the lag is unknown for {} of group {id}", counted(unknown, "partition"))]);
         }
         without_commits(&mut check, group, lag_max);
-        // More members do not help a stalled group, which gets a finding of its own.
-        let is_stalled = cluster
+        // More members do not help a stalled or failing group, which gets a finding of its own.
+        let is_failing = cluster
             .queue_health
             .known
             .iter()
             .flat_map(|(_, it)| &it.stalled)
             .any(|(stalled, _)| stalled == id)
-            || cluster.conditions.cases(STALLED.code).iter().any(|it| it.subject == *id);
+            || [STALLED.code, "queue-failing"]
+                .iter()
+                .flat_map(|code| cluster.conditions.cases(code))
+                .any(|it| it.subject == *id);
         let (fault, command) = match members {
-            0 if lag > 0 => (&BACKLOG_WITHOUT_MEMBERS, "group delete"),
-            _ if lag > lag_max && !is_stalled => (&BACKLOG, "group describe"),
+            0 if lag > 0 && !cluster.http_queues.contains(id) => (&BACKLOG_WITHOUT_MEMBERS, "group delete"),
+            _ if lag > lag_max && !is_failing => (&BACKLOG, "group describe"),
             _ => continue,
         };
         check.find(fault, id, behind(group), ottla.about(command, id, ""));

@@ -1,0 +1,33 @@
+//! The conditions that queues raise when they lose jobs.
+
+use ottla_storage::conditions::{AFTER_LOSS, Cause, Command, Severity};
+
+pub(super) static QUEUE_DROPPED: Cause = Cause {
+    code: "queue-dropped",
+    severity: Severity::Warning,
+    what: "A share group has dropped jobs that kept failing.",
+    why: "They have reached share.delivery.count.limit, and the group has no dead-letter topic. No worker gets \
+          them again.",
+    fix: "Fix the workers. To keep such jobs, give the group a dead-letter topic:",
+    command: Command::client("ottla config set --group=GROUP errors.deadletterqueue.topic.name=TOPIC"),
+    ends_after: AFTER_LOSS,
+};
+pub(super) static QUEUE_DELETED: Cause = Cause {
+    code: "queue-deleted",
+    severity: Severity::Warning,
+    what: "Jobs were deleted before their share group finished them.",
+    why: "Retention or a client has deleted them, so no worker gets them. The broker's log names the cause.",
+    fix: "Unless you wanted that, let retention wait for unfinished jobs:",
+    command: None,
+    ends_after: AFTER_LOSS,
+};
+
+pub(super) static QUEUE_REPEATS: Cause = Cause {
+    code: "queue-repeats",
+    severity: Severity::Warning,
+    what: "The stored state of some jobs in back-off is damaged or missing.",
+    why: "The queue delivers these jobs again, and also the finished jobs between them.",
+    fix: "Check the disk or the database, and look for work that was done twice.",
+    command: None,
+    ends_after: AFTER_LOSS,
+};

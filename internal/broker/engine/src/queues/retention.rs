@@ -1,0 +1,168 @@
+//! Lets retention wait for unfinished jobs, and counts the jobs that were deleted. Both use the stored rows, so they need no worker.
+//!
+//! A log with `retention.wait.for.queues` keeps everything when it opens, and after each change of its settings. Only a complete
+//! review of the rows releases records.
+
+use std::{
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use ottla_lean::{SortedMap, boxed};
+use ottla_records::{Offset, TopicId};
+use ottla_storage::{GroupKind, ShareRow, StateStoreError};
+use tokio::time::sleep;
+
+use super::{causes::QUEUE_DELETED, context::QueueError, queue::case, table::Queues};
+use crate::{Topic, share_rows};
+
+/// How many groups are listed at a time. An id can have 32 KiB.
+const PAGE: usize = 100;
+const INTERVAL_MIN: Duration = Duration::from_millis(200);
+
+/// The first offset that each partition of a topic must keep.
+type Holds = SortedMap<TopicId, Vec<Offset>>;
+
+impl Queues {
+    /// Reviews the rows as often as retention runs. Never returns.
+    pub(crate) async fn follow_retention(&self) {
+        loop {
+            sleep(self.context.env.settings().retention_check_interval.max(INTERVAL_MIN)).await;
+            if let Err(error) = self.release_finished().await {
+                self.context.env.failures.failed("finding the jobs that retention must keep", &error);
+            }
+        }
+    }
+
+    /// Counts and reports the jobs that were deleted since the last review. It reads the rows only if the start of a log has moved.
+    #[boxed]
+    pub(crate) async fn count_deleted(&self) -> Result<(), StateStoreError> {
+        self.review(&mut Holds::new()).await
+    }
+
+    async fn release_finished(&self) -> Result<(), StateStoreError> {
+        let topics = self.context.catalog.topics();
+        let waiting = || topics.all().filter(|it| it.settings.waits_for_queues);
+        // Later records stay until the next review, because a new group may want them.
+        let ends = |topic: &Topic| topic.partitions.iter().map(|log| log.bounds().high_watermark).collect();
+        let mut holds = Holds::from_iter(waiting().map(|it| (it.id, ends(it))));
+        self.review(&mut holds).await?;
+        let present = self.context.catalog.topics();
+        for topic in waiting().filter(|it| present.with_id(it.id).is_some_and(|now| Arc::ptr_eq(it, now))) {
+            for (log, hold) in topic.partitions.iter().zip(&holds[&topic.id]) {
+                log.release_before(Offset::ZERO.max(*hold));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lowers the holds to the starts of the groups, and counts deleted jobs.
+    #[boxed]
+    async fn review(&self, holds: &mut Holds) -> Result<(), StateStoreError> {
+        let (store, log_starts) = (self.context.env.storage.groups(), self.log_starts().await?);
+        if holds.is_empty() && log_starts == self.reviewed_log_starts.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        self.hold_for_schedules(holds).await?;
+        let (mut last, mut is_counted) = (None, true);
+        while let page @ [.., end] = &store.list_groups(last.as_deref(), PAGE).await?[..] {
+            for group in page.iter().filter(|it| it.kind == Some(GroupKind::Share)) {
+                is_counted &= self.review_group(&group.id, holds).await?;
+            }
+            last = Some(end.id.clone());
+        }
+        if is_counted {
+            self.reviewed_log_starts.store(log_starts, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// A hash of the starts of this broker's logs with share groups. It is 0 if none of them has lost records.
+    async fn log_starts(&self) -> Result<u64, StateStoreError> {
+        let ids = self.context.env.storage.groups().shared_topics().await?;
+        let (topics, mut hasher) = (self.context.catalog.topics(), None::<DefaultHasher>);
+        for log in ids.iter().filter_map(|id| topics.with_id(*id)).flat_map(|it| &it.partitions) {
+            if let start @ 1.. = log.bounds().log_start.0
+                && self.context.env.ownership.leads(log)
+            {
+                (log.id().0, start).hash(hasher.get_or_insert_default());
+            }
+        }
+        Ok(hasher.map_or(0, |it| it.finish()))
+    }
+
+    /// A log has only one hold, so it must also cover the topic's schedule. The empty name belongs to schedules.
+    async fn hold_for_schedules(&self, holds: &mut Holds) -> Result<(), StateStoreError> {
+        let rows = self.context.env.storage.groups().shares("", None).await?;
+        for topic in self.context.catalog.topics().all().filter(|it| it.settings.schedule_target.is_some()) {
+            lower(holds, topic, &rows);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the group's rows count all its deleted jobs now.
+    async fn review_group(&self, group: &Arc<str>, holds: &mut Holds) -> Result<bool, StateStoreError> {
+        let rows = self.context.env.storage.groups().shares(group, None).await?;
+        let (topics, mut is_counted) = (self.context.catalog.topics(), true);
+        for rows in rows.chunk_by(|one, other| one.key.partition.topic == other.key.partition.topic) {
+            let Some(topic) = topics.with_id(rows[0].key.partition.topic) else { continue };
+            lower(holds, topic, rows);
+            for (partition, log) in (0..).zip(&topic.partitions) {
+                if self.context.env.ownership.leads(log)
+                    && self.has_lost_jobs(rows, topic, partition, log.bounds().log_start)
+                    && let Err(error) = self.store_deletion(group, topic, partition).await
+                {
+                    // The loss must show even if the disk or the memory is full.
+                    let detail = format!("the broker cannot store their number yet: {error}");
+                    self.context.env.conditions.raise(&QUEUE_DELETED, case(log, group, &detail));
+                    is_counted = false;
+                }
+            }
+        }
+        Ok(is_counted)
+    }
+
+    /// Whether a group has unfinished jobs before the start of a log. `rows` are its rows in the topic.
+    fn has_lost_jobs(&self, rows: &[ShareRow], topic: &Topic, partition: i32, log_start: Offset) -> bool {
+        let Some(row) = row_of(rows, topic, partition) else {
+            let origin = row_of(rows, topic, 0).and_then(share_rows::origin_of);
+            return log_start.0 > 0 && origin.is_some_and(|it| i64::from(partition) >= it.partitions.into());
+        };
+        row.start < log_start
+            && share_rows::decode(row, &*self.context.env.clock).is_some_and(|mut window| {
+                window.delete_before(log_start.0)
+                    || window.runs().any(|(offsets, run)| offsets.start < log_start.0 && run.page().is_some())
+            })
+    }
+
+    async fn store_deletion(
+        &self,
+        group: &Arc<str>,
+        topic: &Topic,
+        partition: i32,
+    ) -> Result<(), QueueError> {
+        let queue = self.open(group, topic, partition, &Arc::default())?;
+        queue.refresh().await?;
+        let log_start = queue.log().bounds().log_start.0;
+        let written = queue.with(|it| {
+            it.window.delete_before(log_start);
+            queue.store(it, None)
+        })?;
+        written.await?;
+        // The window counts the deleted jobs of a page when it reads that page.
+        while queue.move_pages(false).await? {}
+        Ok(())
+    }
+}
+
+/// Lowers the holds of a topic to the rows of one reader. A partition that the reader has not begun keeps everything.
+fn lower(holds: &mut Holds, topic: &Topic, rows: &[ShareRow]) {
+    for (partition, hold) in (0..).zip(holds.get_mut(&topic.id).into_iter().flatten()) {
+        *hold = row_of(rows, topic, partition).map_or(Offset::ZERO, |it| it.start).min(*hold);
+    }
+}
+
+fn row_of<'a>(rows: &'a [ShareRow], topic: &Topic, partition: i32) -> Option<&'a ShareRow> {
+    rows.get(rows.binary_search_by_key(&topic.offset_key(partition), |it| it.key.partition).ok()?)
+}
