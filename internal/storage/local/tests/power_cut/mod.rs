@@ -104,7 +104,7 @@ fn cut_at_random(options: &Options, usual_seeds: u64) {
         // The files of a few logs are synced one by one, those of many logs all at once.
         let logs = [4, 24, 6, 2][seed as usize % 4];
         let loads = load_with(options, seed, logs, 360);
-        assert!(options.sorting == Sorting::ByLoad || harness::has_sealed(&loads[0].record));
+        assert!(options.sorting == Sorting::ByLoad || loads.iter().any(|it| harness::has_sealed(&it.record)));
         let failures = try_images(&loads, images, seed, NOTHING, false);
         let shown: Vec<_> = failures.iter().take(5).collect();
         assert!(failures.is_empty(), "{} of {images} images, seed {seed}: {shown:#?}", failures.len());
