@@ -47,6 +47,11 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Whether a share session of this connection holds records.
+    pub(crate) fn holds_locks(&self) -> bool {
+        self.session.has_share_sessions.get() && self.share_sessions.have_locks_of(self.peer)
+    }
+
     pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.broker_handle.broker()
     }

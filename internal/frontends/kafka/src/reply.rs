@@ -66,7 +66,7 @@ pub(crate) enum Part {
         /// The memory that they hold.
         _reservation: Rc<Reservation>,
     },
-    /// Records that were converted for an old client. They cannot be read again.
+    /// Records that were converted for an old client, or cut for a share group. They cannot be read again.
     Converted {
         bytes: Bytes,
         /// The memory that they hold.

@@ -15,7 +15,8 @@ use ottla_budget::Reservation;
 use ottla_engine::{
     Broker, Topic,
     coordinator::share::Holder,
-    queues::{Queue, QueueError},
+    queues::{Pace, Queue, QueueError},
+    settings::QueueSettings,
 };
 use ottla_lean::SortedMap;
 use ottla_protocol::ErrorCode;
@@ -52,6 +53,7 @@ pub(crate) struct ShareSession {
     /// Notified when one of its queues has records again.
     pub(crate) waiter: Arc<Notify>,
     partitions: Mutex<Partitions>,
+    pace: Mutex<Pace>,
     has_reader: AtomicBool,
     stopping: watch::Receiver<bool>,
     _memory: Reservation,
@@ -68,6 +70,8 @@ struct Partition {
     link: Link,
     /// A forgotten partition stays while the session holds records in it.
     is_wanted: bool,
+    /// False if the session certainly holds none of its records.
+    may_hold: bool,
     _memory: Reservation,
 }
 
@@ -119,6 +123,11 @@ impl ShareSessions {
         self.0.lock().values().filter(|it| it.peer == peer).for_each(|it| it.session.end_fetches());
     }
 
+    /// Whether a session of a connection holds records.
+    pub(crate) fn have_locks_of(&self, peer: SocketAddr) -> bool {
+        self.0.lock().values().any(|it| it.peer == peer && it.session.held() > 0)
+    }
+
     /// Ends the sessions of a connection.
     pub(crate) fn close_of(&self, peer: SocketAddr) {
         let closed = Vec::from_iter(self.0.lock().extract_if(|_, entry| entry.peer == peer));
@@ -146,6 +155,7 @@ impl ShareSession {
             holder: broker.queues().new_holder(),
             waiter: Arc::default(),
             partitions: Mutex::default(),
+            pace: Mutex::default(),
             has_reader: AtomicBool::new(true),
             stopping: stopping.clone(),
             broker,
@@ -163,6 +173,27 @@ impl ShareSession {
         self.waiter.notify_one();
     }
 
+    /// Measures the member of a work queue after its acknowledgements, and returns its pace.
+    pub(crate) fn measure(&self, settings: &QueueSettings) -> Option<Pace> {
+        let (held, mut pace) = settings.is_work_queue.then(|| (self.held(), self.pace.lock()))?;
+        pace.note_held(held, settings.rules.lock, self.broker.clock().monotonic());
+        Some(*pace)
+    }
+
+    pub(crate) fn note_fetched(&self, jobs: i64) {
+        self.pace.lock().note_fetched(jobs, self.broker.clock().monotonic());
+    }
+
+    /// The number of offsets that it holds.
+    fn held(&self) -> i64 {
+        let count = |partition: &mut Partition| {
+            let held = partition.queue().map_or(0, |it| it.held_by(self.holder));
+            partition.may_hold = held > 0;
+            held
+        };
+        self.partitions.lock().all.values_mut().filter(|it| it.may_hold).map(count).sum()
+    }
+
     /// Adds partitions to fetch from, or forgets them.
     pub(crate) fn want(&self, key: OffsetKey, is_wanted: bool) -> Result<(), QueueError> {
         let all = &mut self.partitions.lock().all;
@@ -170,7 +201,7 @@ impl ShareSession {
             Some(partition) => partition.is_wanted = is_wanted,
             None if is_wanted => {
                 let _memory = self.broker.queues().reserve(PARTITION_BYTES)?;
-                all.insert(key, Partition { link: Link::Closed, is_wanted, _memory });
+                all.insert(key, Partition { link: Link::Closed, is_wanted, may_hold: false, _memory });
             }
             None => {}
         }
@@ -214,13 +245,18 @@ impl ShareSession {
 
     fn keep(&self, key: OffsetKey, queue: &Arc<Queue>) {
         if let Some(partition) = self.partitions.lock().all.get_mut(&key) {
-            partition.link = Link::Open(queue.clone());
+            (partition.link, partition.may_hold) = (Link::Open(queue.clone()), true);
         }
+    }
+
+    /// The queue of a partition, if the session has it open.
+    pub(crate) fn open_queue(&self, key: OffsetKey) -> Option<Arc<Queue>> {
+        self.partitions.lock().all.get(&key)?.queue().cloned()
     }
 
     /// The queue of a partition that exists.
     pub(crate) async fn queue(&self, topic: &Topic, key: OffsetKey) -> Result<Arc<Queue>, QueueError> {
-        if let Some(queue) = self.partitions.lock().all.get(&key).and_then(|it| it.queue().cloned()) {
+        if let Some(queue) = self.open_queue(key) {
             return Ok(queue);
         }
         let opened = self.broker.queues().open(&self.group, topic, key.partition.0, &self.waiter);

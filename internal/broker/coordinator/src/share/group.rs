@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_lean::{LeanSort, SortedMap};
-use ottla_records::PartitionIndex;
+use ottla_records::{PartitionIndex, TopicId};
 use thiserror::Error;
 
 use crate::{
@@ -90,6 +90,11 @@ struct Member {
 #[derive(Debug)]
 pub struct ShareGroup {
     pub settings: MemberSettings,
+    /// Each member gets all partitions of its topics, if that makes at most this many pairs of member and partition.
+    pub pairs_max: usize,
+    /// The subscribed topics at the last assignment. A missing topic has no id.
+    known_topics: SortedMap<Arc<str>, Option<TopicId>>,
+    new_topics: Vec<TopicId>,
     epoch: GroupEpoch,
     members: SortedMap<MemberId, Member>,
     /// Whether the members have assignments. After a restart, they have none.
@@ -111,6 +116,9 @@ impl ShareGroup {
         };
         Self {
             settings,
+            pairs_max: 0,
+            known_topics: SortedMap::new(),
+            new_topics: Vec::new(),
             epoch,
             members: members.into_iter().map(member).collect(),
             is_assigned: false,
@@ -199,20 +207,38 @@ impl ShareGroup {
         self.assign(Vec::new(), topics)
     }
 
-    /// Gives every partition a member, and every member a partition of each of its topics.
+    /// Returns the topics that were created, since the last call, while members subscribed to them.
+    pub fn take_new_topics(&mut self) -> Vec<TopicId> {
+        std::mem::take(&mut self.new_topics)
+    }
+
+    /// Assigns in passes. Each pass gives every partition another member, and every member another partition of each of its topics.
     fn assign(&mut self, members: Vec<MemberId>, topics: &dyn Topics) -> Changed {
-        let mut subscribers = SortedMap::<&str, Vec<usize>>::new();
+        let mut subscribers = SortedMap::<&Arc<str>, Vec<usize>>::new();
         for (at, member) in self.members.values().enumerate() {
             member.profile.topics.iter().for_each(|name| subscribers.entry(name).or_default().push(at));
         }
+        let (known, mut existing) = (std::mem::take(&mut self.known_topics), Vec::new());
+        for (name, members) in subscribers.iter() {
+            let topic = topics.topic(name).filter(|it| it.partitions > 0);
+            let id = topic.as_ref().map(|it| it.id);
+            self.new_topics.extend(id.filter(|_| known.get(*name).is_some_and(|old| *old != id)));
+            self.known_topics.insert(Arc::clone(name), id);
+            existing.extend(topic.map(|it| (it.id, it.partitions as usize, members)));
+        }
+        let pairs_per_pass: usize =
+            existing.iter().map(|(_, count, members)| members.len().max(*count)).sum();
+        let passes = (self.pairs_max / pairs_per_pass.max(1)).max(1);
         let (mut assigned, mut turn) = (vec![Vec::new(); self.members.len()], 0);
-        for (topic, members) in subscribers.iter().filter_map(|(name, it)| Some((topics.topic(name)?, it))) {
-            // The turn goes on from topic to topic, so that the extra partitions do not all go to the first members.
-            for index in
-                (0..topic.partitions as i32).cycle().take(members.len().max(topic.partitions as usize))
-            {
-                assigned[members[turn % members.len()]]
-                    .push(TopicPartition::new(topic.id, PartitionIndex(index)));
+        for (id, count, members) in existing {
+            for index in 0..members.len().max(count) {
+                for pass in 0..passes.min(members.len()).min(count) {
+                    let (member, index) =
+                        if count < members.len() { (turn, index + pass) } else { (turn + pass, index) };
+                    assigned[members[member % members.len()]]
+                        .push(TopicPartition::new(id, PartitionIndex((index % count) as i32)));
+                }
+                // The turn goes on from topic to topic, so that the extra partitions do not all go to the first members.
                 turn += 1;
             }
         }
@@ -264,7 +290,7 @@ impl ShareGroup {
         let member = |(id, it): (&MemberId, &Member)| {
             id.as_str().len() + it.profile.held_bytes() + PARTITION_BYTES * it.assignment.len()
         };
-        self.members.iter().map(member).sum()
+        self.members.iter().map(member).sum::<usize>() + TEXT_BYTES * self.known_topics.len()
     }
 
     pub fn describe(&self, topics: &dyn Topics) -> Description {

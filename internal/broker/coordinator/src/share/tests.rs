@@ -18,6 +18,7 @@ const RULES: Rules = Rules {
     backoff: Duration::ZERO,
     backoff_max: seconds(3),
     has_dead_letters: true,
+    is_work_queue: false,
 };
 const ONE: Holder = Holder(1);
 const OTHER: Holder = Holder(2);
@@ -26,8 +27,12 @@ const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
+fn accepted_until(accepted_end: i64) -> History {
+    History { accepted_end, ..History::default() }
+}
+
 fn window() -> Window {
-    Window::new(0, 0, Vec::new()).unwrap()
+    Window::new(0, accepted_until(0), Vec::new()).unwrap()
 }
 
 /// Fetches from a log of batches with ten records each.
@@ -97,7 +102,7 @@ fn one_bad_record_is_given_up_alone() {
     }
     assert_eq!(deliveries, [(0..10, 1), (0..10, 2), (0..10, 3), (0..5, 4), (2..3, 5)]);
     let states = Vec::from_iter(window.runs().map(|(offsets, run)| (offsets, run.state)));
-    assert_eq!(states, [(2..3, State::Dead(Cause::Exhausted)), (3..10, State::Finished(7))]);
+    assert_eq!(states, [(2..3, State::Dead(Cause::Exhausted)), (3..10, State::Finished)]);
 }
 
 #[test]
@@ -126,46 +131,19 @@ fn the_back_off_doubles_up_to_its_limit() {
 }
 
 #[test]
-fn waiting_records_stall_a_window_only_if_most_fail_or_at_the_limit() {
-    let rules = Rules { backoff: seconds(1), ..RULES };
-    let delivered = |fails: fn(i64) -> bool| {
-        let mut window = window();
-        while let Some(next) = window.next_available(&rules) {
-            let mut taking =
-                Taking { holder: ONE, wanted: 9, is_exact: false, has_records: false, acquired: Vec::new() };
-            assert_eq!(
-                window.acquire(next..next + 9, BatchRecords::All, &mut taking, &rules, Duration::ZERO),
-                Took::Records
-            );
-            // The marker of a transaction is no success.
-            assert!(window.skip(next + 9..next + 10));
-            let outcome = |offset| if fails(offset) { Outcome::Release } else { Outcome::Accept };
-            let all = Vec::from_iter(
-                (next..next + 9).map(|it| Acknowledgement { offsets: it..it + 1, outcome: outcome(it) }),
-            );
-            window.acknowledge(ONE, &all, &rules, Duration::ZERO).unwrap();
-        }
-        assert!(window.is_stalled(&rules));
-        window.end()
-    };
-    assert_eq!(delivered(|it| it % 10 < 2), 5500);
-    assert_eq!(delivered(|_| true), 120);
-    assert_eq!(delivered(|it| it % 10 < 2 || it >= 2000), 2120);
-    assert_eq!(delivered(|it| it % 10 != 8), 150);
-}
-
-#[test]
-fn a_finished_run_counts_its_records_but_not_its_gaps() {
-    let mut window = window();
-    take(&mut window, ONE, 10, false);
-    answer(&mut window, ONE, &[(1..4, Outcome::Accept), (4..8, Outcome::Gap), (8..10, Outcome::Accept)])
-        .unwrap();
-    // Two of these ranges begin inside the finished run.
-    for gap in [10..20, 3..30, 29..40] {
-        assert!(window.skip(gap.clone()));
-        let (offsets, run) = window.runs().last().unwrap();
-        assert_eq!((offsets, run.state), (1..gap.end, State::Finished(5)));
+fn a_window_without_pages_stalls_at_its_limit_of_waiting_records() {
+    let (mut window, rules) = (window(), Rules { backoff: seconds(1), ..RULES });
+    while let Some(next) = window.next_available(&rules) {
+        let mut taking =
+            Taking { holder: ONE, wanted: 9, is_exact: false, has_records: false, acquired: Vec::new() };
+        window.acquire(next..next + 9, BatchRecords::All, &mut taking, &rules, Duration::ZERO);
+        assert!(window.skip(next + 9..next + 10));
+        let all = [(next..next + 2, Outcome::Release), (next + 2..next + 9, Outcome::Accept)];
+        let all = all.map(|(offsets, outcome)| Acknowledgement { offsets, outcome });
+        window.acknowledge(ONE, &all, &rules, Duration::ZERO).unwrap();
     }
+    assert!(window.is_stalled(9000, &rules));
+    assert_eq!((window.end(), window.counts().accepted), (5500, 3850));
 }
 
 proptest! {
@@ -189,9 +167,8 @@ proptest! {
                 prop_assert_eq!(answer(&mut window, holder, &all), Ok(()));
                 finished.extend(own.iter().map(|it| it.0).filter(|_| outcome == Outcome::Accept));
             }
-            let tidy = Window::new(window.start(), window.accepted_end(), window.runs().map(|it| it.1).collect());
-            window.take_dropped();
-            prop_assert_eq!(tidy.as_ref(), Some(&window));
+            let tidy = Window::new(window.start(), window.history(), window.runs().map(|it| it.1).collect());
+            prop_assert!(tidy.unwrap().runs().eq(window.runs()));
             prop_assert_eq!((window.held(), window.start() + window.finished()), (held.len() as i64, finished.len() as i64));
         }
     }
@@ -218,6 +195,28 @@ fn heartbeat(member: &str, epoch: i32, topics: Option<&[&str]>) -> Heartbeat {
         topics: topics.map(|names| names.iter().map(|it| (*it).into()).collect()),
         client_id: "c".into(),
         client_host: "h".into(),
+    }
+}
+
+#[test]
+fn members_get_as_many_partitions_as_the_limit_of_pairs_allows() {
+    let settings = MemberSettings {
+        session_timeout: seconds(45),
+        heartbeat_interval: seconds(5),
+        max_size: 9,
+        epoch_min: 0,
+    };
+    for (members, partitions, pairs_max, each) in [(3, 6, 18, 6), (3, 6, 17, 4), (6, 3, 99, 3), (6, 3, 17, 2)]
+    {
+        let mut group = ShareGroup::new(GroupEpoch(0), [], settings, Duration::ZERO);
+        group.pairs_max = pairs_max;
+        for member in 0..members {
+            let joining = heartbeat(&member.to_string(), 0, Some(&[&"t".repeat(partitions)]));
+            group.heartbeat(&joining, &ByLength, Duration::ZERO).unwrap();
+        }
+        let counts =
+            group.describe(&ByLength).members.into_iter().map(|it| it.assignment[0].partitions.len());
+        assert_eq!(Vec::from_iter(counts), vec![each; members]);
     }
 }
 
@@ -257,11 +256,14 @@ fn members_share_partitions_and_are_fenced_and_expire() {
 
 #[test]
 fn a_cut_keeps_the_state_of_the_offsets_before_it() {
-    let run = |end, state| Run { end, state, deliveries: 0 };
-    let runs = vec![run(4, State::Available), run(8, State::Finished(4)), run(9, State::Available)];
-    let window = Window::new(2, 8, runs).unwrap();
-    assert_eq!(window.cut(6), Window::new(2, 6, vec![run(4, State::Available), run(6, State::Finished(2))]));
-    assert_eq!(window.cut(4), Window::new(2, 4, vec![run(4, State::Available)]));
-    assert_eq!(window.cut(1), Window::new(1, 1, Vec::new()));
+    let run = Run::new;
+    let runs = vec![run(4, State::Available), run(8, State::Finished), run(9, State::Available)];
+    let window = Window::new(2, accepted_until(8), runs).unwrap();
+    assert_eq!(
+        window.cut(6),
+        Window::new(2, accepted_until(6), vec![run(4, State::Available), run(6, State::Finished)])
+    );
+    assert_eq!(window.cut(4), Window::new(2, accepted_until(4), vec![run(4, State::Available)]));
+    assert_eq!(window.cut(1), Window::new(1, accepted_until(1), Vec::new()));
     assert_eq!([window.cut(9), window.cut(-1)], [None, None]);
 }

@@ -24,4 +24,5 @@ pub use error::WriteError;
 pub use origin::Origin;
 pub use page::{Page, PageRequest, Unreadable};
 pub use reader::RecordReader;
+pub(crate) use reader::page_bytes;
 pub use writer::{PreparedBatch, RecordWriter};

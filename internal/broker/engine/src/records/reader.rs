@@ -90,7 +90,7 @@ impl RecordReader {
                     Ok((_, None)) => page.rejected += 1,
                     Ok((record, Some(item))) => {
                         page.items.push(item);
-                        bytes += size(record);
+                        bytes += page_bytes(record);
                         if bytes >= bytes_max || page.items.len() >= items_max {
                             page.next = record.offset.plus(1);
                             return ControlFlow::Break(());
@@ -284,7 +284,8 @@ impl From<AttemptError> for ReadError {
     }
 }
 
-fn size(record: &Record<'_>) -> usize {
+/// The bytes that a record counts in a page.
+pub(crate) fn page_bytes(record: &Record<'_>) -> usize {
     let len = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
     let headers: usize = record.headers.clone().map(|it| HEADER_BYTES + it.key.len() + len(it.value)).sum();
     RECORD_BYTES + len(record.key) + len(record.value) + headers

@@ -106,7 +106,11 @@ impl<'a> Input<'a> {
                 }
                 polled => polled.map_err(Ended::Io),
             });
-            readable.await?;
+            match readable.await {
+                // A worker may be silent for as long as its job takes.
+                Err(Ended::Idle) if self.context.holds_locks() => continue,
+                readable => readable?,
+            }
             self.make_space(1);
             if self.read(None).await? == Some(0) {
                 return Ok(false);

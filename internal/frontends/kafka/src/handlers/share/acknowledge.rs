@@ -58,6 +58,7 @@ pub(crate) async fn answer(
     }
     let settings = context.broker().live_settings().queue_settings(&session.group);
     let begun = begin(&context, &session, batches, request.is_renew_ack, &settings).await;
+    session.measure(&settings);
     drop(session);
     let partitions = begun.finish(&context).await.into_iter().map(|(key, (error_code, error_message))| {
         let current_leader = LeaderIdAndEpoch { leader_id: -1, leader_epoch: -1, ..Default::default() };

@@ -4,7 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use ottla_engine::queues::{Queue, QueueError, QueueRequest, Taken};
+use ottla_engine::{
+    coordinator::share::Acquired,
+    queues::{Allowance, Cut, Pace, Queue, QueueError, QueueRequest, Taken},
+};
 use ottla_lean::SortedMap;
 use ottla_protocol::{
     EncodeError, ErrorCode, Records,
@@ -13,19 +16,24 @@ use ottla_protocol::{
         ShareFetchableTopicResponse,
     },
 };
-use ottla_storage::OffsetKey;
-use tokio::time::{Instant, sleep_until};
+use ottla_records::LogId;
+use ottla_storage::{Log, OffsetKey, Read};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Refusal, acknowledge, by_topic, key_of, refusal};
 use crate::{
     context::{Call, Context},
     handlers::fetch::{first_bytes, parts, read_limit},
-    reply::{Frame, Part, frame, frame_with},
+    reply::{Frame, Part, frame, frame_with, origin},
     share_session::{CLOSES, OPENS, ShareSession},
 };
 
 /// The maximum wait, whatever the client requests.
 const WAIT_MAX: Duration = Duration::from_secs(3600);
+/// The wait of a member that must answer its jobs before it gets more. Its acknowledgements may be behind this fetch.
+const FINISH_FIRST_WAIT: Duration = Duration::from_millis(50);
+/// After this time, a fetch with records goes to no further partition. Each cut may wait for a thread while the locks run.
+const TAKING_MAX: Duration = Duration::from_secs(1);
 /// The mode in which a fetch takes no more records than it has asked for.
 const RECORD_LIMIT: i8 = 1;
 
@@ -34,6 +42,8 @@ const RECORD_LIMIT: i8 = 1;
 struct Results {
     partitions: SortedMap<OffsetKey, PartitionData>,
     records: Vec<Vec<Part>>,
+    /// The number of acquired records.
+    jobs: i64,
 }
 
 pub(crate) async fn answer(
@@ -48,7 +58,7 @@ pub(crate) async fn answer(
     if response.error_code == ErrorCode::SHARE_SESSION_LIMIT_REACHED {
         keep_starts(&context, &request).await;
         // Clients would ask again at once.
-        sleep_until(deadline(&request).min(Instant::now() + Duration::from_secs(1))).await;
+        sleep(wait(&request).min(Duration::from_secs(1))).await;
         return frame(call.correlation_id, call.version, &response);
     }
     frame_with(call.correlation_id, call.version, &response, records)
@@ -66,8 +76,8 @@ async fn keep_starts(context: &Context, request: &ShareFetchRequest) {
     }
 }
 
-fn deadline(request: &ShareFetchRequest) -> Instant {
-    Instant::now() + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX)
+fn wait(request: &ShareFetchRequest) -> Duration {
+    Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX)
 }
 
 async fn respond(
@@ -116,16 +126,18 @@ async fn respond(
     }
     let settings = context.broker().live_settings().queue_settings(&session.group);
     let begun = acknowledge::begin(context, &session, batches, request.is_renew_ack, &settings).await;
+    let pace = session.measure(&settings);
     if epoch != CLOSES && !request.is_renew_ack {
-        let may_wait = !begun.has_refusals() && context.fetch_quota() != Some(0);
-        fetch(
-            context,
-            &session,
-            request,
-            if may_wait { deadline(request) } else { Instant::now() },
-            &mut results,
-        )
-        .await;
+        let wait_max = if begun.has_refusals() || context.fetch_quota() == Some(0) {
+            Duration::ZERO
+        } else {
+            pace.and_then(|it| it.wait_max(context.broker().clock().monotonic())).unwrap_or(WAIT_MAX)
+        };
+        fetch(context, &session, request, pace, Instant::now() + wait(request).min(wait_max), &mut results)
+            .await;
+        if pace.is_some() && wants_records(request) {
+            session.note_fetched(results.jobs);
+        }
     }
     drop(session);
     for (key, result) in begun.finish(context).await {
@@ -147,7 +159,8 @@ async fn fetch(
     context: &Context,
     session: &ShareSession,
     request: &ShareFetchRequest,
-    deadline: Instant,
+    pace: Option<Pace>,
+    mut deadline: Instant,
     results: &mut Results,
 ) {
     let wanted = session.wanted();
@@ -167,6 +180,15 @@ async fn fetch(
         wanted.iter().filter_map(|key| find(*key).map_err(|error| results.refuse(*key, error)).ok()),
     );
     let (mut queues, mut watch, mut stopping) = (Vec::new(), None, context.stopping.clone());
+    // The logs that have ended the last wait. If it is empty, any queue may have records.
+    let mut advanced = Vec::<LogId>::new();
+    // Usually all queues are open, and need no futures.
+    while let Some((key, queue)) =
+        closed.get(queues.len()).and_then(|it| Some((it.0, session.open_queue(it.0)?)))
+    {
+        queues.push((key, queue));
+    }
+    closed.drain(..queues.len());
     loop {
         let needed = Vec::from_iter(closed.extract_if(.., |(key, _, log)| !session.is_resting(*key, log)));
         // Queues that are new to the broker share the sync of their claims.
@@ -180,7 +202,19 @@ async fn fetch(
         if !session.has_reader() {
             return;
         }
-        take(context, session, request, &mut queues, results).await;
+        let has_news = |queue: &Queue| advanced.is_empty() || advanced.contains(&queue.log().id());
+        let candidates = Vec::from_iter(queues.iter().filter(|(_, queue)| has_news(queue)));
+        if let Some(asked) = queue_request(context, session, request)
+            && candidates.iter().any(|(_, queue)| queue.may_have_jobs())
+        {
+            let all = Vec::from_iter(queues.iter().map(|(_, it)| &**it));
+            if Queue::must_finish_first(session.holder, &all) {
+                deadline = deadline.min(Instant::now() + FINISH_FIRST_WAIT);
+            } else {
+                take(context, session, asked, Allowance::of(pace, &asked, &all), &candidates, results).await;
+            }
+        }
+        queues.retain(|(key, _)| !results.partitions.contains_key(key));
         let has_moved =
             results.partitions.values().any(|it| it.error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER);
         if !results.records.is_empty() || has_moved || Instant::now() >= deadline {
@@ -196,49 +230,88 @@ async fn fetch(
             biased;
             _ = stopping.wait_for(|stop| *stop) => return,
             () = sleep_until(deadline) => return,
-            _ = watch.advanced() => {}
-            () = session.waiter.notified() => {}
+            () = session.waiter.notified() => advanced.clear(),
+            logs = watch.advanced() => advanced = logs,
         }
     }
 }
 
-/// Takes what the queues have now. Those that fail are removed.
-async fn take(
+fn wants_records(request: &ShareFetchRequest) -> bool {
+    request.max_records > 0 && request.max_bytes > 0
+}
+
+/// `None` if the request wants no records.
+fn queue_request(
     context: &Context,
     session: &ShareSession,
     request: &ShareFetchRequest,
-    queues: &mut Vec<(OffsetKey, Arc<Queue>)>,
-    results: &mut Results,
-) {
-    let (broker, quota) = (context.broker(), context.fetch_quota().unwrap_or(usize::MAX));
-    let bytes = usize::try_from(request.max_bytes)
-        .unwrap_or(0)
-        .min(broker.settings().fetch_max_bytes as usize)
-        .min(quota);
-    let is_exact = request.share_acquire_mode == RECORD_LIMIT;
-    let mut asked = QueueRequest {
+) -> Option<QueueRequest> {
+    let quota = context.fetch_quota().unwrap_or(usize::MAX);
+    wants_records(request).then(|| QueueRequest {
         holder: session.holder,
         records: request.max_records.into(),
-        is_exact,
+        is_exact: request.share_acquire_mode == RECORD_LIMIT,
         has_records: false,
-        bytes,
+        bytes: (request.max_bytes as usize)
+            .min(context.broker().settings().fetch_max_bytes as usize)
+            .min(quota),
         at_least_one: quota > 0,
-    };
-    let has_read_enough = read_limit(context);
-    for (key, queue) in queues.iter() {
-        if asked.records <= 0 || !asked.at_least_one && (asked.bytes == 0 || has_read_enough()) {
+    })
+}
+
+/// Takes what the queues have now.
+async fn take(
+    context: &Context,
+    session: &ShareSession,
+    mut asked: QueueRequest,
+    allowance: Allowance,
+    queues: &[&(OffsetKey, Arc<Queue>)],
+    results: &mut Results,
+) {
+    asked.records = asked.records.min(allowance.jobs);
+    let (surplus_max, has_read_enough) = (allowance.jobs - asked.records, read_limit(context));
+    let begun = Instant::now();
+    for (key, queue) in queues {
+        let wanted = asked.records;
+        if wanted <= 0
+            || results.records.len() >= allowance.partitions
+            || !asked.at_least_one && (asked.bytes == 0 || has_read_enough())
+        {
             break;
         }
-        match queue.fetch(&mut asked).await {
+        match queue.fetch_within(&mut asked, surplus_max).await {
             Ok(None) | Err(QueueError::Outdated) => {}
-            Ok(Some(taken)) => {
+            Ok(Some((Taken { read, bytes, acquired }, cut))) => {
                 session.served(*key, queue);
-                results.add(context, *key, queue, taken);
+                // The offsets may include gaps, and a record that must come alone uses up the whole request.
+                let offsets: i64 = acquired.iter().map(|it| it.offsets.end - it.offsets.start).sum();
+                results.jobs += offsets.min(wanted - asked.records);
+                let parts = batches(context, queue.log(), read, bytes, cut).await;
+                results.add(*key, queue, parts, acquired);
+                if begun.elapsed() >= TAKING_MAX {
+                    break;
+                }
             }
             Err(error) => results.refuse(*key, context.refusal_of(&error)),
         }
     }
-    queues.retain(|(key, _)| !results.partitions.contains_key(key));
+}
+
+/// The batches in the first `len` bytes of a read. They stay whole if the cut fails, or if its result finds no memory.
+async fn batches(
+    context: &Context,
+    log: &Arc<dyn Log>,
+    read: Read,
+    len: usize,
+    cut: Option<Cut>,
+) -> Vec<Part> {
+    let Some(cut) = cut else { return first_bytes(parts(context, log, read), len) };
+    let whole = Part::Reread { origin: origin(log, read.origin.clone()), len };
+    let cut = cut.apply(read, context.broker().workers()).await.and_then(|bytes| {
+        let _memory = Box::new(context.memory.try_reserve_converted(bytes.len())?);
+        Some(Part::Converted { bytes, _memory })
+    });
+    vec![cut.unwrap_or(whole)]
 }
 
 impl Results {
@@ -258,16 +331,11 @@ impl Results {
         (partition.error_code, partition.error_message) = refusal;
     }
 
-    fn add(
-        &mut self,
-        context: &Context,
-        key: OffsetKey,
-        queue: &Queue,
-        Taken { read, bytes, acquired }: Taken,
-    ) {
+    fn add(&mut self, key: OffsetKey, queue: &Queue, parts: Vec<Part>, acquired: Vec<Acquired>) {
+        let bytes: usize = parts.iter().map(Part::len).sum();
         queue.log().traffic().bytes_out.add(bytes as u64);
         let records = Records::External { id: self.records.len() as u32, len: bytes as u32 };
-        self.records.push(first_bytes(parts(context, queue.log(), read), bytes));
+        self.records.push(parts);
         let acquired = acquired.into_iter().map(|it| AcquiredRecords {
             first_offset: it.offsets.start,
             last_offset: it.offsets.end - 1,
