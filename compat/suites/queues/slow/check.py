@@ -29,7 +29,7 @@ def fill_queue() -> None:
 
 
 def is_finished() -> bool:
-    return bool(json.loads(ottla("group", "describe", QUEUE, "-o", "json"))["lag"] == 0)
+    return bool(json.loads(ottla("group", "describe", QUEUE, "-o", "json"))[0]["lag"] == 0)
 
 
 def main() -> None:
