@@ -2,8 +2,6 @@
 
 #![no_main]
 
-use std::time::Duration;
-
 use ottla_engine::share_rows;
 use ottla_fuzz_checks::{
     allocations,
@@ -99,18 +97,15 @@ fn mqtt_message(input: &[u8]) -> bool {
 /// The input is the start offset, and then the state.
 fn queue(input: &[u8]) -> bool {
     let Some((start, state)) = input.split_first_chunk() else { return false };
-    let (clock, wait_max) = (ManualClock::at(1 << 40), Duration::from_secs(3600));
+    let clock = ManualClock::at(1 << 40);
     let partition = OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
     let key = ShareKey { group: "group".into(), partition };
     let mut row = share_rows::start_at(key, Offset(i64::from_be_bytes(*start)), 1, &SeededRandom::new(1));
     row.state = state.to_vec().into();
-    let Some(window) = share_rows::decode(&row, wait_max, &clock) else { return false };
+    let Some(window) = share_rows::decode(&row, &clock) else { return false };
     let origin = share_rows::origin_of(&row).unwrap();
     (row.start, row.state) = (Offset(window.start()), share_rows::encode(&window, origin, &clock).into());
-    assert_eq!(
-        share_rows::encode(&share_rows::decode(&row, wait_max, &clock).unwrap(), origin, &clock),
-        row.state
-    );
+    assert_eq!(share_rows::encode(&share_rows::decode(&row, &clock).unwrap(), origin, &clock), row.state);
     true
 }
 

@@ -250,7 +250,7 @@ impl Copier<'_> {
         for route in source.routes()?.into_iter().map(|it| it.route) {
             let (mut records, mut bytes) = (Vec::new(), 0);
             source.pending_records(&route, &mut |record| -> Result {
-                (count, bytes) = (count + 1, bytes + record.batch.len());
+                (count, bytes) = (count + usize::from(route.topic().is_some()), bytes + record.batch.len());
                 records.push(record);
                 if records.len() < ROWS_AT_ONCE && bytes <= BYTES_AT_ONCE {
                     return Ok(());

@@ -64,7 +64,7 @@ pub struct Broker {
     writer: Arc<RecordWriter>,
     workers: RecordWorkers,
     reader: RecordReader,
-    queues: Arc<Queues>,
+    pub(crate) queues: Arc<Queues>,
     delivery: Arc<Delivery>,
     monitor: Arc<Monitor>,
     operator: Arc<Operator>,
@@ -112,7 +112,7 @@ impl Broker {
             security: security.clone(),
             registry: registry.clone(),
             refused: refused.clone(),
-            waiting,
+            waiting: waiting.clone(),
             changing: Arc::default(),
         });
         controller.store_configurations(&[]).await;
@@ -122,9 +122,14 @@ impl Broker {
             controller: controller.clone(),
             log,
         });
-        let queues = Arc::new(Queues::new(env.clone(), catalog.clone(), reader.clone()));
-        let delivery =
-            Arc::new(Delivery::new(controller.clone(), queues.clone(), reader.clone(), writer.clone()));
+        let queues = Arc::new(Queues::new(env.clone(), catalog.clone(), reader.clone(), waiting.clone()));
+        let delivery = Arc::new(Delivery::new(
+            controller.clone(),
+            queues.clone(),
+            reader.clone(),
+            writer.clone(),
+            transactions.clone(),
+        ));
         if env.ownership.owns_all_shards() {
             queues.rewind().await?;
         }

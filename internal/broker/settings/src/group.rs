@@ -206,10 +206,11 @@ pub struct QueueSettings {
     pub copies_records: bool,
     /// The group's own limit of unfinished records. The rules have a lower one while memory is short.
     pub record_locks_max: i64,
+    pub is_work_queue: bool,
 }
 
 impl QueueSettings {
-    /// Each acknowledgement stores the whole window, which has about 140 kB with this many overtaken records.
+    /// A window reaches this only if it cannot write pages. Its row then has about 140 kB.
     pub const OVERTAKEN_MAX: i64 = 20_000;
 
     pub fn of(group: &OwnGroupSettings, broker: &BrokerSettings) -> Self {
@@ -218,6 +219,7 @@ impl QueueSettings {
         let dead_letters = text(&values, DEAD_LETTERS_TOPIC);
         let backoff = time("share.retry.backoff.ms");
         let record_locks_max = values.number("share.partition.max.record.locks");
+        let is_work_queue = values.boolean("share.work.queue.enable");
         let is_committed = values.has("share.isolation.level", "read_committed");
         Self {
             members: MemberSettings {
@@ -234,6 +236,7 @@ impl QueueSettings {
                 backoff,
                 backoff_max: time("share.retry.backoff.max.ms").max(backoff),
                 has_dead_letters: dead_letters.is_some(),
+                is_work_queue,
             },
             start: text(&values, "share.auto.offset.reset")
                 .and_then(|it| StartRule::parse(&it))
@@ -243,6 +246,7 @@ impl QueueSettings {
             dead_letters,
             copies_records: values.boolean("errors.deadletterqueue.copy.record.enable"),
             record_locks_max,
+            is_work_queue,
         }
     }
 }

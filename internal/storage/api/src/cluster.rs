@@ -253,6 +253,11 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// Whether a broker is a member, and its release knows calls. Version 0.2.0 does not.
     fn answers_calls(&self, node: i32) -> bool;
 
+    /// Whether this broker is a member, and all members are newer than release 0.3.
+    fn are_all_upgraded(&self) -> bool {
+        true
+    }
+
     /// Asks the leader of a log to delete its records before an offset, or all. Returns the new log start. An offset
     /// beyond the end is [`AppendError::Misplaced`].
     fn delete_records_at_leader(

@@ -32,6 +32,11 @@ pub struct ShareRow {
     pub state: Bytes,
 }
 
+impl ShareRow {
+    /// The first byte of a state that release 0.3 cannot read.
+    pub const FORMAT_3: u8 = 3;
+}
+
 /// The source and the destination of pending records.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Route {
@@ -57,6 +62,10 @@ pub enum Destination {
     },
     /// Scheduled records that only await their deletion.
     Cancelled,
+    /// Parts of the state of a share group in one partition. They go to no topic.
+    WindowPages {
+        id: i64,
+    },
 }
 
 /// A [`Route`] as the databases store and sort it. `docs/internals/formats/state.md` describes the columns.
@@ -75,13 +84,13 @@ impl RouteRow {
 }
 
 impl Route {
-    /// `None` if the records are cancelled.
+    /// `None` if the records go to no topic.
     pub fn topic(&self) -> Option<&Arc<str>> {
         match &self.destination {
             Destination::DeadLetters { topic, .. }
             | Destination::Scheduled { topic, .. }
             | Destination::Unpartitioned { topic } => Some(topic),
-            Destination::Cancelled => None,
+            Destination::Cancelled | Destination::WindowPages { .. } => None,
         }
     }
 
@@ -95,12 +104,16 @@ impl Route {
             Destination::Scheduled { topic, partition } => (topic, partition, false),
             Destination::Unpartitioned { topic } => (topic, -1, false),
             Destination::Cancelled => (Arc::default(), -1, false),
+            Destination::WindowPages { id } => (format!("#{id}").into(), -1, true),
         };
         RouteRow { topic, partition, has_dead_letters, source: self.source.clone() }
     }
 
     pub fn from_row(RouteRow { topic, partition, has_dead_letters, source }: RouteRow) -> Self {
         let destination = match (&*topic, partition, has_dead_letters) {
+            (name, -1, true) if name.starts_with('#') => {
+                Destination::WindowPages { id: name[1..].parse().unwrap_or(0) }
+            }
             (_, _, true) => Destination::DeadLetters { topic, partition },
             ("", -1, false) => Destination::Cancelled,
             (_, -1, false) => Destination::Unpartitioned { topic },
@@ -200,6 +213,17 @@ pub trait QueueStore: Send + Sync + 'static {
         self.forwards(&route.to_row(), time, bytes).await
     }
 
+    /// The records of a route that follow this due time and number, in the order and with the limits of
+    /// [`pending_records`](Self::pending_records). Without this method, users cannot list scheduled records or cancel them by key.
+    async fn pending_records_after(
+        &self,
+        _route: &Route,
+        _after: (TimestampMs, i64),
+        _bytes: usize,
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        Err(StateStoreError::Refused("this storage cannot list its pending records".into()))
+    }
+
     /// [`routes`](Self::routes) with the name and the types of release 0.3.
     async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
         Ok(self.routes().await?.into_iter().map(Into::into).collect())
@@ -257,6 +281,7 @@ mod tests {
             (Destination::Scheduled { topic: "t".into(), partition: 0 }, "t", 0, false),
             (Destination::Unpartitioned { topic: "t".into() }, "t", -1, false),
             (Destination::Cancelled, "", -1, false),
+            (Destination::WindowPages { id: 7 }, "#7", -1, true),
         ] {
             let route = Route { source: "s".into(), destination };
             let row = RouteRow { topic: topic.into(), partition, has_dead_letters, source: "s".into() };

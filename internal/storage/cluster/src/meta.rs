@@ -144,6 +144,8 @@ pub struct BrokerRow {
     pub is_connected: bool,
     /// Whether its release knows calls between brokers.
     pub answers_calls: bool,
+    /// Whether its release knows version 3 of the tables.
+    pub is_upgraded: bool,
     /// The shards that it offers to own together.
     pub together: ShardSet,
 }

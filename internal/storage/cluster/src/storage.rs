@@ -183,6 +183,10 @@ impl Cluster for Shared {
         self.peers.serve(service)
     }
 
+    fn are_all_upgraded(&self) -> bool {
+        self.peers.are_all_upgraded()
+    }
+
     fn answers_calls(&self, node: i32) -> bool {
         self.peers.answers_calls(node)
     }

@@ -145,6 +145,7 @@ impl Tables {
                 is_connected: true,
                 together: ShardSet::EMPTY,
                 answers_calls,
+                is_upgraded: answers_calls,
             },
         );
         self.incarnations.insert(incarnation, IncarnationRow::default());

@@ -12,6 +12,6 @@ mod window;
 
 pub use group::{Changed, Description, Heartbeat, MemberProfile, MemberSettings, Refusal, ShareGroup};
 pub use window::{
-    Acknowledgement, Acquired, BatchRecords, Cause, Holder, NotHeld, Outcome, Rules, Run, State, Taking,
-    Took, Window,
+    Acknowledgement, Acquired, BatchRecords, CHOSEN_TIME_MAX, Cause, Counts, History, Holder, NotHeld,
+    Outcome, Page, Rules, Run, State, Taking, Took, Window,
 };

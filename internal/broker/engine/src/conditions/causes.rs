@@ -95,8 +95,8 @@ pub(super) static QUEUE_STALLED: Cause = Cause {
     what: "A share group gets no new records.",
     why: "Too many records have failed, and wait for their next attempt. The broker holds the backlog back, \
           so that an outage cannot use up its deliveries.",
-    fix: "Fix the workers. The broker keeps trying a few jobs, and resumes by itself. If so many failures are \
-          normal, shorten the wait; 0 ends the pause:",
+    fix: "Fix the workers. The broker keeps trying, and resumes by itself. If so many failures are \
+          normal, shorten the wait; 0 ends any pause:",
     command: None,
     ends_after: None,
 };
@@ -105,7 +105,7 @@ pub(super) static QUEUE_FAILING: Cause = Cause {
     severity: Severity::Warning,
     what: "All recent jobs of a share group have failed.",
     why: "Its workers are broken, or a service that they need is down. More workers would only fail more jobs.",
-    fix: "Read the workers' logs. With share.retry.backoff.ms, the broker pauses retries until a job succeeds. \
+    fix: "Read the workers' logs. A queue from `ottla queue create` pauses its retries until jobs succeed. \
           This shows the outcomes:",
     command: Command::client("ottla queue describe"),
     ends_after: None,

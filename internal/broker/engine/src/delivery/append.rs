@@ -1,22 +1,21 @@
-//! Appends the pending records that are due. The leader of the target does that, and then deletes them from the database. So a crash
-//! can repeat a record, but loses none.
+//! Serves the routes in rounds: appends the records that are due, and moves those of outdated routes. All routes of a round share
+//! its syncs. `outgoing.rs` has the steps of one append.
 
-use std::{convert::Infallible, error::Error, fmt::Display, mem, sync::Arc, time::Duration};
+use std::{fmt::Display, sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use ottla_budget::Worker;
-use ottla_lean::{LeanSort, boxed};
-use ottla_records::{BatchBuilder, RecordBatch, TimestampMs};
-use ottla_storage::{
-    Destination, PendingRecord, QueueChange, Route, RouteSummary, StateStoreError, Ticket, conditions::Named,
-};
+use ottla_lean::{LeanSort, SortedSet, boxed};
+use ottla_records::TimestampMs;
+use ottla_storage::{Destination, Route, RouteSummary, StateStoreError, conditions::Named};
 use tokio::time::{sleep, timeout};
 
-use super::{context::Delivery, copies, routes::Obstacle};
+use super::{
+    context::Delivery,
+    copies,
+    outgoing::{AnyError, Attempt, DueRoute, POSTPONEMENT},
+    routes::Obstacle,
+};
 use crate::{
-    Reach, Topic, TopicRequest, WriteError,
-    records::{BatchAppender, Origin},
-    settings::DEAD_LETTERS_ENABLE,
+    Topic, TopicRequest, records::BatchAppender, route_sources::Outgoing, settings::DEAD_LETTERS_ENABLE,
 };
 
 /// About the most bytes of all routes that are appended together, and then deleted in one commit.
@@ -27,11 +26,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The longest sleep while records wait, because the clock may be set. It is also the wait after a failure.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
-/// The wait of a record that is too large for the memory budget.
-const POSTPONEMENT: Duration = Duration::from_secs(60);
 const FORWARDING: &str = "forwarding dead letters or scheduled records";
-
-type AnyError = Box<dyn Error + Send + Sync>;
 
 enum NextStep {
     /// Moves the records to this topic.
@@ -41,19 +36,8 @@ enum NextStep {
     Append(Arc<Topic>, i32),
 }
 
-/// A batch, with the numbers that its records have in the database.
-type Joined = (Bytes, Vec<i64>);
-
-/// Due records of a route whose appends have begun.
-struct Appending<'a> {
-    summary: &'a RouteSummary,
-    bytes: usize,
-    /// Each with the numbers of its records.
-    tickets: Vec<(Ticket, Vec<i64>)>,
-}
-
 impl Delivery {
-    /// Waits until no appended record is still in the database, and appends no more. So a clean stop repeats no record.
+    /// Waits until no appended record is still in the database, and appends no more. So an export after a clean stop has each record once.
     #[boxed]
     pub async fn stop(&self) {
         let _turn = timeout(STOP_PATIENCE, self.appending.acquire()).await;
@@ -102,37 +86,49 @@ impl Delivery {
     /// Serves each route once. Returns how long it can wait then, or `None` if no record waits.
     async fn serve_routes(&self, appender: &BatchAppender) -> Result<Option<Duration>, StateStoreError> {
         let routes = self.measure_routes().await?;
+        if self.controller.security.checks_permissions() {
+            // The broker that has added the records may know a newer owner.
+            if routes.iter().any(|it| it.first_due <= self.due_until(it)) {
+                self.controller.catch_up().await?;
+            }
+            let letters = Vec::from_iter(
+                routes
+                    .iter()
+                    .filter(|it| it.route.has_dead_letters() && self.willing_target(&it.route).is_ok()),
+            );
+            self.find_denied_copies(&letters).await?;
+        }
+        // A route waits for its outgoing batch, to keep its order.
+        let busy = SortedSet::from_iter(
+            routes.iter().filter_map(|it| Some(Outgoing::of(&it.route)?.origin.to_row())),
+        );
         let (mut wait, mut due, mut outdated) = (SLEEP_MAX, Vec::new(), Vec::new());
         for summary in &routes {
+            if busy.contains(&summary.route.to_row()) {
+                continue;
+            }
             match self.next_step(summary).await {
                 Ok(NextStep::Move(topic)) => outdated.push((summary, Some(topic))),
                 Ok(NextStep::Delete) => outdated.push((summary, None)),
                 Ok(NextStep::Wait(time)) => wait = wait.min(time),
-                Ok(NextStep::Append(topic, partition)) => due.push((summary, topic, partition)),
+                Ok(NextStep::Append(topic, partition)) => due.push(DueRoute {
+                    route: &summary.route,
+                    topic,
+                    partition,
+                    until: self.due_until(summary),
+                }),
                 Err(error) => self.report(&summary.route, &error),
             }
         }
         // New records must not overtake earlier ones that have yet to move.
         for (earlier, topic) in outdated.iter().filter(|it| it.0.first_due <= self.due_until(it.0)) {
-            due.retain(|(it, ..)| {
-                it.route.source != earlier.route.source || it.route.topic() != topic.as_ref()
-            });
+            due.retain(|it| it.route.source != earlier.route.source || it.route.topic() != topic.as_ref());
         }
         // Each route gets an equal part of a round, so that a backlog in some does not delay the others.
         let bytes_each = (ROUND_BYTES / due.len().max(1)).min(copies::STEP_BYTES);
         while !due.is_empty() {
             let Ok(_turn) = self.appending.acquire().await else { return Ok(None) };
-            let (mut round, mut bytes) = (Vec::new(), 0);
-            while bytes < 2 * ROUND_BYTES
-                && let Some((summary, topic, partition)) = due.pop()
-            {
-                let mut appending = Appending { summary, bytes: 0, tickets: Vec::new() };
-                let begun = self.append_due(appender, &mut appending, (&topic, partition), bytes_each).await;
-                begun.unwrap_or_else(|error| self.report(&summary.route, &error));
-                bytes += appending.bytes;
-                round.push(appending);
-            }
-            if self.remove_appended(round).await? {
+            if self.append_round(appender, &mut due, bytes_each).await? {
                 wait = Duration::ZERO;
             }
         }
@@ -152,23 +148,27 @@ impl Delivery {
     /// Also creates a missing dead-letter topic if the settings allow that.
     async fn next_step(&self, summary: &RouteSummary) -> Result<NextStep, AnyError> {
         let route = &summary.route;
+        if let Some(outgoing) = Outgoing::of(route) {
+            return self.resume(route, outgoing).await;
+        }
         let (name, partition) = match (&route.destination, self.moves_to(route)) {
             (Destination::Cancelled, _) => return Ok(NextStep::Delete),
             (_, Some(topic)) => return Ok(NextStep::Move(topic)),
-            (Destination::Unpartitioned { .. }, None) => return Ok(NextStep::Wait(SLEEP_MAX)),
+            (Destination::Unpartitioned { .. } | Destination::WindowPages { .. }, None) => {
+                return Ok(NextStep::Wait(SLEEP_MAX));
+            }
             (
                 Destination::DeadLetters { topic, partition } | Destination::Scheduled { topic, partition },
                 None,
             ) => (topic, *partition),
         };
-        let may_create = route.has_dead_letters() && self.env.settings().queues.creates_dead_letter_topics;
         match self.target_of(route).map(|topic| (partition.max(0) % topic.partitions.len() as i32, topic)) {
             Ok((partition, topic)) if self.env.ownership.leads(&topic.partitions[partition as usize]) => {
                 let wait_ms = summary.first_due.0.saturating_sub(self.due_until(summary).0);
                 let wait = Duration::from_millis(wait_ms.max(0).unsigned_abs());
                 Ok(if wait.is_zero() { NextStep::Append(topic, partition) } else { NextStep::Wait(wait) })
             }
-            Err(Obstacle::Missing) if may_create && self.env.ownership.coordinates(name) => {
+            Err(Obstacle::Missing) if self.creates_target(route) && self.env.ownership.coordinates(name) => {
                 let name = name.to_string();
                 let settings = vec![(DEAD_LETTERS_ENABLE.into(), Some("true".into()))];
                 let request = TopicRequest { name, partitions: None, replication_factor: None, settings };
@@ -179,77 +179,68 @@ impl Delivery {
         }
     }
 
-    /// Reads about `bytes` of due records, and joins them into batches of the topic's size.
-    async fn due_batches(
-        &self,
-        summary: &RouteSummary,
-        topic: &Topic,
-        bytes: usize,
-    ) -> Result<Vec<Joined>, AnyError> {
-        let store = self.env.storage.groups();
-        let mut due = store.pending_records(&summary.route, self.due_until(summary), bytes).await?;
-        // An earlier reading of the clock could precede the due time of a record.
-        let now = self.env.clock.wall();
-        let bytes_max = self.writer.batch_bytes_max(topic).min(topic.settings.max_message_bytes as usize);
-        let memory = due.iter().map(|it| 2 * it.1.batch.len()).sum();
-        let job = move |_: &mut Worker| Ok::<_, Infallible>(join(mem::take(&mut due), bytes_max, now));
-        self.writer.workers.run(memory, job).await?
+    /// The step for a batch that an earlier round has left behind. If its topic is deleted, its records return to their route.
+    async fn resume(&self, route: &Route, outgoing: Outgoing) -> Result<NextStep, AnyError> {
+        let find = || {
+            self.catalog
+                .topics()
+                .with_id(outgoing.topic)
+                .filter(|it| it.partition(outgoing.partition).is_some())
+                .cloned()
+        };
+        if let Some(topic) = find() {
+            if self.env.ownership.leads(&topic.partitions[outgoing.partition as usize]) {
+                return Ok(NextStep::Append(topic, outgoing.partition));
+            }
+        } else if route.topic().is_some_and(|it| self.env.ownership.coordinates(it)) {
+            self.controller.catch_up().await?;
+            if find().is_none() {
+                let Ok(_turn) = self.appending.acquire().await else { return Ok(NextStep::Wait(SLEEP_MAX)) };
+                self.give_back(route, None).await?;
+            }
+            return Ok(NextStep::Wait(POLL_INTERVAL));
+        }
+        Ok(NextStep::Wait(SLEEP_MAX))
     }
 
-    /// Begins to append the due records of a route. After a failure, `appending` has the appends that began before it.
-    async fn append_due(
+    /// Appends one batch for each of the last routes, and removes these routes from `due`. Returns whether any route got further.
+    async fn append_round(
         &self,
         appender: &BatchAppender,
-        appending: &mut Appending<'_>,
-        (topic, partition): (&Topic, i32),
-        bytes: usize,
-    ) -> Result<(), AnyError> {
-        for (batch, numbers) in self.due_batches(appending.summary, topic, bytes).await? {
-            appending.bytes += batch.len();
-            match appender.write(topic, partition, &batch, Origin::DELIVERY, Reach::Led).await {
-                Err(WriteError::TooLargeForBudget { bytes, limit }) if numbers.len() == 1 => {
-                    let text = format!(
-                        "a record of {bytes} bytes waits for this topic, whose batches may have {limit}. The other records pass it. \
-                         The broker tries it once a minute, also after a restart"
-                    );
-                    self.note_oversized(&topic.name, bytes, text, POSTPONEMENT * 3 / 2);
-                    self.postpone(&appending.summary.route, numbers[0], batch).await?;
-                }
-                ticket => appending.tickets.push((ticket?, numbers)),
+        due: &mut Vec<DueRoute<'_>>,
+        bytes_each: usize,
+    ) -> Result<bool, StateStoreError> {
+        let (mut begun, mut bytes) = (Vec::new(), 0);
+        while bytes < 2 * ROUND_BYTES
+            && let Some(next) = due.pop()
+        {
+            let route = next.route;
+            match self.begin_attempt(next, bytes_each).await {
+                Ok(attempt) => begun.extend(attempt.inspect(|it| bytes += it.0.header.length)),
+                Err(error) => self.report(route, &error),
             }
         }
-        Ok(())
-    }
-
-    /// Lets the other records pass one that is too large even when it is compressed.
-    async fn postpone(&self, route: &Route, number: i64, batch: Bytes) -> Result<(), StateStoreError> {
-        let due = TimestampMs(self.env.clock.wall().0.saturating_add(POSTPONEMENT.as_millis() as i64));
-        let changes = vec![
-            QueueChange::Take(route.to_row(), vec![number]),
-            QueueChange::Add(route.to_row(), vec![PendingRecord { due, batch }]),
-        ];
-        self.env.storage.groups().change_queues(changes).await?;
-        self.waiting.changed.notify_one();
-        Ok(())
-    }
-
-    /// Deletes the records whose appends succeed. Returns whether there were any.
-    async fn remove_appended(&self, round: Vec<Appending<'_>>) -> Result<bool, StateStoreError> {
-        let mut removals = Vec::new();
-        for Appending { summary: RouteSummary { route, .. }, tickets, .. } in round {
-            let mut appended = Vec::new();
-            for (ticket, numbers) in tickets {
-                match ticket.await {
-                    Ok(_) => appended.extend(numbers),
-                    Err(error) => self.report(route, &error),
-                }
+        let (mut tickets, mut appended, mut has_changed) = (Vec::new(), Vec::new(), false);
+        for (mut attempt, commit) in begun {
+            match self.append_outgoing(appender, &mut attempt, commit).await {
+                Ok(Some(ticket)) => tickets.push((attempt, ticket)),
+                Ok(None) => has_changed = true,
+                Err(error) => self.report(attempt.due.route, &error),
             }
-            removals.extend((!appended.is_empty()).then(|| QueueChange::Remove(route.to_row(), appended)));
         }
-        if removals.is_empty() {
-            return Ok(false);
+        for (attempt, ticket) in tickets {
+            match self.await_append(&attempt, ticket).await {
+                Ok(()) => appended.push(attempt),
+                Err(error) => self.report(attempt.due.route, &error),
+            }
         }
-        self.env.storage.groups().change_queues(removals).await.map(|()| true)
+        if appended.is_empty() {
+            return Ok(has_changed);
+        }
+        let removals = appended.iter().map(Attempt::removal).collect();
+        self.env.storage.groups().change_queues(removals).await?;
+        appended.iter().for_each(|it| self.finish_attempt(it));
+        Ok(true)
     }
 
     fn report(&self, route: &Route, error: &dyn Display) {
@@ -257,22 +248,4 @@ impl Delivery {
         let why = format!("records wait for the topic {topic}: {error}");
         self.env.failures.failed_for(vec![Named::Topic(topic.to_string())], FORWARDING, &why);
     }
-}
-
-/// A record above `bytes_max` gets its own batch. All records get the time `now`, so that the target's retention counts from then.
-fn join(due: Vec<(i64, PendingRecord)>, bytes_max: usize, now: TimestampMs) -> Result<Vec<Joined>, AnyError> {
-    let (mut batches, mut batch, mut numbers) = (Vec::new(), BatchBuilder::new(), Vec::new());
-    for (number, pending) in due {
-        if batch.record_count() > 0 && batch.size() + pending.batch.len() > bytes_max {
-            batches.push((mem::replace(&mut batch, BatchBuilder::new()).build()?, mem::take(&mut numbers)));
-        }
-        numbers.push(number);
-        for record in RecordBatch::parse(pending.batch)?.records()? {
-            copies::renewed(&record?, now, |record| batch.push(record))?;
-        }
-    }
-    if batch.record_count() > 0 {
-        batches.push((batch.build()?, numbers));
-    }
-    Ok(batches)
 }

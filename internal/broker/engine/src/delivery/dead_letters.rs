@@ -2,7 +2,7 @@
 //!
 //! 1. A member rejects the job, or its deliveries run out. The [window](ottla_coordinator::share::Window) marks it as dead.
 //! 2. `store_letters` builds its letter. One commit finishes the job and stores the letter as a pending record, so a crash loses none.
-//! 3. `append.rs` appends the letter to the dead-letter topic.
+//! 3. `outgoing.rs` appends the letter to the dead-letter topic.
 
 use std::{sync::Arc, time::Duration};
 
@@ -81,27 +81,44 @@ impl Delivery {
     }
 
     /// Builds the letters of one step, and removes the later offsets from `dead`. A record that is deleted or unreadable gets a
-    /// letter without a copy, because waiting for it would stop the queue.
+    /// letter without a copy, because waiting for it would stop the queue. A letter that fails gets no letter in a topic that it has
+    /// passed already, because it could then circle for ever.
     async fn build_letters(
         &self,
         queue: &Arc<Queue>,
         dead: &mut DeadRecords,
     ) -> Result<Vec<PendingRecord>, ReadError> {
-        let (copies_records, dead) = (dead.settings.copies_records, &mut dead.offsets);
+        let target = dead.settings.dead_letters.clone().unwrap_or_default();
+        let (copies_records, dropped, dead) =
+            (dead.settings.copies_records, &mut dead.dropped, &mut dead.offsets);
         let timestamp = self.env.clock.wall();
         let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
         let (mut found, mut decoded, mut remark) = (SortedMap::new(), 0..0, String::new());
         let topic = self.catalog.topics().with_id(queue.key.partition.topic).cloned();
-        if (copies_records || topic.is_some_and(|it| it.settings.compaction.is_some()))
+        // A view has the records of its ordered topic.
+        let name = topic.as_ref().and_then(|it| it.given.viewed_name()).unwrap_or(&queue.topic_name);
+        let letter_topic = self
+            .catalog
+            .topics()
+            .named(name)
+            .filter(|it| it.settings.takes_dead_letters)
+            .map(|it| it.name.clone());
+        if (copies_records
+            || letter_topic.is_some()
+            || topic.is_some_and(|it| it.settings.compaction.is_some()))
             && let Some((&first, &last)) = dead.keys().next().zip(dead.keys().next_back())
         {
             let (source, wanted) = (queue.clone(), dead.clone());
             let build = move |record: &Record<'_>| {
                 let (&offset, &death) = wanted.get_key_value(&record.offset.0)?;
+                let path = letter_topic.as_ref().and_then(|topic| letter::path(record, topic));
+                if path.as_ref().is_some_and(|path| path.split(',').any(|it| *it == *target)) {
+                    return Some((offset, None));
+                }
                 let letter = copies::renewed(record, timestamp, |job| {
-                    letter::build(&source, offset, death, if copies_records { job } else { &empty }, "")
+                    letter::build(&source, offset, death, if copies_records { job } else { &empty }, "", path)
                 });
-                Some((offset, letter))
+                Some((offset, Some(letter)))
             };
             let request = copies::step(first..last + 1, Isolation::Uncommitted);
             let page = self.reader.read(queue.log(), request, build).await?;
@@ -118,6 +135,13 @@ impl Delivery {
                     self.env.conditions.raise(&SKIPPED_RECORDS, queue.case(&why));
                 }
             }
+            if let Some((offset, _)) = page.items.iter().find(|it| it.1.is_none()) {
+                let why = format!(
+                    "the dead letter at offset {offset} has failed too, and gets no new letter in a topic that it has passed"
+                );
+                self.env.conditions.raise(&SKIPPED_RECORDS, queue.case(&why));
+            }
+            *dropped = page.items.iter().filter(|it| it.1.is_none()).count();
             found.extend(page.items);
             decoded = queue.log().bounds().log_start.0..page.next.0;
         }
@@ -125,8 +149,9 @@ impl Delivery {
             // The offsets that compaction has emptied are delivered with their batch, and run out of deliveries with it.
             let is_gap = death.0 == Cause::Exhausted && decoded.contains(offset);
             let remark = if *offset >= decoded.start.max(decoded.end) { &*remark } else { "" };
-            let without_copy = || (!is_gap).then(|| letter::build(queue, *offset, *death, &empty, remark));
-            Some(PendingRecord { due: timestamp, batch: found.remove(offset).or_else(without_copy)? })
+            let without_copy =
+                || (!is_gap).then(|| letter::build(queue, *offset, *death, &empty, remark, None));
+            Some(PendingRecord { due: timestamp, batch: found.remove(offset).unwrap_or_else(without_copy)? })
         });
         Ok(letters.collect())
     }

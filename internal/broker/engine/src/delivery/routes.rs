@@ -1,6 +1,6 @@
 //! Decides where pending records go, and moves the records whose route is outdated.
 //!
-//! Records whose topic cannot take them follow the topic that their source names now. Only the deletion of a topic cancels any.
+//! Records whose topic cannot take them follow the topic that their source names now.
 
 use std::{
     error::Error,
@@ -9,11 +9,11 @@ use std::{
 
 use ottla_lean::{SortedMap, boxed};
 use ottla_records::{RecordBatch, TimestampMs};
-use ottla_storage::{Destination, PendingRecord, QueueChange, Route, RouteSummary, StateStoreError};
+use ottla_storage::{Destination, QueueChange, Route, RouteSummary, StateStoreError};
 use thiserror::Error;
 
 use super::{context::Delivery, copies::STEP_BYTES};
-use crate::{Topic, partition_for, settings::DEAD_LETTERS_ENABLE};
+use crate::{Topic, route_sources::Outgoing, settings::DEAD_LETTERS_ENABLE};
 
 /// Why a topic cannot take its pending records.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
@@ -26,6 +26,7 @@ pub enum Obstacle {
     WrongPrefix(Arc<str>),
     #[error("the topic has a schedule.target itself")]
     Scheduled,
+    /// Nobody can write to the topic, or the owner of the route lacks a permission.
     #[error("{0}")]
     ReadOnly(String),
 }
@@ -48,13 +49,24 @@ impl Delivery {
     #[boxed]
     pub async fn waiting(&self) -> Result<Vec<Waiting>, StateStoreError> {
         let mut sums = SortedMap::new();
-        for summary in self.env.storage.groups().routes().await? {
+        for mut summary in self.env.storage.groups().routes().await? {
+            if let Some(outgoing) = Outgoing::of(&summary.route) {
+                (summary.route, summary.records) = (outgoing.origin, outgoing.records);
+            }
             let Some(topic) = summary.route.topic().cloned() else { continue };
             let (has_dead_letters, first_due) = (summary.route.has_dead_letters(), summary.first_due);
-            let sum = sums.entry((topic.clone(), has_dead_letters)).or_insert_with(|| {
-                let obstacle = self.target_of(&summary.route).err();
-                Waiting { topic, has_dead_letters, records: 0, bytes: 0, first_due, obstacle }
+            let sum = sums.entry((topic.clone(), has_dead_letters)).or_insert_with(|| Waiting {
+                topic,
+                has_dead_letters,
+                records: 0,
+                bytes: 0,
+                first_due,
+                obstacle: None,
             });
+            // Each route has its own owner.
+            if matches!(sum.obstacle, None | Some(Obstacle::Missing)) {
+                sum.obstacle = self.target_of(&summary.route).err();
+            }
             sum.records += summary.records;
             sum.bytes += summary.disk_bytes();
             sum.first_due = sum.first_due.min(first_due);
@@ -64,13 +76,19 @@ impl Delivery {
 
     /// Reads all routes, and notes whether their records have reached `queue.waiting.bytes`.
     pub(super) async fn measure_routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
-        let routes = self.env.storage.groups().routes().await?;
+        let mut routes = self.env.storage.groups().routes().await?;
+        routes.retain(|it| !matches!(it.route.destination, Destination::WindowPages { .. }));
         let bytes: u64 = routes.iter().map(|it| it.disk_bytes()).sum();
         self.waiting.is_full.store(bytes >= self.env.settings().queues.waiting_bytes_max, Ordering::Relaxed);
         Ok(routes)
     }
 
     pub(crate) fn target_of(&self, route: &Route) -> Result<Arc<Topic>, Obstacle> {
+        self.denial(route).map_or_else(|| self.willing_target(route), |why| Err(Obstacle::ReadOnly(why)))
+    }
+
+    /// The target of a route if it takes such records, whoever owns the route.
+    pub(super) fn willing_target(&self, route: &Route) -> Result<Arc<Topic>, Obstacle> {
         let (name, has_dead_letters) = (route.topic().ok_or(Obstacle::Missing)?, route.has_dead_letters());
         let prefix = &self.env.settings().queues.dead_letter_prefix;
         if has_dead_letters && !name.starts_with(&**prefix) {
@@ -116,44 +134,21 @@ impl Delivery {
                     Route { destination: Destination::DeadLetters { topic, partition }, ..route.clone() };
                 changes.push(QueueChange::Add(route.to_row(), records.into_iter().map(|it| it.1).collect()));
             }
-            (_, Some(topic)) => {
-                let (choose, mut chosen) = (self.partitioner(&topic), Vec::new());
-                for (number, pending) in records {
+            (destination, Some(topic)) => {
+                let partition = match destination {
+                    Destination::Scheduled { partition, .. } => Some(*partition),
+                    _ => None,
+                };
+                let partitioner = self.partitioner(&route.source, partition, &topic);
+                let (mut turn, mut chosen) = (records[0].0 as usize, Vec::new());
+                for (_, pending) in records {
                     let batch = RecordBatch::parse(pending.batch.clone())?;
                     let key = batch.records()?.next().transpose()?.and_then(|it| it.key);
-                    chosen.push((choose(key, number), pending));
+                    chosen.push((partitioner.choose(key), pending));
                 }
-                changes.extend(add_scheduled(&route.source, &topic, chosen));
+                changes.extend(partitioner.add(&route.source, &topic, chosen, &mut turn));
             }
         }
         Ok(store.change_queues(changes).await?)
     }
-
-    /// Chooses a partition of the target from a record's key, or else from a number. It returns `None` if the target is missing.
-    pub(super) fn partitioner(&self, target: &str) -> impl Fn(Option<&[u8]>, i64) -> Option<i32> + use<> {
-        let count = self.catalog.topics().named(target).map(|it| it.partitions.len());
-        move |key, number| {
-            count.map(|count| key.map_or(number as usize % count, |key| partition_for(key, count)) as i32)
-        }
-    }
-}
-
-/// The changes that store scheduled records. Each record comes with the choice of [`Delivery::partitioner`].
-pub(super) fn add_scheduled(
-    source: &Arc<str>,
-    target: &Arc<str>,
-    records: Vec<(Option<i32>, PendingRecord)>,
-) -> Vec<QueueChange> {
-    let mut by_partition = SortedMap::<_, Vec<_>>::new();
-    for (partition, record) in records {
-        by_partition.entry(partition).or_default().push(record);
-    }
-    let add = |(partition, records)| {
-        let destination = match partition {
-            Some(partition) => Destination::Scheduled { topic: target.clone(), partition },
-            None => Destination::Unpartitioned { topic: target.clone() },
-        };
-        QueueChange::Add(Route { source: source.clone(), destination }.to_row(), records)
-    };
-    by_partition.into_iter().map(add).collect()
 }

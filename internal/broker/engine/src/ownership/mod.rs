@@ -72,6 +72,11 @@ impl Ownership {
         view.nodes.iter().map(|node| node.id).filter(|id| !self.peers().answers_calls(*id)).collect()
     }
 
+    /// Whether no broker of release 0.3 or older is a member. It is `false` while this broker is no member.
+    pub fn are_all_upgraded(&self) -> bool {
+        self.peers().are_all_upgraded()
+    }
+
     /// Whether another broker may have just created a topic or a schema that this one does not know yet.
     pub fn may_lag(&self) -> bool {
         !self.is_alone

@@ -9,7 +9,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 
 use super::pressure::Pressure;
-use crate::{Catalog, Env, records::RecordReader};
+use crate::{Catalog, Env, records::RecordReader, waiting::WaitingRecords};
 
 #[derive(Clone, Debug, Error)]
 pub enum QueueError {
@@ -38,7 +38,10 @@ pub(super) struct QueueContext {
     pub(super) catalog: Arc<Catalog>,
     pub(super) reader: RecordReader,
     pub(super) memory: Budget,
+    pub(super) waiting: Arc<WaitingRecords>,
     pub(super) has_dead_records: Notify,
+    pub(super) has_pages_to_move: Notify,
+    pub(super) should_sweep_pages: Notify,
 }
 
 impl QueueContext {

@@ -15,6 +15,8 @@ use crate::share_rows;
 
 /// The wait after a failure, and between two checks whether the store takes pages.
 const PAUSE: Duration = Duration::from_secs(1);
+/// After a failure, no page is written for this long. A store may refuse pages, and still take the rows.
+const WRITE_PAUSE: Duration = Duration::from_secs(30);
 /// The most pages that one late acknowledgement reads.
 const LATE_PAGES_MAX: usize = 16;
 
@@ -49,6 +51,7 @@ impl Queues {
                 }
             }
             if has_failed {
+                (takes_pages, next_check) = (false, env.clock.monotonic() + WRITE_PAUSE);
                 sleep(PAUSE).await;
             }
         }

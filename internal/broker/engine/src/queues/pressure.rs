@@ -11,7 +11,7 @@ pub(super) enum Pressure {
     Low,
     /// From a quarter on, sessions close their idle queues.
     Medium,
-    /// From a half on, overtaken records count against the limit of their window.
+    /// From a half on, the failed records in memory count against the limit of their window.
     High,
     /// From three quarters on, windows stay small, so that a few of them cannot stop all other queues.
     Severe,

@@ -62,12 +62,7 @@ impl Queues {
     fn rewound(&self, row: &ShareRow) -> Option<ShareRow> {
         let (at, clock) = (row.key.partition, &*self.context.env.clock);
         let bounds = self.context.catalog.topics().with_id(at.topic)?.partition(at.partition.0)?.bounds();
-        let window = share_rows::decode(
-            row,
-            self.context.env.live_settings.queue_settings(&row.key.group).rules.backoff_max,
-            clock,
-        )?;
-        let window = window.cut(bounds.high_watermark.0)?;
+        let window = share_rows::decode(row, clock)?.cut(bounds.high_watermark.0)?;
         Some(ShareRow {
             key: row.key.clone(),
             version: row.version,

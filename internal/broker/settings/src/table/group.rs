@@ -80,6 +80,8 @@ pub static GROUP: &[Setting] = &[
         .valid(Valid::AtLeast(1))
         .broker(&["group.share.session.timeout.ms"])
         .doc("The `group.share.session.timeout.ms` of this share group."),
+    group("share.work.queue.enable", Kind::Boolean, "false")
+        .doc("Whether the group departs from Kafka to suit jobs: a worker gets only as many as it can finish, late answers count, and with a back-off, deliveries pause in an outage."),
     warm_up("streams.acceptable.recovery.lag", Kind::Long, "10000").valid(Valid::AtLeast(0)),
     group("streams.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))

@@ -137,6 +137,14 @@ impl Peers {
         state.incarnation.as_ref().is_some_and(answers)
     }
 
+    /// See [`Cluster::are_all_upgraded`](ottla_storage::Cluster::are_all_upgraded).
+    pub(crate) fn are_all_upgraded(&self) -> bool {
+        self.state.lock().incarnation.as_ref().is_some_and(|it| {
+            let brokers = &it.roster.borrow().brokers;
+            !brokers.is_empty() && brokers.iter().all(|row| row.is_upgraded)
+        })
+    }
+
     /// Queues the reply to a call. If there is no memory even to say so, the caller waits until its patience ends.
     fn reply(&self, cache: &Cache, caller: IncarnationId, mut reply: Message) {
         let queue = if reply.kind == MessageKind::Answer { Queue::Answers } else { Queue::Failures };

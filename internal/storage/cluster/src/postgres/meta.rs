@@ -35,13 +35,13 @@ pub(super) fn hint() -> Sql {
 #[async_trait]
 impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
-        // The rows in `counter` tell the others that this incarnation writes view batches, and answers calls.
+        // The rows in `counter` tell the others which versions of the tables this incarnation knows, and that it answers calls.
         let insert = sql!(
             "WITH added AS (
                  INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
                  ON CONFLICT (node) DO NOTHING RETURNING life, node),
              marked AS (
-                 INSERT INTO counter SELECT ability || node, life FROM added, unnest(ARRAY['format 2:', 'calls:']) ability
+                 INSERT INTO counter SELECT ability || node, life FROM added, unnest(ARRAY['format 2:', 'format 3:', 'calls:']) ability
                  ON CONFLICT (name) DO UPDATE SET value = excluded.value),
              listed AS (
                  INSERT INTO peer SELECT node, life, $8, $9 FROM added
@@ -86,6 +86,7 @@ impl Meta for Session {
             "SELECT versions.*, shards.*, life, node, zone, listeners, hosts, ports, beat, condition,
                     NOT pg_try_advisory_xact_lock(life),
                     life IN (SELECT value FROM counter WHERE name LIKE 'calls:%') AS answers_calls,
+                    life IN (SELECT value FROM counter WHERE name LIKE 'format 3:%') AS is_upgraded,
                     (SELECT value FROM counter WHERE name = 'plan') AS plan_version,
                     CASE WHEN place = 1 THEN (
                         SELECT fact.value FROM fact JOIN counter USING (name) WHERE name = 'plan' AND counter.value <> $1) END AS plan,
@@ -663,6 +664,7 @@ fn broker(row: &Row) -> BrokerRow {
             .and_then(|it| it.try_into().ok())
             .map_or(ShardSet::EMPTY, ShardSet),
         answers_calls: row.get("answers_calls"),
+        is_upgraded: row.get("is_upgraded"),
     }
 }
 

@@ -36,7 +36,17 @@ impl QueueStore for Postgres {
             )
         });
         let turn = has_routes.then(|| sql!("SELECT pg_advisory_xact_lock(0, 2)"));
-        Box::pin(self.change(turn.into_iter().chain(changes.into_iter().flat_map(statements)).collect()))
+        // A broker of release 0.3 must not join afterwards, because it could not serve these queues.
+        let has_format_3 = changes.iter().any(|it| {
+            matches!(it, QueueChange::Advance(row) | QueueChange::Reset(row) if row.state.starts_with(&[ShareRow::FORMAT_3]))
+        });
+        let raise =
+            has_format_3.then(|| sql!("UPDATE counter SET value = 3 WHERE name = 'format' AND value < 3"));
+        Box::pin(
+            self.change(
+                turn.into_iter().chain(raise).chain(changes.into_iter().flat_map(statements)).collect(),
+            ),
+        )
     }
 
     fn claim_share(
@@ -105,17 +115,40 @@ impl QueueStore for Postgres {
         time: TimestampMs,
         bytes: usize,
     ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        self.pending_between(route, (TimestampMs(i64::MIN), 0), time, bytes).await
+    }
+
+    async fn pending_records_after(
+        &self,
+        route: &Route,
+        after: (TimestampMs, i64),
+        bytes: usize,
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        self.pending_between(route, after, TimestampMs(i64::MAX), bytes).await
+    }
+}
+
+impl Postgres {
+    async fn pending_between(
+        &self,
+        route: &Route,
+        after: (TimestampMs, i64),
+        time: TimestampMs,
+        bytes: usize,
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
         let query = with_route!(
             "SELECT number, due, batch FROM (
                  SELECT *, sum(length(batch)) OVER (ORDER BY due, number) - length(batch) AS bytes_before FROM (
                      SELECT number, due, batch FROM forward
                      WHERE lane = (SELECT number FROM lane WHERE (topic, partition, has_dead_letters, source) = ($1, $2, $3, $4)) AND due <= $5
-                     ORDER BY due, number LIMIT $6) earliest) counted
+                     AND (due, number) > ($8, $9) ORDER BY due, number LIMIT $6) earliest) counted
              WHERE bytes_before <= $7 ORDER BY due, number",
             route.to_row(),
             time.0,
             limit(PENDING_RECORDS_MAX),
             limit(bytes),
+            after.0.0,
+            after.1,
         );
         let record = |row: &Row| PendingRecord {
             due: TimestampMs(row.get(1)),

@@ -35,7 +35,8 @@ use super::{
 use crate::{meta::Lost, objects::IncarnationId};
 
 /// The versions of the tables that this code knows. Version 2 differs only in that it may have ordered topics and newer kinds of group.
-const FORMATS: RangeInclusive<i64> = 1..=2;
+/// Version 3 may have queue rows of format 3.
+const FORMATS: RangeInclusive<i64> = 1..=3;
 /// The oldest Postgres that has everything that the statements need, as `server_version_num`.
 const POSTGRES_MIN: i32 = 140_000;
 const OPEN_MAX: Duration = Duration::from_secs(10);

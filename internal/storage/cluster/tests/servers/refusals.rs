@@ -110,7 +110,7 @@ async fn a_wrong_setting_gives_a_clear_error_without_secrets() {
     drop(site.open(options(2)).await);
     fails(&site.url, &other.bucket, "another bucket").await;
     fails(&other.url, &site.bucket, "another database").await;
-    site.observer().await.sql("UPDATE counter SET value = 3 WHERE name = 'format'").await;
+    site.observer().await.sql("UPDATE counter SET value = 4 WHERE name = 'format'").await;
     fails(&site.url, &site.bucket, "newer release").await;
 }
 

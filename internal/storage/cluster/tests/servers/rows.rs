@@ -95,6 +95,7 @@ async fn the_roster_shows_brokers_shards_and_versions() {
         condition: Condition::Stopping,
         is_connected: true,
         answers_calls: true,
+        is_upgraded: true,
         together: ShardSet::EMPTY,
     };
     assert_eq!(roster.brokers[1..], [row]);

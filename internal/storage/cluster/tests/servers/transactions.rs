@@ -7,7 +7,8 @@ use ottla_records::{
 };
 use ottla_storage::{
     Admission, CreateTopicError, GroupChange, GroupKind, GroupRow, GroupStore, OffsetKey, OffsetRow,
-    OffsetStore, PendingOffsets, Shard, TopicStore, TransactionChange, TransactionRow, TransactionStore,
+    OffsetStore, PendingOffsets, QueueChange, QueueStore, Shard, ShareKey, ShareRow, TopicStore,
+    TransactionChange, TransactionRow, TransactionStore,
 };
 
 use super::site::{Member, Site, all, shards};
@@ -198,6 +199,17 @@ async fn a_share_group_waits_for_the_upgrade_of_all_brokers() {
     observer.sql("UPDATE counter SET value = value - 1 WHERE name = 'format 2:2'").await;
     put(GroupKind::Share).await.unwrap();
     assert_eq!(format().await, "2");
+
+    let key = ShareKey {
+        group: "share".into(),
+        partition: OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) },
+    };
+    for version in [2, ShareRow::FORMAT_3] {
+        let (key, start, state) = (key.clone(), Offset(0), vec![version].into());
+        let row = ShareRow { key, version: 0, start, finished: 0, log: (start, start), state };
+        member.stores.change_queues(vec![QueueChange::Reset(row)]).await.unwrap();
+        assert_eq!(format().await, version.to_string());
+    }
 }
 
 #[tokio::test]

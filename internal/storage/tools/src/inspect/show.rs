@@ -4,8 +4,8 @@ use std::fmt::{self, Display};
 
 use ottla_records::{BatchHeader, LeaderEpoch, Offset, Outcome, TimestampMs, TimestampType};
 use ottla_storage::{
-    Aborted, GroupRow, MemberRow, OffsetKey, OffsetRow, ProducerEntry, RouteSummary, SchemaKey, SchemaRow,
-    ShareRow, TopicRow, TopicState,
+    Aborted, Destination, GroupRow, MemberRow, OffsetKey, OffsetRow, ProducerEntry, RouteSummary, SchemaKey,
+    SchemaRow, ShareRow, TopicRow, TopicState,
 };
 use ottla_storage_local::formats::{
     checkpoint::LogCheckpoint,
@@ -217,8 +217,12 @@ pub(super) struct Route<'a>(pub(super) &'a RouteSummary);
 impl Display for Route<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let RouteSummary { route, records, bytes, first_due } = self.0;
+        let kind = match route.destination {
+            Destination::DeadLetters { .. } => "dead_letters",
+            Destination::WindowPages { .. } => "window_pages",
+            _ => "scheduled",
+        };
         let route = route.to_row();
-        let kind = if route.has_dead_letters { "dead_letters" } else { "scheduled" };
         write!(f, "lane topic={:?} partition={} kind={kind}", route.topic, route.partition)?;
         write!(f, " records={records} bytes={bytes} first_due={first_due} source={:?}", route.source)
     }
