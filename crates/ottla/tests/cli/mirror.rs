@@ -474,20 +474,64 @@ fn mistakes_are_explained() {
 }
 
 #[test]
-fn share_groups_and_schedules_stay_in_the_source() {
-    let (from, to) = (source(&[]), TestBroker::start(&[]));
-    for group in ["q", "r"] {
-        let (group_id, member_id, subscribed_topic_names) =
-            (group.into(), "m".into(), Some(vec!["t".into()]));
-        from.client().call(
-            1,
-            &ShareGroupHeartbeatRequest { group_id, member_id, subscribed_topic_names, ..Default::default() },
-        );
-    }
-    Pair::new(from.address(), to.address()).check(
-        "from topic create t --set schedule.target=out >out 2>&1; once; grep -o 'warning: [^;]* not copied' log | sort
+fn schedules_stay_in_the_source() {
+    let (_brokers, pair) = two_brokers(&[]);
+    pair.check(
+        "from config set --topic t schedule.target=out >out 2>&1; once; grep -o 'warning: [^;]* not copied' log
         to config get --topic t | grep -c 'schedule.target.*out' || true",
-        "warning: share group q is not copied\nwarning: share group r is not copied\nwarning: t: schedule.target is not copied\n0\n",
+        "warning: t: schedule.target is not copied\n0\n",
+    );
+}
+
+/// Gives `t` five jobs, of which the share group `q` has finished two.
+const QUEUE: &str =
+    "seq 5 | from produce t -q; from group reset-offsets q --share --topic t --to 2 --yes >out 2>&1
+starts() { to group reset-offsets q --shift-by 0 --dry-run -o plain 2>err | cut -f 3 | xargs; }
+setting() { to config get --group q $1 -o plain | cut -f 2; }\n";
+
+#[test]
+fn a_share_group_keeps_its_backlog_and_its_dead_letter_topic() {
+    let (_brokers, pair) = two_brokers(&[]);
+    let script = "from topic create dlq.t --set errors.deadletterqueue.group.enable=true >out
+        from config set --group q errors.deadletterqueue.topic.name=dlq.t >out
+        from topic alter t -p 2 --yes >out 2>&1; echo 6 | from produce t -p 1 -q
+        once --rename '(.*)=${1}2'; grep warning log; setting errors.deadletterqueue.topic.name
+        to consume t2 --share q --count 4 | sort | xargs
+        mirror switch --quiet-for 1ms --rename '(.*)=${1}2' 2>&1 | grep -o 'q is ahead'; starts";
+    pair.check(&[QUEUE, script].concat(), "dlq.t2\n3 4 5 6\nq is ahead\n5 1");
+}
+
+#[test]
+fn a_running_mirror_follows_a_share_group_and_its_switch_waits_for_the_members() {
+    let (from, to) = (source(&[]), TestBroker::start(&[]));
+    let pair = Pair::new(from.address(), to.address());
+    let script = "limit=share.delivery.count.limit; from config set --group q $limit=3 >out; start
+        eventually 'starts | grep -x 2'; setting $limit
+        from config set --group q $limit=7 >out; commit from q 4
+        eventually 'starts | grep -x 4'; setting $limit; mirror switch-group q 2>&1 | tail -1";
+    pair.check(
+        &["from topic create t -p 1 >out\n", QUEUE, script].concat(),
+        "3\n7\nGroup q can start in the target.",
+    );
+    let (group_id, member_id, subscribed_topic_names) = ("q".into(), "m".into(), Some(vec!["t".into()]));
+    let mut member = from.client();
+    member.call(
+        1,
+        &ShareGroupHeartbeatRequest { group_id, member_id, subscribed_topic_names, ..Default::default() },
+    );
+    pair.check(
+        "mirror switch-group q --wait 1ms 2>&1 | tail -1",
+        "ottla: not switched: group q has members in the source; stop them\n[exit 6]",
+    );
+}
+
+#[test]
+fn a_target_without_share_groups_gets_the_records_and_a_warning() {
+    let (from, to) = (source(&[]), Cluster::builder().start());
+    let script = "once; grep -o 'share group q is not copied' log; records to t | xargs";
+    Pair::new(from.address(), to.bootstrap_servers()).check(
+        &["from topic create t -p 1 >out\n", QUEUE, script].concat(),
+        "share group q is not copied\n1 2 3 4 5",
     );
 }
 

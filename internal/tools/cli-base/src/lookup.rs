@@ -36,6 +36,8 @@ pub async fn topic(admin: &Admin, name: &str) -> Result<TopicDescription> {
 pub const ORDER_VIEW: &str = "order.view";
 /// The setting that names the ordered topic of a view.
 pub const ORDER_TOPIC: &str = "order.topic";
+/// The setting of a topic that passes its records on when they are due.
+pub const SCHEDULE_TARGET: &str = "schedule.target";
 
 /// The name of a topic's view, if the topic is ordered.
 #[boxed(?Send)]
@@ -73,6 +75,42 @@ pub async fn topic_failure(admin: &Admin, name: &str, error: ottla_client::Error
             "`ottla topic list` lists the topics, and `ottla topic create` adds one.".into()
         }),
     )
+}
+
+/// The topics that a share group has begun, sorted. There are none if the group does not exist.
+#[boxed(?Send)]
+pub async fn queue_topics(admin: &Admin, queue: &str) -> Result<Vec<String>> {
+    let offsets = match admin.describe_groups([queue]).await?.remove(0).1 {
+        Ok(group) if !group.is_share_group() => {
+            return Err(Failure::usage(format!("group {queue} is a consumer group, and no queue")).hint(
+                "A queue can have another name than its topic: `ottla queue create NAME --topic TOPIC`.",
+            ));
+        }
+        _ => admin.list_share_group_offsets([queue]).await?.remove(0).1?,
+    };
+    let mut topics = Vec::from_iter(offsets.keys().map(|(topic, _)| topic.to_string()));
+    topics.dedup();
+    Ok(topics)
+}
+
+/// The same, but it fails if there are none.
+#[boxed(?Send)]
+pub async fn queue(admin: &Admin, name: &str) -> Result<Vec<String>> {
+    let topics = queue_topics(admin, name).await?;
+    if !topics.is_empty() {
+        return Ok(topics);
+    }
+    if admin.describe_share_groups([name]).await?.remove(0).1.is_ok() {
+        return Err(Failure::new(
+            Exit::NotFound,
+            format!("queue {name} reads no topic that you may describe"),
+        )
+        .hint("If its topic was deleted, run `ottla queue create` again."));
+    }
+    let groups = admin.list_groups().await.map(|it| it.groups).unwrap_or_default();
+    let hint = suggestion(name, groups.iter().filter(|it| it.protocol_type == "share").map(|it| &it.id));
+    Err(Failure::new(Exit::NotFound, format!("there is no queue {name}"))
+        .hint(hint.unwrap_or_else(|| "`ottla queue create` adds one, also for a topic that exists.".into())))
 }
 
 /// Asks whether the user meant the nearest of the known names, if one is near.

@@ -3,37 +3,87 @@
 use ottla_cli_base::failure::{Exit, Failure, Result};
 use ottla_client::{
     Error, ErrorKind,
-    admin::{ConfigDescription, ConfigEntry, ConfigResource, ConfigSource},
+    admin::{ConfigDescription, ConfigResource, ConfigSource},
 };
+use ottla_lean::SortedMap;
 
 use crate::{
     mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
     settings,
 };
 
-/// Fails only if the target cannot be reached.
-pub async fn copy(mirror: &Mirror, groups: &[&str]) -> Result {
-    let mut refusal = None;
-    for groups in groups.chunks(OBJECTS_PER_REQUEST) {
-        let resources = Vec::from_iter(groups.iter().copied().map(ConfigResource::group));
-        let described = mirror.source.admin().describe_configs(resources).await.unwrap_or_else(|error| {
-            refusal = refusal.take().or(of_source(error));
-            Vec::new()
-        });
-        for (group, described) in described {
-            refusal = refusal.or(match described {
-                Ok(described) => match copy_one(mirror, group, &described).await.map_err(in_target) {
-                    Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
-                    copied => copied.err(),
-                },
-                Err(error) => of_source(error),
+const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
+type OwnSettings = SortedMap<String, String>;
+
+/// The settings that each group had in the source when they were last copied.
+#[derive(Default)]
+pub struct CopiedSettings(SortedMap<String, OwnSettings>);
+
+impl CopiedSettings {
+    /// `groups` must be sorted. Fails only if the target cannot be reached.
+    pub async fn copy(&mut self, mirror: &Mirror, groups: &[&str]) -> Result {
+        self.0.retain(|group, _| groups.binary_search(&&**group).is_ok());
+        let mut refusal = None;
+        for groups in groups.chunks(OBJECTS_PER_REQUEST) {
+            let resources = Vec::from_iter(groups.iter().copied().map(ConfigResource::group));
+            let described = mirror.source.admin().describe_configs(resources).await.unwrap_or_else(|error| {
+                refusal = refusal.take().or(of_source(error));
+                Vec::new()
             });
+            for (group, (_, described)) in groups.iter().zip(described) {
+                refusal = refusal.or(match described {
+                    Ok(described) => match self.copy_one(mirror, group, described).await.map_err(in_target) {
+                        Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
+                        copied => copied.err(),
+                    },
+                    Err(error) => of_source(error),
+                });
+            }
         }
+        if let Some(failure) = refusal {
+            mirror
+                .notes
+                .warn(format!("settings of groups may be missing in the target ({})", failure.message));
+        }
+        Ok(())
     }
-    if let Some(failure) = refusal {
-        mirror.notes.warn(format!("settings of groups may be missing in the target ({})", failure.message));
+
+    /// The group may have moved earlier, so its own settings in the target stay, unless this mirror has copied them.
+    async fn copy_one(
+        &mut self,
+        mirror: &Mirror,
+        group: &str,
+        described: ConfigDescription,
+    ) -> Result<(), Error> {
+        let mut wanted = own_settings(described);
+        if let Some(topic) = wanted.get_mut(DEAD_LETTERS_TOPIC).filter(|it| !it.is_empty())
+            && let Some(copy) = mirror.selection.target_of(topic)
+        {
+            *topic = copy;
+        }
+        let earlier = self.0.entry(group.into()).or_default();
+        if wanted == *earlier {
+            return Ok(());
+        }
+        for (resource, current) in
+            mirror.target.admin().describe_configs([ConfigResource::group(group)]).await?
+        {
+            let (current, mut changes) = (own_settings(current?), Vec::new());
+            let names = wanted.keys().chain(earlier.keys().filter(|it| !wanted.contains_key(*it)));
+            for name in names.filter(|it| current.get(*it) != wanted.get(*it)) {
+                if current.get(name).is_none_or(|value| earlier.get(name) == Some(value)) {
+                    changes.push((&**name, wanted.get(name).map(String::as_str)));
+                } else if name.starts_with("share.") || name.starts_with("errors.") {
+                    // The source may have changed while no mirror ran.
+                    mirror.notes.warn(format!("group {group} keeps another value of {name} in the target"));
+                }
+            }
+            settings::apply(mirror, &resource, changes).await?;
+        }
+        *earlier = wanted;
+        Ok(())
     }
-    Ok(())
 }
 
 /// `None` if the source is too old to have such settings.
@@ -43,18 +93,7 @@ fn of_source(error: Error) -> Option<Failure> {
     (!is_old).then(|| in_source(error))
 }
 
-/// The group may have moved earlier, so its own settings in the target stay.
-async fn copy_one(mirror: &Mirror, group: ConfigResource, wanted: &ConfigDescription) -> Result<(), Error> {
-    let is_own = |it: &ConfigEntry| it.source == ConfigSource::DynamicGroupConfig;
-    if !wanted.entries.iter().any(is_own) {
-        return Ok(());
-    }
-    for (group, current) in mirror.target.admin().describe_configs([group]).await? {
-        let current = current?;
-        let missing =
-            wanted.entries.iter().filter(|it| is_own(it) && !current.get(&it.name).is_some_and(is_own));
-        let changes = missing.map(|it| (&*it.name, it.value.as_deref())).collect();
-        settings::apply(mirror, &group, changes).await?;
-    }
-    Ok(())
+fn own_settings(described: ConfigDescription) -> OwnSettings {
+    let own = described.entries.into_iter().filter(|it| it.source == ConfigSource::DynamicGroupConfig);
+    own.filter_map(|it| Some((it.name, it.value?))).collect()
 }

@@ -1,4 +1,4 @@
-//! Copies the committed offsets of groups.
+//! Copies the committed offsets of groups, and the start offsets of share groups.
 //!
 //! A group may have moved to the target already, and its offsets there must then stay. [`decide`] has the rules.
 
@@ -10,14 +10,14 @@ use ottla_cli_base::{
     lookup::Partition,
     terminal::quoted,
 };
-use ottla_client::{Error, ErrorKind, admin::Commit};
+use ottla_client::{Error, ErrorKind, Kafka, admin::Commit};
 use ottla_lean::SortedMap;
 use tokio::sync::Mutex;
 
 use crate::{
     mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
-    partition::Progresses,
-    read,
+    partition::{Commits, Progresses},
+    read, share_groups,
 };
 
 /// How many groups one call reads.
@@ -28,8 +28,12 @@ const GROUPS_AT_ONCE: usize = 64;
 /// Held while records are counted, because each consumer takes a share of the client's memory.
 static COUNTING: Mutex<()> = Mutex::const_new(());
 
-/// The committed offsets of a group.
-pub type Commits = SortedMap<Partition, Commit>;
+/// The offsets of a group in the source.
+#[derive(Clone, PartialEq)]
+pub struct Offsets {
+    pub is_share: bool,
+    pub commits: Commits,
+}
 
 /// Why offsets are copied.
 #[derive(Clone, Copy, PartialEq)]
@@ -51,7 +55,7 @@ pub async fn find(
     mirror: &Mirror,
     progresses: &Progresses,
     occasion: Occasion,
-) -> Result<SortedMap<String, Commits>> {
+) -> Result<SortedMap<String, Offsets>> {
     let listed = match mirror.source.admin().list_groups().await {
         Err(error) if error.kind() == ErrorKind::UnsupportedVersion => {
             mirror.notes.warn(format!("groups are not copied: {error}"));
@@ -65,30 +69,45 @@ pub async fn find(
     let selected = listed.groups.into_iter().filter(|it| mirror.selection.has_group(&it.id));
     let (shares, selected): (Vec<_>, Vec<_>) =
         selected.partition(|it| it.group_type.as_deref() == Some("share"));
-    for group in shares {
-        mirror.notes.warn(format!(
-            "share group {} is not copied; set its offsets and settings in the target before its members start there. \
-             Otherwise it skips its backlog, and writes no dead letters",
-            quoted(&group.id)
-        ));
-    }
     let (admin, mut groups) = (mirror.source.admin(), SortedMap::new());
+    for (group, starts) in
+        admin.list_share_group_offsets(shares.iter().map(|it| &it.id)).await.map_err(in_source)?
+    {
+        if starts.as_ref().is_err_and(|error| share_groups::warn_if_unsupported(mirror, &group, error)) {
+            continue;
+        }
+        let Some(starts) = mirror.notes.check_one(starts.map_err(in_source))? else { continue };
+        let mut commits = share_groups::as_commits(starts);
+        // A group that has not begun has only its settings.
+        let is_new = commits.is_empty() && mirror.selection.is_whole_cluster();
+        commits.retain(|it, _| progresses.contains_key(it));
+        groups
+            .extend((is_new || !commits.is_empty()).then_some((group, Offsets { is_share: true, commits })));
+    }
     for ids in Vec::from_iter(selected.into_iter().map(|it| it.id)).chunks(GROUPS_PER_READ) {
         let read = admin.read_commits_of_groups(ids, occasion != Occasion::Following).await;
         for (group, commits) in read.map_err(in_source)? {
             let Some(commits) = mirror.notes.check_one(commits.map_err(in_source))? else { continue };
             let commits =
                 Commits::from_iter(commits.iter().filter(|(it, _)| progresses.contains_key(it)).cloned());
-            groups.extend((!commits.is_empty()).then_some((group, commits)));
+            groups.extend((!commits.is_empty()).then_some((group, Offsets { is_share: false, commits })));
         }
     }
     Ok(groups)
 }
 
+/// The offsets of one group. `is_stable` waits for open transactions.
+pub async fn read_one(kafka: &Kafka, group: &str, is_share: bool, is_stable: bool) -> Result<Commits, Error> {
+    match is_share {
+        true => share_groups::read(kafka, group).await,
+        false => kafka.admin().read_commits(group, None, is_stable).await,
+    }
+}
+
 /// Copies the offsets of many groups. A switch stops at the first failure.
 pub async fn copy_all(
     mirror: &Mirror,
-    mut groups: SortedMap<String, Commits>,
+    mut groups: SortedMap<String, Offsets>,
     progresses: &Progresses,
     copied: &mut SortedMap<String, CopiedOffsets>,
     occasion: Occasion,
@@ -114,11 +133,14 @@ pub async fn copy_all(
 pub async fn copy(
     mirror: &Mirror,
     group: &str,
-    mut commits: Commits,
+    Offsets { is_share, mut commits }: Offsets,
     progresses: &Progresses,
     copied: &mut CopiedOffsets,
     occasion: Occasion,
 ) -> Result {
+    if is_share {
+        share_groups::add_new_partitions(&mut commits, progresses);
+    }
     copied.0.retain(|partition, _| commits.contains_key(partition));
     commits.retain(|partition, commit| {
         // After the end of the target, the group would reset its offset.
@@ -130,7 +152,16 @@ pub async fn copy(
         return Ok(());
     }
     let offsets = translate(mirror, &commits, progresses, occasion).await?;
-    let current = mirror.target.admin().read_commits(group, None, false).await.map_err(in_target)?;
+    let current = match read_one(&mirror.target, group, is_share, false).await {
+        Err(error)
+            if is_share
+                && occasion != Occasion::SwitchOfGroup
+                && share_groups::warn_if_unsupported(mirror, group, &error) =>
+        {
+            return Ok(());
+        }
+        current => current.map_err(in_target)?,
+    };
     let is_new = commits.keys().any(|it| !copied.0.contains_key(it));
     let has_moved = is_new && !current.is_empty() && has_run_in_target(mirror, group).await?;
     let mut changes = Vec::new();
@@ -141,6 +172,12 @@ pub async fn copy(
         );
         let decision = match current.get(&copy) {
             Some(old) if *old == new => Decision::Keep,
+            // The target reports no start offset before its first record.
+            Some(old)
+                if is_share && (new.offset..=progresses[partition].target.start).contains(&old.offset) =>
+            {
+                Decision::Keep
+            }
             Some(old) => {
                 let is_reset = copied
                     .0
@@ -168,10 +205,17 @@ pub async fn copy(
             }
         }
     }
-    let is_in_use = |error: &Error| error.kind() == ErrorKind::Fenced && occasion != Occasion::SwitchOfGroup;
+    let is_in_use = |error: &Error| {
+        (error.kind() == ErrorKind::Fenced || error.code_name() == Some("NON_EMPTY_GROUP"))
+            && occasion != Occasion::SwitchOfGroup
+    };
     let (mut refused, mut has_members) = (SortedMap::new(), false);
     for changes in changes.chunks(OBJECTS_PER_REQUEST) {
-        match mirror.target.admin().write_commits(group, &changes.iter().cloned().collect()).await {
+        let written = match is_share {
+            true => share_groups::write(mirror, group, changes).await,
+            false => mirror.target.admin().write_commits(group, &changes.iter().cloned().collect()).await,
+        };
+        match written {
             Err(error) if is_in_use(&error) => has_members = true,
             Ok(errors) if errors.values().any(is_in_use) => has_members = true,
             errors => refused.extend(errors.map_err(in_target)?),
@@ -216,9 +260,10 @@ fn decide(occasion: Occasion, has_moved: bool, is_ahead: bool, is_reset: Option<
     }
 }
 
-/// Only members give a group a protocol type.
+/// Only members give a consumer group a protocol type. A share group shows no trace of its past members.
 async fn has_run_in_target(mirror: &Mirror, group: &str) -> Result<bool> {
     match mirror.target.admin().describe_groups(vec![group]).await.map_err(in_target)?.remove(0).1 {
+        Ok(described) if described.is_share_group() => Ok(!described.members.is_empty()),
         Ok(described) => Ok(!described.protocol_type.is_empty()),
         Err(error) if error.kind() == ErrorKind::UnsupportedVersion => Ok(false),
         // It has offsets, so it is of a kind that the client cannot describe.

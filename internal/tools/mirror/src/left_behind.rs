@@ -2,12 +2,12 @@
 
 use ottla_cli_base::{
     failure::Failure,
-    lookup::ORDER_VIEW,
+    lookup::{ORDER_VIEW, SCHEDULE_TARGET},
     registry::{BrokerRegistry, Refusal},
 };
 use ottla_client::admin::ConfigDescription;
 
-use crate::{mirror::Mirror, topic::SCHEDULE_TARGET};
+use crate::mirror::Mirror;
 
 /// With these, the target would refuse all producers until its registry has their schemas.
 const VALIDATION: [&str; 2] = ["confluent.key.schema.validation", "confluent.value.schema.validation"];

@@ -7,7 +7,7 @@
 //! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
 //! | `progress`, `offset_map`, `compare`, `conflicts` | how far a partition is copied, and whether it is a copy |
 //! | `copier`, `pack` | the records |
-//! | `groups`, `group_settings` | the offsets and settings of groups |
+//! | `groups`, `share_groups`, `group_settings` | the offsets and settings of groups |
 //! | `permissions`, `transactions` | ACLs and users; transactional ids |
 //! | `left_behind` | warnings about the features that are not copied |
 //!
@@ -36,6 +36,7 @@ mod report;
 mod run;
 mod selection;
 mod settings;
+mod share_groups;
 mod switch;
 mod topic;
 mod topics;

@@ -20,6 +20,9 @@ pub const SOURCE_HAS_LOST: &str = "the source has lost records";
 /// The progress of each partition of the source.
 pub type Progresses = SortedMap<Partition, Progress>;
 
+/// The committed offsets of a group, or the start offsets of a share group.
+pub type Commits = SortedMap<Partition, Commit>;
+
 /// How far a partition is copied.
 #[derive(Clone)]
 pub struct Progress {

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use ottla_cli_base::{
     failure::Result,
-    lookup::{ORDER_TOPIC, ORDER_VIEW, Partition},
+    lookup::{ORDER_TOPIC, ORDER_VIEW, Partition, SCHEDULE_TARGET},
 };
 use ottla_client::admin::ConfigResource;
 use ottla_lean::{SortedMap, SortedSet};
@@ -20,7 +20,7 @@ use crate::{
     read::{self, Edge},
     selection::OWN_GROUP,
     settings::is_set,
-    topic::{SCHEDULE_TARGET, Topics},
+    topic::Topics,
 };
 
 /// Finds the progress of partitions of `topics`. Those that fail are reported and left out.

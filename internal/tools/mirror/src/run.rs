@@ -18,6 +18,7 @@ use tokio::{
 use crate::{
     conflicts::Conflicts,
     copier::{self, Assignment, Copied},
+    group_settings::CopiedSettings,
     groups::{self, CopiedOffsets, Occasion},
     left_behind,
     mirror::{Mirror, in_source},
@@ -78,6 +79,7 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
         conflicts: Conflicts::default(),
         acls: CopiedAcls::default(),
         groups: SortedMap::new(),
+        share_settings: CopiedSettings::default(),
     };
     // The copier finishes its write and saves its progress, however the rounds end.
     let rounds = async {
@@ -100,6 +102,7 @@ struct Rounds<'a> {
     conflicts: Conflicts,
     acls: CopiedAcls,
     groups: SortedMap<String, CopiedOffsets>,
+    share_settings: CopiedSettings,
 }
 
 impl Rounds<'_> {
@@ -232,6 +235,9 @@ impl Rounds<'_> {
         if !self.mirror.notes.has_problems() {
             self.groups.retain(|group, _| found.contains_key(group));
         }
+        // After a failover without a switch, a share group without its settings would drop its failed jobs.
+        let shares = Vec::from_iter(found.iter().filter(|(_, it)| it.is_share).map(|(id, _)| &**id));
+        self.share_settings.copy(self.mirror, &shares).await?;
         groups::copy_all(self.mirror, found, progresses, &mut self.groups, Occasion::Following).await
     }
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use futures_util::future::join_all;
-use ottla_cli_base::failure::Result;
+use ottla_cli_base::{failure::Result, lookup::SCHEDULE_TARGET};
 use ottla_client::{
     Error,
     admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource},
@@ -13,7 +13,7 @@ use ottla_lean::SortedSet;
 use crate::{
     left_behind,
     mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
-    topic::{SCHEDULE_TARGET, Settings, Topic, Topics},
+    topic::{Settings, Topic, Topics},
 };
 
 /// These decide which records a topic takes and keeps. So they are copied even if the topic inherits them from its broker.
@@ -34,7 +34,7 @@ const OF_CLUSTER: [&str; 11] = [
     "confluent.key.",
     "confluent.value.",
     "schema.validation.",
-    SCHEDULE_TARGET,
+    "schedule.",
     "min.insync.replicas",
     "leader.replication.",
     "follower.replication.",

@@ -14,8 +14,8 @@ use ottla_lean::SortedMap;
 use tokio::time::sleep;
 
 use crate::{
-    group_settings,
-    groups::{self, Commits, CopiedOffsets, Occasion},
+    group_settings::CopiedSettings,
+    groups::{self, CopiedOffsets, Occasion, Offsets},
     left_behind,
     mirror::{Mirror, in_source},
     partition::Progresses,
@@ -105,9 +105,9 @@ pub async fn finish(
     mirror: &Mirror,
     topics: &Topics,
     progresses: &Progresses,
-    groups: SortedMap<String, Commits>,
+    groups: SortedMap<String, Offsets>,
 ) -> Result {
-    group_settings::copy(mirror, &Vec::from_iter(groups.keys().map(String::as_str))).await?;
+    CopiedSettings::default().copy(mirror, &Vec::from_iter(groups.keys().map(String::as_str))).await?;
     groups::copy_all(mirror, groups, progresses, &mut SortedMap::new(), Occasion::Switch).await?;
     settings::copy(mirror, topics, &Topics::new(), true).await?;
     without_problems(mirror)?;
@@ -116,7 +116,9 @@ pub async fn finish(
 
 async fn try_group(mirror: &Mirror, group: &str) -> Result {
     let mut topics = selected(mirror).await?;
-    let commits = mirror.source.admin().read_commits(group, None, false).await.map_err(in_source)?;
+    let described = mirror.source.admin().describe_groups(vec![group]).await.map_err(in_source)?;
+    let is_share = matches!(&described[..], [(_, Ok(it))] if it.is_share_group());
+    let commits = groups::read_one(&mirror.source, group, is_share, false).await.map_err(in_source)?;
     if !commits.keys().any(|(topic, _)| topics.contains_key(topic)) {
         without_problems(mirror)?;
         return Err(Failure::new(
@@ -125,20 +127,21 @@ async fn try_group(mirror: &Mirror, group: &str) -> Result {
         ));
     }
     have_no_members(mirror, vec![group]).await?;
-    let mut commits = mirror.source.admin().read_commits(group, None, true).await.map_err(in_source)?;
+    let mut commits = groups::read_one(&mirror.source, group, is_share, true).await.map_err(in_source)?;
     topics.retain(|_, topic| topic.partitions().any(|it| commits.contains_key(&it)));
     let progresses = complete_progress_of(mirror, &topics).await?;
     commits.retain(|partition, _| progresses.contains_key(partition));
     for (partition, commit) in &commits {
         has_reached(mirror, &progresses, partition, commit.offset).await?;
     }
-    group_settings::copy(mirror, &[group]).await?;
-    groups::copy(mirror, group, commits, &progresses, &mut CopiedOffsets::default(), Occasion::SwitchOfGroup)
+    CopiedSettings::default().copy(mirror, &[group]).await?;
+    let offsets = Offsets { is_share, commits };
+    groups::copy(mirror, group, offsets, &progresses, &mut CopiedOffsets::default(), Occasion::SwitchOfGroup)
         .await
 }
 
 /// The ends of the source's partitions, and the offsets of its groups.
-type SourceState = (Vec<i64>, SortedMap<String, Commits>);
+type SourceState = (Vec<i64>, SortedMap<String, Offsets>);
 
 async fn try_all(
     mirror: &Mirror,

@@ -5,9 +5,6 @@ use std::{rc::Rc, sync::Arc};
 use ottla_cli_base::lookup::Partition;
 use ottla_lean::SortedMap;
 
-/// With it, the target would deliver the records again that it also gets as copies.
-pub const SCHEDULE_TARGET: &str = "schedule.target";
-
 /// The settings of a topic of the source.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]
 pub struct Settings {
