@@ -85,6 +85,15 @@ async fn routes(store: &dyn GroupStore) {
     assert_eq!(due(&late, 30, 5).await.1, records[1..3]);
     let (numbers, found) = due(&late, 29, 100).await;
     assert_eq!(found, records[1..]);
+    for (time, number, bytes, expected) in [
+        (i64::MIN, 0, 100, &["one", "two", "three", "last"][..]),
+        (10, numbers[0], 5, &["two", "three"]),
+        (20, numbers[2], 0, &["last"]),
+        (30, i64::MAX, 100, &[]),
+    ] {
+        let found = store.pending_records_after(&late, (TimestampMs(time), number), bytes).await.unwrap();
+        assert_eq!(Vec::from_iter(found.into_iter().map(|it| it.1.batch)), expected);
+    }
     let letters = QueueChange::Remove(dead.to_row(), due(&dead, 30, 0).await.0);
     let twice = QueueChange::Remove(late.to_row(), numbers);
     store.change_queues(vec![twice.clone(), twice, letters.clone(), letters]).await.unwrap();

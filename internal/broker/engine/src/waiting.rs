@@ -6,9 +6,12 @@ use std::sync::{
 };
 
 use ottla_storage::{Destination, QueueChange, Route};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
-use crate::{Catalog, Env, Topic};
+use crate::{
+    Catalog, Env, Topic,
+    route_sources::{detached, is_outgoing},
+};
 
 pub(crate) struct WaitingRecords {
     env: Arc<Env>,
@@ -16,11 +19,19 @@ pub(crate) struct WaitingRecords {
     /// Whether they have reached `queue.waiting.bytes`.
     pub(crate) is_full: AtomicBool,
     pub(crate) changed: Notify,
+    /// Limits the memory of lists of scheduled records.
+    pub(crate) listing: Semaphore,
 }
 
 impl WaitingRecords {
     pub(crate) fn new(env: Arc<Env>, catalog: Arc<Catalog>) -> Self {
-        Self { env, catalog, is_full: AtomicBool::new(false), changed: Notify::new() }
+        Self {
+            env,
+            catalog,
+            is_full: AtomicBool::new(false),
+            changed: Notify::new(),
+            listing: Semaphore::new(2),
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -33,20 +44,26 @@ impl WaitingRecords {
         let exists = |name: &Arc<str>| self.catalog.topics().named(name).is_some();
         let target_of = |topic: &Arc<Topic>| topic.settings.schedule_target.clone();
         let rename = |route: Route| {
-            let target = route.topic().filter(|it| !route.has_dead_letters() && !exists(it))?;
+            let target = route
+                .topic()
+                .filter(|it| !route.has_dead_letters() && !is_outgoing(&route) && !exists(it))?;
             if self.catalog.topics().named(&route.source).and_then(target_of).is_some() {
                 return None;
             }
             let find = |name: &Arc<str>| deleted.iter().find(|it| it.name == *name);
             let source = find(&route.source);
             source.or_else(|| find(target))?;
-            let destination = match source.and_then(target_of).filter(exists) {
-                // Records that were moving to a corrected target still get there.
-                Some(topic) => Destination::Unpartitioned { topic },
-                None => Destination::Cancelled,
+            let keeps_partitions = source.is_some_and(|it| it.given.schedule_keeps_partitions());
+            // Records that were moving to a corrected target still get there.
+            let destination = match (source.and_then(target_of).filter(exists), &route.destination) {
+                (Some(topic), &Destination::Scheduled { partition, .. }) if keeps_partitions => {
+                    Destination::Scheduled { topic, partition }
+                }
+                (Some(topic), _) => Destination::Unpartitioned { topic },
+                (None, _) => Destination::Cancelled,
             };
-            let unique = format!("#{:x}", self.env.random.next_u64());
-            Some(QueueChange::Rename(route.to_row(), Route { source: unique.into(), destination }.to_row()))
+            let unique = detached(&route, &*self.env.random);
+            Some(QueueChange::Rename(route.to_row(), Route { source: unique, destination }.to_row()))
         };
         let renamed = async {
             let store = self.env.storage.groups();

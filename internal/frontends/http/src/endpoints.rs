@@ -7,8 +7,8 @@ use percent_encoding::percent_decode_str;
 
 use crate::{
     api::{
-        dead_letters, empty, groups, offsets, open_transactions, operator, permissions, produce, quotas,
-        records, settings, topics, transactions, users, waiting,
+        dead_letters, empty, groups, jobs, offsets, open_transactions, operator, permissions, produce,
+        quotas, records, scheduled, settings, topics, transactions, users, waiting,
     },
     observe,
     reply::{Answer, Error},
@@ -78,7 +78,14 @@ impl Endpoint {
         POST "/api/v1/groups/{group}/offsets" => offsets::reset, "resets offsets";
         GET "/api/v1/groups/{group}/dead-letters" => dead_letters::list, "lists the [dead letters](#queues) of a share group that were not sent again";
         POST "/api/v1/groups/{group}/dead-letters/resend" => dead_letters::resend, "sends them again to their source";
+        GET "/api/v1/topics/{topic}/scheduled" => scheduled::list, "[lists the waiting records](../use/schedules.md#over-http) of a topic with a schedule";
+        DELETE "/api/v1/topics/{topic}/scheduled" => scheduled::cancel, "cancels those of a key, or all";
         GET "/api/v1/waiting-records" => waiting::list, "counts the scheduled records and dead letters that have not reached their topics";
+        POST "/api/v1/queues/{group}/receive" => jobs::receive, "waits for jobs, and locks them for a [worker](../use/queue-workers.md)";
+        POST "/api/v1/queues/{group}/accept" => jobs::accept, "finishes a job";
+        POST "/api/v1/queues/{group}/release" => jobs::release, "gives a job back for another attempt";
+        POST "/api/v1/queues/{group}/reject" => jobs::reject, "gives a job up";
+        POST "/api/v1/queues/{group}/extend" => jobs::extend, "renews the lock of a job";
         GET "/api/v1/transactions" => transactions::list, "lists [transactional ids](../use/http-admin.md#transactions)";
         GET "/api/v1/transactions/{id}" => transactions::get, "the last transaction of an id, with its partitions";
         POST "/api/v1/transactions/{id}/abort" => transactions::abort, "aborts an open transaction, and fences its producer";
@@ -113,6 +120,10 @@ impl Endpoint {
     /// Whether the first name in its path is a topic.
     pub(crate) fn names_topic(&self) -> bool {
         self.path.contains("{topic}")
+    }
+
+    pub(crate) fn is_for_workers(&self) -> bool {
+        self.path.starts_with("/api/v1/queues/")
     }
 
     pub(crate) fn owner(&self) -> Owner {

@@ -182,6 +182,15 @@ impl QueueStore for SimStores {
     ) -> Stored<Vec<(i64, PendingRecord)>> {
         self.read(async |tables| tables.groups.pending_records(route, time, bytes).await)
     }
+
+    async fn pending_records_after(
+        &self,
+        route: &Route,
+        after: (TimestampMs, i64),
+        bytes: usize,
+    ) -> Stored<Vec<(i64, PendingRecord)>> {
+        self.read(async |tables| tables.groups.pending_records_after(route, after, bytes).await)
+    }
 }
 
 #[async_trait]

@@ -104,6 +104,31 @@ fn each_endpoint_needs_its_permission() {
 }
 
 #[test]
+fn scheduled_records_need_read_for_a_list_and_delete_and_a_selection_for_a_cancellation() {
+    use crate::http::admin::{allow, secured};
+    let mut web = secured();
+    create(&web, "t", 1, json!({"schedule.target": "missing"}));
+    send(&web, "t", json!([{"key": "k", "value": "v"}, {"value": "w"}]));
+    web.log_in("ann", "secret");
+    let path = "/api/v1/topics/t/scheduled";
+    for (method, body, operation) in [("GET", Value::Null, "READ"), ("DELETE", json!({"key": "k"}), "DELETE")]
+    {
+        assert_eq!(web.call(method, path, &body).0, 403);
+        web.log_in("admin", "secret");
+        allow(&web, operation, "TOPIC", "t");
+        web.log_in("ann", "secret");
+        assert_eq!(web.call(method, path, &body).0, 200);
+    }
+    let wrong = json!([
+        null, {}, {"key": null}, {"kye": "k", "all": true}, {"key": "k", "all": true}, {"key_base64": "*"}, {"key": "k", "after": "x"}
+    ]);
+    for body in wrong.as_array().unwrap() {
+        assert_eq!(web.call("DELETE", path, body).0, 400, "{body}");
+    }
+    assert_eq!(column(&web.get(path)["items"], "/preview"), json!(["w"]));
+}
+
+#[test]
 fn a_schedule_and_a_view_need_the_permissions_of_their_second_topic() {
     use crate::http::admin::{allow, secured};
     let mut web = secured();

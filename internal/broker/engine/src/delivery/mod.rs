@@ -10,7 +10,12 @@
 //! |---|---|
 //! | `dead_letters` | turns failed jobs into dead letters |
 //! | `schedules` | copies the records of topics with `schedule.target` |
-//! | `append` | appends the pending records that are due |
+//! | `partitioner` | chooses their partitions in the target |
+//! | `scheduled` | lists and cancels them |
+//! | `scan`, `unread` | find them for that: in the database, and in their source |
+//! | `append` | serves the routes whose records are due, in rounds |
+//! | `outgoing`, `producers` | appends each batch exactly once; the idempotent producers for that |
+//! | `permissions` | checks the owners of routes |
 //! | `routes` | decides where pending records go, and moves them when their topic appears or changes |
 //! | `resend` | lists a group's dead letters, and sends their jobs again |
 //! | `letter` | the headers of a dead letter |
@@ -24,9 +29,16 @@ mod context;
 mod copies;
 mod dead_letters;
 mod letter;
+mod outgoing;
+mod partitioner;
+mod permissions;
+mod producers;
 mod resend;
 mod routes;
+mod scan;
+mod scheduled;
 mod schedules;
+mod unread;
 
 use ottla_budget::as_own_holder;
 
@@ -35,6 +47,7 @@ pub use self::{
     letter::Letter,
     resend::{MARK_PREFIX, Resend, ResendError},
     routes::{Obstacle, Waiting},
+    scheduled::{ScheduleCall, ScheduleError},
 };
 use crate::{records::BatchAppender, watch::Watcher};
 

@@ -1,4 +1,4 @@
-//! Decides whether a record has the schemas that its topic demands, and a readable due time if the topic has a schedule.
+//! Decides whether a record has the schemas that its topic demands, and a plausible due time if the topic has a schedule.
 
 use std::{fmt::Display, sync::Arc, time::Duration};
 
@@ -10,7 +10,7 @@ use thiserror::Error;
 use tokio::{runtime::Handle, time::timeout};
 
 use super::{
-    due_time::due_time,
+    due_time,
     reference::{RecordParts, Unnamed, reference},
 };
 use crate::{Env, RefusedFor, Topic, refused::MISFIT, settings::SubjectStrategy};
@@ -206,7 +206,7 @@ impl Validator {
     fn check_due_time(&self, record: &impl RecordParts) -> Result<(), ValidationError> {
         let Some(topic) = &self.scheduled else { return Ok(()) };
         let refuse = |why| ValidationError::Invalid(format!("the topic {topic} refuses the record: {why}"));
-        due_time(record).map(drop).map_err(refuse)
+        due_time::check(record, &*self.env.clock).map_err(refuse)
     }
 }
 

@@ -6,7 +6,7 @@ use ottla_storage::{
     OffsetKey, PENDING_RECORDS_MAX, PendingRecord, QueueChange, Route, RouteRow, RouteSummary, ShareKey,
     ShareRow,
 };
-use rusqlite::{Connection, OptionalExtension, Row, params};
+use rusqlite::{Connection, OptionalExtension, Row, Rows, params};
 
 use super::{error::RequestError, schema};
 
@@ -188,13 +188,31 @@ pub(super) fn pending_records(
          ORDER BY due, number",
     )?;
     let route = route.to_row();
-    let mut rows = select.query(params![
+    let rows = select.query(params![
         &*route.topic,
         route.partition,
         route.has_dead_letters,
         time.0,
         &*route.source
     ])?;
+    first_records(rows, bytes_max)
+}
+
+pub(super) fn pending_records_after(
+    db: &Connection,
+    route: &Route,
+    (due, number): (TimestampMs, i64),
+    bytes_max: usize,
+) -> Result<Vec<(i64, PendingRecord)>, RequestError> {
+    // With `(due, number) > (?2, ?3)`, SQLite would scan all records that have the same due time.
+    let mut select = db.prepare_cached(
+        "SELECT number, due, batch FROM forwards WHERE lane = ?1 AND due = ?2 AND number > ?3
+         UNION ALL SELECT number, due, batch FROM forwards WHERE lane = ?1 AND due > ?2 ORDER BY due, number",
+    )?;
+    first_records(select.query(params![number_of(db, &route.to_row())?, due.0, number])?, bytes_max)
+}
+
+fn first_records(mut rows: Rows<'_>, bytes_max: usize) -> Result<Vec<(i64, PendingRecord)>, RequestError> {
     let (mut found, mut bytes) = (Vec::new(), 0);
     while found.len() < PENDING_RECORDS_MAX
         && bytes <= bytes_max

@@ -273,6 +273,16 @@ impl QueueStore for StateDb {
         let route = route.clone();
         self.read(move |db| queues::pending_records(db, &route, time, bytes)).await
     }
+
+    async fn pending_records_after(
+        &self,
+        route: &Route,
+        after: (TimestampMs, i64),
+        bytes: usize,
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        let route = route.clone();
+        self.read(move |db| queues::pending_records_after(db, &route, after, bytes)).await
+    }
 }
 
 #[async_trait]

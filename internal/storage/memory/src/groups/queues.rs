@@ -1,6 +1,9 @@
 //! The store of queues in memory.
 
-use std::future::ready;
+use std::{
+    future::ready,
+    ops::{Bound, RangeBounds},
+};
 
 use async_trait::async_trait;
 use ottla_lean::{SortedMap, SortedSet};
@@ -41,6 +44,21 @@ impl Queues {
             .get(route)
             .zip(self.dues.get(&number))
             .is_some_and(|(records, due)| records.contains_key(&(*due, number)))
+    }
+
+    fn records(
+        &self,
+        route: &Route,
+        range: impl RangeBounds<(TimestampMs, i64)>,
+        bytes: usize,
+    ) -> Vec<(i64, PendingRecord)> {
+        let Some(records) = self.routes.get(&route.to_row()) else { return Vec::new() };
+        let mut taken = 0;
+        let fitting = records.range(range).take(PENDING_RECORDS_MAX).take_while(|(_, it)| {
+            taken += it.batch.len();
+            taken - it.batch.len() <= bytes
+        });
+        fitting.map(|((_, number), it)| (*number, it.clone())).collect()
     }
 
     fn change(&mut self, change: QueueChange) {
@@ -149,15 +167,15 @@ impl QueueStore for MemoryGroups {
         time: TimestampMs,
         bytes: usize,
     ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
-        self.read(|_| {
-            let (queues, mut taken) = (self.queues.lock(), 0);
-            let due =
-                queues.routes.get(&route.to_row()).into_iter().flat_map(|it| it.range(..=(time, i64::MAX)));
-            let fitting = due.take(PENDING_RECORDS_MAX).take_while(|(_, it)| {
-                taken += it.batch.len();
-                taken - it.batch.len() <= bytes
-            });
-            fitting.map(|((_, number), it)| (*number, it.clone())).collect()
-        })
+        self.read(|_| self.queues.lock().records(route, ..=(time, i64::MAX), bytes))
+    }
+
+    async fn pending_records_after(
+        &self,
+        route: &Route,
+        after: (TimestampMs, i64),
+        bytes: usize,
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
+        self.read(|_| self.queues.lock().records(route, (Bound::Excluded(after), Bound::Unbounded), bytes))
     }
 }

@@ -18,6 +18,7 @@ use crate::{
     failure::{Failure, Result},
     lookup,
     position::{self, Position},
+    queue::waiting::warn_after_deletion,
     table::{Table, row},
     terminal::{self, Consent},
 };
@@ -241,7 +242,7 @@ async fn grow(admin: &Admin, topic: &TopicDescription, total: i32) -> Result {
 }
 
 /// Gives the brokers up to five seconds to hear of new partitions, so that the next command finds them.
-async fn wait_until_known(admin: &Admin, names: &[String], partitions: usize) {
+pub async fn wait_until_known(admin: &Admin, names: &[String], partitions: usize) {
     let is_missing = |(_, topic): &(_, Result<TopicDescription, ottla_client::Error>)| match topic {
         Ok(topic) => topic.partitions.len() < partitions,
         Err(error) => matches!(error.kind(), ErrorKind::UnknownTopic | ErrorKind::Retriable),
@@ -292,15 +293,22 @@ async fn delete_records(admin: &Admin, flags: DeleteRecords, context: &Context) 
 
 async fn delete(admin: &Admin, flags: Delete, context: &Context) -> Result {
     let names = lookup::distinct(&flags.topics);
+    let topics = names.iter().copied().map(ConfigResource::topic);
+    let described = admin
+        .describe_named_configs(topics, &[lookup::ORDER_VIEW, lookup::SCHEDULE_TARGET])
+        .await
+        .unwrap_or_default();
+    let setting = |index: usize, name: &str| described.get(index)?.1.as_ref().ok()?.get(name)?.value.clone();
     if !flags.consent.is_given() {
-        let topics = names.iter().copied().map(ConfigResource::topic);
-        let views = admin.describe_named_configs(topics, &[lookup::ORDER_VIEW]).await.into_iter().flatten();
-        let views = views.filter_map(|(_, it)| it.ok()?.get(lookup::ORDER_VIEW)?.value.clone());
+        let views = (0..names.len()).filter_map(|index| setting(index, lookup::ORDER_VIEW));
         let all = Vec::from_iter(flags.topics.iter().cloned().chain(views));
         flags.consent.ask(&format!("Delete {} with all records?", lookup::distinct(&all).join(", ")))?;
     }
     let mut table = Table::new(&["topic"]);
-    for (name, result) in admin.delete_topics(names).await? {
+    for (index, (name, result)) in admin.delete_topics(names).await?.into_iter().enumerate() {
+        if result.is_ok() && setting(index, lookup::SCHEDULE_TARGET).is_some() {
+            warn_after_deletion(admin, &name).await;
+        }
         match result {
             Ok(()) => table.push(row![name]),
             Err(error) if flags.if_exists && error.kind() == ErrorKind::UnknownTopic => {}
