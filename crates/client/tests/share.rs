@@ -134,6 +134,38 @@ async fn a_renewal_keeps_a_lock_and_an_expired_lock_fails_only_its_own_record() 
 }
 
 #[tokio::test]
+async fn a_late_accept_counts_in_a_work_queue() {
+    let broker = TestBroker::start(&["group.share.min.record.lock.duration.ms=1000"]);
+    let settings = [("share.record.lock.duration.ms", "1000"), ("share.work.queue.enable", "true")];
+    let kafka = prepare(client(&broker), 1, &settings).await;
+    produce(&kafka, 0, 0..1).await;
+    let mut consumer = member(&kafka, 1);
+    let late = expect(&mut consumer, 0, 1).await;
+    sleep(Duration::from_millis(1200)).await;
+    late.accept();
+    assert_eq!(commit(&mut consumer).await, [(0, Ok(()))]);
+    assert_eq!(progress(&kafka).await, [(1, 0)]);
+}
+
+#[tokio::test]
+async fn a_limited_member_fetches_only_as_many_records_as_it_has_finished() {
+    let broker = TestBroker::start(&[]);
+    let kafka = prepare(client(&broker), 1, &[]).await;
+    produce(&kafka, 0, 0..5).await;
+    let builder = kafka.consumer().group_id("workers").max_unfinished_records(2);
+    let (mut limited, mut other) = (builder.subscribe_shared(["jobs"]).unwrap(), member(&kafka, 1));
+    let (slow, quick) = (expect(&mut limited, 0, 1).await, expect(&mut limited, 1, 1).await);
+    assert!(timeout(Duration::from_millis(100), limited.recv()).await.is_err());
+    expect(&mut other, 2, 1).await.accept();
+    quick.accept();
+    expect(&mut limited, 3, 1).await.accept();
+    slow.accept();
+    assert!(limited.recv_remaining().await.unwrap().is_none());
+    limited.close().await.unwrap();
+    expect(&mut other, 4, 1).await.accept();
+}
+
+#[tokio::test]
 async fn after_a_restart_only_records_without_a_confirmed_accept_return() {
     let (dir, proxy) = (tempfile::tempdir().unwrap(), Proxy::to((Ipv4Addr::LOCALHOST, 0).into()));
     let start = || {

@@ -17,11 +17,12 @@ pub struct ConsumerBuilder {
     pub(super) kafka: Kafka,
     pub(super) config: ConsumerConfig,
     pub(super) max_acquired_records: usize,
+    pub(super) max_unfinished_records: Option<usize>,
 }
 
 impl ConsumerBuilder {
     pub(crate) fn new(kafka: Kafka, config: ConsumerConfig) -> Self {
-        Self { kafka, config, max_acquired_records: 500 }
+        Self { kafka, config, max_acquired_records: 500, max_unfinished_records: None }
     }
 
     /// Which records of transactions to read (`isolation.level`). Default: all, including those of open and

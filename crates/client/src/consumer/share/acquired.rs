@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::{
     ledger::{Origin, Outcome, SharedLedger, Span},
     record::ShareRecord,
+    slots::FetchSlots,
 };
 use crate::{
     budget::Reservation,
@@ -31,6 +32,7 @@ pub(super) struct Acquired {
     end: i64,
     /// The error, if invalid data follows them.
     fault: Option<Error>,
+    slots: Option<FetchSlots>,
 }
 
 impl Acquired {
@@ -41,6 +43,7 @@ impl Acquired {
         mut ranges: Vec<AcquiredRecords>,
         expires_at: Instant,
         charge: Arc<Reservation>,
+        slots: Option<FetchSlots>,
     ) -> Option<Self> {
         ranges.retain(|it| (0..=it.last_offset).contains(&it.first_offset));
         ranges.lean_sort_by_key(|it| it.first_offset);
@@ -49,7 +52,7 @@ impl Acquired {
         let end = batches.next.offset;
         let fault = batches.fault.map(|fault| damaged(&origin.key, end, fault));
         let chunk = Chunk::new(origin.key.clone(), 0, start, batches.bytes, None, charge);
-        Some(Self { origin: Arc::new(origin), expires_at, chunk, ranges: ranges.into(), end, fault })
+        Some(Self { origin: Arc::new(origin), expires_at, chunk, ranges: ranges.into(), end, fault, slots })
     }
 
     /// The member's next record. Offsets without a record, such as the ends of transactions, are acknowledged as gaps.
@@ -81,8 +84,16 @@ impl Acquired {
                 range.first_offset += 1;
             }
             let (origin, shared, expires_at) = (self.origin.clone(), shared.clone(), self.expires_at);
-            let outcome = Outcome::Release;
-            return Ok(Some(ShareRecord { record, delivery_count, origin, shared, expires_at, outcome }));
+            let (outcome, _slot) = (Outcome::Release, self.slots.as_ref().and_then(FetchSlots::take));
+            return Ok(Some(ShareRecord {
+                record,
+                delivery_count,
+                origin,
+                shared,
+                expires_at,
+                outcome,
+                _slot,
+            }));
         }
         Ok(None)
     }

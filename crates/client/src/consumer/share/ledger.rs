@@ -48,6 +48,8 @@ pub(super) struct Origin {
     pub(super) key: Key,
     /// How long a renewal keeps a record at most.
     pub(super) renewal: Duration,
+    /// The [`Leader::redeliveries`] of that time.
+    pub(super) redeliveries: u64,
 }
 
 pub(super) struct SharedLedger {
@@ -89,6 +91,9 @@ pub(super) struct Leader {
     /// The acknowledgements that are not sent yet, and those without a response.
     pub(super) waiting: Acks,
     pub(super) sent: Acks,
+    /// The number of responses with a record that the group has had before.
+    pub(super) redeliveries: u64,
+    pub(super) is_fetching: bool,
     /// Whether the broker has left the cluster.
     pub(super) is_gone: bool,
 }
@@ -105,6 +110,8 @@ pub(super) struct PartitionAcks {
     pub(super) key: Key,
     outcomes: Vec<Span>,
     renewals: SortedSet<i64>,
+    /// The accepts whose locks have expired.
+    late: SortedSet<i64>,
 }
 
 impl SharedLedger {
@@ -142,8 +149,8 @@ impl SharedLedger {
         }
     }
 
-    /// Queues an acknowledgement. One whose lock has expired fails here, because the broker would refuse the other
-    /// acknowledgements of its partition with it.
+    /// Queues an acknowledgement. If its lock has expired, only an accept can still count. That fails here too if the member may
+    /// have got the record again: the broker would refuse the second outcome, and the others of its partition with it.
     pub(super) fn acknowledge(&self, origin: &Origin, span: Span, expires_at: Instant) {
         let (now, mut guard) = (Instant::now(), self.ledger.lock());
         let ledger = &mut *guard;
@@ -153,10 +160,15 @@ impl SharedLedger {
         let leader = ledger.leaders.get_mut(&origin.broker);
         let (kind, why) = match leader.filter(|it| Arc::ptr_eq(&it.session, &origin.session)) {
             None => (ErrorKind::Retriable, "its session has ended"),
-            Some(_) if now >= expires_at => (ErrorKind::Fenced, "its lock has expired"),
+            Some(leader)
+                if now >= expires_at
+                    && (span.outcome != Outcome::Accept || leader.redeliveries != origin.redeliveries) =>
+            {
+                (ErrorKind::Fenced, "its lock has expired")
+            }
             Some(Leader { waiting, .. }) => {
                 ledger.count += 1;
-                waiting.add(origin, span);
+                waiting.add(origin, span, now >= expires_at);
                 if waiting.first.is_none() {
                     waiting.first = Some((ledger.count, now));
                     drop(guard);
@@ -197,7 +209,7 @@ impl Ledger {
     pub(super) fn end_session(&mut self, broker: i32, cause: &Error) {
         self.arrived.retain(|it| it.origin.broker != broker);
         let Some(leader) = self.leaders.get_mut(&broker) else { return };
-        leader.session = Arc::default();
+        (leader.session, leader.is_fetching) = (Arc::default(), false);
         let all = [mem::take(&mut leader.sent), mem::take(&mut leader.waiting)];
         for PartitionAcks { key, .. } in all.into_iter().flat_map(|it| it.partitions.into_values()) {
             let what = format!("the acknowledgements for {key} were not confirmed");
@@ -219,15 +231,23 @@ impl Ledger {
 }
 
 impl Acks {
-    fn add(&mut self, origin: &Origin, span: Span) {
-        let new =
-            || PartitionAcks { key: origin.key.clone(), outcomes: Vec::new(), renewals: SortedSet::new() };
+    fn add(&mut self, origin: &Origin, span: Span, is_late: bool) {
+        let new = || PartitionAcks {
+            key: origin.key.clone(),
+            outcomes: Vec::new(),
+            renewals: SortedSet::new(),
+            late: SortedSet::new(),
+        };
         let partition = self.partitions.entry(origin.id).or_insert_with(new);
         if span.outcome == Outcome::Renew {
             partition.renewals.insert(span.first);
             return;
         }
         partition.renewals.remove(&span.first);
+        if is_late {
+            partition.late.insert(span.first);
+            return;
+        }
         match partition.outcomes.last_mut() {
             Some(last) if last.outcome == span.outcome && last.last.checked_add(1) == Some(span.first) => {
                 last.last = span.last;
@@ -257,6 +277,12 @@ impl Acks {
         self.spans(|partition| partition.renewals.iter().copied().map(span).collect())
     }
 
+    /// The late accepts of each partition.
+    pub(super) fn late_accepts(&self) -> SortedMap<PartitionId, Vec<Span>> {
+        let span = |offset| Span { first: offset, last: offset, outcome: Outcome::Accept };
+        self.spans(|partition| partition.late.iter().copied().map(span).collect())
+    }
+
     fn spans(&self, of: impl Fn(&PartitionAcks) -> Vec<Span>) -> SortedMap<PartitionId, Vec<Span>> {
         self.partitions.iter().map(|(id, it)| (*id, of(it))).filter(|(_, it)| !it.is_empty()).collect()
     }
@@ -269,13 +295,14 @@ mod tests {
     #[test]
     fn acknowledgements_are_joined_and_sorted_and_name_each_offset_once() {
         let (id, key) = (([1; 16], 0), Key { topic: "jobs".into(), partition: 0 });
-        let origin = Origin { broker: 1, session: Arc::default(), id, key, renewal: Duration::ZERO };
+        let origin =
+            Origin { broker: 1, session: Arc::default(), id, key, renewal: Duration::ZERO, redeliveries: 0 };
         let span = |(first, last, outcome)| Span { first, last, outcome };
         let mut acks = Acks::default();
         let given =
             [(7, Renew), (9, Renew), (7, Reject), (2, Accept), (3, Accept), (0, Release), (3, Reject)];
         for (offset, outcome) in given {
-            acks.add(&origin, span((offset, offset, outcome)));
+            acks.add(&origin, span((offset, offset, outcome)), false);
         }
         assert_eq!(acks.outcomes()[&id], [(0, 0, Release), (2, 3, Accept), (7, 7, Reject)].map(span));
         assert_eq!(acks.renewals()[&id], [span((9, 9, Renew))]);

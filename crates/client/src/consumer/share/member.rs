@@ -19,6 +19,7 @@ use tokio::{
 use super::{
     ledger::{Ledger, PartitionId, SharedLedger},
     session::Session,
+    slots::Slots,
 };
 use crate::{
     budget::Consuming,
@@ -47,6 +48,7 @@ pub(super) struct Member {
     pub(super) coordinator: Coordinator,
     pub(super) id: Str,
     pub(super) records_max: i32,
+    pub(super) slots: Option<Slots>,
     pub(super) consuming: Arc<Consuming>,
     pub(super) shared: Arc<SharedLedger>,
     /// Notified when the assignment has changed, or a leader may have.
@@ -62,6 +64,7 @@ impl Member {
         config: ConsumerConfig,
         topics: Vec<Arc<str>>,
         records_max: i32,
+        unfinished_max: Option<usize>,
     ) -> Result<Self, Error> {
         let random = || u128::from(Jitter::new().next());
         let purpose = Purpose::Member(next_number());
@@ -72,6 +75,7 @@ impl Member {
             config,
             id: Uuid::from_bytes((random() << 64 | random()).to_be_bytes()).to_string().into(),
             records_max,
+            slots: unfinished_max.map(Slots::new),
             consuming: Arc::new(kafka.budget().consuming()),
             shared: SharedLedger::new(),
             reroute: Notify::new(),

@@ -8,6 +8,7 @@
 //! | `ledger` | the state that reader, records and driver share |
 //! | `member` | the driver: heartbeats, and finding the leaders of the assigned partitions |
 //! | `session` | the requests to one leader |
+//! | `slots` | the limit of unfinished records |
 
 mod acquired;
 mod ledger;
@@ -15,6 +16,7 @@ mod member;
 mod reader;
 mod record;
 mod session;
+mod slots;
 
 pub use reader::ShareConsumer;
 pub use record::ShareRecord;

@@ -49,6 +49,15 @@ impl ConsumerBuilder {
         self
     }
 
+    /// The most records that a [`ShareConsumer`] holds from all brokers together, from 1. It then fetches only as many records as
+    /// the program has finished, so a pool of that many workers holds no record that it cannot start. Default: no limit.
+    ///
+    /// If several brokers lead its partitions, an idle consumer with this limit asks each of them ten times a second.
+    pub fn max_unfinished_records(mut self, records: usize) -> Self {
+        self.max_unfinished_records = Some(records);
+        self
+    }
+
     /// Builds a member of the share group [`group_id`](Self::group_id) that reads these topics. It joins in the background.
     /// Requires Kafka 4.2.
     ///
@@ -61,14 +70,17 @@ impl ConsumerBuilder {
         self,
         topics: impl IntoIterator<Item = N>,
     ) -> Result<ShareConsumer, Error> {
-        let Self { kafka, config, max_acquired_records } = self;
+        let Self { kafka, config, max_acquired_records, max_unfinished_records } = self;
         config.validate(kafka.config())?;
         let records_max = i32::try_from(max_acquired_records).ok().filter(|it| *it > 0).ok_or_else(|| {
             let what =
                 format!("max_acquired_records, {max_acquired_records}, must be from 1 to {}", i32::MAX);
             Error::new(ErrorKind::Config, what)
         })?;
-        let member = Member::new(&kafka, config, topic_names(topics)?, records_max)?;
+        if max_unfinished_records == Some(0) {
+            return Err(Error::new(ErrorKind::Config, "max_unfinished_records must be at least 1"));
+        }
+        let member = Member::new(&kafka, config, topic_names(topics)?, records_max, max_unfinished_records)?;
         let opener =
             Opener::new(member.consuming.clone(), kafka.counters().clone(), member.config.check_crcs);
         let shared = member.shared.clone();
@@ -125,6 +137,38 @@ impl ShareConsumer {
     /// The same as [`recv`](Self::recv).
     pub fn try_recv(&mut self) -> Result<Option<ShareRecord>, Error> {
         Ok(if let Next::Record(record) = self.next()? { Some(record) } else { None })
+    }
+
+    /// Lets no further fetch start until the next [`recv`](Self::recv). Otherwise a `recv` that was dropped still gets records.
+    pub fn stop_fetching(&mut self) {
+        self.shared.ledger.lock().stop_fetching();
+    }
+
+    /// Stops fetching, and returns a record that has arrived or that a running fetch brings. `None` if there is no more. Use it
+    /// before [`close`](Self::close), so that no record loses a delivery unread. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// The same as [`recv`](Self::recv).
+    pub async fn recv_remaining(&mut self) -> Result<Option<ShareRecord>, Error> {
+        let mut changes = self.shared.to_reader.subscribe();
+        loop {
+            let is_fetching = {
+                let mut ledger = self.shared.ledger.lock();
+                ledger.stop_fetching();
+                ledger.leaders.values().any(|it| it.is_fetching)
+            };
+            let record = self.try_recv()?;
+            if record.is_some() || !is_fetching {
+                return Ok(record);
+            }
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Returns the errors of acknowledgements so far, at most one for each partition. Unlike [`commit`](Self::commit), it does
+    /// not wait. The next commit reports only later results.
+    pub fn take_acknowledgement_errors(&mut self) -> Vec<Error> {
+        mem::take(&mut self.shared.ledger.lock().results).into_values().filter_map(Result::err).collect()
     }
 
     /// Waits until the brokers have answered all acknowledgements so far, for at most

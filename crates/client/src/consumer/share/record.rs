@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use tokio::time::Instant;
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 
 use super::ledger::{Origin, Outcome, SharedLedger, Span};
 use crate::consumer::{Headers, Record};
@@ -24,6 +24,7 @@ pub struct ShareRecord {
     pub(super) expires_at: Instant,
     /// The outcome that `drop` sends.
     pub(super) outcome: Outcome,
+    pub(super) _slot: Option<OwnedSemaphorePermit>,
 }
 
 impl ShareRecord {

@@ -5,6 +5,7 @@
 
 use std::{mem, pin::pin, sync::Arc, time::Duration};
 
+use futures_util::future::maybe_done;
 use ottla_lean::{SortedMap, SortedSet};
 use ottla_protocol::{
     ErrorCode, Records, Str, Uuid,
@@ -19,6 +20,7 @@ use super::{
     acquired::Acquired,
     ledger::{Leader, Origin, PartitionId, Span},
     member::Member,
+    slots::FetchSlots,
 };
 use crate::{
     budget::Reservation,
@@ -44,6 +46,8 @@ const CLOSES: i32 = -1;
 const LINGER: Duration = Duration::from_millis(5);
 /// The longest wait of a fetch while the program has records, because their acknowledgements queue behind it.
 const BUSY_WAIT_MAX: Duration = Duration::from_millis(100);
+/// The pause after an empty fetch that could not wait at the broker, because the other sessions need its slots.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A broker that is silent for this much longer than its wait may have lost its partitions.
 const SILENCE: Duration = Duration::from_secs(2);
 /// The least memory for a fetch, unless the consumer's part of the budget is smaller.
@@ -70,8 +74,20 @@ pub(super) struct Session<'a> {
     log: FailureLog,
 }
 
+/// Acknowledgements, divided into requests. A broker that refuses a renewal or a late accept would refuse the outcomes with it.
+#[derive(Default)]
+struct Outgoing {
+    renewals: Spans,
+    late_accepts: Spans,
+    outcomes: Spans,
+}
+
 enum Step {
-    Fetch(Reservation),
+    Fetch {
+        space: Reservation,
+        slots: Option<FetchSlots>,
+        may_wait: bool,
+    },
     Acknowledge,
     Close,
     /// The broker has left the cluster.
@@ -97,7 +113,7 @@ impl<'a> Session<'a> {
     pub(super) async fn run(mut self) {
         loop {
             let done = match self.next_step().await {
-                Step::Fetch(space) => self.fetch(space).await,
+                Step::Fetch { space, slots, may_wait } => self.fetch(space, slots, may_wait).await,
                 Step::Acknowledge => self.acknowledge(false).await,
                 Step::Close if self.epoch != OPENS => {
                     return self.acknowledge(true).await.unwrap_or_else(|error| self.fail(error));
@@ -111,6 +127,14 @@ impl<'a> Session<'a> {
     async fn next_step(&self) -> Step {
         let (shared, consuming) = (&self.member.shared, &self.member.consuming);
         let mut changes = shared.to_driver.subscribe();
+        let new_turn = || {
+            maybe_done(async {
+                until(self.rests_until).await;
+                self.member.slots.as_ref()?.first().await
+            })
+        };
+        // It outlives the loop's rounds, so that other sessions do not overtake this one.
+        let mut turn = pin!(new_turn());
         loop {
             let (may_fetch, acks_due, leaders) = {
                 let mut ledger = shared.ledger.lock();
@@ -124,6 +148,9 @@ impl<'a> Session<'a> {
                 if ledger.is_closing {
                     return Step::Close;
                 }
+                if leader.partitions.is_empty() {
+                    turn.set(new_turn());
+                }
                 let linger = if ledger.is_committing { Duration::ZERO } else { LINGER };
                 let may_fetch = ledger.wants_records && !leader.partitions.is_empty();
                 (may_fetch, leader.waiting.first.map(|(_, at)| at + linger), ledger.leaders.len())
@@ -131,29 +158,46 @@ impl<'a> Session<'a> {
             // Half of the consumer's memory remains for decompression.
             let most = (consuming.share() / (2 * leaders)).min(self.member.config.fetch_max_bytes).max(1);
             let space = async {
-                until(self.rests_until).await;
+                turn.as_mut().await;
                 consuming.reserve_for_fetch(most.min(SPACE_MIN), most).await
             };
-            tokio::select! {
+            let space = tokio::select! {
                 biased;
-                _ = changes.changed() => {}
-                space = space, if may_fetch => return Step::Fetch(space),
+                _ = changes.changed() => continue,
+                space = space, if may_fetch => space,
                 () = until(acks_due.unwrap_or(self.rests_until)), if acks_due.is_some() => return Step::Acknowledge,
+            };
+            let mut ledger = shared.ledger.lock();
+            if ledger.wants_records {
+                ledger.leaders.entry(self.broker).or_default().is_fetching = true;
+                let leaders = ledger.leaders.values().filter(|it| !it.partitions.is_empty()).count();
+                let slots = self.member.slots.as_ref().zip(turn.as_mut().take_output().flatten());
+                let slots =
+                    slots.map(|(all, first)| all.fill(first, leaders, self.member.records_max as usize));
+                return Step::Fetch { space, may_wait: slots.is_none() || leaders == 1, slots };
             }
         }
     }
 
-    async fn fetch(&mut self, mut space: Reservation) -> Result<(), Error> {
+    async fn fetch(
+        &mut self,
+        mut space: Reservation,
+        slots: Option<FetchSlots>,
+        may_wait: bool,
+    ) -> Result<(), Error> {
         let (member, config) = (self.member, &self.member.config);
-        let (mut outcomes, renewals) = self.take_acks();
-        if !renewals.is_empty() {
-            self.send_acks(mem::take(&mut outcomes), renewals, false).await?;
+        let mut acks = self.take_acks();
+        if !acks.renewals.is_empty() || !acks.late_accepts.is_empty() {
+            self.send_acks(mem::take(&mut acks), false).await?;
         }
+        let outcomes = acks.outcomes;
         let (assigned, session) = self.leader(|it| (it.partitions.clone(), it.session.clone()));
         // The ledger and this function have one each.
         let is_busy = Arc::strong_count(&session) > 2;
         let wait = if is_busy { config.fetch_max_wait.min(BUSY_WAIT_MAX) } else { config.fetch_max_wait };
-        let request = self.fetch_request(&assigned, &outcomes, wait, space.bytes());
+        let wait = if may_wait { wait } else { Duration::ZERO };
+        let records = slots.as_ref().map_or(member.records_max, |it| it.count() as i32);
+        let request = self.fetch_request(&assigned, &outcomes, wait, space.bytes(), records);
         let framing = FRAMING
             + (assigned.len() + outcomes.len()) * FRAMING_OF_PARTITION
             + (member.records_max as usize).saturating_mul(FRAMING_OF_RECORD).min(SPACE_MIN);
@@ -171,6 +215,12 @@ impl<'a> Session<'a> {
         let lock = Duration::from_millis(answer.acquisition_lock_timeout_ms.max(0).unsigned_abs().into());
         let (space, expires_at) = (Arc::new(space), Instant::now() + lock);
         let (mut arrived, mut refusals, mut trouble) = (Vec::new(), Vec::new(), None);
+        let partitions = answer.responses.iter().flat_map(|it| &it.partitions);
+        let is_redelivery = partitions.flat_map(|it| &it.acquired_records).any(|it| it.delivery_count > 1);
+        let redeliveries = self.leader(|leader| {
+            leader.redeliveries += u64::from(is_redelivery);
+            leader.redeliveries
+        });
         for topic in answer.responses {
             for data in topic.partitions {
                 let id = (topic.topic_id.into(), data.partition_index);
@@ -183,13 +233,14 @@ impl<'a> Session<'a> {
                 } else if let Records::Bytes(batches) = data.records {
                     // A renewal may wait behind a fetch.
                     let (session, renewal) = (session.clone(), lock + config.fetch_max_wait);
-                    let origin = Origin { broker: self.broker, session, id, key, renewal };
+                    let origin = Origin { broker: self.broker, session, id, key, renewal, redeliveries };
                     arrived.extend(Acquired::new(
                         origin,
                         batches,
                         data.acquired_records,
                         expires_at,
                         space.clone(),
+                        slots.clone(),
                     ));
                 }
             }
@@ -203,11 +254,15 @@ impl<'a> Session<'a> {
             }
             None => {
                 self.failures = 0;
+                if !may_wait && arrived.is_empty() {
+                    self.rests_until = Instant::now() + POLL_INTERVAL;
+                }
                 self.log.is_over(|| tracing::info!(broker = self.broker, "a share consumer fetches again"));
             }
         }
         member.shared.change(|ledger| {
-            ledger.leaders.entry(self.broker).or_default().sent = Default::default();
+            let leader = ledger.leaders.entry(self.broker).or_default();
+            (leader.sent, leader.is_fetching) = (Default::default(), false);
             if !arrived.is_empty() && !ledger.is_closing {
                 ledger.stop_fetching();
                 ledger.arrived.extend(arrived);
@@ -222,6 +277,7 @@ impl<'a> Session<'a> {
         outcomes: &Spans,
         wait: Duration,
         bytes: usize,
+        records: i32,
     ) -> ShareFetchRequest {
         let batch = |span: &Span| share_fetch::AcknowledgementBatch {
             first_offset: span.first,
@@ -250,8 +306,8 @@ impl<'a> Session<'a> {
             max_wait_ms: wait.as_millis().try_into().unwrap_or(i32::MAX),
             min_bytes: config.fetch_min_bytes.min(max_bytes).try_into().unwrap_or(i32::MAX),
             max_bytes: max_bytes.try_into().unwrap_or(i32::MAX),
-            max_records: member.records_max,
-            batch_size: member.records_max,
+            max_records: records,
+            batch_size: records,
             share_acquire_mode: RECORD_LIMIT,
             topics: by_topic(named.into_iter().map(|id| (id, partition(id)))).map(topic).collect(),
             forgotten_topics_data: by_topic(forgotten.iter().map(|id| (id, id.1))).map(forget).collect(),
@@ -260,19 +316,23 @@ impl<'a> Session<'a> {
     }
 
     async fn acknowledge(&mut self, closes: bool) -> Result<(), Error> {
-        let (outcomes, renewals) = self.take_acks();
-        self.send_acks(outcomes, if closes { Spans::new() } else { renewals }, closes).await
+        let mut acks = self.take_acks();
+        if closes {
+            acks.renewals.clear();
+        }
+        self.send_acks(acks, closes).await
     }
 
-    /// Renewals have their own request. A group may forbid them, and the broker would refuse the outcomes with them.
-    async fn send_acks(&mut self, outcomes: Spans, renewals: Spans, closes: bool) -> Result<(), Error> {
+    async fn send_acks(&mut self, acks: Outgoing, closes: bool) -> Result<(), Error> {
         let batch = |span: &Span| share_acknowledge::AcknowledgementBatch {
             first_offset: span.first,
             last_offset: span.last,
             acknowledge_types: vec![span.outcome as i8],
             ..Default::default()
         };
-        for (spans, is_renew_ack, closes) in [(renewals, true, false), (outcomes, false, closes)] {
+        let requests =
+            [(acks.renewals, true, false), (acks.late_accepts, false, false), (acks.outcomes, false, closes)];
+        for (spans, is_renew_ack, closes) in requests {
             if spans.is_empty() && !closes {
                 continue;
             }
@@ -312,11 +372,16 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Marks the waiting acknowledgements as sent. Returns the outcomes and the renewals.
-    fn take_acks(&self) -> (Spans, Spans) {
+    /// Marks the waiting acknowledgements as sent, and returns them.
+    fn take_acks(&self) -> Outgoing {
         self.leader(|leader| {
             leader.sent = mem::take(&mut leader.waiting);
-            (leader.sent.outcomes(), leader.sent.renewals())
+            let sent = &leader.sent;
+            Outgoing {
+                renewals: sent.renewals(),
+                late_accepts: sent.late_accepts(),
+                outcomes: sent.outcomes(),
+            }
         })
     }
 
