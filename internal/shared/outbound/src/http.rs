@@ -1,12 +1,17 @@
-//! Gets small documents over HTTP, within limits of time and size.
+//! Gets small documents and posts data over HTTP, within limits of time and size.
 //!
 //! Only the address in the URL is contacted: there are no redirects and no proxies. Each request has its own connection.
 
 use std::{error::Error, iter, sync::Arc, thread, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use http_body_util::BodyExt;
-use hyper::{Method, Request, Uri, body::Incoming, client::conn::http1, header};
+use http_body_util::{BodyExt, Full};
+use hyper::{
+    HeaderMap, Method, Request, Uri,
+    body::{Bytes, Incoming},
+    client::conn::http1,
+    header::{self, HeaderValue},
+};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use ottla_lean::boxed;
@@ -14,6 +19,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::{
     runtime::Builder,
     sync::watch,
+    task::AbortHandle,
     time::{Instant, timeout_at},
 };
 use tower_service::Service;
@@ -27,6 +33,18 @@ const LOOKUP_END_MAX: Duration = Duration::from_millis(100);
 const HEADERS_MAX: usize = 1000;
 
 type Cause = Box<dyn Error + Send + Sync>;
+
+/// The headers and the body of a POST request.
+type Post = (HeaderMap, Bytes);
+
+/// Closes a connection when it is dropped. Otherwise a server that does not read would keep it open.
+struct Connection(AbortHandle);
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
 
 /// A client. Its clones are cancelled together.
 #[derive(Clone, Debug)]
@@ -84,7 +102,15 @@ impl HttpClient {
     /// Sends an encoded form with basic authentication, and asks for JSON. It runs on the caller's runtime.
     #[boxed]
     pub async fn post_form(&self, url: &str, login: &[u8], form: &str) -> Result<Response, HttpError> {
-        self.call(url, "application/json", Some(login), Some(form)).await
+        let mut headers = HeaderMap::new();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"));
+        self.call(url, "application/json", Some(login), Some((headers, form.to_owned().into()))).await
+    }
+
+    /// Posts bytes. The headers replace the client's own. It runs on the caller's runtime.
+    #[boxed]
+    pub async fn post(&self, url: &str, headers: HeaderMap, body: Bytes) -> Result<Response, HttpError> {
+        self.call(url, "*/*", None, Some((headers, body))).await
     }
 
     /// Makes all running and later requests fail at once.
@@ -97,10 +123,10 @@ impl HttpClient {
         url: &str,
         accept: &str,
         login: Option<&[u8]>,
-        form: Option<&str>,
+        post: Option<Post>,
     ) -> Result<Response, HttpError> {
         let uri = url.parse::<Uri>().map_err(failed)?;
-        let request = request(&uri, accept, login, form).map_err(failed)?;
+        let request = request(&uri, accept, login, post).map_err(failed)?;
         let mut is_cancelled = self.is_cancelled.subscribe();
         tokio::select! {
             biased;
@@ -109,14 +135,19 @@ impl HttpClient {
         }
     }
 
-    async fn exchange(&self, uri: Uri, request: Request<String>) -> Result<Response, HttpError> {
+    async fn exchange(&self, uri: Uri, request: Request<Full<Bytes>>) -> Result<Response, HttpError> {
         let (deadline, late) = (Instant::now() + self.timeout, |_| HttpError::Timeout(self.timeout));
-        let response = timeout_at(deadline, self.send(uri, request)).await.map_err(late)?.map_err(failed)?;
+        let (response, _connection) =
+            timeout_at(deadline, self.send(uri, request)).await.map_err(late)?.map_err(failed)?;
         let status = response.status().as_u16();
         Ok(Response { status, body: timeout_at(deadline, self.body(response)).await.map_err(late).flatten() })
     }
 
-    async fn send(&self, uri: Uri, request: Request<String>) -> Result<hyper::Response<Incoming>, Cause> {
+    async fn send(
+        &self,
+        uri: Uri,
+        request: Request<Full<Bytes>>,
+    ) -> Result<(hyper::Response<Incoming>, Connection), Cause> {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         // The connector divides this time among the addresses of the host.
@@ -124,12 +155,12 @@ impl HttpClient {
         let stream = HttpsConnector::from((tcp, self.tls.clone())).call(uri).await?;
         let (mut sender, connection) =
             http1::Builder::new().max_headers(HEADERS_MAX).handshake(stream).await?;
-        tokio::spawn(connection);
-        Ok(sender.send_request(request).await?)
+        let connection = Connection(tokio::spawn(connection).abort_handle());
+        Ok((sender.send_request(request).await?, connection))
     }
 
     async fn body(&self, mut response: hyper::Response<Incoming>) -> Result<Vec<u8>, HttpError> {
-        let is_chunked = |it: &header::HeaderValue| it.as_bytes().to_ascii_lowercase().ends_with(b"chunked");
+        let is_chunked = |it: &HeaderValue| it.as_bytes().to_ascii_lowercase().ends_with(b"chunked");
         let ends_at_close = match response.headers().get_all(header::TRANSFER_ENCODING).iter().next_back() {
             Some(encoding) => !is_chunked(encoding),
             None => !response.headers().contains_key(header::CONTENT_LENGTH),
@@ -154,8 +185,8 @@ fn request(
     uri: &Uri,
     accept: &str,
     login: Option<&[u8]>,
-    form: Option<&str>,
-) -> Result<Request<String>, Cause> {
+    post: Option<Post>,
+) -> Result<Request<Full<Bytes>>, Cause> {
     let (authority, path) = uri.authority().zip(uri.path_and_query()).ok_or("the URL has no host")?;
     let (user, host) = authority
         .as_str()
@@ -170,11 +201,11 @@ fn request(
     if let Some(login) = login.or(user.as_ref().map(String::as_bytes)) {
         request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(login)));
     }
-    if form.is_some() {
-        request =
-            request.method(Method::POST).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-    }
-    Ok(request.body(form.unwrap_or_default().to_owned())?)
+    let Some((headers, body)) = post else { return Ok(request.body(Full::default())?) };
+    let mut request =
+        request.method(Method::POST).header(header::CONTENT_LENGTH, body.len()).body(Full::new(body))?;
+    request.headers_mut().extend(headers);
+    Ok(request)
 }
 
 /// Keeps the innermost cause. The others only name the step that failed.

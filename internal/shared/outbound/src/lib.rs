@@ -8,7 +8,7 @@
 //! | `verify` | verifies the certificates of Kafka's brokers and clients |
 //! | `presented` | reads the certificates of a server for a report |
 //! | `tls` | the trusted authorities, and the TLS configuration of a client |
-//! | `http` | HTTP requests for small documents |
+//! | `http` | HTTP requests with small responses |
 //!
 //! Kafka connections are not here. `ottla-client` is published, so it cannot depend on this crate.
 
@@ -24,7 +24,7 @@ mod verify;
 
 pub use expiry::{Expiry, RENEWAL_DAYS, RENEWED_NAME};
 pub use http::{HttpClient, HttpError, Response};
-pub use hyper::Uri;
+pub use hyper::{Uri, header};
 pub use keystore::{Keystore, KeystoreError, Passwords};
 pub use pem::{Pem, PemError, read_file, to_pem};
 pub use presented::presented_certificates;

@@ -16,7 +16,12 @@ pub struct Interrupt(watch::Receiver<()>);
 impl Interrupt {
     /// Starts to listen. It uses a thread, because the command may be blocked in a write.
     pub fn listen() -> Result<Self> {
-        Self::start().map_err(|error| Failure::other(format!("cannot listen for signals: {error}")))
+        Self::listen_with(Box::new(|| ()))
+    }
+
+    /// The same, with a function that runs before the second signal ends the process.
+    pub(crate) fn listen_with(clean_up: Box<dyn FnOnce() + Send>) -> Result<Self> {
+        Self::start(clean_up).map_err(|error| Failure::other(format!("cannot listen for signals: {error}")))
     }
 
     /// Whether a signal has arrived. This costs one atomic load.
@@ -30,7 +35,7 @@ impl Interrupt {
         let _ = self.0.clone().changed().await;
     }
 
-    fn start() -> io::Result<Self> {
+    fn start(clean_up: Box<dyn FnOnce() + Send>) -> io::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
         let (mut interrupt, mut terminate) = {
             let _inside = runtime.enter();
@@ -47,6 +52,7 @@ impl Interrupt {
             while first.elapsed().as_millis() < 100 {
                 runtime.block_on(next());
             }
+            clean_up();
             process::exit(Exit::Interrupted as i32)
         })?;
         Ok(Self(receiver))

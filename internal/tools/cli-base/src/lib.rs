@@ -1,5 +1,5 @@
-//! The parts that `ottla-cli` and `ottla-mirror` share, and the two commands that work on every record: `produce` and
-//! `consume`.
+//! The parts that `ottla-cli` and `ottla-mirror` share, and the commands that work on every record: `produce`, `consume`
+//! and `queue work`.
 //!
 //! They are a crate of their own because a release optimises this crate, and not `ottla-cli`. An `async fn` is compiled in
 //! the crate that polls it. So a loop over records must be an ordinary function, or return a boxed future.
@@ -32,4 +32,5 @@ pub mod table;
 pub mod terminal;
 pub mod text;
 mod tls;
+pub mod work;
 pub use ottla_text::{home, properties, units};

@@ -19,6 +19,7 @@ mod mqtt;
 mod operator;
 pub mod password;
 mod profile;
+mod queue;
 mod quota;
 mod schema;
 mod topic;
@@ -52,6 +53,8 @@ pub enum Command {
     Consume(Single<consume::Flags>),
     /// Print the last value of a key
     Get(Single<consume::get::Flags>),
+    /// Create a job queue, run its jobs, count them, or retry the dead ones
+    Queue(Family<queue::Command>),
     /// Add, check, show, delete or import schemas
     Schema(Family<schema::Command>),
     /// Show consumer groups and their lag, move their offsets, or delete them
@@ -106,6 +109,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Produce(it) => execute(&it.options, async |context| produce::run(it.flags, context).await),
         Command::Consume(it) => execute(&it.options, async |context| consume::run(it.flags, context).await),
         Command::Get(it) => execute(&it.options, async |context| consume::get::run(it.flags, context).await),
+        Command::Queue(it) => execute(&it.options, async |context| queue::run(it.command, context).await),
         Command::Schema(it) => execute(&it.options, async |context| schema::run(it.command, context).await),
         Command::Group(it) => execute(&it.options, async |context| group::run(it.command, context).await),
         Command::Transaction(it) => {

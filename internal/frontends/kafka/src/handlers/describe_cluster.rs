@@ -14,7 +14,9 @@ use ottla_protocol::{
     ErrorCode, OPERATOR_CALL,
     messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
+use serde_json::Value;
 
+use super::queue_calls::{self, CallError, require};
 use crate::{
     context::{Call, Context},
     reply::{Reply, RequestError, frame},
@@ -75,27 +77,32 @@ async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
     if let Some(call) = registry_call(&json) {
         return answered(ask_registry(context, call).await.into());
     }
-    let answer = match serde_json::from_slice::<OperatorCall>(&json[..json.len().min(CALL_BYTES_MAX)]) {
-        Ok(call) => {
-            let ((operation, kind, name), change) = (call.permission(), call.change());
-            if let Err(code) = context.check(operation, kind, name) {
-                return refused(code, &format!("this needs {} on {} {name}", operation.name(), kind.name()));
-            }
-            change.iter().for_each(|(change, name)| context.audit_change(change, name));
-            match call {
-                OperatorCall::Conditions => {
-                    context.broker().monitor().measure().await;
-                    let sees = |kind, name: &str| context.allows_silently(Operation::Describe, kind, name);
-                    Ok(serde_json::json!(context.broker().monitor().health(&sees)))
-                }
-                call => context.broker().operator().operate(call).await,
-            }
-        }
-        Err(_) => {
-            Err(OperatorError::Invalid("the broker does not know this command; it may be older".into()))
-        }
+    let answer = match answer_call(context, &json[..json.len().min(CALL_BYTES_MAX)]).await {
+        Ok(answer) => Ok(answer),
+        Err(CallError::Failed(error)) => Err(error),
+        Err(CallError::Denied(code, why)) => return refused(code, &why),
     };
     answered(serde_json::to_vec(&answer).unwrap_or_default().into())
+}
+
+async fn answer_call(context: &Context, json: &[u8]) -> Result<Value, CallError> {
+    if let Ok(call) = serde_json::from_slice(json) {
+        return queue_calls::answer(context, call).await;
+    }
+    let call = serde_json::from_slice::<OperatorCall>(json).map_err(|_| {
+        OperatorError::Invalid("the broker does not know this command; it may be older".into())
+    })?;
+    let (operation, kind, name) = call.permission();
+    require(context, operation, kind, name)?;
+    call.change().iter().for_each(|(change, name)| context.audit_change(change, name));
+    match call {
+        OperatorCall::Conditions => {
+            context.broker().monitor().measure().await;
+            let sees = |kind, name: &str| context.allows_silently(Operation::Describe, kind, name);
+            Ok(serde_json::json!(context.broker().monitor().health(&sees)))
+        }
+        call => Ok(context.broker().operator().operate(call).await?),
+    }
 }
 
 fn registry_call(field: &Bytes) -> Option<registry::Call> {

@@ -8,7 +8,7 @@ mod matching;
 mod output;
 mod range;
 mod schemas;
-mod share;
+pub(crate) mod share;
 mod source;
 mod template;
 
@@ -40,7 +40,7 @@ use crate::{
 /// How often an idle command looks at its output and its time limits.
 const TICK: Duration = Duration::from_millis(100);
 /// How often an idle command checks that the cluster answers.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The flags of `ottla consume`.
 #[derive(Debug, Default, clap::Args)]
@@ -73,7 +73,7 @@ pub struct Flags {
     /// Join this group, and commit the printed records
     #[arg(long, short, conflicts_with = "partition")]
     group: Option<String>,
-    /// Join this share group, and accept the printed records. Its members read the same partitions
+    /// Join this share group, and accept the printed records. To run a program for each job, use `ottla queue work`
     #[arg(long, value_name = "GROUP")]
     #[arg(conflicts_with_all = ["group", "include", "partition", "from", "until", "read_committed", "grep", "text", "filter"])]
     share: Option<String>,

@@ -4,6 +4,7 @@
 //! Any other record that the command holds at its end has used up a delivery. So it acquires few records, and as late as it can.
 
 use std::{
+    io::{self, IsTerminal},
     pin::pin,
     sync::mpsc::{self, RecvTimeoutError},
     thread,
@@ -26,9 +27,9 @@ use crate::{
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const MAY_RENEW: &str = "share.renew.acknowledge.enable";
 /// A quarter of the shortest lock that a broker can have.
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a member must have had its partitions before `--idle` may end the command. Its first fetch takes time.
-const FIRST_FETCH: Duration = Duration::from_millis(500);
+pub const FIRST_FETCH: Duration = Duration::from_millis(500);
 
 struct Worker<'a> {
     consumer: ShareConsumer,
@@ -54,6 +55,11 @@ pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
         partitions.extend(lookup::partitions(&topic, &[])?);
     }
     let may_renew = check_group(&admin, group, &flags.topics).await?;
+    if io::stderr().is_terminal() && !io::stdout().is_terminal() && !flags.quiet {
+        terminal::note(
+            "A record counts as done once it is printed. `ottla queue work` waits for a program's outcome.",
+        );
+    }
     let records = batch_size(flags, 0).max(1);
     let consumer =
         kafka.consumer().group_id(group).max_acquired_records(records).subscribe_shared(&flags.topics)?;
@@ -184,7 +190,7 @@ fn take_arrived(consumer: &mut ShareConsumer, records: &mut Vec<ShareRecord>) ->
 
 /// Refuses a consumer group, and warns if the share group will skip the records that a topic has.
 /// Returns whether its members may renew locks.
-async fn check_group(admin: &Admin, group: &str, topics: &[String]) -> Result<bool> {
+pub async fn check_group(admin: &Admin, group: &str, topics: &[String]) -> Result<bool> {
     // A member needs no permission for the group's settings, so errors are left to the consumer.
     let (described, offsets, settings) = tokio::join!(
         admin.describe_groups([group]),
@@ -215,7 +221,7 @@ async fn check_group(admin: &Admin, group: &str, topics: &[String]) -> Result<bo
 }
 
 /// Fails if a leader or the coordinator does not answer.
-async fn check_cluster(admin: &Admin, group: &str, partitions: &[Partition]) -> Result {
+pub async fn check_cluster(admin: &Admin, group: &str, partitions: &[Partition]) -> Result {
     Position::End.offsets(admin, partitions).await?;
     Ok(admin.describe_share_groups([group]).await?.remove(0).1.map(drop)?)
 }

@@ -1,0 +1,282 @@
+//! `ottla queue work`: gives each `job` of a share group to a `program` or to an HTTP `endpoint`.
+//!
+//! Invariants: a job is accepted only after its attempt has succeeded. Every job that arrives starts at once, because the
+//! consumer fetches only as many jobs as may still run.
+
+mod endpoint;
+mod executable;
+mod flags;
+mod job;
+mod program;
+
+use std::time::{Duration, Instant};
+
+use futures_util::{StreamExt, stream::FuturesUnordered};
+use ottla_client::{Admin, Error, ErrorKind, ShareConsumer, consumer::ShareRecord};
+use ottla_lean::boxed;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+pub use self::flags::Flags;
+use self::{
+    endpoint::Endpoint,
+    job::{Job, Outcome},
+    program::Program,
+};
+use crate::{
+    consume::{
+        CHECK_INTERVAL,
+        share::{FIRST_FETCH, RENEWAL_INTERVAL, check_cluster, check_group},
+    },
+    context::Context,
+    failure::{Exit, Failure, Result},
+    interrupt::Interrupt,
+    lookup::{self, Partition},
+    table::{Format, Table, row},
+    terminal,
+};
+
+/// `--jobs` limits the memory in use. With the client's default budget, a few large jobs would hold the others back.
+const BUDGET: (&str, &str) = ("buffer.memory", "1073741824");
+/// The least time between two warnings about lost locks. Each renewal of such a lock fails again.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+enum Handler<'a> {
+    Program(Program<'a>),
+    Endpoint(Endpoint),
+}
+
+struct Worker<'a> {
+    consumer: ShareConsumer,
+    /// The records of the running jobs, each with the number of its attempt.
+    held: Vec<(u64, ShareRecord)>,
+    may_renew: bool,
+    has_joined: bool,
+    is_stopping: bool,
+    /// Whether the program is missing at the moment.
+    is_paused: bool,
+    /// When the worker last had a job, or could not get one.
+    idle_since: Instant,
+    warned_at: Option<Instant>,
+    accepted: usize,
+    failed: usize,
+    rejected: usize,
+    handler: &'a Handler<'a>,
+    flags: &'a Flags,
+    context: &'a Context,
+}
+
+/// Runs jobs until a signal, `--idle` or a failure of the worker. Then it finishes the running jobs, and leaves the group.
+#[boxed(?Send)]
+pub async fn run(flags: Flags, context: &Context) -> Result {
+    let handler = match &flags.url {
+        Some(url) => Handler::Endpoint(Endpoint::new(url, &flags.header, flags.job_timeout)?),
+        None => Handler::Program(Program::find(&flags.program, flags.job_timeout)?),
+    };
+    let kafka = context.connect(&[BUDGET], &[]).await?;
+    let (admin, queue, mut partitions) = (kafka.admin(), &flags.queue, Vec::new());
+    let topics = lookup::queue(&admin, queue).await?;
+    for topic in lookup::topics(&admin, &topics).await? {
+        partitions.extend(lookup::partitions(&topic, &[])?);
+    }
+    let may_renew = check_group(&admin, queue, &topics).await?;
+    if !may_renew {
+        terminal::note("The group forbids renewals, so a job that outlasts its lock runs again.");
+    }
+    let interrupt = Interrupt::listen_with(Box::new(program::kill_all))?;
+    let consumer = kafka.consumer().group_id(queue).max_unfinished_records(flags.jobs.into());
+    terminal::take_over_progress();
+    let mut worker = Worker {
+        consumer: consumer.subscribe_shared(&topics)?,
+        held: Vec::new(),
+        may_renew,
+        has_joined: false,
+        is_stopping: false,
+        is_paused: false,
+        idle_since: Instant::now(),
+        warned_at: None,
+        accepted: 0,
+        failed: 0,
+        rejected: 0,
+        handler: &handler,
+        flags: &flags,
+        context,
+    };
+    tokio::select! {
+        () = worker.run_jobs(&interrupt) => {}
+        () = report_outages(&admin, queue, &partitions) => {}
+    }
+    let Worker { consumer, accepted, failed, rejected, .. } = worker;
+    context
+        .check(consumer.close().await.map_err(|it| Failure::from(it).hint("The last jobs may run again.")));
+    if !interrupt.has_arrived() && context.exit() == Exit::Success {
+        // An outage must not look like an empty queue.
+        context.check(check_cluster(&admin, queue, &partitions).await);
+    }
+    if context.format == Format::Table {
+        terminal::note(&format!("Jobs accepted: {accepted}, failed: {failed}, rejected: {rejected}."));
+        return Ok(());
+    }
+    context.print(&Table::of(
+        &["queue", "accepted", "failed", "rejected"],
+        [row![queue, accepted, failed, rejected]],
+    ))
+}
+
+impl Worker<'_> {
+    async fn run_jobs(&mut self, interrupt: &Interrupt) {
+        let (mut running, mut attempts, handler) = (FuturesUnordered::new(), 0, self.handler);
+        // Whether a fetch can still bring a job.
+        let mut expects_jobs = true;
+        let mut ticks = interval(RENEWAL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !self.is_stopping || expects_jobs || !running.is_empty() {
+            let fetches = !self.is_stopping && !self.is_paused;
+            expects_jobs |= fetches;
+            tokio::select! {
+                biased;
+                () = interrupt.arrived(), if !self.is_stopping => {
+                    self.stop();
+                    if !running.is_empty() {
+                        terminal::note("Finishing the running jobs. A second signal kills them.");
+                    }
+                }
+                _ = ticks.tick() => self.tick(),
+                Some((attempt, outcome)) = running.next() => self.finish(attempt, outcome),
+                received = receive(&mut self.consumer, fetches), if expects_jobs => match received {
+                    Ok(Some(record)) => {
+                        attempts += 1;
+                        let job = Job { record: record.as_record().clone(), delivery: record.delivery_count() };
+                        running.push(async move { (attempts, handler.run(&job).await) });
+                        self.held.push((attempts, record));
+                    }
+                    Ok(None) => expects_jobs = false,
+                    Err(error) if error.kind() == ErrorKind::DataCorruption => terminal::note(&error.to_string()),
+                    Err(error) => {
+                        expects_jobs = false;
+                        self.give_up(error.into());
+                    }
+                },
+            }
+        }
+    }
+
+    fn finish(&mut self, attempt: u64, outcome: Outcome) {
+        let Some(at) = self.held.iter().position(|(it, _)| *it == attempt) else { return };
+        let (_, record) = self.held.swap_remove(at);
+        self.idle_since = Instant::now();
+        match outcome {
+            Outcome::Done => {
+                self.accepted += 1;
+                record.accept();
+            }
+            Outcome::Failed { code: Some(code), reason } if self.flags.reject_on.contains(&code) => {
+                self.rejected += 1;
+                note_job(&record, "was rejected", &reason);
+                record.reject();
+            }
+            Outcome::Failed { reason, .. } => {
+                self.failed += 1;
+                note_job(&record, "failed", &reason);
+                record.release();
+            }
+            Outcome::NotStarted(reason) => {
+                self.failed += 1;
+                self.give_up(Failure::other(reason));
+                record.release();
+            }
+        }
+    }
+
+    /// Renews the locks, and checks whether the worker should pause or stop.
+    fn tick(&mut self) {
+        if self.may_renew {
+            self.held.iter_mut().for_each(|(_, record)| record.renew());
+        }
+        if let Some(error) = self.consumer.take_acknowledgement_errors().first()
+            && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
+            self.warned_at = Some(Instant::now());
+            terminal::note(&format!("Some jobs may run again: {error}"));
+        }
+        let obstacle = self.handler.obstacle();
+        if self.is_paused != obstacle.is_some() {
+            (self.is_paused, self.idle_since) = (obstacle.is_some(), Instant::now());
+            self.consumer.stop_fetching();
+            terminal::note(
+                &obstacle.as_ref().map_or("Taking jobs again.".into(), |it| format!("Taking no jobs: {it}")),
+            );
+        }
+        if self.is_idle() {
+            match obstacle {
+                Some(reason) => self.give_up(Failure::other(reason)),
+                None => self.stop(),
+            }
+        }
+    }
+
+    /// Whether `--idle` has passed. The time to join the group does not count.
+    fn is_idle(&mut self) -> bool {
+        let Some(limit) = self.flags.idle else { return false };
+        let has_partitions = !self.consumer.assignment().is_empty();
+        if has_partitions && !self.has_joined {
+            (self.has_joined, self.idle_since) = (true, Instant::now());
+        }
+        let least = if has_partitions { FIRST_FETCH } else { self.context.timeout() };
+        self.held.is_empty() && self.idle_since.elapsed() >= limit.max(least)
+    }
+
+    /// Stops the worker, and reports only the first failure.
+    fn give_up(&mut self, failure: Failure) {
+        self.stop();
+        if self.context.exit() == Exit::Success {
+            self.context.fail(failure);
+        }
+    }
+
+    fn stop(&mut self) {
+        self.is_stopping = true;
+        self.consumer.stop_fetching();
+    }
+}
+
+impl Handler<'_> {
+    async fn run(&self, job: &Job) -> Outcome {
+        match self {
+            Self::Program(program) => program.run(job).await,
+            Self::Endpoint(endpoint) => endpoint.run(job).await,
+        }
+    }
+
+    fn obstacle(&self) -> Option<String> {
+        match self {
+            Self::Program(program) => program.obstacle(),
+            Self::Endpoint(_) => None,
+        }
+    }
+}
+
+async fn receive(consumer: &mut ShareConsumer, fetches: bool) -> Result<Option<ShareRecord>, Error> {
+    if fetches { consumer.recv().await.map(Some) } else { consumer.recv_remaining().await }
+}
+
+fn note_job(record: &ShareRecord, verb: &str, reason: &str) {
+    let (topic, partition, offset) = (record.topic(), record.partition(), record.offset());
+    let delivery = record.delivery_count();
+    terminal::note(&format!("Job {offset} of {topic}:{partition} {verb} in delivery {delivery}: {reason}"));
+}
+
+/// Says when the queue stops answering, and when it answers again. Never returns.
+async fn report_outages(admin: &Admin, queue: &str, partitions: &[Partition]) {
+    let mut is_down = false;
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let checked = check_cluster(admin, queue, partitions).await;
+        if is_down != checked.is_err() {
+            is_down = !is_down;
+            terminal::note(&match checked {
+                Ok(()) => "The queue answers again.".into(),
+                Err(failure) => format!("Still trying: {}", failure.message),
+            });
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Runs a program for each job.
+//!
+//! Each run has its own process group. So Ctrl-C at a terminal reaches only the worker, and a time limit also ends the
+//! program's children.
+
+use std::{
+    ffi::OsString,
+    io,
+    os::unix::process::CommandExt,
+    path::PathBuf,
+    pin::pin,
+    process::{Child, Command, ExitStatus},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use tokio::{
+    io::AsyncWriteExt,
+    net::unix::pipe,
+    signal::unix::{self, SignalKind},
+    time::{sleep, timeout},
+};
+
+use super::{
+    executable,
+    job::{Job, Outcome},
+};
+use crate::failure::{Failure, Result};
+
+/// How long the worker repeats a failed start, and how often. A deployment may be replacing the program.
+const START_PATIENCE: Duration = Duration::from_secs(3);
+const START_INTERVAL: Duration = Duration::from_millis(100);
+/// The time between SIGTERM and SIGKILL.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// The process groups of the running jobs.
+static GROUPS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+
+pub struct Program<'a> {
+    path: PathBuf,
+    /// The name and the arguments.
+    words: &'a [OsString],
+    time_limit: Duration,
+}
+
+struct Process {
+    child: Child,
+    /// Signals the end of any child.
+    ends: unix::Signal,
+}
+
+/// Kills all running jobs before the worker exits. Without the worker, they would run while others have their records.
+pub fn kill_all() {
+    let groups = groups();
+    for group in groups.iter() {
+        let _ = kill_process_group(*group, Signal::KILL);
+    }
+    // The lock stays, so that no further job starts.
+    std::mem::forget(groups);
+}
+
+impl<'a> Program<'a> {
+    /// `words` must not be empty.
+    pub fn find(words: &'a [OsString], time_limit: Duration) -> Result<Self> {
+        let path = executable::find(&words[0]).map_err(|why| {
+            Failure::usage(format!("cannot run {}: {why}", words[0].display())).hint(
+                "No shell reads the command. Give the program's path and each argument as separate words.",
+            )
+        })?;
+        Ok(Self { path, words, time_limit })
+    }
+
+    /// The reason why the program cannot start now, if there is one.
+    pub fn obstacle(&self) -> Option<String> {
+        executable::check(&self.path).err().map(|why| self.cannot_run(&why))
+    }
+
+    pub async fn run(&self, job: &Job) -> Outcome {
+        let since = Instant::now();
+        let (mut process, mut input) = loop {
+            match self.start(job) {
+                Ok(started) => break started,
+                Err(_) if since.elapsed() < START_PATIENCE => sleep(START_INTERVAL).await,
+                Err(error) => return Outcome::NotStarted(self.cannot_run(&error.to_string())),
+            }
+        };
+        // An unfinished input stays open until the program has ended. Otherwise a part would look like the whole job.
+        let mut writing = pin!(async move {
+            // The program need not read its input.
+            let _ = input.write_all(job.value()).await;
+            drop(input);
+            std::future::pending().await
+        });
+        let status = tokio::select! {
+            biased;
+            status = process.wait() => status,
+            never = &mut writing => never,
+            () = sleep(self.time_limit) => {
+                process.stop().await;
+                return Outcome::failed("it ran for longer than --job-timeout".into());
+            }
+        };
+        match status.map(|it| (it.code(), it)) {
+            Ok((Some(0), _)) => Outcome::Done,
+            Ok((Some(code), _)) => {
+                Outcome::Failed { code: code.try_into().ok(), reason: format!("exit code {code}") }
+            }
+            Ok((None, signal)) => Outcome::failed(signal.to_string()),
+            Err(error) => Outcome::failed(format!("cannot wait for the program: {error}")),
+        }
+    }
+
+    fn start(&self, job: &Job) -> io::Result<(Process, pipe::Sender)> {
+        let (ends, (reader, writer)) = (unix::signal(SignalKind::child())?, io::pipe()?);
+        let input = pipe::Sender::from_owned_fd(writer.into())?;
+        let mut command = Command::new(&self.path);
+        command.arg0(&self.words[0]).args(&self.words[1..]).stdin(reader).process_group(0);
+        for (name, value) in job.facts() {
+            let name = format!("OTTLA_JOB_{name}");
+            match value {
+                Some(value) => command.env(name, value),
+                None => command.env_remove(name),
+            };
+        }
+        let mut groups = groups();
+        let child = command.spawn()?;
+        groups.push(Pid::from_child(&child));
+        Ok((Process { child, ends }, input))
+    }
+
+    fn cannot_run(&self, why: &str) -> String {
+        format!("cannot run {}: {why}", self.words[0].display())
+    }
+}
+
+impl Process {
+    async fn wait(&mut self) -> io::Result<ExitStatus> {
+        loop {
+            if let Some(status) = self.child.try_wait()? {
+                return Ok(status);
+            }
+            self.ends.recv().await;
+        }
+    }
+
+    /// Ends the program and its children. It gives up on a process that even SIGKILL does not end.
+    async fn stop(&mut self) {
+        for signal in [Signal::TERM, Signal::KILL] {
+            let _ = kill_process_group(Pid::from_child(&self.child), signal);
+            let _ = timeout(GRACE, self.wait()).await;
+        }
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        groups().retain(|it| *it != Pid::from_child(&self.child));
+    }
+}
+
+fn groups() -> MutexGuard<'static, Vec<Pid>> {
+    GROUPS.lock().unwrap_or_else(PoisonError::into_inner)
+}

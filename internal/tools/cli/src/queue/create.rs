@@ -1,0 +1,248 @@
+//! `ottla queue create`.
+//!
+//! Each step adds only what is missing, so a second run completes a failed one. The start offsets come last, because workers
+//! take them as the sign that the queue exists.
+
+use clap::value_parser;
+use ottla_client::{
+    Admin, ErrorKind,
+    admin::{ConfigEntry, ConfigResource, ConfigSource, NewTopic},
+};
+
+use crate::{
+    config,
+    context::{Context, Pair, setting},
+    failure::{Failure, Result},
+    lookup,
+    position::Position,
+    table::{Table, row},
+    terminal,
+    topic::wait_until_known,
+};
+
+const WORK_QUEUE: &str = "share.work.queue.enable";
+const OFFSET_RESET: &str = "share.auto.offset.reset";
+const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
+const GROUP_DEFAULTS: &[(&str, &str)] = &[
+    (WORK_QUEUE, "true"),
+    (OFFSET_RESET, "earliest"),
+    ("share.isolation.level", "read_committed"),
+    ("share.retry.backoff.ms", "1000"),
+    ("errors.deadletterqueue.copy.record.enable", "true"),
+];
+const WAITS: (&str, &str) = ("retention.wait.for.queues", "true");
+const TAKES_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
+/// A new topic must not inherit compaction, which would remove jobs.
+const NO_COMPACTION: (&str, &str) = ("cleanup.policy", "delete");
+/// A dead letter can be the last copy of its job.
+const KEEPS_ALL: &[(&str, &str)] = &[NO_COMPACTION, ("retention.ms", "-1"), ("retention.bytes", "-1")];
+
+/// The flags of `create`.
+#[derive(Debug, clap::Args)]
+pub struct Flags {
+    /// The name of the queue and of its share group
+    queue: String,
+    /// The topic with the jobs [default: the topics that the group reads, or else the queue's name]
+    #[arg(long, short)]
+    topic: Option<String>,
+    /// The number of partitions of a new topic. It does not limit the workers [default: the broker's num.partitions]
+    #[arg(long, short, value_name = "N", value_parser = value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// A setting of the group or the topic, such as share.delivery.count.limit=10. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
+    set: Vec<Pair>,
+}
+
+struct Setup<'a> {
+    admin: &'a Admin,
+    has_changed: bool,
+}
+
+pub async fn run(flags: Flags, context: &Context) -> Result {
+    let (admin, queue) = (&context.admin().await?, &flags.queue);
+    let begun = lookup::queue_topics(admin, queue).await?;
+    let is_new = begun.is_empty();
+    let topics = match flags.topic {
+        None if !is_new => begun,
+        topic => vec![topic.unwrap_or_else(|| queue.clone())],
+    };
+    let is_of_group =
+        |(name, _): &Pair| name.starts_with("share.") || name.starts_with("errors.deadletterqueue.");
+    let (of_group, of_topic): (Vec<_>, Vec<_>) = flags.set.into_iter().partition(is_of_group);
+    let (group, mut setup) = (ConfigResource::group(queue), Setup { admin, has_changed: false });
+    let present = setup.settings(&group, &[WORK_QUEUE, OFFSET_RESET, LETTERS_TOPIC]).await?;
+    if present.iter().all(|it| it.name != WORK_QUEUE) {
+        return Err(Failure::other("this command needs brokers of Ottla that are newer than 0.3"));
+    }
+    let chosen = |name| given_value(&of_group, name).or_else(|| own_value(&present, name));
+    let letters = chosen(LETTERS_TOPIC).map_or_else(|| format!("dlq.{queue}"), String::from);
+    if letters.is_empty() || topics.contains(&letters) {
+        return Err(Failure::usage("a queue needs a separate topic for its dead letters")
+            .hint(format!("Name one with --set {LETTERS_TOPIC}=dlq.NAME.")));
+    }
+    let start = start_of(chosen(OFFSET_RESET).unwrap_or_default())?;
+
+    let steps = async {
+        for topic in &topics {
+            setup.add_topic(topic, flags.partitions, &[NO_COMPACTION], &of_topic).await?;
+            setup.configure(&ConfigResource::topic(topic), &[WAITS], &of_topic).await?;
+        }
+        setup.add_topic(&letters, None, KEEPS_ALL, &[]).await?;
+        setup.configure(&ConfigResource::topic(&letters), &[TAKES_LETTERS], &[]).await?;
+        setup.configure(&group, &[GROUP_DEFAULTS, &[(LETTERS_TOPIC, &letters)]].concat(), &of_group).await?;
+        for topic in &topics {
+            setup.add_offsets(queue, topic, start).await?;
+        }
+        Ok(())
+    };
+    let outcome: Result = steps.await;
+    if context.check(outcome).is_none() {
+        if setup.has_changed {
+            terminal::note("The queue is incomplete. Fix the cause, and run the command again.");
+        }
+        return Ok(());
+    }
+    let (result, verb) = match setup.has_changed {
+        true if is_new => ("created", "Created"),
+        true => ("updated", "Updated"),
+        false => ("unchanged", "Found"),
+    };
+    let table = Table::of(
+        &["queue", "topics", "dead_letter_topic", "result"],
+        [row![queue, topics, letters, result]],
+    );
+    context.print_changes(&table, |row| {
+        format!("{verb} queue {}, with jobs in topic {} and dead letters in {}.", row[0], row[1], row[2])
+    })
+}
+
+impl Setup<'_> {
+    /// Creates a topic if it is missing. A user who finds the topic needs no permission to create it.
+    async fn add_topic(
+        &mut self,
+        name: &str,
+        partitions: Option<i32>,
+        defaults: &[(&str, &str)],
+        given: &[Pair],
+    ) -> Result {
+        let names = [name.to_owned()];
+        match self.admin.describe_topics(&names[..]).await?.remove(0).1 {
+            Ok(topic) => {
+                let count = topic.partitions.len();
+                if partitions.is_some_and(|it| it as usize != count) {
+                    terminal::note(&format!(
+                        "Topic {name} exists, and keeps its number of partitions: {count}."
+                    ));
+                }
+                let policy = self.settings(&ConfigResource::topic(name), &[NO_COMPACTION.0]).await?;
+                if policy.iter().flat_map(|it| &it.value).any(|it| it.contains("compact")) {
+                    terminal::note(&format!(
+                        "warning: topic {name} is compacted, so a record can replace an earlier one with its key."
+                    ));
+                }
+                return Ok(());
+            }
+            Err(error) if error.kind() == ErrorKind::UnknownTopic => {}
+            Err(error) => return Err(error.into()),
+        }
+        let mut topic = partitions.into_iter().fold(NewTopic::new(name), NewTopic::partitions);
+        for (name, value) in merged(defaults, given) {
+            topic = topic.setting(name, value);
+        }
+        match self.admin.create_topics([topic]).await?.remove(0).1 {
+            Ok(()) => self.has_changed = true,
+            Err(error) if error.code_name() == Some("TOPIC_ALREADY_EXISTS") => {}
+            Err(error) => return Err(error.into()),
+        }
+        wait_until_known(self.admin, &names, 1).await;
+        Ok(())
+    }
+
+    /// Applies the given settings, and each default for which the resource has no value of its own.
+    async fn configure(
+        &mut self,
+        resource: &ConfigResource,
+        defaults: &[(&str, &str)],
+        given: &[Pair],
+    ) -> Result {
+        let (wanted, mut changes) = (merged(defaults, given), Vec::new());
+        let present = self.settings(resource, &Vec::from_iter(wanted.iter().map(|it| it.0))).await?;
+        for (name, value) in wanted {
+            match own_value(&present, name) {
+                Some(own) if own == value => {}
+                Some(own) if given_value(given, name).is_none() => {
+                    terminal::note(&format!("Kept {name}={own}. A new queue has {value}."));
+                }
+                _ => changes.push((name.to_owned(), value.to_owned())),
+            }
+        }
+        if !changes.is_empty() {
+            config::change(self.admin, resource.clone(), &changes, &[]).await?;
+            self.has_changed = true;
+        }
+        Ok(())
+    }
+
+    /// Stores a start offset for each partition that has none.
+    async fn add_offsets(&mut self, queue: &str, topic: &str, start: Position) -> Result {
+        let partitions = lookup::partitions(&lookup::topic(self.admin, topic).await?, &[])?;
+        let stored = self.admin.list_share_group_offsets([queue]).await?.remove(0).1?;
+        let missing = Vec::from_iter(partitions.iter().filter(|it| !stored.contains_key(*it)).cloned());
+        if missing.is_empty() {
+            return Ok(());
+        }
+        // All records of an added partition are new to the group.
+        let start = if missing.len() < partitions.len() { Position::Beginning } else { start };
+        let offsets = start.offsets(self.admin, &missing).await?;
+        let starts =
+            Vec::from_iter(missing.into_iter().zip(offsets).map(|((topic, number), at)| (topic, number, at)));
+        match self.admin.alter_share_group_offsets(queue, starts).await {
+            Ok(results) => results.into_iter().try_for_each(|(.., result)| result)?,
+            // Running members begin the partitions of their topics themselves.
+            Err(error) if error.code_name() == Some("NON_EMPTY_GROUP") => {
+                terminal::note(&format!(
+                    "The group has members, and begins topic {topic} when one of them reads it. If none does, stop them, and run the command again."
+                ));
+                return Ok(());
+            }
+            Err(error) => return Err(error.into()),
+        }
+        self.has_changed = true;
+        Ok(())
+    }
+
+    async fn settings(&self, resource: &ConfigResource, names: &[&str]) -> Result<Vec<ConfigEntry>> {
+        Ok(self.admin.describe_named_configs([resource.clone()], names).await?.remove(0).1?.entries)
+    }
+}
+
+/// The position that a value of `share.auto.offset.reset` stands for.
+fn start_of(rule: &str) -> Result<Position> {
+    match rule.strip_prefix("by_duration:") {
+        Some(age) => age.parse().map_err(|_| Failure::usage(format!("{OFFSET_RESET} has no valid duration"))),
+        None if rule.eq_ignore_ascii_case("latest") => Ok(Position::End),
+        None => Ok(Position::Beginning),
+    }
+}
+
+/// Each setting once. The last value counts.
+fn merged<'a>(defaults: &[(&'a str, &'a str)], given: &'a [Pair]) -> Vec<(&'a str, &'a str)> {
+    let mut all = defaults.to_vec();
+    for (name, value) in given {
+        all.retain(|it| it.0 != name);
+        all.push((name, value));
+    }
+    all
+}
+
+fn given_value<'a>(given: &'a [Pair], name: &str) -> Option<&'a str> {
+    given.iter().rfind(|it| it.0 == name).map(|it| &*it.1)
+}
+
+/// The value that somebody has set for this topic or group.
+fn own_value<'a>(entries: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
+    let entry = entries.iter().find(|it| it.name == name)?;
+    let is_own = matches!(entry.source, ConfigSource::DynamicTopicConfig | ConfigSource::DynamicGroupConfig);
+    entry.value.as_deref().filter(|_| is_own)
+}

@@ -1,0 +1,105 @@
+//! `ottla queue describe`. A total is unknown if the count of any partition is.
+
+use ottla_client::Admin;
+use ottla_lean::LeanSort;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::{
+    context::Context,
+    failure::{Failure, Result},
+    lookup, operator,
+    table::{Cell, Table, row},
+    terminal,
+};
+
+/// The columns of a partition are also the fields of the broker's answer.
+const PARTITION_COLUMNS: &[&str] = &[
+    "topic",
+    "partition",
+    "unfinished",
+    "running",
+    "in_backoff",
+    "accepted",
+    "retried",
+    "dead",
+    "dropped",
+    "deleted",
+];
+const COUNTS: &[&str] = PARTITION_COLUMNS.split_at(2).1;
+const QUEUE_COLUMNS: &[&str] = &[
+    "queue",
+    "members",
+    "unfinished",
+    "running",
+    "in_backoff",
+    "accepted",
+    "retried",
+    "dead",
+    "dropped",
+    "deleted",
+    "dead_letter_topic",
+    "partitions",
+];
+
+#[derive(Deserialize)]
+struct Description {
+    partitions: Vec<Value>,
+    is_complete: bool,
+    dead_letter_topic: Option<String>,
+}
+
+pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
+    let (admin, is_named) = (&context.admin().await?, !queues.is_empty());
+    if !is_named {
+        let list = admin.list_groups().await?;
+        list.failures.into_iter().for_each(|(_, error)| context.fail(error.into()));
+        queues.extend(list.groups.into_iter().filter(|it| it.protocol_type == "share").map(|it| it.id));
+        queues.lean_sort();
+    }
+    let (mut brokers, mut table) = (operator::brokers(admin).await?, Table::new(QUEUE_COLUMNS));
+    for queue in lookup::distinct(&queues) {
+        if is_named && context.check(lookup::queue(admin, queue).await).is_none() {
+            continue;
+        }
+        let Some(description) = context.check(ask(admin, &mut brokers, queue).await) else { continue };
+        if !description.is_complete {
+            terminal::note(&format!(
+                "Queue {queue} has no totals: it has not begun all its partitions, or you may not describe all its topics."
+            ));
+        }
+        let group = admin.describe_share_groups([queue]).await?.remove(0).1;
+        table.push(description.into_row(queue, group.ok().map(|it| it.members.len())));
+    }
+    context.print_or(&table, "There are no queues.")
+}
+
+/// Any broker can answer. One that fails goes to the end of the list.
+async fn ask(admin: &Admin, brokers: &mut [i32], queue: &str) -> Result<Description> {
+    let mut answer = Err(Failure::other("the cluster has no brokers"));
+    for _ in 0..brokers.len() {
+        answer = operator::call(admin, brokers[0], &json!({ "describe_queue": queue })).await;
+        if answer.is_ok() {
+            break;
+        }
+        brokers.rotate_left(1);
+    }
+    answer
+}
+
+impl Description {
+    fn into_row(self, queue: &str, members: Option<usize>) -> Vec<Cell> {
+        let (mut row, mut partitions) = (row![queue, members], Table::new(PARTITION_COLUMNS));
+        for name in COUNTS {
+            let sum = self.partitions.iter().try_fold(0, |sum: i64, it| sum.checked_add(it[name].as_i64()?));
+            row.push(sum.filter(|_| self.is_complete).into());
+        }
+        for it in &self.partitions {
+            let mut cells = row![it["topic"].as_str(), it["partition"].as_i64()];
+            cells.extend(COUNTS.iter().map(|name| Cell::from(it[name].as_i64())));
+            partitions.push(cells);
+        }
+        row.extend(row![self.dead_letter_topic, partitions]);
+        row
+    }
+}
