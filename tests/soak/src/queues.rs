@@ -46,7 +46,7 @@ pub async fn follow_queue(load: &Load, workload: &Workload) -> Result<()> {
     }
 }
 
-/// A record counts as read when it has arrived in the target. It must not be early, and only a fault may repeat it.
+/// A record counts as read when it has arrived in the target. It must not be early, and must come once.
 pub async fn follow_schedule(load: &Load, workload: &Workload) -> Result<()> {
     let mut consumer = from_start(load, TARGET)?;
     let mut arrivals = Arrivals::default();
@@ -58,10 +58,7 @@ pub async fn follow_schedule(load: &Load, workload: &Workload) -> Result<()> {
         // A fault can set the clock back between the broker's decision and its timestamp.
         let is_healthy = load.healthy_since.get().is_some();
         ensure!(early <= 0 || !is_healthy, "record {number} came {early} ms early");
-        if !arrivals.add(number) {
-            ensure!(!is_healthy || load.is_cluster(), "record {number} came again without a fault");
-            load.report.count("scheduled records that came again", 1);
-        }
+        ensure!(arrivals.add(number), "record {number} came again");
         workload.read.set(arrivals.first_missing);
     }
 }

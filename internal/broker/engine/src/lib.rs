@@ -10,6 +10,7 @@
 //! | `broker` | starts the parts |
 //! | `operator`, `conditions` | the calls of operators, and the measurements for doctor |
 //! | `delivery` | dead letters and scheduled records |
+//! | `workers` | the workers of queues that have no session |
 //! | `queues` | the records of share groups |
 //! | `records`, `schemas`, `read`, `followed` | writing, validating and reading records |
 //! | `transactions` | the transaction coordinator, and producer ids |
@@ -19,7 +20,7 @@
 //! | `catalog` | the current topics, and the rules for changing them |
 //! | `env`, `memory_waits`, `failures` | the storage, the clock and the reports that every part uses |
 //! | `ownership` | which broker serves a log, a group or a transaction |
-//! | `topics`, `live_settings`, `metrics`, `watch` and the rest | basic types |
+//! | `topics`, `live_settings`, `route_sources`, `metrics`, `watch` and the rest | basic types |
 //!
 //! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O of
 //! its own: storage, clock and randomness are passed in.
@@ -50,6 +51,7 @@ pub mod queues;
 pub mod read;
 pub mod records;
 mod refused;
+mod route_sources;
 pub mod schemas;
 mod security;
 #[doc(hidden)]
@@ -60,6 +62,7 @@ mod topics;
 pub mod transactions;
 mod waiting;
 mod watch;
+pub mod workers;
 
 pub use broker::{Broker, StartError};
 pub use broker_handle::BrokerHandle;
@@ -70,7 +73,7 @@ pub use controller::{Controller, OwnTopicError, TOPICS_PER_BATCH, TopicBatch};
 pub use env::Env;
 pub use followed::Followed;
 pub use forwarders::ProduceError;
-pub use live_settings::LiveSettings;
+pub use live_settings::{LiveSettings, RouteOwner};
 /// The state machines of groups, with the types of their requests and answers.
 pub use ottla_coordinator as coordinator;
 

@@ -4,7 +4,10 @@
 //! see is the same whether the resource exists or not.
 
 pub(crate) use ottla_engine::rules::CLUSTER;
-use ottla_engine::rules::{Client, Operation, ResourceKind};
+use ottla_engine::{
+    RouteOwner,
+    rules::{Client, Operation, ResourceKind},
+};
 use ottla_protocol::ErrorCode;
 
 use crate::context::Context;
@@ -52,6 +55,11 @@ impl Context {
     pub(crate) fn may_schedule(&self, topic: &str, target: Option<&str>) -> bool {
         let allows = |operation, name| self.allows(operation, ResourceKind::Topic, name);
         target.is_none_or(|target| allows(Operation::Write, target) && allows(Operation::Read, topic))
+    }
+
+    /// The client as the owner of the schedules and dead-letter routes that it sets up.
+    pub(crate) fn route_owner(&self) -> Option<RouteOwner> {
+        self.session.with_client(|client| self.broker().security().route_owner(client))
     }
 
     /// Checks that the client may do something with the cluster.

@@ -2,7 +2,7 @@
 
 use ottla_lean::{SortedMap, SortedSet};
 
-/// A record in a partition of the queue. A crash may forward a scheduled record twice, so an id can have several places.
+/// A record in a partition of the queue. The producer sends each id once.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Job {
     pub id: u64,
@@ -42,6 +42,9 @@ pub enum Anomaly {
     Vanished(u64),
     /// A reject was confirmed, and there is no dead letter.
     LostLetter(u64),
+    /// The queue has this id at two offsets.
+    RepeatedJob(u64),
+    RepeatedLetter(u64),
 }
 
 pub fn check(events: &[Event]) -> Vec<Anomaly> {
@@ -60,10 +63,15 @@ pub fn check(events: &[Event]) -> Vec<Anomaly> {
             _ => {}
         }
     }
+    let (mut jobs, mut letters) = (SortedMap::new(), SortedSet::new());
     // A member may be faster than the answer to the producer.
     for event in events {
         match *event {
             Event::Answering(job, Answer::Accept) => _ = unsettled.remove(&job.id),
+            Event::Delivered { job, .. } if *jobs.entry(job.id).or_insert(job) != job => {
+                anomalies.push(Anomaly::RepeatedJob(job.id));
+            }
+            Event::Dead(id) if !letters.insert(id) => anomalies.push(Anomaly::RepeatedLetter(id)),
             Event::Dead(id) => _ = (unsettled.remove(&id), rejected.remove(&id)),
             _ => {}
         }
@@ -83,4 +91,7 @@ fn each_rule_finds_its_anomaly() {
     assert_eq!(after(Answer::Release, Delivered { job, asked_at: 3 }), [Anomaly::Vanished(7)]);
     assert_eq!(after(Answer::Reject, Dead(7)), []);
     assert_eq!(after(Answer::Reject, Dead(8)), [Anomaly::Vanished(7), Anomaly::LostLetter(7)]);
+    assert_eq!(check(&[Dead(7), Dead(8), Dead(7)]), [Anomaly::RepeatedLetter(7)]);
+    let at = |offset| Delivered { job: Job { offset, ..job }, asked_at: 0 };
+    assert_eq!(check(&[at(3), at(3), at(4)]), [Anomaly::RepeatedJob(7)]);
 }

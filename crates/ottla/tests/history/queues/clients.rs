@@ -1,7 +1,7 @@
-//! The producer and the members of a queue. They connect again after every failure.
+//! The producer, the members and the HTTP workers of a queue. They connect again after every failure.
 
 use std::{
-    net::SocketAddr,
+    net::{SocketAddr, TcpStream},
     sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
     time::Duration,
@@ -22,8 +22,12 @@ use ottla_records::{BatchBuilder, Batches, NewHeader, NewRecord};
 use ottla_storage::{Clock, SystemClock};
 use ottla_testing_internal::eventually;
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 
-use super::check::{Answer, Event, Job, check};
+use super::{
+    check::{Answer, Event, Job, check},
+    http,
+};
 use crate::history::{
     connection::{Connection, Failure, Outcome, Target},
     events::Isolation,
@@ -36,6 +40,7 @@ const LATER: &str = "later";
 const DEAD: &str = "dlq.jobs";
 const PARTITIONS: usize = 2;
 const MEMBERS: usize = 3;
+const HTTP_WORKERS: usize = 2;
 /// The producer waits while it is this far ahead of the members.
 const BACKLOG_MAX: u64 = 300;
 
@@ -48,15 +53,18 @@ pub struct World {
     /// From then on, nothing is produced, and members accept all that they get.
     is_ending: AtomicBool,
     is_over: AtomicBool,
+    pause_ms: AtomicU64,
 }
 
 #[derive(Default)]
 struct State {
     brokers: Vec<SocketAddr>,
+    http: Vec<SocketAddr>,
     /// Grows when the brokers are replaced. The history ignores answers on older connections.
     era: usize,
     events: Vec<Event>,
     confirmed: usize,
+    confirmed_over_http: usize,
 }
 
 /// A connection, and the era in which it was opened.
@@ -68,19 +76,24 @@ struct Visit<'a> {
 
 impl World {
     /// Runs the clients during `faults`, lets them finish all records, and checks the history.
-    pub fn run(brokers: &[SocketAddr], dice: &Dice, faults: impl FnOnce(&Self)) {
+    pub fn run(brokers: &[SocketAddr], http: &[SocketAddr], dice: &Dice, faults: impl FnOnce(&Self)) {
         let world = &Self::default();
         prepare(&mut Target { cluster: brokers, ..Target::new(brokers[0]) }.connect()).unwrap();
         world.set_brokers(brokers);
+        world.set_http(http);
         thread::scope(|scope| {
             let _end = End(world);
-            let clients = [Visit::produce as fn(_, &_) -> _].into_iter().chain([Visit::work as _; MEMBERS]);
+            let clients = [Visit::produce as fn(_, &_) -> _]
+                .into_iter()
+                .chain([Visit::work as _; MEMBERS])
+                .chain([Visit::work_over_http as _; HTTP_WORKERS]);
             for (client, dice) in clients.map(|it| (it, Dice::new(dice.seed()))) {
                 scope.spawn(move || {
                     while !world.is_over.load(Ordering::Relaxed) {
                         if world.visit(&dice).and_then(|visit| client(visit, &dice)).is_err() {
                             thread::park_timeout(Duration::from_millis(5));
                         }
+                        world.pause();
                     }
                 });
             }
@@ -89,6 +102,7 @@ impl World {
             world.is_ending.store(true, Ordering::Relaxed);
             let mut position = 0;
             let is_sound = eventually(|| {
+                world.pause();
                 let _ = world.visit(dice).and_then(|mut visit| visit.read_letters(&mut position));
                 check(&world.state.lock().events).is_empty()
             });
@@ -103,11 +117,30 @@ impl World {
     pub fn set_brokers(&self, brokers: &[SocketAddr]) {
         let mut state = self.state.lock();
         (state.brokers, state.era) = (brokers.to_vec(), state.era + 1);
+        state.http.clear();
+    }
+
+    pub fn set_http(&self, addresses: &[SocketAddr]) {
+        self.state.lock().http = addresses.to_vec();
+    }
+
+    /// Slows the clients down. In a simulation, each request costs real time, and waiting costs none.
+    pub fn set_pause_ms(&self, pause_ms: u64) {
+        self.pause_ms.store(pause_ms, Ordering::Relaxed);
+    }
+
+    fn pause(&self) {
+        thread::park_timeout(Duration::from_millis(self.pause_ms.load(Ordering::Relaxed)));
     }
 
     pub fn await_progress(&self, dice: &Dice) {
+        let over_http = self.state.lock().confirmed_over_http;
         let goal = self.state.lock().confirmed + 100 + dice.below(300);
         assert!(eventually(|| self.state.lock().confirmed >= goal), "the members get no further");
+        assert!(
+            eventually(|| self.state.lock().confirmed_over_http > over_http),
+            "the HTTP workers get no further"
+        );
     }
 
     /// The lock keeps the broker alive. After its death, another program may have the port.
@@ -136,6 +169,7 @@ fn prepare(connection: &mut Connection<'_>) -> Outcome {
     [
         ("share.auto.offset.reset", "earliest"),
         ("share.delivery.count.limit", "3"),
+        ("share.record.lock.duration.ms", "15000"),
         ("share.retry.backoff.ms", "10"),
         ("errors.deadletterqueue.topic.name", DEAD),
         ("errors.deadletterqueue.copy.record.enable", "true"),
@@ -212,6 +246,53 @@ impl Visit<'_> {
         }
     }
 
+    /// Receives jobs from any broker, and settles each at any broker. Some locks end before their answers.
+    fn work_over_http(self, dice: &Dice) -> Outcome {
+        let asked_at = self.world.state.lock().events.len();
+        let wanted =
+            json!({"topic": JOBS, "max_jobs": dice.pick(&[1, 7]), "wait_ms": dice.pick(&[0, 10, 200])});
+        let received = self.post("receive", &wanted, dice)?;
+        let received = received["jobs"].as_array().unwrap();
+        let jobs = Vec::from_iter(received.iter().map(http::job));
+        self.record_delivery(&jobs, asked_at)?;
+        for (job, receipt) in jobs.into_iter().zip(received.iter().map(|it| &it["receipt"])) {
+            if dice.one_in(10)
+                && self.post("extend", &json!({"receipt": receipt, "lock_ms": 0}), dice).is_ok()
+            {
+                thread::park_timeout(Duration::from_millis(dice.below(80) as u64));
+            }
+            let answer = self.choose_answer(dice);
+            self.record([Event::Answering(job, answer)])?;
+            if self.post(&format!("{answer:?}").to_lowercase(), &json!({ "receipt": receipt }), dice).is_ok()
+            {
+                self.record([Event::Confirmed(job, answer)])?;
+                self.world.state.lock().confirmed_over_http += 1;
+            }
+        }
+        Ok(())
+    }
+
+    fn post(&self, action: &str, body: &Value, dice: &Dice) -> Outcome<Value> {
+        let state = self.world.state.lock();
+        let address = state.http.get(dice.below(state.http.len().max(1))).filter(|_| state.era == self.era);
+        let socket = address.and_then(|it| TcpStream::connect(it).ok());
+        drop(state);
+        socket
+            .and_then(|it| http::post(it, &format!("/api/v1/queues/{GROUP}/{action}"), body))
+            .ok_or(Failure::Disconnected)
+    }
+
+    fn record_delivery(&self, jobs: &[Job], asked_at: usize) -> Outcome {
+        jobs.iter().for_each(|job| _ = self.world.newest_delivered.fetch_max(job.id, Ordering::Relaxed));
+        self.record(jobs.iter().map(|&job| Event::Delivered { job, asked_at }))
+    }
+
+    fn choose_answer(&self, dice: &Dice) -> Answer {
+        use Answer::{Accept, Reject, Release};
+        let is_ending = self.world.is_ending.load(Ordering::Relaxed);
+        if is_ending { Accept } else { dice.pick(&[Accept, Accept, Accept, Release, Reject]) }
+    }
+
     fn read_letters(&mut self, position: &mut i64) -> Outcome {
         let found = self.connection.fetch((DEAD, 0), Isolation::Uncommitted, *position, 1 << 20)?;
         let letters = ids(found.records);
@@ -255,21 +336,15 @@ impl Member<'_> {
         };
         let acquired = ids(found.records.clone()).into_iter().filter(is_acquired);
         let jobs = Vec::from_iter(acquired.map(|(offset, id)| Job { id, partition, offset }));
-        jobs.iter()
-            .for_each(|job| _ = self.visit.world.newest_delivered.fetch_max(job.id, Ordering::Relaxed));
-        self.visit.record(jobs.iter().map(|&job| Event::Delivered { job, asked_at }))?;
+        self.visit.record_delivery(&jobs, asked_at)?;
         Ok(jobs)
     }
 
     fn answer(&mut self, partition_index: i32, jobs: &[Job], dice: &Dice) -> Outcome {
-        use Answer::{Accept, Reject, Release};
         if jobs.is_empty() {
             return Ok(());
         }
-        let is_ending = self.visit.world.is_ending.load(Ordering::Relaxed);
-        let choose =
-            || if is_ending { Accept } else { dice.pick(&[Accept, Accept, Accept, Release, Reject]) };
-        let answers = Vec::from_iter(jobs.iter().map(|job| (*job, choose())));
+        let answers = Vec::from_iter(jobs.iter().map(|job| (*job, self.visit.choose_answer(dice))));
         let batch = |(job, answer): &(Job, Answer)| AcknowledgementBatch {
             first_offset: job.offset,
             last_offset: job.offset,

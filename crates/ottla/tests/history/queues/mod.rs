@@ -2,11 +2,14 @@
 
 mod check;
 mod clients;
+mod http;
 
 use std::{thread, time::Duration};
 
-use ottla_simulator::seeds;
+use ottla_simulator::{seeds, simulate};
+use ottla_storage::SHARDS;
 use ottla_storage_local::{Options, Sorting};
+use ottla_storage_sim::Faults;
 use ottla_testing_internal::{MachineImage, NOTHING, Setup, SimMachine};
 use rustix::process::Signal;
 
@@ -15,7 +18,12 @@ use super::{
     machine::{Durability, Machine, check_sealing},
     run::Dice,
 };
-use crate::{cluster::deployment::Deployment, kill::process::Broker};
+use crate::{
+    cluster::deployment::Deployment,
+    kill::process::Broker,
+    serve::process::http_address,
+    simulated_cluster::site::{Member, Site, until},
+};
 
 const CRASHES: usize = 4;
 
@@ -30,14 +38,16 @@ fn each_seed(test: impl Fn(&Dice)) {
 fn kills() {
     each_seed(|dice| {
         let data = tempfile::tempdir().unwrap();
-        let first = Broker::start(data.path());
+        let (first, http) = Broker::start_with_http(data.path());
         let (address, mut broker) = (first.address, Some(first));
-        World::run(&[address], dice, |world| {
+        World::run(&[address], &[http], dice, |world| {
             for _ in 0..CRASHES {
                 world.await_progress(dice);
                 world.set_brokers(&[]);
                 broker.take().unwrap().kill();
-                world.set_brokers(&[broker.insert(Broker::start(data.path())).address]);
+                let (next, http) = Broker::start_with_http(data.path());
+                world.set_brokers(&[broker.insert(next).address]);
+                world.set_http(&[http]);
             }
         });
     });
@@ -56,10 +66,11 @@ fn power_cuts_with_unsorted_records() {
 fn cut_power(options: &Options) {
     each_seed(|dice| {
         let mut has_sealed = false;
-        let start = |image| SimMachine::start(image, options, &Setup::default());
+        let setup = Setup { settings: &["http.listen=127.0.0.1:0"], ..Setup::default() };
+        let start = |image| SimMachine::start(image, options, &setup);
         let first = start(MachineImage::default());
-        let (address, mut machine) = (first.address(), Some(first));
-        World::run(&[address], dice, |world| {
+        let (address, http, mut machine) = (first.address(), first.broker().http_address(), Some(first));
+        World::run(&[address], &[http], dice, |world| {
             for _ in 0..CRASHES {
                 world.await_progress(dice);
                 world.set_brokers(&[]);
@@ -72,7 +83,9 @@ fn cut_power(options: &Options) {
                 has_sealed |= recording.has_sealed();
                 let steps = recording.steps().into_iter().filter(|step| *step >= first_step);
                 let image = recording.cut(dice.pick(&Vec::from_iter(steps.take(3))), dice.seed(), NOTHING);
-                world.set_brokers(&[machine.insert(start(image)).address()]);
+                let next = machine.insert(start(image));
+                world.set_brokers(&[next.address()]);
+                world.set_http(&[next.broker().http_address()]);
             }
         });
         check_sealing(options, has_sealed || machine.unwrap().stop().has_sealed());
@@ -80,14 +93,65 @@ fn cut_power(options: &Options) {
 }
 
 #[test]
+fn brokers_of_a_simulated_cluster_fail() {
+    simulate(1, |seed| {
+        let (dice, site) = (&Dice::new(seed), Site::new());
+        let members: [Member; 2] = site.start();
+        let brokers = members.each_ref().map(|it| it.kafka.address());
+        let http = members.each_ref().map(|it| it.kafka.http_address());
+        // Whether the broker is between the steps of a delivery.
+        let has_outgoing_batch = |member: &Member| {
+            let broker = member.kafka.broker();
+            let routes = site.runtime.block_on(broker.storage().groups().routes()).unwrap_or_default();
+            routes.iter().map(|it| it.route.to_row()).any(|row| {
+                let topic =
+                    broker.topics().named(&row.topic).filter(|_| row.source.starts_with('>')).cloned();
+                topic.is_some_and(|it| broker.ownership().leads(&it.partitions[row.partition as usize]))
+            })
+        };
+        World::run(&brokers, &http, dice, |world| {
+            site.cluster.set_faults(Faults { latency: Duration::from_millis(10), ..Faults::default() });
+            for fault in 0..3 {
+                world.set_pause_ms(20);
+                world.await_progress(dice);
+                let mut victim = 0;
+                until(|| {
+                    victim = 1 - victim;
+                    has_outgoing_batch(&members[victim]) && members[victim].shards() < SHARDS
+                });
+                world.set_pause_ms(200);
+                let host = &members[victim].host;
+                match fault {
+                    0 => site.cluster.fail_over(),
+                    1 => host.set_frozen(true),
+                    _ => host.set_reaches_database(false),
+                }
+                until(|| fault == 0 || members[1 - victim].shards() == SHARDS);
+                host.set_frozen(false);
+                host.set_reaches_database(true);
+            }
+            site.cluster.set_faults(Faults::default());
+        });
+    });
+}
+
+#[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn brokers_of_a_cluster_fail() {
     each_seed(|dice| {
-        let mut cluster = Deployment::start(3);
-        World::run(&cluster.addresses(), dice, |world| {
+        let mut cluster = Deployment::prepare(3, "64MiB");
+        cluster.http_listen = "127.0.0.1:0";
+        cluster.start_missing();
+        let http = |cluster: &Deployment| {
+            Vec::from_iter(cluster.brokers.iter().map(|it| http_address(&it.output()).unwrap()))
+        };
+        World::run(&cluster.addresses(), &http(&cluster), dice, |world| {
             for _ in 0..CRASHES {
                 world.await_progress(dice);
-                let broker = &mut cluster.brokers[dice.below(3)];
+                let (failing, mut others) = (dice.below(3), http(&cluster));
+                others.remove(failing);
+                world.set_http(&others);
+                let broker = &mut cluster.brokers[failing];
                 match dice.below(4) {
                     0 => _ = broker.end(Signal::TERM),
                     1 => broker.to_postgres.cut(),
@@ -95,6 +159,7 @@ fn brokers_of_a_cluster_fail() {
                 }
                 world.await_progress(dice);
                 cluster.start_missing();
+                world.set_http(&http(&cluster));
             }
         });
         cluster.check_storage();

@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `topics`, `settings`, `security` | the changes that clients ask for |
+//! | `route_owners` | stores who has set up each schedule and dead-letter route |
 //! | `follow` | adopts the changes of other brokers |
 //! | `configurations` | stores the configurations of the brokers |
 //!
@@ -11,13 +12,14 @@
 
 mod configurations;
 mod follow;
+mod route_owners;
 mod security;
 mod settings;
 #[cfg(test)]
 mod tests;
 mod topics;
 
-use std::{fmt, panic::resume_unwind, sync::Arc};
+use std::{fmt, panic::resume_unwind, sync::Arc, time::Duration};
 
 use ottla_lean::{
     boxed,
@@ -29,6 +31,11 @@ use ottla_storage::StateStoreError;
 pub(crate) use self::configurations::remember_configured;
 pub use self::topics::{OwnTopicError, TOPICS_PER_BATCH, TopicBatch};
 use crate::{Catalog, Env, RefusedRecords, Security, WaitingRecords};
+
+/// The most attempts to change settings. An attempt fails if another broker's came first, or has waited longer.
+const ATTEMPTS_MAX: u32 = 120;
+/// The pause between attempts grows by this much.
+const PAUSE_STEP: Duration = Duration::from_millis(1);
 
 pub struct Controller {
     pub(crate) env: Arc<Env>,
@@ -84,6 +91,11 @@ impl fmt::Debug for Controller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Controller").finish_non_exhaustive()
     }
+}
+
+/// The error after the last attempt to change settings.
+fn overtaken() -> StateStoreError {
+    StateStoreError::Refused("other brokers keep changing the settings".into())
 }
 
 /// Waits for the task of a change.

@@ -2,25 +2,18 @@
 //!
 //! Invariant: a change is stored before it acts.
 
-use std::{
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::sync::{Arc, atomic::Ordering};
 
 use ottla_lean::{SortedMap, boxed};
 use ottla_storage::{SettingsOwner, StateStoreError, StoredSettings};
 
-use super::Controller;
+use super::{ATTEMPTS_MAX, Controller, PAUSE_STEP, overtaken};
 use crate::{
-    AlterError, LiveSettings, Topic, Topics,
-    live_settings::{IGNORED_SETTINGS, case_of, configure_storage},
+    AlterError, LiveSettings, RouteOwner, Topic, Topics,
+    live_settings::{IGNORED_SETTINGS, RouteKey, case_of, configure_storage},
     settings::{BrokerSettings, Brokers, ClientMetricsSettings, Scope, SettingChanges},
 };
 
-/// The most attempts to change settings. An attempt fails if another broker's came first, or has waited longer.
-const ATTEMPTS_MAX: u32 = 120;
-/// The pause between attempts grows by this much.
-const PAUSE_STEP: Duration = Duration::from_millis(1);
 /// How many groups can have settings of their own. They are all in memory.
 const GROUPS_MAX: usize = 10_000;
 /// How many subscriptions to metrics there can be. They are all in memory.
@@ -30,11 +23,11 @@ const NAME_BYTES_MAX: usize = 1000;
 /// The maximum length of all values of a group or a subscription together, in bytes.
 const VALUES_BYTES_MAX: usize = 4000;
 
-/// The owner of the changed settings.
+/// The owner of the changed settings. Topics and groups come with the user who changes them.
 enum Owner {
-    Topic(String),
+    Topic(String, Option<RouteOwner>),
     Brokers(Brokers),
-    Group(Arc<str>),
+    Group(Arc<str>, Option<RouteOwner>),
     ClientMetrics(Arc<str>),
 }
 
@@ -51,7 +44,19 @@ impl Controller {
         changes: SettingChanges,
         validate_only: bool,
     ) -> Result<(), AlterError> {
-        self.alter(Owner::Topic(topic.into()), changes, validate_only).await
+        self.alter_topic_as(None, topic, changes, validate_only).await
+    }
+
+    /// The same for a user, who owns the schedule if the changes set it up.
+    #[boxed]
+    pub async fn alter_topic_as(
+        self: &Arc<Self>,
+        user: Option<RouteOwner>,
+        topic: &str,
+        changes: SettingChanges,
+        validate_only: bool,
+    ) -> Result<(), AlterError> {
+        self.alter(Owner::Topic(topic.into(), user), changes, validate_only).await
     }
 
     /// Changes settings of the broker, like [`alter_topic`](Self::alter_topic).
@@ -79,7 +84,19 @@ impl Controller {
         changes: SettingChanges,
         validate_only: bool,
     ) -> Result<(), AlterError> {
-        self.alter(Owner::Group(group.into()), changes, validate_only).await
+        self.alter_group_as(None, group, changes, validate_only).await
+    }
+
+    /// The same for a user, who owns the dead-letter route if the changes set it up.
+    #[boxed]
+    pub async fn alter_group_as(
+        self: &Arc<Self>,
+        user: Option<RouteOwner>,
+        group: &str,
+        changes: SettingChanges,
+        validate_only: bool,
+    ) -> Result<(), AlterError> {
+        self.alter(Owner::Group(group.into(), user), changes, validate_only).await
     }
 
     /// Changes a subscription to metrics of clients, like [`alter_topic`](Self::alter_topic). One without settings
@@ -108,9 +125,13 @@ impl Controller {
                 // `change` ignores a failure of this call. With outdated settings, a change could seem unnecessary.
                 this.follow().await?;
                 let is_done = match &owner {
-                    Owner::Topic(name) => this.catalog.try_alter_topic(name, &changes, validate_only).await,
+                    Owner::Topic(name, user) => {
+                        this.try_alter_topic(user.as_ref(), name, &changes, validate_only).await
+                    }
                     Owner::Brokers(whose) => this.try_alter_broker(*whose, &changes, validate_only).await,
-                    Owner::Group(id) => this.try_alter_group(id, &changes, validate_only).await,
+                    Owner::Group(id, user) => {
+                        this.try_alter_group(user.as_ref(), id, &changes, validate_only).await
+                    }
                     Owner::ClientMetrics(name) => {
                         this.try_alter_client_metrics(name, &changes, validate_only).await
                     }
@@ -119,15 +140,15 @@ impl Controller {
                     match owner {
                         _ if validate_only => {}
                         Owner::Brokers(_) => this.env.notices.set_without_effect(Scope::Broker, &changes),
-                        Owner::Group(_) => this.env.notices.set_without_effect(Scope::Group, &changes),
+                        Owner::Group(..) => this.env.notices.set_without_effect(Scope::Group, &changes),
                         // For a topic, this depends on the values, so `try_alter_topic` logs it.
-                        Owner::Topic(_) | Owner::ClientMetrics(_) => {}
+                        Owner::Topic(..) | Owner::ClientMetrics(_) => {}
                     }
                     return Ok(());
                 }
                 tokio::time::sleep(PAUSE_STEP * attempt).await;
             }
-            Err(StateStoreError::Refused("other brokers keep changing the settings".into()).into())
+            Err(overtaken().into())
         });
         changed.await?
     }
@@ -151,6 +172,7 @@ impl Controller {
     pub(super) async fn reload_settings(&self) -> Result<(), StateStoreError> {
         let own = &self.env.live_settings;
         let stored = LiveSettings::load(&*self.env.storage, own.configured.clone()).await?;
+        *own.route_owners.write() = stored.route_owners.into_inner();
         *own.groups.write() = std::mem::take(&mut stored.groups.write());
         *own.client_metrics.write() = stored.client_metrics.into_inner();
         *own.configurations.write() = stored.configurations.into_inner();
@@ -198,7 +220,46 @@ impl Controller {
     }
 
     /// Returns `false` like [`store_settings`](Self::store_settings).
+    async fn try_alter_topic(
+        &self,
+        user: Option<&RouteOwner>,
+        name: &str,
+        changes: &SettingChanges,
+        validate_only: bool,
+    ) -> Result<bool, AlterError> {
+        if let Some(target) = changes.schedule_target().filter(|_| !validate_only) {
+            self.catalog.try_alter_topic(name, changes, true).await?;
+            self.own_route(&RouteKey::of_schedule(name, target), user).await?;
+        }
+        self.catalog.try_alter_topic(name, changes, validate_only).await
+    }
+
+    /// Returns `false` like [`store_settings`](Self::store_settings).
     async fn try_alter_group(
+        &self,
+        user: Option<&RouteOwner>,
+        group: &Arc<str>,
+        changes: &SettingChanges,
+        validate_only: bool,
+    ) -> Result<bool, AlterError> {
+        if RouteKey::of_stored(group).is_some() {
+            return Err(AlterError::Limit("the broker reserves this group id".into()));
+        }
+        let target = || self.env.live_settings.dead_letter_target(group, changes).filter(|_| !validate_only);
+        if let Some(named) = target() {
+            self.try_store_group(group, changes, true).await?;
+            let key = RouteKey { has_dead_letters: true, target: named, source: group.clone() };
+            self.own_route(&key, user).await?;
+            // Another broker may have named another topic meanwhile.
+            if target() != Some(key.target) {
+                return Ok(false);
+            }
+        }
+        self.try_store_group(group, changes, validate_only).await
+    }
+
+    /// Returns `false` like [`store_settings`](Self::store_settings).
+    async fn try_store_group(
         &self,
         group: &Arc<str>,
         changes: &SettingChanges,

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use super::{Controller, finished};
 use crate::{
-    AddPartitionsError, AlterError, CreateError, DeleteError, Topic, TopicOutcome, TopicRequest,
+    AddPartitionsError, AlterError, CreateError, DeleteError, RouteOwner, Topic, TopicOutcome, TopicRequest,
     settings::SettingChanges,
 };
 
@@ -87,9 +87,23 @@ impl Controller {
     /// Waits for earlier changes to topics, and begins to [create](Self::create) these.
     #[boxed]
     pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError> {
+        self.begin_creating_as(None, requests).await
+    }
+
+    /// The same for a user, who owns the schedules of the new topics.
+    #[boxed]
+    pub async fn begin_creating_as(
+        self: &Arc<Self>,
+        user: Option<RouteOwner>,
+        requests: Vec<TopicRequest>,
+    ) -> TopicBatch<CreateError> {
         let len = requests.len();
-        let task = self.begin_change(async move |this| this.catalog.create_batch(&requests).await).await;
-        TopicBatch { len, task, deleter: None }
+        let task =
+            self.begin_change(async move |this| match this.own_schedules(user.as_ref(), &requests).await {
+                Ok(()) => this.catalog.create_batch(&requests).await,
+                Err(error) => (0..len).map(|_| Err(error.clone().into())).collect(),
+            });
+        TopicBatch { len, task: task.await, deleter: None }
     }
 
     /// Creates topics. Clients can write to them when this returns. If one of them is refused, none is created. If
@@ -103,6 +117,7 @@ impl Controller {
         requests: Vec<TopicRequest>,
     ) -> Result<(), (usize, CreateError)> {
         let changed = self.change(async move |this| {
+            this.own_schedules(None, &requests).await.map_err(|error| (0, CreateError::from(error)))?;
             let checked = this.catalog.check_all(requests)?;
             this.catalog.store_all(checked).await
         });

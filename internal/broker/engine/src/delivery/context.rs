@@ -3,13 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_lean::SortedMap;
+use ottla_records::TimestampMs;
+use ottla_storage::RouteRow;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::producers::Producers;
 use crate::{
     Catalog, Controller, Env,
     queues::Queues,
     records::{RecordReader, RecordWriter},
+    transactions::Transactions,
     waiting::WaitingRecords,
 };
 
@@ -22,10 +26,13 @@ pub struct Delivery {
     pub(super) queues: Arc<Queues>,
     pub(super) reader: RecordReader,
     pub(super) writer: Arc<RecordWriter>,
-    /// Held from reading pending records until deleting them. It is closed when the broker stops.
+    /// Held from reading pending records until deleting them, because SQLite reuses their numbers. It is closed when the broker stops.
     pub(super) appending: Semaphore,
     /// Held while dead letters are sent again, so that two requests do not send the same ones.
     pub(super) resending: tokio::sync::Mutex<()>,
+    pub(super) producers: Producers,
+    /// The routes whose owner may not read the first letter's copy, each with that letter's due time and source topic.
+    pub(super) denied_copies: Mutex<SortedMap<RouteRow, (TimestampMs, String)>>,
     oversized: Mutex<SortedMap<Arc<str>, Oversized>>,
 }
 
@@ -44,6 +51,7 @@ impl Delivery {
         queues: Arc<Queues>,
         reader: RecordReader,
         writer: Arc<RecordWriter>,
+        transactions: Arc<Transactions>,
     ) -> Self {
         Self {
             env: controller.env.clone(),
@@ -55,6 +63,8 @@ impl Delivery {
             writer,
             appending: Semaphore::new(1),
             resending: Default::default(),
+            producers: Producers::new(transactions),
+            denied_copies: Mutex::default(),
             oversized: Mutex::default(),
         }
     }

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use ottla_coordinator::share::Cause;
-use ottla_records::{NewHeader, NewRecord, Record, TimestampMs};
+use ottla_records::{NewHeader, NewRecord, Record, RecordBatch, TimestampMs};
 
 use super::copies;
 use crate::queues::Queue;
@@ -34,7 +34,6 @@ impl Letter {
     /// `None` if the record is no letter of this group. Several groups can share a topic, and clients can write anything to it.
     pub(super) fn parse(record: &Record<'_>, group: &str) -> Option<Self> {
         header(record, "group").filter(|it| *it == group.as_bytes())?;
-        let has_headers = record.headers.clone().any(|it| !it.key.starts_with(PREFIX.as_bytes()));
         Some(Self {
             offset: record.offset.0,
             time: record.timestamp,
@@ -43,19 +42,20 @@ impl Letter {
             source_offset: number(record, "offset")?,
             deliveries: number(record, "delivery.count"),
             reason: header(record, "message").map(shown),
-            has_copy: record.key.is_some() || record.value.is_some() || has_headers,
+            has_copy: has_copy(record),
             preview: record.value.map(shown),
         })
     }
 }
 
-/// A batch with the letter for the job at an offset of a queue. `remark` ends the letter's message.
+/// A batch with the letter for the job at an offset of a queue. `remark` ends the letter's message. `path` is the job's [`path`].
 pub(super) fn build(
     queue: &Queue,
     offset: i64,
     (cause, deliveries): (Cause, u16),
     job: &NewRecord<'_>,
     remark: &str,
+    path: Option<String>,
 ) -> Bytes {
     let message = match cause {
         Cause::Rejected => "Offset rejected by client.",
@@ -68,9 +68,23 @@ pub(super) fn build(
         ("group", queue.key.group.to_string()),
         ("delivery.count", deliveries.to_string()),
         ("message", [message, remark].concat()),
-    ]
-    .map(|(name, text)| ([PREFIX, name].concat(), text));
-    with_letter_headers(job, &texts)
+    ];
+    let texts = texts.into_iter().chain(path.map(|it| ("path", it)));
+    with_letter_headers(job, &Vec::from_iter(texts.map(|(name, text)| ([PREFIX, name].concat(), text))))
+}
+
+/// The dead-letter topics that a letter in `topic` has passed, with commas between them. `None` if the record is no letter.
+pub(super) fn path(record: &Record<'_>, topic: &str) -> Option<String> {
+    header(record, "group")?;
+    let earlier = header(record, "path").map(String::from_utf8_lossy);
+    Some(earlier.map_or_else(|| topic.into(), |earlier| format!("{earlier},{topic}")))
+}
+
+/// The topic of the job, if the letter in this batch has a copy of it.
+pub(super) fn copied_topic(batch: &Bytes) -> Option<String> {
+    let batch = RecordBatch::parse(batch.clone()).ok()?;
+    let letter = batch.records().ok()?.next()?.ok()?;
+    has_copy(&letter).then(|| shown(header(&letter, "topic").unwrap_or_default()))
 }
 
 /// A batch with the job of which a letter has a copy.
@@ -83,6 +97,11 @@ fn with_letter_headers(record: &NewRecord<'_>, texts: &[(String, String)]) -> By
     let own = record.headers.iter().filter(|it| !it.key.starts_with(PREFIX)).copied();
     let added = texts.iter().map(|(key, text)| NewHeader { key, value: Some(text.as_bytes()) });
     copies::batch_of(&NewRecord { headers: &Vec::from_iter(own.chain(added)), ..*record })
+}
+
+fn has_copy(letter: &Record<'_>) -> bool {
+    let has_headers = letter.headers.clone().any(|it| !it.key.starts_with(PREFIX.as_bytes()));
+    letter.key.is_some() || letter.value.is_some() || has_headers
 }
 
 fn header<'a>(record: &Record<'a>, name: &str) -> Option<&'a [u8]> {

@@ -2,6 +2,7 @@
 //! [controller](crate::Controller) changes them while the broker runs.
 
 mod causes;
+mod route_owners;
 
 use std::sync::{
     Arc,
@@ -15,11 +16,14 @@ use ottla_storage::{
 };
 use parking_lot::RwLock;
 
-pub(crate) use self::causes::IGNORED_SETTINGS;
+pub use self::route_owners::RouteOwner;
+pub(crate) use self::{causes::IGNORED_SETTINGS, route_owners::RouteKey};
 use crate::settings::{
-    BrokerSettings, Brokers, ClientMetricsSettings, Configurations, OwnGroupSettings, QueueSettings,
-    SettingError,
+    BrokerSettings, Brokers, ClientMetricsSettings, Configurations, DEAD_LETTERS_TOPIC, OwnGroupSettings,
+    QueueSettings, SettingChange, SettingChanges, SettingError,
 };
+
+const COPY_RECORDS: &str = "errors.deadletterqueue.copy.record.enable";
 
 /// The settings that clients gave to groups, by group.
 pub(crate) type OwnSettingsOfGroups = Arc<RwLock<SortedMap<Arc<str>, OwnGroupSettings>>>;
@@ -33,6 +37,7 @@ pub struct LiveSettings {
     pub(crate) broker: RwLock<Arc<BrokerSettings>>,
     pub(crate) groups: OwnSettingsOfGroups,
     pub(crate) client_metrics: RwLock<SortedMap<Arc<str>, ClientMetricsSettings>>,
+    pub(crate) route_owners: RwLock<SortedMap<RouteKey, RouteOwner>>,
     /// Rises with each change to the settings of the broker or of a group.
     pub(crate) version: AtomicU64,
 }
@@ -46,12 +51,16 @@ impl LiveSettings {
     ) -> Result<Self, StateStoreError> {
         let (mut broker, mut configurations) = (configured.clone(), Configurations::new());
         let (mut groups, mut client_metrics) = (SortedMap::new(), SortedMap::new());
-        let mut ignored = Vec::new();
+        let (mut route_owners, mut ignored) = (SortedMap::new(), Vec::new());
         for (owner, stored) in storage.settings().load_settings().await? {
             let refused = match &owner {
                 SettingsOwner::AllBrokers => broker.add_stored(Brokers::All, &stored),
                 SettingsOwner::ThisBroker => broker.add_stored(Brokers::This, &stored),
                 SettingsOwner::Group(id) => {
+                    if let Some(key) = RouteKey::of_stored(id) {
+                        route_owners.insert(key, RouteOwner::of_stored(&stored));
+                        continue;
+                    }
                     let (settings, refused) = OwnGroupSettings::of_stored(&stored);
                     groups.insert(id.as_str().into(), settings);
                     refused
@@ -83,6 +92,7 @@ impl LiveSettings {
             broker: RwLock::new(Arc::new(broker)),
             groups: Arc::new(RwLock::new(groups)),
             client_metrics: RwLock::new(client_metrics),
+            route_owners: RwLock::new(route_owners),
             version: AtomicU64::new(0),
         })
     }
@@ -104,6 +114,21 @@ impl LiveSettings {
     /// The settings in effect for a share group.
     pub fn queue_settings(&self, group: &str) -> QueueSettings {
         QueueSettings::of(&self.group_settings(group), &self.broker())
+    }
+
+    /// The dead-letter topic of a group, if these changes name it or turn on copies for it. Their user then owns the route, and must
+    /// be allowed to write to the topic.
+    pub fn dead_letter_target(&self, group: &str, changes: &SettingChanges) -> Option<Arc<str>> {
+        let broker = self.broker();
+        let after = QueueSettings::of(&self.group_settings(group).changed(changes, &broker).ok()?, &broker);
+        let sets = |name: &str| match changes {
+            SettingChanges::All(_) => true,
+            SettingChanges::Some(changes) => {
+                changes.iter().any(|it| it.0 == name && it.1 != SettingChange::Reset)
+            }
+        };
+        let is_set_up = sets(DEAD_LETTERS_TOPIC) || (after.copies_records && sets(COPY_RECORDS));
+        after.dead_letters.filter(|_| is_set_up)
     }
 
     /// The groups that have settings of their own.

@@ -56,7 +56,7 @@ impl BatchAppender {
         topic: &Topic,
         partition: i32,
         input: &Bytes,
-        origin: Origin<'_>,
+        origin: Origin,
         reach: Reach,
     ) -> Result<Ticket, WriteError> {
         let batch = self.writer.prepare(topic, partition, input, origin).await?;

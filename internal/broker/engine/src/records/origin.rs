@@ -1,10 +1,8 @@
 //! The origins of records, and the checks that apply to each.
 
-use ottla_records::ProducerId;
-
 /// The source of a batch. Only a producer's or the mirror's batch may be compressed already.
 #[derive(Clone, Copy, Debug)]
-pub enum Origin<'a> {
+pub enum Origin {
     /// A Kafka producer.
     Producer,
     /// A Kafka producer that may send the message formats 0 and 1.
@@ -14,8 +12,7 @@ pub enum Origin<'a> {
     /// A user sends a dead letter again.
     Resent,
     /// Scheduled records and dead letters. A refusal would reach nobody, so the topic's limits do not apply.
-    /// The fields name their author, if that is known. No check depends on them.
-    Delivery { user: Option<&'a str>, producer: Option<ProducerId> },
+    Delivery,
     /// The batch keeps its offsets. Its source may have accepted it under earlier settings.
     Mirror { is_first: bool },
     /// The broker's state, for an internal topic.
@@ -46,10 +43,7 @@ pub(super) enum CodecRule {
     AnyThatFits,
 }
 
-impl Origin<'_> {
-    /// A delivery whose author is unknown.
-    pub const DELIVERY: Self = Self::Delivery { user: None, producer: None };
-
+impl Origin {
     /// `None` if the batch is stored as it is.
     #[inline]
     #[rustfmt::skip]
@@ -60,7 +54,7 @@ impl Origin<'_> {
             Self::Producer | Self::OldProducer => (true,  true,  true,  true,    Required),
             Self::Messages                     => (false, true,  false, false,   Preferred),
             Self::Resent                       => (true,  true,  false, true,    AnyThatFits),
-            Self::Delivery { .. }              => (false, false, false, false,   AnyThatFits),
+            Self::Delivery                     => (false, false, false, false,   AnyThatFits),
             Self::Mirror { .. } | Self::Journal => return None,
         };
         Some(Checks { size, keys, times, records, codec })

@@ -45,7 +45,7 @@ impl RecordWriter {
         topic: &'a Topic,
         partition: i32,
         input: &Bytes,
-        origin: Origin<'_>,
+        origin: Origin,
     ) -> Result<PreparedBatch<'a>, WriteError> {
         let checks = match (self.try_prepare(topic, partition, input, origin), origin.checks()) {
             (Err(WriteError::NeedsWorker), Some(checks)) => checks,
@@ -78,7 +78,7 @@ impl RecordWriter {
         topic: &'a Topic,
         partition: i32,
         input: &Bytes,
-        origin: Origin<'_>,
+        origin: Origin,
     ) -> Result<PreparedBatch<'a>, WriteError> {
         let log = topic.writable_log(partition, origin)?;
         let Some(checks) = origin.checks() else {
@@ -233,7 +233,7 @@ impl Topic {
 
     /// The log of a partition, if it takes batches of this origin.
     #[inline]
-    pub fn writable_log(&self, partition: i32, origin: Origin<'_>) -> Result<&Arc<dyn Log>, WriteError> {
+    pub fn writable_log(&self, partition: i32, origin: Origin) -> Result<&Arc<dyn Log>, WriteError> {
         match origin {
             Origin::Journal => {}
             Origin::Mirror { .. } if self.order_view().is_some() => return Err(WriteError::CopyToOrdered),
@@ -252,7 +252,7 @@ fn may_validate(topic: &Topic) -> bool {
 }
 
 /// Whether the input needs another format or codec, or must be decompressed. A malformed header is refused without that.
-fn needs_codec(topic: &Topic, input: &[u8], origin: Origin<'_>) -> bool {
+fn needs_codec(topic: &Topic, input: &[u8], origin: Origin) -> bool {
     let Ok(header) = BatchHeader::parse(input) else {
         return matches!(origin, Origin::OldProducer) && is_message_set(input);
     };
@@ -276,7 +276,7 @@ fn stamped(topic: &Topic, bytes: Bytes, checked: &Checked) -> Produced {
 }
 
 #[inline(never)]
-fn unchanged(input: &Bytes, origin: Origin<'_>) -> Result<Produced, BatchError> {
+fn unchanged(input: &Bytes, origin: Origin) -> Result<Produced, BatchError> {
     let batch = RecordBatch::parse(input.clone())?;
     let stamp = match origin {
         Origin::Mirror { is_first } => check_copied(&batch).map(|()| Stamp::Copy { is_first })?,

@@ -9,6 +9,7 @@ use ottla_storage::SecurityChange;
 use tokio::task::yield_now;
 
 use super::{Security, SecurityError, acl_rows};
+use crate::RouteOwner;
 
 /// The maximum number of permissions. They are all in memory.
 const ACLS_MAX: usize = 100_000;
@@ -23,6 +24,16 @@ impl Security {
     pub fn check_permissions(&self) {
         self.is_on.store(true, Ordering::Relaxed);
         self.report_acls();
+    }
+
+    /// The owner of the routes that a client sets up now. `None` if permissions are not checked, so that these routes keep working
+    /// when the checks begin.
+    pub fn route_owner(&self, client: Client<'_>) -> Option<RouteOwner> {
+        self.checks_permissions().then(|| RouteOwner {
+            principal: client.principal.into(),
+            host: client.host.into(),
+            since: self.env.clock.wall(),
+        })
     }
 
     /// Whether a client may do something with a resource.

@@ -83,8 +83,9 @@ pub(crate) async fn create(request: Request) -> Answer {
     check_schedule(&request, &new.name, schedule_target(&new.settings))?;
     new.view_name().map_or(Ok(()), |view| check_create(&request, view))?;
     complete(Box::pin(async move {
-        let topic =
-            request.broker().controller().create(new).await.map_err(|error| not_created(&request, error))?;
+        let user = request.broker().security().route_owner(request.caller.client());
+        let begun = request.broker().controller().begin_creating_as(user, vec![new]).await;
+        let topic = begun.outcomes().await.remove(0).map_err(|error| not_created(&request, error))?;
         request.audit("created a topic", &topic.name);
         Ok(describe(&request, &topic, &Survey::of_new(&topic)).with_status(StatusCode::CREATED))
     }))
@@ -111,7 +112,8 @@ pub(crate) async fn change(request: Request) -> Answer {
         if partitions.is_none() || !names.is_empty() {
             request.check(Operation::AlterConfigs, ResourceKind::Topic, name)?;
             check_schedule(&request, name, settings.changes()?.schedule_target())?;
-            broker.controller().alter_topic(name, settings.changes()?, false).await?;
+            let user = broker.security().route_owner(request.caller.client());
+            broker.controller().alter_topic_as(user, name, settings.changes()?, false).await?;
             request.audit("changed settings", &(format_args!("Topic({name:?})"), names));
         }
         if let Some(count) = partitions {

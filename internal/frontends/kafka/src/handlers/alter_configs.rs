@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 
 use ottla_engine::{
     AlterError, LogLevel,
-    rules::Operation,
+    rules::{Operation, ResourceKind},
     settings::{SettingChange, SettingChanges, SettingError},
 };
 use ottla_protocol::{
@@ -180,11 +180,20 @@ async fn alter(
         ConfigResource::Topic(name) if !context.may_schedule(name, changes.schedule_target()) => {
             return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, MAY_NOT_SCHEDULE.into()));
         }
-        ConfigResource::Topic(name) => {
-            (broker.controller().alter_topic(name, changes, validate_only).await, ErrorCode::INVALID_CONFIG)
-        }
+        ConfigResource::Topic(name) => (
+            broker.controller().alter_topic_as(context.route_owner(), name, changes, validate_only).await,
+            ErrorCode::INVALID_CONFIG,
+        ),
         ConfigResource::Group(id) => {
-            (broker.controller().alter_group(id, changes, validate_only).await, ErrorCode::INVALID_CONFIG)
+            let target = broker.live_settings().dead_letter_target(id, &changes);
+            if target.is_some_and(|it| !context.allows(Operation::Write, ResourceKind::Topic, &it)) {
+                let why = "authorization failed: the client must be allowed to write to the group's dead-letter topic";
+                return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, why.into()));
+            }
+            (
+                broker.controller().alter_group_as(context.route_owner(), id, changes, validate_only).await,
+                ErrorCode::INVALID_CONFIG,
+            )
         }
         // Kafka has another error code for these.
         ConfigResource::Broker(whose) => (

@@ -89,7 +89,7 @@ pub(super) async fn create(context: &Context, request: &CreateTopicsRequest) -> 
         if admitted.is_empty() {
             continue;
         }
-        let begun = context.broker().controller().begin_creating(admitted).await;
+        let begun = context.broker().controller().begin_creating_as(context.route_owner(), admitted).await;
         let outcomes = audited(context, "created a topic", begun).await;
         for ((position, topic), created) in positions.into_iter().zip(outcomes) {
             let created = created.map(|it| (it.id.0.into(), it.partitions.len(), it.given.clone()));

@@ -1,6 +1,7 @@
 //! Permissions: each API with and without each permission that counts, and what is special about some of them.
 
 mod features;
+mod routes;
 mod table;
 
 use std::{fmt::Debug, thread::sleep, time::Duration};

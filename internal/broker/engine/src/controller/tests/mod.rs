@@ -1,6 +1,7 @@
 mod alter_topics;
 mod create_all;
 mod memory;
+mod route_owners;
 mod security;
 mod settings;
 mod topics;

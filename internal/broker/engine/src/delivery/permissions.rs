@@ -1,0 +1,92 @@
+//! Checks that the owner of a route could itself do what the broker does for it. A route without an owner may do everything.
+
+use ottla_lean::SortedMap;
+use ottla_records::TimestampMs;
+use ottla_security::{CLUSTER, Operation, ResourceKind};
+use ottla_storage::{PendingRecord, Route, RouteSummary, StateStoreError};
+
+use super::{context::Delivery, letter};
+use crate::{RouteOwner, live_settings::RouteKey, route_sources::source_name};
+
+impl Delivery {
+    /// Says which permission the owner lacks. The text names no other topic, because everyone who sees the target gets it.
+    pub(super) fn denial(&self, route: &Route) -> Option<String> {
+        let (owner, target) = (self.owner_of(route)?, route.topic()?);
+        let may_read = match route.has_dead_letters() {
+            true => !self.denied_copies.lock().contains_key(&route.to_row()),
+            false => self.allows(&owner, Operation::Read, source_name(route)),
+        };
+        let may_create = || {
+            self.allows(&owner, Operation::Create, target)
+                || self.controller.security.allows(
+                    owner.client(),
+                    Operation::Create,
+                    ResourceKind::Cluster,
+                    CLUSTER,
+                )
+        };
+        let lacking = if !self.allows(&owner, Operation::Write, target) {
+            "Write on this topic"
+        } else if !may_read {
+            "Read on the topic that the records come from"
+        } else if self.creates_target(route) && self.catalog.topics().named(target).is_none() && !may_create()
+        {
+            "Create on this missing topic"
+        } else {
+            return None;
+        };
+        Some(format!("{:?} has set up the route, and lacks the permission {lacking}", owner.principal))
+    }
+
+    /// Whether the settings let the broker create the missing target of a route.
+    pub(super) fn creates_target(&self, route: &Route) -> bool {
+        route.has_dead_letters() && self.env.settings().queues.creates_dead_letter_topics
+    }
+
+    /// How many of the first records the owner may pass on. The letters of one route can have copies from several topics.
+    pub(super) fn permitted(&self, route: &Route, records: &[(i64, PendingRecord)]) -> usize {
+        match self.owner_of(route) {
+            Some(_) if self.denial(route).is_some() => 0,
+            Some(owner) if route.has_dead_letters() => {
+                records.iter().take_while(|it| self.denied_source(&owner, &it.1).is_none()).count()
+            }
+            _ => records.len(),
+        }
+    }
+
+    /// Notes which of these dead-letter routes wait at a letter whose copy their owner may not read.
+    pub(super) async fn find_denied_copies(&self, routes: &[&RouteSummary]) -> Result<(), StateStoreError> {
+        let mut denied = SortedMap::new();
+        for RouteSummary { route, first_due, .. } in routes {
+            let Some(owner) = self.owner_of(route) else { continue };
+            let known = self.denied_copies.lock().get(&route.to_row()).cloned();
+            let source = match known {
+                Some((due, source))
+                    if due == *first_due && !self.allows(&owner, Operation::Read, &source) =>
+                {
+                    Some(source)
+                }
+                _ => {
+                    let first =
+                        self.env.storage.groups().pending_records(route, TimestampMs(i64::MAX), 0).await?;
+                    first.first().and_then(|it| self.denied_source(&owner, &it.1))
+                }
+            };
+            denied.extend(source.map(|source| (route.to_row(), (*first_due, source))));
+        }
+        *self.denied_copies.lock() = denied;
+        Ok(())
+    }
+
+    fn denied_source(&self, owner: &RouteOwner, letter: &PendingRecord) -> Option<String> {
+        letter::copied_topic(&letter.batch).filter(|topic| !self.allows(owner, Operation::Read, topic))
+    }
+
+    fn owner_of(&self, route: &Route) -> Option<RouteOwner> {
+        self.env.live_settings.route_owners.read().get(&RouteKey::of(route)?).cloned()
+    }
+
+    fn allows(&self, owner: &RouteOwner, operation: Operation, topic: &str) -> bool {
+        self.controller.security.allows(owner.client(), operation, ResourceKind::Topic, topic)
+    }
+}
