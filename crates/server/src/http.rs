@@ -103,7 +103,9 @@ pub(crate) fn start(
         .min_by_key(|it| it.authenticates && it.security.mechanisms.is_empty());
     let tls =
         secured.and_then(|it| it.tls.clone()).map(|tls| Arc::new(move || tls.config()) as CertificateSource);
-    let connections_max = (files / 32).min(config.settings.memory.http_connections).max(8);
+    // A thousand workers may connect at once, and they count here until they ask for jobs.
+    let affordable = (files / 32).max(if files > 16_384 { 1024 } else { 0 });
+    let connections_max = affordable.min(config.settings.memory.http_connections).max(8);
     http.files = connections_max * (bound.len() + usize::from(is_late));
     let config = HttpConfig { access, bootstrap: bootstrap(config, listeners), tls, connections_max };
     let server = HttpServer::start(bound, config).map_err(Error::System)?;

@@ -154,12 +154,12 @@ impl Running {
         let kafka_listeners = listeners.kafka.into_iter().map(listener).collect();
         ottla_kafka::serve(&mut network, &groups, kafka_listeners, &kafka_config).map_err(Error::System)?;
         parts.before_serving.into_iter().for_each(|call| call());
-        let passwords = network.passwords().clone();
+        let (passwords, limits) = (network.passwords().clone(), network.limits().clone());
         broker.monitor().measure_also(crate::measured::measure);
         self.measuring = Some(spawn_on(&Handle::current(), broker.monitor().clone().keep_conditions()));
         self.broker = Some(broker.clone());
         self.network = Some(network.start().map_err(Error::System)?);
-        self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords));
+        self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords, &limits));
         Ok((broker, groups, Description { config, kafka, mqtt, http, kept }))
     }
 

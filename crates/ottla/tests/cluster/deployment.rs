@@ -38,6 +38,7 @@ pub struct Deployment {
     pub bucket: String,
     /// More arguments for each broker that starts.
     pub arguments: &'static [&'static str],
+    pub http_listen: &'static str,
     memory: &'static str,
     _logs: TempDir,
     /// The tests measure pauses, so they take turns.
@@ -72,7 +73,18 @@ impl Deployment {
         };
         let (brokers, database, bucket) =
             ((1..=brokers).map(broker).collect(), postgres.create_database(), s3.new_url());
-        Self { brokers, postgres, s3, database, bucket, arguments: &[], memory, _logs: logs, _alone }
+        Self {
+            brokers,
+            postgres,
+            s3,
+            database,
+            bucket,
+            arguments: &[],
+            http_listen: "off",
+            memory,
+            _logs: logs,
+            _alone,
+        }
     }
 
     /// Starts the brokers that do not run, and waits until all know each other.
@@ -84,7 +96,12 @@ impl Deployment {
                 ottla_at(broker.binary.clone(), &["serve", "--cluster", &url, "--bucket", &self.bucket]);
             command.args(["--memory", self.memory]).args(self.arguments);
             command.args(["--node-id", &broker.id.to_string(), "--zone", &format!("zone-{}", broker.id)]);
-            command.args(["--listen", &broker.address.to_string(), "--set", "http.listen=off"]);
+            command.args([
+                "--listen",
+                &broker.address.to_string(),
+                "--set",
+                &format!("http.listen={}", self.http_listen),
+            ]);
             command.args([
                 "--set",
                 "cluster.deletion.delay.ms=5000",

@@ -11,7 +11,7 @@ use std::{
 
 use ottla_testing_internal::{Process, Signal};
 
-use crate::serve::process::Ottla;
+use crate::serve::process::{Ottla, http_address};
 
 pub struct Broker {
     ottla: Ottla,
@@ -23,6 +23,13 @@ impl Broker {
     pub fn start(data: &Path) -> Self {
         let ottla = Ottla::spawn(data, &mut command(data));
         Self { address: ottla.addresses[0], ottla }
+    }
+
+    /// Also returns the address of HTTP.
+    pub fn start_with_http(data: &Path) -> (Self, SocketAddr) {
+        let ottla = Ottla::spawn(data, command(data).args(["--set", "http.listen=127.0.0.1:0"]));
+        let http = http_address(&ottla.block).unwrap();
+        (Self { address: ottla.addresses[0], ottla }, http)
     }
 
     /// Starts the broker and kills it after this time, while it may still be starting.

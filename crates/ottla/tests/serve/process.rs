@@ -112,6 +112,12 @@ impl Ottla {
     }
 }
 
+/// The address of the console in a broker's output.
+pub fn http_address(output: &str) -> Option<SocketAddr> {
+    let line = output.lines().find(|it| it.trim_start().starts_with("console"))?;
+    line.split_whitespace().find_map(|it| it.strip_prefix("http://")?.parse().ok())
+}
+
 pub fn dir() -> TempDir {
     tempfile::tempdir().unwrap()
 }

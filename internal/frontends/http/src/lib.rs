@@ -2,7 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `server`, `connection`, `peer` | the thread, its listener and its connections |
+//! | `server`, `connection`, `long_poll`, `peer` | the thread, its listener and its connections |
 //! | `service` | the way of a request: health, admission, endpoint or file |
 //! | `guard`, `login`, `sessions` | the checks of host, origin and password; the sessions of the console |
 //! | `endpoints` | the table of endpoints |
@@ -14,6 +14,7 @@
 //! | `cluster`, `missing` | the parts of an answer that other brokers have, and its gaps |
 //! | `forward`, `peer_service` | pass a client's request to other brokers, and answer their calls |
 //! | `partitions` | the partitions that a request selects, and those that this broker leads |
+//! | `workers`, `record_view` | the way to the workers of queues; a record for searches and for JSON |
 //! | `registry` | the way to the schema registry |
 //! | `console`, `bootstrap` | the files of the console; the address in the commands that it suggests |
 //! | `front` | the address of a temporary server with faults, in front of its brokers |
@@ -34,6 +35,7 @@ mod front;
 mod guard;
 mod lag;
 mod login;
+mod long_poll;
 mod memory;
 mod missing;
 mod observe;
@@ -41,6 +43,7 @@ mod observed;
 mod partitions;
 mod peer;
 mod peer_service;
+mod record_view;
 mod registry;
 mod reply;
 mod request;
@@ -51,6 +54,7 @@ mod services;
 mod sessions;
 mod socket;
 mod status;
+mod workers;
 
 pub use bootstrap::Bootstrap;
 pub use connection::CertificateSource;

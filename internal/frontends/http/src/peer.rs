@@ -1,7 +1,12 @@
 //! The client of a connection, and the port that it has reached.
 
-use std::{cell::Cell, net::SocketAddr, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    net::SocketAddr,
+    rc::Rc,
+};
 
+use ottla_network::OpenConnection;
 use tokio::time::Instant;
 
 /// Tells whether others may need what a client holds that does not read.
@@ -27,6 +32,8 @@ pub(crate) struct Peer {
     /// The password of its last login, if that has succeeded.
     pub(crate) proven: Cell<Option<ottla_network::PasswordHash>>,
     pub(crate) last_active: Cell<Instant>,
+    /// Counts the connection among all connections and among those of workers, once it has asked for jobs.
+    pub(crate) worker: RefCell<Option<(OpenConnection, Rc<()>)>>,
 }
 
 impl Peer {
@@ -34,11 +41,16 @@ impl Peer {
         Self {
             proven: Cell::new(None),
             address,
+            worker: RefCell::default(),
             is_on_registry_port: port == Port::Registry,
             has_tls: false.into(),
             is_admitted: false.into(),
             last_active: Instant::now().into(),
         }
+    }
+
+    pub(crate) fn is_worker(&self) -> bool {
+        self.worker.borrow().is_some()
     }
 
     /// Notes a request, or a part of a response.

@@ -46,15 +46,19 @@ pub(crate) async fn serve(services: Weak<Services>, mut calls: mpsc::Receiver<Pe
             continue;
         };
         spawn_local(async move {
-            let answering = async { encode(&services, answer(&services, &body).await?).await };
+            let answering = async {
+                let question = parse_json(&body)?;
+                // Hundreds of queues may wait for jobs. Their memory and their callers limit these calls.
+                let _lookup = (!matches!(&question, Question::Jobs(_))).then_some(lookup);
+                encode(&services, answer(&services, question).await?).await
+            };
             let _ = sender.send(answering.await.unwrap_or_else(|error| refusal(&error)));
-            drop(lookup);
         });
     }
 }
 
-async fn answer(services: &Rc<Services>, body: &[u8]) -> Answer {
-    let (broker, question) = (services.broker(), parse_json(body)?);
+async fn answer(services: &Rc<Services>, question: Question) -> Answer {
+    let broker = services.broker();
     // The caller may know a topic or a permission that has not arrived here yet.
     let late = |_| Error::unavailable("the broker has not read the latest changes yet; try again");
     timeout(PATIENCE, broker.controller().catch_up()).await.map_err(late)??;
@@ -63,6 +67,7 @@ async fn answer(services: &Rc<Services>, body: &[u8]) -> Answer {
         Question::Ping => Reply::of(&()),
         Question::Survey => Reply::of(&survey::Share::of(broker, &services.lag, &services.rates).await),
         Question::Partitions(lookups, detail) => Reply::of(&leaders::look(broker, &lookups, &detail).await?),
+        Question::Jobs(call) => Reply::of(&services.workers.answer_peer(call).await),
         Question::Request(passed) => passed.answer(services).await,
     }
 }

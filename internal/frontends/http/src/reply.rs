@@ -23,12 +23,17 @@ const CONTENT_POLICY: &str = "default-src 'self'; img-src 'self' data:; object-s
 /// The result of a handler.
 pub(crate) type Answer = Result<Reply, Error>;
 
+/// The whole response of a long poll. It is dropped when the client leaves.
+pub(crate) type Later = Pin<Box<dyn Future<Output = Answer>>>;
+
 /// A response.
 pub(crate) struct Reply {
     pub(crate) status: StatusCode,
     content_type: HeaderValue,
     headers: Vec<(HeaderName, HeaderValue)>,
     body: Body,
+    /// The connection sends this instead.
+    pub(crate) later: Option<Later>,
 }
 
 impl Reply {
@@ -38,6 +43,7 @@ impl Reply {
             status: StatusCode::OK,
             content_type,
             headers: Vec::new(),
+            later: None,
             body: Body::Whole(Some(bytes.into())),
         }
     }
@@ -48,7 +54,17 @@ impl Reply {
         let content_type = content_type.unwrap_or(HeaderValue::from_static("text/plain"));
         let kept = |name: HeaderName| response.headers().get(&name).map(|value| (name, value.clone()));
         let headers = [header::SET_COOKIE, header::WWW_AUTHENTICATE].into_iter().filter_map(kept).collect();
-        Self { status: response.status(), content_type, headers, body: Body::Forwarded(response.into_body()) }
+        Self {
+            status: response.status(),
+            content_type,
+            headers,
+            later: None,
+            body: Body::Forwarded(response.into_body()),
+        }
+    }
+
+    pub(crate) fn later(answer: Later) -> Self {
+        Self { later: Some(answer), ..Self::text("application/json", "") }
     }
 
     pub(crate) fn with_type(self, content_type: &'static str) -> Self {
@@ -71,6 +87,7 @@ impl Reply {
             status: StatusCode::OK,
             content_type: HeaderValue::from_static("application/jsonl"),
             headers: Vec::new(),
+            later: None,
             body: Body::Lines(Some(Box::pin(write(Lines(sender)))), lines),
         }
     }
@@ -97,9 +114,17 @@ impl Reply {
         self
     }
 
-    /// Ends a stream when `end` completes.
+    /// Ends a stream or a long poll when `end` reports that its user is revoked.
     pub(crate) fn until(mut self, end: impl Future<Output = ()> + 'static) -> Self {
-        if let Body::Lines(writer, _) = &mut self.body
+        if let Some(answer) = self.later.take() {
+            self.later = Some(Box::pin(async move {
+                tokio::select! {
+                    biased;
+                    () = end => Err(Error::revoked()),
+                    answer = answer => answer,
+                }
+            }));
+        } else if let Body::Lines(writer, _) = &mut self.body
             && let Some(writing) = writer.take()
         {
             *writer = Some(Box::pin(async move {
@@ -182,6 +207,10 @@ impl Error {
 
     pub(crate) fn forbidden(message: impl Display) -> Self {
         Self::new(StatusCode::FORBIDDEN, message)
+    }
+
+    pub(crate) fn revoked() -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected")
     }
 
     pub(crate) fn not_found(message: impl Display) -> Self {

@@ -13,12 +13,12 @@ use std::{
 
 use ottla_engine::{Broker, groups::Groups};
 use ottla_lean::task::spawn_local;
-use ottla_network::Passwords;
+use ottla_network::{ConnectionLimits, Passwords};
 use ottla_storage::PeerService;
 use tokio::{
     runtime::{Builder, Runtime},
     sync::mpsc,
-    task::LocalSet,
+    task::{LocalSet, yield_now},
     time::timeout,
 };
 
@@ -43,7 +43,7 @@ pub struct HttpConfig {
     pub bootstrap: Bootstrap,
     /// `None` if the broker has no certificate.
     pub tls: Option<CertificateSource>,
-    /// The most connections of each listener.
+    /// The most connections of each listener, without those of workers.
     pub connections_max: usize,
 }
 
@@ -51,7 +51,7 @@ type LateListener = Pin<Box<dyn Future<Output = tokio::net::TcpListener> + Send>
 
 enum Phase {
     AwaitingAddress(LateListener),
-    Ready(Arc<Broker>, Groups, Arc<Passwords>),
+    Ready(Arc<Broker>, Groups, Arc<Passwords>, ConnectionLimits),
     Stopping,
 }
 
@@ -85,9 +85,16 @@ impl HttpServer {
         let _ = self.phases.send(Phase::AwaitingAddress(listener));
     }
 
-    /// Reports that the broker serves clients. `passwords` are those of its network.
-    pub fn ready(&self, broker: &Arc<Broker>, groups: &Groups, passwords: &Arc<Passwords>) {
-        let _ = self.phases.send(Phase::Ready(broker.clone(), groups.clone(), passwords.clone()));
+    /// Reports that the broker serves clients. `passwords` and `limits` are those of its network.
+    pub fn ready(
+        &self,
+        broker: &Arc<Broker>,
+        groups: &Groups,
+        passwords: &Arc<Passwords>,
+        limits: &ConnectionLimits,
+    ) {
+        let _ =
+            self.phases.send(Phase::Ready(broker.clone(), groups.clone(), passwords.clone(), limits.clone()));
     }
 
     /// Reports that the broker stops. Requests that have begun go on.
@@ -142,8 +149,8 @@ async fn run(
                 let accept = accept.clone();
                 spawn_local(async move { accept(Port::Main, listener.await) });
             }
-            Phase::Ready(broker, groups, passwords) => {
-                let services = Services::open(broker, groups, passwords);
+            Phase::Ready(broker, groups, passwords, limits) => {
+                let services = Services::open(broker, groups, passwords, limits);
                 start_tasks(&services);
                 idle = Some(services.idle());
                 *service.services.borrow_mut() = Ok(services);
@@ -151,6 +158,9 @@ async fn run(
             // Changes of topics that requests have begun run on this thread.
             Phase::Stopping => {
                 if let Ok(services) = service.services.replace(Err("the broker is stopping")) {
+                    services.workers.stop();
+                    // The shutdown may be next, and closes the connections that have not answered.
+                    yield_now().await;
                     services.broker().controller().finish_topic_changes().await;
                 }
             }

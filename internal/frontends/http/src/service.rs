@@ -133,7 +133,7 @@ impl Service {
         let query = Query::parse(head.uri.query().unwrap_or_default());
         let command_flags = self.bootstrap.flags(header(&head.headers, "host").unwrap_or_default());
         let mut request = Request {
-            services,
+            services: services.clone(),
             caller,
             command_flags,
             method: endpoint.method,
@@ -166,6 +166,9 @@ impl Service {
             let _ = timeout(NEW_TOPIC_WAIT_MAX, request.broker().controller().catch_up()).await;
         }
         let reply = run(endpoint, request).await?;
+        if reply.later.is_some() {
+            services.admit_worker(peer)?;
+        }
         Ok(match user {
             Some(user) => reply.until(user.revoked()),
             None => reply,
@@ -175,7 +178,10 @@ impl Service {
 
 /// Runs an admitted request, from a client or from another broker.
 pub(crate) async fn run(endpoint: &Endpoint, mut request: Request) -> Answer {
-    if request.method != "GET" {
+    if endpoint.is_for_workers() {
+        // Busy workers must not take the slots of producers and operators.
+        return (endpoint.handler)(request).await;
+    } else if request.method != "GET" {
         // All work that goes on after its client has left keeps the body.
         let slot = timeout(CHANGE_WAIT_MAX, request.services.changes.clone().acquire_owned()).await;
         let slot = slot.ok().and_then(Result::ok);
@@ -192,7 +198,7 @@ pub(crate) async fn run(endpoint: &Endpoint, mut request: Request) -> Answer {
 
 fn check_not_revoked(user: Option<&User>) -> Result<(), Error> {
     if user.is_some_and(User::is_revoked) {
-        return Err(Error::new(StatusCode::UNAUTHORIZED, "the user was removed or disconnected"));
+        return Err(Error::revoked());
     }
     Ok(())
 }

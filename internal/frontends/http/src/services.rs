@@ -2,9 +2,10 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use ottla_engine::{Broker, BrokerHandle, groups::Groups};
+use hyper::StatusCode;
+use ottla_engine::{Broker, BrokerHandle, groups::Groups, workers::Workers};
 use ottla_lean::task::spawn_local;
-use ottla_network::Passwords;
+use ottla_network::{ConnectionLimits, Passwords};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -12,8 +13,11 @@ use crate::{
     cluster::survey::{Survey, Surveys},
     lag::Lag,
     observed::{Observed, rates::Rates},
+    peer::Peer,
+    reply::Error,
     searches::Searches,
     sessions::Sessions,
+    workers,
 };
 
 /// How many changes may run at a time.
@@ -26,7 +30,7 @@ pub(crate) struct Services {
     pub(crate) passwords: Arc<Passwords>,
     pub(crate) sessions: Sessions,
     pub(crate) bodies: BodyMemory,
-    /// Each request other than GET holds a permit until its work is done.
+    /// Each request other than GET and those of workers holds a permit until its work is done.
     pub(crate) changes: Arc<Semaphore>,
     /// The same for the schema registry, whose requests must not take the places of an operator's.
     pub(crate) registrations: Arc<Semaphore>,
@@ -36,16 +40,31 @@ pub(crate) struct Services {
     pub(crate) rates: Rates,
     pub(crate) observed: Observed,
     pub(crate) searches: Searches,
+    pub(crate) workers: Rc<Workers>,
+    /// A worker's answer to a job holds a permit until it is durable.
+    pub(crate) settlements: Semaphore,
+    limits: ConnectionLimits,
+    /// The connection of each worker holds a clone.
+    worker_count: Rc<()>,
 }
 
 impl Services {
-    pub(crate) fn open(broker: Arc<Broker>, groups: Groups, passwords: Arc<Passwords>) -> Rc<Self> {
+    pub(crate) fn open(
+        broker: Arc<Broker>,
+        groups: Groups,
+        passwords: Arc<Passwords>,
+        limits: ConnectionLimits,
+    ) -> Rc<Self> {
         let [lag, cluster_lag] = [(); 2].map(|()| Lag::new(broker.clone(), groups.clone()));
         let searches = Searches::new(&broker);
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
         Rc::new(Self {
             bodies: BodyMemory::new(handle.broker().memory().clone(), &handle.broker().settings().memory),
+            workers: workers::open(&handle),
+            limits,
+            settlements: Semaphore::new(CHANGES_MAX),
+            worker_count: Rc::default(),
             handle,
             groups,
             passwords,
@@ -58,6 +77,17 @@ impl Services {
             rates: Rates::default(),
             observed: Observed::default(),
         })
+    }
+
+    /// From now on, the connection counts like that of a Kafka client. So workers and other HTTP clients cannot displace each other.
+    pub(crate) fn admit_worker(&self, peer: &Peer) -> Result<(), Error> {
+        if !peer.is_worker() {
+            let admitted =
+                self.limits.admit_http_worker(peer.address.ip(), Rc::strong_count(&self.worker_count) - 1);
+            let connection = admitted.map_err(|why| Error::new(StatusCode::TOO_MANY_REQUESTS, why))?;
+            peer.worker.replace(Some((connection, self.worker_count.clone())));
+        }
+        Ok(())
     }
 
     pub(crate) async fn survey(&self) -> Survey {

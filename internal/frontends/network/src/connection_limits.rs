@@ -22,7 +22,7 @@ const CONNECTIONS_MIN: usize = 10;
 
 /// The limits for all listeners of a server.
 #[derive(Clone)]
-pub(crate) struct ConnectionLimits {
+pub struct ConnectionLimits {
     broker: Arc<Broker>,
     sockets_max: usize,
     open: Arc<Mutex<Open>>,
@@ -87,6 +87,23 @@ impl ConnectionLimits {
             return None;
         }
         Some((stream, connection))
+    }
+
+    /// Counts the connection of an HTTP worker, beside this many `others`. The error is a message.
+    pub fn admit_http_worker(&self, ip: IpAddr, others: usize) -> Result<OpenConnection, String> {
+        let opened = if others < self.broker.settings().memory.http_workers {
+            self.open(ip.to_canonical())
+        } else {
+            Err(Case::of_broker(&format_args!(
+                "the limit of {others} HTTP workers is reached (memory.budget)"
+            ))
+            .into())
+        };
+        opened.map_err(|case| {
+            let why = case.detail.to_string();
+            self.report(*case);
+            why
+        })
     }
 
     fn report(&self, case: Case) {

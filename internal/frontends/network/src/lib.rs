@@ -34,7 +34,7 @@ mod tls;
 mod when_woken;
 
 pub use accept::{Accepted, Incoming, Listener};
-pub use connection_limits::OpenConnection;
+pub use connection_limits::{ConnectionLimits, OpenConnection};
 pub use frame_memory::{
     Content, FrameBuffer, FrameMemory, ORDINARY_BYTES, PROGRESS_BYTES, Pace, SLOW_ARRIVAL, TINY_BYTES,
 };

@@ -118,6 +118,11 @@ impl Network {
         &self.passwords
     }
 
+    /// The limits of connections, for such a protocol.
+    pub fn limits(&self) -> &ConnectionLimits {
+        &self.limits
+    }
+
     /// Adds a protocol. `serve` runs once on each of its threads. It must return soon after the last connection.
     pub fn add<A: Send + Sync + 'static, F: Future<Output = ()> + 'static>(
         &mut self,

@@ -7,6 +7,7 @@ use ottla_engine::{
     groups::GroupError,
     operator::OperatorError,
     transactions::TransactionError,
+    workers::WorkError,
 };
 use ottla_storage::{AppendError, ReadError, StateStoreError};
 use tokio::task::JoinError;
@@ -67,6 +68,12 @@ statuses! {
         OperatorError::Invalid(_) => BAD_REQUEST,
         OperatorError::NotFound(_) => NOT_FOUND,
         OperatorError::Unavailable(_) => SERVICE_UNAVAILABLE,
+    }
+    WorkError {
+        WorkError::Invalid(_) => BAD_REQUEST,
+        WorkError::NotFound(_) => NOT_FOUND,
+        WorkError::Stale => CONFLICT,
+        WorkError::Unavailable(_) => SERVICE_UNAVAILABLE,
     }
     ReadError {
         ReadError::Deleted => NOT_FOUND,

@@ -7,7 +7,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use bytes::{Buf, Bytes};
 use hyper::StatusCode;
 use ottla_budget::Reservation;
-use ottla_engine::Broker;
+use ottla_engine::{Broker, workers::LeaderCall};
 use ottla_storage::{BoxFuture, PeerError, PeerService};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -28,6 +28,7 @@ pub(crate) enum Question {
     Survey,
     Partitions(Vec<Lookup>, Detail),
     Request(Passed),
+    Jobs(LeaderCall),
 }
 
 /// The answers of several brokers.
@@ -105,7 +106,7 @@ pub(crate) fn ask_each<T: DeserializeOwned>(
     }
 }
 
-fn check_status(node: i32, status: StatusCode, body: &[u8]) -> Result<(), Error> {
+pub(crate) fn check_status(node: i32, status: StatusCode, body: &[u8]) -> Result<(), Error> {
     if status.is_success() {
         return Ok(());
     }

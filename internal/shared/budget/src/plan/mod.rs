@@ -109,6 +109,8 @@ pub struct MemoryPlan {
     pub waiting_connections: usize,
     /// The connections of one HTTP listener.
     pub http_connections: usize,
+    /// The further HTTP connections of the workers of queues.
+    pub http_workers: usize,
     pub searches: usize,
     /// The most threads that read, write and compact by default.
     pub disk_threads: [usize; 3],
@@ -171,6 +173,7 @@ impl MemoryPlan {
             session_partitions: rest / (4 << 10),
             waiting_connections: (budget / (32 << 10)).min(1 << 20),
             http_connections: (budget / (256 << 10)).min(4096),
+            http_workers: (budget / (32 << 10)).min(1 << 16),
             searches: (responses / MIB).clamp(64, 1024),
             disk_threads: [32, 128, 256].map(|mib_each| budget / MIB / mib_each),
         };

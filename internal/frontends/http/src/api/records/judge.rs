@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use ottla_records::{Compression, Offset, Record, RecordBatch};
-use ottla_search::{Analysis, Headers, Query};
+use ottla_search::{Analysis, Query};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
 use super::decoder::Decoder;
-use crate::reply::Error;
+use crate::{record_view::view, reply::Error};
 
 /// The most CPU time for one window of records. Other searches wait meanwhile.
 const WINDOW_TIME_MAX: Duration = Duration::from_secs(10);
@@ -137,20 +137,6 @@ impl CpuDeadline {
 
 fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-}
-
-pub(super) fn view<'a>(
-    partition: usize,
-    record: &Record<'a>,
-) -> ottla_search::Record<'a, impl Headers<'a> + use<'a>> {
-    ottla_search::Record {
-        partition: partition as i32,
-        offset: record.offset.0,
-        timestamp: record.timestamp.0,
-        key: record.key,
-        value: record.value,
-        headers: record.headers.clone().map(|it| (String::from_utf8_lossy(it.key), it.value)),
-    }
 }
 
 #[cfg(test)]

@@ -11,13 +11,10 @@ use ottla_records::Record;
 use ottla_schema::SchemaName;
 use ottla_search::{Scope, export};
 
-use super::{
-    decoder::UsedSchema,
-    judge::{self, Judge},
-    options::Format,
-};
+use super::{decoder::UsedSchema, judge::Judge, options::Format};
 use crate::{
     memory::{short_of_memory, try_reserve},
+    record_view::view,
     reply::Error,
 };
 
@@ -76,7 +73,7 @@ fn in_format(
     memory: &Arc<LineMemory>,
 ) -> Result<Option<Line>, Error> {
     let mut line = Line { bytes: Vec::new(), held: None, memory: memory.clone(), data_max: data_max(format) };
-    let view = judge::view(found.partition, found.record);
+    let view = view(found.partition, found.record);
     judge.decoder.begin(found.record);
     let mut decoded = |scope, bytes: Option<&[u8]>| {
         let it = judge.decoder.shown(scope, bytes?)?.ok()?;

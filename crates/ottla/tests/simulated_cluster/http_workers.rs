@@ -1,0 +1,82 @@
+//! HTTP workers of a queue whose partitions have several leaders.
+
+use std::thread;
+
+use ottla_lean::{SortedSet, task::block_thread_on};
+use ottla_simulator::simulate;
+use ottla_storage::SHARDS;
+use serde_json::{Value, json};
+
+use super::site::{Member, Site, until};
+
+const PARTITIONS: usize = 16;
+
+/// Creates the topic and the group `q`. Returns a partition that the second broker leads.
+fn create(members: &[Member; 2]) -> usize {
+    assert_eq!(
+        members[0].call("POST", "/api/v1/topics", &json!({"name": "q", "partitions": PARTITIONS})).0,
+        201
+    );
+    let coordinator = members.iter().find(|it| it.kafka.broker().ownership().coordinates("q")).unwrap();
+    block_thread_on(coordinator.kafka.groups().reset_share_offsets("q", Vec::new())).unwrap();
+    assert_eq!(call(&members[0], "receive", json!({"wait_ms": 0})), (200, json!({"jobs": []})));
+    let broker = members[1].kafka.broker();
+    broker.topics().named("q").unwrap().partitions.iter().position(|it| broker.ownership().leads(it)).unwrap()
+}
+
+fn add(member: &Member, partition: usize) {
+    let body = json!({"records": [{"value": "a", "partition": partition}]});
+    assert_eq!(member.call("POST", "/api/v1/topics/q/records", &body).0, 200);
+}
+
+fn call(member: &Member, action: &str, body: Value) -> (u16, Value) {
+    let (status, text) = member.call("POST", &format!("/api/v1/queues/q/{action}"), &body);
+    (status, text.parse().unwrap())
+}
+
+fn receive(member: &Member) -> Value {
+    let (status, mut answer) = call(member, "receive", json!({"wait_ms": 60_000}));
+    assert_eq!(status, 200, "{answer}");
+    answer["jobs"][0].take()
+}
+
+fn accept(member: &Member, job: &Value) -> u16 {
+    call(member, "accept", json!({"receipt": job["receipt"]})).0
+}
+
+#[test]
+fn any_broker_serves_the_jobs_of_all_leaders() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let members = site.start();
+        create(&members);
+        assert!(members.iter().all(|it| it.kafka.broker().queues().has_http_workers("q")));
+        let jobs = thread::scope(|scope| {
+            let workers = [(); PARTITIONS].map(|()| scope.spawn(|| receive(&members[0])));
+            (0..PARTITIONS).for_each(|partition| add(&members[1], partition));
+            workers.map(|it| it.join().unwrap())
+        });
+        assert_eq!(
+            SortedSet::from_iter(jobs.iter().filter_map(|it| it["partition"].as_u64())).len(),
+            PARTITIONS
+        );
+        for job in &jobs {
+            assert_eq!([accept(&members[1], job), accept(&members[0], job)], [200, 409]);
+        }
+    });
+}
+
+#[test]
+fn a_takeover_ends_receipts_and_a_waiting_worker_gets_the_job() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let members = site.start();
+        let (partition, [first, second]) = (create(&members), &members);
+        add(first, partition);
+        let old = receive(first);
+        second.host.set_frozen(true);
+        let new = receive(first);
+        until(|| first.shards() == SHARDS);
+        assert_eq!([accept(first, &old), accept(first, &new)], [409, 200]);
+    });
+}

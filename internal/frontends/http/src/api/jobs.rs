@@ -1,0 +1,125 @@
+//! The routes for the workers of a queue. The rules are in the engine's [`workers`](ottla_engine::workers).
+
+use std::{fmt::Write, time::Duration};
+
+use ottla_engine::{
+    rules::{Operation, ResourceKind},
+    workers::{Receipt, Received, Verdict},
+};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::done;
+use crate::{
+    reply::{Answer, Error, Reply, holding},
+    request::{Request, parse_json},
+    status,
+};
+
+const JOBS_MAX: u16 = 1000;
+/// The default ends before the usual time-outs of clients and proxies.
+const WAIT_MS: u64 = 20_000;
+const WAIT_MS_MAX: u64 = 300_000;
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wanted {
+    topic: Option<String>,
+    max_jobs: Option<u16>,
+    wait_ms: Option<u64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settlement {
+    receipt: String,
+    delay_ms: Option<u64>,
+    lock_ms: Option<u64>,
+}
+
+pub(crate) async fn receive(mut request: Request) -> Answer {
+    // The wait must not keep the memory of the body.
+    let body = std::mem::take(&mut request.body);
+    let wanted = if body.is_empty() { Wanted::default() } else { parse_json(&body)? };
+    let (jobs_max, wait_ms) = (wanted.max_jobs.unwrap_or(1), wanted.wait_ms.unwrap_or(WAIT_MS));
+    if !(1..=JOBS_MAX).contains(&jobs_max) || wait_ms > WAIT_MS_MAX {
+        return Err(Error::invalid(format!(
+            "max_jobs must be from 1 to {JOBS_MAX}, and wait_ms at most {WAIT_MS_MAX}"
+        )));
+    }
+    let name = wanted.topic.as_ref().unwrap_or(&request.names[0]);
+    check_reads(&request, name)?;
+    request.broker().controller().look_for_topics(|topics| topics.named(name).is_none()).await;
+    let topic = request.broker().topics().named(name).cloned().ok_or_else(|| {
+        Error::not_found(format!("there is no topic {name:?}; run `ottla queue create`, or name the group's topic in the field \"topic\""))
+    })?;
+    Ok(Reply::later(Box::pin(async move {
+        let wait = Duration::from_millis(wait_ms);
+        let received = request.services.workers.receive(&request.names[0], &topic, jobs_max, wait).await?;
+        // The user may have lost a permission during the wait.
+        status::check_cluster(&request.services)?;
+        check_reads(&request, &topic.name)?;
+        Ok(received.map_or_else(|| Reply::json(&json!({ "jobs": [] })), |it| reply(it, lock_ms(&request))))
+    })))
+}
+
+pub(crate) fn accept(request: Request) -> impl Future<Output = Answer> {
+    settle(request, Verdict::Accept)
+}
+
+pub(crate) fn release(request: Request) -> impl Future<Output = Answer> {
+    settle(request, Verdict::Release(None))
+}
+
+pub(crate) fn reject(request: Request) -> impl Future<Output = Answer> {
+    settle(request, Verdict::Reject)
+}
+
+pub(crate) fn extend(request: Request) -> impl Future<Output = Answer> {
+    settle(request, Verdict::Extend(None))
+}
+
+async fn settle(request: Request, verdict: Verdict) -> Answer {
+    let (group, workers) = (&request.names[0], &request.services.workers);
+    request.check(Operation::Read, ResourceKind::Group, group)?;
+    let Settlement { receipt, delay_ms, lock_ms } = parse_json(&request.body)?;
+    let verdict = match (verdict, delay_ms, lock_ms) {
+        (_, None, None) => verdict,
+        (Verdict::Release(_), _, None) => Verdict::Release(delay_ms),
+        (Verdict::Extend(_), None, _) => Verdict::Extend(lock_ms),
+        _ => return Err(Error::invalid("only release takes delay_ms, and only extend takes lock_ms")),
+    };
+    let receipt = Receipt::parse(group, &receipt)?;
+    if workers.topic_of(&receipt).is_err() {
+        request.broker().controller().look_for_topics(|_| true).await;
+    }
+    request.check(Operation::Read, ResourceKind::Topic, &workers.topic_of(&receipt)?.name)?;
+    let _permit = request.services.settlements.acquire().await;
+    workers.settle(&receipt, verdict).await?;
+    done()
+}
+
+fn check_reads(request: &Request, topic: &str) -> Result<(), Error> {
+    request.check(Operation::Read, ResourceKind::Group, &request.names[0])?;
+    request.check(Operation::Read, ResourceKind::Topic, topic)
+}
+
+fn lock_ms(request: &Request) -> u64 {
+    request.broker().live_settings().queue_settings(&request.names[0]).rules.lock.as_millis() as u64
+}
+
+fn reply(received: Received, lock_ms: u64) -> Reply {
+    let ((jobs, memory), mut body) = (received.deliver(), String::from(r#"{"jobs":["#));
+    for (receipt, job) in jobs {
+        let (receipt, deliveries, fields) =
+            (receipt.text(), job.deliveries, job.text.trim_start_matches('{').trim_end());
+        let _ = write!(
+            body,
+            r#"{{"receipt":"{receipt}","deliveries":{deliveries},"lock_ms":{lock_ms},{fields},"#
+        );
+    }
+    body.truncate(body.trim_end_matches(',').len());
+    body.push_str("]}\n");
+    body.shrink_to_fit();
+    Reply::text("application/json", holding(body.into(), memory))
+}
