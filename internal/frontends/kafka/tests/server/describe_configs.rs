@@ -63,6 +63,7 @@ fn every_version_returns_values_sources_and_synonyms() {
                     && ![
                         "order.",
                         "errors.",
+                        "retention.wait.",
                         "schedule.",
                         "confluent.",
                         "schema.",
