@@ -64,6 +64,8 @@ struct Partitions {
     all: SortedMap<OffsetKey, Partition>,
     /// The one that has given records last. The next fetch begins behind it.
     last_served: Option<OffsetKey>,
+    /// Where the first fetch begins. Sessions that begin at the same partition would keep meeting each other.
+    first_index: usize,
 }
 
 struct Partition {
@@ -154,7 +156,7 @@ impl ShareSession {
             group: group.clone(),
             holder: broker.queues().new_holder(),
             waiter: Arc::default(),
-            partitions: Mutex::default(),
+            partitions: Mutex::new(Partitions { first_index: open_sessions, ..Partitions::default() }),
             pace: Mutex::default(),
             has_reader: AtomicBool::new(true),
             stopping: stopping.clone(),
@@ -216,9 +218,18 @@ impl ShareSession {
             .retain(|_, it| it.is_wanted || it.queue().is_some_and(|it| it.is_held_by(self.holder)));
         let mut keys =
             Vec::from_iter(partitions.all.iter().filter(|(_, it)| it.is_wanted).map(|(key, _)| *key));
-        let first = keys.partition_point(|key| Some(*key) <= partitions.last_served);
+        let first = match partitions.last_served {
+            Some(last) => keys.partition_point(|key| *key <= last),
+            None => partitions.first_index % keys.len().max(1),
+        };
         keys.rotate_left(first);
         keys
+    }
+
+    /// Whether a fetch may ignore all partitions but this one. It must open closed ones, because that stores the start of the group.
+    pub(crate) fn needs_only(&self, key: OffsetKey, records: i64) -> bool {
+        let has_closed = self.partitions.lock().all.values().any(|it| matches!(it.link, Link::Closed));
+        !has_closed && self.open_queue(key).is_some_and(|it| it.has_plenty(records)) && self.held() == 0
     }
 
     /// Drops the queues that may rest.

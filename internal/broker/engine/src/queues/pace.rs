@@ -52,6 +52,13 @@ impl Allowance {
     }
 }
 
+impl Queue {
+    /// Whether the backlog has about two fetches of this size for each member.
+    pub fn has_plenty(&self, records: i64) -> bool {
+        self.offsets_ahead() / self.member_count().max(1) as i64 / 2 >= records
+    }
+}
+
 impl Pace {
     /// Notes how many jobs the member still holds. It has answered the others, or their locks have expired.
     pub fn note_held(&mut self, held: i64, lock: Duration, now: Duration) {

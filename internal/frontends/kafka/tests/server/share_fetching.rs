@@ -67,6 +67,24 @@ fn each_member_has_all_partitions_but_one_fetch_takes_only_its_part() {
 }
 
 #[test]
+fn members_begin_at_different_partitions_and_take_long_backlogs_in_turn() {
+    let broker = TestBroker::start(&[]);
+    let (topic, mut client) = (filled(&broker, 2, &batch(&["a"])), broker.client());
+    (0..20).for_each(|index| _ = produce(&mut client, 9, &topic, index % 2, &batch(&["a"])));
+    configure(&mut client, &[]);
+    let mut members = ["one", "other"].map(|id| Member::join(&broker, id, &topic));
+    for (offset, expected) in [(0, [0, 1]), (1, [1, 0]), (2, [0, 1])] {
+        for (member, index) in members.iter_mut().zip(expected) {
+            assert_eq!(fetch_both(member, 1), [index]);
+            let mut accept = member.request(&[(offset..=offset, ACCEPT)], 0, 0);
+            accept.topics[0].partitions[0].partition_index = index;
+            let answered = member.client.call(2, &accept);
+            assert_eq!(answered.responses[0].partitions[0].acknowledge_error_code, ErrorCode::NONE);
+        }
+    }
+}
+
+#[test]
 fn a_worker_gets_more_jobs_as_it_answers_but_leaves_others_their_part() {
     let broker = TestBroker::start(&[]);
     let topic = filled(&broker, 1, &batch(&["x"; 42]));

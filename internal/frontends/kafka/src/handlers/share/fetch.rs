@@ -133,8 +133,15 @@ async fn respond(
         } else {
             pace.and_then(|it| it.wait_max(context.broker().clock().monotonic())).unwrap_or(WAIT_MAX)
         };
-        fetch(context, &session, request, pace, Instant::now() + wait(request).min(wait_max), &mut results)
-            .await;
+        let (deadline, wanted) = (Instant::now() + wait(request).min(wait_max), session.wanted());
+        // With a long backlog, the cost of a fetch does not grow with the number of partitions.
+        if wanted.len() > 1 && session.needs_only(wanted[0], request.max_records.into()) {
+            fetch(context, &session, request, &wanted[..1], pace, Instant::now(), &mut results).await;
+        }
+        if results.records.is_empty() {
+            results.partitions.clear();
+            fetch(context, &session, request, &wanted, pace, deadline, &mut results).await;
+        }
         if pace.is_some() && wants_records(request) {
             session.note_fetched(results.jobs);
         }
@@ -159,11 +166,11 @@ async fn fetch(
     context: &Context,
     session: &ShareSession,
     request: &ShareFetchRequest,
+    wanted: &[OffsetKey],
     pace: Option<Pace>,
     mut deadline: Instant,
     results: &mut Results,
 ) {
-    let wanted = session.wanted();
     context
         .broker()
         .controller()
