@@ -1,8 +1,9 @@
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
+import org.apache.kafka.common.serialization.StringDeserializer;
+
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
-import org.apache.kafka.clients.consumer.KafkaShareConsumer;
-import org.apache.kafka.common.serialization.StringDeserializer;
 
 /** Worker ADDRESS QUEUE: a worker with Java's defaults, whose jobs take a second. */
 public class Worker {
