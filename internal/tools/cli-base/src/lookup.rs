@@ -1,6 +1,6 @@
 //! Finds the topics and partitions that the user names, and suggests a name if one is nearly right.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
 use ottla_client::{
     Admin, ErrorKind,
@@ -30,6 +30,21 @@ pub async fn topics(admin: &Admin, names: &[String]) -> Result<Vec<TopicDescript
 #[boxed(?Send)]
 pub async fn topic(admin: &Admin, name: &str) -> Result<TopicDescription> {
     Ok(topics(admin, &[name.to_owned()]).await?.remove(0))
+}
+
+/// Gives the brokers up to five seconds to hear of new partitions, so that the next command finds them.
+#[boxed(?Send)]
+pub async fn wait_until_known(admin: &Admin, names: &[String], partitions: usize) {
+    let is_missing = |(_, topic): &(_, Result<TopicDescription, ottla_client::Error>)| match topic {
+        Ok(topic) => topic.partitions.len() < partitions,
+        Err(error) => matches!(error.kind(), ErrorKind::UnknownTopic | ErrorKind::Retriable),
+    };
+    for _ in 0..100 {
+        if !admin.describe_topics(names).await.is_ok_and(|topics| topics.iter().any(is_missing)) {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 /// The setting that names the view of an ordered topic.

@@ -17,7 +17,6 @@ use crate::{
     position::Position,
     table::{Table, row},
     terminal,
-    topic::wait_until_known,
 };
 
 const WORK_QUEUE: &str = "share.work.queue.enable";
@@ -155,7 +154,7 @@ impl Setup<'_> {
             Err(error) if error.code_name() == Some("TOPIC_ALREADY_EXISTS") => {}
             Err(error) => return Err(error.into()),
         }
-        wait_until_known(self.admin, &names, 1).await;
+        lookup::wait_until_known(self.admin, &names, 1).await;
         Ok(())
     }
 

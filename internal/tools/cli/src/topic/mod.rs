@@ -3,8 +3,6 @@
 mod replicas;
 mod show;
 
-use std::time::Duration;
-
 use clap::value_parser;
 use ottla_cli_base::consume::analyze;
 use ottla_client::{
@@ -181,7 +179,7 @@ async fn create(admin: &Admin, flags: Create, context: &Context) -> Result {
             Err(error) => context.fail(error.into()),
         }
     }
-    wait_until_known(admin, &created, 1).await;
+    lookup::wait_until_known(admin, &created, 1).await;
     if let Some(name) = created.first() {
         config::warn_of_no_effect(admin, ConfigResource::topic(name), &flags.set).await;
     }
@@ -236,23 +234,9 @@ async fn grow(admin: &Admin, topic: &TopicDescription, total: i32) -> Result {
     }
     if count < total as usize {
         admin.create_partitions([NewPartitions::increase_to(name, total)]).await?.remove(0).1?;
-        wait_until_known(admin, std::slice::from_ref(name), total as usize).await;
+        lookup::wait_until_known(admin, std::slice::from_ref(name), total as usize).await;
     }
     Ok(())
-}
-
-/// Gives the brokers up to five seconds to hear of new partitions, so that the next command finds them.
-pub async fn wait_until_known(admin: &Admin, names: &[String], partitions: usize) {
-    let is_missing = |(_, topic): &(_, Result<TopicDescription, ottla_client::Error>)| match topic {
-        Ok(topic) => topic.partitions.len() < partitions,
-        Err(error) => matches!(error.kind(), ErrorKind::UnknownTopic | ErrorKind::Retriable),
-    };
-    for _ in 0..100 {
-        if !admin.describe_topics(names).await.is_ok_and(|topics| topics.iter().any(is_missing)) {
-            return;
-        }
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }
 
 async fn delete_records(admin: &Admin, flags: DeleteRecords, context: &Context) -> Result {
