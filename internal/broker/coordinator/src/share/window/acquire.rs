@@ -139,7 +139,8 @@ impl Window {
     fn is_full(&self, rules: &Rules) -> bool {
         let totals = self.runs.totals();
         let retries = if self.is_paused(rules) { 0 } else { totals.retries };
-        totals.held + totals.dead + retries + self.counted_failed(rules) >= rules.unfinished_max
+        rules.counted_locks(totals.held) + totals.dead + retries + self.counted_failed(rules)
+            >= rules.unfinished_max
     }
 
     /// The number of failed records that no fetch gets now, and that count against the limit.

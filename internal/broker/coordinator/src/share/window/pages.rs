@@ -62,7 +62,8 @@ impl Window {
         let (start, number) = self.first_due_page(now)?;
         let totals = self.runs.totals();
         let is_needed = start < self.log_start
-            || (totals.retries < READY_RETRIES && totals.held + totals.dead < rules.unfinished_max);
+            || (totals.retries < READY_RETRIES
+                && rules.counted_locks(totals.held) + totals.dead < rules.unfinished_max);
         (is_needed && self.has_space_for_page(rules)).then_some((start, number))
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 /// The longest delay or lock that a worker can choose.
 pub const CHOSEN_TIME_MAX: Duration = Duration::from_secs(12 * 3600);
+const DEFAULT_UNFINISHED_MAX: i64 = 2000;
 
 /// The group's settings for its records.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -23,6 +24,12 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// How many of these locks count against `unfinished_max`. Four quick workers would reach the default, and a work queue already
+    /// limits the jobs of each worker. A limit that the user or a lack of memory has lowered stays exact.
+    pub(super) fn counted_locks(&self, held: i64) -> i64 {
+        if self.is_work_queue && self.unfinished_max >= DEFAULT_UNFINISHED_MAX { held / 8 } else { held }
+    }
+
     pub(super) fn wait_after(&self, deliveries: u16) -> Duration {
         self.backoff.saturating_mul(1 << deliveries.saturating_sub(1).min(30)).min(self.backoff_max)
     }

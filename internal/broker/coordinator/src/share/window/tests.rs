@@ -121,6 +121,16 @@ fn a_late_accept_counts_for_each_job_that_nobody_else_has() {
 }
 
 #[test]
+fn a_work_queue_serves_many_workers_unless_its_limit_is_lowered() {
+    for (is_work_queue, unfinished_max, held) in [(true, 2000, 16_000), (true, 500, 500), (false, 2000, 2000)]
+    {
+        let mut it = Partition::new(50_000, Rules { is_work_queue, unfinished_max, ..RULES });
+        (0..40).for_each(|worker| _ = it.take(Holder(worker), 500));
+        assert_eq!(it.window.held(), held);
+    }
+}
+
+#[test]
 fn only_the_job_that_crashes_its_worker_dies() {
     for deliveries_max in 2..=10 {
         for (is_work_queue, backoff) in [(false, Duration::ZERO), (false, SECOND), (true, SECOND)] {
