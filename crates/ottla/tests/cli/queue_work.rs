@@ -117,6 +117,23 @@ fn a_large_binary_job_arrives_whole_and_need_not_be_read() {
 }
 
 #[test]
+fn a_program_that_outlives_its_worker_still_reads_the_whole_job() {
+    let (_broker, shell) = start("", "");
+    fs::write(shell.dir.path().join("large"), "x".repeat(300_000)).unwrap();
+    let script = "ottla produce q large -q
+        { ottla queue work q -- sh -c 'kill -9 $PPID; wc -c'; true; } 2>log | xargs";
+    shell.check(script, "300000");
+}
+
+#[test]
+fn a_new_queue_tries_a_job_ten_times() {
+    let (_broker, shell) = start("a", "--set share.retry.backoff.max.ms=10");
+    let script =
+        format!("ottla queue work q -- false 2>log & {}; kill $!; wait $!; tail -1 log", until("0 0 0 9"));
+    shell.check(&script, "Jobs accepted: 0, failed: 10, rejected: 0.");
+}
+
+#[test]
 fn a_job_that_hangs_or_crashes_is_tried_again() {
     let (_broker, shell) = start("a", "");
     let job =

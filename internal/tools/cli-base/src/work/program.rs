@@ -5,10 +5,10 @@
 
 use std::{
     ffi::OsString,
+    fs::File,
     io,
-    os::unix::process::CommandExt,
+    os::unix::{fs::FileExt, process::CommandExt},
     path::PathBuf,
-    pin::pin,
     process::{Child, Command, ExitStatus},
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -16,8 +16,6 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::{
-    io::AsyncWriteExt,
-    net::unix::pipe,
     signal::unix::{self, SignalKind},
     time::{sleep, timeout},
 };
@@ -78,24 +76,16 @@ impl<'a> Program<'a> {
 
     pub async fn run(&self, job: &Job) -> Outcome {
         let since = Instant::now();
-        let (mut process, mut input) = loop {
+        let mut process = loop {
             match self.start(job) {
                 Ok(started) => break started,
                 Err(_) if since.elapsed() < START_PATIENCE => sleep(START_INTERVAL).await,
                 Err(error) => return Outcome::NotStarted(self.cannot_run(&error.to_string())),
             }
         };
-        // An unfinished input stays open until the program has ended. Otherwise a part would look like the whole job.
-        let mut writing = pin!(async move {
-            // The program need not read its input.
-            let _ = input.write_all(job.value()).await;
-            drop(input);
-            std::future::pending().await
-        });
         let status = tokio::select! {
             biased;
             status = process.wait() => status,
-            never = &mut writing => never,
             () = sleep(self.time_limit) => {
                 process.stop().await;
                 return Outcome::failed("it ran for longer than --job-timeout".into());
@@ -111,11 +101,12 @@ impl<'a> Program<'a> {
         }
     }
 
-    fn start(&self, job: &Job) -> io::Result<(Process, pipe::Sender)> {
-        let (ends, (reader, writer)) = (unix::signal(SignalKind::child())?, io::pipe()?);
-        let input = pipe::Sender::from_owned_fd(writer.into())?;
+    fn start(&self, job: &Job) -> io::Result<Process> {
+        let (ends, input) = (unix::signal(SignalKind::child())?, unnamed_file()?);
+        // A pipe would end early if the worker were killed, and a part would look like the whole job.
+        input.write_all_at(job.value(), 0)?;
         let mut command = Command::new(&self.path);
-        command.arg0(&self.words[0]).args(&self.words[1..]).stdin(reader).process_group(0);
+        command.arg0(&self.words[0]).args(&self.words[1..]).stdin(input).process_group(0);
         for (name, value) in job.facts() {
             let name = format!("OTTLA_JOB_{name}");
             match value {
@@ -126,7 +117,7 @@ impl<'a> Program<'a> {
         let mut groups = groups();
         let child = command.spawn()?;
         groups.push(Pid::from_child(&child));
-        Ok((Process { child, ends }, input))
+        Ok(Process { child, ends })
     }
 
     fn cannot_run(&self, why: &str) -> String {
@@ -157,6 +148,17 @@ impl Drop for Process {
     fn drop(&mut self) {
         groups().retain(|it| *it != Pid::from_child(&self.child));
     }
+}
+
+/// This file needs no writable directory, which a container may lack.
+#[cfg(target_os = "linux")]
+fn unnamed_file() -> io::Result<File> {
+    Ok(rustix::fs::memfd_create("job", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn unnamed_file() -> io::Result<File> {
+    tempfile::tempfile()
 }
 
 fn groups() -> MutexGuard<'static, Vec<Pid>> {

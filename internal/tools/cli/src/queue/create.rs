@@ -27,6 +27,8 @@ const GROUP_DEFAULTS: &[(&str, &str)] = &[
     (WORK_QUEUE, "true"),
     (OFFSET_RESET, "earliest"),
     ("share.isolation.level", "read_committed"),
+    // A partition with few jobs does not pause in an outage, so the retries alone must outlast a deployment.
+    ("share.delivery.count.limit", "10"),
     ("share.retry.backoff.ms", "1000"),
     ("errors.deadletterqueue.copy.record.enable", "true"),
 ];
@@ -48,7 +50,7 @@ pub struct Flags {
     /// The number of partitions of a new topic. It does not limit the workers [default: the broker's num.partitions]
     #[arg(long, short, value_name = "N", value_parser = value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// A setting of the group or the topic, such as share.delivery.count.limit=10. Can be repeated
+    /// A setting of the group or the topic, such as share.delivery.count.limit=3. Can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     set: Vec<Pair>,
 }
