@@ -25,12 +25,12 @@ fn a_mirror_copies_the_records_of_every_feature_and_names_the_rest() {
             "warning: MQTT's sessions and retained messages are not copied[..]
 warning: later: schedule.target is not copied[..]would deliver all copied records again
 warning: orders: order.view is not copied[..]
-warning: share group q is not copied[..]
 warning: the schema registry is not copied[..]
 warning: typed: schema validation is not copied[..]",
         );
     }
     check(&to, "tail -1 out", "The target has everything, but see the warnings above. [..]");
+    check(&to, "ottla group list | grep -c '^q .*share'", "1");
     check(&to, READ, RECORDS);
     check(
         &to,

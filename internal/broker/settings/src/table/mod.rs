@@ -162,6 +162,7 @@ mod tests {
                 "order.",
                 "errors.deadletterqueue.",
                 "schedule.",
+                "retention.wait.",
                 "confluent.",
                 "schema.",
                 "remote.copy.lag.",
