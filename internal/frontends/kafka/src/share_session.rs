@@ -9,6 +9,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use ottla_budget::Reservation;
@@ -54,6 +55,8 @@ pub(crate) struct ShareSession {
     pub(crate) waiter: Arc<Notify>,
     partitions: Mutex<Partitions>,
     pace: Mutex<Pace>,
+    /// In a work queue, the time of the last heartbeat, acknowledgement or fetch.
+    active_at: Mutex<Duration>,
     has_reader: AtomicBool,
     stopping: watch::Receiver<bool>,
     _memory: Reservation,
@@ -130,6 +133,17 @@ impl ShareSessions {
         self.0.lock().values().any(|it| it.peer == peer && it.session.held() > 0)
     }
 
+    /// Notes that a member of a work queue is alive, and releases the jobs of its silent members despite their extended locks.
+    /// Only the broker that gets the group's heartbeats can tell who is silent.
+    pub(crate) fn note_heartbeat(&self, group: &str, member: &str, silence_max: Duration) {
+        for ((_, id), Entry { session, .. }) in self.0.lock().iter().filter(|(names, _)| &*names.0 == group) {
+            let active_at = if &**id == member { session.note_activity() } else { *session.active_at.lock() };
+            if active_at + silence_max < session.broker.clock().monotonic() && session.held() > 0 {
+                session.give_back();
+            }
+        }
+    }
+
     /// Ends the sessions of a connection.
     pub(crate) fn close_of(&self, peer: SocketAddr) {
         let closed = Vec::from_iter(self.0.lock().extract_if(|_, entry| entry.peer == peer));
@@ -158,6 +172,7 @@ impl ShareSession {
             waiter: Arc::default(),
             partitions: Mutex::new(Partitions { first_index: open_sessions, ..Partitions::default() }),
             pace: Mutex::default(),
+            active_at: Mutex::new(broker.clock().monotonic()),
             has_reader: AtomicBool::new(true),
             stopping: stopping.clone(),
             broker,
@@ -178,12 +193,24 @@ impl ShareSession {
     /// Measures the member of a work queue after its acknowledgements, and returns its pace.
     pub(crate) fn measure(&self, settings: &QueueSettings) -> Option<Pace> {
         let (held, mut pace) = settings.is_work_queue.then(|| (self.held(), self.pace.lock()))?;
-        pace.note_held(held, settings.rules.lock, self.broker.clock().monotonic());
+        pace.note_held(held, settings.rules.lock, self.note_activity());
         Some(*pace)
     }
 
     pub(crate) fn note_fetched(&self, jobs: i64) {
-        self.pace.lock().note_fetched(jobs, self.broker.clock().monotonic());
+        self.pace.lock().note_fetched(jobs, self.note_activity());
+    }
+
+    /// Returns the current time.
+    fn note_activity(&self) -> Duration {
+        let now = self.broker.clock().monotonic();
+        *self.active_at.lock() = now;
+        now
+    }
+
+    fn give_back(&self) {
+        let partitions = self.partitions.lock();
+        partitions.all.values().filter_map(Partition::queue).for_each(|queue| queue.give_back(self.holder));
     }
 
     /// The number of offsets that it holds.
@@ -285,8 +312,7 @@ impl Drop for ShareSession {
     fn drop(&mut self) {
         // A stop of the broker is no failure of the member. Locks are not stored, so the next start frees the records without counting.
         if !*self.stopping.borrow() {
-            let queues = self.partitions.get_mut().all.values().filter_map(Partition::queue);
-            queues.for_each(|queue| queue.give_back(self.holder));
+            self.give_back();
         }
     }
 }

@@ -37,7 +37,14 @@ fn window() -> Window {
 
 /// Fetches from a log of batches with ten records each.
 fn take(window: &mut Window, holder: Holder, wanted: i64, is_exact: bool) -> Vec<(Range<i64>, u16)> {
-    let mut taking = Taking { holder, wanted, is_exact, has_records: false, acquired: Vec::new() };
+    let mut taking = Taking {
+        holder,
+        wanted,
+        is_exact,
+        has_records: false,
+        extension: Duration::ZERO,
+        acquired: Vec::new(),
+    };
     (0..100).for_each(|batch| {
         _ = window.acquire(
             batch * 10..batch * 10 + 10,
@@ -134,8 +141,14 @@ fn the_back_off_doubles_up_to_its_limit() {
 fn a_window_without_pages_stalls_at_its_limit_of_waiting_records() {
     let (mut window, rules) = (window(), Rules { backoff: seconds(1), ..RULES });
     while let Some(next) = window.next_available(&rules) {
-        let mut taking =
-            Taking { holder: ONE, wanted: 9, is_exact: false, has_records: false, acquired: Vec::new() };
+        let mut taking = Taking {
+            holder: ONE,
+            wanted: 9,
+            is_exact: false,
+            has_records: false,
+            extension: Duration::ZERO,
+            acquired: Vec::new(),
+        };
         window.acquire(next..next + 9, BatchRecords::All, &mut taking, &rules, Duration::ZERO);
         assert!(window.skip(next + 9..next + 10));
         let all = [(next..next + 2, Outcome::Release), (next + 2..next + 9, Outcome::Accept)];

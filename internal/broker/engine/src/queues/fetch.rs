@@ -1,6 +1,6 @@
 //! Reads the next available records of a queue, and acquires them. A fetch decodes a batch only if it has gaps and must be divided.
 
-use std::ops::Range;
+use std::{ops::Range, time::Duration};
 
 use ottla_coordinator::share::{Acquired, BatchRecords, Holder, Taking, Took};
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
@@ -38,7 +38,7 @@ pub struct QueueRequest {
 impl QueueRequest {
     pub(super) fn taking(&self) -> Taking {
         let Self { holder, records: wanted, is_exact, has_records, .. } = *self;
-        Taking { holder, wanted, is_exact, has_records, acquired: Vec::new() }
+        Taking { holder, wanted, is_exact, has_records, extension: Duration::ZERO, acquired: Vec::new() }
     }
 }
 
@@ -53,14 +53,16 @@ pub struct Taken {
 impl Queue {
     /// Does not wait for new records.
     pub async fn fetch(&self, asked: &mut QueueRequest) -> Result<Option<Taken>, QueueError> {
-        Ok(self.fetch_within(asked, i64::MAX).await?.map(|(taken, _)| taken))
+        Ok(self.fetch_within(asked, i64::MAX, Duration::ZERO).await?.map(|(taken, _)| taken))
     }
 
-    /// Takes at most `surplus_max` records more than asked to complete a batch. Also returns a cut, if that saves many bytes.
+    /// Takes at most `surplus_max` records more than asked to complete a batch, and adds `extension` to the locks.
+    /// Also returns a cut, if that saves many bytes.
     pub async fn fetch_within(
         &self,
         asked: &mut QueueRequest,
         surplus_max: i64,
+        extension: Duration,
     ) -> Result<Option<(Taken, Option<Cut>)>, QueueError> {
         if !self.may_have_jobs() {
             return Ok(None);
@@ -89,13 +91,16 @@ impl Queue {
             asked.is_exact |= headers.iter().any(|it| i64::from(it.record_count) > surplus_max);
             let aborted = aborted.unwrap_or(AbortedList::empty(Offset(offsets.end)));
             let now = self.context.env.clock.monotonic();
-            let Found { bytes, acquired, to_decode } = self.with(|it| {
+            let mut taking = Taking { extension, ..asked.taking() };
+            let Found { bytes, to_decode } = self.with(|it| {
                 if read.pieces.is_empty() {
                     // Compaction has removed them all.
                     it.is_dirty |= it.window.skip(offsets.start..offsets.end.min(aborted.end.0));
                 }
-                acquire(it, offsets.start, &headers, remaining.as_deref(), aborted, asked, now)
+                acquire(it, offsets.start, &headers, remaining.as_deref(), aborted, &mut taking, now)
             })?;
+            (asked.records, asked.has_records) = (taking.wanted, taking.has_records);
+            let acquired = taking.acquired;
             if let Some(last) = acquired.last() {
                 remaining.take_if(|it| it.offsets.last() < Some(&last.offsets.end));
                 *turn = remaining.and_then(|it| it.kept(&self.context));
@@ -154,7 +159,6 @@ impl Queue {
 struct Found {
     /// The length of the batches up to the last one with an acquired record.
     bytes: usize,
-    acquired: Vec<Acquired>,
     /// The position and the header of the next batch, if it cannot be divided without its remaining offsets.
     to_decode: Option<(usize, BatchHeader)>,
 }
@@ -166,10 +170,9 @@ fn acquire(
     headers: &[BatchHeader],
     remaining: Option<&RemainingOffsets>,
     mut aborted: AbortedList,
-    asked: &mut QueueRequest,
-    now: std::time::Duration,
+    taking: &mut Taking,
+    now: Duration,
 ) -> Found {
-    let mut taking = asked.taking();
     let (mut next, mut passed, mut bytes, mut to_decode) = (start, 0, 0, None);
     let finished_before = (it.window.start(), it.window.finished());
     for header in headers {
@@ -186,7 +189,7 @@ fn acquire(
             Some(known) => (known.part.clone(), BatchRecords::At(&known.offsets)),
             None => (offsets, BatchRecords::Unknown),
         };
-        match it.window.acquire(offsets, records, &mut taking, &it.settings.rules, now) {
+        match it.window.acquire(offsets, records, taking, &it.settings.rules, now) {
             Took::Records => bytes = passed,
             Took::Nothing if taking.wanted <= 0 || next > it.window.end() => break,
             Took::Nothing => {}
@@ -197,12 +200,11 @@ fn acquire(
         }
     }
     it.is_dirty |= finished_before != (it.window.start(), it.window.finished());
-    (asked.records, asked.has_records) = (taking.wanted, taking.has_records);
-    Found { bytes, acquired: taking.acquired, to_decode }
+    Found { bytes, to_decode }
 }
 
 /// The headers of the whole batches in a read. The pages of its files are in memory, so this does not wait for the disk.
-pub(super) fn headers(read: &Read) -> Result<Vec<BatchHeader>, ReadError> {
+pub(crate) fn headers(read: &Read) -> Result<Vec<BatchHeader>, ReadError> {
     let (total, mut at, mut headers) = (read.bytes(), 0, Vec::new());
     let (mut buffer, mut buffered) = ([0; READ_BYTES_MIN], 0..0);
     while at + HEADER_SIZE <= total && headers.len() < BATCHES_MAX {

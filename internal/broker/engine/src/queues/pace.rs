@@ -1,4 +1,4 @@
-//! Decides how many jobs a fetch of a member may take.
+//! Decides how many jobs a fetch of a member may take, and for how long.
 //!
 //! In a work queue, the broker measures each session in *rounds*. A round ends when the member has answered as many jobs as it held
 //! at the start. The speed of the last round decides how many jobs the member may hold.
@@ -11,6 +11,9 @@ use super::{fetch::QueueRequest, queue::Queue};
 const ROUNDS_PER_LOCK: u32 = 3;
 /// A round has at most this many times the jobs of the last one, because a few quick jobs say little about the others.
 const GROWTH_MAX: i64 = 4;
+/// An extended lock lasts at most this many locks, and at most the clients' default `max.poll.interval.ms`.
+const EXTENDED_LOCKS_MAX: u32 = 10;
+const EXTENDED_LOCK_MAX: Duration = Duration::from_secs(300);
 /// The shortest and the longest wait of a fetch whose member holds jobs. Between these, it waits for an eighth of the round's age.
 const BUSY_WAITS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(250));
 
@@ -20,6 +23,7 @@ pub struct Pace {
     /// The most jobs that the member may hold. It may always hold one.
     held_max: i64,
     held: i64,
+    lock: Duration,
     round_start: Duration,
     /// The jobs that the member held at the start of the round, and those that it has answered since.
     round_jobs: i64,
@@ -32,6 +36,8 @@ pub struct Allowance {
     pub jobs: i64,
     /// The most partitions that may give jobs.
     pub partitions: usize,
+    /// How much longer than the group's lock the member may hold the jobs.
+    pub extension: Duration,
 }
 
 impl Allowance {
@@ -39,7 +45,11 @@ impl Allowance {
     pub fn of(pace: Option<Pace>, asked: &QueueRequest, queues: &[&Queue]) -> Self {
         let members = queues.first().map_or(1, |it| it.member_count().max(1));
         let Some(pace) = pace else {
-            return Self { jobs: i64::MAX, partitions: queues.len().div_ceil(members) };
+            return Self {
+                jobs: i64::MAX,
+                partitions: queues.len().div_ceil(members),
+                extension: Duration::ZERO,
+            };
         };
         let (mut backlog, enough) = (0_i64, pace.held_max.saturating_mul(members as i64));
         for queue in queues {
@@ -48,7 +58,8 @@ impl Allowance {
             }
             backlog = backlog.saturating_add(queue.offsets_ahead());
         }
-        Self { jobs: pace.jobs_for(asked, backlog / members as i64), partitions: usize::MAX }
+        let jobs = pace.jobs_for(asked, backlog / members as i64);
+        Self { jobs, partitions: usize::MAX, extension: pace.extension_for(asked, jobs) }
     }
 }
 
@@ -62,6 +73,7 @@ impl Queue {
 impl Pace {
     /// Notes how many jobs the member still holds. It has answered the others, or their locks have expired.
     pub fn note_held(&mut self, held: i64, lock: Duration, now: Duration) {
+        self.lock = lock;
         // The count of a window includes the gaps of compaction.
         let held = held.min(self.held);
         (self.answered, self.held) = (self.answered + self.held - held, held);
@@ -78,7 +90,7 @@ impl Pace {
     pub fn note_fetched(&mut self, jobs: i64, now: Duration) {
         if self.held == 0 {
             let held_max = if jobs == 0 { 0 } else { self.held_max };
-            *self = Self { held_max, round_start: now, round_jobs: jobs, ..Self::default() };
+            *self = Self { held_max, round_start: now, round_jobs: jobs, answered: 0, ..*self };
         }
         self.held += jobs;
     }
@@ -86,6 +98,14 @@ impl Pace {
     /// The longest wait of a fetch, if the member holds jobs. Its client cannot answer them while the fetch waits.
     pub fn wait_max(&self, now: Duration) -> Option<Duration> {
         (self.held > 0).then(|| (now.saturating_sub(self.round_start) / 8).clamp(BUSY_WAITS.0, BUSY_WAITS.1))
+    }
+
+    /// The broker only guesses that the jobs are as quick as the last ones. They must not run twice if that is wrong, so each gets
+    /// the time of a whole round. A member that asks for an exact number has made its own choice.
+    fn extension_for(&self, asked: &QueueRequest, jobs: i64) -> Duration {
+        let jobs = if asked.is_exact { 0 } else { self.held + jobs };
+        let rounds = jobs.min((EXTENDED_LOCKS_MAX * ROUNDS_PER_LOCK).into()) as u32;
+        (self.lock * rounds / ROUNDS_PER_LOCK).min(EXTENDED_LOCK_MAX).saturating_sub(self.lock)
     }
 
     fn jobs_for(&self, asked: &QueueRequest, part_of_backlog: i64) -> i64 {
@@ -128,6 +148,17 @@ mod tests {
         assert_eq!(rounds(&mut Pace::default(), [1000; 4]), [1, 4, 10, 10]);
         assert_eq!(rounds(&mut Pace::default(), [20_000; 3]), [1, 1, 1]);
         assert_eq!(rounds(&mut Pace::default(), [0, 0, 5000, 5000]), [1, 4, 16, 2]);
+    }
+
+    #[test]
+    fn the_lock_grows_with_the_jobs_up_to_a_limit() {
+        let seconds = |lock, is_exact| {
+            let (pace, asked) = (Pace { lock, ..Pace::default() }, QueueRequest { is_exact, ..ASKED });
+            [1, 3, 6, 500].map(|jobs| (lock + pace.extension_for(&asked, jobs)).as_secs())
+        };
+        assert_eq!(seconds(LOCK, false), [30, 30, 60, 300]);
+        assert_eq!(seconds(LOCK / 10, false), [3, 3, 6, 30]);
+        assert_eq!([seconds(LOCK * 20, false), seconds(LOCK, true)], [[600; 4], [30; 4]]);
     }
 
     #[test]

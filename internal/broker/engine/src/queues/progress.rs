@@ -42,6 +42,10 @@ pub struct Progress {
     pub in_backoff: Option<i64>,
     /// Whether the leader is known to serve HTTP workers of the group. They are no members.
     pub has_http_workers: bool,
+    /// Whether the leader is known to pause the retries of the group.
+    pub is_paused: bool,
+    /// The partition's part of the failures that suggest an outage.
+    failures: i64,
 }
 
 /// The part of [`Progress`] that the leader knows best.
@@ -51,6 +55,7 @@ struct LeaderProgress {
     lag: Option<i64>,
     in_flight: i64,
     has_http_workers: bool,
+    is_paused: bool,
 }
 
 impl Progress {
@@ -69,11 +74,13 @@ impl Queues {
         } else {
             self.context.env.storage.groups().shares(group, None).await?
         };
-        let (isolation, mut all) =
-            (self.context.env.live_settings.queue_settings(group).isolation, Vec::new());
+        let (settings, mut all) = (self.context.env.live_settings.queue_settings(group), Vec::new());
         for row in &rows {
-            all.extend(self.progress_of(row, isolation).await);
+            all.extend(self.progress_of(row, settings.isolation).await);
         }
+        let led = all.iter().filter(|it| it.in_flight.is_some());
+        let is_paused = settings.rules.pauses_at(led.map(|it| it.failures).fold(0, i64::saturating_add));
+        all.iter_mut().for_each(|it| it.is_paused = is_paused && it.in_flight.is_some());
         Ok(all)
     }
 
@@ -96,7 +103,7 @@ impl Queues {
         for it in &mut all {
             if let Some(leader) = told.get(&it.log().0) {
                 (it.lag, it.in_flight) = (leader.lag, Some(leader.in_flight));
-                it.has_http_workers = leader.has_http_workers;
+                (it.has_http_workers, it.is_paused) = (leader.has_http_workers, leader.is_paused);
             }
         }
         Ok(all)
@@ -106,8 +113,8 @@ impl Queues {
     pub(crate) async fn answer_progress(&self, group: &[u8]) -> Bytes {
         let all = self.progress(&String::from_utf8_lossy(group)).await.unwrap_or_default();
         let led = |it: &Progress| {
-            let Progress { lag, in_flight, has_http_workers, .. } = *it;
-            Some(LeaderProgress { log: it.log().0, lag, in_flight: in_flight?, has_http_workers })
+            let Progress { lag, in_flight, has_http_workers, is_paused, .. } = *it;
+            Some(LeaderProgress { log: it.log().0, lag, in_flight: in_flight?, has_http_workers, is_paused })
         };
         json!(Vec::from_iter(all.iter().filter_map(led))).to_string().into()
     }
@@ -124,7 +131,9 @@ impl Queues {
         let queue = self.table.lock().get(&row.key).cloned();
         let held = queue.and_then(|queue| queue.with(|it| it.window.held()).ok());
         let (mut finished, mut in_backoff) = (row.start.0.saturating_add(row.finished), None);
+        let mut failures = 0;
         if let Some(mut window) = share_rows::decode(row, &*self.context.env.clock) {
+            failures = window.history().failures;
             window.delete_before(first.0);
             (finished, in_backoff) = (window.start() + window.finished(), Some(window.waiting()));
             if is_led {
@@ -144,6 +153,8 @@ impl Queues {
             outcomes: share_rows::counts_of(row, first),
             in_backoff,
             has_http_workers: self.has_http_workers(&row.key.group),
+            is_paused: false,
+            failures,
         })
     }
 

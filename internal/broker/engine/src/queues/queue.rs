@@ -282,6 +282,33 @@ impl Queue {
         });
     }
 
+    /// Tells an outage from bad jobs across the queues of one group. No other code locks several windows at once.
+    pub(super) fn judge_together(group: &[Arc<Self>]) {
+        let mut locked = Vec::new();
+        for queue in group {
+            let mut state = queue.state.lock();
+            match state.as_mut() {
+                Some(it) if it.settings.is_work_queue => {
+                    let before = (it.window.history().failures, it.window.is_failing());
+                    locked.push((queue, before, state));
+                }
+                // The group may have been a work queue until now.
+                Some(it) => Window::judge_together(&mut [&mut it.window]),
+                None => {}
+            }
+        }
+        let windows = locked.iter_mut().filter_map(|(.., state)| state.as_mut()).map(|it| &mut it.window);
+        Window::judge_together(&mut Vec::from_iter(windows));
+        for (queue, (failures, was_failing), mut state) in locked {
+            let Some(it) = state.as_mut() else { continue };
+            let has_fewer_failures = it.window.history().failures != failures;
+            it.is_dirty |= has_fewer_failures;
+            if has_fewer_failures || was_failing != it.window.is_failing() {
+                queue.wake();
+            }
+        }
+    }
+
     /// A case about this queue.
     pub(crate) fn case(&self, detail: &dyn fmt::Display) -> Case {
         case(&self.log, &self.key.group, detail)
@@ -344,6 +371,9 @@ impl Queue {
         it.origin.is_old_format = it.origin.is_old_format && !self.context.env.ownership.are_all_upgraded();
         if it.origin.pages_id != 0 && !it.window.has_pages() {
             it.origin.pages_id = 0;
+        }
+        if it.losses.has_new_deletions(&it.window) {
+            it.origin.deleted_at = self.context.env.clock.wall();
         }
         let row = ShareRow {
             key: self.key.clone(),

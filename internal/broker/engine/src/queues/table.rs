@@ -174,7 +174,10 @@ impl Queues {
                 self.opened.notified().await;
             }
             sleep(TICK).await;
-            self.all().iter().for_each(|queue| queue.tick());
+            for group in self.all().chunk_by(|one, next| one.key.group == next.key.group) {
+                Queue::judge_together(group);
+                group.iter().for_each(|queue| queue.tick());
+            }
             self.table
                 .lock()
                 .retain(|_, queue| Arc::strong_count(queue) > 1 || queue.has_work() || queue.has_locks());

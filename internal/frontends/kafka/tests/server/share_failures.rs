@@ -7,7 +7,7 @@ use ottla_storage::{QueueChange, RouteSummary, ShareRow};
 use ottla_testing_internal::{TestBroker, eventually};
 
 use crate::{
-    share_groups::{ACCEPT, Member, RELEASE, configure, progress},
+    share_groups::{ACCEPT, Member, RELEASE, configure, heartbeat, progress},
     support::{Topic, batch, create_with, produce},
 };
 
@@ -73,6 +73,26 @@ fn a_late_accept_counts_once_and_only_in_a_work_queue() {
         assert_eq!(member.answer(&[(0..=0, ACCEPT)]), ErrorCode::INVALID_RECORD_STATE);
         assert_eq!(counts(&broker).accepted, accepted);
     }
+}
+
+#[test]
+fn many_jobs_stay_locked_for_longer_unless_the_coordinator_finds_their_worker_silent() {
+    let broker = TestBroker::start(&[
+        "group.share.record.lock.duration.ms=3000",
+        "group.share.min.heartbeat.interval.ms=100",
+        "group.share.heartbeat.interval.ms=100",
+    ]);
+    let topic = fill(&broker, 500, &[("share.work.queue.enable", "true"), LONG_BACKOFF]);
+    let [mut quick, mut new] = ["quick", "new"].map(|id| Member::join(&broker, id, &topic));
+    work(&mut quick, 21, |_| ACCEPT);
+    let (first, last, _) = quick.take(500)[0];
+    new.take(500);
+    assert!(eventually(|| counts(&broker).retried > 0));
+    assert_eq!(counts(&broker).retried, 1);
+    let held = || wait(broker.broker().queues().progress("q")).unwrap()[0].in_flight;
+    assert_eq!(held(), Some(last - first + 1));
+    new.client.call(1, &heartbeat("new", &topic, 0));
+    assert_eq!(held(), Some(0));
 }
 
 #[test]

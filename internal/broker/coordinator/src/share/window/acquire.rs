@@ -23,6 +23,8 @@ pub struct Taking {
     pub is_exact: bool,
     /// Whether the fetch has records of any partition.
     pub has_records: bool,
+    /// Its records are locked for this much longer than the rules say, except for one that must come alone.
+    pub extension: Duration,
     pub acquired: Vec<Acquired>,
 }
 
@@ -118,8 +120,9 @@ impl Window {
             if records == BatchRecords::Unknown && (at..end) != batch {
                 return Took::NeedsOffsets;
             }
+            let lock = if separate == Some(1) { rules.lock } else { rules.lock + taking.extension };
             let (state, deliveries) =
-                (State::Held(taking.holder, now + rules.lock), run.deliveries.saturating_add(1));
+                (State::Held(taking.holder, now + lock), run.deliveries.saturating_add(1));
             self.runs.set(at, Run { end, state, deliveries, ..run });
             self.probes.offset.take_if(|it| (at..end).contains(it));
             self.skip(end..next);

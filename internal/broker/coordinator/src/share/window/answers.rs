@@ -173,12 +173,12 @@ impl Window {
         match outcome {
             Outcome::Gap => Run::new(run.end, State::Finished),
             Outcome::Accept => {
-                self.note_success(&offsets, true);
+                self.note_success(&offsets, true, rules, now);
                 self.history.counts.accepted += run.end.abs_diff(start);
                 Run::new(run.end, State::Finished)
             }
             Outcome::Reject => {
-                self.note_success(&offsets, false);
+                self.note_success(&offsets, false, rules, now);
                 self.given_up(&offsets, deliveries, Cause::Rejected, rules)
             }
             // The end of the lock has counted this failure.

@@ -24,7 +24,7 @@ pub struct Counts {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct History {
     pub counts: Counts,
-    /// The offset behind the highest one that a member has accepted outside an outage.
+    /// The offset behind the highest one that a member has accepted outside an outage. An accept in another partition moves it to the end.
     pub accepted_end: i64,
     /// Each failure that suggests an outage adds one, and each success halves it.
     pub failures: i64,
@@ -39,11 +39,25 @@ pub(super) struct Probes {
     pub(super) count: u32,
 }
 
+/// The figures that a work queue's window exchanges with the others of its group, in [`Window::judge_together`].
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub(super) struct Exchange {
+    /// The sums of the other windows.
+    pub(super) other_failures: i64,
+    pub(super) other_suspects: i64,
+    /// Its own successes since the last exchange, and whether one was an accept.
+    pub(super) successes: i64,
+    pub(super) has_accepted: bool,
+    pub(super) succeeded_at: Duration,
+    pub(super) failed_at: Duration,
+}
+
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Window {
     pub(super) runs: Runs,
     pub(super) history: History,
     pub(super) probes: Probes,
+    pub(super) exchange: Exchange,
     pub(super) log_start: i64,
     /// See [`take_dropped`](Self::take_dropped).
     pub(super) has_dropped: bool,
@@ -53,7 +67,8 @@ impl Window {
     /// `None` unless the runs ascend from the start.
     pub fn new(start: i64, history: History, runs: Vec<Run>) -> Option<Self> {
         let runs = Runs::new(start, runs)?;
-        Some(Self { runs, history, probes: Probes::default(), log_start: 0, has_dropped: false })
+        let (probes, exchange) = Default::default();
+        Some(Self { runs, history, probes, exchange, log_start: 0, has_dropped: false })
     }
 
     /// The window without the offsets from `end` on. `None` if it does not reach beyond `end`, or if that is negative.

@@ -11,7 +11,7 @@ use super::{
     runs::{Run, State},
 };
 
-/// This many different jobs must fail in a row. Fewer are bad jobs, and run out of deliveries.
+/// This many different jobs must fail in a row, in all windows of a work queue together. Fewer are bad jobs, and run out of deliveries.
 const OUTAGE_JOBS: i64 = 10;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The first probe waits for the back-off, but no longer than this.
@@ -36,14 +36,53 @@ impl Pause {
     }
 }
 
+impl Rules {
+    /// Whether a group pauses its retries if this is the sum of the failures in its windows.
+    pub fn pauses_at(&self, failures: i64) -> bool {
+        failures >= OUTAGE_JOBS && self.is_work_queue && !self.backoff.is_zero()
+    }
+}
+
 impl Window {
+    /// Lets the failures and the successes in each window of a work queue count in all the others.
+    pub fn judge_together(windows: &mut [&mut Self]) {
+        let sum = |windows: &[&mut Self], part: fn(&Self) -> i64| {
+            windows.iter().fold(0_i64, |sum, it| sum.saturating_add(part(it)))
+        };
+        let (failures, successes) =
+            (sum(windows, |it| it.history.failures), sum(windows, |it| it.exchange.successes));
+        let succeeded_at = windows.iter().map(|it| it.exchange.succeeded_at).max().unwrap_or_default();
+        let (has_accepted, mut halved) = (windows.iter().any(|it| it.exchange.has_accepted), 0_i64);
+        for it in windows.iter_mut() {
+            let halvings = (successes - it.exchange.successes).min(63);
+            // A success says nothing about later failures.
+            if halvings == 0 || succeeded_at < it.exchange.failed_at {
+                continue;
+            }
+            // This rounds the sum and not its parts, or one success would clear many small counts.
+            let before = halved;
+            halved = halved.saturating_add(it.history.failures);
+            it.history.failures = (halved >> halvings) - (before >> halvings);
+            let has_failed_jobs = it.waiting() + it.runs.totals().retries > 0;
+            if has_accepted && has_failed_jobs && failures >> (halvings - 1) < OUTAGE_JOBS {
+                it.history.accepted_end = it.end();
+            }
+        }
+        let (failures, suspects) = (sum(windows, |it| it.history.failures), sum(windows, Self::suspects));
+        for it in windows {
+            it.exchange.other_failures = failures.saturating_sub(it.history.failures);
+            it.exchange.other_suspects = suspects - it.suspects();
+            (it.exchange.successes, it.exchange.has_accepted) = (0, false);
+        }
+    }
+
     /// Whether nearly all recent jobs have failed.
     pub fn is_failing(&self) -> bool {
-        self.history.failures >= OUTAGE_JOBS
+        self.group_failures() >= OUTAGE_JOBS
     }
 
     pub fn is_paused(&self, rules: &Rules) -> bool {
-        self.is_failing() && rules.is_work_queue && !rules.backoff.is_zero()
+        rules.pauses_at(self.group_failures())
     }
 
     /// Lets one paused record through, if it is time for that. The group may see the offsets before `log_end`.
@@ -99,7 +138,18 @@ impl Window {
     }
 
     /// A worker has accepted or rejected these records, so it works.
-    pub(super) fn note_success(&mut self, offsets: &Range<i64>, is_accept: bool) {
+    pub(super) fn note_success(
+        &mut self,
+        offsets: &Range<i64>,
+        is_accept: bool,
+        rules: &Rules,
+        now: Duration,
+    ) {
+        if rules.is_work_queue {
+            self.exchange.successes += offsets.end - offsets.start;
+            self.exchange.has_accepted |= is_accept;
+            self.exchange.succeeded_at = now;
+        }
         self.history.failures >>= (offsets.end - offsets.start - 1).min(63);
         // An accepted probe does not show that the jobs before it are bad.
         if is_accept && !self.is_failing() {
@@ -117,6 +167,9 @@ impl Window {
         if !self.suggests_outage(offsets.start, delivery) {
             return;
         }
+        if rules.is_work_queue {
+            self.exchange.failed_at = now;
+        }
         let was_failing = self.is_failing();
         let failures = self.history.failures.saturating_add(offsets.end - offsets.start);
         self.history.failures = failures.min(rules.unfinished_max.max(OUTAGE_JOBS));
@@ -127,14 +180,21 @@ impl Window {
     }
 
     fn suggests_outage(&self, offset: i64, delivery: u16) -> bool {
-        let accepted_end = self.history.accepted_end;
-        if offset < accepted_end {
+        if offset < self.history.accepted_end {
             // Failures can take longer than successes, so those of scattered bad jobs can arrive in a row.
             let mut neighbours = offset..offset.saturating_add(OUTAGE_JOBS);
             delivery == 1 && neighbours.all(|it| self.runs.at(it).state != State::Finished)
         } else {
-            let jobs = self.runs.totals().unfinished().min(self.end().saturating_sub(accepted_end));
-            delivery == 1 || jobs >= OUTAGE_JOBS
+            delivery == 1 || self.suspects().saturating_add(self.exchange.other_suspects) >= OUTAGE_JOBS
         }
+    }
+
+    fn group_failures(&self) -> i64 {
+        self.history.failures.saturating_add(self.exchange.other_failures)
+    }
+
+    /// An upper bound for the unfinished jobs that no accept has followed.
+    fn suspects(&self) -> i64 {
+        self.runs.totals().unfinished().min(self.end().saturating_sub(self.history.accepted_end)).max(0)
     }
 }

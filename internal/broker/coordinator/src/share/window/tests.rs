@@ -61,7 +61,14 @@ impl Partition {
     }
 
     fn take(&mut self, holder: Holder, wanted: i64) -> Vec<i64> {
-        let mut taking = Taking { holder, wanted, is_exact: true, has_records: false, acquired: Vec::new() };
+        let mut taking = Taking {
+            holder,
+            wanted,
+            is_exact: true,
+            has_records: false,
+            extension: Duration::ZERO,
+            acquired: Vec::new(),
+        };
         if let Some(next) = self.window.next_available(&self.rules).filter(|it| *it < self.log_end) {
             let batch = next / 100 * 100..self.log_end;
             self.window.acquire(batch, BatchRecords::All, &mut taking, &self.rules, self.now);
@@ -172,6 +179,48 @@ fn an_outage_uses_up_no_job_and_ends_by_itself() {
         it.work(1, |_| true);
         assert_eq!(it.accepted_and_dropped(), (jobs as u64, 0));
     }
+}
+
+/// Runs a worker on the partitions of one group. Returns the sums of the accepted and of the dropped jobs.
+fn work_on_all(group: &mut [Partition], seconds: u32, is_good: impl Fn(usize, i64) -> bool) -> (u64, u64) {
+    for _ in 0..seconds {
+        group.iter_mut().enumerate().for_each(|(index, it)| _ = it.work(1, |job| is_good(index, job)));
+        Window::judge_together(&mut Vec::from_iter(group.iter_mut().map(|it| &mut it.window)));
+    }
+    group.iter().map(Partition::accepted_and_dropped).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1))
+}
+
+#[test]
+fn an_outage_uses_up_no_job_however_the_jobs_are_spread() {
+    for (partitions, seconds_between) in [(12, 0), (60, 0), (12, 1)] {
+        let mut group = Vec::from_iter((0..partitions).map(|_| Partition::new(0, RULES)));
+        for job in 0..60 {
+            group[job % partitions].log_end += 1;
+            work_on_all(&mut group, seconds_between, |_, _| false);
+        }
+        assert_eq!(work_on_all(&mut group, 100, |_, _| false), (0, 0));
+        group[0].log_end += 1;
+        let lucky = (0, group[0].log_end - 1);
+        assert_eq!(work_on_all(&mut group, 100, |index, job| (index, job) == lucky), (1, 0));
+        assert_eq!(work_on_all(&mut group, 20, |_, _| true), (61, 0));
+        group[1].log_end += 1;
+        assert_eq!(work_on_all(&mut group, 60, |_, _| false), (61, 1), "a lone bad job is no outage");
+    }
+}
+
+#[test]
+fn successes_in_another_partition_end_a_pause_unless_they_came_first() {
+    let mut group = [20, 5].map(|jobs| Partition::new(jobs, RULES));
+    group[0].now += SECOND / 2;
+    assert_eq!(work_on_all(&mut group, 60, |index, _| index == 1), (5, 0));
+    group[1].log_end += 3;
+    assert_eq!(work_on_all(&mut group, 60, |index, _| index == 1), (8, 20));
+}
+
+#[test]
+fn bad_jobs_at_the_ends_of_many_partitions_are_no_outage() {
+    let mut group = [2; 30].map(|jobs| Partition::new(jobs, RULES));
+    assert_eq!(work_on_all(&mut group, 60, |_, job| job == 0), (30, 30));
 }
 
 #[test]

@@ -286,7 +286,7 @@ async fn take(
         {
             break;
         }
-        match queue.fetch_within(&mut asked, surplus_max).await {
+        match queue.fetch_within(&mut asked, surplus_max, allowance.extension).await {
             Ok(None) | Err(QueueError::Outdated) => {}
             Ok(Some((Taken { read, bytes, acquired }, cut))) => {
                 session.served(*key, queue);

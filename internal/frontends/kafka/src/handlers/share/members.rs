@@ -83,6 +83,12 @@ async fn try_heartbeat(
             GroupError::NotFound => refusal(ErrorCode::UNKNOWN_MEMBER_ID, error),
             error => refused_by_group(context, &error),
         })?;
+    let settings = context.broker().live_settings().queue_settings(&request.group_id);
+    if settings.is_work_queue {
+        // Two heartbeats may be lost.
+        let silence_max = settings.rules.lock.max(accepted.heartbeat_interval * 3);
+        context.share_sessions.note_heartbeat(&request.group_id, &request.member_id, silence_max);
+    }
     let assignment = accepted.assignment.map(|assignment| {
         let topics = assignment.by_topic().map(|(id, partitions)| TopicPartitions {
             topic_id: id.0.into(),
