@@ -35,6 +35,24 @@ fn a_dead_job_is_counted_and_sent_again_once() {
 }
 
 #[test]
+fn failures_in_several_partitions_pause_a_queue_and_describe_says_so() {
+    let (_broker, shell) = start(&[]);
+    let create =
+        "ottla queue create q -p 2 --set share.retry.backoff.ms=1h --set share.retry.backoff.max.ms=1h";
+    shell.check(create, &format!("Created {PARTS}"));
+    for (partition, notes) in
+        [(0, ""), (1, "Queue q has paused its retries, [..]\nRead the workers' logs. [..]")]
+    {
+        shell.check(&format!("seq 5 | ottla produce q -p {partition} -q"), "");
+        shell.check(
+            "rm -f log; ottla queue work q -- false &>log & eventually 'grep \"Job 4 \" log'; kill $!; wait $!
+            ottla queue describe q >/dev/null",
+            notes,
+        );
+    }
+}
+
+#[test]
 fn creating_again_completes_a_queue_and_keeps_its_progress_and_settings() {
     let (_broker, shell) = start(&[]);
     let unfinished = "ottla queue describe q -o plain 2>/dev/null | grep -v partitions | cut -f3";
@@ -72,6 +90,29 @@ fn a_queue_can_have_another_name_than_its_topic() {
             &format!("ottla queue {command}"),
             "ottla: there is no queue mail\n  Did you mean mails?\n[exit 8]",
         );
+    }
+}
+
+#[test]
+fn a_retry_names_the_other_groups_of_the_topic() {
+    let (_broker, shell) = start(&[]);
+    shell.check(
+        "{ ottla queue create q; ottla queue create archive -t q; ottla queue create unrelated; echo a | ottla produce q
+        ottla consume q -g audit -n 1; ottla queue work q --idle 1s --reject-on 1 -- false; ottla consume dlq.q -n 1; } &>out
+        ottla queue retry q",
+        "warning: other groups that read the topic get these jobs again too: archive, audit\nJobs sent again: 1.",
+    );
+}
+
+#[test]
+fn a_queue_can_be_purged() {
+    let (_broker, shell) = start(&[]);
+    for purge in ["group reset-offsets q --to end", "topic delete-records q --before end"] {
+        let script = format!(
+            "ottla queue create q >out; echo old | ottla produce q -q; ottla {purge} --yes &>out
+            echo new | ottla produce q -q; ottla queue work q --idle 1s -- grep . 2>out"
+        );
+        shell.check(&script, "new");
     }
 }
 

@@ -3,12 +3,13 @@
 use std::{
     fs,
     io::{BufRead, BufReader, Read, Write},
-    net::TcpListener,
+    net::{SocketAddr, TcpListener},
     thread,
 };
 
 use ottla_server::Server;
 use ottla_testing_internal::TestBroker;
+use tokio::net::TcpSocket;
 
 use super::shell::Shell;
 
@@ -152,10 +153,13 @@ fn a_job_that_hangs_or_crashes_is_tried_again() {
 
 #[test]
 fn only_a_status_of_2xx_accepts_a_job() {
-    let (_broker, shell) = start("hello", "");
+    let (_broker, shell) = start("", "");
+    shell.check("echo hello | ottla produce q -q -H trace_id=7", "");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/send", listener.local_addr().unwrap());
     let server = thread::spawn(move || {
+        // The worker first tries to connect.
+        listener.accept().unwrap();
         [None, Some(302), Some(500), Some(204)].map(|status| {
             let (mut stream, mut request) = (BufReader::new(listener.accept().unwrap().0), String::new());
             while stream.read_line(&mut request).unwrap() > 2 {}
@@ -173,9 +177,95 @@ fn only_a_status_of_2xx_accepts_a_job() {
         "[..]: no response within --job-timeout\n[..]: status 302\n[..]: status 500\nJobs accepted: 1, [..]",
     );
     let [.., last] = server.join().unwrap();
-    for part in ["POST /send ", "content-type: text/plain\r", "ottla-job-delivery: 4\r", "\r\n\r\nhello"] {
+    for part in [
+        "POST /send ",
+        "content-type: text/plain\r",
+        "ottla-job-delivery: 4\r",
+        "ottla-job-header-trace-id: 7\r",
+        "\r\n\r\nhello",
+    ] {
         assert!(last.contains(part), "{last}");
     }
+}
+
+/// Keeps a port from other tests, and refuses connections unless it listens.
+fn bind_shared(address: SocketAddr) -> TcpSocket {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseport(true).unwrap();
+    socket.bind(address).unwrap();
+    socket
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "only Linux refuses connections to a bound port")]
+async fn a_url_that_refuses_connections_uses_no_delivery() {
+    let (_broker, shell) = thread::spawn(|| start("a", "")).join().unwrap();
+    let reserved = bind_shared(([127, 0, 0, 1], 0).into());
+    let address = reserved.local_addr().unwrap();
+    let work = format!("ottla queue work q --url http://{address}/");
+    shell.check(
+        &format!("{work} --idle 0s 2>&1 | grep ^ottla"),
+        "ottla: cannot connect to the URL: [..]\n[exit 1]",
+    );
+    let script = format!("{work} 2>log & {}; kill $!; wait $!; tail -1 log", until("0 0 2 0"));
+    thread::scope(|scope| {
+        scope.spawn(|| shell.check(&script, "Jobs accepted: 2, failed: 0, rejected: 0."));
+        // The first outage begins before the worker has a job, and the second one meets a job.
+        for outage in 1..=2 {
+            shell.check(&format!("eventually 'grep -c \"Taking no jobs\" log | grep -x {outage}'"), "");
+            let listener = bind_shared(address).listen(8).unwrap().into_std().unwrap();
+            listener.set_nonblocking(false).unwrap();
+            let mut streams = listener.incoming().map(Result::unwrap);
+            let mut stream = streams.find(|it| it.peek(&mut [0]).unwrap() > 0).unwrap();
+            stream.write_all(b"HTTP/1.1 204 X\r\n\r\n").unwrap();
+            stream.read_to_end(&mut Vec::new()).unwrap();
+            drop(listener);
+            if outage == 1 {
+                shell.check("echo b | ottla produce q -q", "");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_program_gets_the_headers_that_are_short_texts() {
+    let (_broker, shell) = start("", "");
+    shell.check(
+        r"echo a | ottla produce q -q -H trace-id=1 -H trace-id='$(id) é' -H PATH=x -H null -H lines=$'a\nb' -H long=$(seq -s , 999)
+        OTTLA_JOB_HEADER_OLD=1 ottla queue work q --idle 1s -o plain -- env | grep ^OTTLA_JOB_HEADER",
+        "OTTLA_JOB_HEADER_PATH=x\nOTTLA_JOB_HEADER_TRACE_ID=$(id) é",
+    );
+}
+
+#[test]
+fn an_idle_worker_waits_for_jobs_in_backoff() {
+    let (_broker, shell) = start("a", "");
+    shell.check(
+        "ottla config set --group q share.retry.backoff.ms=3000 >out
+        ottla queue work q --idle 1s -o plain -- sh -c '[ $OTTLA_JOB_DELIVERY = 2 ]' 2>log",
+        "q\t1\t1\t0",
+    );
+}
+
+#[test]
+fn an_idle_worker_does_not_wait_for_paused_retries() {
+    let (_broker, shell) = start("{1..10}", "-p 1");
+    shell.check(
+        "ottla config set --group q share.retry.backoff.ms=3600000 share.retry.backoff.max.ms=3600000 >out
+        ottla queue work q --idle 1s -- false 2>&1 | grep ^ottla",
+        "ottla: queue q has paused its retries, [..]\n[exit 1]",
+    );
+}
+
+#[test]
+fn an_accept_that_the_broker_refuses_does_not_count() {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let broker = TestBroker::start(&[authorizer, "allow.everyone.if.no.acl.found=true"]);
+    prepare(broker.address(), "").check(
+        "echo a | ottla produce q -q
+        ottla queue work q -- ottla acl add --user other --topic q --operation read &>log; echo $?; tail -2 log",
+        "7\nOutcomes that the broker has not confirmed: 1. [..]\nJobs accepted: 0, failed: 0, rejected: 0.",
+    );
 }
 
 #[test]

@@ -30,6 +30,15 @@ fn a_delay_counts_from_now_and_a_bare_number_is_refused() {
 }
 
 #[test]
+fn a_delay_for_a_topic_without_a_schedule_gets_one_warning() {
+    check(
+        &[],
+        "for topic in later now; do seq 3 | ottla produce $topic -q -H deliver-after=1h; done",
+        "ottla: warning: the header deliver-after delays nothing, because topic now has no schedule.target. [..]",
+    );
+}
+
+#[test]
 fn jobs_are_cancelled_by_key_or_all_also_after_their_topic_is_deleted() {
     check(
         &[],

@@ -10,7 +10,7 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ottla_records::crc::crc32c;
-use ottla_testing_internal::{Process, Signal, eventually};
+use ottla_testing_internal::{Process, Signal, TestBroker, eventually};
 use serde_json::{Value, json};
 
 use super::{
@@ -158,7 +158,7 @@ fn mistakes_get_their_reasons() {
         ("q/receive", json!({"max_jobs": 0}), 400, "from 1 to 1000"),
         ("q/receive", json!({"wait_ms": u64::MAX}), 400, "at most 300000"),
         ("q/receive", json!({"wait": 1}), 400, "wait_ms"),
-        ("q/accept", json!({"receipt": "?"}), 400, "no receipt"),
+        ("q/accept", json!({"receipt": "?"}), 400, "receipt is not valid"),
         ("q/accept", json!({"receipt": receipt, "delay_ms": 1}), 400, "only release"),
         ("q/release", json!({"receipt": receipt, "delay_ms": u64::MAX}), 400, "at most 43200000"),
     ] {
@@ -167,6 +167,35 @@ fn mistakes_get_their_reasons() {
             answer.0 == status && answer.1["error"].as_str().unwrap().contains(reason),
             "{body}: {answer:?}"
         );
+    }
+}
+
+#[test]
+fn the_default_topic_is_the_only_one_of_the_group() {
+    let web = &Web::start(&[]);
+    client(web, "queue create q --topic t");
+    add(web, "t", &["a", "b"]);
+    assert_eq!(brief(&receive(web)), ("a", 1));
+    client(web, "topic create q");
+    assert_eq!(brief(&receive(web)), ("b", 1));
+}
+
+#[test]
+fn describe_and_the_switch_of_a_mirror_notice_workers() {
+    let (web, target) = (&with_queue(Web::start(&[])), TestBroker::start(&[]));
+    let (_waiting, from, to) = (Waiting::start(web), &web.broker.addresses[0], target.address());
+    for line in [
+        format!("queue describe q -b {from}"),
+        format!("mirror switch-group q --wait 1ms --from {from} --to {to}"),
+    ] {
+        let output = Command::new(env!("CARGO_BIN_EXE_ottla"))
+            .env_clear()
+            .env("HOME", web.dir.path())
+            .args(line.split(' '))
+            .output()
+            .unwrap();
+        let notes = String::from_utf8_lossy(&output.stderr);
+        assert!(notes.contains("HTTP workers") && !notes.contains("cannot tell"), "{notes}");
     }
 }
 

@@ -33,6 +33,7 @@ const LOOKUP_END_MAX: Duration = Duration::from_millis(100);
 const HEADERS_MAX: usize = 1000;
 
 type Cause = Box<dyn Error + Send + Sync>;
+type Stream = <HttpsConnector<HttpConnector> as Service<Uri>>::Response;
 
 /// The headers and the body of a POST request.
 type Post = (HeaderMap, Bytes);
@@ -69,6 +70,9 @@ pub enum HttpError {
     Timeout(Duration),
     #[error("the response has more than {0} bytes")]
     TooLarge(usize),
+    /// No byte of the request was sent.
+    #[error("{0}")]
+    NotConnected(String),
     #[error("{0}")]
     Failed(String),
 }
@@ -113,6 +117,12 @@ impl HttpClient {
         self.call(url, "*/*", None, Some((headers, body))).await
     }
 
+    /// Opens a connection, and closes it without a request. The caller must limit the time.
+    #[boxed]
+    pub async fn probe(&self, url: &str) -> Result<(), HttpError> {
+        self.connect(url.parse::<Uri>().map_err(failed)?).await.map(drop)
+    }
+
     /// Makes all running and later requests fail at once.
     pub fn cancel(&self) {
         self.is_cancelled.send_replace(true);
@@ -137,22 +147,26 @@ impl HttpClient {
 
     async fn exchange(&self, uri: Uri, request: Request<Full<Bytes>>) -> Result<Response, HttpError> {
         let (deadline, late) = (Instant::now() + self.timeout, |_| HttpError::Timeout(self.timeout));
+        let stream = timeout_at(deadline, self.connect(uri)).await.map_err(late)??;
         let (response, _connection) =
-            timeout_at(deadline, self.send(uri, request)).await.map_err(late)?.map_err(failed)?;
+            timeout_at(deadline, Self::send(stream, request)).await.map_err(late)?.map_err(failed)?;
         let status = response.status().as_u16();
         Ok(Response { status, body: timeout_at(deadline, self.body(response)).await.map_err(late).flatten() })
     }
 
-    async fn send(
-        &self,
-        uri: Uri,
-        request: Request<Full<Bytes>>,
-    ) -> Result<(hyper::Response<Incoming>, Connection), Cause> {
+    async fn connect(&self, uri: Uri) -> Result<Stream, HttpError> {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         // The connector divides this time among the addresses of the host.
         tcp.set_connect_timeout(Some(self.timeout));
-        let stream = HttpsConnector::from((tcp, self.tls.clone())).call(uri).await?;
+        let stream = HttpsConnector::from((tcp, self.tls.clone())).call(uri).await;
+        stream.map_err(|error| HttpError::NotConnected(failed(error).to_string()))
+    }
+
+    async fn send(
+        stream: Stream,
+        request: Request<Full<Bytes>>,
+    ) -> Result<(hyper::Response<Incoming>, Connection), Cause> {
         let (mut sender, connection) =
             http1::Builder::new().max_headers(HEADERS_MAX).handshake(stream).await?;
         let connection = Connection(tokio::spawn(connection).abort_handle());

@@ -22,6 +22,7 @@ pub mod jaas;
 mod json_record;
 pub mod lookup;
 mod oauth;
+pub mod operator;
 pub mod position;
 pub mod produce;
 mod profile;

@@ -16,7 +16,6 @@ mod grant;
 mod group;
 pub mod habits;
 mod mqtt;
-mod operator;
 pub mod password;
 mod profile;
 mod queue;
@@ -30,7 +29,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use futures_util::FutureExt;
-use ottla_cli_base::{consume, context, failure, interrupt, lookup, position, produce, table};
+use ottla_cli_base::{consume, context, failure, interrupt, lookup, operator, position, produce, table};
 pub use ottla_cli_base::{home, profile_file, properties, properties_file, terminal, text};
 use ottla_lean::task::spawn_on;
 

@@ -6,11 +6,12 @@ use ottla_cli_base::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup::Partition,
-    position,
+    operator, position,
     table::{Table, row},
     terminal,
 };
 use ottla_lean::SortedMap;
+use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::{
@@ -221,8 +222,9 @@ async fn has_reached(mirror: &Mirror, progresses: &Progresses, partition: &Parti
 }
 
 async fn have_no_members(mirror: &Mirror, groups: Vec<&str>) -> Result {
-    let admin = mirror.source.admin();
+    let (admin, mut queues) = (mirror.source.admin(), Vec::new());
     for (group, described) in admin.describe_groups(groups).await.map_err(in_source)? {
+        queues.extend(described.as_ref().is_ok_and(|it| it.is_share_group()).then(|| group.clone()));
         let has_members = match described {
             // The group may be of a kind that the client cannot describe.
             Err(error) if error.code_name() == Some("GROUP_ID_NOT_FOUND") => {
@@ -235,6 +237,28 @@ async fn have_no_members(mirror: &Mirror, groups: Vec<&str>) -> Result {
         };
         if has_members {
             return Err(not_yet(format!("group {group} has members in the source; stop them")));
+        }
+    }
+    if queues.is_empty() { Ok(()) } else { have_no_http_workers(mirror, &queues).await }
+}
+
+async fn have_no_http_workers(mirror: &Mirror, queues: &[String]) -> Result {
+    let admin = mirror.source.admin();
+    let mut brokers = operator::brokers(&admin).await?;
+    for queue in queues {
+        match operator::describe_queue::<Value>(&admin, &mut brokers, queue).await {
+            Ok(Some(it)) if it["has_http_workers"] == true => {
+                return Err(not_yet(format!(
+                    "group {queue} has recently had HTTP workers in the source; stop them"
+                )));
+            }
+            Ok(Some(_)) => {}
+            Ok(None) => break,
+            Err(failure) if failure.exit == Exit::Unreachable => return Err(failure),
+            Err(failure) => mirror.notes.warn(format!(
+                "cannot tell whether group {queue} has HTTP workers in the source: {}",
+                failure.message
+            )),
         }
     }
     Ok(())

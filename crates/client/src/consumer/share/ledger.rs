@@ -78,6 +78,9 @@ pub(super) struct Ledger {
     pub(super) count: u64,
     /// For each partition with finished acknowledgements since the last commit: the first failure, if any.
     pub(super) results: SortedMap<Key, Result<(), Error>>,
+    /// The numbers of records whose outcomes the brokers have confirmed.
+    pub(super) accepted: u64,
+    pub(super) rejected: u64,
     log: OncePerMinute,
 }
 
@@ -127,6 +130,8 @@ impl SharedLedger {
             has_ended: false,
             count: 0,
             results: SortedMap::new(),
+            accepted: 0,
+            rejected: 0,
             log: OncePerMinute::default(),
         };
         let (to_driver, to_reader) = (watch::Sender::new(()), watch::Sender::new(()));
@@ -190,6 +195,17 @@ impl Ledger {
     pub(super) fn stop_fetching(&mut self) {
         if mem::take(&mut self.wants_records) {
             self.asked_at = Instant::now();
+        }
+    }
+
+    pub(super) fn count_confirmed(&mut self, spans: &[Span]) {
+        for span in spans {
+            let count = match span.outcome {
+                Outcome::Accept => &mut self.accepted,
+                Outcome::Reject => &mut self.rejected,
+                _ => continue,
+            };
+            *count += span.last.abs_diff(span.first) + 1;
         }
     }
 

@@ -171,6 +171,16 @@ impl ShareConsumer {
         mem::take(&mut self.shared.ledger.lock().results).into_values().filter_map(Result::err).collect()
     }
 
+    /// How many accepts the brokers have confirmed so far. Call [`commit`](Self::commit) first to include the latest ones.
+    pub fn confirmed_accepts(&self) -> u64 {
+        self.shared.ledger.lock().accepted
+    }
+
+    /// Like [`confirmed_accepts`](Self::confirmed_accepts), for rejects.
+    pub fn confirmed_rejects(&self) -> u64 {
+        self.shared.ledger.lock().rejected
+    }
+
     /// Waits until the brokers have answered all acknowledgements so far, for at most
     /// [`call_timeout`](crate::KafkaBuilder::call_timeout). Returns a result for each partition that had any since the last
     /// commit, sorted by topic and partition. Dropping the future loses nothing.

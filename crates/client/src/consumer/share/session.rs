@@ -387,7 +387,7 @@ impl<'a> Session<'a> {
 
     fn note_results(&self, sent: &Spans, told: Vec<(PartitionId, ErrorCode, Option<Str>)>) {
         let told: SortedMap<_, _> = told.into_iter().map(|(id, code, reason)| (id, (code, reason))).collect();
-        for id in sent.keys() {
+        for (id, spans) in sent {
             let Some(key) = self.leader(|it| Some(it.sent.partitions.get(id)?.key.clone())) else { continue };
             let doing = || format!("acknowledging records of {key}");
             let result = match told.get(id) {
@@ -398,7 +398,11 @@ impl<'a> Session<'a> {
                 Some((code, reason)) => Err(Error::refused(*code, &doing(), reason.as_deref())),
                 None => Err(Error::new(ErrorKind::Retriable, format!("{} got no answer", doing()))),
             };
-            self.member.shared.ledger.lock().finish(&key, result);
+            let mut ledger = self.member.shared.ledger.lock();
+            if result.is_ok() {
+                ledger.count_confirmed(spans);
+            }
+            ledger.finish(&key, result);
         }
     }
 

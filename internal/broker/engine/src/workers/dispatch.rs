@@ -14,7 +14,8 @@ use std::{
 use ottla_budget::Reservation;
 use ottla_coordinator::share::CHOSEN_TIME_MAX;
 use ottla_lean::{SortedMap, SortedSet, boxed, task::spawn_local};
-use ottla_storage::{BoxFuture, Shard};
+use ottla_records::TopicId;
+use ottla_storage::{BoxFuture, Shard, StateStoreError};
 use tokio::{
     sync::{Notify, oneshot},
     time::{Instant, sleep, timeout, timeout_at},
@@ -22,6 +23,7 @@ use tokio::{
 
 use super::{
     calls::{AWAIT_MAX, Action, Job, LeaderAnswer, LeaderCall, Source, TAKE_BYTES, Verdict, WorkError},
+    group_topics::GroupTopics,
     leader::{Leader, Render},
     receipt::Receipt,
 };
@@ -48,6 +50,7 @@ type Outcome = Result<Received, WorkError>;
 pub struct Workers {
     leader: Leader,
     ask_peer: AskPeer,
+    group_topics: GroupTopics,
     lists: RefCell<SortedMap<Source, Rc<WaitList>>>,
     arrivals: Cell<usize>,
     has_timer: Cell<bool>,
@@ -84,9 +87,9 @@ impl Workers {
         render: Render,
         ask_peer: AskPeer,
     ) -> Self {
-        let (lists, arrivals, has_timer, is_stopping) = Default::default();
+        let (group_topics, lists, arrivals, has_timer, is_stopping) = Default::default();
         let leader = Leader::new(env, catalog, queues, watcher, render);
-        Self { leader, ask_peer, lists, arrivals, has_timer, is_stopping }
+        Self { leader, ask_peer, group_topics, lists, arrivals, has_timer, is_stopping }
     }
 
     /// Waits for jobs, and is safe to cancel. If there are none, and a part of the topic cannot be read, it returns that error.
@@ -119,6 +122,11 @@ impl Workers {
             Ok(outcome) => outcome.map_err(|_| stopping())?.map(Some),
             Err(_) => list.leaders.borrow().values().find_map(Clone::clone).map_or(Ok(None), Err),
         }
+    }
+
+    /// The topics that a group has begun. The answer can be a second old.
+    pub async fn topics_of_group(&self, group: &str) -> Result<Vec<TopicId>, StateStoreError> {
+        self.group_topics.get(&self.leader.env, group).await
     }
 
     /// The topic of a receipt's job.

@@ -31,7 +31,7 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A take that has jobs starts no further read after this time, because their locks run.
 const TAKE_TIME_MAX: Duration = Duration::from_millis(500);
-/// How long workers count as present after their last lock could have ended.
+/// How long workers count as present after their last call, or after the lock of an unsettled job could have ended.
 const PRESENCE: Duration = Duration::from_secs(30);
 /// How much longer the queues stay open for late accepts.
 const LATENESS_MAX: Duration = Duration::from_secs(3600);
@@ -106,10 +106,13 @@ impl Leader {
         }
     }
 
-    /// Closes the queues that workers have left. Returns whether any stay open.
+    /// Closes the queues that workers have left, and notes the workers that hold jobs. Returns whether any stay open.
     pub(super) fn close_unused(&self) -> bool {
         let (mut sources, now) = (self.sources.borrow_mut(), Instant::now());
         sources.retain(|_, it| {
+            if it.unsettled.get() > 0 && now < it.present_until.get() {
+                self.queues.note_http_workers(&it.group, CHECK_INTERVAL);
+            }
             let lateness = if it.unsettled.get() > 0 { LATENESS_MAX } else { Duration::ZERO };
             Rc::strong_count(it) > 1 || now < it.present_until.get() + lateness
         });
@@ -146,7 +149,7 @@ impl Leader {
     fn note_workers(&self, open: &OpenSource, lock: Option<Duration>) {
         let lock = lock.unwrap_or_else(|| self.env.live_settings.queue_settings(&open.group).rules.lock);
         open.present_until.update(|it| it.max(Instant::now() + lock + PRESENCE));
-        self.queues.note_http_workers(&open.group, lock + PRESENCE);
+        self.queues.note_http_workers(&open.group, PRESENCE);
     }
 
     #[boxed(?Send)]

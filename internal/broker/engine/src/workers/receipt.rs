@@ -31,7 +31,9 @@ impl Receipt {
             Some(Self { source, lock })
         };
         read().filter(|it| it.text() == text).ok_or_else(|| {
-            WorkError::Invalid(format!("this is no receipt of the queue {group:?}; send it back unchanged"))
+            WorkError::Invalid(format!(
+                "the receipt is not valid for queue {group:?}; send it exactly as `receive` returned it"
+            ))
         })
     }
 

@@ -47,7 +47,10 @@ pub(crate) async fn receive(mut request: Request) -> Answer {
             "max_jobs must be from 1 to {JOBS_MAX}, and wait_ms at most {WAIT_MS_MAX}"
         )));
     }
-    let name = wanted.topic.as_ref().unwrap_or(&request.names[0]);
+    let name = &match wanted.topic {
+        Some(name) => name,
+        None => default_topic(&request).await?,
+    };
     check_reads(&request, name)?;
     request.broker().controller().look_for_topics(|topics| topics.named(name).is_none()).await;
     let topic = request.broker().topics().named(name).cloned().ok_or_else(|| {
@@ -97,6 +100,15 @@ async fn settle(request: Request, verdict: Verdict) -> Answer {
     let _permit = request.services.settlements.acquire().await;
     workers.settle(&receipt, verdict).await?;
     done()
+}
+
+/// The group's only topic, or else the topic with the group's name.
+async fn default_topic(request: &Request) -> Result<String, Error> {
+    let (group, broker) = (&request.names[0], request.broker());
+    request.check(Operation::Read, ResourceKind::Group, group)?;
+    let [id] = request.services.workers.topics_of_group(group).await?[..] else { return Ok(group.clone()) };
+    broker.controller().look_for_topics(|topics| topics.with_id(id).is_none()).await;
+    Ok(broker.topics().with_id(id).map_or_else(|| group.clone(), |topic| topic.name.to_string()))
 }
 
 fn check_reads(request: &Request, topic: &str) -> Result<(), Error> {

@@ -1,6 +1,10 @@
-//! Recognises input that is not the lines of text for which `produce` takes it.
+//! Recognises input that is not the lines of text for which `produce` takes it, and delays that have no effect.
+
+use ottla_client::{Admin, Record, admin::ConfigResource};
+use ottla_lean::boxed;
 
 use super::Flags;
+use crate::{lookup::SCHEDULE_TARGET, terminal};
 
 /// The first bytes of a compressed file, its format, and what to do.
 const COMPRESSED: [(&[u8], &str, &str); 6] = [
@@ -26,4 +30,22 @@ pub fn of_first_line(line: &[u8], flags: &Flags) -> Option<String> {
         r"a carriage return alone does not end a line, so several lines become one record. Add --delimiter '\r' to split them."
             .into()
     })
+}
+
+/// The name of the record's header that asks for a later delivery, if it has one.
+pub fn delay_header(record: &Record) -> Option<&str> {
+    record.headers.iter().map(|it| &*it.name).find(|it| matches!(*it, "deliver-after" | "deliver-at"))
+}
+
+/// Says nothing if the user may not read the topic's settings.
+#[boxed(?Send)]
+pub async fn warn_unless_scheduled(admin: &Admin, topic: &str, header: &str) {
+    let described = admin.describe_named_configs([ConfigResource::topic(topic)], &[SCHEDULE_TARGET]).await;
+    if let Ok([(_, Ok(settings))]) = described.as_deref()
+        && settings.get(SCHEDULE_TARGET).and_then(|it| it.value.as_deref()).is_none_or(str::is_empty)
+    {
+        terminal::note(&format!(
+            "ottla: warning: the header {header} delays nothing, because topic {topic} has no {SCHEDULE_TARGET}. Send the records to a topic with {SCHEDULE_TARGET}={topic}."
+        ));
+    }
 }

@@ -14,6 +14,7 @@ use ottla_client::{
     producer::{ProducerBuilder, Rejected, Transaction},
 };
 
+use super::mistakes;
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -54,6 +55,7 @@ pub struct Sender<'a> {
     kafka: Kafka,
     sink: Sink<'a>,
     offered: usize,
+    has_checked_schedule: bool,
     failures: Arc<Failures>,
     shown_at: Instant,
     delivered: u64,
@@ -106,6 +108,7 @@ impl<'a> Sender<'a> {
             sink,
             kafka,
             offered: 0,
+            has_checked_schedule: false,
             failures,
             shown_at: Instant::now(),
             delivered: 0,
@@ -115,6 +118,12 @@ impl<'a> Sender<'a> {
 
     /// Queues a record. Waits only if the client's memory is full.
     pub async fn send(&mut self, record: Record) -> Result {
+        if !self.has_checked_schedule
+            && let Some(header) = mistakes::delay_header(&record)
+        {
+            self.has_checked_schedule = true;
+            mistakes::warn_unless_scheduled(&self.kafka.admin(), &record.topic, header).await;
+        }
         self.offered += 1;
         let queued = match either!(self.sink, try_send(record)) {
             Ok(_) => Ok(()),

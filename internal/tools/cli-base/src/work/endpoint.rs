@@ -1,6 +1,9 @@
 //! Posts each job to a URL. No message repeats the URL or a header, because they can contain secrets.
 
-use std::time::Duration;
+use std::{
+    cell::{Cell, RefCell},
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use ottla_outbound::{
@@ -8,17 +11,25 @@ use ottla_outbound::{
     header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, TRANSFER_ENCODING},
     trusted,
 };
+use tokio::time::{sleep, timeout};
 
 use super::job::{Job, Outcome};
 use crate::failure::{Failure, Result};
 
 /// Only the status counts. The worker still reads this much of the body, so that the server can finish its response.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// The pause between two attempts to connect, and how long a probe may take.
+const CONNECT_INTERVAL: Duration = Duration::from_millis(500);
+const PROBE_PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Endpoint {
     client: HttpClient,
     url: String,
     headers: HeaderMap,
+    time_limit: Duration,
+    /// The reason why the last attempt to connect has failed. Only a probe clears it.
+    obstacle: RefCell<Option<String>>,
+    is_stopping: Cell<bool>,
 }
 
 impl Endpoint {
@@ -41,17 +52,59 @@ impl Endpoint {
         if !headers.contains_key(CONTENT_TYPE) {
             headers.append(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         }
-        Ok(Self { client: HttpClient::new(roots, time_limit, RESPONSE_BYTES_MAX), url: url.into(), headers })
+        Ok(Self {
+            client: HttpClient::new(roots, time_limit, RESPONSE_BYTES_MAX),
+            url: url.into(),
+            headers,
+            time_limit,
+            obstacle: RefCell::default(),
+            is_stopping: Cell::new(false),
+        })
     }
 
+    /// The reason why no job can be posted now, if there is one.
+    pub fn obstacle(&self) -> Option<String> {
+        self.obstacle.borrow().as_ref().map(|why| format!("cannot connect to the URL: {why}"))
+    }
+
+    /// Tries to connect, without a job.
+    pub async fn probe(&self) {
+        let probed = timeout(PROBE_PATIENCE, self.client.probe(&self.url)).await;
+        let error = probed.unwrap_or(Err(HttpError::Timeout(PROBE_PATIENCE))).err();
+        self.obstacle.replace(error.map(|it| it.to_string()));
+    }
+
+    /// Finds the end of each obstacle. Never returns.
+    pub async fn watch(&self) {
+        loop {
+            sleep(CONNECT_INTERVAL).await;
+            if self.obstacle().is_some() {
+                self.probe().await;
+            }
+        }
+    }
+
+    /// Lets the jobs fail that wait for a connection.
+    pub fn stop_waiting(&self) {
+        self.is_stopping.set(true);
+    }
+
+    /// The job waits here for a connection, because a release would use up a delivery.
     pub async fn run(&self, job: &Job) -> Outcome {
         let mut headers = self.headers.clone();
         for (name, value) in job.facts() {
-            if let Some((name, value)) = value.and_then(|it| header(&format!("ottla-job-{name}"), &it)) {
-                headers.append(name, value);
-            }
+            headers.extend(header(&format!("ottla-job-{}", name.replace('_', "-")), &value));
         }
-        let response = self.client.post(&self.url, headers, Bytes::copy_from_slice(job.value())).await;
+        let (body, since) = (Bytes::copy_from_slice(job.value()), Instant::now());
+        let response = loop {
+            let response = self.client.post(&self.url, headers.clone(), body.clone()).await;
+            let Err(HttpError::NotConnected(why)) = &response else { break response };
+            self.obstacle.replace(Some(why.clone()));
+            sleep(CONNECT_INTERVAL).await;
+            if self.is_stopping.get() || since.elapsed() >= self.time_limit {
+                break response;
+            }
+        };
         match response.map(|it| it.status) {
             Ok(200..300) => Outcome::Done,
             Ok(status) => Outcome::Failed { code: Some(status), reason: format!("status {status}") },

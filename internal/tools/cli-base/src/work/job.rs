@@ -1,9 +1,13 @@
 //! The facts that a program or a URL gets with a job, and the outcomes of an attempt.
 
 use ottla_client::consumer::Record;
+use ottla_lean::SortedMap;
 
 /// Systems limit the size of variables and headers.
-const KEY_BYTES_MAX: usize = 1024;
+const TEXT_BYTES_MAX: usize = 1024;
+/// The limits for a record's headers together. Many web servers refuse a request with more than 100 headers or 8 KiB of them.
+const HEADERS_MAX: usize = 50;
+const HEADERS_BYTES_MAX: usize = 4096;
 
 /// One delivery of a record.
 pub struct Job {
@@ -25,21 +29,37 @@ pub enum Outcome {
 }
 
 impl Job {
-    /// The names and values of the job's variables or headers. The key has no value unless it is a short text.
-    pub fn facts(&self) -> [(&'static str, Option<String>); 5] {
-        let key = self.record.key().filter(|it| it.len() <= KEY_BYTES_MAX);
-        let key = key.and_then(|it| str::from_utf8(it).ok()).filter(|it| !it.contains(char::is_control));
-        [
-            ("TOPIC", Some(self.record.topic().to_string())),
-            ("PARTITION", Some(self.record.partition().to_string())),
-            ("OFFSET", Some(self.record.offset().to_string())),
-            ("DELIVERY", Some(self.delivery.to_string())),
-            ("KEY", key.map(String::from)),
-        ]
+    /// The job's variables or HTTP headers, without their prefix. The names have only capitals, digits and underscores.
+    pub fn facts(&self) -> SortedMap<String, String> {
+        let mut facts = self.headers();
+        facts.insert("TOPIC".into(), self.record.topic().to_string());
+        facts.insert("PARTITION".into(), self.record.partition().to_string());
+        facts.insert("OFFSET".into(), self.record.offset().to_string());
+        facts.insert("DELIVERY".into(), self.delivery.to_string());
+        facts.extend(self.record.key().and_then(short_text).map(|key| ("KEY".into(), key.into())));
+        facts
     }
 
     pub fn value(&self) -> &[u8] {
         self.record.value().unwrap_or_default()
+    }
+
+    /// The last header of a name counts.
+    fn headers(&self) -> SortedMap<String, String> {
+        let (mut headers, mut bytes) = (SortedMap::new(), 0);
+        let plain = |it: char| if it.is_ascii_alphanumeric() { it.to_ascii_uppercase() } else { '_' };
+        for header in self.record.headers() {
+            let name = String::from_iter("HEADER_".chars().chain(header.name.chars().map(plain)));
+            headers.remove(&name);
+            if let Some(value) = header.value.and_then(short_text)
+                && headers.len() < HEADERS_MAX
+                && bytes + name.len() + value.len() <= HEADERS_BYTES_MAX
+            {
+                bytes += name.len() + value.len();
+                headers.insert(name, value.to_owned());
+            }
+        }
+        headers
     }
 }
 
@@ -48,4 +68,8 @@ impl Outcome {
     pub fn failed(reason: String) -> Self {
         Self::Failed { code: None, reason }
     }
+}
+
+fn short_text(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|it| it.len() <= TEXT_BYTES_MAX && !it.contains(char::is_control))
 }

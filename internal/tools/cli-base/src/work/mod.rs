@@ -9,11 +9,16 @@ mod flags;
 mod job;
 mod program;
 
-use std::time::{Duration, Instant};
+use std::{
+    future::pending,
+    mem,
+    time::{Duration, Instant},
+};
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use ottla_client::{Admin, Error, ErrorKind, ShareConsumer, consumer::ShareRecord};
 use ottla_lean::boxed;
+use serde_json::Value;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 pub use self::flags::Flags;
@@ -31,6 +36,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     interrupt::Interrupt,
     lookup::{self, Partition},
+    operator,
     table::{Format, Table, row},
     terminal,
 };
@@ -52,14 +58,15 @@ struct Worker<'a> {
     may_renew: bool,
     has_joined: bool,
     is_stopping: bool,
-    /// Whether the program is missing at the moment.
+    /// Whether the program is missing or the URL takes no connections at the moment.
     is_paused: bool,
     /// When the worker last had a job, or could not get one.
     idle_since: Instant,
     warned_at: Option<Instant>,
-    accepted: usize,
+    has_noted_backoff: bool,
+    /// The accepts and rejects, whether or not the broker has confirmed them.
+    settled: usize,
     failed: usize,
-    rejected: usize,
     handler: &'a Handler<'a>,
     flags: &'a Flags,
     context: &'a Context,
@@ -82,6 +89,9 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     if !may_renew {
         terminal::note("The group forbids renewals, so a job that outlasts its lock runs again.");
     }
+    if let Handler::Endpoint(endpoint) = &handler {
+        endpoint.probe().await;
+    }
     let interrupt = Interrupt::listen_with(Box::new(program::kill_all))?;
     let consumer = kafka.consumer().group_id(queue).max_unfinished_records(flags.jobs.into());
     terminal::take_over_progress();
@@ -94,20 +104,27 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         is_paused: false,
         idle_since: Instant::now(),
         warned_at: None,
-        accepted: 0,
+        has_noted_backoff: false,
+        settled: 0,
         failed: 0,
-        rejected: 0,
         handler: &handler,
         flags: &flags,
         context,
     };
     tokio::select! {
-        () = worker.run_jobs(&interrupt) => {}
+        () = worker.run_jobs(&admin, &interrupt) => {}
+        () = handler.watch() => {}
         () = report_outages(&admin, queue, &partitions) => {}
     }
-    let Worker { consumer, accepted, failed, rejected, .. } = worker;
-    context
-        .check(consumer.close().await.map_err(|it| Failure::from(it).hint("The last jobs may run again.")));
+    let Worker { mut consumer, settled, failed, .. } = worker;
+    let committed = consumer.commit().await.into_iter().try_for_each(|(.., result)| result);
+    let (accepted, rejected) = (consumer.confirmed_accepts() as usize, consumer.confirmed_rejects() as usize);
+    context.check(committed.and(consumer.close().await).map_err(Failure::from));
+    if let unconfirmed @ 1.. = settled.saturating_sub(accepted + rejected) {
+        terminal::note(&format!(
+            "Outcomes that the broker has not confirmed: {unconfirmed}. These jobs may run again."
+        ));
+    }
     if !interrupt.has_arrived() && context.exit() == Exit::Success {
         // An outage must not look like an empty queue.
         context.check(check_cluster(&admin, queue, &partitions).await);
@@ -123,13 +140,21 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
 }
 
 impl Worker<'_> {
-    async fn run_jobs(&mut self, interrupt: &Interrupt) {
+    async fn run_jobs(&mut self, admin: &Admin, interrupt: &Interrupt) {
         let (mut running, mut attempts, handler) = (FuturesUnordered::new(), 0, self.handler);
         // Whether a fetch can still bring a job.
         let mut expects_jobs = true;
         let mut ticks = interval(RENEWAL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // At most one check runs, and only while the worker is idle.
+        let (mut idle_checks, flags) = (FuturesUnordered::new(), self.flags);
+        self.tick();
         while !self.is_stopping || expects_jobs || !running.is_empty() {
+            if self.is_stopping || !self.is_idle() {
+                idle_checks.clear();
+            } else if idle_checks.is_empty() {
+                idle_checks.push(has_jobs_in_backoff(admin, &flags.queue));
+            }
             let fetches = !self.is_stopping && !self.is_paused;
             expects_jobs |= fetches;
             tokio::select! {
@@ -156,6 +181,7 @@ impl Worker<'_> {
                         self.give_up(error.into());
                     }
                 },
+                Some(has_jobs) = idle_checks.next() => self.end_idle_check(has_jobs),
             }
         }
     }
@@ -166,11 +192,11 @@ impl Worker<'_> {
         self.idle_since = Instant::now();
         match outcome {
             Outcome::Done => {
-                self.accepted += 1;
+                self.settled += 1;
                 record.accept();
             }
             Outcome::Failed { code: Some(code), reason } if self.flags.reject_on.contains(&code) => {
-                self.rejected += 1;
+                self.settled += 1;
                 note_job(&record, "was rejected", &reason);
                 record.reject();
             }
@@ -206,11 +232,19 @@ impl Worker<'_> {
                 &obstacle.as_ref().map_or("Taking jobs again.".into(), |it| format!("Taking no jobs: {it}")),
             );
         }
-        if self.is_idle() {
-            match obstacle {
-                Some(reason) => self.give_up(Failure::other(reason)),
-                None => self.stop(),
-            }
+        if let Some(reason) = obstacle
+            && self.is_idle()
+        {
+            self.give_up(Failure::other(reason));
+        }
+    }
+
+    fn end_idle_check(&mut self, has_jobs_in_backoff: Result<bool>) {
+        match has_jobs_in_backoff {
+            Ok(true) if mem::replace(&mut self.has_noted_backoff, true) => {}
+            Ok(true) => terminal::note("Waiting for the next attempts of failed jobs."),
+            Ok(false) => self.stop(),
+            Err(failure) => self.give_up(failure),
         }
     }
 
@@ -236,6 +270,9 @@ impl Worker<'_> {
     fn stop(&mut self) {
         self.is_stopping = true;
         self.consumer.stop_fetching();
+        if let Handler::Endpoint(endpoint) = self.handler {
+            endpoint.stop_waiting();
+        }
     }
 }
 
@@ -250,9 +287,32 @@ impl Handler<'_> {
     fn obstacle(&self) -> Option<String> {
         match self {
             Self::Program(program) => program.obstacle(),
-            Self::Endpoint(_) => None,
+            Self::Endpoint(endpoint) => endpoint.obstacle(),
         }
     }
+
+    /// Never returns.
+    async fn watch(&self) {
+        match self {
+            Self::Program(_) => pending().await,
+            Self::Endpoint(endpoint) => endpoint.watch().await,
+        }
+    }
+}
+
+/// Fails for a queue that has paused its retries, because its jobs can wait for ever.
+async fn has_jobs_in_backoff(admin: &Admin, queue: &str) -> Result<bool> {
+    let mut brokers = operator::brokers(admin).await?;
+    let description: Value = operator::describe_queue(admin, &mut brokers, queue).await?.unwrap_or_default();
+    // A job whose back-off has just ended needs time to arrive.
+    sleep(FIRST_FETCH).await;
+    if description["is_paused"] == true {
+        return Err(Failure::other(format!(
+            "queue {queue} has paused its retries, because all recent jobs have failed"
+        )));
+    }
+    let mut partitions = description["partitions"].as_array().into_iter().flatten();
+    Ok(partitions.any(|it| it["in_backoff"].as_i64() > Some(0)))
 }
 
 async fn receive(consumer: &mut ShareConsumer, fetches: bool) -> Result<Option<ShareRecord>, Error> {

@@ -4,6 +4,7 @@
 //! program's children.
 
 use std::{
+    env,
     ffi::OsString,
     fs::File,
     io,
@@ -26,6 +27,7 @@ use super::{
 };
 use crate::failure::{Failure, Result};
 
+const VARIABLE_PREFIX: &str = "OTTLA_JOB_";
 /// How long the worker repeats a failed start, and how often. A deployment may be replacing the program.
 const START_PATIENCE: Duration = Duration::from_secs(3);
 const START_INTERVAL: Duration = Duration::from_millis(100);
@@ -107,13 +109,12 @@ impl<'a> Program<'a> {
         input.write_all_at(job.value(), 0)?;
         let mut command = Command::new(&self.path);
         command.arg0(&self.words[0]).args(&self.words[1..]).stdin(input).process_group(0);
-        for (name, value) in job.facts() {
-            let name = format!("OTTLA_JOB_{name}");
-            match value {
-                Some(value) => command.env(name, value),
-                None => command.env_remove(name),
-            };
+        // The worker may itself run as a job.
+        for (name, _) in env::vars_os().filter(|(it, _)| it.to_string_lossy().starts_with(VARIABLE_PREFIX)) {
+            command.env_remove(name);
         }
+        command
+            .envs(job.facts().into_iter().map(|(name, value)| (format!("{VARIABLE_PREFIX}{name}"), value)));
         let mut groups = groups();
         let child = command.spawn()?;
         groups.push(Pid::from_child(&child));

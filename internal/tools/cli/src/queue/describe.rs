@@ -3,7 +3,7 @@
 use ottla_client::Admin;
 use ottla_lean::LeanSort;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::{
     context::Context,
@@ -46,6 +46,8 @@ const QUEUE_COLUMNS: &[&str] = &[
 struct Description {
     partitions: Vec<Value>,
     is_complete: bool,
+    is_paused: bool,
+    has_http_workers: bool,
     dead_letter_topic: Option<String>,
 }
 
@@ -68,23 +70,27 @@ pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
                 "Queue {queue} has no totals: it has not begun all its partitions, or you may not describe all its topics."
             ));
         }
+        if description.has_http_workers {
+            terminal::note(&format!("Queue {queue} has HTTP workers, which do not count as members."));
+        }
+        if description.is_paused {
+            terminal::note(&format!(
+                "Queue {queue} has paused its retries, because all recent jobs have failed. It resumes when a few jobs succeed."
+            ));
+            terminal::note(
+                "Read the workers' logs. If the jobs can never succeed, let the workers reject them, \
+                 or set share.retry.backoff.ms=0 for the group until they are given up.",
+            );
+        }
         let group = admin.describe_share_groups([queue]).await?.remove(0).1;
         table.push(description.into_row(queue, group.ok().map(|it| it.members.len())));
     }
     context.print_or(&table, "There are no queues.")
 }
 
-/// Any broker can answer. One that fails goes to the end of the list.
 async fn ask(admin: &Admin, brokers: &mut [i32], queue: &str) -> Result<Description> {
-    let mut answer = Err(Failure::other("the cluster has no brokers"));
-    for _ in 0..brokers.len() {
-        answer = operator::call(admin, brokers[0], &json!({ "describe_queue": queue })).await;
-        if answer.is_ok() {
-            break;
-        }
-        brokers.rotate_left(1);
-    }
-    answer
+    let description = operator::describe_queue(admin, brokers, queue).await?;
+    description.ok_or_else(|| Failure::other("this command needs a broker of Ottla 0.4.0 or later"))
 }
 
 impl Description {

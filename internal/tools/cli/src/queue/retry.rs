@@ -36,7 +36,7 @@ struct Totals {
 
 pub async fn run(queue: &str, context: &Context) -> Result {
     let admin = &context.admin().await?;
-    lookup::queue(admin, queue).await?;
+    let topics = lookup::queue(admin, queue).await?;
     let (mut totals, mut outcome) = (Totals::default(), Ok(()));
     for broker in operator::brokers(admin).await? {
         outcome = outcome.and(totals.send_from(admin, broker, queue).await);
@@ -57,8 +57,38 @@ pub async fn run(queue: &str, context: &Context) -> Result {
             "Letters skipped: {skipped}. Their jobs are gone, their topic refuses them, or the queue does not read that topic."
         ));
     }
+    if sent > 0 {
+        warn_of_other_groups(admin, queue, &topics).await;
+    }
     let table = Table::of(&["queue", "sent", "skipped"], [row![queue, sent, skipped]]);
     context.print_changes(&table, |row| format!("Jobs sent again: {}.", row[1]))
+}
+
+/// The jobs are new records of their topic, so each of its readers gets them.
+async fn warn_of_other_groups(admin: &Admin, queue: &str, topics: &[String]) {
+    let names = match other_groups(admin, queue, topics).await {
+        Ok(groups) if groups.is_empty() => return,
+        Ok(groups) => format!(": {}", Vec::from_iter(groups).join(", ")),
+        Err(_) => String::new(),
+    };
+    terminal::note(&format!("warning: other groups that read the topic get these jobs again too{names}"));
+}
+
+/// The other groups that have offsets in these topics, as far as the user may see them.
+async fn other_groups(admin: &Admin, queue: &str, topics: &[String]) -> Result<SortedSet<String>> {
+    let (mut queues, mut consumers, mut found) = (Vec::new(), Vec::new(), SortedSet::new());
+    for group in admin.list_groups().await?.groups.into_iter().filter(|it| it.id != queue) {
+        let list = if group.protocol_type == "share" { &mut queues } else { &mut consumers };
+        list.push(group.id);
+    }
+    let has_jobs = |(topic, _): &lookup::Partition| topics.iter().any(|it| **it == **topic);
+    for (group, starts) in admin.list_share_group_offsets(&queues).await? {
+        found.extend(starts?.keys().any(has_jobs).then_some(group));
+    }
+    for (group, commits) in admin.read_commits_of_groups(&consumers, false).await? {
+        found.extend(commits?.iter().any(|(it, _)| has_jobs(it)).then_some(group));
+    }
+    Ok(found)
 }
 
 impl Totals {

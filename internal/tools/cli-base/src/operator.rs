@@ -2,7 +2,7 @@
 
 use ottla_client::Admin;
 use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::failure::{Exit, Failure, Result};
 
@@ -15,20 +15,42 @@ enum Refusal {
 }
 
 /// The ids of all brokers.
-pub(crate) async fn brokers(admin: &Admin) -> Result<Vec<i32>> {
+pub async fn brokers(admin: &Admin) -> Result<Vec<i32>> {
     Ok(admin.describe_cluster().await?.brokers.iter().map(|broker| broker.id).collect())
 }
 
 /// Sends a call to a broker, and reads the answer.
-pub(crate) async fn call<T: DeserializeOwned>(admin: &Admin, broker: i32, call: &Value) -> Result<T> {
+pub async fn call<T: DeserializeOwned>(admin: &Admin, broker: i32, call: &Value) -> Result<T> {
     let answer = admin.operate(broker, call.to_string().into()).await?;
     let answer = answer
         .ok_or_else(|| Failure::other("this command needs a broker of Ottla that is newer than 0.2.0"))?;
     read(&answer)
 }
 
+/// The brokers' figures for a queue. `None` if they are of Kafka, or of an Ottla before 0.4.0.
+///
+/// Any broker can answer. One that fails goes to the end of the list.
+pub async fn describe_queue<T: DeserializeOwned>(
+    admin: &Admin,
+    brokers: &mut [i32],
+    queue: &str,
+) -> Result<Option<T>> {
+    let mut outcome = Ok(None);
+    for _ in 0..brokers.len() {
+        let answer = admin.operate(brokers[0], json!({ "describe_queue": queue }).to_string().into()).await;
+        match answer.map_err(Failure::from).and_then(|it| it.as_deref().map(read).transpose()) {
+            Ok(description) => return Ok(description),
+            // This broker does not know the call, but another may be upgraded.
+            Err(failure) if failure.exit == Exit::Usage => {}
+            Err(failure) => outcome = Err(failure),
+        }
+        brokers.rotate_left(1);
+    }
+    outcome
+}
+
 /// Reads the answer to a call.
-pub(crate) fn read<T: DeserializeOwned>(answer: &[u8]) -> Result<T> {
+pub fn read<T: DeserializeOwned>(answer: &[u8]) -> Result<T> {
     match serde_json::from_slice(answer) {
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(Refusal::Invalid(why))) => Err(Failure::usage(why)),
