@@ -1,11 +1,13 @@
 //! A cluster continues the queues of a single broker, and sends dead letters to the partitions of other brokers.
 
+use std::process::Command;
+
 use ottla_testing_internal::{Signal, eventually};
 use serde_json::json;
 
 use super::site::{AUTHORIZER, Site, metric};
 use crate::http::{
-    queues::{LETTERS, RESEND, check_continues, client, fill, post, records},
+    queues::{ACCEPT, LETTERS, RELEASE, RESEND, check_continues, client, fill, post, records, work},
     web::Web,
 };
 
@@ -58,4 +60,31 @@ fn an_import_carries_share_groups_schedules_and_waiting_records() {
     );
     assert!(eventually(|| records(other, "t")[6..] == ["copy", "a A"]));
     assert_eq!(post(other, RESEND, json!({}))["sent"], 0);
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn an_import_carries_the_pages_of_jobs_in_back_off() {
+    let (site, web) = (Site::new(), Web::start(&[]));
+    client(&web, "topic create t -p 1");
+    client(&web, "config set --group q share.auto.offset.reset=earliest share.retry.backoff.ms=3600000");
+    for _ in 0..8 {
+        post(&web, "/api/v1/topics/t/records", json!({"records": vec![json!({"value": "x"}); 500]}));
+    }
+    work(&web, 4000, |offset| if offset % 2 == 0 { RELEASE } else { ACCEPT });
+    let data = web.dir.path().join("ottla-data");
+    let has_pages = || {
+        let dump = Command::new(env!("CARGO_BIN_EXE_ottla"))
+            .args(["storage", "dump"])
+            .arg(data.join("state.db"))
+            .output();
+        String::from_utf8_lossy(&dump.unwrap().stdout).contains("kind=window_pages")
+    };
+    assert!(eventually(has_pages));
+    web.broker.stop(Signal::TERM);
+    site.run(&["cluster", "import", data.to_str().unwrap()], 0);
+    let [web] = site.start();
+    client(&web, "config set --group q share.retry.backoff.ms=0");
+    // A lost page would also deliver its finished jobs.
+    assert_eq!(work(&web, 2000, |_| ACCEPT), Vec::from_iter((0..4000).step_by(2)));
 }

@@ -6,6 +6,7 @@ mod api;
 mod certificates;
 mod memory;
 mod metrics;
+mod queue_full_disk;
 mod queue_outcomes;
 pub(crate) mod queues;
 pub(crate) mod registry;

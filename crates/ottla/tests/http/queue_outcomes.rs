@@ -2,16 +2,14 @@
 
 use std::process::Command;
 
-use ottla_testing_internal::eventually;
+use ottla_testing_internal::{Signal, eventually};
 use serde_json::json;
 
 use super::{
-    queues::{ACCEPT, Member, REJECT, client, post},
+    queues::{ACCEPT, Member, REJECT, RELEASE, client, post},
     traffic::{cases, scrape},
     web::Web,
 };
-
-const RELEASE: i8 = 2;
 
 #[test]
 fn a_queue_fails_until_a_job_succeeds_and_each_outcome_counts() {
@@ -43,6 +41,27 @@ fn doctor_knows_that_http_workers_are_no_members() {
     assert!(doctor(&web).contains("backlog-without-members"));
     post(&web, "/api/v1/queues/q/receive", json!({}));
     assert!(!doctor(&web).contains("backlog-without-members"));
+}
+
+#[test]
+fn jobs_that_the_end_of_a_log_has_lost_count_once_and_restarts_keep_the_condition() {
+    let mut web = Web::start(&[]);
+    client(&web, "queue create t -p 1");
+    post(&web, "/api/v1/topics/t/records", json!({"records": vec![json!({"value": "x"}); 5]}));
+    let jobs = post(&web, "/api/v1/queues/t/receive", json!({}))["jobs"].take();
+    post(&web, "/api/v1/queues/t/accept", json!({"receipt": jobs[0]["receipt"]}));
+    // The row has seen a longer log, as after a repair.
+    for sql in [Some("UPDATE shares SET log_end = 8"), None] {
+        web.broker.stop(Signal::TERM);
+        if let Some(sql) = sql {
+            ottla_storage_local::formats::state::edit(&web.dir.path().join("ottla-data/state.db"), sql)
+                .unwrap();
+        }
+        web = Web::start_in(web.dir, &["--listen", "127.0.0.1:0"]);
+        let group = web.get("/api/v1/groups/t");
+        assert_eq!([&group["lag"], &group["outcomes"]["deleted"]], [4, 3]);
+        assert_eq!(cases(&web, "queue-deleted"), 1.0);
+    }
 }
 
 fn doctor(web: &Web) -> String {

@@ -22,7 +22,7 @@ use super::{
 use crate::serve::process::dir;
 
 pub const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
+pub const RELEASE: i8 = 2;
 pub const REJECT: i8 = 3;
 /// A time in the year 2100.
 const LATER: i64 = 4_102_444_800_000;
@@ -86,6 +86,19 @@ impl Member {
             .flat_map(|it| it.first_offset..=it.last_offset)
             .collect()
     }
+}
+
+/// Answers this many deliveries, and returns their sorted offsets.
+pub fn work(web: &Web, count: usize, outcome: fn(i64) -> i8) -> Vec<i64> {
+    let (mut member, mut all) = (Member::join(web), Vec::new());
+    while all.len() < count {
+        let offsets = member.take();
+        assert!(!offsets.is_empty(), "after {} deliveries", all.len());
+        member.answer(&Vec::from_iter(offsets.iter().map(|&it| (it, outcome(it)))));
+        all.extend(offsets);
+    }
+    all.sort_unstable();
+    all
 }
 
 fn heartbeat(member_epoch: i32) -> ShareGroupHeartbeatRequest {

@@ -1,5 +1,7 @@
 //! A broker with HTTP, and a client for it.
 
+use std::{path::PathBuf, process::Command};
+
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -73,4 +75,23 @@ impl Web {
         assert_eq!(status, 200, "{path}: {value}");
         value
     }
+}
+
+/// A broker on a file system of 256 MiB and 1,000 inodes that ends with it, and the path of that file system.
+pub fn on_small_disk(args: &[&str]) -> (Web, PathBuf) {
+    let (dir, mut command) = (dir(), Command::new("unshare"));
+    let mount = r#"mkdir disk && mount -t tmpfs -o size=256m,nr_inodes=1000 tmpfs disk && exec "$@" 2>log"#;
+    command.current_dir(&dir).args([
+        "--mount",
+        "sh",
+        "-c",
+        mount,
+        "sh",
+        env!("CARGO_BIN_EXE_ottla"),
+        "serve",
+    ]);
+    command.args(["--listen=127.0.0.1:0", "--set=http.listen=127.0.0.1:0", "--data=disk/data"]).args(args);
+    let broker = Ottla::spawn(dir.path(), &mut command);
+    let disk = broker.proc("cwd/disk").into();
+    (Web::of(broker, dir), disk)
 }

@@ -34,6 +34,8 @@ pub struct Origin {
     /// The random id of the route that has the row's pages, or 0 if it has none.
     pub(crate) pages_id: i64,
     pub(crate) next_page: u32,
+    /// When the count of deleted jobs last grew, or 0.
+    pub(crate) deleted_at: TimestampMs,
 }
 
 /// The fields before the runs.
@@ -51,7 +53,14 @@ pub(crate) fn new_version(random: &dyn Random) -> i64 {
 /// The row of a group that starts at an offset. `partitions` is the topic's number of them now.
 pub fn start_at(key: ShareKey, start: Offset, partitions: usize, random: &dyn Random) -> ShareRow {
     let (partitions, time) = (partitions as u32, TimestampMs::NONE);
-    let origin = Origin { partitions, time, is_old_format: true, pages_id: 0, next_page: 0 };
+    let origin = Origin {
+        partitions,
+        time,
+        is_old_format: true,
+        pages_id: 0,
+        next_page: 0,
+        deleted_at: TimestampMs(0),
+    };
     let history = History { accepted_end: start.0, ..History::default() };
     let state = Head { origin, history, written_at: TimestampMs(0) }.encode().into();
     ShareRow { key, version: new_version(random), start, finished: 0, log: (Offset(-1), Offset(-1)), state }
@@ -125,7 +134,9 @@ impl Head {
             for count in [accepted, retried, dead, dropped, deleted] {
                 put_number(&mut bytes, count.try_into().unwrap_or(i64::MAX));
             }
-            for number in [history.failures, origin.pages_id, origin.next_page.into()] {
+            for number in
+                [history.failures, origin.pages_id, origin.next_page.into(), origin.deleted_at.0.max(0)]
+            {
                 put_number(&mut bytes, number);
             }
         }
@@ -137,17 +148,17 @@ impl Head {
             bytes.try_get_u8().ok().filter(|it| [OLD_FORMAT, FORMAT].contains(it))? == OLD_FORMAT;
         let (partitions, time) = (bytes.try_get_u32().ok()?, TimestampMs(bytes.try_get_i64().ok()?));
         let (accepted_end, written_at) = (bytes.try_get_i64().ok()?, TimestampMs(bytes.try_get_i64().ok()?));
-        let mut numbers = [0; 8];
+        let mut numbers = [0; 9];
         if !is_old_format {
             for number in &mut numbers {
                 *number = get_number(bytes)?;
             }
         }
-        let [counts @ .., failures, pages_id, next_page] = numbers;
+        let [counts @ .., failures, pages_id, next_page, deleted_at] = numbers;
         let [accepted, retried, dead, dropped, deleted] = counts.map(i64::unsigned_abs);
         let counts = Counts { accepted, retried, dead, dropped, deleted };
-        let origin =
-            Origin { partitions, time, is_old_format, pages_id, next_page: next_page.try_into().ok()? };
+        let (next_page, deleted_at) = (next_page.try_into().ok()?, TimestampMs(deleted_at));
+        let origin = Origin { partitions, time, is_old_format, pages_id, next_page, deleted_at };
         Some(Self { origin, history: History { counts, accepted_end, failures }, written_at })
     }
 }

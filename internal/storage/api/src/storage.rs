@@ -110,6 +110,12 @@ pub trait Storage: Any + Send + Sync {
     /// A storage without a disk does nothing.
     fn simulate_full_disk(&self, _is_full: bool) {}
 
+    /// Whether the store of queues can take this many bytes of dead letters now. A full disk may release a part of its reserve for
+    /// them, because retention cannot pass a job that waits for its letter.
+    async fn make_space_for_letters(&self, _bytes: usize) -> bool {
+        true
+    }
+
     /// Creates an appender for the calling thread, with the receiver of its results. There can be at most 63.
     fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver);
 

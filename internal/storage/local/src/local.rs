@@ -185,7 +185,7 @@ impl LocalStorage {
         };
         let open_state = || {
             guard_mapped_pages(await_space.clone(), || {
-                StateDb::open_with(&path, handler.clone(), make_space, await_space)
+                StateDb::open_with(&path, handler.clone(), make_space, await_space, Some(space.clone()))
             })
         };
         let (state, FoundTopics { topics, next_log, cluster_id }) = if is_first_start {
@@ -326,6 +326,10 @@ impl Storage for LocalStorage {
 
     fn simulate_full_disk(&self, is_full: bool) {
         self.space.simulate_full(is_full);
+    }
+
+    async fn make_space_for_letters(&self, bytes: usize) -> bool {
+        !self.space.is_full() || self.state.make_space_for_letters(self.space.clone(), bytes as u64).await
     }
 
     fn data_dir(&self) -> io::Result<DataDir> {

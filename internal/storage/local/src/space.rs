@@ -6,7 +6,8 @@
 //! is space again.
 //!
 //! The reserve is a file whose length is allocated on the disk. It is shortened in steps. Groups may use half
-//! of it; the rest is for deletions. While there are sealed files, the reserve is longer, because their space becomes free
+//! of it, and dead letters half of that; the rest is for deletions.
+//! While there are sealed files, the reserve is longer, because their space becomes free
 //! only after sorting has copied their remaining records.
 //!
 //! A disk without free inodes counts as full too, until several are free again.
@@ -54,6 +55,8 @@ const RESERVE_MAX: u64 = 16 << 20;
 const SORTING_MAX: u64 = 512 << 20;
 /// How many bytes of the reserve are released at a time.
 const STEP: u64 = 1 << 20;
+/// Fewer bytes of dead letters count as this many, because each commit changes several pages.
+const LETTERS_MIN: u64 = 32 << 10;
 /// How long to wait before a full disk is tested again.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -265,6 +268,18 @@ impl Space {
         let mut reserve = self.reserve.lock();
         let left = reserve.held.saturating_sub(STEP).max(keep);
         left < reserve.held && reserve.cut(left).is_ok()
+    }
+
+    /// Whether a full disk has space for dead letters of this size. They get the free space and a quarter of the reserve, so that
+    /// acknowledgements always have another quarter.
+    pub(crate) fn make_space_for_letters(&self, bytes: u64) -> bool {
+        // Letters are in the database and in its journal, and their pages may be half empty.
+        let needed = 4 * bytes.max(LETTERS_MIN);
+        let (keep, mut reserve) = (self.wanted_bytes() - self.whole / 4, self.reserve.lock());
+        // Letters must not take the space that was released for other work.
+        !reserve.is_simulated_full
+            && (reserve.held <= keep || reserve.cut(keep).is_ok())
+            && self.try_space(&self.root, needed + keep.saturating_sub(reserve.held)).is_ok()
     }
 
     /// Makes space for a page of a mapped file, or waits a moment for it. Returns `false` if space does not seem to help.
@@ -489,6 +504,8 @@ mod tests {
         assert!(about().blocks() * 512 >= about().len(), "it has holes");
 
         assert!(!space.release_reserve(Purpose::Growth));
+        assert!(space.make_space_for_letters(1));
+        assert_eq!(about().len(), space.whole - space.whole / 4);
         while space.release_reserve(Purpose::Groups) {}
         assert_eq!(about().len(), space.whole / 2);
         while space.release_reserve(Purpose::Deletion) {}

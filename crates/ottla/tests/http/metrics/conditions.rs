@@ -1,6 +1,6 @@
 //! The broker's conditions in `ottla doctor`, the findings and the metrics: each is caused, seen, and seen to end.
 
-use std::{fs, os::unix::fs::FileExt, path::PathBuf, process::Command};
+use std::{fs, os::unix::fs::FileExt};
 
 use ottla_records::BatchBuilder;
 use ottla_testing_internal::eventually;
@@ -11,9 +11,9 @@ use crate::{
     cli::shell::Shell,
     http::{
         traffic::{self, produce, scrape},
-        web::Web,
+        web::{Web, on_small_disk},
     },
-    serve::process::{Ottla, dir},
+    serve::process::dir,
 };
 
 /// A shell needs quotes for this name.
@@ -213,23 +213,4 @@ fn with_damage(flags: &str) -> Web {
     restart(web, flags, || {
         fs::File::options().write(true).open(segment).unwrap().write_all_at(b"damage", 1000).unwrap();
     })
-}
-
-/// A broker on a file system of 256 MiB and 1,000 inodes that ends with it, and the path of that file system.
-fn on_small_disk(args: &[&str]) -> (Web, PathBuf) {
-    let (dir, mut command) = (dir(), Command::new("unshare"));
-    let mount = r#"mkdir disk && mount -t tmpfs -o size=256m,nr_inodes=1000 tmpfs disk && exec "$@" 2>log"#;
-    command.current_dir(&dir).args([
-        "--mount",
-        "sh",
-        "-c",
-        mount,
-        "sh",
-        env!("CARGO_BIN_EXE_ottla"),
-        "serve",
-    ]);
-    command.args(["--listen=127.0.0.1:0", "--set=http.listen=127.0.0.1:0", "--data=disk/data"]).args(args);
-    let broker = Ottla::spawn(dir.path(), &mut command);
-    let disk = broker.proc("cwd/disk").into();
-    (Web::of(broker, dir), disk)
 }

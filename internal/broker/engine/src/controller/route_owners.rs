@@ -80,20 +80,24 @@ impl Controller {
             };
             named.as_ref() == Some(&key.target)
         };
-        for _ in 0..DELETIONS_MAX {
-            let mut pending = SortedSet::new();
-            for summary in self.env.storage.groups().routes().await? {
-                pending.extend(RouteKey::of(
-                    &Outgoing::of(&summary.route).map_or(summary.route, |it| it.origin),
-                ));
-            }
-            let unused = settings.route_owners.read().iter().find_map(|(key, owner)| {
-                let is_old = owner.since.0.abs_diff(now.0) > UNUSED_MS_MIN;
-                (is_old && !pending.contains(key) && !is_named(key)).then(|| key.clone())
-            });
-            match unused {
-                Some(key) if self.try_store_owner(&key, None).await? => {}
-                _ => break,
+        let is_unused = |key: &RouteKey| {
+            let since = settings.route_owners.read().get(key).map(|it| it.since);
+            since.is_some_and(|it| it.0.abs_diff(now.0) > UNUSED_MS_MIN) && !is_named(key)
+        };
+        let mut unused = Vec::from_iter(settings.route_owners.read().keys().cloned());
+        unused.retain(is_unused);
+        if unused.is_empty() {
+            return Ok(());
+        }
+        let mut pending = SortedSet::new();
+        for summary in self.env.storage.groups().routes().await? {
+            pending.extend(RouteKey::of(&Outgoing::of(&summary.route).map_or(summary.route, |it| it.origin)));
+        }
+        unused.retain(|key| !pending.contains(key));
+        for key in unused.iter().take(DELETIONS_MAX) {
+            // Each deletion also reads the settings that other brokers have changed.
+            if !is_unused(key) || !self.try_store_owner(key, None).await? {
+                break;
             }
         }
         Ok(())

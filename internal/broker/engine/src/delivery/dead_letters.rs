@@ -9,8 +9,10 @@ use std::{sync::Arc, time::Duration};
 use ottla_coordinator::share::Cause;
 use ottla_lean::SortedMap;
 use ottla_records::{NewRecord, Record};
-use ottla_storage::{Destination, PendingRecord, QueueChange, ReadError, Route, conditions::Case};
-use tokio::time::{sleep, timeout};
+use ottla_storage::{
+    Destination, PendingRecord, QueueChange, ReadError, Route, StateStoreError, conditions::Case,
+};
+use tokio::time::timeout;
 
 use super::{context::Delivery, copies, letter};
 use crate::{
@@ -25,7 +27,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 impl Delivery {
     /// Never returns.
     pub(super) async fn write_dead_letters(&self) {
-        let (mut paused, mut next_disk_check, clock) = (SortedMap::new(), Duration::ZERO, &self.env.clock);
+        let (mut paused, clock) = (SortedMap::new(), &self.env.clock);
         loop {
             if paused.is_empty() {
                 self.queues.wait_for_dead_records().await;
@@ -35,13 +37,6 @@ impl Delivery {
             paused.retain(|_, until| *until > clock.monotonic());
             let mut queues = self.queues.all();
             queues.retain(|it| it.has_work() && !paused.contains_key(&it.key));
-            // A full disk refuses letters, and each refusal would end all locks of the queue. The metrics are too costly for each letter.
-            if !queues.is_empty() && clock.monotonic() >= next_disk_check {
-                while self.env.storage.metrics().is_disk_full {
-                    sleep(PAUSE).await;
-                }
-                next_disk_check = clock.monotonic() + PAUSE;
-            }
             for queue in queues {
                 let stored = self.store_letters(&queue).await.inspect_err(|error| {
                     let Case { subject, names, .. } = queue.case(&"");
@@ -71,13 +66,33 @@ impl Delivery {
             if self.waiting.is_full() && self.target_of(&route).is_err() {
                 return Ok(false);
             }
-            letters = Some(QueueChange::Add(route.to_row(), self.build_letters(queue, &mut dead).await?));
+            letters =
+                Some(QueueChange::Add(route.to_row(), self.build_fitting_letters(queue, &mut dead).await?));
         }
         if let Some(written) = queue.finish(dead, letters) {
             written.await?;
             self.waiting.changed.notify_one();
         }
         Ok(true)
+    }
+
+    /// Like [`build_letters`](Self::build_letters), for as many letters as the disk takes. A refused commit would end all locks of
+    /// the queue.
+    async fn build_fitting_letters(
+        &self,
+        queue: &Arc<Queue>,
+        dead: &mut DeadRecords,
+    ) -> Result<Vec<PendingRecord>, QueueError> {
+        let storage = &self.env.storage;
+        while storage.make_space_for_letters(0).await {
+            let letters = self.build_letters(queue, dead).await?;
+            if storage.make_space_for_letters(letters.iter().map(|it| it.batch.len()).sum()).await {
+                return Ok(letters);
+            }
+            let Some(&end) = dead.offsets.keys().nth(dead.offsets.len().div_ceil(4)) else { break };
+            dead.offsets.split_off(&end);
+        }
+        Err(StateStoreError::DiskFull.into())
     }
 
     /// Builds the letters of one step, and removes the later offsets from `dead`. A record that is deleted or unreadable gets a

@@ -12,16 +12,17 @@ use bytes::Bytes;
 use ottla_budget::Worker;
 use ottla_lean::boxed;
 use ottla_records::{
-    BatchBuilder, BatchHeader, Offset, ProducerInstance, RecordBatch, TimestampMs, batch::HEADER_SIZE,
+    BatchBuilder, BatchHeader, ProducerInstance, RecordBatch, TimestampMs, batch::HEADER_SIZE,
 };
 use ottla_storage::{
-    AppendError, BoxFuture, Log, PendingRecord, QueueChange, Read, ReadError, ReadPiece, ReadRequest, Route,
-    StateStoreError, Ticket,
+    AppendError, BoxFuture, Log, PendingRecord, QueueChange, ReadError, ReadRequest, Route, StateStoreError,
+    Ticket,
 };
 
 use super::{context::Delivery, copies};
 use crate::{
     Reach, Topic, WriteError,
+    queues::headers,
     records::{BatchAppender, Origin},
     route_sources::Outgoing,
 };
@@ -224,38 +225,28 @@ impl Delivery {
                 .any(|it| it.first_sequence == header.base_sequence && it.base_offset < end));
         }
         let mut next = Outgoing::of(route).map_or(end, |it| it.log_end).max(log.bounds().log_start);
+        let is_wanted = |it: &BatchHeader| {
+            ProducerInstance::of(it) == ProducerInstance::of(&header)
+                && it.base_sequence == header.base_sequence
+        };
         while next < end {
-            let read = match log.read_now_or_later(ReadRequest::new(next, copies::STEP_BYTES)).await {
+            tokio::task::yield_now().await;
+            let read = log.read_now_or_later(ReadRequest::new(next, copies::STEP_BYTES)).await;
+            let batches = match read.and_then(|it| headers(&it)) {
                 // A repetition is better than a route that waits for ever.
                 Err(ReadError::Damaged { .. }) => break,
-                read => read?,
+                batches => batches?,
             };
-            let job = move |_: &mut Worker| Ok::<_, Infallible>(search(&read, &header));
-            let Ok(searched) = self.writer.workers.run(HEADER_SIZE, job).await;
-            match searched? {
-                None => return Ok(true),
-                Some(offset) if offset > next => next = offset,
-                Some(_) => break,
+            if batches.iter().any(is_wanted) {
+                return Ok(true);
+            }
+            match batches.last() {
+                Some(last) if last.next_offset() > next => next = last.next_offset(),
+                _ => break,
             }
         }
         Ok(false)
     }
-}
-
-/// Looks for a batch by its producer and sequence. Returns the offset at which to go on, or `None` if the read has the batch.
-fn search(read: &Read, wanted: &BatchHeader) -> Result<Option<Offset>, ReadError> {
-    let (mut position, mut next, mut bytes, end) = (0, Offset::ZERO, [0; HEADER_SIZE], read.bytes());
-    while position + HEADER_SIZE <= end {
-        ReadPiece::copy(&read.pieces, position, &mut bytes)?;
-        let Ok(header) = BatchHeader::parse(&bytes) else { break };
-        if ProducerInstance::of(&header) == ProducerInstance::of(wanted)
-            && header.base_sequence == wanted.base_sequence
-        {
-            return Ok(None);
-        }
-        (position, next) = (position + header.length, header.next_offset());
-    }
-    Ok(Some(next))
 }
 
 /// Fills a batch with the first record, and with more up to `bytes_max`. Also returns their numbers. All records get the time `now`,

@@ -9,6 +9,7 @@ use std::{cmp::Reverse, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_lean::{LeanSort, SortedMap, boxed};
 use ottla_records::{LeaderEpoch, Offset, Record, TimestampMs};
+use ottla_security::Operation;
 use ottla_storage::{AppendError, Log, OffsetRow, ReadError, StateStoreError, Ticket};
 use thiserror::Error;
 use tokio::time::{Instant, timeout};
@@ -41,11 +42,15 @@ const FIRST_OFFSETS: i64 = 16;
 
 #[derive(Debug, Error)]
 pub enum ResendError {
+    #[error("the group has no dead-letter topic")]
+    NoTopic,
+    #[error("the dead-letter topic {0} does not exist")]
+    MissingTopic(Arc<str>),
     #[error("the group reads no topic, so it would not get the records")]
     NoSource,
     #[error("other requests are sending dead letters; try again")]
     Busy,
-    /// The user may not write to the source of a letter.
+    /// The user may not read the letters, or write to the source of one.
     #[error("{0}")]
     Denied(String),
     /// The leader of the letter's source does not answer.
@@ -63,15 +68,19 @@ pub enum ResendError {
     Store(#[from] StateStoreError),
 }
 
+/// Checks the user's permission for a topic. The error is the message for the user.
+type CheckTopic<'a> = &'a dyn Fn(Operation, &str) -> Result<(), String>;
+
 /// One request to send the dead letters of a group again.
 pub struct Resend<'a> {
     pub sent: usize,
     /// The letters whose jobs are gone, are refused by their topic, or belong to a topic that the group does not read.
     pub skipped: usize,
+    /// The dead-letter topic.
+    pub topic: Arc<Topic>,
     delivery: &'a Delivery,
     group: &'a str,
-    /// The dead-letter topic.
-    topic: &'a Topic,
+    check: CheckTopic<'a>,
     /// The topics that the group reads, each with the partition that it has begun first. A forged letter must not make the user write
     /// to any other topic.
     sources: SortedMap<Arc<str>, Progress>,
@@ -105,19 +114,22 @@ impl Delivery {
         Ok((letters, false))
     }
 
-    /// Finds the topics that the group reads. [`Resend::run`] then sends the letters.
+    /// Finds the group's dead-letter topic and the topics that it reads. [`Resend::run`] then sends the letters.
     pub async fn prepare_resend<'a>(
         &'a self,
         group: &'a str,
-        topic: &'a Topic,
+        check: CheckTopic<'a>,
     ) -> Result<Resend<'a>, ResendError> {
+        let name = self.env.live_settings.queue_settings(group).dead_letters.ok_or(ResendError::NoTopic)?;
+        check(Operation::Read, &name).map_err(ResendError::Denied)?;
+        let topic = self.catalog.topics().named(&name).cloned().ok_or(ResendError::MissingTopic(name))?;
         let mut progress = self.queues.progress(group).await?;
         if progress.is_empty() {
             return Err(ResendError::NoSource);
         }
         progress.lean_sort_by_key(|it| it.since.map(Reverse));
         let sources = progress.into_iter().map(|it| (it.topic.name.clone(), it)).collect();
-        Ok(Resend { sent: 0, skipped: 0, delivery: self, group, topic, sources })
+        Ok(Resend { sent: 0, skipped: 0, topic, delivery: self, group, check, sources })
     }
 
     /// The partitions that this broker leads, each with its offsets after the mark.
@@ -209,18 +221,13 @@ impl Delivery {
 }
 
 impl Resend<'_> {
-    /// Sends the letters that exist now. Returns whether some are left for another request. `check_write` checks the user's
-    /// permission for a topic.
+    /// Sends the letters that exist now. Returns whether some are left for another request.
     #[boxed(?Send)]
-    pub async fn run(
-        &mut self,
-        appender: &BatchAppender,
-        check_write: &dyn Fn(&str) -> Result<(), String>,
-    ) -> Result<bool, ResendError> {
+    pub async fn run(&mut self, appender: &BatchAppender) -> Result<bool, ResendError> {
         let delivery = self.delivery;
         let _turn = timeout(2 * PATIENCE, delivery.resending.lock()).await.map_err(|_| ResendError::Busy)?;
         let deadline = Instant::now() + PATIENCE;
-        for (partition, mut offsets) in delivery.unsent(self.group, self.topic).await? {
+        for (partition, mut offsets) in delivery.unsent(self.group, &self.topic).await? {
             if !offsets.is_empty() {
                 // If no mark can be stored, each attempt would send the same records.
                 self.set_mark(partition, offsets.start).await?;
@@ -232,7 +239,7 @@ impl Resend<'_> {
                 let (log, now) = (&self.topic.partitions[partition], delivery.env.clock.wall());
                 let page = delivery.read_letters(self.group, log, &offsets, STEP_LETTERS, Some(now)).await?;
                 for source in page.items.iter().filter_map(|(letter, _)| self.source_of(letter)) {
-                    check_write(&source.topic.name).map_err(ResendError::Denied)?;
+                    (self.check)(Operation::Write, &source.topic.name).map_err(ResendError::Denied)?;
                 }
                 offsets.start = self.step(appender, partition, page, deadline).await?;
             }

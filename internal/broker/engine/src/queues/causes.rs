@@ -16,7 +16,7 @@ pub(super) static QUEUE_DELETED: Cause = Cause {
     code: "queue-deleted",
     severity: Severity::Warning,
     what: "Jobs were deleted before their share group finished them.",
-    why: "Retention or a client has deleted them, so no worker gets them. The broker's log names the cause.",
+    why: "Retention, a client or a repair has deleted them, so no worker gets them. The broker's log names the cause.",
     fix: "Unless you wanted that, let retention wait for unfinished jobs:",
     command: None,
     ends_after: AFTER_LOSS,

@@ -14,6 +14,7 @@
 //! | `progress` | how far a group has come, for any broker; `empty_offsets` counts the offsets without jobs |
 //! | `outcomes`, `causes` | the counts of outcomes, and the conditions for lost jobs |
 //! | `retention` | lets retention wait for unfinished jobs, and finds deleted ones |
+//! | `share_groups` | lists the stored groups for `rewind` and `retention` |
 //! | `context` | the parts and the memory that all queues share |
 //! | `pressure` | how queues save memory when it is short |
 //!
@@ -35,9 +36,11 @@ mod queue;
 mod remaining_offsets;
 mod retention;
 mod rewind;
+mod share_groups;
 mod start;
 mod table;
 
+pub(crate) use self::fetch::headers;
 pub(crate) use self::progress::PROGRESS_CALL;
 pub(crate) use self::queue::DeadRecords;
 pub use self::{

@@ -37,6 +37,10 @@ impl ReportedLosses {
         Self { dropped, deleted }
     }
 
+    pub(super) fn has_new_deletions(&self, window: &Window) -> bool {
+        window.counts().deleted > self.deleted
+    }
+
     /// Raises conditions for the new losses. `case` makes a case about the queue from a detail.
     pub(super) fn update(
         &mut self,
@@ -54,9 +58,18 @@ impl ReportedLosses {
             conditions.raise(&UNDELIVERED_RECORDS, case(detail.into()));
         }
         if self.deleted > before.deleted {
-            let words = format!("ottla config set --topic={topic} {WAIT_FOR_QUEUES}=true");
-            let case = case(format!("deleted so far: {}", self.deleted));
-            conditions.raise(&QUEUE_DELETED, case.with_command(CommandKind::Client, words));
+            report_deleted(self.deleted, topic, conditions, case);
         }
     }
+}
+
+pub(super) fn report_deleted(
+    count: u64,
+    topic: &str,
+    conditions: &Conditions,
+    case: &dyn Fn(String) -> Case,
+) {
+    let words = format!("ottla config set --topic={topic} {WAIT_FOR_QUEUES}=true");
+    let case = case(format!("deleted so far: {count}"));
+    conditions.raise(&QUEUE_DELETED, case.with_command(CommandKind::Client, words));
 }

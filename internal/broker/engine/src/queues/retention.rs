@@ -11,14 +11,15 @@ use std::{
 
 use ottla_lean::{SortedMap, boxed};
 use ottla_records::{Offset, TopicId};
-use ottla_storage::{GroupKind, ShareRow, StateStoreError};
+use ottla_storage::{Log, ShareRow, StateStoreError};
 use tokio::time::sleep;
 
-use super::{causes::QUEUE_DELETED, context::QueueError, queue::case, table::Queues};
+use super::{
+    causes::QUEUE_DELETED, context::QueueError, outcomes::report_deleted, queue::case,
+    share_groups::ShareGroups, table::Queues,
+};
 use crate::{Topic, share_rows};
 
-/// How many groups are listed at a time. An id can have 32 KiB.
-const PAGE: usize = 100;
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// The first offset that each partition of a topic must keep.
@@ -65,12 +66,9 @@ impl Queues {
             return Ok(());
         }
         self.hold_for_schedules(holds).await?;
-        let (mut last, mut is_counted) = (None, true);
-        while let page @ [.., end] = &store.list_groups(last.as_deref(), PAGE).await?[..] {
-            for group in page.iter().filter(|it| it.kind == Some(GroupKind::Share)) {
-                is_counted &= self.review_group(&group.id, holds).await?;
-            }
-            last = Some(end.id.clone());
+        let (mut groups, mut is_counted) = (ShareGroups::default(), true);
+        while let Some(group) = groups.next(store).await? {
+            is_counted &= self.review_group(&group, holds).await?;
         }
         if is_counted {
             self.reviewed_log_starts.store(log_starts, Ordering::Relaxed);
@@ -109,10 +107,14 @@ impl Queues {
             let Some(topic) = topics.with_id(rows[0].key.partition.topic) else { continue };
             lower(holds, topic, rows);
             for (partition, log) in (0..).zip(&topic.partitions) {
-                if self.context.env.ownership.leads(log)
-                    && self.has_lost_jobs(rows, topic, partition, log.bounds().log_start)
-                    && let Err(error) = self.store_deletion(group, topic, partition).await
-                {
+                if !self.context.env.ownership.leads(log) {
+                    continue;
+                }
+                if !self.has_lost_jobs(rows, topic, partition, log.bounds().log_start) {
+                    if let Some(row) = row_of(rows, topic, partition) {
+                        self.report_stored_deletion(row, topic, log);
+                    }
+                } else if let Err(error) = self.store_deletion(group, topic, partition).await {
                     // The loss must show even if the disk or the memory is full.
                     let detail = format!("the broker cannot store their number yet: {error}");
                     self.context.env.conditions.raise(&QUEUE_DELETED, case(log, group, &detail));
@@ -121,6 +123,18 @@ impl Queues {
             }
         }
         Ok(is_counted)
+    }
+
+    /// Makes the condition for deleted jobs follow a row, so that a restart or a takeover does not end it.
+    pub(super) fn report_stored_deletion(&self, row: &ShareRow, topic: &Topic, log: &Arc<dyn Log>) {
+        let Some(origin) = share_rows::origin_of(row).filter(|it| it.deleted_at.0 > 0) else { return };
+        let (env, case) = (&self.context.env, |detail: String| case(log, &row.key.group, &detail));
+        let age = Duration::from_millis(env.clock.wall().0.abs_diff(origin.deleted_at.0));
+        if Some(age) >= QUEUE_DELETED.ends_after {
+            env.conditions.clear(&QUEUE_DELETED, &case(String::new()).subject);
+        } else if let Some(counts) = share_rows::counts_of(row, Offset::ZERO) {
+            report_deleted(counts.deleted, &topic.name, &env.conditions, &case);
+        }
     }
 
     /// Whether a group has unfinished jobs before the start of a log. `rows` are its rows in the topic.

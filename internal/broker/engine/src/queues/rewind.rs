@@ -1,19 +1,17 @@
-//! Moves share groups and schedules back if they are ahead of their logs.
+//! Moves share groups and schedules back if they are ahead of their logs, and counts the jobs that they have lost.
 //!
 //! A repair, or a power cut with `durability=os`, can cut a log. Its next records then get offsets that count as finished. Only the
 //! start of a broker can tell them from the lost ones, because no producer has written yet.
 
+use ottla_coordinator::share::Window;
 use ottla_records::Offset;
 use ottla_storage::{
-    GroupKind, QueueChange, ShareRow, StateStoreError,
+    Log, QueueChange, ShareRow, StateStoreError,
     conditions::{Case, Named},
 };
 
-use super::table::Queues;
+use super::{share_groups::ShareGroups, table::Queues};
 use crate::{failures::SKIPPED_RECORDS, share_rows};
-
-/// How many groups are listed at a time.
-const PAGE: usize = 1000;
 
 impl Queues {
     /// A single broker calls this before it takes records. A cluster commits its logs and its rows in the same database.
@@ -24,20 +22,23 @@ impl Queues {
         }
         // The empty name belongs to schedules.
         self.rewind_group("").await?;
-        let mut last = None;
-        while let page @ [.., end] = &store.list_groups(last.as_deref(), PAGE).await?[..] {
-            for group in page.iter().filter(|it| it.kind == Some(GroupKind::Share)) {
-                self.rewind_group(&group.id).await?;
-            }
-            last = Some(end.id.clone());
+        let mut groups = ShareGroups::default();
+        while let Some(group) = groups.next(store).await? {
+            self.rewind_group(&group).await?;
         }
         Ok(())
     }
 
     async fn rewind_group(&self, group: &str) -> Result<(), StateStoreError> {
         let store = self.context.env.storage.groups();
-        let rows = store.shares(group, None).await?;
-        let changes = Vec::from_iter(rows.iter().filter_map(|it| self.rewound(it)).map(QueueChange::Reset));
+        let (topics, mut changes) = (self.context.catalog.topics(), Vec::new());
+        for row in store.shares(group, None).await? {
+            let Some(topic) = topics.with_id(row.key.partition.topic) else { continue };
+            let Some(log) = topic.partition(row.key.partition.partition.0) else { continue };
+            let rewound = self.rewound(&row, &**log);
+            self.report_stored_deletion(rewound.as_ref().unwrap_or(&row), topic, log);
+            changes.extend(rewound.map(QueueChange::Reset));
+        }
         if changes.is_empty() {
             return Ok(());
         }
@@ -58,18 +59,33 @@ impl Queues {
         Ok(())
     }
 
-    /// `None` unless the row is ahead of its log.
-    fn rewound(&self, row: &ShareRow) -> Option<ShareRow> {
-        let (at, clock) = (row.key.partition, &*self.context.env.clock);
-        let bounds = self.context.catalog.topics().with_id(at.topic)?.partition(at.partition.0)?.bounds();
-        let window = share_rows::decode(row, clock)?.cut(bounds.high_watermark.0)?;
+    /// `None` unless the row knows offsets that its log lacks.
+    fn rewound(&self, row: &ShareRow, log: &dyn Log) -> Option<ShareRow> {
+        let (bounds, clock) = (log.bounds(), &*self.context.env.clock);
+        let (before, mut origin) = share_rows::decode(row, clock).zip(share_rows::origin_of(row))?;
+        let (end, known_end) = (bounds.high_watermark.0, before.end().max(row.log.1.0));
+        if !(0..known_end).contains(&end) {
+            return None;
+        }
+        let unfinished = |window: &Window, end: i64| end - window.start() - window.finished();
+        let jobs = unfinished(&before, known_end);
+        let mut window = before.cut(end).unwrap_or(before);
+        if let lost @ 1.. = jobs - unfinished(&window, end)
+            && !row.key.group.is_empty()
+        {
+            let mut history = window.history();
+            history.counts.deleted = history.counts.deleted.saturating_add_signed(lost);
+            let runs = Vec::from_iter(window.runs().map(|(_, run)| run));
+            window = Window::new(window.start(), history, runs)?;
+            (origin.is_old_format, origin.deleted_at) = (false, clock.wall());
+        }
         Some(ShareRow {
             key: row.key.clone(),
             version: row.version,
             start: Offset(window.start()),
             finished: window.finished(),
             log: (bounds.log_start, bounds.high_watermark),
-            state: share_rows::encode(&window, share_rows::origin_of(row)?, clock).into(),
+            state: share_rows::encode(&window, origin, clock).into(),
         })
     }
 }

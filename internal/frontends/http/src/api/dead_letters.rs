@@ -13,7 +13,7 @@ use ottla_lean::LeanSort;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{complete, topics, waiting};
+use super::{complete, waiting};
 use crate::{
     cluster::{PATIENCE, calls::Detail, leaders, peers::Peers},
     forward, partitions,
@@ -69,17 +69,15 @@ pub(crate) async fn resend(request: Request) -> Answer {
         if !request.body.is_empty() {
             parse_json::<NoOptions>(&request.body)?;
         }
-        let name = broker.live_settings().queue_settings(group).dead_letters;
-        let name =
-            name.ok_or_else(|| Error::new(StatusCode::CONFLICT, "the group has no dead-letter topic"))?;
-        let topic = topics::find(&request, Operation::Read, &name)?;
-        let prepared = broker.delivery().prepare_resend(group, &topic).await;
+        let check = |operation, name: &str| {
+            request.check(operation, ResourceKind::Topic, name).map_err(|it| it.message)
+        };
+        let prepared = broker.delivery().prepare_resend(group, &check).await;
         let mut resend = prepared.map_err(|error| to_error(broker, error))?;
-        let check_write =
-            |name: &str| request.check(Operation::Write, ResourceKind::Topic, name).map_err(|it| it.message);
+        let topic = resend.topic.clone();
         let own = async {
             let partitions = partitions::led(broker, &topic).len();
-            let outcome = resend.run(services.handle.appender(), &check_write).await;
+            let outcome = resend.run(services.handle.appender()).await;
             let has_more = matches!(outcome, Ok(true));
             let error =
                 outcome.err().map(|it| to_error(broker, it)).map(|it| (it.status.as_u16(), it.message));
@@ -157,7 +155,8 @@ fn to_json((partition, letter): &(usize, Letter)) -> Value {
 
 fn to_error(broker: &Broker, error: ResendError) -> Error {
     match error {
-        ResendError::NoSource => Error::new(StatusCode::CONFLICT, error),
+        ResendError::MissingTopic(_) => Error::new(StatusCode::NOT_FOUND, error),
+        ResendError::NoTopic | ResendError::NoSource => Error::new(StatusCode::CONFLICT, error),
         ResendError::Denied(_) => Error::forbidden(error),
         ResendError::Busy | ResendError::Store(_) => Error::unavailable(error),
         ResendError::NoLeader { ref topic, partition } => {

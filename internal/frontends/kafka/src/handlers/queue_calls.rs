@@ -46,6 +46,18 @@ impl From<StateStoreError> for CallError {
     }
 }
 
+impl From<ResendError> for CallError {
+    fn from(error: ResendError) -> Self {
+        match error {
+            ResendError::Denied(why) => Self::Denied(ErrorCode::TOPIC_AUTHORIZATION_FAILED, why),
+            ResendError::NoTopic | ResendError::MissingTopic(_) => {
+                OperatorError::NotFound(error.to_string()).into()
+            }
+            _ => unavailable(&error),
+        }
+    }
+}
+
 pub(super) async fn answer(context: &Context, call: QueueCall) -> Result<Value, CallError> {
     match call {
         QueueCall::DescribeQueue(group) => describe(context, &group).await,
@@ -103,6 +115,7 @@ async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
     Ok(json!({
         "partitions": partitions,
         "is_complete": is_complete,
+        "is_paused": progress.iter().any(|it| it.is_paused && it.lag != Some(0)),
         "has_http_workers": has_http_workers,
         "dead_letter_topic": letters.as_deref(),
     }))
@@ -111,13 +124,12 @@ async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
 async fn resend(context: Context, group: String) -> Result<Value, CallError> {
     require(&context, Operation::Describe, ResourceKind::Group, &group)?;
     let broker = context.broker();
-    let name = broker.live_settings().queue_settings(&group).dead_letters;
-    let name =
-        name.ok_or_else(|| OperatorError::NotFound(format!("queue {group} has no dead-letter topic")))?;
-    require(&context, Operation::Read, ResourceKind::Topic, &name)?;
-    let topic = broker.topics().named(&name).cloned();
-    let topic = topic
-        .ok_or_else(|| OperatorError::NotFound(format!("the dead-letter topic {name} does not exist")))?;
+    let check = |operation, name: &str| {
+        let kind = ResourceKind::Topic;
+        context.check(operation, kind, name).map_err(|_| needs(operation, kind, name))
+    };
+    let mut resend = broker.delivery().prepare_resend(&group, &check).await?;
+    let topic = resend.topic.clone();
     let (mut led, mut records) = (Vec::new(), 0);
     for (partition, log) in topic.partitions.iter().enumerate() {
         let bounds = log.bounds();
@@ -126,17 +138,11 @@ async fn resend(context: Context, group: String) -> Result<Value, CallError> {
             records += bounds.high_watermark.0 - bounds.log_start.0;
         }
     }
-    let check_write = |name: &str| {
-        let (operation, kind) = (Operation::Write, ResourceKind::Topic);
-        context.check(operation, kind, name).map_err(|_| needs(operation, kind, name))
-    };
-    let mut resend =
-        broker.delivery().prepare_resend(&group, &topic).await.map_err(|error| unavailable(&error))?;
-    let outcome = resend.run(context.broker_handle.appender(), &check_write).await;
+    let outcome = resend.run(context.broker_handle.appender()).await;
     if resend.sent > 0 || resend.skipped > 0 {
         context.audit_change("sent the dead letters of a group again", &group);
-    } else if let Err(ResendError::Denied(why)) = outcome {
-        return Err(CallError::Denied(ErrorCode::TOPIC_AUTHORIZATION_FAILED, why));
+    } else if let Err(denied @ ResendError::Denied(_)) = outcome {
+        return Err(denied.into());
     }
     Ok(json!({
         "partitions": topic.partitions.len(),

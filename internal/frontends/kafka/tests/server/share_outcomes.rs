@@ -89,6 +89,20 @@ fn deleted_jobs_are_reported_once_without_a_worker() {
 }
 
 #[test]
+fn a_restart_keeps_the_report_of_deleted_jobs() {
+    let (dir, report) = (tempfile::tempdir().unwrap(), [r#"t-0 in group "q": deleted so far: 2"#]);
+    let broker = TestBroker::in_directory(dir.path(), &[]);
+    let mut client = broker.client();
+    let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);
+    start_at(&mut client, "q", 0);
+    produce(&mut client, 9, &topic, 0, &batch(&["a", "b", "c"]));
+    delete(&mut client, 2, "t", &[(0, 2)]);
+    assert_eq!(broker.measured("queue-deleted"), report);
+    drop((client, broker));
+    assert_eq!(TestBroker::in_directory(dir.path(), &[]).measured("queue-deleted"), report);
+}
+
+#[test]
 fn a_rejected_job_is_a_note_and_an_exhausted_one_a_warning() {
     let (broker, clock) = with_clock();
     let mut client = broker.client();

@@ -74,7 +74,7 @@ use self::{
 use crate::{
     faults::{FaultHandler, Faults},
     scrub::Pace,
-    space::Purpose,
+    space::{Purpose, Space},
     system::mapped_pages::{AwaitSpace, guard_mapped_pages},
 };
 
@@ -126,12 +126,19 @@ impl StateDb {
     /// `faults` is called at most once, from a thread of the database. After that, nothing is written any
     /// more, and all requests fail with [`StateStoreError::Failed`].
     pub fn open(path: &Path, faults: FaultHandler) -> Result<Self, StateError> {
-        Self::start(WritableDb::open(path)?, path, faults, Arc::new(|_| false), Arc::new(|| false))
+        Self::start(WritableDb::open(path)?, path, faults, Arc::new(|_| false), Arc::new(|| false), None)
     }
 
     /// Like [`open`](Self::open), but adds no checksums to an older file. The release that wrote it can then still use it.
     pub fn open_in_place(path: &Path, faults: FaultHandler) -> Result<Self, StateError> {
-        Self::start(WritableDb::open_in_place(path)?, path, faults, Arc::new(|_| false), Arc::new(|| false))
+        Self::start(
+            WritableDb::open_in_place(path)?,
+            path,
+            faults,
+            Arc::new(|_| false),
+            Arc::new(|| false),
+            None,
+        )
     }
 
     /// Like [`open`](Self::open), with functions that free space on a full disk. Also returns the facts that recovery needs.
@@ -140,10 +147,11 @@ impl StateDb {
         faults: FaultHandler,
         make_space: MakeSpace,
         await_space: AwaitSpace,
+        space: Option<Arc<Space>>,
     ) -> Result<(Self, FoundTopics), StateError> {
         let file = WritableDb::open(path)?;
         let found = FoundTopics::read(&file.db).map_err(|failure| StateError::of_request(path, failure))?;
-        Ok((Self::start(file, path, faults, make_space, await_space)?, found))
+        Ok((Self::start(file, path, faults, make_space, await_space, space)?, found))
     }
 
     fn start(
@@ -152,6 +160,7 @@ impl StateDb {
         faults: FaultHandler,
         make_space: MakeSpace,
         await_space: AwaitSpace,
+        space: Option<Arc<Space>>,
     ) -> Result<Self, StateError> {
         let (second, third) = (open_second(path)?, open_reader(path)?);
         file.share_ledger(&second);
@@ -163,7 +172,7 @@ impl StateDb {
         let (jobs, queue) = mpsc::channel();
         let (reads, read_queue) = mpsc::channel();
         let (checkpointer, signals) = mpsc::channel();
-        let writer = Writer { file, jobs: queue, checkpointer, faults: faults.clone(), make_space };
+        let writer = Writer { file, jobs: queue, checkpointer, faults: faults.clone(), make_space, space };
         let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
             let await_space = await_space.clone();
             // If the thread ends, its queue drops the waiting requests, which answers them.
@@ -241,6 +250,11 @@ impl StateDb {
     /// topic is removed with the last of its logs. If this fails, the next start does it again.
     pub(crate) fn log_is_gone(&self, log: LogId) {
         drop(self.delete(move |db| topics::log_is_gone(db, log)));
+    }
+
+    /// Runs [`Space::make_space_for_letters`] on the writer, because its test briefly takes the space that a commit could need.
+    pub(crate) async fn make_space_for_letters(&self, space: Arc<Space>, bytes: u64) -> bool {
+        self.request(move |_| Ok(space.make_space_for_letters(bytes))).await.unwrap_or(false)
     }
 
     /// Sends work to the writer. Requests take effect in the order of these calls. The returned future

@@ -224,7 +224,10 @@ impl TransactionStore for StateDb {
 #[async_trait]
 impl QueueStore for StateDb {
     fn change_queues(&self, changes: Vec<QueueChange>) -> BoxFuture<Result<(), StateStoreError>> {
-        let adds = changes.iter().any(|it| matches!(it, QueueChange::Add(..)));
+        // A refusal of letters or pages would end all locks of their window. So their callers ask for space first.
+        let is_of_window =
+            matches!(changes.first(), Some(QueueChange::Advance(row)) if !row.key.group.is_empty());
+        let adds = !is_of_window && changes.iter().any(|it| matches!(it, QueueChange::Add(..)));
         let frees = changes.iter().all(|it| {
             matches!(it, QueueChange::Remove(..) | QueueChange::Take(..) | QueueChange::Rename(..))
         });

@@ -17,7 +17,11 @@ use rusqlite::{Connection, config::DbConfig};
 use tokio::sync::oneshot;
 
 use super::{error::RequestError, mark::CommitMark, open::WritableDb};
-use crate::{faults::Faults, space::Purpose, watermark::SYNC_DELAY};
+use crate::{
+    faults::Faults,
+    space::{Purpose, Space},
+    watermark::SYNC_DELAY,
+};
 
 /// The most requests in one transaction.
 const BATCH: usize = 1024;
@@ -26,6 +30,8 @@ const CHECKPOINT_FRAMES: i64 = 1024;
 /// At this many frames, the writer makes the checkpoint itself. The file can restart only after a checkpoint
 /// has copied all of it, and a checkpoint that runs beside a busy writer never gets that far.
 const URGENT_FRAMES: i64 = 4 * CHECKPOINT_FRAMES;
+/// The same on a full disk, where a longer file would take the space that the database needs to grow.
+const FULL_DISK_FRAMES: i64 = 32;
 
 /// Frees space on a full disk for this purpose. Returns `false` if there is none left.
 pub(crate) type MakeSpace = Arc<dyn Fn(Purpose) -> bool + Send + Sync>;
@@ -70,6 +76,7 @@ pub(super) struct Writer {
     pub(super) checkpointer: Sender<()>,
     pub(super) faults: Faults,
     pub(super) make_space: MakeSpace,
+    pub(super) space: Option<Arc<Space>>,
 }
 
 impl Writer {
@@ -125,16 +132,14 @@ impl Writer {
 
     /// Executes the requests one by one, as far as there is space.
     fn do_on_full_disk(&self, batch: &mut [Job]) -> Result<(), RequestError> {
-        // A checkpoint copies everything into the database, so that the -wal file can restart without
-        // growing.
-        if let Err(fatal @ RequestError::Fatal(_)) = checkpoint(&self.file.db) {
-            return Err(fatal);
-        }
+        self.let_journal_restart()?;
         for single in batch.chunks_mut(1) {
             loop {
                 match self.file.transact(&mut |_| self.each_for_itself(single)) {
                     Err(fatal @ RequestError::Fatal(_)) => return Err(fatal),
-                    Err(RequestError::Full) if (self.make_space)(single[0].purpose) => {}
+                    Err(RequestError::Full) if (self.make_space)(single[0].purpose) => {
+                        self.let_journal_restart()?
+                    }
                     done => {
                         self.record_outcome(single, done);
                         break;
@@ -143,6 +148,15 @@ impl Writer {
             }
         }
         Ok(())
+    }
+
+    /// Tries to copy everything into the database, so that the -wal file can restart without growing. The database must get new
+    /// space first: while it cannot grow, the -wal file would use up the reserve.
+    fn let_journal_restart(&self) -> Result<(), RequestError> {
+        match checkpoint(&self.file.db) {
+            Err(fatal @ RequestError::Fatal(_)) => Err(fatal),
+            _ => Ok(()),
+        }
     }
 
     /// Stores an error that applies to all of these requests. Reports a fatal one.
@@ -187,8 +201,10 @@ impl Writer {
 
     /// Requests a checkpoint if the -wal file has grown enough.
     fn checkpoint_if_due(&self) {
+        let is_full = self.space.as_ref().is_some_and(|it| it.is_full());
+        let urgent = if is_full { FULL_DISK_FRAMES } else { URGENT_FRAMES };
         let done = frames(&self.file.db, "PRAGMA wal_checkpoint(NOOP)").and_then(|(written, copied)| {
-            if written >= URGENT_FRAMES && copied < written {
+            if written >= urgent && copied < written {
                 checkpoint(&self.file.db)?;
             } else if written - copied >= CHECKPOINT_FRAMES {
                 // The checkpointer ends after the writer, so it still receives this.

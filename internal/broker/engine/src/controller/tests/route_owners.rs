@@ -45,3 +45,28 @@ async fn an_owner_stays_while_a_setting_or_a_record_needs_it() {
     assert!(schedule(&broker, None, "d").await);
     assert_eq!(owners(&broker), ["a ann ::1", "c ann ::1"]);
 }
+
+#[tokio::test]
+async fn no_name_that_a_client_chooses_imitates_an_owner_or_a_route() {
+    let broker = broker(&[]).await;
+    broker.controller().create(request("later", 1)).await.unwrap();
+    let set_letters = |group, topic: &str| {
+        let setting = ("errors.deadletterqueue.topic.name".into(), Some(topic.into()));
+        broker.controller().alter_group(group, SettingChanges::All(vec![setting]), false)
+    };
+    for name in [">1.0", "#1", "a b"] {
+        assert!(broker.controller().create(request(name, 1)).await.is_err(), "{name}");
+        assert!(!schedule(&broker, Some("eve"), name).await, "{name}");
+        assert!(set_letters("q", &format!("dlq.{name}")).await.is_err(), "{name}");
+    }
+    assert!(schedule(&broker, Some("ann"), "a").await);
+    assert!(set_letters("__route_owner true dlq.q q", "dlq.q").await.is_err());
+    set_letters("__route_owner False a later", "dlq.q").await.unwrap();
+
+    let broker = restart(&broker, &[]).await;
+    assert_eq!(owners(&broker), ["a ann ::1"]);
+    assert_eq!(
+        broker.live_settings().groups_with_settings(),
+        [Arc::<str>::from("__route_owner False a later")]
+    );
+}

@@ -405,7 +405,7 @@ fn on_a_full_disk_there_is_space_for_what_deletes() {
     };
     let faults = Arc::new(|fault: &str| panic!("{fault}"));
     let (db, _) =
-        StateDb::open_with(&fixture.path(), faults, Arc::new(make_space), Arc::new(|| false)).unwrap();
+        StateDb::open_with(&fixture.path(), faults, Arc::new(make_space), Arc::new(|| false), None).unwrap();
     let count = |db: &Connection| Ok(db.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))?);
     pages.store(run(db.request(count)).unwrap(), Ordering::SeqCst);
     let grow = |number| {
