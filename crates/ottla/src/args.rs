@@ -342,6 +342,17 @@ pub enum ClusterCommand {
         #[arg(long)]
         records: bool,
     },
+    /// Give up missing or damaged records, so that consumers can pass them. Lists them, and asks first. Stop the brokers before you confirm.
+    Repair {
+        #[command(flatten)]
+        location: ClusterLocation,
+        /// Also download all records and check their CRCs
+        #[arg(long)]
+        records: bool,
+        /// Repair without asking
+        #[arg(long)]
+        yes: bool,
+    },
     /// Copy the data directory of a stopped broker into an empty cluster. The directory stays unchanged.
     Import {
         /// The data directory

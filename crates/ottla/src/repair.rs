@@ -1,6 +1,7 @@
 //! `ottla storage repair`: says what will be lost, asks, and repairs a data directory.
 
 use std::{
+    fmt::Display,
     io::{self, BufRead, IsTerminal, Write},
     path::Path,
 };
@@ -29,7 +30,7 @@ pub fn repair(dir: &Path, is_confirmed: bool, out: &mut impl Write) -> Result<Ou
     if !repair.is_needed() {
         return Ok(Outcome::Usable);
     }
-    let is_confirmed = is_confirmed || (is_shown && confirm(dir, out).unwrap_or(false));
+    let is_confirmed = is_confirmed || (is_shown && confirm(&dir.display(), out).unwrap_or(false));
     if !is_confirmed {
         return Ok(Outcome::Unconfirmed);
     }
@@ -46,7 +47,10 @@ pub fn repair(dir: &Path, is_confirmed: bool, out: &mut impl Write) -> Result<Ou
 }
 
 /// Says how the lost records of a topic affect the features that it uses.
-fn explain_loss(TopicRow { name, settings, .. }: &TopicRow, out: &mut impl Write) -> io::Result<()> {
+pub(crate) fn explain_loss(
+    TopicRow { name, settings, .. }: &TopicRow,
+    out: &mut impl Write,
+) -> io::Result<()> {
     let setting = |name: &str| settings.get(name).filter(|value| !value.is_empty());
     if name == MQTT_STATE_TOPIC {
         return writeln!(
@@ -75,14 +79,14 @@ fn explain_loss(TopicRow { name, settings, .. }: &TopicRow, out: &mut impl Write
     Ok(())
 }
 
-/// Asks whether to repair the directory.
-fn confirm(dir: &Path, out: &mut impl Write) -> io::Result<bool> {
+/// Asks whether to repair a directory or a cluster.
+pub(crate) fn confirm(subject: &dyn Display, out: &mut impl Write) -> io::Result<bool> {
     let input = io::stdin();
     if !input.is_terminal() {
-        writeln!(out, "Nothing was changed. To repair {} without a question, add --yes.", dir.display())?;
+        writeln!(out, "Nothing was changed. To repair {subject} without a question, add --yes.")?;
         return Ok(false);
     }
-    write!(out, "Repair {}? [y/N] ", dir.display())?;
+    write!(out, "Repair {subject}? [y/N] ")?;
     out.flush()?;
     let is_confirmed = is_yes(&mut input.lock());
     if !is_confirmed {

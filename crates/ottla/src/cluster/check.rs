@@ -56,5 +56,6 @@ pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, Serv
         return Ok(ExitCode::SUCCESS);
     }
     println!("{} partitions are damaged.", problems.len());
+    eprintln!("Restore the objects, or give up their records with `ottla cluster repair`.");
     Ok(ExitCode::from(DAMAGED))
 }

@@ -4,6 +4,7 @@ mod check;
 mod doctor;
 mod import;
 mod moving;
+mod repair;
 
 use std::process::ExitCode;
 
@@ -27,6 +28,9 @@ pub fn run(command: ClusterCommand) -> ExitCode {
     let done = match command {
         ClusterCommand::Check { location, records } => {
             load(location).and_then(|config| check::run(&config, records))
+        }
+        ClusterCommand::Repair { location, records, yes } => {
+            load(location).and_then(|config| repair::run(&config, records, yes))
         }
         ClusterCommand::Import { dir, location } => {
             load(location).and_then(|config| import::run(&config, &dir))

@@ -3,6 +3,7 @@
 use std::process::Output;
 
 use ottla_testing_internal::servers::{PostgresServer, S3Server};
+use rustix::process::Signal;
 
 use super::deployment::{Deployment, ottla};
 
@@ -34,7 +35,7 @@ fn an_incomplete_configuration_is_refused_before_any_connection() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_broker_refuses_to_join_the_wrong_cluster() {
-    let deployment = Deployment::start(1);
+    let mut deployment = Deployment::start(1);
     let serve = |database: &str, bucket: &str, node: &str| {
         let mut command =
             ottla(&["serve", "--listen=127.0.0.1:0", "--set=http.listen=off", "--node-id", node]);
@@ -73,4 +74,16 @@ fn a_broker_refuses_to_join_the_wrong_cluster() {
         "{output:?}"
     );
     assert_eq!(output.status.code(), Some(6));
+
+    let output = deployment.run_on_storage(&["cluster", "repair"]);
+    assert!(
+        output.status.code() == Some(6) && output.stdout.starts_with(b"orders-0: loses the offsets 0 to 4,"),
+        "{output:?}"
+    );
+    check_refused(&deployment.run_on_storage(&["cluster", "repair", "--yes"]), 4, "Stop them");
+    deployment.brokers[0].end(Signal::TERM);
+    deployment.sql("UPDATE ottla.log SET cut = 2, state = 'damaged' WHERE partition = 0");
+    let output = deployment.run_on_storage(&["cluster", "repair", "--yes"]);
+    assert!(output.status.success(), "{output:?}");
+    deployment.check_storage();
 }

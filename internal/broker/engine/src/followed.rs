@@ -44,7 +44,7 @@ impl Followed {
             }
             sleep(pause).await;
             // The following of a log that this broker leads would not end when the log moves away.
-            let foreign = logs.into_iter().filter(|log| cluster.epoch(Shard::of_log(*log)).is_none());
+            let foreign = logs.into_iter().filter(|log| cluster.epoch_of_log(*log).is_none());
             for (log, call) in Vec::from_iter(foreign.map(|log| (log, cluster.follow(log)))) {
                 if let Ok(Ok(following)) = timeout_at(deadline, call).await {
                     self.0.insert(log, following);

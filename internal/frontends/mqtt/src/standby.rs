@@ -110,7 +110,15 @@ impl Standby {
             adopt();
             term.is_over().then_some(())
         }));
+        // Damage can keep a broker from serving a log of its shards. That log would look empty.
+        let check_logs = || match self.logs().into_iter().find(|log| cluster.epoch_of_log(*log).is_none()) {
+            Some(log) if term.shards().contains(&Shard::of_log(log)) => {
+                Err("one of its partitions is not loaded")
+            }
+            _ => Ok(()),
+        };
         let preparing = async {
+            check_logs()?;
             let stored = Stored::read(broker, &self.config).await?;
             self.saved_topics
                 .replace(stored.saved_routes.iter().flat_map(|it| it.topics()).cloned().collect());
@@ -119,6 +127,7 @@ impl Standby {
             if term.is_over() {
                 return Err("the next offer must include more logs".into());
             }
+            check_logs()?;
             timeout(OPENING_MAX, self.gate.open()).await.map_err(|_| "a listener does not open")?;
             Ok::<_, Box<dyn Error>>(stored)
         };

@@ -69,6 +69,7 @@ impl Term {
         let Rights::Held(held) = &mut *self.rights.borrow_mut() else { return };
         let shards = topic.partitions.iter().map(|log| Shard::of_log(log.id()));
         if held.partitions.get(&topic.id).is_none_or(|count| *count < topic.partitions.len())
+            && topic.partitions.iter().all(|log| cluster.epoch_of_log(log.id()).is_some())
             && let Some(more) = tenures(cluster, shards.filter(|shard| !held.tenures.contains_key(shard)))
         {
             held.tenures.extend(more);

@@ -216,11 +216,24 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// The leader epoch of a shard, if this broker serves it now.
     fn epoch(&self, shard: Shard) -> Option<LeaderEpoch>;
 
+    /// The epoch of a log's shard, unless damage keeps this broker from serving the log.
+    fn epoch_of_log(&self, log: LogId) -> Option<LeaderEpoch> {
+        self.epoch(Shard::of_log(log))
+    }
+
     /// The tenure of a shard, if this broker serves it now.
     fn tenure(&self, shard: Shard) -> Option<Tenure>;
 
     /// Whether this broker serves all shards that it should have, and its view shows that.
     fn has_its_shards(&self) -> bool;
+
+    /// Whether this broker leaves the shards to the others, because its advertised address does not work.
+    fn is_unreachable(&self) -> bool {
+        false
+    }
+
+    /// Sets [`is_unreachable`](Self::is_unreachable).
+    fn set_unreachable(&self, _is_unreachable: bool) {}
 
     /// Reads the current versions. They include every change that any broker has completed before this call.
     fn versions(&self) -> ClusterCall<Versions>;

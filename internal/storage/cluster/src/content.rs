@@ -8,10 +8,13 @@
 //! Only the database lists the segments. Pending batches have their offsets, but are not acknowledged yet.
 
 use std::{
+    cmp::Reverse,
     collections::VecDeque,
     sync::atomic::{AtomicBool, AtomicU64},
+    time::Duration,
 };
 
+use ottla_lean::LeanSort;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     Aborted, EpochEnd, LogBounds, LogSettings, LogTraffic, OpenTransactions, clock_numbers::is_from_clock,
@@ -27,6 +30,8 @@ use crate::{
 
 /// The memory for a run in the index, with space for its list to grow.
 pub(crate) const RUN_BYTES: usize = size_of::<Placed>() * 3 / 2;
+/// A run becomes part of a segment after this long.
+pub(crate) const CUT_AGE: Duration = Duration::from_secs(6 * 3600);
 /// How many leader epochs a log remembers.
 pub(crate) const EPOCHS_MAX: usize = 256;
 
@@ -38,6 +43,13 @@ pub(crate) struct Placed {
     /// The level of the object.
     pub(crate) level: u8,
     pub(crate) run: Run,
+}
+
+/// Sorts the runs that the directories list for one log, and removes those that a merged run contains. Their objects remain
+/// while they have other runs of the shard.
+pub(crate) fn remove_replaced(runs: &mut Vec<Placed>) {
+    runs.lean_sort_by_key(|placed| (placed.run.base, Reverse(placed.run.next), Reverse(placed.level)));
+    runs.dedup_by(|later, kept| later.run.next <= kept.run.next);
 }
 
 /// A log whose shard this broker has loaded.
@@ -60,6 +72,8 @@ pub(crate) struct Content {
     /// The runs between `cut` and `end`, in order. The first one may begin before `start`.
     pub(crate) runs: VecDeque<Placed>,
     pub(crate) run_bytes: u64,
+    /// While [`Self::runs_start`] is this offset, the log takes no records: too many runs wait behind damage.
+    pub(crate) blocked_at: Option<Offset>,
     /// Each epoch with its first offset, up to `end`.
     pub(crate) epochs: Vec<(LeaderEpoch, Offset)>,
     /// The transactions that are open at `end`.
@@ -99,6 +113,7 @@ impl Content {
             wanted_cut: Offset::ZERO,
             runs: VecDeque::new(),
             run_bytes: 0,
+            blocked_at: None,
             epochs: Vec::new(),
             open: OpenTransactions::default(),
             aborted: Vec::new(),
@@ -118,9 +133,14 @@ impl Content {
         }
     }
 
+    /// The first readable offset that is in no segment.
+    pub(crate) fn runs_start(&self) -> Offset {
+        self.cut.max(self.start)
+    }
+
     /// Whether compaction waits for a segment.
     pub(crate) fn awaits_cut(&self) -> bool {
-        self.cut.max(self.start) < self.wanted_cut
+        self.runs_start() < self.wanted_cut
     }
 
     /// The runs that end after this offset.
@@ -171,7 +191,7 @@ impl Content {
     /// Moves the start and the end of the segments forward. Returns the runs that are no longer needed.
     pub(crate) fn trim(&mut self, start: Offset, cut: Offset) -> Vec<Placed> {
         (self.start, self.cut) = (self.start.max(start), self.cut.max(cut));
-        let first = self.start.max(self.cut);
+        let first = self.runs_start();
         self.aborted.retain(|aborted| aborted.last >= first);
         self.remove(0..self.runs.partition_point(|placed| placed.run.next <= first))
     }

@@ -7,8 +7,9 @@
 //! | [`meta`], [`objects`] | the two traits that carry all I/O of logs and membership |
 //! | `postgres`, `s3` | their implementations, and the stores of topics, groups and users |
 //! | `shared`, `content` | the state in memory: shards, logs and their runs |
-//! | `incarnation`, `append`, `intake`, `outbox`, `follower`, `upkeep_state` | the parts of that state; `membership`, `write`, `log` and `upkeep` drive them |
+//! | `incarnation`, `append`, `intake`, `outbox`, `follower`, `moves`, `upkeep_state` | the parts of that state; `membership`, `write`, `log` and `upkeep` drive them |
 //! | `assignment` | the broker that should own each shard |
+//! | `lifetime` | how long a new object will probably exist |
 //! | `mark` | the object that tells copies of the database apart |
 //! | `membership` | incarnations, heartbeats, fencing, and the movement of shards |
 //! | `conditions` | the faults that it reports, with their advice |
@@ -19,6 +20,7 @@
 //! | [`format`](mod@format) | the bytes of objects and of a log's state |
 //! | `import` | [`Import`]: fills an empty cluster with existing logs |
 //! | `check` | [`check`](check()): compares the rows with the bucket |
+//! | `repair` | [`Repair`]: gives up the records that the check finds lost |
 //! | `examine` | [`examine_bucket`]: tries the bucket for `ottla doctor` |
 //!
 //! Invariants:
@@ -41,15 +43,18 @@ pub mod fuzzing;
 mod import;
 mod incarnation;
 mod intake;
+mod lifetime;
 mod log;
 mod mark;
 mod membership;
 pub mod meta;
+mod moves;
 pub mod objects;
 mod options;
 mod outbox;
 mod peers;
 mod postgres;
+mod repair;
 mod rope;
 mod s3;
 mod shared;
@@ -66,7 +71,9 @@ pub use membership::JoinError;
 pub use options::{Environment, Options, Spawn, StateStores};
 pub use postgres::{
     Blobs, Move, Postgres, PostgresUrlError, ServerFacts,
+    activity::{ConnectionUse, HeldSnapshot, ServerActivity},
     import::{Identity, ImportError},
 };
+pub use repair::{Loss, Repair, RepairError};
 pub use s3::{S3, S3Error, S3Options, open_bucket};
 pub use storage::{ClusterAppender, ClusterStorage};

@@ -1,6 +1,6 @@
 //! The database as a trait: the rows of brokers, shards, logs and objects.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{convert::Infallible, fmt, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -27,6 +27,14 @@ impl Lost {
     /// A statement has found no space.
     pub fn disk_full() -> Self {
         Self("the disk of the database is full".into())
+    }
+
+    /// Commits cannot finish. `names` is the setting `synchronous_standby_names`.
+    pub fn absent_standby(names: &str) -> Self {
+        Self(
+            format!("commits wait for the synchronous standby (synchronous_standby_names = '{names}')")
+                .into(),
+        )
     }
 
     /// No server is the primary.
@@ -105,7 +113,7 @@ pub enum Condition {
     Proven,
     /// Its tests of the bucket fail.
     Failing,
-    /// Its tests fail while those of others succeed. It wants no shards.
+    /// Its tests fail while those of others succeed, or its advertised address does not work. It wants no shards.
     Withdrawn,
     /// It is about to stop, and wants no shards.
     Stopping,
@@ -185,10 +193,17 @@ pub struct ObjectRow {
     pub shards: ShardSet,
     /// The length of its directory, which follows the batches.
     pub directory_len: u32,
-    /// A copy of the directory, unless it is long.
+    /// A copy of the directory. Versions up to 0.3.0 left out long ones of fresh objects.
     pub directory: Option<Bytes>,
     /// The batches, if the object is not in the bucket. [`Meta::objects`] returns them empty.
     pub body: Option<Bytes>,
+}
+
+impl ObjectRow {
+    /// Whether it may have needed runs of a log. `last_log` is the result of [`Meta::last_log_in`].
+    pub(crate) fn may_have(&self, log: LogId, last_log: Option<LogId>) -> bool {
+        self.shards.has_log(log) && last_log.is_none_or(|last| log <= last)
+    }
 }
 
 /// An object with consecutive batches of one log.
@@ -291,9 +306,24 @@ pub trait Database: fmt::Debug + Send + Sync + 'static {
     /// How many servers may be the primary.
     fn servers(&self) -> usize;
 
+    /// Where the tables are, for each server. They are known after the first connection.
+    fn addresses(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Whether it keeps the cluster's objects, and has no space for more records.
     fn is_full(&self) -> bool {
         false
+    }
+
+    /// Whether its provider or its operator has forbidden writes. Brokers then refuse records, and do all other work.
+    fn is_read_only(&self) -> bool {
+        false
+    }
+
+    /// Names the synchronous standby while commits keep waiting for it.
+    fn absent_standby(&self) -> Option<Lost> {
+        None
     }
 
     /// Whether its queue of notifications grows, because a listener does not read.
@@ -347,6 +377,12 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Reads all brokers and shards.
     async fn roster(&self) -> Result<Roster, Lost>;
 
+    /// Keeps [`Database::is_read_only`] and [`Database::absent_standby`] up to date. Fails if the server is read-only, but a
+    /// new incarnation would find one that takes writes.
+    async fn watch_server(&self) -> Result<Infallible, Lost> {
+        std::future::pending().await
+    }
+
     /// Sets [`BrokerRow::together`].
     async fn offer_together(&self, shards: ShardSet) -> Result<(), Lost>;
 
@@ -376,6 +412,11 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Deletes the rows of all other incarnations, and keeps their objects from being listed. The database is older than the bucket,
     /// so another database may name objects of theirs.
     async fn forget_other_incarnations(&self) -> Result<(), Lost>;
+
+    /// A text that no copy of these tables shares. It changes when the server restarts.
+    async fn instance(&self) -> Result<Option<String>, Lost> {
+        Ok(None)
+    }
 
     /// Whether the tables are no longer where [`note_location`](Self::note_location) found them: they were restored from a dump,
     /// recovered to a point in time, or taken over by a standby. A copy of the server's files does not show.
@@ -426,6 +467,12 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
 
     /// The next objects that any of these shards needs, in order. An empty result is the end.
     async fn objects(&self, shards: ShardSet, after: ObjectId) -> Result<Vec<ObjectRow>, Lost>;
+
+    /// Notes that the logs created from now on are not in this object, whose directory is unreadable. Only the first call counts.
+    async fn note_unreadable(&self, object: ObjectId) -> Result<(), Lost>;
+
+    /// The greatest id of a log at the time of [`note_unreadable`](Self::note_unreadable).
+    async fn last_log_in(&self, object: ObjectId) -> Result<Option<LogId>, Lost>;
 
     /// The batches in the row of an object. `None` if the row is gone.
     async fn body(&self, object: ObjectId) -> Result<Option<Bytes>, Lost>;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_budget::{Budget, ClusterPlan, RecordWorkers, Untaken};
-use ottla_lean::SortedMap;
+use ottla_lean::{SortedMap, SortedSet};
 use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
     AppendError, BucketMetrics, ClusterView, Copies, Histogram, PRODUCER_ENTRY_BYTES, Producers, SHARDS,
@@ -29,6 +29,7 @@ use crate::{
     incarnation::Incarnation,
     intake::{Intake, WriterSignals},
     meta::{ObjectRow, ShardSet},
+    moves::Moves,
     objects::ObjectId,
     options::{Environment, Options, StateStores},
     outbox::Outbox,
@@ -57,6 +58,9 @@ pub(crate) struct Shared {
     pub(crate) suspects: Suspects,
     pub(crate) follower: Follower,
     pub(crate) peers: Peers,
+    pub(crate) moves: Moves,
+    /// See [`Cluster::is_unreachable`](ottla_storage::Cluster::is_unreachable).
+    pub(crate) is_unreachable: Mutex<bool>,
     pub(crate) state: Mutex<StorageState>,
     pub(crate) view: watch::Sender<Arc<ClusterView>>,
     /// Signals that pending batches have ended, that runs were merged, or that a heartbeat has succeeded.
@@ -96,8 +100,20 @@ pub(crate) struct Stored {
     pub(crate) is_inline: bool,
     pub(crate) size: u32,
     pub(crate) written_at: TimestampMs,
-    /// How many runs in memory lie in it. At 0, this broker's shards no longer need it.
+    /// How many runs in memory lie in it, plus the withheld logs that keep it. At 0, this broker's shards no longer need it.
     pub(crate) runs: u32,
+    /// The length of those runs.
+    pub(crate) live_bytes: u32,
+    /// The most bytes that the shards of other brokers may need.
+    pub(crate) foreign_bytes: u32,
+}
+
+/// A log of a loaded shard that this broker does not serve, because its end or its transactions are unknown.
+#[derive(Debug)]
+pub(crate) struct Withheld {
+    /// The objects that may have its runs.
+    pub(crate) objects: Vec<ObjectId>,
+    pub(crate) why: Arc<str>,
 }
 
 /// The shards, logs and objects of this broker.
@@ -109,7 +125,10 @@ pub(crate) struct StorageState {
     pub(crate) opened: HashMap<LogId, Arc<Opened>>,
     /// The logs of loaded shards. Empty ones may be missing.
     pub(crate) logs: SortedMap<LogId, Content>,
+    pub(crate) withheld: SortedMap<LogId, Withheld>,
     pub(crate) objects: SortedMap<ObjectId, Stored>,
+    /// The object and the position of each run that a merge could not read. Plans leave these runs out.
+    pub(crate) damaged_runs: SortedSet<(ObjectId, u32)>,
     /// The number of runs in all logs.
     pub(crate) runs: usize,
     /// How many changes of logs have begun.
@@ -140,7 +159,9 @@ impl Shared {
             served: ShardSet::EMPTY,
             opened: HashMap::new(),
             logs: SortedMap::new(),
+            withheld: SortedMap::new(),
             objects: SortedMap::new(),
+            damaged_runs: SortedSet::new(),
             runs: 0,
             changes: 0,
             producers: Producers::new(limits.producers / PRODUCER_ENTRY_BYTES),
@@ -164,6 +185,8 @@ impl Shared {
             suspects: Suspects::default(),
             follower: Follower::default(),
             peers: Peers::new(limits.calls),
+            moves: Moves::default(),
+            is_unreachable: Mutex::new(options.is_unreachable),
             state: Mutex::new(state),
             view: watch::Sender::default(),
             progress: Notify::new(),
@@ -215,6 +238,11 @@ impl Shared {
         }
     }
 
+    /// The size of a merged object in the bucket. Under a limit for uploads, it leaves room for the directory.
+    pub(crate) fn merged_bytes(&self) -> usize {
+        self.limits.merged.min(self.bucket.upload_max() / 2)
+    }
+
     /// Waits until the engine has dropped the ended tenures of these shards.
     pub(crate) async fn await_tenures(&self, shards: &ShardSet) {
         let is_held = |hold: &Hold| hold.tenure.as_ref().is_some_and(Tenure::is_held);
@@ -244,7 +272,13 @@ impl Shared {
     /// Drops the logs of these shards from memory.
     pub(crate) fn unload(&self, shards: &ShardSet) {
         let mut state = self.state.lock();
-        let logs: Vec<_> = state.logs.keys().copied().filter(|log| shards.has_log(*log)).collect();
+        let logs: Vec<_> = state
+            .logs
+            .keys()
+            .chain(state.withheld.keys())
+            .copied()
+            .filter(|log| shards.has_log(*log))
+            .collect();
         logs.into_iter().for_each(|log| state.drop_log(log, &AppendError::Moved));
         state.outbox.send();
         drop(state);
@@ -278,13 +312,20 @@ impl StorageState {
 
     /// The leader epoch of a log that this broker serves.
     pub(crate) fn epoch(&self, log: LogId) -> Option<LeaderEpoch> {
-        self.served(Shard::of_log(log)).map(|hold| hold.epoch)
+        self.served(Shard::of_log(log)).filter(|_| !self.withheld.contains_key(&log)).map(|hold| hold.epoch)
     }
 
     /// Registers an object, so that it is dropped when no run lies in it.
     pub(crate) fn add_object(&mut self, row: &ObjectRow) {
         let ObjectRow { size, written_at, .. } = *row;
-        let stored = Stored { is_inline: row.body.is_some(), size, written_at, runs: 0 };
+        let stored = Stored {
+            is_inline: row.body.is_some(),
+            size,
+            written_at,
+            runs: 0,
+            live_bytes: 0,
+            foreign_bytes: 0,
+        };
         self.objects.entry(row.id).or_insert(stored);
     }
 
@@ -296,15 +337,41 @@ impl StorageState {
     /// Counts a run that a log has gained.
     pub(crate) fn count_run(&mut self, placed: &Placed) {
         self.runs += 1;
-        self.objects.entry(placed.object).and_modify(|object| object.runs += 1);
+        self.objects.entry(placed.object).and_modify(|object| {
+            object.runs += 1;
+            object.live_bytes += placed.run.len;
+        });
     }
 
     /// Counts runs that a log has lost.
     pub(crate) fn uncount_runs(&mut self, runs: impl IntoIterator<Item = Placed>) {
         for placed in runs {
             self.runs -= 1;
-            self.objects.entry(placed.object).and_modify(|object| object.runs -= 1);
+            self.objects.entry(placed.object).and_modify(|object| {
+                object.runs -= 1;
+                object.live_bytes -= placed.run.len;
+            });
         }
+    }
+
+    pub(crate) fn is_damaged(&self, placed: &Placed) -> bool {
+        self.damaged_runs.contains(&(placed.object, placed.run.at))
+    }
+
+    pub(crate) fn withhold(&mut self, log: LogId, withheld: Withheld) {
+        for id in &withheld.objects {
+            self.objects.entry(*id).and_modify(|object| object.runs += 1);
+        }
+        self.withheld.insert(log, withheld);
+    }
+
+    /// Returns whether the log was withheld.
+    pub(crate) fn stop_withholding(&mut self, log: LogId) -> bool {
+        let Some(withheld) = self.withheld.remove(&log) else { return false };
+        for id in withheld.objects {
+            self.objects.entry(id).and_modify(|object| object.runs -= 1);
+        }
+        true
     }
 
     /// Drops a log whose row is gone. Without the mark, the next append would begin it again at offset 0.
@@ -320,7 +387,11 @@ impl StorageState {
     fn drop_log(&mut self, log: LogId, error: &AppendError) {
         self.producers.forget_log(log);
         self.copies.forget(log);
+        self.stop_withholding(log);
         let Some(content) = self.logs.remove(&log) else { return };
+        for placed in content.runs.iter().filter(|_| *error != AppendError::Deleted) {
+            self.objects.entry(placed.object).and_modify(|object| object.foreign_bytes = object.size);
+        }
         self.uncount_runs(content.runs);
         for (_, answer) in content.answers {
             self.intake.refusals.note(log, answer.sender, error);

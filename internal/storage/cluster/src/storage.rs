@@ -15,8 +15,8 @@ use ottla_records::{BatchHeader, LeaderEpoch, LogId, Offset};
 use ottla_storage::{
     Admission, AppendError, Appender, BoxFuture, BucketMetrics, Capabilities, CleanerPace, Cluster,
     ClusterCall, ClusterView, DataDir, DeliveryReceiver, Following, GroupStore, Log, LogProducers,
-    LogSettings, PeerCall, PeerError, PeerService, PendingOffsets, Produced, ProducerEntry, SchemaStore,
-    SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
+    LogSettings, PeerCall, PeerError, PeerService, PendingOffsets, Produced, ProducerEntry, Relaying,
+    SchemaStore, SecurityStore, SettingStore, Shard, StateStoreError, Storage, StorageError, StorageMemory,
     StorageMetrics, Tenure, Ticket, TimeJudge, TopicStore, Versions, conditions::Conditions,
 };
 use tokio::{
@@ -60,7 +60,10 @@ impl ClusterStorage {
         let (started, outcome) = oneshot::channel();
         (shared.environment.spawn)(Box::pin(membership::live(shared.clone(), started)));
         outcome.await.unwrap_or_else(|_| Err(Lost("the storage's task has ended".into()).into()))?;
-        let _ = timeout(SETTLE_MAX, shared.poll_until(Shared::has_its_shards)).await;
+        let is_settled = |shared: &Shared| {
+            shared.has_its_shards() || (shared.is_unreachable() && !shared.view().nodes.is_empty())
+        };
+        let _ = timeout(SETTLE_MAX, shared.poll_until(is_settled)).await;
         Ok(Self { shared })
     }
 }
@@ -124,12 +127,25 @@ impl Cluster for Shared {
         self.state.lock().served(shard).map(|hold| hold.epoch)
     }
 
+    fn epoch_of_log(&self, log: LogId) -> Option<LeaderEpoch> {
+        self.state.lock().epoch(log)
+    }
+
     fn tenure(&self, shard: Shard) -> Option<Tenure> {
         self.state.lock().served(shard)?.tenure.clone()
     }
 
     fn has_its_shards(&self) -> bool {
         Shared::has_its_shards(self)
+    }
+
+    fn is_unreachable(&self) -> bool {
+        *self.is_unreachable.lock()
+    }
+
+    fn set_unreachable(&self, is_unreachable: bool) {
+        *self.is_unreachable.lock() = is_unreachable;
+        self.heartbeat_now.notify_one();
     }
 
     fn versions(&self) -> ClusterCall<Versions> {
@@ -231,9 +247,12 @@ impl Cluster for Shared {
         Box::pin(async {
             if self.stop_phase.send_if_modified(|stop_phase| advance(stop_phase, StopPhase::Leaving)) {
                 self.heartbeat_now.notify_one();
+                // Clients with old metadata add batches until their connections close.
+                let relayed = self.state.lock().intake.relay.next_number;
                 let released = self.wait_for(|state| {
                     state.incarnation.is_none()
-                        || (state.shards.iter().all(Option::is_none) && state.intake.relay.is_empty())
+                        || (state.shards.iter().all(Option::is_none)
+                            && state.intake.relay.unanswered.keys().all(|key| key.number >= relayed))
                 });
                 let _ = timeout(HANDOVER_MAX, released).await;
                 let _ = timeout(SUCCESSORS_MAX, self.poll_until(Self::has_successors)).await;
@@ -392,6 +411,7 @@ impl Storage for ClusterStorage {
 
     async fn close(&self) -> Result<(), StorageError> {
         self.shared.leave().await;
+        let _ = timeout(HANDOVER_MAX, self.shared.poll_until(|it| !it.moves.have_kept_batches())).await;
         self.shared.stop_phase.send_if_modified(|stop_phase| advance(stop_phase, StopPhase::Closing));
         let _ =
             self.shared.stop_phase.subscribe().wait_for(|stop_phase| *stop_phase == StopPhase::Closed).await;
@@ -431,6 +451,10 @@ impl Appender for ClusterAppender {
             (state.intake.has_space(bytes, limits.pending) && state.runs < limits.runs) || bucket.is_failing()
         };
         self.shared.wait_for(has_space).await;
+    }
+
+    fn append_across_moves(&self, log: Arc<dyn Log>, batch: Produced, relaying: Relaying) -> Ticket {
+        self.shared.append_across_moves(self.number, &log.downcast::<ClusterLog>().opened, batch, relaying)
     }
 
     fn append_anywhere(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {

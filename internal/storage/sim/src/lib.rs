@@ -44,6 +44,8 @@ pub struct SimCluster {
     objects: Arc<Mutex<SortedMap<String, Bytes>>>,
     chance: Arc<Chance>,
     began: Instant,
+    /// Stands for the host in the brokers' URL.
+    address: u64,
     /// Whether the objects count as a part of the database.
     is_without_bucket: bool,
 }
@@ -67,6 +69,7 @@ impl SimCluster {
             objects: Arc::default(),
             chance,
             began: Instant::now(),
+            address: 0,
             is_without_bucket: false,
         }
     }
@@ -120,12 +123,17 @@ impl SimCluster {
     /// Another database on the same bucket, with the rows of a backup.
     #[must_use]
     pub fn with_database(&self, backup: Backup) -> Self {
-        Self { tables: Arc::new(Mutex::new(backup.0)), ..self.clone() }
+        Self { tables: Arc::new(Mutex::new(backup.0)), address: self.address + 1, ..self.clone() }
     }
 
     /// Whether the database has the row of a broker.
     pub fn has_brokers(&self) -> bool {
         !self.tables.lock().roster().brokers.is_empty()
+    }
+
+    /// Tells the brokers that the database is read-only. As with Postgres, their sessions can still write.
+    pub fn set_read_only(&self, is_read_only: bool) {
+        self.tables.lock().is_read_only = is_read_only;
     }
 
     /// Stops or starts the database.
@@ -159,6 +167,24 @@ impl SimCluster {
     /// The keys of the objects with records, in order.
     pub fn keys(&self) -> Vec<String> {
         self.objects.lock().keys().filter(|key| key.starts_with("o/")).cloned().collect()
+    }
+
+    /// Removes the directories from the rows of fresh uploads, as versions up to 0.3.0 did with long ones.
+    pub fn drop_directory_copies(&self) {
+        for row in self.tables.lock().objects.values_mut().filter(|row| row.level == 0 && row.body.is_none())
+        {
+            row.directory = None;
+        }
+    }
+
+    /// The length of the batches in all objects and rows that are neither segments nor dead.
+    pub fn object_bytes(&self) -> u64 {
+        self.tables.lock().objects.values().map(|row| u64::from(row.size)).sum()
+    }
+
+    /// The length of all objects in the bucket.
+    pub fn bucket_bytes(&self) -> usize {
+        self.objects.lock().values().map(Bytes::len).sum()
     }
 
     /// Stores or deletes an object behind the brokers' backs. Returns its previous bytes.

@@ -51,8 +51,16 @@ struct Session {
 
 #[async_trait]
 impl Database for SimHost {
+    fn addresses(&self) -> Vec<String> {
+        vec![format!("database-{}", self.cluster.address)]
+    }
+
     fn servers(&self) -> usize {
         1 + usize::from(self.state.lock().other_server.is_some())
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.cluster.tables.lock().is_read_only
     }
 
     async fn connect_to(
@@ -306,6 +314,14 @@ impl Meta for Session {
 
     async fn objects(&self, shards: ShardSet, after: ObjectId) -> Result<Vec<ObjectRow>, Lost> {
         self.read(move |tables| tables.objects(shards, after)).await
+    }
+
+    async fn note_unreadable(&self, object: ObjectId) -> Result<(), Lost> {
+        self.write(move |tables, _| tables.note_unreadable(object)).await
+    }
+
+    async fn last_log_in(&self, object: ObjectId) -> Result<Option<LogId>, Lost> {
+        self.read(move |tables| tables.unreadable.get(&object).copied()).await
     }
 
     async fn body(&self, object: ObjectId) -> Result<Option<Bytes>, Lost> {

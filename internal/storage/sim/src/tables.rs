@@ -64,6 +64,7 @@ pub(crate) struct Tables {
     pub(crate) flaw: Option<Flaw>,
     /// Whether the server refuses connections.
     pub(crate) is_down: bool,
+    pub(crate) is_read_only: bool,
     /// The connections that the server knows.
     pub(crate) connections: SortedMap<IncarnationId, Arc<Connections>>,
     /// The size of all parcels so far.
@@ -82,6 +83,8 @@ pub(crate) struct Tables {
     shards: Vec<(Option<IncarnationId>, LeaderEpoch)>,
     logs: SortedMap<LogId, (OffsetKey, LogRow)>,
     pub(crate) objects: SortedMap<ObjectId, ObjectRow>,
+    /// Objects with unreadable directories, each with the last log that it may have.
+    pub(crate) unreadable: SortedMap<ObjectId, LogId>,
     segments: SortedMap<(LogId, Offset), SegmentRow>,
     pub(crate) dead: SortedMap<ObjectId, Instant>,
     pub(crate) transactions: SortedMap<Arc<str>, (TransactionRow, SortedSet<OffsetKey>)>,
@@ -308,6 +311,10 @@ impl Tables {
         self.incarnations.entry(incarnation).or_default().commits += 1;
         objects.into_iter().for_each(|row| self.add_object(row));
         self.versions.topics
+    }
+
+    pub(crate) fn note_unreadable(&mut self, object: ObjectId) {
+        self.unreadable.entry(object).or_insert(self.logs.keys().copied().max().unwrap_or(LogId(0)));
     }
 
     pub(crate) fn has_log(&self, log: LogId) -> bool {

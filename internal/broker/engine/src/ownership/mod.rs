@@ -153,7 +153,7 @@ impl Ownership {
 
     /// The leader epoch of a log, if this broker leads it.
     pub fn leader_epoch_of(&self, log: &Arc<dyn Log>) -> Option<LeaderEpoch> {
-        if self.is_alone { Some(self.alone.epoch) } else { self.epoch(Shard::of_log(log.id())) }
+        if self.is_alone { Some(self.alone.epoch) } else { self.peers().epoch_of_log(log.id()) }
     }
 
     /// Whether this broker leads a log. It knows the offsets and the size of no other.

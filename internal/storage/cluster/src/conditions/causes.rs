@@ -15,13 +15,23 @@ pub(crate) static BUCKET_FAILS: Cause = Cause {
     command: None,
     ends_after: None,
 };
+pub(crate) static NOT_RENEWED: Cause = Cause {
+    code: "bucket-credentials-not-renewed",
+    severity: Severity::Warning,
+    what: "The broker cannot renew its credentials for the bucket.",
+    why: "It uses the last ones, which expire within minutes. Then all calls to the bucket fail.",
+    fix: "Check the service that issues them, such as the metadata service, the pod identity agent or STS.",
+    command: None,
+    ends_after: None,
+};
 pub(crate) static OBJECTS_DAMAGED: Cause = Cause {
     code: "objects-damaged",
     severity: Severity::Problem,
     what: "Stored records are missing or damaged.",
-    why: "Consumers get errors at these offsets.",
-    fix: "Restore the object, or give up the oldest records with `ottla topic delete-records`. Make sure that no \
-          lifecycle rule or other program deletes objects. This lists all damage:",
+    why: "Consumers get errors at these offsets. If gigabytes of newer records cannot be merged, these partitions \
+          also refuse writes.",
+    fix: "Restore the object, or give up its records with `ottla cluster repair` or `ottla topic delete-records`. Make \
+          sure that no lifecycle rule or other program deletes objects. This lists all damage:",
     command: None,
     ends_after: None,
 };
@@ -29,8 +39,9 @@ pub(crate) static NOT_LOADED: Cause = Cause {
     code: "partitions-not-loaded",
     severity: Severity::Problem,
     what: "The broker cannot load some of its partitions.",
-    why: "No broker serves them, or the groups in the same shards.",
-    fix: "Remove the cause of the error. If an object or a row is damaged, restore it. This lists all damage:",
+    why: "No broker serves them. If whole shards are not loaded, their groups wait too.",
+    fix: "Remove the cause of the error. If an object or a row is damaged, restore it, delete the topic, or run \
+          `ottla cluster repair`. This lists all damage:",
     command: None,
     ends_after: None,
 };
@@ -40,7 +51,7 @@ pub(crate) static NOT_DELETED: Cause = Cause {
     what: "The broker cannot delete old objects.",
     why: "The storage keeps growing.",
     fix: "If the store denies access, allow listing and deleting for the prefix. In S3, that is s3:ListBucket and \
-          s3:DeleteObject.",
+          s3:DeleteObject. Without a bucket, the broker's role must own the tables.",
     command: None,
     ends_after: None,
 };
@@ -86,8 +97,28 @@ pub(crate) static NO_RESERVE: Cause = Cause {
     severity: Severity::Warning,
     what: "The database cannot set space aside for a full disk.",
     why: "If its disk fills up, retention may be unable to make room.",
-    fix: "Check the free space of the server, and that the broker's role may create tables in the schema ottla.",
+    fix: "Check the free space of the server, and that the broker's role may create tables in the cluster's schema.",
     command: None,
+    ends_after: None,
+};
+pub(crate) static READ_ONLY: Cause = Cause {
+    code: "database-read-only",
+    severity: Severity::Problem,
+    what: "The database is read-only.",
+    why: "Brokers refuse all records. Consumers, retention and the deletion of topics go on.",
+    fix: "Providers do this when the disk is almost full. Enlarge the disk, lower a topic's retention.ms, or delete a topic. \
+          Brokers take records again when default_transaction_read_only is off.",
+    command: None,
+    ends_after: None,
+};
+pub(crate) static NO_STANDBY: Cause = Cause {
+    code: "database-lacks-standby",
+    severity: Severity::Problem,
+    what: "The database's synchronous standby does not confirm commits.",
+    why: "Producers wait, and within half a minute all other clients wait too.",
+    fix: "Start the standby, or name another one in synchronous_standby_names. If you empty that setting, a failover can \
+          lose acknowledged records. This lists the connected standbys:",
+    command: Command::local("psql URL -c 'TABLE pg_stat_replication'"),
     ends_after: None,
 };
 pub(crate) static QUEUE_GROWS: Cause = Cause {

@@ -5,10 +5,12 @@
 //! | `join`, `error` | becoming a member, with a node id |
 //! | `token` | the identity of the bucket |
 //! | `server` | which server of the database to join |
+//! | `owner` | which copy of the database may use the bucket unasked |
 //! | `restore` | taking over after a restore |
 //! | `heartbeats` | showing that this broker is alive, and fencing those that are not |
 //! | `busy` | heartbeats while the storage's thread is busy |
 //! | `clock` | the database's clock, and the last known time |
+//! | `database` | the conditions of a database that takes no records |
 //! | `health` | tests of the bucket |
 //! | `space` | a full database without a bucket |
 //! | `balance` | reports of traffic, and plans |
@@ -19,11 +21,13 @@
 mod balance;
 mod busy;
 mod clock;
+mod database;
 mod error;
 mod health;
 mod heartbeats;
 mod join;
 mod load;
+mod owner;
 mod restore;
 mod server;
 mod shards;
@@ -50,7 +54,7 @@ use crate::{
     conditions::causes::LEFT_CLUSTER,
     incarnation::Incarnation,
     mark,
-    meta::{Condition, Lost, ShardSet},
+    meta::{Lost, ShardSet},
     objects::IncarnationId,
     peers,
     shared::{Shared, StopPhase},
@@ -85,7 +89,7 @@ pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<()
     let mut stop_phase = shared.stop_phase.subscribe();
     let incarnations = async {
         let mut server = 0;
-        let mut incarnation = match join::join(&shared, None, Condition::Normal, &mut server).await {
+        let mut incarnation = match join::join(&shared, None, health.condition(&shared), &mut server).await {
             Ok(incarnation) => incarnation,
             Err(error) => return drop(started.send(Err(error))),
         };
@@ -106,6 +110,7 @@ pub(crate) async fn live(shared: Arc<Shared>, started: oneshot::Sender<Result<()
         _ = stop_phase.wait_for(|stop_phase| *stop_phase >= StopPhase::Closing) => {}
         () = incarnations => {}
         never = health.watch(&shared) => match never {},
+        never = database::report(&shared) => match never {},
     }
     let incarnation = shared.state.lock().incarnation.clone();
     if let Some(incarnation) = incarnation {
@@ -131,13 +136,17 @@ async fn run(shared: &Arc<Shared>, incarnation: Incarnation, health: &Health) ->
         biased;
         lost = Box::pin(heartbeats::heartbeat(shared, &incarnation, health, &mut last_heartbeat)) => lost,
         lost = Box::pin(busy::answer_probes(&incarnation.meta)) => lost,
+        lost = incarnation.meta.watch_server() => lost,
         lost = Box::pin(mark::keep(shared, &incarnation)) => lost,
+        lost = Box::pin(owner::keep(shared, &incarnation)) => lost,
         lost = Box::pin(write::commit_objects(shared, &incarnation)) => lost,
-        never = Box::pin(write::upload_objects(shared, &incarnation)) => Ok(never),
+        lost = Box::pin(write::upload_objects(shared, &incarnation)) => lost,
+        lost = Box::pin(write::measure_upload_limit(shared, &incarnation)) => lost,
         lost = Box::pin(write::follow_transactions(shared, &incarnation)) => lost,
         lost = Box::pin(write::relay_batches(shared, &incarnation)) => lost,
         lost = Box::pin(together::offer(shared, &incarnation)) => lost,
         lost = Box::pin(shards::take(shared, &incarnation)) => lost,
+        lost = Box::pin(load::retry_withheld(shared, &incarnation)) => lost,
         lost = Box::pin(shards::hand_over(shared, &incarnation)) => lost,
         lost = Box::pin(peers::run(&shared.peers, &shared.cache, &incarnation)) => lost,
         lost = Box::pin(balance::run(shared, &incarnation)) => lost,

@@ -1,12 +1,13 @@
 //! The statements for brokers, shards, logs and objects.
 
-use std::time::Duration;
+use std::{convert::Infallible, sync::atomic::Ordering, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_lean::{SortedMap, task::spawn};
 use ottla_records::{LeaderEpoch, LogId, Offset, ProducerInstance, TimestampMs};
 use ottla_storage::{Admission, BoxFuture, ClusterCall, Endpoint, Node, PendingOffsets, Shard, Versions};
+use tokio::time::sleep;
 use tokio_postgres::{
     Row,
     error::{DbError, Severity, SqlState},
@@ -14,7 +15,9 @@ use tokio_postgres::{
 
 use super::{
     blobs::reserve,
+    commits,
     connection::{Columns, Sql, bytea, column, durably, sql},
+    primary,
     session::{REFUSED_PART, Session},
     transactions,
 };
@@ -27,14 +30,18 @@ use crate::{
     objects::{IncarnationId, ObjectId},
 };
 
+/// How often a broker looks whether its server is read-only, or lacks its standby.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Makes the other brokers read the roster soon.
 pub(super) fn hint() -> Sql {
-    sql!("NOTIFY ottla")
+    sql!("SELECT pg_notify(current_schema(), '')::text")
 }
 
 #[async_trait]
 impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
+        self.note_read_only().await?;
         // The rows in `counter` tell the others which versions of the tables this incarnation knows, and that it answers calls.
         let insert = sql!(
             "WITH added AS (
@@ -43,10 +50,12 @@ impl Meta for Session {
              marked AS (
                  INSERT INTO counter SELECT ability || node, life FROM added, unnest(ARRAY['format 2:', 'format 3:', 'calls:']) ability
                  ON CONFLICT (name) DO UPDATE SET value = excluded.value),
+             entitled AS (INSERT INTO commit_right SELECT life FROM added),
+             counted AS (INSERT INTO commit_count SELECT life FROM added),
              listed AS (
                  INSERT INTO peer SELECT node, life, $8, $9 FROM added
                  ON CONFLICT (node) DO UPDATE SET life = excluded.life, backend = excluded.backend, channel = excluded.channel)
-             INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify('ottla', '')::text",
+             INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify(current_schema(), '')::text",
             self.incarnation.0,
             node.id,
             node.zone.clone(),
@@ -67,7 +76,7 @@ impl Meta for Session {
     async fn heartbeat(&self, condition: Condition) -> Result<(), Lost> {
         let heartbeat = sql!(
             "UPDATE broker SET beat = broker.beat + 1, condition = $2 FROM broker old WHERE broker.life = $1 AND old.life = $1
-             RETURNING set_config('synchronous_commit', 'off', true), CASE WHEN old.condition <> $2 THEN pg_notify('ottla', '')::text END",
+             RETURNING set_config('synchronous_commit', 'off', true), CASE WHEN old.condition <> $2 THEN pg_notify(current_schema(), '')::text END",
             self.incarnation.0,
             condition.name(),
         );
@@ -84,7 +93,7 @@ impl Meta for Session {
         // A subquery for each broker would scan its small table each time.
         let query = sql!(
             "SELECT versions.*, shards.*, life, node, zone, listeners, hosts, ports, beat, condition,
-                    NOT pg_try_advisory_xact_lock(life),
+                    NOT pg_try_advisory_xact_lock(life # current_setting('ottla.locks')::int),
                     life IN (SELECT value FROM counter WHERE name LIKE 'calls:%') AS answers_calls,
                     life IN (SELECT value FROM counter WHERE name LIKE 'format 3:%') AS is_upgraded,
                     (SELECT value FROM counter WHERE name = 'plan') AS plan_version,
@@ -115,6 +124,22 @@ impl Meta for Session {
         let mut balance = self.balance.lock();
         (balance.plan, balance.targets) = (roster.plan.clone(), Targets::of(&roster));
         Ok(roster)
+    }
+
+    async fn watch_server(&self) -> Result<Infallible, Lost> {
+        loop {
+            self.link.set_absent_standby(self.in_time(primary::awaited_standby(&self.reads)).await?);
+            // The setting may change between the first two questions.
+            if self.note_read_only().await?
+                && primary::takes_writes_anywhere(&self.link.target).await == Some(true)
+                && self.note_read_only().await?
+            {
+                return Err(
+                    self.end(Lost("its sessions are read-only, but a new connection takes writes".into()))
+                );
+            }
+            sleep(WATCH_INTERVAL).await;
+        }
     }
 
     async fn offer_together(&self, shards: ShardSet) -> Result<(), Lost> {
@@ -164,7 +189,7 @@ impl Meta for Session {
         let terminate = sql!(
             "SELECT pg_terminate_backend(pid) FROM pg_locks
              WHERE locktype = 'advisory' AND mode = 'ShareLock' AND objsubid = 1
-               AND classid::bigint = $1::bigint >> 32 AND objid::bigint = $1 & 4294967295
+               AND classid::bigint = $1::bigint >> 32 AND objid::bigint = ($1 # current_setting('ottla.locks')::int) & 4294967295
                AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
                AND EXISTS (SELECT FROM broker WHERE life = $1 AND beat = $2)",
             incarnation.0,
@@ -173,7 +198,7 @@ impl Meta for Session {
         let delete = sql!(
             "WITH gone AS (DELETE FROM broker WHERE life = $1 AND beat = $2 RETURNING life)
              UPDATE life SET ended_at = now() FROM gone WHERE life.life = gone.life
-             RETURNING set_config('synchronous_commit', 'off', true), pg_notify('ottla', '')::text",
+             RETURNING set_config('synchronous_commit', 'off', true), pg_notify(current_schema(), '')::text",
             incarnation.0,
             heartbeat,
         );
@@ -200,7 +225,10 @@ impl Meta for Session {
     }
 
     async fn commits(&self, incarnation: IncarnationId) -> Result<i64, Lost> {
-        let rows = self.read(sql!("SELECT commits FROM life WHERE life = $1", incarnation.0)).await?;
+        // Commands compare only marks, and may meet the tables of release 0.3.
+        let text =
+            if self.link.may_create { commits::COUNT } else { "SELECT commits FROM life WHERE life = $1" };
+        let rows = self.call(&self.commits, sql!(text, incarnation.0)).await?;
         Ok(rows.first().map_or(0, |row| row.get(0)))
     }
 
@@ -216,6 +244,14 @@ impl Meta for Session {
             hint(),
         ];
         self.write_or_end(statements).await.map(drop)
+    }
+
+    async fn instance(&self) -> Result<Option<String>, Lost> {
+        let query = sql!(
+            "SELECT concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), oid, 'fact'::regclass::oid)
+             FROM pg_database WHERE datname = current_database()"
+        );
+        Ok(self.read(query).await?.first().map(|row| row.get(0)))
     }
 
     async fn has_moved(&self) -> Result<bool, Lost> {
@@ -324,9 +360,13 @@ impl Meta for Session {
     }
 
     async fn objects(&self, shards: ShardSet, after: ObjectId) -> Result<Vec<ObjectRow>, Lost> {
+        // A page ends after 4 MiB of directories.
         let query = sql!(
-            "SELECT life, seq, level, size, written_at, shards, directory_len, directory, body IS NOT NULL FROM object
-             WHERE (life, seq) > ($2, $3) AND bit_count(shards & $1::varbit) > 0 ORDER BY life, seq LIMIT 128",
+            "SELECT life, seq, level, size, written_at, shards, directory_len, directory, body IS NOT NULL
+             FROM (SELECT *, sum(directory_len) OVER (ORDER BY life, seq) - directory_len AS bytes_before
+                   FROM (SELECT * FROM object WHERE (life, seq) > ($2, $3) AND bit_count(shards & $1::varbit) > 0
+                         ORDER BY life, seq LIMIT 128) page) measured
+             WHERE bytes_before < 4194304 ORDER BY life, seq",
             shards,
             after.incarnation.0,
             after.seq,
@@ -341,6 +381,19 @@ impl Meta for Session {
             directory: row.bytes(7),
             body: row.get::<_, bool>(8).then(Bytes::new),
         }))
+    }
+
+    async fn note_unreadable(&self, object: ObjectId) -> Result<(), Lost> {
+        let insert = sql!(
+            "INSERT INTO counter SELECT 'unreadable:' || $1::text, coalesce(max(id), 0) FROM log ON CONFLICT DO NOTHING",
+            object.key(),
+        );
+        self.write_or_end(vec![insert]).await.map(drop)
+    }
+
+    async fn last_log_in(&self, object: ObjectId) -> Result<Option<LogId>, Lost> {
+        let query = sql!("SELECT value FROM counter WHERE name = 'unreadable:' || $1::text", object.key());
+        Ok(self.read(query).await?.first().map(|row| log(row, 0)))
     }
 
     async fn body(&self, object: ObjectId) -> Result<Option<Bytes>, Lost> {
@@ -385,20 +438,12 @@ impl Meta for Session {
     }
 
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {
-        let insert = insert_objects(
-            concat!("WITH me AS (SELECT life FROM broker WHERE life = $1 FOR KEY SHARE),
-             counted AS (UPDATE life SET commits = commits + 1 FROM me WHERE life.life = me.life),
-             added AS (INSERT INTO object SELECT life, new.* FROM me,
-                 unnest($2::bigint[], $3::smallint[], $4::bigint[], $5::bigint[], $6::varbit[], $7::bigint[], $8::bytea[], $9::bytea[]) new)
-             SELECT (SELECT value FROM counter WHERE name = 'topics'), ", durably!(), " FROM me"),
-            self.incarnation,
-            objects,
-        );
+        let mut insert = insert_objects(commits::COMMIT, self.incarnation, objects);
+        insert.parameters.push(Box::new(self.commit_span.load(Ordering::Relaxed)));
         let rows = self.call(&self.commits, insert).await?;
-        match rows.first() {
-            Some(row) => Ok(row.get::<_, i64>(0).cast_unsigned()),
-            None => Err(self.end(Lost::fenced())),
-        }
+        let Some(row) = rows.first() else { return Err(self.end(Lost::fenced())) };
+        self.commit_span.store(row.get(1), Ordering::Relaxed);
+        Ok(row.get::<_, i64>(0).cast_unsigned())
     }
 
     async fn missing_logs(&self, logs: &[LogId]) -> Result<Vec<LogId>, Lost> {
@@ -530,7 +575,10 @@ impl Meta for Session {
                 "DELETE FROM former_topic WHERE name IN (
                      SELECT name FROM former_topic WHERE deleted_at < now() - interval '1 day' FOR UPDATE SKIP LOCKED)"
             ),
-            sql!("DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days'"),
+            sql!(
+                "WITH gone AS (DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days' RETURNING life)
+                 DELETE FROM commit_count WHERE EXISTS (SELECT FROM gone) AND life IN (SELECT life FROM gone)"
+            ),
             sql!("DELETE FROM marker WHERE NOT EXISTS (SELECT FROM log WHERE id = marker.log)"),
             sql!(
                 "WITH gone AS (DELETE FROM segment WHERE (log, end_offset) IN (

@@ -8,7 +8,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{Log, ReadError, ReadRequest, conditions::Case};
 use tokio::time::{Instant, sleep};
 
-use crate::{conditions::causes::OBJECTS_DAMAGED, log::ClusterLog, objects::ObjectId, shared::Shared};
+use crate::{conditions::causes::OBJECTS_DAMAGED, log::ClusterLog, shared::Shared};
 
 /// The pause between two rounds. Each round reads one of the known locations again, which limits the downloads.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -20,15 +20,6 @@ struct Confirmed {
     offset: Offset,
     case: Case,
     read_at: Instant,
-}
-
-/// Suspects all runs in an object that is no segment.
-pub(super) fn suspect_object(shared: &Shared, object: ObjectId) {
-    for (log, content) in shared.state.lock().logs.iter() {
-        for placed in content.runs.iter().filter(|it| it.object == object) {
-            shared.suspects.add(*log, placed.run.base.max(content.start));
-        }
-    }
 }
 
 pub(super) async fn keep_confirming(shared: &Arc<Shared>) -> Infallible {
@@ -79,7 +70,16 @@ async fn examine(shared: &Arc<Shared>, id: LogId, offset: Offset, known: &mut So
         }
         // An outage of the bucket ends no damage.
         Err(ReadError::Failed(_)) => earlier.map(|it| it.case),
-        _ => None,
+        Ok(_) => {
+            let state = &mut *shared.state.lock();
+            for placed in
+                state.logs.get(&id).into_iter().flat_map(|it| &it.runs).filter(|_| earlier.is_some())
+            {
+                state.damaged_runs.remove(&(placed.object, placed.run.at));
+            }
+            None
+        }
+        Err(_) => None,
     };
     known.extend(case.map(|case| (id, Confirmed { offset, case, read_at: Instant::now() })));
 }

@@ -5,15 +5,14 @@ use std::{convert::Infallible, ops::Range, time::Duration};
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
 use ottla_budget::{Reservation, as_own_holder};
-use ottla_lean::{SortedMap, SortedSet};
+use ottla_lean::SortedMap;
 use ottla_records::{LogId, TimestampMs, crc::crc32c};
 use ottla_storage::Shard;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    damage::suspect_object,
-    plan::{Job, Planner},
+    plan::{Job, Planner, block_stuck_logs},
     save::{Addition, Snapshot, drop_unused, save},
 };
 use crate::{
@@ -34,15 +33,15 @@ const GAP_MAX: usize = 64 << 10;
 const DOWNLOAD_MAX: usize = 1 << 20;
 /// How many downloads run at a time for one job.
 const DOWNLOADS: usize = 32;
-/// For how long a damaged run is left out of merges.
+/// How often merges try the damaged runs again.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(600);
 
 /// The runs of one object that come in one download.
 struct Download {
     first: Placed,
     range: Range<usize>,
-    /// Each run with its position in the new object.
-    runs: Vec<(Placed, usize)>,
+    /// Each run with its log, and its position in the new object.
+    runs: Vec<(LogId, Placed, usize)>,
 }
 
 /// The buffer of the last job, with its memory. The page faults of a new one cost more than the copy into it.
@@ -51,15 +50,16 @@ type Spare = Mutex<Option<(BytesMut, Reservation)>>;
 /// Merges whatever is due.
 pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let (mut planner, spare) = (Planner::default(), Spare::default());
-    // A damaged object must not keep the others from being merged.
-    let (mut damaged, mut damaged_at) = (SortedSet::new(), Instant::now());
+    let mut retried_at = Instant::now();
     loop {
         drop_unused(shared, incarnation).await?;
-        if damaged_at.elapsed() > DAMAGE_PAUSE {
-            damaged.clear();
-        }
-        let (mut jobs, is_tight) = {
+        let (jobs, is_tight) = {
             let mut state = shared.state.lock();
+            block_stuck_logs(shared, &mut state);
+            if retried_at.elapsed() > DAMAGE_PAUSE {
+                state.damaged_runs.clear();
+                retried_at = Instant::now();
+            }
             let age_max = i64::try_from(state.producer_expiration.as_millis()).unwrap_or(i64::MAX);
             let now = shared.time.now_for_age(state.producer_expiration);
             state.producers.expire(now, age_max);
@@ -69,13 +69,6 @@ pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> 
             state.intake.allowance.note_backlog(backlog);
             (planner.plan(shared, &state), state.runs > shared.limits.runs / 4)
         };
-        for job in &mut jobs {
-            let is_intact = |(_, placed): &(LogId, Placed)| !damaged.contains(&placed.object);
-            if job.is_segment {
-                job.runs.truncate(job.runs.iter().take_while(|run| is_intact(run)).count());
-            }
-            job.runs.retain(is_intact);
-        }
         let merges = Vec::from_iter(
             jobs.into_iter().map(|job| as_own_holder(merge(shared, incarnation, job, &spare))),
         );
@@ -86,12 +79,7 @@ pub(super) async fn keep_merging(shared: &Shared, incarnation: &Incarnation) -> 
             match outcome {
                 Ok(is_saved) => has_merged |= is_saved,
                 Err(FetchError::Lost(lost)) => return Err(lost),
-                Err(FetchError::Invalid(object, _)) => {
-                    suspect_object(shared, object);
-                    damaged.insert(object);
-                    damaged_at = Instant::now();
-                }
-                Err(FetchError::Bucket(_) | FetchError::Compacted) => {}
+                Err(FetchError::Invalid(..) | FetchError::Bucket(_) | FetchError::Compacted) => {}
             }
         }
         if !has_merged {
@@ -117,7 +105,10 @@ async fn merge(
         wanted <= space
     };
     runs.truncate(runs.iter().take_while(fits).count().max(1));
-    let size = runs.iter().map(|(_, placed)| placed.run.len as usize).sum();
+    let size: usize = runs.iter().map(|(_, placed)| placed.run.len as usize).sum();
+    if !job.is_inline && size > shared.bucket.upload_max() {
+        return Ok(false);
+    }
     // Several jobs at a time could wait for the memory of the spare buffer.
     let may_keep = shared.limits.merges == 1 && shared.cleaning.reserved() == 0;
     let kept = spare.lock().take().filter(|(buffer, _)| may_keep && buffer.capacity() >= size);
@@ -169,8 +160,17 @@ async fn merge(
         directory.push_checked(*log, placed.run, &bytes[at..at + placed.run.len as usize]);
     }
     let (id, encoded, size) = (incarnation.new_object(), directory.encode(), directory.size());
-    let upload = || shared.bucket.put(id, [bytes.clone()].into_iter(), directory.crc(), &encoded);
-    if !job.is_inline && shared.unless_bucket_fails(upload()).await.is_none() {
+    let max_time = runs.iter().map(|(_, placed)| placed.run.max_time).max().unwrap_or(TimestampMs::NONE);
+    let lifetime =
+        if job.is_segment { shared.segment_lifetime(log, max_time) } else { shared.merged_lifetime() };
+    let upload = || shared.bucket.put(id, [bytes.clone()].into_iter(), directory.crc(), &encoded, lifetime);
+    if !job.is_inline
+        && shared
+            .unless_bucket_fails(shared.bucket.unless_refused(bytes.len(), upload()))
+            .await
+            .flatten()
+            .is_none()
+    {
         incarnation.meta.mark_dead(vec![id]).await?;
         return Ok(false);
     }
@@ -185,7 +185,7 @@ async fn merge(
             object: id,
             size,
             directory_len,
-            max_time: runs.iter().map(|(_, placed)| placed.run.max_time).max().unwrap_or(TimestampMs::NONE),
+            max_time,
             written_at: shared.environment.clock.wall(),
             has_aborted: !directory.aborted.is_empty(),
             oldest_at: written_at,
@@ -217,7 +217,7 @@ async fn merge(
     Ok(is_saved)
 }
 
-/// The checked bytes of these runs, one after the other.
+/// The checked bytes of these runs, one after the other. Notes all runs that are missing or damaged.
 async fn gather(
     shared: &Shared,
     incarnation: &Incarnation,
@@ -225,17 +225,17 @@ async fn gather(
     mut bytes: BytesMut,
 ) -> Result<Bytes, FetchError> {
     bytes.resize(runs.iter().map(|(_, placed)| placed.run.len as usize).sum(), 0);
-    let mut missing: SortedMap<(ObjectId, u32), (Placed, usize)> = SortedMap::new();
+    let mut missing: SortedMap<(ObjectId, u32), (LogId, Placed, usize)> = SortedMap::new();
     let mut at = 0;
-    for (_, placed) in runs {
+    for (log, placed) in runs {
         match shared.cache.run(placed) {
             Some(run) => bytes[at..at + run.len()].copy_from_slice(&run),
-            None => drop(missing.insert((placed.object, placed.run.at), (*placed, at))),
+            None => drop(missing.insert((placed.object, placed.run.at), (*log, *placed, at))),
         }
         at += placed.run.len as usize;
     }
     let mut downloads: Vec<Download> = Vec::new();
-    for (placed, at) in missing.into_values() {
+    for (log, placed, at) in missing.into_values() {
         let range = placed.run.range();
         match downloads.last_mut() {
             Some(last)
@@ -244,9 +244,9 @@ async fn gather(
                     && range.end <= last.range.start + DOWNLOAD_MAX =>
             {
                 last.range.end = range.end;
-                last.runs.push((placed, at));
+                last.runs.push((log, placed, at));
             }
-            _ => downloads.push(Download { first: placed, range, runs: vec![(placed, at)] }),
+            _ => downloads.push(Download { first: placed, range, runs: vec![(log, placed, at)] }),
         }
     }
     let downloads = downloads.into_iter().map(|download| async move {
@@ -256,15 +256,24 @@ async fn gather(
         (download, part, memory)
     });
     let mut parts = stream::iter(Vec::from_iter(downloads.map(as_own_holder))).buffer_unordered(DOWNLOADS);
+    let mut damage = None;
     while let Some((download, part, _memory)) = parts.next().await {
-        let part = part?;
-        for (placed, at) in download.runs {
-            let run = &part[placed.run.at as usize - download.range.start..][..placed.run.len as usize];
-            if crc32c(run) != placed.run.crc {
-                return Err(FetchError::damaged(&placed));
+        let part = match part {
+            Err(FetchError::Invalid(..)) => Bytes::new(),
+            part => part?,
+        };
+        for (log, placed, at) in download.runs {
+            let from = placed.run.at as usize - download.range.start;
+            match part.get(from..from + placed.run.len as usize).filter(|run| crc32c(run) == placed.run.crc) {
+                Some(run) => bytes[at..at + run.len()].copy_from_slice(run),
+                None => {
+                    // The log may start within the run.
+                    shared.suspects.add(log, placed.run.next.plus(-1));
+                    shared.state.lock().damaged_runs.insert((placed.object, placed.run.at));
+                    damage = Some(FetchError::damaged(&placed));
+                }
             }
-            bytes[at..at + run.len()].copy_from_slice(run);
         }
     }
-    Ok(bytes.freeze())
+    damage.map_or_else(|| Ok(bytes.freeze()), Err)
 }

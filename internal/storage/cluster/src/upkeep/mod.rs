@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `plan` | which runs to merge |
+//! | `sparse` | finds the objects that are mostly dead |
 //! | `merge` | makes new objects and segments of them |
 //! | `save` | stores a change of logs, and applies it in memory |
 //! | `compact` | removes records that later ones have replaced |
@@ -16,6 +17,7 @@ mod merge;
 mod plan;
 mod retention;
 mod save;
+mod sparse;
 mod sweep;
 
 use std::{convert::Infallible, sync::Arc};
@@ -34,6 +36,7 @@ pub(crate) async fn run(shared: &Arc<Shared>, incarnation: &Incarnation) -> Resu
         lost = as_own_holder(retention::keep_retention(shared, incarnation)) => lost,
         lost = as_own_holder(compact::keep_compacting(shared, incarnation)) => lost,
         lost = as_own_holder(sweep::keep_sweeping(shared, incarnation)) => lost,
+        lost = as_own_holder(sparse::keep_measuring(shared, incarnation)) => lost,
         never = as_own_holder(damage::keep_confirming(shared)) => Ok(never),
     }
 }

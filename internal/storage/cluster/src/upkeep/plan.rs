@@ -1,19 +1,21 @@
-//! Chooses the runs to merge. Merging has four purposes, and each has a rule.
+//! Chooses the runs to merge. Merging has five purposes, and each has a rule.
 //!
 //! | rule | takes | so that |
 //! |---|---|---|
 //! | cut | a log's first runs, when they are large or old, or compaction waits for them | its records are in objects of their own, and not in memory's index |
 //! | sort | the short runs of the oldest fresh objects | rows with batches leave the database, and readers need few downloads |
 //! | join | short runs of one higher level | slow logs need few entries in the index |
+//! | reclaim | the runs of objects that are mostly dead | a quiet log does not keep the expired or merged records of a busy one |
 //! | condense | short runs in rows, while the bucket fails | the index has space for more small batches. The new object is a row too |
 
 use std::time::Duration;
 
-use ottla_lean::{LeanSort, SortedMap};
+use ottla_lean::{LeanSort, SortedMap, SortedSet};
 use ottla_records::{LogId, TimestampMs};
 
+use super::sparse::SparseObjects;
 use crate::{
-    content::{Content, Placed},
+    content::{CUT_AGE, Content, Placed},
     format::Run,
     objects::ObjectId,
     shared::{Shared, StorageState, Stored},
@@ -23,9 +25,8 @@ use crate::{
 const SHORT: u32 = Run::LEN_MAX / 2;
 /// Consumers that keep up read younger objects from the cache, where merged ones are not.
 const SETTLED: Duration = Duration::from_secs(2);
-/// A fresh object is merged after this long, and a run becomes part of a segment after this long.
+/// A fresh object is merged after this long.
 const SORT_AGE: Duration = Duration::from_secs(600);
-const CUT_AGE: Duration = Duration::from_secs(6 * 3600);
 /// Rows are merged this early if they would leave the cache otherwise.
 const SETTLED_IF_MANY: Duration = Duration::from_millis(250);
 /// Without a bucket, a log is cut at this size. The database charges for bytes and not for requests, and an early cut saves
@@ -64,6 +65,7 @@ pub(super) struct Planner {
     cutting: Option<LogId>,
     /// The rule that had the last turn.
     turn: usize,
+    sparse: SparseObjects,
 }
 
 /// The input of the rules.
@@ -87,12 +89,13 @@ impl Planner {
         if shared.bucket.is_failing() {
             return input.condense();
         }
-        for _ in 0..3 {
-            self.turn = (self.turn + 1) % 3;
+        for _ in 0..4 {
+            self.turn = (self.turn + 1) % 4;
             let jobs = match self.turn {
                 0 => input.sort(),
                 1 => self.cut(&input, false),
-                _ => self.join(&input),
+                2 => self.join(&input),
+                _ => input.reclaim(&self.sparse.due(shared, state)),
             };
             if !jobs.is_empty() {
                 return jobs;
@@ -103,7 +106,7 @@ impl Planner {
     }
 
     fn cut(&mut self, input: &MergeInput<'_>, is_forced: bool) -> Vec<Job> {
-        let (from, size) = (self.cutting.take().unwrap_or(LogId(0)), input.shared.limits.merged);
+        let (from, size) = (self.cutting.take().unwrap_or(LogId(0)), input.shared.merged_bytes());
         let average = input.state.runs / input.state.logs.len().max(1);
         let mut jobs = Vec::new();
         for (log, content) in input.logs(from).chain(input.logs(LogId(0)).take_while(|(log, _)| *log < from))
@@ -114,8 +117,7 @@ impl Planner {
                 || content.aborted.len() >= ABORTED_MAX
                 || input.is_older(first.object, input.cut_age(log))
                 || (is_forced && content.runs.len() >= average);
-            // A gap means that rows were lost. A segment would hide that.
-            if !(is_due || content.awaits_cut()) || first.run.base > content.cut.max(content.start) {
+            if !(is_due || content.awaits_cut()) || is_stuck(input.state, content) {
                 continue;
             }
             if jobs.len() == JOBS_MAX {
@@ -127,7 +129,7 @@ impl Planner {
                 content.runs.iter().take_while(|placed| is_due || placed.run.base < content.wanted_cut)
             {
                 let follows = job.runs.last().is_none_or(|(_, last)| last.run.next == placed.run.base);
-                if !follows || !job.add(log, placed, size) {
+                if !follows || input.state.is_damaged(placed) || !job.add(log, placed, size) {
                     break;
                 }
             }
@@ -137,12 +139,12 @@ impl Planner {
     }
 
     fn join(&mut self, input: &MergeInput<'_>) -> Vec<Job> {
-        let rule = Joining { size: input.shared.limits.merged, only_rows: false };
+        let rule = Joining { size: input.shared.merged_bytes(), only_rows: false };
         let lowest = || input.crowded_levels(rule).next().map(|(level, _)| (level, LogId(0)));
         let Some((level, from)) = self.joining.take().or_else(lowest) else { return Vec::new() };
-        let runs = input
-            .logs(from)
-            .flat_map(|(log, content)| joinable(content, level, rule).map(move |placed| (log, placed)));
+        let runs = input.logs(from).flat_map(|(log, content)| {
+            joinable(input.state, content, level, rule).map(move |placed| (log, placed))
+        });
         let (jobs, rest) = pack(runs, rule.size);
         self.joining = rest.map(|log| (level, log));
         jobs
@@ -157,7 +159,9 @@ impl MergeInput<'_> {
     }
 
     fn is_cut_early(&self, content: &Content) -> bool {
-        content.run_bytes >= EARLY_CUT_BYTES && self.shared.bucket.is_database()
+        content.run_bytes >= EARLY_CUT_BYTES
+            && self.shared.bucket.is_database()
+            && !is_stuck(self.state, content)
     }
 
     /// The logs that this broker serves, from this one on.
@@ -186,7 +190,8 @@ impl MergeInput<'_> {
                 )
         };
         let needs_sort = |placed: &Placed| {
-            placed.is_inline || placed.run.len < SHORT || self.is_older(placed.object, SORT_AGE)
+            (placed.is_inline || placed.run.len < SHORT || self.is_older(placed.object, SORT_AGE))
+                && !self.state.is_damaged(placed)
         };
         let fresh = || {
             let logs =
@@ -222,14 +227,31 @@ impl MergeInput<'_> {
             return Vec::new();
         }
         // If more rows wait, one object takes as many as it can. Each job costs an upload and a commit.
-        let mut space = self.shared.limits.merged as u64;
+        let mut space = self.shared.merged_bytes() as u64;
         let fits = |(_, object): &&(ObjectId, &Stored)| {
             space.checked_sub(object.size.into()).map(|left| space = left).is_some()
         };
         let fitting = if row_bytes >= INLINE_BYTES { oldest.iter().take_while(fits).count() } else { 0 };
         oldest.truncate(full_at.map_or(usize::MAX, |at| fitting.max(at + 1)));
         let chosen: SortedMap<_, _> = oldest.into_iter().collect();
-        pack(fresh().filter(|(_, placed)| chosen.contains_key(&placed.object)), self.shared.limits.merged).0
+        pack(fresh().filter(|(_, placed)| chosen.contains_key(&placed.object)), self.shared.merged_bytes()).0
+    }
+
+    fn reclaim(&self, sparse: &SortedSet<ObjectId>) -> Vec<Job> {
+        if sparse.is_empty() {
+            return Vec::new();
+        }
+        // Only runs of one level are joined later, so a job must not mix levels.
+        let mut levels: SortedMap<u8, Vec<(LogId, &Placed)>> = SortedMap::new();
+        for (log, content) in self.logs(LogId(0)).filter(|(_, content)| !self.is_cut_early(content)) {
+            for placed in
+                content.runs.iter().filter(|it| sparse.contains(&it.object) && !self.state.is_damaged(it))
+            {
+                levels.entry(placed.level).or_default().push((log, placed));
+            }
+        }
+        let jobs = levels.into_values().flat_map(|runs| pack(runs.into_iter(), self.shared.merged_bytes()).0);
+        jobs.take(JOBS_MAX).collect()
     }
 
     fn condense(&self) -> Vec<Job> {
@@ -240,9 +262,9 @@ impl MergeInput<'_> {
         let Some((level, _)) = self.crowded_levels(rule).max_by_key(|(_, gain)| *gain) else {
             return Vec::new();
         };
-        let runs = self
-            .logs(LogId(0))
-            .flat_map(|(log, content)| joinable(content, level, rule).map(move |placed| (log, placed)));
+        let runs = self.logs(LogId(0)).flat_map(|(log, content)| {
+            joinable(self.state, content, level, rule).map(move |placed| (log, placed))
+        });
         Vec::from_iter(pack(runs, rule.size).0.into_iter().map(|job| Job { is_inline: true, ..job }))
     }
 
@@ -254,7 +276,7 @@ impl MergeInput<'_> {
             let top = content.runs.iter().map(|placed| placed.level).max().unwrap_or(0);
             // Otherwise fresh runs are sorted, and not joined.
             for level in u8::from(!rule.only_rows)..=top {
-                let count = joinable(content, level, rule).count();
+                let count = joinable(self.state, content, level, rule).count();
                 let (runs, logs) = levels.entry(level).or_default();
                 (*runs, *logs) = (*runs + count, *logs + usize::from(count > 0));
             }
@@ -264,6 +286,26 @@ impl MergeInput<'_> {
             .into_iter()
             .filter(move |(_, (runs, logs))| *runs > 0 && *runs >= logs * least)
             .map(|(level, (runs, logs))| (level, runs - logs))
+    }
+}
+
+/// Whether a log cannot be cut, because its first run is damaged or follows lost rows. A segment would hide that.
+fn is_stuck(state: &StorageState, content: &Content) -> bool {
+    content.runs.front().is_some_and(|first| first.run.base > content.runs_start() || state.is_damaged(first))
+}
+
+/// Closes the largest stuck logs to producers before their runs fill the index, which would stop all other logs too.
+pub(super) fn block_stuck_logs(shared: &Shared, state: &mut StorageState) {
+    let most = shared.limits.runs / 3;
+    if state.runs <= most {
+        return;
+    }
+    let long_runs = |content: &Content| content.runs.iter().filter(|it| it.run.len >= SHORT).count();
+    let stuck = state.logs.iter().filter(|(_, content)| is_stuck(state, content));
+    let stuck = Vec::from_iter(stuck.map(|(log, content)| (*log, long_runs(content))));
+    let total: usize = stuck.iter().map(|(_, runs)| runs).sum();
+    for (log, _) in stuck.iter().filter(|(_, runs)| total > most && *runs >= most / stuck.len()) {
+        state.logs.entry(*log).and_modify(|content| content.blocked_at = Some(content.runs_start()));
     }
 }
 
@@ -277,16 +319,18 @@ struct Joining {
 
 /// The short runs of a level that a job can join with a neighbour. Others, such as those beside lost rows,
 /// would be merged again and again.
-fn joinable(
-    content: &Content,
+fn joinable<'a>(
+    state: &'a StorageState,
+    content: &'a Content,
     level: u8,
     Joining { size, only_rows }: Joining,
-) -> impl Iterator<Item = &Placed> {
+) -> impl Iterator<Item = &'a Placed> {
     let short = move |at: usize| {
         content
             .runs
             .get(at)
             .filter(|it| it.level == level && it.run.len < SHORT && (it.is_inline || !only_rows))
+            .filter(|it| !state.is_damaged(it))
     };
     let joins_next = move |at: usize| {
         let (Some(first), Some(second)) = (short(at), short(at.wrapping_add(1))) else { return false };

@@ -15,7 +15,10 @@ use ottla_storage::{
 use crate::{
     append::{Answer, Append, Terms},
     content::{Content, Opened},
-    intake::{Pending, Way},
+    intake::{
+        Pending, Way,
+        windows::{Awaited, Sent},
+    },
     shared::{Shared, StopPhase, StorageState},
 };
 
@@ -114,7 +117,8 @@ impl Shared {
             StopPhase::Serving | StopPhase::Leaving => AppendError::NotLeader,
             StopPhase::Closing | StopPhase::Closed => AppendError::Failed("it was shut down".into()),
         })?;
-        if append.terms.epoch.is_some_and(|seen| seen != epoch) {
+        let lacks_view = append.view_batch.as_ref().is_some_and(|it| state.withheld.contains_key(&it.log));
+        if lacks_view || append.terms.epoch.is_some_and(|seen| seen != epoch) {
             return Err(AppendError::NotLeader);
         }
         if let Some(error) = append.terms.gap_error.take().filter(|_| state.lacks_previous(log, &header)) {
@@ -140,6 +144,12 @@ impl Shared {
         if !header.is_control() && self.environment.database.is_full() {
             return Err(AppendError::DiskFull);
         }
+        if !header.is_control() && self.environment.database.is_read_only() {
+            return Err(AppendError::ReadOnly);
+        }
+        if !header.is_control() && content.blocked_at == Some(content.runs_start()) {
+            return Err(AppendError::Unavailable);
+        }
         // The batches of an ordered topic must commit in the order of its view. Otherwise the view would have a hole.
         let (queue, answers) =
             (append.view_batch.as_ref().map_or(log, |view_batch| view_batch.log), content.answers.len());
@@ -151,6 +161,10 @@ impl Shared {
             state.intake.choose_way(queued, &header, append.copies(), self.limits.inline, &self.bucket)
         };
         if self.bucket.is_failing() && (way != Way::Small || state.runs >= self.limits.runs) {
+            return Err(AppendError::Unavailable);
+        }
+        let upload_max = self.bucket.upload_max();
+        if way == Way::Large && append.memory() > upload_max {
             return Err(AppendError::Unavailable);
         }
         state.copies.check(log, &header, append.stamp, || base_offset)?;
@@ -167,7 +181,9 @@ impl Shared {
             state.forgotten_producers += forgotten as u64;
             self.conditions.raise(&TOO_MANY_PRODUCERS, Case::of_broker(&FORGOTTEN_PRODUCERS));
         }
-        state.intake.add(&self.writer, way, queue, batch, answers);
+        state.intake.add(&self.writer, way, queue, batch, answers, upload_max);
+        let sent = Sent::new(log, Awaited::End(header.next_offset()), way != Way::Small);
+        state.intake.watch_window(&self.writer, &state.logs, &header, sent);
         if let Some(view_batch) = append.view_batch.take() {
             let view_batch = state.take_offsets(
                 view_batch.log,
@@ -181,6 +197,7 @@ impl Shared {
                 queue,
                 Pending { is_view_batch: true, ..view_batch },
                 answers,
+                upload_max,
             );
         }
         Ok((Appended { base_offset, log_start, append_time, duplicate: false }, header.next_offset()))

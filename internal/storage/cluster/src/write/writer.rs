@@ -25,18 +25,16 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(10);
 const QUIET_FRACTION: u32 = 10;
 /// A row is full at this size. A reader gets all its batches at once.
 const ROW_BYTES: usize = 256 << 10;
-/// A row has a copy of its directory up to this length. The next owner must download longer ones.
-const DIRECTORY_COPY_MAX: usize = 16 << 10;
 
 /// Uploads the large draft when it is full or old enough. Hands the objects on in order.
-pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -> Infallible {
+pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
     let mut uploads = FuturesOrdered::new();
     loop {
         let due = (uploads.len() < UPLOADS_MAX).then(|| next_upload(shared, uploads.is_empty())).flatten();
         tokio::select! {
             biased;
             Some(sealed) = uploads.next() => {
-                shared.state.lock().intake.uploaded.push(sealed);
+                shared.state.lock().intake.uploaded.push(sealed?);
                 shared.writer.to_commit.notify_one();
             }
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
@@ -55,8 +53,10 @@ pub(crate) async fn upload_objects(shared: &Shared, incarnation: &Incarnation) -
 fn next_upload(shared: &Shared, is_idle: bool) -> Option<Instant> {
     let intake = &shared.state.lock().intake;
     let draft = intake.large.front()?;
-    let is_urgent = intake.is_hurried || draft.memory() >= shared.limits.upload;
-    Some(upload_time(shared, draft.times?, is_urgent, is_idle && draft.has_full_window))
+    let is_urgent = intake.is_hurried || intake.large.len() > 1 || draft.memory() >= shared.limits.upload;
+    // The batches of other producers must not keep a waiting one from its answer.
+    let times = draft.times.map(|(first, last)| (first, draft.awaited_since.unwrap_or(last)))?;
+    Some(upload_time(shared, times, is_urgent, is_idle && draft.has_full_window))
 }
 
 /// When batches are uploaded, of which the first and the last came at these times.
@@ -76,11 +76,21 @@ pub(super) fn upload_time(
     }
 }
 
-async fn upload(shared: &Shared, mut sealed: Sealed) -> Sealed {
+/// Fails if the bucket refuses the object. Only the end of the incarnation takes the offsets of its batches back.
+async fn upload(shared: &Shared, sealed: Sealed) -> Result<Sealed, Lost> {
     let directory = sealed.row.directory.clone().unwrap_or_default();
-    shared.bucket.put(sealed.row.id, sealed.batches.pieces(), sealed.directory.crc(), &directory).await;
-    sealed.row.directory.take_if(|directory| directory.len() > DIRECTORY_COPY_MAX);
-    sealed
+    let put = shared.bucket.put(
+        sealed.row.id,
+        sealed.batches.pieces(),
+        sealed.directory.crc(),
+        &directory,
+        shared.fresh_lifetime(),
+    );
+    let (store, bytes) = (shared.bucket.name(), sealed.batches.len());
+    let refused =
+        || Lost(format!("the {store} does not take an upload of {} KiB", bytes.div_ceil(1024)).into());
+    shared.bucket.unless_refused(bytes, put).await.ok_or_else(refused)?;
+    Ok(sealed)
 }
 
 /// Commits the small draft and the finished uploads, one statement at a time.

@@ -70,10 +70,20 @@ async fn uploads_that_fail_show_although_the_tests_succeed() {
     cluster.set_faults(Faults { damage: 1.0, ..Faults::default() });
     let stuck = broker.append(topic.logs[0], batch(1, LARGE));
     broker.await_conditions("bucket-fails").await;
-    assert!(!broker.storage.metrics().bucket.unwrap().is_failing);
+    stuck.await.unwrap_err();
     cluster.set_faults(Faults::default());
-    stuck.await.unwrap();
     broker.await_conditions("").await;
+    broker.write(topic.logs[0], batch(1, LARGE)).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn credentials_that_are_not_renewed_show_before_the_bucket_fails() {
+    let (cluster, topic) = cluster(1).await;
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    for (fails, expected) in [(true, "bucket-credentials-not-renewed"), (false, "")] {
+        broker.host.set_fails_renewals(fails);
+        broker.await_conditions(expected).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -100,8 +110,8 @@ async fn a_lost_segment_shows_until_it_returns_or_its_records_are_deleted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_lost_object_shows_without_a_reader() {
-    // A row has a copy of a short directory, so only a merge misses such an object.
-    for (partitions, code) in [(1, "objects-damaged"), (1500, "partitions-not-loaded")] {
+    // A row has a copy of its directory, so only a merge misses the object.
+    for partitions in [1, 400] {
         let (cluster, topic) = cluster(partitions).await;
         let uploading = Options { inline_bytes_per_second: 0, ..options(1) };
         let broker = Broker::start(&cluster, &topic, uploading).await;
@@ -113,7 +123,7 @@ async fn a_lost_object_shows_without_a_reader() {
         let key = cluster.keys().pop().unwrap();
         let bytes = cluster.replace_object(&key, None);
         let broker = Broker::start(&cluster, &topic, tiny(1)).await;
-        broker.await_conditions(code).await;
+        broker.await_conditions("objects-damaged").await;
         if let [log] = &topic.logs[..] {
             broker.logs[log]
                 .set_settings(LogSettings { retention_age: Some(seconds(1)), ..LogSettings::default() });
@@ -177,6 +187,10 @@ impl Database for TroubledDatabase {
         self.is_troubled.load(Ordering::Relaxed)
     }
 
+    fn absent_standby(&self) -> Option<Lost> {
+        self.is_full().then(|| Lost::absent_standby("*"))
+    }
+
     fn has_long_queue(&self) -> bool {
         self.is_full()
     }
@@ -198,7 +212,10 @@ async fn the_troubles_of_the_database_show_while_they_last() {
     let environment = Environment { database: database.clone(), ..host.environment() };
     let broker = Broker::with(host, environment, &topic, options(1)).await.unwrap();
     broker
-        .await_conditions(&["bucket-fails", "database-lacks-reserve", "database-queue-grows"].join(" "))
+        .await_conditions(
+            &["bucket-fails", "database-lacks-reserve", "database-lacks-standby", "database-queue-grows"]
+                .join(" "),
+        )
         .await;
     database.is_troubled.store(false, Ordering::Relaxed);
     broker.await_conditions("").await;

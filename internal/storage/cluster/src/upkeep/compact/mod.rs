@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `plan` | hands the segments to the planner, and decides whether runs must become a segment first |
 //! | `round` | one round: maps the keys of the new records, then replaces the segments in order |
+//! | `copies` | limits the replaced segments that wait for their deletion |
 //! | `source`, `output` | read the old segments, and write the new ones |
 //!
 //! [`ottla_storage::compaction`] decides when a round is due, and which records and markers stay.
 //!
 //! The cleaner cleans only segments, and one log at a time. The rows of the segments have all its progress.
 
+mod copies;
 mod output;
 mod plan;
 mod round;
@@ -34,7 +36,7 @@ use ottla_storage::{
 };
 use tokio::time::Instant;
 
-use self::plan::LogPlan;
+use self::{copies::CopyAllowance, plan::LogPlan};
 use crate::{
     content::Content,
     incarnation::Incarnation,
@@ -181,6 +183,7 @@ struct Watched {
     /// Its segments, and the start and cut for which they were read. So a pass over quiet logs makes no queries.
     segments: Vec<SegmentRow>,
     listed: Option<(Offset, Offset)>,
+    copies: CopyAllowance,
     /// The time and the error of the latest visit, if it failed.
     failure: Option<(Instant, Box<Case>)>,
 }
@@ -207,9 +210,10 @@ impl Watched {
             return self.served.look(|content| content.wanted_cut = end);
         }
         self.next = if awaits_cut { Next::Cut } else { Next::Pass };
-        if let Some(dirty) = plan.round() {
+        let has_allowance = self.copies.renew(self.served.log.shared.state.lock().deletion_delay);
+        if let Some(dirty) = plan.round().filter(|dirty| has_allowance || !plan.may_wait(dirty)) {
             self.listed = None;
-            if round::clean(&self.served, incarnation, plan, dirty).await? {
+            if round::clean(&self.served, incarnation, plan, dirty, &mut self.copies).await? {
                 self.next = Next::Round;
             }
         }
@@ -264,6 +268,7 @@ fn compacted_logs(shared: &Arc<Shared>, mut known: SortedMap<LogId, Watched>) ->
                 next: Next::Pass,
                 segments: Vec::new(),
                 listed: None,
+                copies: CopyAllowance::new(),
                 failure: None,
             }
         };

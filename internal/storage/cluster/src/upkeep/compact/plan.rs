@@ -78,9 +78,21 @@ impl<'a> LogPlan<'a> {
         let CompactionNeed::Round(dirty) = self.cleanable.need(self.cleanable_end) else { return None };
         Some(dirty)
     }
+
+    /// Whether a round would mostly copy clean records, and `max.compaction.lag.ms` does not demand it.
+    pub(super) fn may_wait(&self, dirty: &Range<Offset>) -> bool {
+        let before = |offset| self.segments.partition_point(|row| row.end <= offset);
+        let (clean, new) = self.segments[..before(dirty.end)].split_at(before(dirty.start));
+        bytes_of(new) < bytes_of(clean)
+            && !new.iter().any(|row| self.compaction.is_overdue(row.oldest_at, self.now))
+    }
 }
 
 /// The time by which retention and the minimum lag judge a segment.
 pub(super) fn time_of(row: &SegmentRow) -> TimestampMs {
     if row.max_time.0 < 0 { row.written_at } else { row.max_time }
+}
+
+pub(super) fn bytes_of<'a>(segments: impl IntoIterator<Item = &'a SegmentRow>) -> u64 {
+    segments.into_iter().map(|row| u64::from(row.size)).sum()
 }

@@ -1,4 +1,5 @@
-//! One round: maps the keys of the new records, and then rewrites all segments up to the last mapped record.
+//! One round: maps the keys of the new records, and then rewrites the segments up to the last mapped record.
+//! A clean segment that loses nothing stays as it is.
 //!
 //! Each step replaces some neighbours in one commit, from the oldest on. So a tombstone, a marker or the entry of an aborted
 //! transaction never goes before the records that it hides, wherever the round is interrupted.
@@ -16,8 +17,9 @@ use tokio::time::Instant;
 
 use super::{
     Counted, Served, Stop,
+    copies::CopyAllowance,
     output::Output,
-    plan::{LogPlan, time_of},
+    plan::{LogPlan, bytes_of, time_of},
     source::{Round, Source},
 };
 use crate::{
@@ -26,6 +28,9 @@ use crate::{
     shared::Shared,
     upkeep::save::{Addition, Snapshot, save},
 };
+
+/// A longer clean segment is joined only with one of at least half its length. Otherwise each new record would cause its copy.
+const ALWAYS_JOINED_BYTES: usize = 16 << 10;
 
 /// The keys of the new records, with the memory of their round.
 struct Mapped {
@@ -42,6 +47,8 @@ struct Rewrite<'a> {
     old: &'a [SegmentRow],
     /// The segments that are uploaded, but have no rows yet.
     new: Vec<SegmentRow>,
+    /// The length of the segments that stay as they are.
+    kept_bytes: u64,
 }
 
 /// Runs a round that maps the offsets `dirty`. Returns whether some keys did not fit into memory, and need another one.
@@ -50,6 +57,7 @@ pub(super) async fn clean(
     incarnation: &Incarnation,
     plan: LogPlan<'_>,
     mut dirty: Range<Offset>,
+    copies: &mut CopyAllowance,
 ) -> Result<bool, Stop> {
     let (shared, began) = (&*served.log.shared, Instant::now());
     let mut round = Round { shared, incarnation, served, sizes: shared.limits.compaction, allowed_at: began };
@@ -69,7 +77,7 @@ pub(super) async fn clean(
     let old = &plan.segments[..plan.segments.partition_point(|row| row.base < mapped_end)];
     let now = shared.time.now_for_compaction(&plan.compaction);
     let mut rules = CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last);
-    let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new() };
+    let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new(), kept_bytes: 0 };
     let (bytes_before, mut bytes_after) = (bytes_of(old), 0);
     while let Some((first, rest)) = rewrite.old.split_first() {
         if round.is_deleted(first.end)? {
@@ -87,6 +95,10 @@ pub(super) async fn clean(
         }
         bytes_after += bytes_of(&mem::take(&mut rewrite.new));
     }
+    bytes_after += rewrite.kept_bytes;
+    let new_bytes = bytes_of(old.iter().filter(|row| row.end > dirty.start));
+    let copied_bytes = (bytes_before - new_bytes).saturating_sub(rewrite.kept_bytes);
+    copies.spend(copied_bytes.saturating_sub(new_bytes), bytes_of(plan.segments));
     let mut metrics = shared.cleaning.metrics.lock();
     metrics.compacted_bytes += bytes_before;
     metrics.compaction_removed_bytes += bytes_before.saturating_sub(bytes_after);
@@ -152,11 +164,17 @@ impl Rewrite<'_> {
         let period =
             |row: &SegmentRow| self.settings.retention_age.map(|age| retention_period(time_of(row), age));
         let joined_max = size.min(self.settings.segment_bytes as usize);
+        let (is_clean, mut old_runs) = (first.clean_end == Some(first.end), Vec::new());
+        let joins = |row: &SegmentRow, joined: usize, is_second: bool| {
+            let is_too_short =
+                is_clean && is_second && joined > ALWAYS_JOINED_BYTES.max(2 * row.size as usize);
+            period(row) == period(&first) && joined + row.size as usize <= joined_max && !is_too_short
+        };
         while let Some((row, rest)) = self.old.split_first()
-            && (*row == first
-                || (period(row) == period(&first) && output.size() + row.size as usize <= joined_max))
+            && (*row == first || joins(row, output.size(), last == first))
         {
             let (mut source, mut visibility) = Source::open(round, row, row.base).await?;
+            old_runs = Vec::from_iter(source.runs.iter().map(|run| (log, *run)));
             self.old = rest;
             last = SegmentRow { written_at: last.written_at.max(row.written_at), ..*row };
             while let Some(chunk) = source.next(round, row.end).await? {
@@ -182,6 +200,11 @@ impl Rewrite<'_> {
             epoch = source.epoch;
         }
         output.extend_to(last.end, epoch);
+        let is_same = last == first && output.directory.runs == old_runs && output.horizon == first.horizon;
+        if is_clean && is_same && self.new.is_empty() {
+            self.kept_bytes += u64::from(first.size);
+            return Ok(rules);
+        }
         self.upload(round, output, &last).await?;
 
         let snapshot = {
@@ -218,8 +241,12 @@ impl Rewrite<'_> {
             horizon: output.horizon,
             ..*last
         };
-        let crc = output.directory.crc();
-        round.shared.bucket.put(row.object, output.into_batches().into_iter(), crc, &directory).await;
+        let (crc, lifetime) = (output.directory.crc(), round.shared.segment_lifetime(row.log, max_time));
+        round
+            .shared
+            .bucket
+            .put(row.object, output.into_batches().into_iter(), crc, &directory, lifetime)
+            .await;
         self.new.push(row);
         Ok(())
     }
@@ -230,8 +257,4 @@ async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Stop> + Send + 'static,
 ) -> Result<T, Stop> {
     spawn_blocking(work).await.map_err(|error| Stop::Failed(error.to_string()))?
-}
-
-fn bytes_of(segments: &[SegmentRow]) -> u64 {
-    segments.iter().map(|row| u64::from(row.size)).sum()
 }

@@ -44,7 +44,7 @@ pub(super) struct Source {
     object: ObjectId,
     /// The end of the segment.
     end: Offset,
-    runs: VecDeque<Run>,
+    pub(super) runs: VecDeque<Run>,
     /// The leader epoch of the segment's last batch.
     pub(super) epoch: LeaderEpoch,
 }

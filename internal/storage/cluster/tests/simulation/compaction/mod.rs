@@ -3,6 +3,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the tests use the codecs as clients do")]
 
+mod copies;
 mod followers;
 mod model;
 mod retention;

@@ -1,0 +1,93 @@
+//! Finds the sparse objects: those whose live runs are worth copying, so that their dead bytes can go.
+//!
+//! After a handover, several brokers have runs in one object. A broker counts the runs of the others as live until they clear
+//! their bits in its row. So a handover alone causes no copies.
+
+use std::{convert::Infallible, mem, time::Duration};
+
+use ottla_lean::{SortedMap, SortedSet};
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    content::CUT_AGE,
+    incarnation::Incarnation,
+    log::fetch::decode_directory,
+    meta::Lost,
+    objects::ObjectId,
+    shared::{Shared, StorageState, Stored},
+};
+
+/// An object must lose no run for this long. Otherwise cuts may be about to take the rest.
+const STEADY_FOR: Duration = Duration::from_secs(3);
+/// Fewer dead bytes are not worth an upload.
+const DEAD_BYTES_MIN: u64 = 1 << 20;
+/// How often the rows of shared objects are read.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The sparse objects at the last look, with their live bytes.
+#[derive(Default)]
+pub(super) struct SparseObjects {
+    seen: SortedMap<ObjectId, u32>,
+    seen_at: Option<Instant>,
+}
+
+impl SparseObjects {
+    /// The objects whose runs should be copied now.
+    pub(super) fn due(&mut self, shared: &Shared, state: &StorageState) -> SortedSet<ObjectId> {
+        let (mut due, mut gain) = (SortedSet::new(), 0);
+        if self.seen_at.is_some_and(|at| at.elapsed() < STEADY_FOR) {
+            return due;
+        }
+        self.seen_at = Some(Instant::now());
+        let earlier = mem::take(&mut self.seen);
+        for (id, object) in state.objects.iter().filter(|(_, object)| is_sparse(state, object)) {
+            self.seen.insert(*id, object.live_bytes);
+            if earlier.get(id) == Some(&object.live_bytes) {
+                due.insert(*id);
+                gain += u64::from(dead_bytes(object));
+            }
+        }
+        if gain < DEAD_BYTES_MIN.min(shared.limits.merged as u64) { SortedSet::new() } else { due }
+    }
+}
+
+/// Keeps [`Stored::foreign_bytes`] up to date, while it decides whether an object is sparse.
+pub(super) async fn keep_measuring(shared: &Shared, incarnation: &Incarnation) -> Result<Infallible, Lost> {
+    loop {
+        sleep(MEASURE_INTERVAL.min(shared.options.retention_interval).max(STEADY_FOR)).await;
+        let (mut unsure, shards) = {
+            let state = shared.state.lock();
+            let unsure = state.objects.iter().filter(|(_, object)| {
+                !is_sparse(&state, object) && is_sparse(&state, &Stored { foreign_bytes: 0, ..**object })
+            });
+            (SortedSet::from_iter(unsure.map(|(id, _)| *id)), state.served)
+        };
+        while let Some(first) = unsure.first().copied() {
+            let rows = incarnation.meta.objects(shards, ObjectId { seq: first.seq - 1, ..first }).await?;
+            for row in rows.iter().filter(|row| unsure.remove(&row.id)) {
+                let directory = row.directory.as_ref().map(|copy| decode_directory(row.id, row.size, copy));
+                let Some(Ok(directory)) = directory else { continue };
+                let mut state = shared.state.lock();
+                let foreign = row.shards.without(&state.served);
+                let bytes = directory
+                    .runs
+                    .iter()
+                    .filter(|(log, _)| foreign.has_log(*log))
+                    .map(|(_, run)| run.len)
+                    .sum();
+                state.objects.entry(row.id).and_modify(|object| object.foreign_bytes = bytes);
+            }
+            unsure.remove(&first);
+        }
+    }
+}
+
+/// Whether a copy saves space over time. The dead bytes go up to [`CUT_AGE`] earlier, but the copy stays for the deletion delay too.
+fn is_sparse(state: &StorageState, object: &Stored) -> bool {
+    let cost = 1.0 + state.deletion_delay.div_duration_f64(CUT_AGE);
+    object.live_bytes > 0 && f64::from(dead_bytes(object)) > f64::from(object.live_bytes) * cost
+}
+
+fn dead_bytes(object: &Stored) -> u32 {
+    object.size.saturating_sub(object.live_bytes).saturating_sub(object.foreign_bytes)
+}
