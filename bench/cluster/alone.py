@@ -15,11 +15,10 @@ import sys
 import tempfile
 import threading
 import time
-from collections import Counter
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from confluent_kafka import Producer
 
@@ -55,8 +54,8 @@ class Machine:
         self.children.append(subprocess.Popen(command, cwd=self.directory, env=variables, user=user, stdout=output, stderr=output))
         return self.children[-1]
 
-    def start_broker(self, node: int, address: str, databases: list[str]) -> None:
-        flags = ["--cluster", f"postgres://ottla@{','.join(databases)}/postgres", "--node-id", str(node)]
+    def start_broker(self, node: int, address: str, databases: list[str], *settings: str) -> None:
+        flags = ["--cluster", f"postgres://ottla@{','.join(databases)}/postgres", "--node-id", str(node), *(f"--set={it}" for it in settings)]
         self.start(ottla_command(*flags, "--listen", address, program=[self.options.ottla]), None)
         until("a broker", lambda: subprocess.run([self.options.ottla, "topic", "list", "-b", address], capture_output=True).returncode == 0)
 
@@ -93,8 +92,9 @@ class Machine:
 class Load(threading.Thread):
     """An idempotent producer that sends numbered records of these sizes to twelve partitions."""
 
-    def __init__(self, stack: ExitStack, brokers: str, per_second: float, sizes: list[int], batch_bytes: int) -> None:
+    def __init__(self, stack: ExitStack, brokers: str, per_second: float, sizes: list[int], batch_bytes: int, topic: str = "load") -> None:
         super().__init__()
+        self.topic = topic
         settings = {"bootstrap.servers": brokers, "enable.idempotence": True, "batch.size": batch_bytes, "log_level": 0}
         self.producer = Producer({**settings, "reconnect.backoff.max.ms": 1000, "linger.ms": 5 if batch_bytes < 100_000 else 100})
         self.per_second, self.values = per_second, [os.urandom(size) for size in sizes]
@@ -109,7 +109,7 @@ class Load(threading.Thread):
             with suppress(BufferError):
                 while self.sent < (time.monotonic() - began) * self.per_second:
                     value = self.values[self.sent % len(self.values)]
-                    self.producer.produce("load", value, str(self.sent), partition=self.sent % 12, on_delivery=self.note)
+                    self.producer.produce(self.topic, value, str(self.sent), partition=self.sent % 12, on_delivery=self.note)
                     self.sent += 1
             self.producer.poll(0.005)
 
@@ -142,33 +142,78 @@ def sustained(stack: ExitStack, options: argparse.Namespace) -> None:
     postgres, broker = Machine(stack, options), Machine(stack, options)
     database, address = [free_address() for _ in range(2)]
     postgres.start([f"{POSTGRES}/initdb", "-N", "-U", "ottla", "-A", "trust", "data"]).wait()
-    settings = [f"--{name}={value}" for name, value in SETTINGS.items()] + [f"--{setting}" for setting in options.set]
-    postgres.start([f"{POSTGRES}/postgres", "-D", "data", "-h", "127.0.0.1", "-p", database.split(":")[1], *settings])
+    settings = ["unix_socket_directories=", "shared_preload_libraries=pg_stat_statements", *options.set]
+    postgres.start([f"{POSTGRES}/postgres", "-D", "data", "-h", "127.0.0.1", "-p", database.split(":")[1], *(f"--{it}" for it in settings)])
     until("Postgres", lambda: sql(database, "SELECT 1"))
-    broker.start_broker(0, address, [database])
+    broker.start_broker(0, address, [database], f"cluster.deletion.delay.ms={options.delay * 1000}", f"log.retention.check.interval.ms={options.check * 1000}")
     ottla(options, "topic", "create", "load", "--partitions", "12", "--set", f"retention.ms={options.retention * 1000}", "-b", address)
-    load = Load(stack, address, options.megabytes * 200, [5000], options.batch_bytes)
-    began, peak = time.monotonic(), 0
-    tables = "SELECT sum(pg_total_relation_size(oid)) FROM pg_class WHERE relnamespace = 'ottla'::regnamespace AND relkind = 'r'"
-    vacuum = "SELECT coalesce(wait_event, 'CPU') FROM pg_stat_activity WHERE query LIKE 'autovacuum: %ottla.chunk%'"
-    vacuum_waits: Counter[str] = Counter()
-    print("| s | MB acknowledged | longest wait, s | tables, MB | WAL written, MB | broker, MB | Postgres, MB |\n" + "|---" * 7 + "|")
-    for row in range(1, 11):
-        memory = [(broker.memory(), postgres.memory())]
-        while time.monotonic() < began + options.seconds * row / 10:
-            time.sleep(2)
-            vacuum_waits[sql(database, vacuum) or "not running"] += 1
-            memory.append((broker.memory(), postgres.memory()))
-        peak = max(peak, *map(sum, memory))
-        sizes = [int(sql(database, text)) // 10**6 for text in [tables, "SELECT pg_current_wal_lsn() - '0/0'"]]
-        cells = [round(time.monotonic() - began), len(load.acknowledged) // 200, round(load.take_longest(), 2), *sizes, *map(max, zip(*memory))]
-        print("|", " | ".join(map(str, cells)), "|", flush=True)
-    print(f"{len(load.acknowledged) / 200 / (time.monotonic() - began):.1f} MB/s; broker and Postgres together took at most {peak} MB")
-    print("samples of what autovacuum waited for:", ", ".join(f"{event} {count}" for event, count in vacuum_waits.most_common()))
-    load.finish()
+    ottla(options, "topic", "create", "quiet", "--partitions", "12", "-b", address)
+    loads = [Load(stack, address, options.megabytes * 200, [5000], options.batch_bytes), Load(stack, address, 2, [100], 16_384, "quiet")]
+    measure_space(options, database, loads[0], [broker, postgres])
+    if options.snapshot:
+        # A snapshot keeps all records, so the full rate would need a large disk.
+        loads[0].finish()
+        loads.append(Load(stack, address, 200, [100], 16_384))
+        measure_commits(options.snapshot, database, postgres)
+    for load in loads:
+        load.finish()
     broker.kill()
     print(ottla(options, "cluster", "check", "--records", "--cluster", f"postgres://ottla@{database}/postgres"), end="")
-    assert load.failed == 0, f"{load.failed} records were not acknowledged"
+    assert not any(load.failed for load in loads), "some records were not acknowledged"
+
+
+class Sample(NamedTuple):
+    """The time, and sizes in MB."""
+
+    seconds: float
+    acknowledged: float
+    required: float
+    database: float
+    wal: float
+    memory: int
+
+
+def measure_space(options: argparse.Namespace, database: str, load: Load, machines: list[Machine]) -> None:
+    began = time.monotonic()
+    samples: list[Sample] = []
+    print("| s | acknowledged, MB | longest wait, s | must keep, MB | largest database, MB | WAL written, MB | memory, MB |\n" + "|---" * 7 + "|")
+    for row in range(1, 11):
+        first = len(samples)
+        while len(samples) == first or samples[-1].seconds < options.seconds * row / 10:
+            time.sleep(1)
+            size, wal = (int(it) / 1e6 for it in sql(database, "SELECT pg_database_size('postgres'), pg_current_wal_lsn() - '0/0'").split("|"))
+            now, acknowledged = time.monotonic() - began, len(load.acknowledged) / 200
+            expiry = now - options.retention - options.delay
+            expired = next((it.acknowledged for it in samples if it.seconds >= expiry > 0), 0)
+            memory = sum(it.memory() for it in machines) if len(samples) % 10 == 0 else samples[-1].memory
+            samples.append(Sample(now, acknowledged, acknowledged - expired, size, wal, memory))
+        top = Sample(*map(max, zip(*samples[first:])))
+        cells = [round(top.seconds), round(top.acknowledged), round(load.take_longest(), 2), *map(round, top[2:])]
+        print("|", " | ".join(map(str, cells)), "|", flush=True)
+    half = samples[len(samples) // 2 :]
+    written, ratios = half[-1].acknowledged - half[0].acknowledged, [it.database / it.required for it in half]
+    print(f"In the second half: {written / (half[-1].seconds - half[0].seconds):.1f} MB/s")
+    print(f"the database has {sum(ratios) / len(ratios):.2f} times the bytes that it must keep, and at most {max(ratios):.2f} times")
+    print(f"Postgres logs {(half[-1].wal - half[0].wal) / written:.2f} bytes for each byte", flush=True)
+    if half[-1].acknowledged < 0.95 * options.megabytes * half[-1].seconds:
+        print("These figures are too low: the cluster did not keep up, so records aged before they arrived.", flush=True)
+
+
+def measure_commits(seconds: int, database: str, postgres: Machine) -> None:
+    def pages() -> str:
+        sql(database, "SELECT pg_stat_statements_reset()")
+        time.sleep(10)
+        commit = "FROM pg_stat_statements WHERE query LIKE '%INSERT INTO object%' ORDER BY calls DESC LIMIT 1"
+        return sql(database, f"SELECT round((shared_blks_hit + shared_blks_read)::numeric / calls, 1) {commit}")
+
+    sql(database, "CREATE EXTENSION pg_stat_statements SCHEMA public")
+    before = pages()
+    hold = f"BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_sleep({seconds + 20})"
+    holder = postgres.start([f"{POSTGRES}/psql", "-X", f"postgres://ottla@{database}/postgres", "-c", hold])
+    time.sleep(seconds)
+    after = pages()
+    assert holder.poll() is None, "the snapshot has ended early"
+    print(f"a commit reads {before} pages before a snapshot, and {after} when the snapshot is {seconds} s old", flush=True)
 
 
 def patroni(stack: ExitStack, options: argparse.Namespace) -> None:
@@ -240,8 +285,11 @@ def main() -> None:
     parser.add_argument("case", choices=["sustained", "patroni"])
     parser.add_argument("--ottla", required=True, type=os.path.abspath, help="the binary")
     parser.add_argument("--megabytes", type=float, default=20, help="sustained: the rate for each second")
-    parser.add_argument("--seconds", type=int, default=600, help="sustained: the length of the run")
+    parser.add_argument("--seconds", type=int, default=1200, help="sustained: the length of the run")
     parser.add_argument("--retention", type=int, default=60, help="sustained: the topic's retention in seconds")
+    parser.add_argument("--delay", type=int, default=5, help="sustained: the deletion delay in seconds")
+    parser.add_argument("--check", type=int, default=1, help="sustained: the seconds between two checks of retention")
+    parser.add_argument("--snapshot", type=int, default=0, help="sustained: afterwards, hold a snapshot for so many seconds, and measure commits")
     parser.add_argument("--batch-bytes", type=int, default=1_000_000, help="sustained: the producer's batch.size")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE", help="sustained: a further setting of Postgres")
     parser.add_argument("--rounds", type=int, default=1, help="patroni: how often each machine is killed")

@@ -1,7 +1,8 @@
-//! A cluster of an older release changes its binary broker by broker, under load. `.ci/long upgrade` runs this test.
+//! A cluster of an older release changes its binary broker by broker, under load. `.ci/long upgrade` runs these tests.
 
 use std::{env, path::PathBuf};
 
+use ottla_testing_internal::eventually;
 use rustix::process::Signal;
 
 use super::{deployment::Deployment, faults::Trial};
@@ -13,9 +14,29 @@ const CALLABLE_BROKERS: &str =
 #[test]
 #[ignore = "needs an older binary: run .ci/long upgrade"]
 fn no_record_is_lost_and_no_group_rebalances() {
+    upgrade(Deployment::prepare(3, "64MiB")).finish();
+}
+
+#[test]
+#[ignore = "needs an older binary: run .ci/long upgrade"]
+fn without_a_bucket_the_layout_changes_after_the_last_old_broker() {
+    let mut deployment = Deployment::prepare(3, "64MiB");
+    deployment.bucket.clear();
+    let trial = upgrade(deployment);
+    for query in [
+        "SELECT value = 3 FROM counter WHERE name = 'format'",
+        "SELECT count(*) > 0 FROM blob WHERE chunk_table > 0",
+        // A table was used and truncated.
+        "SELECT count(*) > 0 FROM pg_class WHERE relname ~ '^chunk_[0-9]+$' AND relfilenode <> oid",
+    ] {
+        assert!(eventually(|| trial.deployment.sql(query) == "t"), "{query}");
+    }
+    trial.finish();
+}
+
+fn upgrade(mut deployment: Deployment) -> Trial {
     let old =
         PathBuf::from(env::var_os("OTTLA_OLD_BINARY").expect("OTTLA_OLD_BINARY names the older release"));
-    let mut deployment = Deployment::prepare(3, "64MiB");
     deployment.brokers.iter_mut().for_each(|broker| broker.binary = Some(old.clone()));
     deployment.start_missing();
     let old_answers_calls = deployment.sql(CALLABLE_BROKERS).trim() != "0";
@@ -36,11 +57,12 @@ fn no_record_is_lost_and_no_group_rebalances() {
         );
         let callable = if old_answers_calls { "3" } else { new_brokers };
         assert_eq!(trial.deployment.sql(CALLABLE_BROKERS).trim(), callable);
+        assert!(new_brokers == "3" || trial.deployment.sql("SELECT to_regclass('chunk_1')").is_empty());
         println!(
             "{signal:?} to broker {}: a stall of {:.2?}, then {new_brokers} new brokers",
             at + 1,
             stall.all
         );
     }
-    trial.finish();
+    trial
 }

@@ -6,7 +6,9 @@ use ottla_engine::settings::BrokerSettings;
 /// The setting with the database's URL.
 pub const DATABASE: &str = "cluster.database";
 /// The defaults of a cluster without a bucket. Its requests cost nothing, its backups contain the objects, and its disk is small.
-const DEFAULTS_WITHOUT_BUCKET: [(&str, &str); 3] = [
+/// Rows with small batches need vacuum, and uploads do not.
+const DEFAULTS_WITHOUT_BUCKET: [(&str, &str); 4] = [
+    ("cluster.inline.bytes.per.second", "1048576"),
     ("cluster.upload.interval.ms", "20"),
     ("cluster.deletion.delay.ms", "30000"),
     ("log.retention.check.interval.ms", "15000"),

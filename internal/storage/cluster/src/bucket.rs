@@ -9,7 +9,7 @@ use std::{
     pin::pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -45,6 +45,10 @@ const SLOW_BYTES_PER_SECOND: f64 = 100e3;
 /// The pause after the first failure. It doubles too.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// An upload counts as refused when its attempts have failed for this long, although the bucket is not down.
+const REFUSED_AFTER: Duration = Duration::from_secs(10);
+/// The time for an upload beyond that of its first attempt. An outage of the whole bucket does not count.
+const REPEATS_TIME: Duration = Duration::from_secs(45);
 /// A download fails after this many attempts, because a client or a merge can ask again.
 const GET_ATTEMPTS: usize = 3;
 /// The second request follows after this many times the usual time, but not before the least delay.
@@ -64,7 +68,10 @@ pub(crate) struct Bucket {
     /// Signals a slow or failed call.
     pub(crate) doubts: Notify,
     /// Whether tests of the bucket fail.
-    is_failing: AtomicBool,
+    is_down: AtomicBool,
+    /// The size of the smallest refused upload, and the measured limit. Both are `usize::MAX` while all uploads work.
+    refused_bytes: AtomicUsize,
+    upload_max: AtomicUsize,
     loading: Budget,
     /// How many downloads have waited long for their memory.
     pub(crate) long_waits: Counter,
@@ -93,7 +100,9 @@ impl Bucket {
         Self {
             objects,
             doubts: Notify::new(),
-            is_failing: AtomicBool::new(false),
+            is_down: AtomicBool::new(false),
+            refused_bytes: AtomicUsize::new(usize::MAX),
+            upload_max: AtomicUsize::new(usize::MAX),
             loading: Budget::new(loading_bytes),
             long_waits: Counter::default(),
             second_requests: Semaphore::new(SECONDS_MAX),
@@ -118,12 +127,54 @@ impl Bucket {
         if self.is_database() { "database" } else { "bucket" }
     }
 
+    /// Whether even the small uploads of tests fail.
+    pub(crate) fn is_down(&self) -> bool {
+        self.is_down.load(Ordering::Relaxed)
+    }
+
+    /// Whether it takes no records.
     pub(crate) fn is_failing(&self) -> bool {
-        self.is_failing.load(Ordering::Relaxed)
+        self.is_down() || self.upload_max() == 0
+    }
+
+    /// The size of the largest upload that is known to work, if the bucket refuses larger ones. Otherwise `usize::MAX`.
+    pub(crate) fn upload_max(&self) -> usize {
+        self.upload_max.load(Ordering::Relaxed)
+    }
+
+    /// Takes the result of a measurement. A failure says nothing about sizes while the whole bucket is down.
+    pub(crate) fn set_upload_max(&self, limit: Option<usize>) {
+        match limit {
+            Some(_) if self.is_down() => {}
+            Some(limit) => self.upload_max.store(limit, Ordering::Relaxed),
+            None => {
+                self.upload_max.store(usize::MAX, Ordering::Relaxed);
+                self.refused_bytes.store(usize::MAX, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// The size of the smallest upload that has kept failing while tests succeeded.
+    pub(crate) fn refused_bytes(&self) -> Option<usize> {
+        let bytes = self.refused_bytes.load(Ordering::Relaxed);
+        (bytes < usize::MAX && !self.is_down() && !self.is_database()).then_some(bytes)
+    }
+
+    /// Waits for an upload of this size. `None` if it turns out to be too large, or takes too long for a bucket that is not down.
+    pub(crate) async fn unless_refused<T>(&self, bytes: usize, upload: impl Future<Output = T>) -> Option<T> {
+        let (mut upload, mut left) = (pin!(upload), first_patience(bytes) + REPEATS_TIME);
+        loop {
+            match timeout(PAUSE_MAX, &mut upload).await {
+                Ok(result) => return Some(result),
+                Err(_) if self.is_down() => {}
+                Err(_) if bytes > self.upload_max() => return None,
+                Err(_) => left = left.checked_sub(PAUSE_MAX)?,
+            }
+        }
     }
 
     pub(crate) fn set_failing(&self, is_failing: bool) {
-        if self.is_failing.swap(is_failing, Ordering::Relaxed) && !is_failing {
+        if self.is_down.swap(is_failing, Ordering::Relaxed) && !is_failing {
             // The calls have failed with the whole bucket, and nobody may repeat them.
             *self.failed.lock() = Default::default();
         }
@@ -137,6 +188,14 @@ impl Bucket {
             (BucketCall::Mark, "renewals of the mark"),
         ];
         let failed = self.failed.lock();
+        if let (Some(refused), limit @ 1..usize::MAX) = (self.refused_bytes(), self.upload_max()) {
+            let error = failed[BucketCall::Put as usize].as_ref().map_or("", |it| &it.error);
+            let (refused, limit) = (refused.div_ceil(1024), limit >> 10);
+            return Some(format!(
+                "uploads of {refused} KiB fail while smaller ones work, so batches over {limit} KiB are refused. \
+                 A proxy may limit the size of requests. {error}"
+            ));
+        }
         kinds.into_iter().find_map(|(kind, name)| {
             let calls = failed[kind as usize].as_ref().filter(|it| it.outage.is_lasting())?;
             Some(format!("{name} fail: {}", calls.error))
@@ -177,6 +236,7 @@ impl Bucket {
         batches: impl Iterator<Item = Bytes>,
         crc: Option<u32>,
         directory: &Bytes,
+        lifetime: Duration,
     ) {
         let (key, end) = (object.key(), [directory.clone(), Directory::tail(directory)]);
         // Only the first request has the known CRC. If it were wrong, the store would refuse the object for ever.
@@ -184,6 +244,7 @@ impl Bucket {
         let pieces: Vec<_> = batches.chain(end).collect();
         let bytes = pieces.iter().map(Bytes::len).sum();
         let request = || match known.lock().take() {
+            _ if self.is_database() => self.objects.put_expiring(&key, pieces.clone(), lifetime),
             Some(crc) => self.objects.put_with_crc(&key, pieces.clone(), crc),
             None => self.objects.put(&key, pieces.clone()),
         };
@@ -228,7 +289,7 @@ impl Bucket {
         attempts: usize,
         request: &(dyn Fn() -> Request<'a> + Sync),
     ) -> Result<Erased, ObjectError> {
-        let mut patience = FIRST_PATIENCE + Duration::from_secs_f64(bytes as f64 / SLOW_BYTES_PER_SECOND);
+        let (began, mut patience) = (Instant::now(), first_patience(bytes));
         let (mut pause, mut left) = (FIRST_PAUSE, attempts);
         loop {
             let mut attempt = pin!(self.attempt(kind, bytes, request));
@@ -255,6 +316,9 @@ impl Bucket {
             };
             tracing::debug!("a call to the bucket failed: {error}");
             self.note_failure(kind, bytes, error.clone());
+            if kind == BucketCall::Put && began.elapsed() >= REFUSED_AFTER && !self.is_down() {
+                self.refused_bytes.fetch_min(bytes, Ordering::Relaxed);
+            }
             left -= 1;
             if left == 0 {
                 return Err(ObjectError::Failed(error));
@@ -315,4 +379,8 @@ impl Bucket {
             result = others => result,
         }
     }
+}
+
+fn first_patience(bytes: usize) -> Duration {
+    FIRST_PATIENCE + Duration::from_secs_f64(bytes as f64 / SLOW_BYTES_PER_SECOND)
 }

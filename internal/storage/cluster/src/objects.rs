@@ -1,6 +1,6 @@
 //! The bucket as a trait, and the names of its objects.
 
-use std::{fmt, ops::Range, sync::Arc};
+use std::{fmt, ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -95,6 +95,11 @@ pub trait Objects: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// The error, if the renewal of the credentials keeps failing. Calls use the last credentials meanwhile.
+    fn renewal_failure(&self) -> Option<String> {
+        None
+    }
+
     /// Finds out whether uploads work. It may write to this key.
     async fn test(&self, key: &str) -> Result<(), ObjectError> {
         self.put(key, vec![Bytes::from_static(b"test")]).await
@@ -106,6 +111,26 @@ pub trait Objects: fmt::Debug + Send + Sync + 'static {
     /// The same for an object whose CRC-32C is known. A store that takes this checksum need not read the pieces for it.
     async fn put_with_crc(&self, key: &str, pieces: Vec<Bytes>, _crc: u32) -> Result<(), ObjectError> {
         self.put(key, pieces).await
+    }
+
+    /// The same for an object that will probably be deleted after this time. Only a database uses that.
+    async fn put_expiring(
+        &self,
+        key: &str,
+        pieces: Vec<Bytes>,
+        _lifetime: Duration,
+    ) -> Result<(), ObjectError> {
+        self.put(key, pieces).await
+    }
+
+    /// Lets a database free the space of deleted objects. Returns the pause before the next call.
+    async fn reclaim(&self) -> Result<Duration, ObjectError> {
+        Ok(Duration::from_secs(60))
+    }
+
+    /// Removes deleted objects from the tables that [`reclaim`](Self::reclaim) leaves. This can take many minutes.
+    async fn tidy(&self) -> Result<(), ObjectError> {
+        Ok(())
     }
 
     /// Reads a part of an object. The result is shorter if the object ends earlier.

@@ -157,9 +157,15 @@ impl PostgresServer {
 
     /// Copies the schema `ottla` with `pg_dump` into a new database, and returns its name.
     pub fn dump_and_restore(&self, database: &str) -> String {
-        let copy = self.create_database();
-        run(self.client("pg_dump").args(["--schema", "ottla", "--file", "dump.sql", database]));
-        run(self.client("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", "--file", "dump.sql", "-d", &copy]));
+        self.restore_dump_of(self, database, &[])
+    }
+
+    /// The same from any server, with these options of `pg_dump`.
+    pub fn restore_dump_of(&self, source: &Self, database: &str, options: &[&str]) -> String {
+        let (copy, mut dump) = (self.create_database(), source.client("pg_dump"));
+        dump.args(["--schema=ottla", "--format=directory", "--compress=0", "--no-sync", "--file", &copy]);
+        run(dump.current_dir(self.process.path()).args(options).arg(database));
+        run(self.client("pg_restore").args(["--exit-on-error", "-d", &copy, &copy]));
         copy
     }
 

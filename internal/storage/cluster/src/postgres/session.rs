@@ -6,7 +6,10 @@
 use std::{
     fmt,
     ops::RangeInclusive,
-    sync::{Arc, Weak},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicI64, Ordering},
+    },
     time::Duration,
 };
 
@@ -28,20 +31,27 @@ use super::{
     balance::KnownBalance,
     blobs::reserve,
     calls::{Calls, Inbox},
+    commits,
     connection::{Connection, Ending, Sql, end, sql},
+    primary,
+    schema::{Schema, note_path},
     url::Address,
     writer::{self, Job},
 };
 use crate::{meta::Lost, objects::IncarnationId};
 
 /// The versions of the tables that this code knows. Version 2 differs only in that it may have ordered topics and newer kinds of group.
-/// Version 3 may have queue rows of format 3.
+/// Version 3 may have queue rows of format 3, and chunks in several tables.
 const FORMATS: RangeInclusive<i64> = 1..=3;
 /// The oldest Postgres that has everything that the statements need, as `server_version_num`.
 const POSTGRES_MIN: i32 = 140_000;
 const OPEN_MAX: Duration = Duration::from_secs(10);
 /// The time limit for each call.
 pub(super) const CALL_MAX: Duration = Duration::from_secs(20);
+/// The time for finding out why a call took too long.
+const EXPLAIN_MAX: Duration = Duration::from_secs(1);
+/// The connections of an incarnation, without those for objects.
+pub(super) const CONNECTIONS: usize = 5;
 /// Stands for a part of the [location](Session::location) that the server does not tell.
 pub(super) const REFUSED_PART: &str = "?";
 
@@ -54,7 +64,9 @@ pub(super) struct Session {
     pub(super) heartbeats: Connection,
     /// For the acknowledgement of batches.
     pub(super) commits: Connection,
-    reads: Connection,
+    /// The last known key of the incarnation's row in `commit_count`.
+    pub(super) commit_span: AtomicI64,
+    pub(super) reads: Connection,
     pub(super) calls: Calls,
     writes: mpsc::UnboundedSender<Job>,
     pub(super) ending: Ending,
@@ -100,6 +112,7 @@ impl Session {
             this: this.clone(),
             heartbeats,
             commits,
+            commit_span: AtomicI64::new(0),
             reads,
             calls,
             writes,
@@ -117,8 +130,24 @@ impl Session {
                 Err(self.end(lost))
             }
             Ok(rows) => rows.map_err(|lost| self.end(lost)),
-            Err(_) => Err(self.end(too_slow(CALL_MAX))),
+            Err(_) => match timeout(EXPLAIN_MAX, primary::awaited_standby(&self.reads)).await {
+                Ok(Ok(Some(absent))) => Err(self.end(absent)),
+                _ => Err(self.end(too_slow(CALL_MAX))),
+            },
         }
+    }
+
+    /// Gives a query the time limit of a [`call`](Self::call).
+    pub(super) async fn in_time<T>(&self, query: impl Future<Output = Result<T, Lost>>) -> Result<T, Lost> {
+        let result = timeout(CALL_MAX, query).await.unwrap_or_else(|_| Err(too_slow(CALL_MAX)));
+        result.map_err(|lost| self.end(lost))
+    }
+
+    /// Finds out whether the server is read-only, and tells the broker.
+    pub(super) async fn note_read_only(&self) -> Result<bool, Lost> {
+        let is_read_only = self.in_time(primary::is_read_only(&self.reads)).await?;
+        self.link.is_read_only.store(is_read_only, Ordering::Relaxed);
+        Ok(is_read_only)
     }
 
     pub(super) async fn read(&self, sql: Sql) -> Result<Vec<Row>, Lost> {
@@ -193,7 +222,8 @@ pub(super) fn too_slow(limit: Duration) -> Lost {
     Lost(format!("it did not answer within {} s", limit.as_secs()).into())
 }
 
-/// The connections for reads, heartbeats, commits, other changes and calls. `None` if the server is a standby.
+/// The connections for reads, heartbeats, commits, other changes and calls. `None` if the server is a standby, or is read-only
+/// while another one may take writes.
 async fn open_connections(
     address: &Address,
     ending: &Ending,
@@ -204,28 +234,61 @@ async fn open_connections(
     let connect = || Connection::open(address, ending, inbox).map_err(Lost::from);
     let first = async {
         let reads = connect().await?;
-        Ok::<_, Lost>((reads.value("SHOW transaction_read_only").await? == "off").then_some(reads))
+        if primary::is_standby(&reads).await? {
+            return Ok(None);
+        }
+        if link.may_create
+            && let Some(absent) = primary::awaited_standby(&reads).await?
+        {
+            link.set_absent_standby(Some(absent.clone()));
+            return Err(absent);
+        }
+        Ok(Some((primary::is_read_only(&reads).await?, reads)))
     };
-    let Some(reads) = timeout(address.patience, first).await.map_err(|_| too_slow(address.patience))?? else {
+    let Some((is_read_only, reads)) =
+        timeout(address.patience, first).await.map_err(|_| too_slow(address.patience))??
+    else {
         return Ok(None);
     };
+    if is_read_only && primary::takes_writes_anywhere(&link.target).await != Some(false) {
+        return Ok(None);
+    }
     // The fence relies on a new snapshot for each statement.
+    // A backend that waits for a lock must notice that its client has gone. Not all systems can check that.
     let setup = format!(
-        "SET search_path = ottla; SET default_transaction_isolation = 'read committed'; SET jit = off; SET client_min_messages = warning;
-         SET idle_in_transaction_session_timeout = '2s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({})",
+        "SET default_transaction_isolation = 'read committed'; SET jit = off; SET client_min_messages = warning;
+         SET default_transaction_read_only = off;
+         DO $$ BEGIN SET client_connection_check_interval = '2s'; EXCEPTION WHEN OTHERS THEN NULL; END $$;
+         SET idle_in_transaction_session_timeout = '2s'; SET idle_session_timeout = 0; SELECT pg_advisory_lock_shared({} # current_setting('ottla.locks')::int)",
         incarnation.0
     );
     let rest = async {
         let heartbeats = Connection::open_on(link.heartbeat_thread.get(), address, ending);
         let (heartbeats, commits, writes, calls) =
             tokio::try_join!(heartbeats, connect(), connect(), connect())?;
-        let all = [reads, heartbeats, commits, writes, calls];
+        let all: [_; CONNECTIONS] = [reads, heartbeats, commits, writes, calls];
         refuse_pooler(&all).await?;
+        let schema = match link.schema.get() {
+            Some(schema) => schema.clone(),
+            None => Schema::choose(&all[0], &link.target.search_path).await?,
+        };
+        let setup = format!("{}; {setup}", schema.enter());
         try_join_all(all.iter().map(|connection| connection.client.batch_execute(&setup))).await?;
         let [reads, heartbeats, commits, writes, calls] = all;
-        prepare_tables(&reads, link.may_create).await?;
+        // A provider may ignore the override. A read-only server gets no new cluster.
+        if reads.value("SHOW transaction_read_only").await? != "off"
+            || (is_read_only && reads.value("SELECT to_regclass('counter')").await?.is_empty())
+        {
+            return Ok(None);
+        }
+        prepare_tables(&reads, &schema, link.may_create).await?;
+        let _ = link.schema.set(schema.clone());
+        if link.may_create {
+            commits::prepare(&commits).await?;
+            note_path(&reads, &link.target.search_path).await?;
+        }
         heartbeats.client.batch_execute("SET lock_timeout = '1s'").await?;
-        Ok(Some(([reads, heartbeats, commits, writes], Calls::listen(calls).await?)))
+        Ok(Some(([reads, heartbeats, commits, writes], Calls::listen(calls, &schema).await?)))
     };
     timeout(OPEN_MAX, rest).await.map_err(|_| too_slow(OPEN_MAX))?
 }
@@ -248,11 +311,11 @@ async fn refuse_pooler(connections: &[Connection]) -> Result<(), Lost> {
 }
 
 /// Creates the tables at the first start of the cluster, and checks their version.
-async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(), Lost> {
-    let facts = "SELECT to_regclass('ottla.counter') IS NOT NULL, current_setting('server_version_num')::int,
+async fn prepare_tables(connection: &Connection, schema: &Schema, may_create: bool) -> Result<(), Lost> {
+    let facts = "SELECT to_regclass('counter') IS NOT NULL, current_setting('server_version_num')::int,
                         current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean,
-                        to_regclass('ottla.share') IS NOT NULL AND to_regclass('ottla.registry') IS NOT NULL
-                            AND to_regclass('ottla.parcel') IS NOT NULL AND to_regclass('ottla.former_topic') IS NOT NULL";
+                        to_regclass('share') IS NOT NULL AND to_regclass('registry') IS NOT NULL
+                            AND to_regclass('parcel') IS NOT NULL AND to_regclass('former_topic') IS NOT NULL";
     let facts = connection.client.query_one(facts, &[]).await?;
     if facts.get::<_, i32>(1) < POSTGRES_MIN {
         return Err(Lost("Ottla needs Postgres 14 or later".into()));
@@ -270,28 +333,30 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
         WARNED.call_once(|| tracing::warn!("{risk}"));
     }
     if !may_create && !facts.get::<_, bool>(0) {
-        return Err(Lost("it has no tables of Ottla".into()));
+        return Err(Lost(format!("it has no tables of Ottla in the schema {schema}").into()));
     }
     if may_create && !facts.get::<_, bool>(4) {
         // Several brokers may start at once. A lock with two keys is different from each incarnation's.
+        // The next commit makes the tables durable, and its error names an absent standby.
         let former_topic = include_str!("former_topic.sql");
         let create = format!(
-            "BEGIN; SELECT pg_advisory_xact_lock(0, 0);
+            "BEGIN; SET LOCAL synchronous_commit = off; SELECT pg_advisory_xact_lock(current_setting('ottla.locks')::int, 0);
              DO $create$ BEGIN
-                 IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'ottla') THEN CREATE SCHEMA ottla; END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'counter') THEN
+                 IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = '{schema}') THEN CREATE SCHEMA \"{schema}\"; END IF;
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'counter') THEN
+                     {}
+                     INSERT INTO fact VALUES ('search_path', '');
+                 END IF;
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'share') THEN
                      {}
                  END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'share') THEN
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'registry') THEN
                      {}
                  END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'registry') THEN
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'parcel') THEN
                      {}
                  END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'parcel') THEN
-                     {}
-                 END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = 'ottla' AND tablename = 'former_topic') THEN
+                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'former_topic') THEN
                      {former_topic}
                  END IF;
              END $create$; COMMIT",
@@ -318,7 +383,7 @@ async fn prepare_tables(connection: &Connection, may_create: bool) -> Result<(),
 /// If a table is busy, a later incarnation tries again.
 async fn set_replica_identities(connection: &Connection) -> Result<(), Lost> {
     let alter = "DO $$ DECLARE keyless regclass; BEGIN
-        SET LOCAL lock_timeout = '200ms';
+        SET LOCAL lock_timeout = '200ms'; SET LOCAL synchronous_commit = off;
         FOR keyless IN SELECT oid FROM pg_class WHERE oid IN (to_regclass('member'), to_regclass('pending_offset')) AND relreplident = 'd' LOOP
             EXECUTE format('ALTER TABLE %s REPLICA IDENTITY FULL', keyless);
         END LOOP;

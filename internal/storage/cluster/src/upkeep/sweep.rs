@@ -24,7 +24,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 const ATTEMPTS: usize = 2;
 /// Each deletion gets as much time as the upload of this many bytes. It may need a request of its own.
 const BYTES_PER_DELETION: usize = 4000;
-/// A database reads and writes each page of an object to delete it.
+/// A database may have to write each page of an object to delete it.
 const BYTES_PER_DELETION_IN_DATABASE: usize = 100_000;
 /// Refused deletions are tried again after this time, or after the delay if that is shorter.
 const RETRY_AFTER: Duration = Duration::from_secs(600);

@@ -124,6 +124,8 @@ async fn a_move_resumes_and_finishes_only_when_the_bucket_has_everything() {
     let await_its_end = async || observer.until(&format!("{LOCKS} AND objsubid = 2"), "0").await;
     for key in &keys[..3] {
         blobs.put(key, vec![content(20_000)]).await.unwrap();
+        // Only the first object is in the old table.
+        blobs.reclaim().await.unwrap();
     }
     // The copies in an abandoned bucket do not count for the next one.
     let abandoned = Site::new();
@@ -158,7 +160,10 @@ async fn a_move_resumes_and_finishes_only_when_the_bucket_has_everything() {
     for key in &keys[1..] {
         assert!(s3.get(key, 0..30_000).await.unwrap() == content(20_000));
     }
-    assert_eq!(observer.sql("SELECT seq FROM dead; SELECT to_regclass('chunk') IS NULL").await, "0 t");
+    assert_eq!(
+        observer.sql("SELECT seq FROM dead; SELECT count(*) FROM pg_tables WHERE tablename ~ '^chunk'").await,
+        "0 0"
+    );
     drop(begun);
     await_its_end().await;
     assert!(begin(&site).await.unwrap().is_none());

@@ -99,10 +99,7 @@ impl Site {
     }
 
     pub async fn observer(&self) -> Observer {
-        let (client, connection) = tokio_postgres::connect(&self.url, NoTls).await.unwrap();
-        spawn(connection);
-        client.batch_execute("SET search_path = ottla").await.unwrap();
-        Observer(client)
+        Observer::connect(&self.url).await
     }
 }
 
@@ -136,6 +133,13 @@ impl Member {
 }
 
 impl Observer {
+    pub async fn connect(url: &str) -> Self {
+        let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+        spawn(connection);
+        client.batch_execute("SET search_path = ottla").await.unwrap();
+        Self(client)
+    }
+
     /// The first column of all rows, with spaces in between.
     pub async fn sql(&self, sql: &str) -> String {
         let messages = self.0.simple_query(sql).await.unwrap();

@@ -1,23 +1,26 @@
 //! The statements that store, read and delete objects. They stream, so neither side holds a second copy of an object.
 
-use std::{ops::Range, pin::pin};
+use std::{ops::Range, pin::pin, time::Duration};
 
-use bytes::{Buf, BufMut, Bytes};
-use futures_util::{SinkExt, TryStreamExt};
-use tokio_postgres::types::ToSql;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio_postgres::types::{ToSql, Type};
 
-use super::Failure;
+use super::{
+    Failure,
+    layout::{Table, begin, begin_adding},
+};
 use crate::{
     objects::IncarnationId,
-    postgres::connection::{Connection, column, durably, sql},
+    postgres::connection::{Connection, column, sql},
+    rope::Rope,
 };
 
 /// The length of each chunk but an object's last. With its key, it just fits into a page. This is part of the format.
 const CHUNK_BYTES: usize = 8000;
-/// How many chunks one message of COPY has.
-const MESSAGE_CHUNKS: usize = 16;
-/// The signature of COPY's binary format, without flags or extensions.
-const COPY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
+/// How many bytes one statement inserts, and how many statements are pending.
+const STATEMENT_BYTES: usize = 16 * CHUNK_BYTES;
+const STATEMENTS: usize = 4;
 /// A longer read gets its memory as the chunks arrive.
 const RESERVED_BYTES_MAX: u64 = 32 << 20;
 /// A transaction deletes objects until they have this size.
@@ -29,41 +32,39 @@ pub(super) async fn store(
     incarnation: IncarnationId,
     key: String,
     pieces: Vec<Bytes>,
+    lifetime: Duration,
 ) -> Result<(), Failure> {
-    let mut left: usize = pieces.iter().map(Bytes::len).sum();
-    begin(connection, incarnation).await?;
+    let (client, bytes) = (&connection.client, Rope::from_iter(pieces));
+    let table = begin_adding(connection, incarnation, lifetime, None).await?;
     // This locks the key. The next statement then sees the chunks of any earlier attempt.
-    let insert = sql!(
-        "INSERT INTO blob VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET size = excluded.size, copied_to = NULL",
-        key.clone(),
-        left as i64,
+    let row = match table {
+        Table::OLD => sql!(
+            "INSERT INTO blob VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET size = $2, copied_to = NULL",
+            key.clone(),
+            bytes.len() as i64,
+        ),
+        Table(number) => sql!(
+            "INSERT INTO blob (key, size, chunk_table) VALUES ($1, $2, $3)
+             ON CONFLICT (key) DO UPDATE SET size = $2, copied_to = NULL, chunk_table = $3",
+            key.clone(),
+            bytes.len() as i64,
+            number,
+        ),
+    };
+    let insert = format!(
+        "INSERT INTO {table} SELECT $1, ($2 + at) / {CHUNK_BYTES}, substr($3::bytea, at + 1, {CHUNK_BYTES})
+         FROM generate_series(0, length($3::bytea) - 1, {CHUNK_BYTES}) at"
     );
-    connection.query(&insert).await?;
-    connection.query(&sql!("DELETE FROM chunk WHERE key = $1", key.clone())).await?;
-
-    let copy = connection.prepare("COPY chunk FROM STDIN (FORMAT binary)").await?;
-    let mut sink = pin!(connection.client.copy_in::<_, Bytes>(&copy).await?);
-    let (mut message, mut number, mut space) = (COPY_HEADER.to_vec(), 0, 0);
-    for mut piece in pieces {
-        while !piece.is_empty() {
-            if space == 0 {
-                if message.len() >= MESSAGE_CHUNKS * CHUNK_BYTES {
-                    let next = Vec::with_capacity(message.len());
-                    sink.send(std::mem::replace(&mut message, next).into()).await?;
-                }
-                space = left.min(CHUNK_BYTES);
-                begin_row(&mut message, &key, number, space);
-                (number, left) = (number + 1, left - space);
-            }
-            let len = space.min(piece.len());
-            message.extend_from_slice(&piece[..len]);
-            piece.advance(len);
-            space -= len;
-        }
-    }
-    message.put_i16(-1);
-    sink.send(message.into()).await?;
-    sink.finish().await?;
+    let types = [Type::TEXT, Type::INT8];
+    let (_, insert) =
+        tokio::try_join!(biased; connection.query(&row), client.prepare_typed(&insert, &types))?;
+    client.query_typed(&format!("DELETE FROM {table} WHERE key = $1"), &[(&key, Type::TEXT)]).await?;
+    let (insert, key, bytes) = (&insert, &key, &bytes);
+    let parts = stream::iter((0..bytes.len()).step_by(STATEMENT_BYTES)).map(|at| async move {
+        let part = bytes.extract(at..bytes.len().min(at + STATEMENT_BYTES)).unwrap_or_default();
+        client.execute(insert, &[key, &(at as i64), &&part[..]]).await.map(drop)
+    });
+    parts.buffered(STATEMENTS).try_collect::<()>().await?;
     Ok(connection.client.batch_execute("COMMIT").await?)
 }
 
@@ -73,27 +74,42 @@ pub(super) async fn read(
     key: String,
     range: Range<u64>,
 ) -> Result<Option<Bytes>, Failure> {
-    let query = connection
-        .prepare(
-            "SELECT number, bytes FROM blob LEFT JOIN LATERAL (
-                 SELECT number, bytes FROM chunk WHERE key = $1 AND number BETWEEN $2 AND $3 ORDER BY number OFFSET 0) chunks ON true
-             WHERE key = $1",
-        )
-        .await?;
+    // The snapshot keeps the chunks in their table, even if the object moves.
+    connection.client.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
+    // Tables before version 3 lack the column.
+    let find =
+        sql!("SELECT (to_jsonb(blob) ->> 'chunk_table')::smallint FROM blob WHERE key = $1", key.clone());
+    let found = match connection.query(&find).await?.first().map(|row| row.get::<_, Option<i16>>(0)) {
+        Some(number) => Some(read_from(connection, number.map_or(Table::OLD, Table), &key, range).await?),
+        None => None,
+    };
+    connection.client.batch_execute("COMMIT").await?;
+    Ok(found)
+}
+
+async fn read_from(
+    connection: &Connection,
+    table: Table,
+    key: &str,
+    range: Range<u64>,
+) -> Result<Bytes, Failure> {
     let number_of = |at: u64| i32::try_from(at / CHUNK_BYTES as u64).unwrap_or(i32::MAX);
     let (first, last) = (number_of(range.start), number_of(range.end.saturating_sub(1)));
-    let parameters: [&(dyn ToSql + Sync); 3] = [&key, &first, &last];
-    let mut rows = pin!(connection.client.query_raw(&query, parameters).await?);
-    let (len, mut found) = (range.end.saturating_sub(range.start), None);
+    let query = format!(
+        "SELECT number, bytes FROM {table} WHERE key = $1 AND number BETWEEN {first} AND {last} ORDER BY number"
+    );
+    let parameters: [(&(dyn ToSql + Sync), Type); 1] = [(&key, Type::TEXT)];
+    let mut rows = pin!(connection.client.query_typed_raw(&query, parameters).await?);
+    let len = range.end.saturating_sub(range.start);
+    let mut bytes = Vec::with_capacity(len.min(RESERVED_BYTES_MAX) as usize);
     while let Some(row) = rows.try_next().await? {
-        let bytes = found.get_or_insert_with(|| Vec::with_capacity(len.min(RESERVED_BYTES_MAX) as usize));
         let (at, wanted) = (range.start + bytes.len() as u64, len as usize - bytes.len());
-        if row.try_get::<_, Option<i32>>(0)? == Some(number_of(at)) {
+        if row.try_get::<_, i32>(0)? == number_of(at) {
             let rest = row.try_get::<_, &[u8]>(1)?.get(at as usize % CHUNK_BYTES..).unwrap_or_default();
             bytes.extend_from_slice(&rest[..rest.len().min(wanted)]);
         }
     }
-    Ok(found.map(Bytes::from))
+    Ok(bytes.into())
 }
 
 /// Deletes some of these objects, behind the fence. Returns whether it found any.
@@ -113,6 +129,7 @@ pub(super) async fn delete_some(
     );
     let deleted: Vec<String> = column(&connection.query(&delete).await?, |row| row.get(0));
     let has_found = !deleted.is_empty();
+    // The other tables keep the chunks until their truncation.
     connection.query(&sql!("DELETE FROM chunk WHERE key = ANY($1)", deleted)).await?;
     connection.client.batch_execute("COMMIT").await?;
     Ok(has_found)
@@ -131,20 +148,4 @@ pub(super) async fn list(
         format!("{prefix}0"),
     );
     Ok(column(&connection.query(&query).await?, |row| row.get(0)))
-}
-
-/// Begins a durable transaction behind the fence.
-pub(super) async fn begin(connection: &Connection, incarnation: IncarnationId) -> Result<(), Failure> {
-    let begin = format!("BEGIN; SELECT hold({}), {}", incarnation.0, durably!());
-    Ok(connection.client.batch_execute(&begin).await?)
-}
-
-/// Writes a row of COPY up to its bytes, which have this length.
-fn begin_row(message: &mut Vec<u8>, key: &str, number: i32, len: usize) {
-    message.put_i16(3);
-    for field in [key.as_bytes(), &number.to_be_bytes()] {
-        message.put_u32(field.len() as u32);
-        message.put_slice(field);
-    }
-    message.put_u32(len as u32);
 }

@@ -4,15 +4,23 @@
 //! |---|---|
 //! | `pool` | their connections |
 //! | `chunks` | their statements |
+//! | `layout` | their tables, by expiry |
+//! | `usage` | how much of each table is waste |
+//! | `reclaim` | copies survivors, and truncates tables |
+//! | `shrink` | frees space where a copy would not fit |
 //! | `reserve` | the space that a full disk gets back |
 //! | `moving` | [`Move`]: copies them into a bucket, and switches the cluster to it |
 
 mod chunks;
+mod layout;
 mod moving;
 mod pool;
+mod reclaim;
 pub(super) mod reserve;
+mod shrink;
+mod usage;
 
-use std::{fmt, ops::Range, sync::Arc};
+use std::{fmt, ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -35,6 +43,8 @@ use crate::{
 /// Reads have their own limit, so that consumers and producers do not wait for each other.
 const WRITE_CONNECTIONS: usize = 3;
 const READ_CONNECTIONS: usize = 2;
+/// The lifetime of staged and imported objects.
+const UNKNOWN_LIFETIME: Duration = Duration::from_secs(600);
 
 /// [`Objects`] in the database, for the incarnation that has joined last.
 pub struct Blobs {
@@ -99,14 +109,22 @@ impl Blobs {
         Ok(self.database.open_session()?)
     }
 
-    async fn store(&self, session: &Arc<Session>, key: &str, pieces: Vec<Bytes>) -> Result<(), Failure> {
+    async fn store(
+        &self,
+        session: &Arc<Session>,
+        key: &str,
+        pieces: Vec<Bytes>,
+        lifetime: Duration,
+    ) -> Result<(), Failure> {
         if self.database.is_full() {
             return Err(Failure::DiskFull);
         }
         let (key, me, len) =
             (key.to_owned(), session.incarnation, pieces.iter().map(|it| it.len() as u64).sum());
-        let stored =
-            self.writes.call(session, len, move |it| Box::pin(chunks::store(it, me, key, pieces))).await;
+        let stored = self
+            .writes
+            .call(session, len, move |it| Box::pin(chunks::store(it, me, key, pieces, lifetime)))
+            .await;
         if matches!(stored, Err(Failure::DiskFull)) {
             self.database.0.set_full(true);
         }
@@ -128,7 +146,7 @@ impl Objects for Blobs {
         }
         let Ok(session) = self.session() else { return Ok(()) };
         if self.writes.has_failed() {
-            self.store(&session, key, vec!["test".into()]).await?;
+            self.store(&session, key, vec!["test".into()], Duration::MAX).await?;
         }
         if self.reads.has_failed() {
             self.list(key, None).await?;
@@ -137,8 +155,29 @@ impl Objects for Blobs {
     }
 
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
+        self.put_expiring(key, pieces, UNKNOWN_LIFETIME).await
+    }
+
+    async fn put_expiring(
+        &self,
+        key: &str,
+        pieces: Vec<Bytes>,
+        lifetime: Duration,
+    ) -> Result<(), ObjectError> {
         let session = self.session()?;
-        Ok(self.store(&session, key, pieces).await?)
+        Ok(self.store(&session, key, pieces, lifetime).await?)
+    }
+
+    async fn reclaim(&self) -> Result<Duration, ObjectError> {
+        let session = self.session()?;
+        let (me, is_full, bytes) = (session.incarnation, self.database.is_full(), reclaim::ROUND_BYTES);
+        Ok(self.writes.call(&session, bytes, move |it| Box::pin(reclaim::round(it, me, is_full))).await?)
+    }
+
+    async fn tidy(&self) -> Result<(), ObjectError> {
+        let session = self.session()?;
+        let (pool, me) = (Pool::new(1), session.incarnation);
+        Ok(pool.call(&session, shrink::CALL_BYTES, move |it| Box::pin(shrink::tidy(it, me))).await?)
     }
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {

@@ -60,7 +60,11 @@ impl Move {
         let session = database.open_first_primary(IncarnationId(0)).await?;
         *database.0.session.lock() = Arc::downgrade(&session);
         // The second key is "move" in ASCII.
-        if session.read(sql!("SELECT WHERE pg_try_advisory_lock(0, 1836021349)")).await?.is_empty() {
+        if session
+            .read(sql!("SELECT WHERE pg_try_advisory_lock(current_setting('ottla.locks')::int, 1836021349)"))
+            .await?
+            .is_empty()
+        {
             return Err(JoinError::OtherMove);
         }
         let bucket = Bucket::new(objects, LOADING_BYTES);
@@ -142,17 +146,21 @@ impl Move {
         // The lock makes a joining broker wait. It checks the token again when it has its row.
         // Without the time limit, the statement could outlast this process, and switch the cluster hours later.
         let switch = concat!(
-            "DO $$ DECLARE token bytea = (SELECT value FROM fact WHERE name = 'next_bucket_token'); BEGIN PERFORM ",
+            "DO $$ DECLARE number int = 1; token bytea = (SELECT value FROM fact WHERE name = 'next_bucket_token'); BEGIN PERFORM ",
             durably!(),
             "; SET LOCAL lock_timeout = '3s';
                  LOCK TABLE broker IN SHARE ROW EXCLUSIVE MODE;
-                 IF EXISTS (SELECT FROM broker WHERE NOT pg_try_advisory_xact_lock(life)) THEN RETURN; END IF;
+                 IF EXISTS (SELECT FROM broker WHERE NOT pg_try_advisory_xact_lock(life # current_setting('ottla.locks')::int)) THEN RETURN; END IF;
                  DELETE FROM broker;
                  UPDATE life SET ended_at = now() WHERE ended_at IS NULL;
                  IF EXISTS (SELECT FROM blob WHERE key LIKE 'o/%' AND copied_to IS DISTINCT FROM token) THEN RETURN; END IF;
                  UPDATE fact SET value = convert_to(current_setting('ottla.token'), 'UTF8') WHERE name = 'bucket_token';
                  DELETE FROM fact WHERE name LIKE 'next_bucket_token%';
-                 DROP TABLE IF EXISTS blob, chunk, reserve;
+                 DROP TABLE IF EXISTS blob, chunk, chunk_table, reserve;
+                 WHILE to_regclass('chunk_' || number) IS NOT NULL LOOP
+                     EXECUTE 'DROP TABLE chunk_' || number;
+                     number = number + 1;
+                 END LOOP;
              EXCEPTION WHEN lock_not_available THEN
                  RAISE 'another session, such as a backup, holds its tables. The cluster has not switched; run this command again later';
              END $$"

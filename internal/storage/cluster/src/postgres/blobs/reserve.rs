@@ -4,10 +4,13 @@
 
 use std::sync::Arc;
 
-use super::{Failure, chunks, pool::Pool};
+use super::{
+    Failure,
+    pool::Pool,
+    shrink::{CALL_BYTES, make_room},
+};
 use crate::{
     meta::Lost,
-    objects::IncarnationId,
     postgres::{
         connection::{Connection, sql},
         session::Session,
@@ -19,23 +22,17 @@ const PAGES_MIN: i64 = 512;
 const PAGES_MAX: i64 = 65_536;
 /// How many pages one statement adds. A release must wait for it.
 const GROWTH_PAGES: i64 = 2048;
-/// How many pages of chunks one statement moves. They fit into the default `work_mem`.
-const MOVED_PAGES: i64 = 256;
-/// Vacuum shortens a large file only if this many pages at its end are empty.
-const TRUNCATED_PAGES_MIN: i64 = 1000;
-/// A vacuum of a large table can take long, so each call gets the time for this many bytes.
-const CALL_BYTES: u64 = 1 << 30;
 
 /// Drops the reserve, and tells all brokers. It uses the connection that has failed, because a new one may need space.
 pub(in crate::postgres) async fn release(connection: &Connection) {
     let release = "DO $$ BEGIN
         SET LOCAL lock_timeout = '2s';
-        IF to_regclass('reserve') IS NOT NULL THEN DROP TABLE IF EXISTS reserve; NOTIFY ottla; END IF;
+        IF to_regclass('reserve') IS NOT NULL THEN DROP TABLE IF EXISTS reserve; PERFORM pg_notify(current_schema(), ''); END IF;
     END $$";
     if let Err(error) = connection.client.batch_execute(release).await {
         // No condition: the write that found the disk full raises `bucket-fails` or `left-cluster`.
         tracing::warn!(
-            "the disk of the database is full, and the table ottla.reserve cannot be dropped: {}",
+            "the disk of the database is full, and the table `reserve` cannot be dropped: {}",
             Lost::from(error)
         );
     }
@@ -48,14 +45,17 @@ pub(super) fn create(table: &str) -> String {
 
 /// Lets the reserve grow with the records, or tries to get it back.
 pub(super) async fn keep(session: &Arc<Session>) -> Result<(), Failure> {
-    let sizes = sql!(
-        "SELECT (pg_relation_size(to_regclass('chunk')) + pg_table_size('object')) / 8192,
-                pg_relation_size(to_regclass('reserve')) / 8192"
+    let size =
+        sql!("SELECT pg_relation_size(to_regclass('reserve')) / 8192 WHERE to_regclass('blob') IS NOT NULL");
+    let Some(reserved) = session.read(size).await?.first().map(|row| row.get::<_, Option<i64>>(0)) else {
+        return Ok(());
+    };
+    // So many segments are enough for the largest reserve. Asking for the sizes of their tables would wait for truncations.
+    let records = sql!(
+        "SELECT (coalesce(sum(size), 0)::bigint + pg_table_size('object')) / 8192 FROM (SELECT size FROM blob LIMIT 20000) sample"
     );
-    let sizes = session.read(sizes).await?.first().map(|row| (row.get(0), row.get(1)));
-    let Some((Some(records), reserved)): Option<(Option<i64>, Option<i64>)> = sizes else { return Ok(()) };
+    let records: i64 = session.read(records).await?.first().map_or(0, |row| row.get(0));
     let wanted = (records / 8).clamp(PAGES_MIN, PAGES_MAX);
-    // An older connection would go on inserting where it last did, which may be the end of the file.
     let (pool, me) = (Pool::new(1), session.incarnation);
     match reserved {
         Some(reserved) if reserved >= wanted / 8 * 7 => Ok(()),
@@ -63,8 +63,8 @@ pub(super) async fn keep(session: &Arc<Session>) -> Result<(), Failure> {
             pool.call(session, CALL_BYTES, move |it| Box::pin(grow(it, wanted - reserved))).await
         }
         None => {
-            let pages = wanted / 4 + TRUNCATED_PAGES_MIN;
-            let shrunk = pool.call(session, CALL_BYTES, move |it| Box::pin(shrink(it, me, pages))).await;
+            let shrunk =
+                pool.call(session, CALL_BYTES, move |it| Box::pin(make_room(it, me, wanted / 4))).await;
             shrunk.and(pool.call(session, CALL_BYTES, move |it| Box::pin(renew(it, wanted))).await)
         }
     }
@@ -87,33 +87,8 @@ async fn grow(connection: &Connection, mut pages: i64) -> Result<(), Failure> {
 async fn renew(connection: &Connection, pages: i64) -> Result<(), Failure> {
     let tables =
         [("reserve", pages), ("margin", pages / 4)].map(|(table, pages)| create(table) + &fill(table, pages));
-    Ok(connection.client.batch_execute(&(tables.concat() + "DROP TABLE margin; NOTIFY ottla")).await?)
-}
-
-/// Returns the space of deleted chunks to the file system. Vacuum cuts off only the end of a file, so the chunks of up to
-/// this many last pages first move into the gaps.
-async fn shrink(connection: &Connection, me: IncarnationId, pages: i64) -> Result<(), Failure> {
-    let client = &connection.client;
-    client.batch_execute("VACUUM (TRUNCATE) chunk, object").await?;
-    let mut end: i64 = client.query_one("SELECT pg_relation_size('chunk') / 8192", &[]).await?.get(0);
-    let goal = (end - pages).max(0);
-    while end > goal {
-        let start = (end - MOVED_PAGES).max(goal);
-        chunks::begin(connection, me).await?;
-        // A deletion at the same time would miss the new rows. An UPDATE would leave short chunks in their pages.
-        let is_out_of_gaps = format!(
-            "LOCK TABLE blob IN SHARE MODE;
-             WITH gone AS (DELETE FROM chunk WHERE ctid >= '({start},0)' AND ctid < '({end},0)' RETURNING *),
-                  moved AS (INSERT INTO chunk SELECT * FROM gone RETURNING ctid AS place)
-             SELECT count(*) > 0 FROM moved WHERE place >= '({start},0)'"
-        );
-        if connection.value(&is_out_of_gaps).await? == "t" {
-            // The old rows could outlast a vacuum, and each round would then take more space.
-            client.batch_execute("ROLLBACK").await?;
-            break;
-        }
-        client.batch_execute("COMMIT").await?;
-        end = start;
-    }
-    Ok(client.batch_execute("VACUUM (TRUNCATE) chunk").await?)
+    Ok(connection
+        .client
+        .batch_execute(&(tables.concat() + "DROP TABLE margin; SELECT pg_notify(current_schema(), '')::text"))
+        .await?)
 }

@@ -1,0 +1,180 @@
+//! The tables with chunks, and the choice of one for a new object. Objects that expire together share a table.
+//!
+//! A table's row in `chunk_table` has one of these states:
+//!
+//! | state | the table |
+//! |---|---|
+//! | `free` | has no rows |
+//! | `open` | takes objects that expire shortly before its `expires_at` |
+//! | `closed` | takes objects only if no table is free or empty |
+//! | `empty` | has had no object since its `expires_at`, but an older snapshot may need its rows |
+//!
+//! Invariant: a writer locks its table, and then checks that it is open or closed. So no snapshot that sees a table as
+//! empty sees an object in it.
+
+use std::{fmt, time::Duration};
+
+use super::Failure;
+use crate::{
+    meta::Lost,
+    objects::IncarnationId,
+    postgres::connection::{Connection, durably, sql},
+};
+
+/// How many tables there are besides the old one. The set is fixed, because a dump fails if a table disappears, and logical
+/// replication stops at a new one. This is part of the format.
+const TABLES: i16 = 128;
+/// A table covers this share of a lifetime and of all bytes, divided by the number of spare tables. So it covers a sixteenth at
+/// first, and more when tables get scarce.
+pub(super) const SHARE: u32 = 8;
+/// A table covers at least this time.
+const SPAN_MIN: Duration = Duration::from_secs(2);
+/// A much longer lifetime would leave the database's range of times.
+const LIFETIME_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+
+/// Whether a broker of 0.3.0 is a member, or has just left and may come back. A broker of 0.2.0 needs a bucket.
+const HAS_OLD_BROKER: &str = "EXISTS (
+    SELECT FROM counter JOIN life ON life = value
+    WHERE name LIKE 'format 2:%' AND coalesce(ended_at, now()) > now() - interval '10 minutes'
+      AND value NOT IN (SELECT value FROM counter WHERE name LIKE 'format 3:%'))";
+
+/// The number of a table with chunks. It is displayed as the table's name.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) struct Table(pub(super) i16);
+
+impl Table {
+    /// The only table that 0.3.0 knows. It takes all objects until the others [exist](upgrade), and none afterwards.
+    pub(super) const OLD: Self = Self(0);
+
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        (0..=TABLES).map(Self)
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::OLD { f.write_str("chunk") } else { write!(f, "chunk_{}", self.0) }
+    }
+}
+
+pub(super) async fn is_upgraded(connection: &Connection) -> Result<bool, Failure> {
+    Ok(!connection.query(&sql!("SELECT WHERE to_regclass('chunk_table') IS NOT NULL")).await?.is_empty())
+}
+
+/// Adds the tables, and keeps older brokers out. Does nothing while such a broker is there, the disk is full, or a lock is busy.
+pub(super) async fn upgrade(connection: &Connection, me: IncarnationId) -> Result<(), Failure> {
+    // Creating the tables takes the most time, and blocks nobody. So it has a transaction of its own.
+    let create = format!(
+        "IF to_regclass('chunk_1') IS NOT NULL THEN RETURN; END IF;
+         FOR number IN 1..{TABLES} LOOP
+             EXECUTE format('CREATE TABLE chunk_%s (LIKE chunk INCLUDING STORAGE INCLUDING INDEXES)
+                             WITH (autovacuum_enabled = false, vacuum_index_cleanup = on)', number);
+             EXECUTE format('ALTER TABLE chunk_%s ALTER key SET STATISTICS 1, ALTER number SET STATISTICS 1,
+                             ALTER bytes SET STATISTICS 0', number);
+         END LOOP;"
+    );
+    // A parallel dump fails if somebody waits for an exclusive lock. The first lock detects a dump without waiting.
+    // The second one waits for brokers that are joining.
+    let switch = format!(
+        "LOCK TABLE reserve NOWAIT;
+         LOCK TABLE peer IN SHARE ROW EXCLUSIVE MODE;
+         IF {HAS_OLD_BROKER} OR to_regclass('chunk_1') IS NULL THEN RETURN; END IF;
+         {}
+         INSERT INTO chunk_table SELECT number, CASE number WHEN 0 THEN 'closed' ELSE 'free' END FROM generate_series(0, {TABLES}) number;",
+        include_str!("layout.sql")
+    );
+    for step in [create, switch] {
+        let guarded = format!(
+            "IF {HAS_OLD_BROKER} OR to_regclass('reserve') IS NULL OR to_regclass('chunk_table') IS NOT NULL THEN RETURN; END IF;
+             {step}"
+        );
+        unless_locked(connection, me, &guarded).await?;
+    }
+    Ok(())
+}
+
+/// Runs PL/pgSQL behind the fence, and undoes it if a lock is busy. It holds its locks neither while it waits for this
+/// broker, nor for a standby. A crash can undo it, but only together with all later changes.
+pub(super) async fn unless_locked(
+    connection: &Connection,
+    me: IncarnationId,
+    code: &str,
+) -> Result<(), Failure> {
+    let block = format!(
+        "DO $block$ BEGIN
+             SET LOCAL synchronous_commit = off; SET LOCAL lock_timeout = '500ms'; PERFORM hold({});
+             {code}
+         EXCEPTION WHEN lock_not_available THEN NULL;
+         END $block$",
+        me.0
+    );
+    Ok(connection.client.batch_execute(&block).await?)
+}
+
+/// Begins a durable transaction behind the fence.
+pub(super) async fn begin(connection: &Connection, me: IncarnationId) -> Result<(), Failure> {
+    Ok(connection.client.batch_execute(&begin_statements(me)).await?)
+}
+
+/// Like [`begin`], for a transaction that adds objects with this lifetime. Returns their table, which is not their `source`.
+pub(super) async fn begin_adding(
+    connection: &Connection,
+    me: IncarnationId,
+    lifetime: Duration,
+    source: Option<Table>,
+) -> Result<Table, Failure> {
+    loop {
+        let (table, check) = if is_upgraded(connection).await? {
+            let table = choose(connection, lifetime, source).await?;
+            (table, format!("state IN ('open', 'closed') FROM chunk_table WHERE number = {}", table.0))
+        } else {
+            (Table::OLD, "to_regclass('chunk_table') IS NULL".into())
+        };
+        let begin =
+            format!("{}; LOCK TABLE {table} IN ROW EXCLUSIVE MODE; SELECT {check}", begin_statements(me));
+        if connection.value(&begin).await? == "t" {
+            return Ok(table);
+        }
+        connection.client.batch_execute("ROLLBACK").await?;
+    }
+}
+
+/// These statements return no row.
+fn begin_statements(me: IncarnationId) -> String {
+    format!("BEGIN; DO $$ BEGIN PERFORM hold({}), {}; END $$", me.0, durably!())
+}
+
+/// Finds an open table that expires soon after the object, or opens one. Without a spare table, takes the one with the nearest expiry.
+async fn choose(
+    connection: &Connection,
+    lifetime: Duration,
+    source: Option<Table>,
+) -> Result<Table, Failure> {
+    // The search allows a longer span, because more tables may be spare than when one was opened.
+    // Of the empty tables, the latest one is the furthest from its truncation.
+    let choose = sql!(
+        "WITH others AS (SELECT * FROM chunk_table WHERE number NOT IN (0, $4::smallint)),
+         wanted AS (
+             SELECT now() + make_interval(secs => $1) AS expiry, make_interval(secs => greatest($1 * $2 / (count(*) + 1), $3)) AS span
+             FROM others WHERE state IN ('free', 'empty')),
+         fitting AS (
+             SELECT number FROM others, wanted WHERE state = 'open' AND expires_at BETWEEN expiry AND expiry + span * 1.25
+             ORDER BY expires_at LIMIT 1),
+         opened AS (
+             UPDATE chunk_table SET state = 'open', expires_at = expiry + span, erased_at = now() FROM wanted
+             WHERE number = (
+                 SELECT number FROM chunk_table WHERE number NOT IN (0, $4) AND state IN ('free', 'empty') AND NOT EXISTS (TABLE fitting)
+                 ORDER BY state = 'empty', expires_at DESC, number LIMIT 1 FOR UPDATE SKIP LOCKED)
+             RETURNING number)
+         SELECT coalesce((TABLE fitting), (TABLE opened), (
+                    SELECT number FROM others, wanted WHERE state IN ('open', 'closed')
+                    ORDER BY abs(extract(epoch FROM expires_at - expiry)) LIMIT 1)),
+                set_config('synchronous_commit', 'off', true)",
+        lifetime.min(LIFETIME_MAX).as_secs_f64(),
+        f64::from(SHARE),
+        SPAN_MIN.as_secs_f64(),
+        source.unwrap_or(Table::OLD).0,
+    );
+    let number = connection.query(&choose).await?.first().and_then(|row| row.get(0));
+    Ok(Table(number.ok_or_else(|| Lost("chunk_table lists no table that takes objects".into()))?))
+}
