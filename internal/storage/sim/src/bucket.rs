@@ -91,8 +91,16 @@ impl Objects for SimHost {
         self.cluster.is_without_bucket
     }
 
+    fn renewal_failure(&self) -> Option<String> {
+        self.state.lock().fails_renewals.then(|| "503 Service Unavailable".into())
+    }
+
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
         self.stall(key).await;
+        if self.state.lock().upload_max.is_some_and(|max| pieces.iter().map(Bytes::len).sum::<usize>() > max)
+        {
+            return Err(ObjectError::Failed("413 Content Too Large".into()));
+        }
         let (key, mut bytes) = (key.to_owned(), pieces.concat());
         let (chance, is_checked) =
             (&self.cluster.chance, self.cluster.tables.lock().flaw != Some(Flaw::NoChecksum));

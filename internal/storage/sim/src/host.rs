@@ -42,6 +42,8 @@ pub(crate) struct HostState {
     pub(crate) answer_delay: Duration,
     pub(crate) object_delay: Duration,
     pub(crate) drops_next_object_call: bool,
+    pub(crate) upload_max: Option<usize>,
+    pub(crate) fails_renewals: bool,
     /// Another host of the database's URL, which comes first.
     pub(crate) other_server: Option<SimCluster>,
     clock_error_ms: i64,
@@ -163,6 +165,16 @@ impl SimHost {
     /// Delays later uploads and downloads of records.
     pub fn set_object_delay(&self, delay: Duration) {
         self.state.lock().object_delay = delay;
+    }
+
+    /// Refuses larger uploads with the status 413, as a proxy does.
+    pub fn set_upload_max(&self, bytes: Option<usize>) {
+        self.state.lock().upload_max = bytes;
+    }
+
+    /// Lets the renewals of the bucket's credentials fail. The last credentials stay valid.
+    pub fn set_fails_renewals(&self, fails: bool) {
+        self.state.lock().fails_renewals = fails;
     }
 
     /// Leaves the next upload or download of records without an answer.

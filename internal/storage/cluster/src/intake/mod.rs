@@ -6,6 +6,7 @@
 mod allowance;
 mod first_batches;
 pub(crate) mod relay_queue;
+pub(crate) mod windows;
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -18,6 +19,7 @@ use tokio::{sync::Notify, time::Instant};
 use self::{
     allowance::Allowance,
     relay_queue::{BatchKey, RelayQueue, Unanswered},
+    windows::{Awaited, Sent, Windows},
 };
 use crate::{
     append::APPEND_BYTES, bucket::Bucket, content::Content, format::Directory, meta::ObjectRow, rope::Rope,
@@ -60,6 +62,10 @@ pub(crate) struct Draft {
     pub(crate) times: Option<(Instant, Instant)>,
     /// Whether a producer probably sends nothing more until it gets an answer.
     pub(crate) has_full_window: bool,
+    /// Since when a producer can send nothing until this draft is uploaded.
+    pub(crate) awaited_since: Option<Instant>,
+    /// The part of `bytes` with which producers catch up. It has its own limit, so it displaces no small batches.
+    catch_up_bytes: usize,
 }
 
 impl Draft {
@@ -94,9 +100,10 @@ pub(crate) struct Intake {
     pub(crate) parked: SortedSet<LogId>,
     pub(crate) allowance: Allowance,
     pub(crate) refusals: Refusals,
+    windows: Windows,
     /// The batches for the logs of other brokers.
     pub(crate) relay: RelayQueue,
-    /// The memory of the batches that other brokers have relayed, until they are appended.
+    /// The memory of the batches that other brokers have relayed, or that wait for a moving shard, until they are appended.
     pub(crate) received_bytes: usize,
 }
 
@@ -124,6 +131,7 @@ impl Intake {
             parked: SortedSet::new(),
             allowance: Allowance::new(inline_bytes_per_second),
             refusals: Refusals::default(),
+            windows: Windows::default(),
             relay: RelayQueue::default(),
             received_bytes: 0,
         }
@@ -163,14 +171,55 @@ impl Intake {
         let bytes = header.length * copies;
         let is_failing = bucket.is_failing();
         let (way, waiting) = match content.uploading_until > content.end {
-            false => (Way::Small, self.small.bytes),
+            false => (Way::Small, self.small.bytes.saturating_sub(self.small.catch_up_bytes)),
             true if is_failing => return Way::Large,
             true => (Way::Held, self.held_bytes),
         };
         if is_small && waiting + bytes <= inline_max && self.allowance.take(bytes, is_failing) {
-            way
-        } else {
-            Way::Large
+            self.windows.earn(header);
+            return way;
+        }
+        // Without a bucket, an upload is about as quick as a commit.
+        if !is_small
+            && way == Way::Small
+            && !(is_failing || bucket.is_database())
+            && self.small.catch_up_bytes + bytes <= inline_max
+            && self.windows.catch_up(header, || self.allowance.take_spare(bytes))
+        {
+            self.small.catch_up_bytes += bytes;
+            return way;
+        }
+        Way::Large
+    }
+
+    /// Notes a batch that was added or relayed. If its producer now needs an upload to go on, that begins early.
+    pub(crate) fn watch_window(
+        &mut self,
+        writer: &WriterSignals,
+        logs: &SortedMap<LogId, Content>,
+        header: &BatchHeader,
+        sent: Sent,
+    ) {
+        let is_pending = |sent: &Sent| match sent.awaited {
+            Awaited::End(end) => logs.get(&sent.log).is_some_and(|content| content.end < end),
+            Awaited::Owner(key) => self.relay.unanswered.contains_key(&key),
+        };
+        let Some(Sent { awaited, gathered_at: Some(at), .. }) = self.windows.add(header, sent, &is_pending)
+        else {
+            return;
+        };
+        let contains_it = |times: Option<(Instant, Instant)>| times.is_some_and(|(first, _)| first <= at);
+        match (awaited, self.large.back_mut(), self.relay.stages.back_mut()) {
+            (Awaited::End(_), Some(draft), _) if contains_it(draft.times) => {
+                draft.has_full_window = true;
+                draft.awaited_since.get_or_insert_with(Instant::now);
+                writer.to_upload.notify_one();
+            }
+            (Awaited::Owner(_), _, Some(stage)) if contains_it(stage.times) => {
+                stage.has_full_window = true;
+                self.relay.changed.notify_one();
+            }
+            _ => {}
         }
     }
 
@@ -182,6 +231,7 @@ impl Intake {
         queue: LogId,
         batch: Pending,
         answers: usize,
+        upload_max: usize,
     ) {
         *self.placed_bytes.entry(Shard::of_log(batch.log)).or_default() += batch.bytes.len();
         let is_window_full = answers + 1 >= REMEMBERED_BATCHES;
@@ -200,7 +250,11 @@ impl Intake {
             Way::Large => {
                 let held = self.held.remove(&queue).unwrap_or_default();
                 self.held_bytes -= held.bytes;
-                held.batches.into_iter().chain([batch]).for_each(|batch| self.add_large(writer, batch));
+                for batch in held.batches.into_iter().chain([batch]) {
+                    let copies = if batch.log == queue { 1 } else { 2 };
+                    let others_max = upload_max.saturating_sub((batch.bytes.len() + APPEND_BYTES) * copies);
+                    self.add_large(writer, batch, others_max);
+                }
             }
         }
         if let Some(draft) = self.large.back_mut().filter(|draft| is_window_full && !draft.has_full_window) {
@@ -209,10 +263,12 @@ impl Intake {
         }
     }
 
-    fn add_large(&mut self, writer: &WriterSignals, batch: Pending) {
+    /// The batch begins a new draft if the last one has more memory than `others_max`.
+    fn add_large(&mut self, writer: &WriterSignals, batch: Pending, others_max: usize) {
         let is_full = |draft: &Draft| draft.memory() >= writer.upload_bytes;
+        let has_room = |draft: &Draft| !is_full(draft) && draft.memory() <= others_max;
         let mut draft =
-            self.large.pop_back_if(|draft| batch.is_view_batch || !is_full(draft)).unwrap_or_default();
+            self.large.pop_back_if(|draft| batch.is_view_batch || has_room(draft)).unwrap_or_default();
         let now = Instant::now();
         draft.times = Some((draft.times.map_or(now, |(first, _)| first), now));
         draft.push(batch);

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    conditions::causes::BUCKET_FAILS,
+    conditions::causes::{BUCKET_FAILS, NOT_RENEWED},
     meta::Condition,
     shared::{Shared, StopPhase},
 };
@@ -31,7 +31,14 @@ impl Default for Health {
 impl Health {
     /// The condition that the broker reports to the others.
     pub(super) fn condition(&self, shared: &Shared) -> Condition {
-        if *shared.stop_phase.borrow() == StopPhase::Serving { *self.0.lock() } else { Condition::Stopping }
+        if *shared.stop_phase.borrow() != StopPhase::Serving {
+            Condition::Stopping
+        } else if *shared.is_unreachable.lock() {
+            // Earlier releases would take a new condition for `Normal`, and leave shards to this broker.
+            Condition::Withdrawn
+        } else {
+            *self.0.lock()
+        }
     }
 
     /// Tests the bucket whenever there is a reason.
@@ -105,6 +112,8 @@ fn report(shared: &Shared, failure: Option<String>) {
         .or_else(|| shared.bucket.lasting_failure())
         .map(|why| shared.with_doctor(Case::of_broker(&why)));
     shared.conditions.set(&BUCKET_FAILS, Vec::from_iter(case));
+    let renewal = shared.bucket.objects.renewal_failure().map(|why| Case::of_broker(&why));
+    shared.conditions.set(&NOT_RENEWED, Vec::from_iter(renewal));
 }
 
 fn others_are(shared: &Shared, condition: Condition) -> bool {

@@ -5,7 +5,7 @@ use std::{convert::Infallible, time::Duration};
 use ottla_records::LeaderEpoch;
 use ottla_storage::{Shard, clock_numbers::lowest_epoch};
 use tokio::{
-    sync::watch,
+    sync::{RwLockWriteGuard, watch},
     time::{sleep, timeout},
 };
 
@@ -17,8 +17,12 @@ use crate::{
     shared::{Hold, Shared, StopPhase},
 };
 
+/// How long a handover waits for a moment without parked batches.
+const PARKED_MAX: Duration = Duration::from_millis(200);
 /// The pause before shards are loaded again that could not be loaded.
 const LOAD_PAUSE: Duration = Duration::from_secs(1);
+/// Nobody serves a shard during its handover. After this time the incarnation ends, which frees all its shards.
+const HANDOVER_MAX: Duration = Duration::from_secs(15);
 /// How long a stopping broker waits for its pending batches while the bucket fails.
 const LAST_COMMIT_MAX: Duration = Duration::from_millis(200);
 
@@ -83,31 +87,52 @@ pub(super) async fn hand_over(shared: &Shared, incarnation: &Incarnation) -> Res
         let leaving = shared.state.lock().served.without(&staying);
         // Without the bucket, pending uploads would not end, and the next owner might not be able to load the shards.
         if leaving.is_empty()
-            || (shared.bucket.is_failing() && *shared.stop_phase.borrow() == StopPhase::Serving)
+            || (shared.bucket.is_down() && *shared.stop_phase.borrow() == StopPhase::Serving)
         {
             continue;
         }
+        let _ = timeout(PARKED_MAX, await_parked(shared, &leaving)).await;
         shared.end_tenures(&leaving);
-        shared.state.lock().intake.is_hurried = true;
-        shared.writer.to_upload.notify_one();
-        let committed = || {
-            shared.wait_for(|state| !state.intake.placed_bytes.keys().any(|shard| leaving.contains(*shard)))
-        };
-        if *shared.stop_phase.borrow() == StopPhase::Serving {
-            committed().await;
-        } else if shared.unless_bucket_fails(committed()).await.is_none()
-            && timeout(LAST_COMMIT_MAX, committed()).await.is_err()
-        {
-            // The producers of those uploads repeat them elsewhere. The other partitions must not wait for them.
-            return Err(Lost("it stops, and its uploads cannot finish".into()));
-        }
-        shared.state.lock().intake.is_hurried = false;
-        shared.await_tenures(&leaving).await;
-        let moving = incarnation.moving.write().await;
+        let too_slow =
+            |_| Lost(format!("a handover of partitions has not ended within {HANDOVER_MAX:?}").into());
+        let moving =
+            timeout(HANDOVER_MAX, finish_work(shared, incarnation, &leaving)).await.map_err(too_slow)??;
         shared.unload(&leaving);
         drop(moving);
         release(shared, incarnation, leaving).await?;
     }
+}
+
+/// Waits until no batch of these shards waits for the check of its transaction. A handover would refuse it.
+async fn await_parked(shared: &Shared, shards: &ShardSet) {
+    let has_parked =
+        || shared.state.lock().logs.iter().any(|(log, it)| !it.parked.is_empty() && shards.has_log(*log));
+    while has_parked() {
+        sleep(Duration::from_millis(2)).await;
+    }
+}
+
+/// Waits for the pending batches and changes of shards that are no longer served. The result keeps further changes out.
+async fn finish_work<'a>(
+    shared: &Shared,
+    incarnation: &'a Incarnation,
+    leaving: &ShardSet,
+) -> Result<RwLockWriteGuard<'a, ()>, Lost> {
+    shared.state.lock().intake.is_hurried = true;
+    shared.writer.to_upload.notify_one();
+    let committed =
+        || shared.wait_for(|state| !state.intake.placed_bytes.keys().any(|shard| leaving.contains(*shard)));
+    if *shared.stop_phase.borrow() == StopPhase::Serving {
+        committed().await;
+    } else if shared.unless_bucket_fails(committed()).await.is_none()
+        && timeout(LAST_COMMIT_MAX, committed()).await.is_err()
+    {
+        // The producers of those uploads repeat them elsewhere. The other partitions must not wait for them.
+        return Err(Lost("it stops, and its uploads cannot finish".into()));
+    }
+    shared.state.lock().intake.is_hurried = false;
+    shared.await_tenures(leaving).await;
+    Ok(incarnation.moving.write().await)
 }
 
 async fn release(shared: &Shared, incarnation: &Incarnation, shards: ShardSet) -> Result<(), Lost> {

@@ -19,6 +19,7 @@ use super::{
     checksum::Checksum,
     logins,
     prefix::{Prefix, failed},
+    renewal::Renewals,
     transport::Transport,
 };
 use crate::objects::{ObjectError, Objects, Revision};
@@ -33,6 +34,7 @@ pub(super) struct CloudBucket {
     store: Box<dyn ObjectStore>,
     prefix: Prefix,
     cloud: Cloud,
+    renewals: Renewals,
 }
 
 enum Cloud {
@@ -55,16 +57,18 @@ struct Checking(Transport);
 impl CloudBucket {
     pub(super) fn google(options: &S3Options, location: &str) -> Result<Self, S3Error> {
         let (bucket, prefix) = Prefix::split(location)?;
-        let store = logins::google(options, bucket, Checking(Transport::new(&options.variables)))?;
-        Ok(Self { store: Box::new(store), prefix, cloud: Cloud::Google })
+        let renewals = Renewals::default();
+        let store = logins::google(options, bucket, &renewals, Checking(Transport::new(&options.variables)))?;
+        Ok(Self { store: Box::new(store), prefix, cloud: Cloud::Google, renewals })
     }
 
     pub(super) fn azure(options: &S3Options, location: &str) -> Result<Self, S3Error> {
         let (container, prefix) = Prefix::split(location)?;
+        let renewals = Renewals::default();
         let (store, account) =
-            logins::azure(options, container, Checking(Transport::new(&options.variables)))?;
+            logins::azure(options, container, &renewals, Checking(Transport::new(&options.variables)))?;
         let cloud = Cloud::Azure { credentials: store.credentials().clone(), account };
-        Ok(Self { store: Box::new(store), prefix, cloud })
+        Ok(Self { store: Box::new(store), prefix, cloud, renewals })
     }
 
     async fn upload(&self, path: Path, pieces: Vec<Bytes>, mode: PutMode) -> Result<(), StoreError> {
@@ -90,6 +94,10 @@ impl CloudBucket {
 
 #[async_trait]
 impl Objects for CloudBucket {
+    fn renewal_failure(&self) -> Option<String> {
+        self.renewals.failure()
+    }
+
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
         self.upload(self.prefix.path(key), pieces, PutMode::Overwrite).await.map_err(failed)
     }

@@ -10,7 +10,7 @@ use object_store::{
     gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder},
 };
 
-use super::{S3Error, S3Options, retries};
+use super::{S3Error, S3Options, renewal::Renewals, retries};
 
 const KEY_FILE_BYTES_MAX: u64 = 64 << 10;
 
@@ -31,6 +31,7 @@ const AZURE_LOGINS: [(&str, &[AzureVariable]); 4] = [
 pub(super) fn google(
     options: &S3Options,
     bucket: &str,
+    renewals: &Renewals,
     http: impl HttpConnector,
 ) -> Result<GoogleCloudStorage, S3Error> {
     let mut builder = GoogleCloudStorageBuilder::new()
@@ -52,8 +53,8 @@ pub(super) fn google(
             "the bucket needs credentials: set GOOGLE_APPLICATION_CREDENTIALS, or in Google Cloud cluster.bucket.instance.role=true",
         ));
     }
-    builder
-        .build()
+    (builder.clone().build())
+        .and_then(|plain| builder.with_credentials(renewals.keep(plain.credentials())).build())
         .map_err(|error| wrong(format!("the credentials are not the key of a service account: {error}")))
 }
 
@@ -61,6 +62,7 @@ pub(super) fn google(
 pub(super) fn azure(
     options: &S3Options,
     container: &str,
+    renewals: &Renewals,
     http: impl HttpConnector,
 ) -> Result<(MicrosoftAzure, String), S3Error> {
     let account = variable(options, "AZURE_STORAGE_ACCOUNT")
@@ -88,7 +90,9 @@ pub(super) fn azure(
             builder = builder.with_config(key, value);
         }
     }
-    Ok((builder.build().map_err(|error| wrong(error.to_string()))?, account.into()))
+    let store = (builder.clone().build())
+        .and_then(|plain| builder.with_credentials(renewals.keep(plain.credentials())).build());
+    Ok((store.map_err(|error| wrong(error.to_string()))?, account.into()))
 }
 
 fn variable<'a>(options: &'a S3Options, wanted: &str) -> Option<&'a str> {

@@ -5,6 +5,7 @@ mod checksum;
 mod clouds;
 mod logins;
 mod prefix;
+mod renewal;
 mod transport;
 
 use std::{
@@ -34,6 +35,7 @@ use self::{
     checksum::Checksum,
     clouds::CloudBucket,
     prefix::{Prefix, failed},
+    renewal::Renewals,
     transport::Transport,
 };
 use crate::objects::{ObjectError, Objects, Revision};
@@ -114,6 +116,7 @@ pub struct S3 {
     /// The checksum that the store checks. Without one, the signature has the SHA-256 of the payload.
     checksum: OnceLock<Option<Checksum>>,
     transport: Transport,
+    renewals: Renewals,
     prefix: Prefix,
     /// How many deletions in a row have needed a request for each object.
     single_deletions: AtomicUsize,
@@ -159,8 +162,10 @@ impl S3 {
         let builder = builder.with_bucket_name(bucket);
         let build =
             |builder: AmazonS3Builder| builder.build().map_err(|error| S3Error::Variable(error.to_string()));
+        let renewals = Renewals::default();
+        let credentials = renewals.keep(build(builder.clone())?.credentials());
+        let builder = builder.with_credentials(credentials);
         let store = build(builder.clone())?;
-        let builder = builder.with_credentials(store.credentials().clone());
         // Each new client of S3 Express would ask for a session.
         let checksum = if is_set(&"AWS_S3_EXPRESS") { OnceLock::from(None) } else { OnceLock::new() };
         let without_bulk = build(builder.clone().with_disable_bulk_delete(true))?;
@@ -171,6 +176,7 @@ impl S3 {
             builder,
             checksum,
             transport,
+            renewals,
             prefix,
             single_deletions: AtomicUsize::new(0),
             lacks_conditions,
@@ -266,6 +272,10 @@ impl std::fmt::Debug for S3Options {
 
 #[async_trait]
 impl Objects for S3 {
+    fn renewal_failure(&self) -> Option<String> {
+        self.renewals.failure()
+    }
+
     async fn put(&self, key: &str, pieces: Vec<Bytes>) -> Result<(), ObjectError> {
         self.upload(key, pieces, None).await.map_err(failed)
     }

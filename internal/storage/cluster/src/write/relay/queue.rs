@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_records::{BatchHeader, LogId, crc::crc32c};
-use ottla_storage::{AppendError, Produced, Sender, Shard, Ticket};
+use ottla_storage::{AppendError, Leader, Produced, Sender, Shard, Ticket};
 
 use crate::{
     append::Terms,
@@ -13,6 +13,7 @@ use crate::{
     intake::{
         Intake, SMALL_BYTES_MAX,
         relay_queue::{BatchKey, Unanswered, Unsent},
+        windows::{Awaited, Sent},
     },
     shared::{Shared, StopPhase, StorageState},
 };
@@ -35,15 +36,25 @@ impl Shared {
             };
             return self.append_on_terms(Some(appender), log, batch, terms);
         }
-        self.relay(log.id, order_view, batch).unwrap_or_else(|error| {
-            self.state.lock().intake.refusals.note(log.id, Sender::of(&batch.header), &error);
-            Ticket::done(Err(error))
-        })
+        if *self.stop_phase.borrow() != StopPhase::Serving {
+            return self.refuse_relay(log.id, batch, AppendError::NotLeader);
+        }
+        let leader = self.view.borrow().leader(Shard::of_log(log.id));
+        self.relay_to(leader, log.id, batch)
     }
 
-    fn relay(&self, log: LogId, order_view: Option<LogId>, batch: &Produced) -> Result<Ticket, AppendError> {
+    pub(super) fn relay_to(&self, leader: Leader, log: LogId, batch: &Produced) -> Ticket {
+        self.relay(leader, log, batch).unwrap_or_else(|error| self.refuse_relay(log, batch, error))
+    }
+
+    pub(super) fn refuse_relay(&self, log: LogId, batch: &Produced, error: AppendError) -> Ticket {
+        self.state.lock().intake.refusals.note(log, Sender::of(&batch.header), &error);
+        Ticket::done(Err(error))
+    }
+
+    fn relay(&self, leader: Leader, log: LogId, batch: &Produced) -> Result<Ticket, AppendError> {
         batch.check_size(self.limits.pending)?;
-        let leader = self.view.borrow().leader(Shard::of_log(log));
+        let order_view = batch.order_view.as_ref().map(|view| view.id());
         let is_peer = |node: &i32| *node != self.options.node.id && self.peers.answers_calls(*node);
         let owner = leader.node.filter(is_peer).ok_or(AppendError::NotLeader)?;
         // The copy frees the frame of the request.
@@ -70,7 +81,7 @@ impl Shared {
         };
         if is_staged {
             relay.add_staged(
-                self.limits.upload,
+                self.limits.upload.min(self.bucket.upload_max().saturating_sub(header.length)),
                 unsent(Payload::Staged { len: bytes.len() as u32, crc }),
                 bytes,
             );
@@ -78,6 +89,12 @@ impl Shared {
             relay.add_inline(unsent(Payload::Inline(bytes)), header.length);
         }
         relay.changed.notify_one();
+        state.intake.watch_window(
+            &self.writer,
+            &state.logs,
+            &header,
+            Sent::new(log, Awaited::Owner(key), is_staged),
+        );
         Ok(answer)
     }
 
@@ -85,14 +102,17 @@ impl Shared {
     fn must_stage(&self, state: &mut StorageState, log: LogId, len: usize) -> Result<bool, AppendError> {
         // While this broker holds the shard, earlier batches may be pending in its own drafts.
         let is_held = state.shards[Shard::of_log(log).index()].is_some();
-        if is_held || state.incarnation.is_none() || *self.stop_phase.borrow() != StopPhase::Serving {
+        if is_held || state.incarnation.is_none() {
             return Err(AppendError::NotLeader);
+        }
+        if self.environment.database.is_read_only() {
+            return Err(AppendError::ReadOnly);
         }
         let (Intake { relay, allowance, .. }, is_failing) = (&mut state.intake, self.bucket.is_failing());
         let is_small = len <= SMALL_BYTES_MAX && relay.inline_bytes + len <= self.limits.inline;
         if is_small && allowance.take(len, is_failing) {
             Ok(false)
-        } else if !is_failing {
+        } else if !is_failing && len <= self.bucket.upload_max() {
             Ok(true)
         } else if state.served.is_empty() {
             // It has withdrawn, so its clients must look for another broker, even with acks=0.

@@ -8,11 +8,11 @@ use ottla_records::{LeaderEpoch, LogId, Offset, Outcome, ProducerId, ProducerIns
 use ottla_storage::{AbortedSearch, AppendError, Produced, ReadError, ReadRequest, Storage};
 use tokio::{
     sync::oneshot,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use super::{
-    Run,
+    RECOVERY_MAX, Run,
     history::{Anomaly, Sent},
 };
 use crate::simulation::broker::{Broker, Step, build, builder, coordinate, millis};
@@ -80,6 +80,7 @@ impl Producer {
                         AppendError::NotLeader
                         | AppendError::Moved
                         | AppendError::Unavailable
+                        | AppendError::ReadOnly
                         | AppendError::Failed(_),
                     )) => {}
                     Some(answer) => {
@@ -134,6 +135,38 @@ pub(super) async fn produce(run: Arc<Run>, id: i64) {
     while run.goes_on() {
         producer.write(run.pick(&run.topic.logs), None, usize::MAX).await;
         run.pause(150).await;
+    }
+}
+
+/// Writes bursts to one log, and nothing between them.
+pub(super) async fn produce_bursts(run: Arc<Run>, id: i64) {
+    let (mut producer, log) = (Producer::new(&run, id), run.pick(&run.topic.logs));
+    while run.goes_on() {
+        for _ in (0..run.below(30)).take_while(|_| run.goes_on()) {
+            producer.write(log, None, usize::MAX).await;
+        }
+        run.pause(2000).await;
+    }
+}
+
+/// Checks that the running brokers return to their normal latency, for all logs in a row.
+pub(super) async fn check_latency(run: &Arc<Run>, id: i64) {
+    // The batches of a write may need two uploads, at a relay and again at the owner.
+    let normal = run.options.upload_interval * 4 + millis(200);
+    let (mut producer, began) = (Producer::new(run, id), Instant::now());
+    loop {
+        let mut slowest = Duration::ZERO;
+        for log in &run.topic.logs {
+            let sent_at = Instant::now();
+            producer.write(*log, None, usize::MAX).await;
+            slowest = slowest.max(sent_at.elapsed());
+        }
+        if slowest <= normal {
+            return;
+        }
+        if began.elapsed() > RECOVERY_MAX / 2 {
+            return run.report(Anomaly::Slow, format!("a write took {slowest:?}"));
+        }
     }
 }
 

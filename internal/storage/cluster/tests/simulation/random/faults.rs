@@ -6,7 +6,11 @@ use ottla_storage::{Node, Storage};
 use ottla_storage_cluster::{JoinError, Options};
 use tokio::time::timeout;
 
-use super::{Run, history::Anomaly};
+use super::{
+    Run,
+    history::Anomaly,
+    neighbours::{TROUBLES, trouble},
+};
 use crate::simulation::broker::{Broker, millis};
 
 /// The longest outage. Dead objects wait longer than this and a late call together.
@@ -77,16 +81,16 @@ pub(super) async fn afflict_broker(run: Arc<Run>, place: usize) {
     }
 }
 
-/// Starts a broker on a copy of the database. It is ended before a cluster that stands still would let it take over.
+/// Starts a broker on a copy of the database. It must not join, even if the cluster stands still.
 pub(super) async fn try_copy(run: Arc<Run>) {
     run.pause(4000).await;
     let copy = run.cluster.with_database(run.cluster.backup());
-    // Without a broker's row, this is a cluster that has stopped and moved.
+    // Before the first broker has joined, the bucket has no owner.
     if copy.has_brokers() && copy.has_bucket() {
         run.pause(3000).await;
         run.history.lock().faults += 1;
         let host = copy.host();
-        if let Ok(Ok(_)) = timeout(millis(5900), host.open(run.options.clone())).await {
+        if let Ok(Ok(_)) = timeout(millis(12_000), host.open(run.options.clone())).await {
             run.report(Anomaly::Damage, "a broker has joined a copy of the database".into());
         }
         host.kill();
@@ -114,5 +118,25 @@ pub(super) async fn afflict_all(run: Arc<Run>) {
             run.pause(OUTAGE_MS).await;
             brokers.iter().flatten().for_each(|broker| broker.host.set_reaches_bucket(true));
         }
+    }
+}
+
+/// Lets a neighbour half work for some brokers or for all, sometimes for longer than the brokers' time limits.
+pub(super) async fn afflict_neighbours(run: Arc<Run>) {
+    loop {
+        run.pause(3000).await;
+        if !run.goes_on() {
+            return;
+        }
+        run.history.lock().faults += 1;
+        if run.below(TROUBLES.len()) == 0 {
+            run.cluster.set_read_only(true);
+            run.pause(OUTAGE_MS).await;
+            run.cluster.set_read_only(false);
+            continue;
+        }
+        let mut hosts = Vec::from_iter(run.brokers.lock().iter().flatten().map(|it| it.host.clone()));
+        hosts.retain(|_| run.below(3) > 0);
+        trouble(&hosts, run.pick(TROUBLES), millis(run.pick(&[500, 3000, 18_000]))).await;
     }
 }

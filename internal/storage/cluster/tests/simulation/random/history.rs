@@ -42,6 +42,8 @@ pub(super) enum Anomaly {
     Leftover,
     /// The clients did not finish after the faults had ended.
     Stall,
+    /// A write was still slow or refused long after the faults had ended.
+    Slow,
 }
 
 /// A batch that a producer has made.

@@ -5,12 +5,16 @@
 //! | `clients` | producers, readers, and an administrator who deletes records |
 //! | `faults` | what happens to the brokers |
 //! | `history` | what the clients saw, and the rules for it |
+//! | `neighbours` | servers that half work |
+//! | `latency` | runs of another kind: a steady producer, and one disturbance |
 //!
 //! `OTTLA_CLUSTER_SEEDS` sets the number of seeds, and `OTTLA_CLUSTER_SEED` the first one.
 
 mod clients;
 mod faults;
 mod history;
+mod latency;
+mod neighbours;
 
 use std::{
     sync::{
@@ -79,10 +83,25 @@ impl Run {
     }
 }
 
+fn simulate<T>(run: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .unwrap()
+        .block_on(run)
+}
+
+/// The first seed, and the number of seeds.
+fn seeds() -> (u64, u64) {
+    let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let first = variable("OTTLA_CLUSTER_SEED");
+    let count = variable("OTTLA_CLUSTER_SEEDS").unwrap_or(if first.is_some() { 1 } else { DEFAULT_SEEDS });
+    (first.unwrap_or(0), count)
+}
+
 fn run(seed: u64, flaw: Option<Flaw>) -> History {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    runtime.block_on(async {
+    simulate(async {
         let (cluster, random) = (SimCluster::new(seed), SeededRandom::new(!seed));
         let cluster = if seed % 5 == 3 && flaw.is_none() { cluster.without_bucket() } else { cluster };
         let pick = |choices: [usize; 3]| choices[random.next_u64() as usize % 3];
@@ -113,7 +132,13 @@ fn run(seed: u64, flaw: Option<Flaw>) -> History {
         let former_primary = Mutex::new((cluster.with_database(cluster.backup()), false));
         let run =
             Arc::new(Run { former_primary, cluster, topic, options, random, brokers, history, is_ending });
-        if timeout(LOAD_TIME + RECOVERY_MAX * 2, play(&run, faults)).await.is_err() {
+        if timeout(
+            LOAD_TIME + RECOVERY_MAX * 2,
+            play(&run, faults, flaw.is_none() && !seed.is_multiple_of(3)),
+        )
+        .await
+        .is_err()
+        {
             run.report(Anomaly::Stall, "the run did not end".into());
         }
         let mut history = std::mem::take(&mut *run.history.lock());
@@ -122,7 +147,8 @@ fn run(seed: u64, flaw: Option<Flaw>) -> History {
     })
 }
 
-async fn play(run: &Arc<Run>, faults: Faults) {
+/// An uneven run also has bursts, and neighbours that half work.
+async fn play(run: &Arc<Run>, faults: Faults, is_uneven: bool) {
     let mut tasks = JoinSet::new();
     for place in 0..BROKERS {
         tasks.spawn(faults::afflict_broker(run.clone(), place));
@@ -137,11 +163,18 @@ async fn play(run: &Arc<Run>, faults: Faults) {
     if run.below(3) == 0 {
         tasks.spawn(clients::delete_records(run.clone()));
     }
+    if is_uneven {
+        tasks.spawn(faults::afflict_neighbours(run.clone()));
+        tasks.spawn(clients::produce_bursts(run.clone(), run.pick(&[4, 5])));
+    }
     run.cluster.set_faults(faults);
     sleep(LOAD_TIME).await;
     run.is_ending.store(true, Ordering::Relaxed);
     run.cluster.set_faults(Faults::default());
     tasks.join_all().await;
+    if is_uneven {
+        clients::check_latency(run, run.pick(&[6, 7])).await;
+    }
     _ = within(RECOVERY_MAX, async || run.cluster.rows().markers == 0).await;
 
     // A new process reads everything, so that only the rows and the bucket count.
@@ -165,12 +198,19 @@ async fn play(run: &Arc<Run>, faults: Faults) {
 }
 
 #[test]
+fn latency_returns_to_normal() {
+    let (first, count) = seeds();
+    // Such a run moves far more bytes than the others.
+    let failed = (first..first + count.div_ceil(10))
+        .filter_map(|seed| Some((seed, simulate(latency::run(seed)).err()?)));
+    assert_eq!(Vec::from_iter(failed), []);
+}
+
+#[test]
 fn random_runs_have_no_anomalies() {
-    let variable = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let first = variable("OTTLA_CLUSTER_SEED");
-    let count = variable("OTTLA_CLUSTER_SEEDS").unwrap_or(if first.is_some() { 1 } else { DEFAULT_SEEDS });
+    let (first, count) = seeds();
     let (mut batches, mut operations, mut faults, mut failed) = (0, 0, 0, Vec::new());
-    for seed in (first.unwrap_or(0)..).take(count as usize) {
+    for seed in first..first + count {
         let history = std::panic::catch_unwind(|| run(seed, None)).unwrap_or_else(|_| panic!("seed {seed}"));
         batches += history.acknowledged();
         operations += history.operations;

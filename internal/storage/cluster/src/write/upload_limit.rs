@@ -1,0 +1,55 @@
+//! Measures the largest upload that the bucket takes, after it has refused one. A proxy often limits the size of requests.
+//!
+//! Drafts and merges then stay below that size, so only larger batches fail.
+
+use std::{convert::Infallible, time::Duration};
+
+use bytes::Bytes;
+use tokio::time::sleep;
+
+use crate::{bucket::Bucket, incarnation::Incarnation, meta::Lost, shared::Shared};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a measurement.
+const PAUSE: Duration = Duration::from_secs(10);
+/// The first size that is tried. A bucket that refuses it counts as failing.
+const FIRST_BYTES: usize = 128 << 10;
+const ATTEMPTS: usize = 2;
+
+/// Keeps [`Bucket::upload_max`] up to date.
+pub(crate) async fn measure_upload_limit(
+    shared: &Shared,
+    incarnation: &Incarnation,
+) -> Result<Infallible, Lost> {
+    let bucket = &shared.bucket;
+    // A store may treat the keys of records differently from others. If the incarnation ends first, the sweep finds this object.
+    let mut test_object = None;
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let Some(refused) = bucket.refused_bytes() else { continue };
+        let object = *test_object.get_or_insert_with(|| incarnation.new_object());
+        let limit = measure(bucket, &object.key(), refused).await;
+        bucket.set_upload_max(limit);
+        shared.progress.notify_waiters();
+        if limit.is_none() {
+            incarnation.meta.mark_dead(Vec::from_iter(test_object.take())).await?;
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Doubles the size of an upload until it fails, and returns the last size that worked. `None` if the refused size works.
+async fn measure(bucket: &Bucket, key: &str, refused: usize) -> Option<usize> {
+    let zeros = Bytes::from(vec![0; FIRST_BYTES]);
+    let mut taken = Some(bucket.upload_max()).filter(|known| *known < refused).unwrap_or(0);
+    while taken < refused {
+        let size = (taken * 2).max(FIRST_BYTES).min(refused);
+        let piece = |at: usize| zeros.slice(..FIRST_BYTES.min(size - at));
+        let pieces = Vec::from_iter((0..size).step_by(FIRST_BYTES).map(piece));
+        if bucket.try_put(key, &pieces, ATTEMPTS).await.is_err() {
+            return Some(taken);
+        }
+        taken = size;
+    }
+    None
+}
